@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::mistake::{Mistake, makes};
+
 /// The zxid of a transaction: the leader's epoch in the upper half, a counter in the lower one. Only this file knows
 /// how the two are put together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -31,6 +33,12 @@ impl Zxid {
     /// Whether no transaction is missing between `last` and this one: it is the next number, or the first one of a
     /// later epoch. A server alone begins no new epoch when the counter is used up, and goes on with the next number.
     pub fn follows(self, last: Zxid) -> bool {
+        if makes(Mistake::PurgedLogSkipped) {
+            return self > last;
+        }
+        if makes(Mistake::CounterMayNotWrap) && self.counter() == 0 {
+            return false;
+        }
         last.0.checked_add(1) == Some(self.0)
             || (self.epoch() > last.epoch() && self.counter() == 1)
     }

@@ -1,6 +1,5 @@
-//! The locks for requests: those of parking_lot. In builds with the simulator, a test can let threads take turns
-//! (`sim::steps`). Then each thread stops before it takes a lock, and a seed decides which one goes on. So the tests
-//! cover all orders in which requests can overtake each other between two locks.
+//! The locks for requests: those of parking_lot. In builds with the simulator, a thread may be stopped before it takes one,
+//! and a seed decides which thread goes on (`sim::steps`). So requests overtake each other between two locks.
 
 pub use parking_lot::{Condvar, MutexGuard, RwLockReadGuard};
 #[cfg(not(feature = "sim"))]
@@ -50,6 +49,10 @@ mod turns {
 
         pub fn read(&self) -> RwLockReadGuard<'_, T> {
             lock_in_turn(|| self.0.try_read()).unwrap_or_else(|| self.0.read())
+        }
+
+        pub fn try_read(&self) -> Option<RwLockReadGuard<'_, T>> {
+            self.0.try_read()
         }
 
         pub fn write(&self) -> RwLockWriteGuard<'_, T> {

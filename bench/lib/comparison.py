@@ -3,6 +3,7 @@
 import os
 import subprocess
 
+from against import BEFORE
 from rows import FERRO, JAVA
 from servers import Bare, Failed, Load
 
@@ -11,7 +12,7 @@ class Comparison:
     def __init__(self, options, commands, results):
         self.options, self.commands, self.results = options, commands, results
         self.load = Load(commands["zkload"])
-        self.kinds = [kind for kind in (JAVA, FERRO) if kind in commands]
+        self.kinds = [kind for kind in (JAVA, BEFORE, FERRO) if kind in commands]
         self.shared = {}
         self.failures = []
 

@@ -9,7 +9,7 @@ import time
 
 from comparison import Comparison
 from rows import ENSEMBLE, FERRO, JAVA
-from servers import PROJECT, Failed, Server
+from servers import PROJECT, ZK_VERSION, Failed, Server
 from ports import free_ports  # found by what `servers` says
 
 SIZE = ENSEMBLE.servers
@@ -140,12 +140,12 @@ class EnsembleComparison(Comparison):
     def failover(self, row):
         """The harness of the compatibility tests measures this: its ensembles, its clients."""
         rounds = 3 if self.options.quick else FAILOVER_ROUNDS
-        names = {JAVA: "java-3.9", FERRO: "ferrokeeper"}
+        names = {JAVA: "java", FERRO: "ferrokeeper"}
         mixes = {",".join([names[kind]] * SIZE): kind for kind in self.kinds}
         command = [os.path.join(PROJECT, "compat-tests", "ensemble", "run.sh"), "failover", "--rounds", str(rounds)]
         for mix in mixes:
             command += ["--mix", mix]
-        env = dict(os.environ)
+        env = dict(os.environ, ZK_VERSION=ZK_VERSION)
         if FERRO in self.commands:
             env["FERROKEEPER"] = self.commands[FERRO][0]
         done = subprocess.run(command, env=env, stdout=subprocess.PIPE, text=True)

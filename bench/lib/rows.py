@@ -50,6 +50,10 @@ class Row:
         self.name, self.title, self.args, self.targets = name, title, args, targets
         self.floor, self.bare = floor, bare
 
+    def alone(self):
+        """The same work, without measuring what the machine allows."""
+        return Row(self.name, self.title, self.args, self.targets)
+
 
 def load(kind, connections, depth, *more):
     return [kind, "--connections", str(connections), "--depth", str(depth), *more]

@@ -120,7 +120,7 @@ impl<W: Work> Run<'_, W> {
         while self.sending || self.in_flight > 0 {
             if let (true, Some(rate)) = (self.sending, self.limits.rate) {
                 let interval = SECOND as f64 / rate;
-                let mut touched = Vec::new();
+                let mut to_flush = Vec::new();
                 loop {
                     let due = begun + (scheduled as f64 * interval) as u64;
                     if due > now_ns() {
@@ -128,11 +128,11 @@ impl<W: Work> Run<'_, W> {
                         break;
                     }
                     self.issue(next_conn, 1, due);
-                    touched.push(next_conn);
+                    to_flush.push(next_conn);
                     scheduled += 1;
                     next_conn = (next_conn + 1) % self.conns.len();
                     // Replies must not wait until a long backlog of requests is sent.
-                    if touched.len() >= self.conns.len() || !self.sending {
+                    if to_flush.len() >= self.conns.len() || !self.sending {
                         timer.set(now_ns())?;
                         break;
                     }
@@ -142,7 +142,7 @@ impl<W: Work> Run<'_, W> {
                     "the server is {} requests behind the rate",
                     self.in_flight
                 );
-                for token in touched {
+                for token in to_flush {
                     self.conns[token].flush(&self.epoll, token)?;
                 }
             }

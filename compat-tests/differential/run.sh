@@ -31,4 +31,7 @@ common=(--starter "$here/start-server.sh" --directory "$work" --left "$LEFT" --r
 # The defects of the Java server, without a Java server.
 if [ $# -eq 0 ] && [ "$RIGHT" = ferrokeeper ]; then
   "$program" "${common[@]}" --defects
+  # 3.9 has to give the same answers as the reference.
+  java_classpath "$ZK_VERSION_39" > /dev/null
+  ZK_VERSION=$ZK_VERSION_39 "$program" "${common[@]}" --ops 3000
 fi

@@ -16,7 +16,6 @@ def main():
     kinds, directory, lines = sys.argv[1].split(","), sys.argv[2], sys.argv[3:]
     # Long ticks: the comparison may be slow, and nobody may lose its leader meanwhile.
     settings = {"tickTime": 2000, **dict(line.split("=", 1) for line in lines)}
-    kinds = ["java-3.9" if kind == "java" else kind for kind in kinds]
     cluster = Cluster(directory, kinds, settings=settings, jvm=os.environ.get("JVMFLAGS", ""))
     cluster.start()
     # Server numbers rise towards the leader's.

@@ -14,6 +14,7 @@ mod stages;
 mod windows;
 
 use super::prometheus::{DETAILED_QUANTILES, Exposition};
+use crate::proto::OpCode;
 
 pub use cells::{Counter, Summary, Totals};
 pub use histogram::{DetailedSummary, Recent};
@@ -120,6 +121,30 @@ metrics! {
         learner_commit_received_count,
         learner_proposal_received_count,
         looking_count,
+        op_count_add_watch,
+        op_count_check,
+        op_count_check_watches,
+        op_count_close_session,
+        op_count_create,
+        op_count_create_session,
+        op_count_delete,
+        op_count_exists,
+        op_count_get_acl,
+        op_count_get_all_children_number,
+        op_count_get_children,
+        op_count_get_data,
+        op_count_get_ephemerals,
+        op_count_multi,
+        op_count_multi_read,
+        op_count_ping,
+        op_count_reconfig,
+        op_count_remove_watches,
+        op_count_set_acl,
+        op_count_set_data,
+        op_count_set_watches,
+        op_count_sync,
+        op_count_total,
+        op_count_who_am_i,
         outstanding_changes_queued,
         outstanding_changes_removed,
         prep_processor_request_queued,
@@ -148,6 +173,8 @@ metrics! {
         sync_processor_request_queued,
         throttled_ops,
         tls_handshake_exceeded,
+        ttl_node_created_count,
+        ttl_node_deleted_count,
         unrecoverable_error_count,
         unsuccessful_handshake,
         watch_bytes,
@@ -234,6 +261,49 @@ metrics! {
     detailed_sets_of_learners {
         ack_latency,
         learner_handler_qp_time_ms,
+    }
+}
+
+impl Metrics {
+    /// Counts requests of this server's clients. An extension counts as the operation of ZooKeeper that is nearest to it.
+    pub fn count_requests(&self, op: OpCode, count: u64) {
+        let counter = match op {
+            OpCode::ADD_WATCH => &self.op_count_add_watch,
+            OpCode::CHECK | OpCode::CHECK_NOT_EXISTS | OpCode::CHECK_STAT => &self.op_count_check,
+            OpCode::CHECK_WATCHES => &self.op_count_check_watches,
+            OpCode::CLOSE_SESSION => &self.op_count_close_session,
+            OpCode::CREATE
+            | OpCode::CREATE2
+            | OpCode::CREATE_CONTAINER
+            | OpCode::CREATE_TTL
+            | OpCode::CREATE_IF_NOT_EXISTS => &self.op_count_create,
+            OpCode::CREATE_SESSION => &self.op_count_create_session,
+            OpCode::DELETE | OpCode::TRY_REMOVE | OpCode::REMOVE_RECURSIVE => &self.op_count_delete,
+            OpCode::EXISTS => &self.op_count_exists,
+            OpCode::GET_ACL => &self.op_count_get_acl,
+            OpCode::GET_ALL_CHILDREN_NUMBER => &self.op_count_get_all_children_number,
+            OpCode::GET_CHILDREN
+            | OpCode::GET_CHILDREN2
+            | OpCode::GET_CHILDREN_PAGE
+            | OpCode::FILTERED_LIST
+            | OpCode::LIST_WITH_STATS_AND_DATA
+            | OpCode::LIST_RECURSIVE => &self.op_count_get_children,
+            OpCode::GET_DATA => &self.op_count_get_data,
+            OpCode::GET_EPHEMERALS => &self.op_count_get_ephemerals,
+            OpCode::MULTI => &self.op_count_multi,
+            OpCode::MULTI_READ => &self.op_count_multi_read,
+            OpCode::PING => &self.op_count_ping,
+            OpCode::RECONFIG => &self.op_count_reconfig,
+            OpCode::REMOVE_WATCHES => &self.op_count_remove_watches,
+            OpCode::SET_ACL => &self.op_count_set_acl,
+            OpCode::SET_DATA => &self.op_count_set_data,
+            OpCode::SET_WATCHES | OpCode::SET_WATCHES2 => &self.op_count_set_watches,
+            OpCode::SYNC => &self.op_count_sync,
+            OpCode::WHO_AM_I => &self.op_count_who_am_i,
+            _ => return,
+        };
+        counter.add(count);
+        self.op_count_total.add(count);
     }
 }
 

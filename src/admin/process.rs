@@ -65,6 +65,10 @@ pub fn environment() -> Vec<(&'static str, String)> {
         ("os.memory.free", memory.free()),
         ("os.memory.max", memory.max()),
         ("os.memory.total", memory.used()),
+        // The same by their names in 3.10.
+        ("jvm.memory.free", memory.free()),
+        ("jvm.memory.max", memory.max()),
+        ("jvm.memory.total", memory.used()),
         ("server.implementation", "ferrokeeper".to_owned()),
     ]
 }

@@ -40,14 +40,25 @@ pub struct Exposition {
     wanted: Vec<String>,
     /// The header of the current family, as long as it has no samples.
     head: String,
+    has_totals: bool,
 }
 
 impl Exposition {
-    pub fn new(wanted: Vec<String>) -> Exposition {
+    /// With `has_totals`, each counter is also written with the ending `_total`, as ZooKeeper 3.10 names it.
+    pub fn new(wanted: Vec<String>, has_totals: bool) -> Exposition {
         Exposition {
             wanted,
+            has_totals,
             ..Exposition::default()
         }
+    }
+
+    pub fn counter_names(&self, name: &str) -> Vec<String> {
+        let mut names = vec![name.to_owned()];
+        if self.has_totals && !name.ends_with("_total") {
+            names.push(format!("{name}_total"));
+        }
+        names
     }
 
     /// Begins a family. The samples that follow belong to it.
@@ -105,7 +116,9 @@ impl Exposition {
     }
 
     pub fn counter(&mut self, name: &str, value: u64) {
-        self.single(name, Kind::Counter, value as f64);
+        for name in self.counter_names(name) {
+            self.single(&name, Kind::Counter, value as f64);
+        }
     }
 
     pub fn text(self) -> String {
@@ -139,7 +152,7 @@ mod tests {
 
     #[test]
     fn samples_that_are_asked_for() {
-        let mut some = Exposition::new(vec!["b_count".to_owned()]);
+        let mut some = Exposition::new(vec!["b_count".to_owned()], false);
         some.counter("a", 1);
         some.family("b", Kind::Summary);
         some.sample("b", &[("quantile", "0.5")], 1.0);

@@ -40,13 +40,16 @@ pub fn expose(out: &mut Exposition) {
         ("max", max, -1.0),
         ("init", 0.0, 0.0),
     ] {
-        let name = format!("jvm_memory_bytes_{what}");
-        out.family(&name, Kind::Gauge);
-        out.sample(&name, &[("area", "heap")], heap);
-        out.sample(&name, &[("area", "nonheap")], other);
-        let name = format!("jvm_memory_pool_bytes_{what}");
-        out.family(&name, Kind::Gauge);
-        out.sample(&name, &[("pool", "heap")], heap);
+        // As in 3.9, and as in 3.10.
+        for ending in [format!("bytes_{what}"), format!("{what}_bytes")] {
+            let name = format!("jvm_memory_{ending}");
+            out.family(&name, Kind::Gauge);
+            out.sample(&name, &[("area", "heap")], heap);
+            out.sample(&name, &[("area", "nonheap")], other);
+            let name = format!("jvm_memory_pool_{ending}");
+            out.family(&name, Kind::Gauge);
+            out.sample(&name, &[("pool", "heap")], heap);
+        }
     }
     let name = "jvm_memory_pool_allocated_bytes_total";
     out.family(name, Kind::Counter);
@@ -74,6 +77,7 @@ pub fn expose(out: &mut Exposition) {
         out.sample("jvm_threads_state", &[("state", state)], count as f64);
     }
     out.gauge("jvm_classes_loaded", 0.0);
+    out.gauge("jvm_classes_currently_loaded", 0.0);
     out.counter("jvm_classes_loaded_total", 0);
     out.counter("jvm_classes_unloaded_total", 0);
 }

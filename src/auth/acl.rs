@@ -8,10 +8,10 @@ use std::collections::HashSet;
 use std::hash::BuildHasher;
 use std::ops::Deref;
 
-use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 
 use super::{Acl, AclEntry, Id, Provider, Providers, digest, ip, perm, sasl, scheme, x509};
+use crate::hashing::RandomState;
 
 /// An entry of a request. It may contain null, which a stored entry may not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -63,7 +63,7 @@ impl<I: Deref<Target = [Id]>> Asker<I> {
             let id = &self.ids[*at];
             id.id == entry.id && id.scheme == entry.scheme
         };
-        let hash = self.seed.hash_one((&*entry.scheme, &*entry.id));
+        let hash = self.seed.hash_one((&*entry.scheme, hashed(&entry.id)));
         self.named.find(hash, is_it).is_some()
     }
 }
@@ -116,11 +116,7 @@ impl Providers {
                 if *expanded_bytes > EXPANDED_BYTES_MAX {
                     return Err(AclError::Invalid);
                 }
-                fixed.push(AclEntry {
-                    perms,
-                    scheme: id.scheme.clone(),
-                    id: id.id.clone(),
-                });
+                fixed.push(AclEntry::new(perms, id.scheme.clone(), id.id.clone()));
             }
         }
         if fixed.len() == before {
@@ -173,14 +169,15 @@ impl Providers {
     fn one_matches(&self, acl: &Acl, perm: i32, ids: &[Id]) -> bool {
         if acl.len().saturating_mul(ids.len()) <= COMPARED_ALL_MAX {
             let mut entries = acl.iter().filter(|entry| entry.perms & perm != 0);
-            return entries.any(|entry| self.entry_matches(entry, ids));
+            return entries.any(|entry| self.entry_matches(entry, ids))
+                || address_matches(acl, perm, ids);
         }
         self.check_asker(acl, perm, &self.asker(ids))
     }
 
     pub fn asker<I: Deref<Target = [Id]>>(&self, ids: I) -> Asker<I> {
         let seed = RandomState::default();
-        let hash = |id: &Id| seed.hash_one((&*id.scheme, &*id.id));
+        let hash = |id: &Id| seed.hash_one((&*id.scheme, hashed(&id.id)));
         let mut named = HashTable::with_capacity(ids.len());
         for (at, id) in ids.iter().enumerate() {
             named.insert_unique(hash(id), at, |at| hash(&ids[*at]));
@@ -211,6 +208,7 @@ impl Providers {
                 }
                 _ => self.entry_matches(entry, &asker.others),
             })
+            || address_matches(acl, perm, &asker.others)
     }
 
     /// Whether an identity may match entries that do not name it.
@@ -223,6 +221,7 @@ impl Providers {
         }
     }
 
+    /// For entries of the scheme `ip` see [`address_matches`].
     fn entry_matches(&self, entry: &AclEntry, ids: &[Id]) -> bool {
         let Some(provider) = self.provider(&entry.scheme) else {
             return false;
@@ -230,9 +229,6 @@ impl Providers {
         let mut same_scheme = ids.iter().filter(|id| id.scheme == entry.scheme);
         match provider {
             Provider::Digest => same_scheme.any(|id| id.id == entry.id),
-            Provider::Ip => ip::Pattern::parse(&entry.id).is_some_and(|pattern| {
-                same_scheme.any(|id| ip::parse(&id.id).is_some_and(|ip| pattern.matches(ip)))
-            }),
             Provider::X509 => same_scheme
                 .any(|id| id.id == entry.id || self.x509_super_user.as_deref() == Some(&*id.id)),
             Provider::Sasl => same_scheme.any(|id| {
@@ -240,7 +236,7 @@ impl Providers {
                     || id.id == entry.id
                     || self.let_any_sasl_user_do.as_deref() == Some(&*entry.id)
             }),
-            Provider::Ensemble => false,
+            Provider::Ip | Provider::Ensemble => false,
         }
     }
 
@@ -269,6 +265,23 @@ impl Providers {
         });
         Cow::Owned(masked.collect())
     }
+}
+
+/// Whether an `ip` entry gives one of the permissions. The client's address is parsed once for the whole list.
+fn address_matches(acl: &Acl, perm: i32, ids: &[Id]) -> bool {
+    let entries = acl.iter().filter(|entry| entry.perms & perm != 0);
+    let mut patterns = entries
+        .filter_map(|entry| entry.addresses.as_deref())
+        .peekable();
+    let own = ids.iter().filter(|id| &*id.scheme == scheme::IP);
+    let mut own = own.filter_map(|id| ip::parse(&id.id));
+    patterns.peek().is_some() && own.any(|ip| patterns.clone().any(|pattern| pattern.matches(ip)))
+}
+
+/// The part of an id that is hashed: its end, where a digest has its hash. An id in a list may be as long as a request.
+pub(super) fn hashed(id: &str) -> &[u8] {
+    const HASHED_BYTES_MAX: usize = 64;
+    &id.as_bytes()[id.len().saturating_sub(HASHED_BYTES_MAX)..]
 }
 
 /// Java compares each entry with the earlier ones, and fails if that meets a null. It only checks the first of several

@@ -16,7 +16,7 @@ use nom::{IResult, Parser};
 const GROUPS: usize = 8;
 
 /// An address in a list, and how many of its leading bits are compared.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Pattern {
     address: IpAddr,
     bits: u32,

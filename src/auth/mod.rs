@@ -84,14 +84,22 @@ pub struct AclEntry {
     pub perms: i32,
     pub scheme: Box<str>,
     pub id: Box<str>,
+    /// The id of an `ip` entry, parsed once: a list is checked for each request and each watcher, while others wait.
+    addresses: Option<Box<ip::Pattern>>,
 }
 
 impl AclEntry {
     pub fn new(perms: i32, scheme: impl Into<Box<str>>, id: impl Into<Box<str>>) -> Self {
+        let (scheme, id): (Box<str>, Box<str>) = (scheme.into(), id.into());
+        let addresses = match &*scheme {
+            scheme::IP => ip::Pattern::parse(&id).map(Box::new),
+            _ => None,
+        };
         AclEntry {
             perms,
-            scheme: scheme.into(),
-            id: id.into(),
+            scheme,
+            id,
+            addresses,
         }
     }
 
@@ -107,6 +115,14 @@ impl AclEntry {
 
 /// An ACL list.
 pub type Acl = [AclEntry];
+
+/// The work of one check of a list, in entries. An entry with a long id counts as many.
+pub fn weight(acl: &Acl) -> usize {
+    const ENTRY_BYTES: usize = 128;
+    acl.iter()
+        .map(|entry| 1 + entry.id.len() / ENTRY_BYTES)
+        .sum()
+}
 
 /// The authentication settings. `Default` is Java's default.
 #[derive(Debug, Clone)]

@@ -583,3 +583,29 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_check_does_not_parse_the_addresses_of_a_list() {
+    let providers = default();
+    let mut list = [entry(perm::READ, "ip", "10.0.0.0/8")];
+    list[0].id = "not read again".into();
+    for (address, may) in [("10.1.2.3", true), ("11.1.2.3", false)] {
+        let ids = [id("ip", address)];
+        assert_eq!(providers.check(&list, perm::READ, &ids), may);
+        assert!(!providers.check(&list, perm::WRITE, &ids));
+        let asker = providers.asker(&ids[..]);
+        assert_eq!(providers.check_asker(&list, perm::READ, &asker), may);
+    }
+}
+
+#[test]
+fn long_ids_are_found_by_their_ends_and_compared_whole() {
+    let providers = default();
+    let [own, other] = ["a", "b"].map(|user| format!("{user}:{}", "x".repeat(1000)));
+    assert_eq!(acl::hashed(&own), acl::hashed(&other));
+    let asker = providers.asker(vec![id("digest", &own)]);
+    for (listed, may) in [(own, true), (other, false)] {
+        let list = [entry(perm::READ, "digest", &listed)];
+        assert_eq!(providers.check_asker(&list, perm::READ, &asker), may);
+    }
+}

@@ -11,16 +11,13 @@
 //! ```
 
 use std::ops::Range;
-use std::process::{Command, ExitCode};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use ferrokeeper::pipeline::slip::Slip;
-use ferrokeeper::sim::real::Wrong;
+use ferrokeeper::mistake::Mistake;
+use ferrokeeper::sim::real::seeds::{Search, run_world_if_asked};
 use ferrokeeper::sim::{self, Options};
-use ferrokeeper::zab::mistake::Mistake;
 
 #[derive(Parser)]
 struct Args {
@@ -73,31 +70,35 @@ fn range(text: &str) -> Result<(u64, u64), String> {
     Ok((number(from)?, number(to)?))
 }
 
-/// By the name of a mistake; those of real servers towards their clients have names as well.
-fn wrong(name: &str, is_real: bool) -> Result<Wrong, String> {
-    let mistake = Mistake::ALL.iter().find(|m| format!("{m:?}") == name);
-    let slip = Slip::ALL.iter().find(|s| format!("{s:?}") == name);
-    match (mistake, slip) {
-        (None, None) => Err(format!("{name} is none of {:?}", Mistake::ALL)),
-        (None, Some(_)) if !is_real => Err(format!("{name} is a mistake of real servers: --real")),
-        _ => Ok(Wrong {
-            mistake: mistake.copied(),
-            slip: slip.copied(),
-        }),
+fn named(name: &str, is_real: bool) -> Result<Mistake, String> {
+    match Mistake::named(name) {
+        None => Err(format!("{name} is none of {:?}", Mistake::OF_PROTOCOL)),
+        Some(mistake) if !is_real && Mistake::OF_SERVERS.contains(&mistake) => {
+            Err(format!("{name} is a mistake of real servers: --real"))
+        }
+        Some(mistake) => Ok(mistake),
     }
 }
 
 /// Which seed is the first that notices each mistake, and how.
 fn bite(seeds: Range<u64>, is_real: bool) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
-    let mistakes = Mistake::ALL.iter().map(|mistake| format!("{mistake:?}"));
-    let slips = Slip::ALL.iter().filter(|_| is_real);
-    let slips = slips.map(|slip| format!("{slip:?}"));
+    let mistakes = match is_real {
+        true => Mistake::OF_SERVERS,
+        false => Mistake::OF_PROTOCOL,
+    };
     let (mut passed, mut missed) = (0, 0);
-    for name in mistakes.chain(slips) {
+    for mistake in mistakes {
+        let name = format!("{mistake:?}");
         let caught = match is_real {
-            true => run_all_real(seeds.clone(), Some(&name), false).1,
-            false => notices(seeds.clone(), &name),
+            true => {
+                let search = Search {
+                    mistake: Some(*mistake),
+                    ..Search::default()
+                };
+                search.run(seeds.clone()).failures.into_iter().next()
+            }
+            false => notices(seeds.clone(), *mistake),
         };
         match caught {
             Some((seed, what)) => {
@@ -117,77 +118,47 @@ fn bite(seeds: Range<u64>, is_real: bool) -> ExitCode {
     }
 }
 
-fn notices(mut seeds: Range<u64>, name: &str) -> Option<(u64, String)> {
-    let mistake = Mistake::ALL.iter().find(|m| format!("{m:?}") == name);
+fn notices(mut seeds: Range<u64>, mistake: Mistake) -> Option<(u64, String)> {
     let options = Options {
-        mistake: mistake.copied(),
-        operator: mistake.is_some_and(|mistake| mistake.is_about_members()),
+        mistake: Some(mistake),
+        operator: mistake.is_about_members(),
         ..Options::default()
     };
     seeds.find_map(|seed| Some((seed, sim::run(seed, options).violation?.to_string())))
 }
 
-/// One world in this process.
-fn run_real(seed: u64, trace: bool, wrong: Wrong) -> ! {
-    if trace {
-        sim::real::log_to_stdout();
-    }
-    let outcome = sim::real::run(seed, trace, wrong);
-    println!(
-        "{} transactions, {} epochs, {:.1} s",
-        outcome.committed,
-        outcome.epoch,
-        outcome.simulated_ms as f64 / 1000.0
-    );
-    match outcome.violation {
-        None => sim::real::leave(0),
-        Some(violation) => println!("{violation}"),
-    }
-    sim::real::leave(1)
-}
-
-/// A process for each, as many at a time as there are cores. How many passed, and the first that failed.
-fn run_all_real(
-    seeds: Range<u64>,
-    mistake: Option<&str>,
-    keeps_going: bool,
-) -> (u64, Option<(u64, String)>) {
-    let program = std::env::current_exe().expect("a program has a path");
-    let next = AtomicU64::new(seeds.start);
-    let passed = AtomicU64::new(0);
-    let failed = Mutex::new(None);
-    let first = || failed.lock().expect("nobody panics with it");
-    let work = || {
-        while keeps_going || first().is_none() {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds.end {
-                return;
-            }
-            let run = Command::new(&program)
-                .args(["--real", "--seed", &seed.to_string()])
-                .args(mistake.iter().flat_map(|name| ["--mistake", *name]))
-                .output()
-                .expect("this program runs");
-            if run.status.success() {
-                passed.fetch_add(1, Ordering::Relaxed);
-                continue;
-            }
-            let said = String::from_utf8_lossy(&run.stdout);
-            let errors = String::from_utf8_lossy(&run.stderr);
-            let what = format!("{}: {said}{errors}", run.status);
-            if keeps_going {
-                println!("seed {seed} failed, {what}");
-            }
-            first().get_or_insert((seed, what));
-        }
+fn run_real(seeds: Range<u64>, mistake: Option<Mistake>, args: &Args) -> ExitCode {
+    let search = Search {
+        arguments: &[],
+        mistake,
+        traces: args.trace,
+        keeps_going: args.keep_going,
     };
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| (0..cores).for_each(|_| drop(scope.spawn(work))));
-    let first = first().take();
-    (passed.into_inner(), first)
+    let began = Instant::now();
+    let found = search.run(seeds);
+    let (passed, failed) = (found.passed, found.failures.len());
+    if let Some((seed, what)) = found.failures.first() {
+        println!("seed {seed} failed: {what}");
+        println!(
+            "replay it with: sim --real {}--seed {seed} --trace",
+            args.more()
+        );
+    }
+    println!(
+        "{passed} seeds in {:.1} s, {} with an operator: {}",
+        began.elapsed().as_secs_f64(),
+        found.reconfigured,
+        found.figures
+    );
+    println!("sim: {passed} passed, {failed} failed");
+    match failed {
+        0 if passed > 0 => ExitCode::SUCCESS,
+        _ => ExitCode::FAILURE,
+    }
 }
 
 fn main() -> ExitCode {
+    run_world_if_asked();
     let args = Args::parse();
     let (from, to) = match args.seed {
         Some(seed) => (seed, seed + 1),
@@ -196,44 +167,23 @@ fn main() -> ExitCode {
     if args.mistake.as_deref() == Some("all") {
         return bite(from..to, args.real);
     }
-    let wrong = match args.mistake.as_ref().map(|name| wrong(name, args.real)) {
-        None => Wrong::default(),
-        Some(Ok(wrong)) => wrong,
-        Some(Err(why)) => {
+    let mistake = args.mistake.as_ref().map(|name| named(name, args.real));
+    let mistake = match mistake.transpose() {
+        Ok(mistake) => mistake,
+        Err(why) => {
             eprintln!("{why}");
             return ExitCode::FAILURE;
         }
     };
-    let began = Instant::now();
-    match args.seed {
-        Some(seed) if args.real => run_real(seed, args.trace, wrong),
-        None if args.real => {
-            let (passed, failed) = run_all_real(from..to, args.mistake.as_deref(), args.keep_going);
-            if let Some((seed, what)) = &failed {
-                println!("seed {seed} failed, {what}");
-                println!(
-                    "replay it with: sim --real {}--seed {seed} --trace",
-                    args.more()
-                );
-            }
-            let took = began.elapsed().as_secs_f64();
-            println!("{passed} seeds of real servers passed in {took:.1} s");
-            println!(
-                "sim: {passed} passed, {} failed",
-                u64::from(failed.is_some())
-            );
-            return match failed {
-                None if passed > 0 => ExitCode::SUCCESS,
-                _ => ExitCode::FAILURE,
-            };
-        }
-        _ => {}
+    if args.real {
+        return run_real(from..to, mistake, &args);
     }
+    let began = Instant::now();
     let options = Options {
         servers: args.servers,
         operator: args.operator,
         trace: args.trace,
-        mistake: wrong.mistake,
+        mistake,
     };
     // A panic is a failure like others; its place is of use with a trace.
     if !args.trace && args.seed.is_none() {

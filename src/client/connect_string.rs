@@ -1,31 +1,54 @@
-//! `host:port,host:port/chroot`. Answers to `ConnectStringParser`.
+//! `host:port,host:port/chroot` or `dns-srv://name/chroot`. Answers to `ConnectStringParser`.
 
-use super::path;
+use super::{path, srv};
 
 const PORT: u16 = 2181;
+const DNS_SRV: &str = "dns-srv://";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectString {
     pub servers: Vec<(String, u16)>,
+    /// The name in DNS whose SRV records gave the servers.
+    pub service: Option<String>,
     /// All paths of this client are below this one. `None` for the root.
     pub chroot: Option<String>,
 }
 
 impl ConnectString {
+    /// With `dns-srv://` it waits for DNS.
     pub fn parse(text: &str) -> Result<ConnectString, String> {
+        Self::parse_with(text, srv::look_up)
+    }
+
+    fn parse_with(
+        text: &str,
+        look_up: impl Fn(&str) -> Result<Vec<(String, u16)>, String>,
+    ) -> Result<ConnectString, String> {
+        let of_service = text.trim().strip_prefix(DNS_SRV);
+        let text = of_service.unwrap_or(text);
         let (servers, chroot) = match text.find('/') {
             Some(at) => (&text[..at], &text[at..]),
             None => (text, "/"),
         };
         path::validate(chroot)?;
-        let servers = servers.split(',').map(str::trim);
-        let servers = servers.filter(|server| !server.is_empty()).map(server);
-        let servers = servers.collect::<Result<Vec<_>, _>>()?;
+        let service = of_service.map(|_| servers.to_owned());
+        let servers = match &service {
+            Some(name) if name.is_empty() || name.contains([',', ':']) => {
+                return Err(format!("{DNS_SRV} takes one name, without a port"));
+            }
+            Some(name) => look_up(name)?,
+            None => {
+                let servers = servers.split(',').map(str::trim);
+                let servers = servers.filter(|server| !server.is_empty()).map(server);
+                servers.collect::<Result<_, _>>()?
+            }
+        };
         if servers.is_empty() {
             return Err("the connect string names no server".to_owned());
         }
         Ok(ConnectString {
             servers,
+            service,
             chroot: (chroot.len() > 1).then(|| chroot.to_owned()),
         })
     }
@@ -54,6 +77,24 @@ fn server(text: &str) -> Result<(String, u16), String> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn dns_names_the_servers() {
+        let parse =
+            |text| ConnectString::parse_with(text, |name| Ok(vec![(format!("a.{name}"), 7)]));
+        let parsed = parse("dns-srv://zk.test/app").unwrap();
+        assert_eq!(parsed.servers, [("a.zk.test".to_owned(), 7)]);
+        assert_eq!(parsed.service.as_deref(), Some("zk.test"));
+        assert_eq!(parsed.chroot.as_deref(), Some("/app"));
+        for text in [
+            "dns-srv://",
+            "dns-srv:///x",
+            "dns-srv://a,b",
+            "dns-srv://a:1",
+        ] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn forms() {

@@ -9,6 +9,7 @@ mod connection;
 pub mod path;
 pub mod sasl;
 mod session;
+mod srv;
 pub mod tls;
 mod trees;
 mod watches;

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connection::{Connection, Greeting, Identity};
-use super::{CLOSE_LIMIT, Event, Options, Request, Shared, State, Trouble, sasl, word};
+use super::{CLOSE_LIMIT, Event, Options, Request, Shared, State, Trouble, sasl, srv, word};
 use crate::proto::client::{AuthPacket, ReplyHeader, RequestHeader, SetWatches, WatcherEvent};
 use crate::proto::{ErrorCode, KeeperState, OpCode};
 
@@ -146,6 +146,18 @@ impl Session {
         }
     }
 
+    /// Asks DNS again for the servers of `dns-srv://`. Without an answer the known ones stay.
+    async fn look_up_again(&mut self) {
+        let Some(name) = self.options.servers.service.clone() else {
+            return;
+        };
+        let asked = tokio::task::spawn_blocking(move || srv::look_up(&name));
+        if let Ok(Ok(servers)) = asked.await {
+            self.next %= servers.len();
+            self.options.servers.servers = servers;
+        }
+    }
+
     /// Tries each server once. `None` if none accepted the session.
     async fn connect(&mut self) -> Option<(Connection, Greeting)> {
         let count = self.options.servers.servers.len();
@@ -167,6 +179,7 @@ impl Session {
             let why = format!("{host}:{port}: {why}");
             self.troubled(why, is_reached.then_some(server));
         }
+        self.look_up_again().await;
         None
     }
 

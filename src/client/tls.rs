@@ -35,7 +35,10 @@ impl ClientTls {
         if !is("client.secure", false) {
             return Ok(None);
         }
-        let key_store = store("ssl.keyStore", properties)?;
+        let key_store = match store("ssl.client.keyStore", properties)? {
+            None => store("ssl.keyStore", properties)?,
+            for_clients => for_clients,
+        };
         let trust_store = store("ssl.trustStore", properties)?.ok_or(
             "client.secure is set, but not zookeeper.ssl.trustStore.location: whose certificates count?",
         )?;

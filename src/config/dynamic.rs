@@ -1,5 +1,6 @@
 //! The files that a reconfiguration writes beside zoo.cfg: the active members, the proposed members, and zoo.cfg itself
-//! with a reference to the file of the active members.
+//! with a reference to the file of the active members. Where zoo.cfg cannot be replaced, the first two are below
+//! dataDir, and the newest file of active members counts without a reference.
 //!
 //! Functions without I/O make their content; [`DynamicFiles`] replaces the files. Answers to
 //! `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig` and `backupOldConfig`.
@@ -30,60 +31,105 @@ pub fn seen_text(members: &Membership) -> String {
 }
 
 /// zoo.cfg without the settings that are now in the dynamic file. Comments are lost, as in the original.
-/// `has_own_client`: this server's line contains the client address, so zoo.cfg must not have another one.
-pub fn static_text(entries: &[Entry], dynamic_file: &str, has_own_client: bool) -> String {
-    let is_moved = |key: &str| {
-        let members = [
-            "server.",
-            "group",
-            "weight",
-            "dynamicConfigFile",
-            "peerType",
-        ];
-        members.iter().any(|prefix| key.starts_with(prefix))
-            || (has_own_client && key.starts_with("clientPort"))
-    };
-    let kept = entries.iter().filter(|entry| !is_moved(&entry.key));
+/// `own`: lines of this server. zoo.cfg must not have an address for clients that one of them has.
+pub fn static_text(entries: &[Entry], dynamic_file: &str, own: &[ServerLine]) -> String {
+    let kept = entries.iter().filter(|entry| !is_moved(&entry.key, own));
     let kept = kept.map(|entry| (entry.key.as_str(), entry.value.as_str()));
     properties::write(kept.chain([("dynamicConfigFile", dynamic_file)]))
+}
+
+/// Whether this setting of zoo.cfg does not count beside a dynamic file that this server wrote.
+pub(super) fn is_moved(key: &str, own: &[ServerLine]) -> bool {
+    let members = [
+        "server.",
+        "group",
+        "weight",
+        "dynamicConfigFile",
+        "peerType",
+    ];
+    members.iter().any(|prefix| key.starts_with(prefix))
+        || own.iter().any(|own| {
+            (own.client.is_some() && key.starts_with("clientPort"))
+                || (own.secure_client.is_some() && key.starts_with("secureClientPort"))
+        })
+}
+
+/// The version in a file name: `zoo.cfg.dynamic.100000000` -> 0x100000000. Other names have version 0.
+pub(super) fn version_of(file_name: &str) -> i64 {
+    let suffix = file_name.rsplit_once('.').map(|(_, suffix)| suffix);
+    suffix
+        .and_then(|suffix| i64::from_str_radix(suffix, 16).ok())
+        .unwrap_or(0)
+}
+
+/// Where the files of members are if zoo.cfg cannot be replaced. Their names begin with this path.
+pub(super) fn in_data_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join("members")
+}
+
+/// The newest file of active members below `data_dir`, and its version.
+pub fn kept_in(data_dir: &Path) -> Option<(PathBuf, i64)> {
+    all_kept_in(data_dir).max_by_key(|(_, version)| *version)
+}
+
+/// The same with those of earlier members.
+pub(super) fn all_kept_in(data_dir: &Path) -> impl Iterator<Item = (PathBuf, i64)> {
+    let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
+    entries.filter_map(|entry| {
+        let name = entry.file_name();
+        let version = name.to_str()?.strip_prefix("members.dynamic.")?;
+        Some((entry.path(), i64::from_str_radix(version, 16).ok()?))
+    })
 }
 
 /// The files of a configuration: where it is read from, and where the next one is written.
 #[derive(Clone, Debug)]
 pub struct DynamicFiles {
-    /// zoo.cfg
-    static_file: PathBuf,
+    /// zoo.cfg, or what stands for it below dataDir. The names of the other files begin with it.
+    base: PathBuf,
+    /// Whether `base` is zoo.cfg, which has to name the file of the active members.
+    is_static_file: bool,
     id: ServerId,
 }
 
 impl DynamicFiles {
     pub fn new(static_file: impl Into<PathBuf>, id: ServerId) -> Self {
         DynamicFiles {
-            static_file: static_file.into(),
+            base: static_file.into(),
+            is_static_file: true,
+            id,
+        }
+    }
+
+    /// For a zoo.cfg that cannot be replaced.
+    pub fn in_data_dir(data_dir: &Path, id: ServerId) -> Self {
+        DynamicFiles {
+            base: in_data_dir(data_dir),
+            is_static_file: false,
             id,
         }
     }
 
     pub fn committed_file(&self, version: i64) -> PathBuf {
-        beside(&self.static_file, &format!(".dynamic.{version:x}"))
+        beside(&self.base, &format!(".dynamic.{version:x}"))
     }
 
     pub fn seen_file(&self) -> PathBuf {
-        seen_file(&self.static_file)
+        seen_file(&self.base)
     }
 
     /// Keeps a copy of zoo.cfg as the operator wrote it. To be called at the start of a server that may reconfigure and
     /// has no dynamic file yet.
     pub fn back_up(&self) -> io::Result<()> {
-        let text = fs::read(&self.static_file)?;
-        small::replace(&beside(&self.static_file, ".bak"), &text)
+        let text = fs::read(&self.base)?;
+        small::replace_as(&beside(&self.base, ".bak"), &text, &self.base)
     }
 
-    /// Checks that files can be created beside zoo.cfg.
-    pub fn try_directory(&self) -> io::Result<()> {
-        let probe = beside(&self.static_file, ".dynamic.tmp");
-        fs::write(&probe, "")?;
-        fs::remove_file(&probe)
+    /// Replaces zoo.cfg by the same text. That fails in a directory that cannot be written, and for a single file that
+    /// is mounted into a container.
+    pub fn try_to_replace(&self) -> io::Result<()> {
+        let text = fs::read(&self.base)?;
+        small::replace_as(&self.base, &text, &self.base)
     }
 
     /// Stores proposed members. They may have been committed when the server starts again.
@@ -94,37 +140,51 @@ impl DynamicFiles {
     /// Stores this server's own line. The server needs it at a start with members that do not list it: then it is to be
     /// added later, or was removed, and follows without a vote.
     pub fn write_own(&self, own: &ServerLine) -> io::Result<()> {
-        small::replace(&own_file(&self.static_file), own.to_string().as_bytes())
+        small::replace(&own_file(&self.base), own.to_string().as_bytes())
     }
 
     /// Stores the active members. The file of the proposed members is deleted if it is not newer; `seen_version` is the
-    /// version of the newest proposal.
-    pub fn write_committed(&self, members: &Membership, seen_version: i64) -> io::Result<()> {
+    /// version of the newest proposal. `earlier` is this server's line until now.
+    pub fn write_committed(
+        &self,
+        members: &Membership,
+        seen_version: i64,
+        earlier: Option<ServerLine>,
+    ) -> io::Result<()> {
         let file = self.committed_file(members.version);
         small::replace(&file, committed_text(members).as_bytes())?;
-        let own = members.servers.get(&self.id);
-        let has_own_client = own.is_some_and(|own| own.client.is_some());
-        let before = fs::read(&self.static_file)?;
-        let entries = properties::parse(&before).map_err(|error| {
-            let at = format!("{}:{}: {error}", self.static_file.display(), error.line);
-            io::Error::new(io::ErrorKind::InvalidData, at)
-        })?;
-        let pointer = fs::canonicalize(&file)?.display().to_string();
-        let text = static_text(&entries, &pointer, has_own_client);
-        small::replace(&self.static_file, text.as_bytes())?;
+        if self.is_static_file {
+            self.refer_to(&file, members, earlier)?;
+        }
         if seen_version <= members.version {
             self.forget_seen()?;
         }
         Ok(())
     }
 
+    /// Replaces zoo.cfg by one that names `file`.
+    fn refer_to(
+        &self,
+        file: &Path,
+        members: &Membership,
+        earlier: Option<ServerLine>,
+    ) -> io::Result<()> {
+        let own = members.servers.get(&self.id);
+        // A port that leaves the line stays closed.
+        let earlier = earlier.filter(|_| own.is_some_and(ServerLine::has_client_ports));
+        let own: Vec<ServerLine> = own.cloned().into_iter().chain(earlier).collect();
+        let before = fs::read(&self.base)?;
+        let entries = properties::parse(&before).map_err(|error| {
+            let at = format!("{}:{}: {error}", self.base.display(), error.line);
+            io::Error::new(io::ErrorKind::InvalidData, at)
+        })?;
+        let pointer = fs::canonicalize(file)?.display().to_string();
+        let text = static_text(&entries, &pointer, &own);
+        small::replace_as(&self.base, text.as_bytes(), &self.base)
+    }
+
     fn forget_seen(&self) -> io::Result<()> {
-        let seen = self.seen_file();
-        match fs::remove_file(&seen) {
-            Ok(()) => small::sync_parent(&seen),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(error),
-        }
+        small::remove(&self.seen_file())
     }
 }
 
@@ -180,10 +240,19 @@ mod tests {
         let before = "# mine\ndataDir=/d\nserver.1=a:1:2\ngroup.1=1\nweight.1=1\npeerType=participant\n\
                       dynamicConfigFile=/old\nclientPort=2181\nclientPortAddress=h\nsecureClientPort=7\nx = c\\\\d";
         let kept = "dataDir=/d\nsecureClientPort=7\nx=c\\\\d\ndynamicConfigFile=/new\n";
-        assert_eq!(static_text(&entries(before), "/new", true), kept);
+        let with = |ports: &str| {
+            let members: Membership = format!("server.1=a:1:2{ports}").parse().unwrap();
+            static_text(
+                &entries(before),
+                "/new",
+                &Vec::from_iter(members.servers.into_values()),
+            )
+        };
+        assert_eq!(with(";2181"), kept);
         let kept = "dataDir=/d\nclientPort=2181\nclientPortAddress=h\nsecureClientPort=7\nx=c\\\\d\n\
                     dynamicConfigFile=/new\n";
-        assert_eq!(static_text(&entries(before), "/new", false), kept);
+        assert_eq!(with(""), kept);
+        assert_eq!(with(";;7"), kept.replace("secureClientPort=7\n", ""));
     }
 
     const STATIC: &str =
@@ -202,15 +271,15 @@ mod tests {
     }
 
     fn sources(files: &DynamicFiles) -> crate::config::Sources {
-        crate::config::load::read(&files.static_file).unwrap()
+        crate::config::load::read(&files.base).unwrap()
     }
 
     #[test]
     fn what_is_written_is_read_at_the_next_start() {
         let (_dir, files) = directory();
         files.back_up().unwrap();
-        let backup = fs::read_to_string(beside(&files.static_file, ".bak")).unwrap();
-        assert_eq!(backup, fs::read_to_string(&files.static_file).unwrap());
+        let backup = fs::read_to_string(beside(&files.base, ".bak")).unwrap();
+        assert_eq!(backup, fs::read_to_string(&files.base).unwrap());
 
         files.write_seen(&members(0x2_0000_0005)).unwrap();
         assert_eq!(
@@ -223,19 +292,19 @@ mod tests {
             version: 0x1_0000_0000,
             .."server.1=a:1:2;a:2181".parse().unwrap()
         };
-        files.write_committed(&alone, 0x2_0000_0005).unwrap();
+        files.write_committed(&alone, 0x2_0000_0005, None).unwrap();
         let name = sources(&files).dynamic.unwrap().name;
         assert!(name.ends_with("/zoo.cfg.dynamic.100000000"), "{name}");
         assert!(Path::new(&name).is_absolute());
-        let (config, _) = Config::load(&files.static_file, &SystemProperties::default()).unwrap();
+        let (config, _) = Config::load(&files.base, &SystemProperties::default()).unwrap();
         assert_eq!(config.membership, alone);
         assert_eq!(config.last_seen, Some(members(0x2_0000_0005)));
 
         files
-            .write_committed(&members(0x2_0000_0005), 0x2_0000_0005)
+            .write_committed(&members(0x2_0000_0005), 0x2_0000_0005, None)
             .unwrap();
         assert_eq!(sources(&files).next, None);
-        let text = fs::read_to_string(&files.static_file).unwrap();
+        let text = fs::read_to_string(&files.base).unwrap();
         assert_eq!(text.matches("dynamicConfigFile").count(), 1, "{text}");
         assert!(!text.contains("clientPort"), "{text}");
         assert!(text.contains("reconfigEnabled=true\n"), "{text}");
@@ -248,8 +317,8 @@ mod tests {
             version: 7,
             .."server.2=b:1:2\nserver.3=c:1:2".parse().unwrap()
         };
-        files.write_committed(&others, 7).unwrap();
-        let load = || Config::load(&files.static_file, &SystemProperties::default());
+        files.write_committed(&others, 7, None).unwrap();
+        let load = || Config::load(&files.base, &SystemProperties::default());
         let error = load().unwrap_err().to_string();
         assert!(error.contains("My id 1 not in the peer list"), "{error}");
 
@@ -268,17 +337,82 @@ mod tests {
             version: 8,
             .."server.2=b:1:2".parse().unwrap()
         };
-        files.write_committed(&other, 8).unwrap();
+        files.write_committed(&other, 8, None).unwrap();
         let (config, _) = load().unwrap();
         assert!(config.is_distributed(), "it follows, and is not alone");
+    }
+
+    /// zoo.cfg may have the passwords of key stores.
+    #[test]
+    fn who_may_not_read_zoo_cfg_does_not_read_it_later() {
+        use std::os::unix::fs::PermissionsExt;
+        let (_dir, files) = directory();
+        let backup = beside(&files.base, ".bak");
+        let mode = |file: &Path| fs::metadata(file).unwrap().permissions().mode() & 0o777;
+        for expected in [0o600, 0o640] {
+            let permissions = fs::Permissions::from_mode(expected);
+            fs::set_permissions(&files.base, permissions).unwrap();
+            files.back_up().unwrap();
+            files.write_committed(&members(7), 7, None).unwrap();
+            assert_eq!([mode(&files.base), mode(&backup)], [expected; 2]);
+        }
+    }
+
+    /// A reconfiguration of a server whose zoo.cfg stays as it is.
+    #[test]
+    fn members_below_the_data_directory_count_instead_of_older_ones_in_zoo_cfg() {
+        let (dir, zoo_cfg) = directory();
+        let load = || Config::load(&zoo_cfg.base, &SystemProperties::default());
+        let before = fs::read_to_string(&zoo_cfg.base).unwrap();
+        let data = dir.path().join("data");
+        let files = DynamicFiles::in_data_dir(&data, ServerId(1));
+        files.write_seen(&members(0x1_0000_0005)).unwrap();
+        let (config, _) = load().unwrap();
+        assert_eq!((config.membership.version, config.last_seen), (0, None));
+
+        for (version, client) in [(0x1_0000_000f, "a:2182"), (0x1_0000_0010, "a:2183")] {
+            let line = format!("server.1=a:1:2;{client}\nserver.2=b:1:2");
+            let members = Membership {
+                version,
+                ..line.parse().unwrap()
+            };
+            files.write_committed(&members, version, None).unwrap();
+            files.write_seen(&self::members(version + 1)).unwrap();
+            let (config, notices) = load().unwrap();
+            assert_eq!(config.membership, members);
+            assert_eq!(config.last_seen, Some(self::members(version + 1)));
+            assert_eq!(config.client_address.unwrap().to_string(), client);
+            let notices: Vec<_> = notices.iter().map(ToString::to_string).collect();
+            let file = format!("members.dynamic.{version:x}");
+            assert!(notices.join("\n").contains(&file), "{notices:?}");
+        }
+        assert_eq!(fs::read_to_string(&zoo_cfg.base).unwrap(), before);
+
+        // This server is removed, and finds its own address.
+        let own = "server.1=a:1:2;a:2183".parse::<Membership>().unwrap();
+        files.write_own(&own.servers[&ServerId(1)]).unwrap();
+        let others = Membership {
+            version: 0x1_0000_0020,
+            .."server.2=b:1:2\nserver.3=c:1:2".parse().unwrap()
+        };
+        files
+            .write_committed(&others, others.version, None)
+            .unwrap();
+        assert_eq!(load().unwrap().0.membership, others);
+
+        zoo_cfg
+            .write_committed(&members(0x1_0000_0021), 0, None)
+            .unwrap();
+        let newer = load().unwrap().0.membership.version;
+        assert_eq!(newer, 0x1_0000_0021, "zoo.cfg names newer ones");
     }
 
     #[test]
     fn a_proposal_that_was_overtaken_is_forgotten() {
         let (_dir, files) = directory();
         files.write_seen(&members(5)).unwrap();
-        files.write_committed(&members(6), 5).unwrap();
+        files.write_committed(&members(6), 5, None).unwrap();
         assert!(!files.seen_file().exists());
-        files.write_committed(&members(7), 7).unwrap();
+        files.write_committed(&members(7), 7, None).unwrap();
     }
 }

@@ -22,6 +22,10 @@ pub struct SourceFile {
 pub struct Sources {
     pub zoo_cfg: SourceFile,
     pub dynamic: Option<SourceFile>,
+    /// `dynamic` is not named in zoo.cfg, which could not be replaced. The members that zoo.cfg has are older.
+    pub is_kept_apart: bool,
+    /// In that case, the other dynamic files: the one that zoo.cfg names, and those below dataDir.
+    pub earlier: Vec<SourceFile>,
     /// The members that were proposed last, `<zoo.cfg>.dynamic.next`. Only used together with a dynamic file.
     pub next: Option<SourceFile>,
     /// This server's own line, `<zoo.cfg>.dynamic.own`. Only used if the dynamic file does not list this server.
@@ -65,19 +69,38 @@ fn read_or(
         }?,
         None => None,
     };
+    let data_dir = last("dataDir").map(Path::new);
+    let named = dynamic_file.as_ref();
+    let named = named.map_or(0, |file| dynamic::version_of(&file.name));
+    let kept = data_dir
+        .and_then(dynamic::kept_in)
+        .filter(|(_, version)| *version >= named);
+    let is_kept_apart = kept.is_some();
+    let mut earlier = Vec::new();
+    let (dynamic_file, base) = match (kept, data_dir) {
+        (Some((file, _)), Some(dir)) => {
+            let others = dynamic::all_kept_in(dir).filter(|(other, _)| *other != file);
+            earlier.extend(dynamic_file);
+            earlier.extend(others.filter_map(|(other, _)| read_file(&other).ok()));
+            (Some(read_file(&file)?), dynamic::in_data_dir(dir))
+        }
+        _ => (dynamic_file, path.to_owned()),
+    };
     let beside_dynamic = |file: PathBuf| match dynamic_file.is_some() && file.is_file() {
         true => read_file(&file).map(Some),
         false => Ok(None),
     };
-    let next = beside_dynamic(dynamic::seen_file(path))?;
-    let own = beside_dynamic(dynamic::own_file(path))?;
-    let my_id = match last("dataDir").map(|dir| Path::new(dir).join("myid")) {
+    let next = beside_dynamic(dynamic::seen_file(&base))?;
+    let own = beside_dynamic(dynamic::own_file(&base))?;
+    let my_id = match data_dir.map(|dir| dir.join("myid")) {
         Some(my_id) if my_id.is_file() => Some(read_file(&my_id)?),
         _ => None,
     };
     Ok(Sources {
         zoo_cfg,
         dynamic: dynamic_file,
+        is_kept_apart,
+        earlier,
         next,
         own,
         my_id,

@@ -348,12 +348,17 @@ pub struct Admin {
     pub trusts_forwarded_for: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Metrics {
     pub provider: MetricsProvider,
     pub address: ListenAddress,
+    /// `None` without `metricsProvider.httpsPort`.
+    pub tls: Option<Tls>,
+    pub takes_plaintext: bool,
     /// `metricsProvider.exportJvmInfo`
     pub tells_of_process: bool,
+    /// `metricsProvider.totalSuffix`
+    pub has_totals: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,8 +8,12 @@ use super::Secret;
 #[derive(Debug, Clone)]
 pub struct Tls {
     pub key_store: TlsStore,
-    /// `None` only if no certificate is requested from the other side.
+    /// `None` only if no certificate of the other side is checked against it.
     pub trust_store: Option<TlsStore>,
+    /// Replaces `key_store` for connections that this server opens.
+    pub client_key_store: Option<TlsStore>,
+    /// Replaces `trust_store` for connections that this server accepts.
+    pub server_trust_store: Option<TlsStore>,
     pub protocols: TlsProtocols,
     /// Names from [`CIPHER_SUITES`], the best first; empty: all.
     pub cipher_suites: Vec<String>,
@@ -29,6 +33,15 @@ pub struct Tls {
     pub resumes: bool,
     /// Changed stores are loaded without a restart.
     pub reload: bool,
+}
+
+impl Tls {
+    pub fn stores(&self) -> impl Iterator<Item = &TlsStore> {
+        std::iter::once(&self.key_store)
+            .chain(&self.trust_store)
+            .chain(&self.client_key_store)
+            .chain(&self.server_trust_store)
+    }
 }
 
 /// A file with keys or certificates.
@@ -67,6 +80,8 @@ pub enum ClientAuth {
 #[derive(Debug, Clone)]
 pub struct ClientTls {
     pub tls: Tls,
+    /// No port uses TLS until a reconfiguration adds one, so the server starts even if the stores cannot be used.
+    pub is_spare: bool,
     /// `client.portUnification`: the plaintext port also accepts TLS.
     pub unified: bool,
     /// The most handshakes at a time; further connections are closed. `None`: no limit.

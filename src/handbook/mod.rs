@@ -7,6 +7,7 @@ macro_rules! links {
         "[containers]: crate::handbook::containers\n\
          [migration]: crate::handbook::migration\n\
          [monitoring]: crate::handbook::monitoring\n\
+         [operations]: crate::handbook::operations\n\
          [tools]: crate::handbook::tools\n\n"
     };
 }

@@ -114,11 +114,11 @@ impl Acceptor {
         match self
             .replays
             .lock()
-            .show(request.authenticator.bytes, now, until)
+            .show(&ticket.client, request.authenticator.bytes, now, until)
         {
             Shown::First => {}
             Shown::Again => return Err(Refusal::Replayed(ticket.client.to_string())),
-            Shown::CannotTell => return Err(Refusal::TooManyProofs),
+            Shown::CannotTell => return Err(Refusal::TooManyProofs(ticket.client.to_string())),
         }
         let wants_reply = request.wants_reply || flags & MUTUAL != 0;
         Ok(established(ticket, proof, wants_reply, fresh))

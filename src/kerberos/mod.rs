@@ -76,9 +76,9 @@ pub enum Refusal {
     #[error("this proof of {0} was shown before")]
     Replayed(String),
     #[error(
-        "too many clients authenticated within the last minutes to tell whether this proof was shown before"
+        "{0} authenticated too often within the last minutes to tell whether this proof was shown before"
     )]
-    TooManyProofs,
+    TooManyProofs(String),
     #[error("a token of the context is out of its order")]
     OutOfOrder,
 }

@@ -1,14 +1,17 @@
 //! Remembers the proofs that clients have sent: each is accepted only once, as long as its time is valid.
 //!
 //! The size is limited. Only proofs that are otherwise valid are stored, so strangers cannot fill it. When it is full,
-//! no client is accepted until the oldest proofs expire. It is lost when the server ends, as on the JVM.
+//! it forgets the proofs of the principals that have most, and accepts only newer proofs from those. The proofs are lost
+//! when the server ends, as on the JVM.
 
 use std::collections::HashMap;
 
 use sha2::{Digest, Sha256};
 
-/// About 14 MiB. Proofs stay for twice the allowed clock skew, so this is enough for 400 logins in each second.
-const PROOFS_MAX: usize = 1 << 18;
+use super::principal::Principal;
+
+/// About 28 MiB. Proofs stay for twice the allowed clock skew, so it holds 800 logins for each second.
+const PROOFS_MAX: usize = 1 << 19;
 /// How often expired proofs are removed.
 const SWEEP_SECONDS: i64 = 60;
 
@@ -17,9 +20,19 @@ type Mark = [u8; 16];
 
 #[derive(Debug, Default)]
 pub(super) struct Replays {
-    /// Each proof with the time until which it would be valid (seconds since 1970).
-    shown: HashMap<Mark, i64>,
+    shown: HashMap<Principal, Proofs>,
+    /// The proofs of all principals.
+    count: usize,
     swept: i64,
+}
+
+/// The proofs of one principal.
+#[derive(Debug, Default)]
+struct Proofs {
+    /// Each proof with the time until which it would be valid (seconds since 1970).
+    marks: HashMap<Mark, i64>,
+    /// The latest such time of the proofs that were forgotten to make room.
+    forgotten: Option<i64>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -30,27 +43,60 @@ pub(super) enum Shown {
 }
 
 impl Replays {
-    pub(super) fn show(&mut self, proof: &[u8], now: i64, until: i64) -> Shown {
-        self.show_below(PROOFS_MAX, proof, now, until)
+    pub(super) fn show(&mut self, client: &Principal, proof: &[u8], now: i64, until: i64) -> Shown {
+        self.show_below(PROOFS_MAX, client, proof, now, until)
     }
 
-    fn show_below(&mut self, proofs_max: usize, proof: &[u8], now: i64, until: i64) -> Shown {
+    fn show_below(
+        &mut self,
+        proofs_max: usize,
+        client: &Principal,
+        proof: &[u8],
+        now: i64,
+        until: i64,
+    ) -> Shown {
         let hash = Sha256::digest(proof);
         let mut mark = Mark::default();
         mark.copy_from_slice(&hash[..size_of::<Mark>()]);
-        if self.shown.get(&mark).is_some_and(|until| *until >= now) {
-            return Shown::Again;
-        }
         // Also sweeps after the clock was set back.
         if (now - self.swept).abs() >= SWEEP_SECONDS {
-            self.swept = now;
-            self.shown.retain(|_, until| *until >= now);
+            self.sweep(now);
         }
-        if self.shown.len() >= proofs_max {
+        if self.shown.len() >= proofs_max && !self.shown.contains_key(client) {
             return Shown::CannotTell;
         }
-        self.shown.insert(mark, until);
+        let own = self.shown.entry(client.clone()).or_default();
+        if own.marks.get(&mark).is_some_and(|until| *until >= now) {
+            return Shown::Again;
+        }
+        if Some(until) <= own.forgotten {
+            return Shown::CannotTell;
+        }
+        self.count += usize::from(own.marks.insert(mark, until).is_none());
+        if self.count >= proofs_max {
+            self.make_room();
+        }
         Shown::First
+    }
+
+    fn make_room(&mut self) {
+        let most = self.shown.values().map(|own| own.marks.len()).max();
+        for own in self.shown.values_mut() {
+            if Some(2 * own.marks.len()) > most {
+                self.count -= own.marks.len();
+                own.forgotten = std::mem::take(&mut own.marks).into_values().max();
+            }
+        }
+    }
+
+    fn sweep(&mut self, now: i64) {
+        self.swept = now;
+        self.shown.retain(|_, own| {
+            own.marks.retain(|_, until| *until >= now);
+            own.marks.shrink_to_fit();
+            !own.marks.is_empty() || own.forgotten >= Some(now)
+        });
+        self.count = self.shown.values().map(|own| own.marks.len()).sum();
     }
 }
 
@@ -58,27 +104,63 @@ impl Replays {
 mod tests {
     use super::*;
 
+    fn user(name: &str) -> Principal {
+        Principal::new(vec![name.to_owned()], "R".to_owned())
+    }
+
     #[test]
     fn a_proof_counts_once() {
         let mut replays = Replays::default();
-        assert_eq!(replays.show(b"a", 1000, 1300), Shown::First);
-        assert_eq!(replays.show(b"b", 1000, 1300), Shown::First);
-        assert_eq!(replays.show(b"a", 1300, 1600), Shown::Again);
+        assert_eq!(replays.show(&user("a"), b"a", 1000, 1300), Shown::First);
+        assert_eq!(replays.show(&user("a"), b"b", 1000, 1300), Shown::First);
+        assert_eq!(replays.show(&user("a"), b"a", 1300, 1600), Shown::Again);
         // The proof has expired by then, and its own time makes it invalid.
-        assert_eq!(replays.show(b"a", 1301, 1600), Shown::First);
+        assert_eq!(replays.show(&user("a"), b"a", 1301, 1600), Shown::First);
     }
 
     #[test]
     fn it_is_bounded_and_empties_itself() {
         let mut replays = Replays::default();
-        let show =
-            |replays: &mut Replays, proof: u8, now| replays.show_below(3, &[proof], now, now + 300);
+        let show = |replays: &mut Replays, proof: u8, now| {
+            replays.show_below(3, &user("a"), &[proof], now, now + 300)
+        };
         for proof in 0..3 {
             assert_eq!(show(&mut replays, proof, 1000), Shown::First);
         }
         assert_eq!(show(&mut replays, 3, 1000), Shown::CannotTell);
-        assert_eq!(show(&mut replays, 0, 1000), Shown::Again);
+        assert_eq!(show(&mut replays, 0, 1000), Shown::CannotTell);
         assert_eq!(show(&mut replays, 3, 1000 + 301), Shown::First);
-        assert_eq!(replays.shown.len(), 1);
+        assert_eq!(replays.count, 1);
+    }
+
+    #[test]
+    fn one_principal_does_not_lock_out_the_others() {
+        let mut replays = Replays::default();
+        let mut show = |name, proof: u8| replays.show_below(100, &user(name), &[proof], 0, 300);
+        for proof in 0..100 {
+            show("mallory", proof);
+        }
+        assert_eq!(show("mallory", 100), Shown::CannotTell);
+        assert_eq!(show("alice", 101), Shown::First);
+    }
+
+    #[test]
+    fn many_principals_lock_out_nobody_and_replay_nothing() {
+        let mut replays = Replays::default();
+        let mut show =
+            |name: &str, proof: u8, now| replays.show_below(100, &user(name), &[proof], now, 300);
+        assert_eq!(show("alice", 0, 0), Shown::First);
+        let flood =
+            || (0..30).flat_map(|name| (0..100).map(move |proof| (name.to_string(), proof)));
+        for (name, proof) in flood() {
+            show(&name, proof, 0);
+        }
+        assert_eq!(show("alice", 1, 0), Shown::First);
+        assert_eq!(show("bob", 0, 0), Shown::First);
+        for (name, proof) in flood() {
+            assert_ne!(show(&name, proof, 300), Shown::First);
+        }
+        assert!(replays.count < 100);
+        assert_eq!(replays.show(&user("0"), b"new", 300, 301), Shown::First);
     }
 }

@@ -40,13 +40,6 @@ pub fn replace(text: &str, limits: Limits) -> Result<Membership, ChangeError> {
         read.map_err(of_line)?;
     }
     next.check().map_err(of_line)?;
-    if next
-        .servers
-        .values()
-        .any(|line| line.secure_client.is_some())
-    {
-        return Err(secure_part());
-    }
     let weights = next.effective_weights();
     let mut grouped = next.groups.values().flatten();
     if let Some(id) = grouped.find(|id| !weights.contains_key(id)) {
@@ -101,9 +94,8 @@ fn joiner(text: &str, limits: Limits) -> Result<ServerLine, ChangeError> {
     let id = number(key.rsplit('.').next().unwrap_or(key))?;
     let line = server_line::parse(id, value, limits.multiple_addresses).map_err(of_server)?;
     match (&line.client, &line.secure_client) {
-        (_, Some(_)) => Err(secure_part()),
         (None, None) => Err(BadArguments(format!("server.{id} has no client port"))),
-        (Some(_), None) => Ok(line),
+        _ => Ok(line),
     }
 }
 
@@ -126,11 +118,6 @@ fn parts(text: &str, separator: char) -> impl Iterator<Item = &str> {
 fn number(text: &str) -> Result<ServerId, ChangeError> {
     let unreadable = |_| Unreadable(format!("For input string: \"{text}\""));
     text.parse().map(ServerId).map_err(unreadable)
-}
-
-/// Only the next release understands a secure address. A server that does not would leave the ensemble.
-fn secure_part() -> ChangeError {
-    BadArguments("a secure client address cannot stand in a server line".to_owned())
 }
 
 fn of_line(error: MembershipError) -> ChangeError {
@@ -185,7 +172,7 @@ fn addresses(line: &ServerLine) -> Vec<String> {
             ]
         },
     );
-    let of_client = line.client.iter();
+    let of_client = line.client.iter().chain(&line.secure_client);
     let of_client = of_client.filter_map(|client| Some((client.host.as_deref()?, client.port)));
     let all = of_peers.chain(of_client);
     let compared = all.filter(|(host, _)| !is_special(host));
@@ -287,8 +274,8 @@ mod tests {
             "server.4=d:x:2;3",
             "server.4=d:1:2:voter;3",
             "server.4=d:1:2|e:1:2;3",
-            "server.4=d:1:2;3;4",
-            "server.4=d:1:2;;4",
+            "server.4=d:1:2;3;x",
+            "server.4=d:1:2;;",
             "server.4=d:1:2;x",
             "server.4=d:1:99999999999;3",
         ] {
@@ -317,6 +304,14 @@ mod tests {
             .parse()
             .unwrap();
         assert_eq!(code(adjust(&grouped, None, None, USUAL)), -8);
+    }
+
+    #[test]
+    fn a_secure_address_counts_as_one_for_clients() {
+        let code = |joining| code(adjust(&three(), Some(joining), None, USUAL));
+        assert_eq!(code("server.4=d:1:2;3;4"), 0);
+        assert_eq!(code("server.4=d:1:2;;4"), 0);
+        assert_eq!(code("server.4=d:1:2;;a:1"), -8);
     }
 
     #[test]
@@ -357,7 +352,7 @@ mod tests {
             ("server.1=a:1:2,server.2=b:1:2,x=y", -8, -8),
             ("server.1=a:1:2,server.two=b:1:2", -5, -5),
             ("server.1=a:1:2,server.2=b:1", -8, -8),
-            ("server.1=a:1:2,server.2=b:1:2;3;4", -8, -8),
+            ("server.1=a:1:2,server.2=b:1:2;3;4", 0, 0),
             ("server.1=a:1:2,server.2=b:1:70000", -5, -5),
             ("server.1=a:1:2,server.2=b:1:2,version=z", -5, -5),
             ("server.1=a:1:2,server.2=b:1:2,group.1=1:2", 0, 0),

@@ -34,6 +34,12 @@ pub struct Membership {
 }
 
 impl Membership {
+    /// Whether a line has a secure port for clients. ZooKeeper before 3.10 cannot read such members.
+    pub fn has_secure_ports(&self) -> bool {
+        let mut lines = self.servers.values();
+        lines.any(|line| line.secure_client.is_some())
+    }
+
     pub fn voters(&self) -> impl Iterator<Item = &ServerLine> {
         self.servers
             .values()

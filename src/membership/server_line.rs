@@ -88,6 +88,10 @@ impl PeerAddress {
 }
 
 impl ServerLine {
+    pub fn has_client_ports(&self) -> bool {
+        self.client.is_some() || self.secure_client.is_some()
+    }
+
     /// Whether the addresses for servers, the address for clients and the role are the same. With several addresses,
     /// those of the quorum and those of the election are each compared as a set.
     pub fn is_same_member(&self, other: &ServerLine) -> bool {

@@ -10,20 +10,25 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use tokio::task::JoinHandle;
 use tokio::time::Sleep;
 
 use super::socket::Socket;
 use super::{Heard, Held, Words};
 use crate::auth::Id;
+use crate::mistake::{Mistake, makes};
 use crate::pipeline::Pipeline;
 use crate::pipeline::serving::admission::{Place, RequestThrottle, Waited};
 use crate::pipeline::serving::client::{Client, Next, Phase};
+use crate::pipeline::serving::line::{AwaitedTurn, InLine, Turn};
 use crate::pipeline::serving::outbox::Outbox;
 
 /// The most that one read takes from a socket.
 const READ_BYTES: usize = 64 << 10;
 /// A connection with this many unhandled bytes is not read any more.
 const UNREAD_BYTES_MAX: usize = 64 << 10;
+/// After handling this many bytes of requests from one client, the thread serves its other connections first.
+const TURN_BYTES: usize = 128 << 10;
 
 thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into_boxed_slice());
@@ -40,10 +45,21 @@ struct Connection {
     wanted: usize,
     /// The frames in `unread` wait until fewer requests are in process.
     stall: Option<Stall>,
+    /// The first frame in `unread` is a long write in the line.
+    line: Option<Box<Standing>>,
+    /// The answer to a word that another thread makes.
+    asked: Option<JoinHandle<Option<(String, Held)>>>,
     /// The place of a long answer, held until that is sent.
     long_answer: Held,
-    /// Its last requests took long, so the other connections of this thread come next.
+    /// Bytes of its requests that were handled since the other connections of this thread had their turn.
+    handled: usize,
+    /// The last requests of this client were many or took long. The thread serves its other connections first.
     had_its_turn: bool,
+}
+
+enum Standing {
+    Waits(AwaitedTurn),
+    First(#[expect(dead_code)] Turn),
 }
 
 /// The wait of a connection for a place among the requests in process.
@@ -105,7 +121,10 @@ pub fn serve(
         unread: Vec::new(),
         wanted: 0,
         stall: None,
+        line: None,
+        asked: None,
         long_answer: None,
+        handled: 0,
         had_its_turn: false,
     };
     async move {
@@ -124,6 +143,14 @@ pub fn serve(
 impl Connection {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
+            if let Some(asked) = &mut self.asked {
+                let answer = ready!(Pin::new(asked).poll(cx));
+                self.asked = None;
+                let Ok(Some(answer)) = answer else {
+                    return Poll::Ready(());
+                };
+                self.answer_word(answer);
+            }
             self.client.flush();
             match self.client.next(cx.waker(), !self.unread.is_empty()) {
                 Next::Close => return Poll::Ready(()),
@@ -141,8 +168,14 @@ impl Connection {
                     self.wait(cx);
                     return Poll::Pending;
                 }
+                Next::SendOn => {
+                    self.wait(cx);
+                    super::loops::wake_after_others(cx);
+                    return Poll::Pending;
+                }
                 Next::AwaitEnd => {
                     self.long_answer = None;
+                    self.leave_line();
                     return self.drain(cx);
                 }
                 Next::Read => {}
@@ -155,8 +188,14 @@ impl Connection {
                 self.wait(cx);
                 return Poll::Pending;
             }
-            if self.stall.is_some() {
+            if self.stall.is_some() || self.line.is_some() {
                 self.listen(cx);
+            }
+            if let Some(standing) = self.line.as_deref_mut()
+                && let Standing::Waits(turn) = standing
+            {
+                *standing = Standing::First(ready!(turn.as_mut().poll(cx)));
+                self.client.set_in_line(InLine::HasTurn);
             }
             if let Some(stall) = &mut self.stall {
                 ready!(stall.poll(&self.socket, cx));
@@ -208,7 +247,14 @@ impl Connection {
             // Gives up its turn, so that others get the next free place while this connection cannot use it.
             stall.turn = None;
         }
+        self.leave_line();
         self.listen(cx);
+    }
+
+    fn leave_line(&mut self) {
+        if self.line.take().is_some() {
+            self.client.set_in_line(InLine::No);
+        }
     }
 
     /// Reads ahead, because the pings of a client that waits for answers have to be noticed. It also counts a request's
@@ -216,7 +262,7 @@ impl Connection {
     fn listen(&mut self, cx: &mut Context<'_>) {
         let before = self.unread.len();
         SCRATCH.with_borrow_mut(|scratch| {
-            while self.unread.len() < UNREAD_BYTES_MAX {
+            while self.unread.len() < UNREAD_BYTES_MAX && !makes(Mistake::SlowReaderUnheard) {
                 let Poll::Ready(Ok(n @ 1..)) = self.socket.poll_read(cx, scratch) else {
                     break;
                 };
@@ -235,7 +281,7 @@ impl Connection {
     fn note_unread(&self) {
         self.pipeline
             .connections
-            .keeps_unread(&self.client, self.unread.len());
+            .keeps_unread(&self.client, &self.unread);
     }
 
     fn handle(&mut self, input: &[u8]) {
@@ -250,10 +296,21 @@ impl Connection {
                 Heard::Word => {
                     self.pipeline.stats.received(1);
                     self.client.stats.received.fetch_add(1, Ordering::Relaxed);
-                    let (text, held) = self.words.answer(input, self.client.remote);
-                    self.pipeline.stats.sent(1);
-                    self.long_answer = held;
-                    return self.client.finish_with(text.into_bytes());
+                    let (words, remote) = (self.words.clone(), self.client.remote);
+                    let permits = words.permits(input);
+                    if permits.is_some() || words.takes_long(input) {
+                        let word = input.to_vec();
+                        let answer = move || words.answer(&word, remote);
+                        self.asked = Some(tokio::spawn(async move {
+                            let _permit = match permits {
+                                Some(permits) => permits.acquire_owned().await.ok(),
+                                None => None,
+                            };
+                            tokio::task::spawn_blocking(answer).await.ok()
+                        }));
+                        return;
+                    }
+                    return self.answer_word(words.answer(input, remote));
                 }
             }
         }
@@ -261,7 +318,20 @@ impl Connection {
         let received = self.pipeline.receive(&self.client, input, waited);
         self.unread.extend_from_slice(&input[received.consumed..]);
         self.wanted = received.wanted;
-        self.had_its_turn = received.took_long;
+        self.handled += received.consumed;
+        self.had_its_turn = received.took_long || self.handled >= TURN_BYTES;
+        if self.had_its_turn {
+            self.handled = 0;
+        }
+        // A write keeps its turn while it waits for the throttle.
+        if !received.stalled || received.consumed > 0 {
+            self.leave_line();
+        }
+        if received.needs_turn {
+            let turn = self.pipeline.clone().join_line();
+            self.line = Some(Box::new(Standing::Waits(turn)));
+            self.client.set_in_line(InLine::Waits);
+        }
         if !received.stalled {
             self.stall = None;
         } else if let Some(stall) = &mut self.stall {
@@ -270,6 +340,12 @@ impl Connection {
             self.stall = Some(Stall::new(throttle, self.unread.len()));
         }
         self.note_unread();
+    }
+
+    fn answer_word(&mut self, (text, held): (String, Held)) {
+        self.pipeline.stats.sent(1);
+        self.long_answer = held;
+        self.client.finish_with(text.into_bytes());
     }
 
     /// Ready when the other side has closed. Anything that it still sends is ignored.
@@ -290,19 +366,35 @@ mod tests {
 
     use super::*;
     use crate::pipeline::tests::{Rig, connect, get, ping, request};
-    use crate::proto::client::SetDataRequest;
+    use crate::proto::client::{ExistsRequest, SetDataRequest};
     use crate::proto::{Buffer, OpCode, Text};
 
-    struct NoWords;
+    /// Words that are answered with the thread that does so.
+    struct ThreadWords;
 
-    impl Words for NoWords {
-        fn hear(&self, _: &[u8]) -> Heard {
-            Heard::NoWord
+    impl Words for ThreadWords {
+        fn hear(&self, first: &[u8]) -> Heard {
+            match first {
+                b"here" | b"long" | b"much" => Heard::Word,
+                _ => Heard::NoWord,
+            }
+        }
+
+        fn takes_long(&self, first: &[u8]) -> bool {
+            first == b"long"
+        }
+
+        fn permits(&self, first: &[u8]) -> Option<Arc<tokio::sync::Semaphore>> {
+            (first == b"much").then(|| Arc::new(tokio::sync::Semaphore::new(1)))
         }
 
         fn answer(&self, _: &[u8], _: SocketAddr) -> (String, Held) {
-            unreachable!("nothing is a word")
+            (this_thread(), None)
         }
+    }
+
+    fn this_thread() -> String {
+        format!("{:?}", std::thread::current().id())
     }
 
     /// The other side of a connection that is served, with small socket buffers in between.
@@ -316,7 +408,7 @@ mod tests {
         let pipeline = rig.pipeline.clone();
         let serve = async move {
             let socket = Socket::new(raw).unwrap();
-            let words = Arc::new(NoWords);
+            let words = Arc::new(ThreadWords);
             serve(socket, remote, Vec::new(), Arc::default(), pipeline, words).await;
         };
         (other, serve)
@@ -354,6 +446,50 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn who_always_has_more_to_ask_lets_others_have_their_turn() {
+        let rig = Rig::new();
+        let (mut other, client, serving) = established(&rig).await;
+        // Long requests with short answers, which this client does not read.
+        let long = ExistsRequest {
+            path: Text::from(format!("/{}", "x".repeat(4000))),
+            watch: false,
+        };
+        let long = request(1, OpCode::EXISTS, &long);
+        let (length, requests) = (long.len(), 1000);
+        let asking = std::thread::spawn(move || {
+            other.write_all(&long.repeat(requests)).unwrap();
+            other
+        });
+        let handled = || client.stats.received.load(Ordering::Relaxed) as usize;
+        let first = handled();
+        while handled() < first + requests {
+            let before = handled();
+            tokio::task::yield_now().await;
+            let at_once = (handled() - before) * length;
+            assert!(at_once < 2 * TURN_BYTES, "{at_once} bytes at once");
+        }
+        asking.join().unwrap();
+        serving.abort();
+    }
+
+    #[tokio::test]
+    async fn a_word_that_takes_long_does_not_keep_the_thread() {
+        for (word, is_answered_here) in [(b"here", true), (b"long", false), (b"much", false)] {
+            let (mut other, serve) = served(&Rig::new());
+            other.write_all(word).unwrap();
+            let reader = tokio::task::spawn_blocking(move || {
+                let mut answer = String::new();
+                other.read_to_string(&mut answer).unwrap();
+                answer
+            });
+            serve.await;
+            let answer = reader.await.unwrap();
+            assert!(answer.starts_with("ThreadId"), "{answer}");
+            assert_eq!(answer == this_thread(), is_answered_here);
+        }
+    }
+
+    #[tokio::test]
     async fn a_client_is_heard_while_its_request_comes() {
         let rig = Rig::new();
         let (mut other, client, serving) = established(&rig).await;
@@ -384,5 +520,43 @@ mod tests {
         });
         reader.await.unwrap();
         serving.abort();
+    }
+
+    #[tokio::test]
+    async fn long_writes_wait_for_room_and_short_ones_pass_them() {
+        let write = |bytes| {
+            let record = SetDataRequest {
+                path: Text::from("/"),
+                data: Buffer::from(vec![7; bytes]),
+                version: -1,
+            };
+            request(1, OpCode::SET_DATA, &record)
+        };
+        let rig = Rig::new();
+        let flooding = rig.connected();
+        let mut writers = Vec::new();
+        for _ in 0..3 {
+            writers.push(established(&rig).await);
+        }
+        let (mut short, ..) = established(&rig).await;
+        while !rig.pipeline.is_busy() {
+            rig.send(&flooding, &write(1_000_000));
+        }
+        let before = rig.pipeline.outstanding();
+        for (other, client, _) in &mut writers {
+            other.write_all(&write(17_000)).unwrap();
+            // This keeps its session alive.
+            until(|| client.is_kept_waiting()).await;
+            assert_eq!(rig.pipeline.outstanding(), before);
+        }
+        short.write_all(&write(100)).unwrap();
+        until(|| rig.pipeline.outstanding() > before).await;
+        // The first in the line leaves.
+        writers[0].1.kill();
+        assert_eq!(rig.disk(), before + 1);
+        let late = rig.pipeline.receive(&flooding.client, &write(17_000), None);
+        assert!(late.needs_turn, "it overtakes the line");
+        until(|| rig.pipeline.outstanding() == 2).await;
+        assert!(!writers[2].1.is_kept_waiting());
     }
 }

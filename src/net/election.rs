@@ -125,7 +125,7 @@ impl ElectionNet {
         let configs = Configs {
             committed: config.committed.clone(),
             last_seen: config.last_seen.clone(),
-            own_addresses: address::told(&own, config.multiple_addresses).await,
+            own_addresses: address::told(&own, config.multiple_addresses),
             listens: own,
         };
         let (ring, inbox) = inbox::new();
@@ -170,7 +170,11 @@ impl ElectionNet {
         configs.committed = committed.clone();
         configs.last_seen = last_seen.cloned();
         // A server that is not listed any more keeps its port: others may still ask it, and it may be listed again.
-        let now = configs.own(id).filter(|now| *now != configs.listens);
+        let has_moved = |now: &Vec<PeerAddress>| {
+            let before = configs.listens.iter().map(PeerAddress::election);
+            !before.eq(now.iter().map(PeerAddress::election))
+        };
+        let now = configs.own(id).filter(has_moved);
         if let Some(now) = now {
             configs.listens.clone_from(&now);
             drop(configs);
@@ -228,6 +232,10 @@ impl Shared {
 impl Configs {
     fn own(&self, id: ServerId) -> Option<Vec<PeerAddress>> {
         address::own(&self.committed, self.last_seen.as_ref(), id)
+    }
+
+    fn addresses(&self, id: ServerId) -> Vec<String> {
+        address::of(&self.committed, self.last_seen.as_ref(), id)
     }
 
     fn is_listed(&self, id: ServerId) -> bool {

@@ -1,22 +1,23 @@
 //! Accepts connections within their limits.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use socket2::{Domain, Protocol, Socket as Raw, TcpKeepalive, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use tokio::net::{TcpListener, ToSocketAddrs};
 
 use super::loops::Loops;
 use super::security::Security;
 use super::socket::{Socket, watch};
 use super::{Words, client, descriptors};
+use crate::hashing::RandomState;
 use crate::logging::Trouble;
 use crate::pipeline::Pipeline;
 
@@ -35,6 +36,8 @@ pub struct ListenSettings {
 /// The default for connections that may wait to be accepted: Linux allows as many by default. Java's default is 50. A
 /// client that finds no room tries again after a second, and when another server has stopped, thousands come at once.
 pub const BACKLOG: u32 = 4096;
+/// After accepting this many connections, the thread serves its other ones first.
+const ACCEPTED_AT_ONCE: usize = 32;
 /// Pause after a failed accept, when file descriptors or memory are missing.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
@@ -112,6 +115,27 @@ pub fn bind(settings: &ListenSettings) -> io::Result<Raw> {
     Ok(socket)
 }
 
+/// Opens an election port or a quorum port. As in Java, a wildcard stands for all addresses of IPv4 and of IPv6.
+pub(super) async fn for_members(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
+    let found = tokio::net::lookup_host(address).await?.next();
+    let mut address = found.ok_or(io::ErrorKind::NotFound)?;
+    if address.ip().is_unspecified() && has_ipv6() {
+        address.set_ip(Ipv6Addr::UNSPECIFIED.into());
+    }
+    let listener = bind(&ListenSettings {
+        address,
+        backlog: BACKLOG,
+        per_ip_max: 0,
+        total_max: 0,
+        keepalive: false,
+    })?;
+    TcpListener::from_std(listener.into())
+}
+
+pub(super) fn has_ipv6() -> bool {
+    std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
+}
+
 /// Accepts connections until the runtime ends.
 pub async fn run(
     listener: Raw,
@@ -127,7 +151,13 @@ pub async fn run(
         Err(e) => return tracing::error!("cannot accept on {}: {e}", settings.address),
     };
     let mut trouble = Trouble::default();
+    let mut accepted_at_once = 0;
     loop {
+        if accepted_at_once == ACCEPTED_AT_ONCE {
+            accepted_at_once = 0;
+            tokio::task::yield_now().await;
+        }
+        accepted_at_once += 1;
         let (socket, remote) = match accept(&listener).await {
             Ok(accepted) => accepted,
             Err(e) => {
@@ -198,7 +228,11 @@ async fn accept(listener: &AsyncFd<Arc<Raw>>) -> io::Result<(Raw, SocketAddr)> {
 mod tests {
     use std::net::{Ipv4Addr, TcpStream};
 
+    use tokio::runtime::Handle;
+
     use super::*;
+    use crate::net::{Heard, Held};
+    use crate::pipeline::tests::Rig;
 
     /// More than Java's 50, and fewer than any kernel's limit.
     #[test]
@@ -216,5 +250,55 @@ mod tests {
         let rush: io::Result<Vec<_>> = (0..120).map(|_| TcpStream::connect(address)).collect();
         assert_eq!(rush?.len(), 120);
         Ok(())
+    }
+
+    struct NoWords;
+
+    impl Words for NoWords {
+        fn hear(&self, _: &[u8]) -> Heard {
+            Heard::NoWord
+        }
+
+        fn takes_long(&self, _: &[u8]) -> bool {
+            false
+        }
+
+        fn answer(&self, _: &[u8], _: SocketAddr) -> (String, Held) {
+            unreachable!("nothing is a word")
+        }
+    }
+
+    #[tokio::test]
+    async fn clients_are_served_while_others_rush_in() -> io::Result<()> {
+        const RUSH: usize = 4 * ACCEPTED_AT_ONCE;
+        let settings = ListenSettings {
+            address: (Ipv4Addr::LOCALHOST, 0).into(),
+            backlog: BACKLOG,
+            per_ip_max: 0,
+            total_max: 0,
+            keepalive: false,
+        };
+        let listener = bind(&settings)?;
+        let address = listener.local_addr()?.as_socket();
+        let address = address.expect("it is one of the loopback interface");
+        let rush: io::Result<Vec<_>> = (0..RUSH).map(|_| TcpStream::connect(address)).collect();
+        let counts = Arc::<Counts>::default();
+        let accepting = tokio::spawn(run(
+            listener,
+            settings,
+            counts.clone(),
+            Loops::inside(&Handle::current()),
+            Rig::new().pipeline,
+            Arc::new(NoWords),
+            Security::Plain,
+        ));
+        let accepted = || counts.total.load(Ordering::Relaxed);
+        while accepted() < RUSH {
+            let before = accepted();
+            tokio::task::yield_now().await;
+            assert!(accepted() - before <= ACCEPTED_AT_ONCE);
+        }
+        accepting.abort();
+        rush.map(drop)
     }
 }

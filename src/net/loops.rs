@@ -65,7 +65,7 @@ impl Loops {
     }
 
     /// Has no threads of its own. The connections are served by this runtime.
-    #[cfg(feature = "sim")]
+    #[cfg(test)]
     pub fn inside(runtime: &Handle) -> Arc<Loops> {
         let outbox = Arc::<Outbox>::default();
         runtime.spawn(empty(outbox.clone()));

@@ -16,6 +16,10 @@ mod rest;
 pub mod security;
 mod socket;
 
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
 /// Whether the first bytes of a connection are a four-letter word.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Heard {
@@ -32,6 +36,15 @@ pub type Held = Option<Box<dyn Send>>;
 /// Answers to four-letter words.
 pub trait Words: Send + Sync {
     fn hear(&self, first: &[u8]) -> Heard;
+
+    /// Whether the answer to this word may take long. Then it is asked for on another thread.
+    fn takes_long(&self, first: &[u8]) -> bool;
+
+    /// For a word that is never refused, but is too much work for a thread that serves clients: it is asked for on another
+    /// thread, with one of these permits.
+    fn permits(&self, _first: &[u8]) -> Option<Arc<Semaphore>> {
+        None
+    }
 
     /// The text to send before closing, and what to hold until it is sent. `first` was a word.
     fn answer(&self, first: &[u8], asker: std::net::SocketAddr) -> (String, Held);

@@ -189,6 +189,10 @@ impl AsyncRead for PeerStream {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                     ready!(self.0.tcp.poll_read_ready(cx))?
                 }
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {
+                    super::loops::wake_after_others(cx);
+                    return Poll::Pending;
+                }
                 done => return Poll::Ready(done),
             }
         }

@@ -9,10 +9,12 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use crate::hashing::RandomState;
+use crate::mistake::{Mistake, makes};
 
 pub struct Places {
     max: usize,
@@ -53,6 +55,9 @@ impl Places {
     pub fn enter(self: &Arc<Self>, source: IpAddr) -> Option<Place> {
         let mut taken = self.taken.lock();
         if taken.by_number.len() >= self.max {
+            if makes(Mistake::SilenceKeepsPlaces) {
+                return None;
+            }
             let number = taken.least_deserving()?;
             let entry = taken.by_number.remove(&number)?;
             entry.wanted.notify_one();

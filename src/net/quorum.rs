@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 use super::peer_stream::{PeerSecurity, PeerStream};
@@ -27,17 +27,19 @@ use crate::ids::{LinkId, ServerId};
 use crate::logging::Trouble;
 use crate::proto::quorum::{PacketKind, QuorumPacket};
 
-/// Bytes that may wait for a slow learner. With more, it is disconnected and has to sync anew.
+/// Bytes that may wait for a slow learner, beside [`Link::allow`]. With more, it is disconnected and has to sync anew.
 const UNSENT_BYTES_MAX: usize = 256 << 20;
 const READ_BYTES: usize = 64 << 10;
+/// After reading this many bytes from a link, the thread serves its other connections first.
+const TURN_BYTES: usize = 64 << 10;
 /// After this many bytes of clients' requests, other packets get their turn.
 const ASKED_BYTES: usize = 64 << 10;
 /// How much unsent data the kernel may hold, for the same reason.
 const NOT_SENT_BYTES: u32 = 256 << 10;
+/// A link that is not read looks for room this often.
+const ROOM_PAUSE: Duration = Duration::from_millis(5);
 /// How often the arrival of parts of a packet is reported.
 const PART_PAUSE: Duration = Duration::from_millis(250);
-/// Connections that may wait to be accepted.
-const BACKLOG: u32 = 128;
 /// Connections on the quorum port that have sent something: more than any ensemble has learners. One more replaces a
 /// learner that is not served yet.
 const LEARNERS_MAX: usize = 1024;
@@ -62,6 +64,10 @@ pub trait Events: Send + Sync + 'static {
     fn part(&self, link: &Arc<Link>);
     /// More of the stream that follows a SNAP packet. Takes what it can use. Returns `true` at the end of the stream.
     fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> Result<bool, String>;
+    /// While this is false, the link is not read.
+    fn has_room(&self) -> bool {
+        true
+    }
     /// The last event of the link. `closing` is how long closing it took.
     fn down(&self, link: &Arc<Link>, closing: Duration);
 }
@@ -97,6 +103,8 @@ struct Queue {
     items: VecDeque<Item>,
     /// Clients' requests. They are sent when nothing else waits.
     asked: VecDeque<Packets>,
+    /// How many entries have left `asked`.
+    asked_before: i64,
     /// Bytes of all packets in both queues.
     bytes: usize,
     /// The link's task is writing, so no other thread may.
@@ -119,6 +127,7 @@ impl Queue {
     fn next(&mut self) -> Option<&mut Item> {
         if self.items.is_empty() {
             let asked = self.asked.pop_front().map(Item::Packets);
+            self.asked_before += i64::from(asked.is_some());
             self.items.extend(asked);
         }
         self.items.front_mut()
@@ -142,6 +151,7 @@ pub struct Link {
     more: Notify,
     close: Notify,
     waits: OnceLock<Box<dyn Waits>>,
+    allowed: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
     /// The server at the other end, once it is known.
     server: OnceLock<ServerId>,
     /// The place of a learner that connected to this server.
@@ -182,6 +192,11 @@ impl Link {
         let _ = self.waits.set(waits);
     }
 
+    /// So many more bytes may wait, because they have a bound elsewhere. `bytes` must take no lock. To be called once.
+    pub fn allow(&self, bytes: impl Fn() -> usize + Send + Sync + 'static) {
+        let _ = self.allowed.set(Box::new(bytes));
+    }
+
     /// Queues a packet. [`Link::flush`] sends it.
     pub fn send(&self, packet: &QuorumPacket) {
         self.put(|out| packet.encode(out));
@@ -219,8 +234,20 @@ impl Link {
         self.check_unsent(&mut queue);
     }
 
+    pub fn unsent_bytes(&self) -> usize {
+        self.queue.lock().bytes
+    }
+
+    /// The positions of the last request whose turn has come, and of the last one that was queued. Both only grow.
+    pub fn asked_positions(&self) -> (i64, i64) {
+        let queue = self.queue.lock();
+        let before = queue.asked_before;
+        (before, before + queue.asked.len() as i64)
+    }
+
     fn check_unsent(&self, queue: &mut Queue) {
-        if queue.bytes > UNSENT_BYTES_MAX {
+        let allowed = || self.allowed.get().map_or(0, |bytes| bytes());
+        if queue.bytes > UNSENT_BYTES_MAX && queue.bytes - UNSENT_BYTES_MAX > allowed() {
             tracing::warn!(
                 "closing the connection to {self}: {} bytes wait for it",
                 queue.bytes
@@ -425,6 +452,7 @@ impl Links {
             more: Notify::new(),
             close: Notify::new(),
             waits: OnceLock::new(),
+            allowed: OnceLock::new(),
             server: OnceLock::new(),
             place,
             is_served: AtomicBool::new(false),
@@ -483,6 +511,7 @@ async fn read(
     // Until the packet after that stream, the receiver of packets does not check the time. So it is checked here.
     let mut limit = None;
     let mut told = Instant::now();
+    let mut handled = 0;
     loop {
         let mut is_part = !buffer.is_empty();
         loop {
@@ -508,6 +537,13 @@ async fn read(
             told = Instant::now();
             events.part(link);
         }
+        if handled >= TURN_BYTES {
+            handled = 0;
+            tokio::task::yield_now().await;
+            while !events.has_room() {
+                tokio::time::sleep(ROOM_PAUSE).await;
+            }
+        }
         buffer.reserve(READ_BYTES);
         let more = input.read_buf(&mut buffer);
         let more = match limit {
@@ -516,7 +552,7 @@ async fn read(
         };
         match more {
             Ok(0) => return Err(End::Left("it closed the connection".to_owned())),
-            Ok(_) => {}
+            Ok(read) => handled += read,
             Err(e) => return Err(End::Left(e.to_string())),
         }
     }
@@ -542,20 +578,8 @@ fn decode_up_to_snapshot(
 
 /// Listens at that address of this machine, or at all addresses.
 pub async fn listen(host: &str, port: u16, on_all: bool) -> io::Result<TcpListener> {
-    let named = tokio::net::lookup_host((host, port)).await?.next();
-    let named = named.ok_or_else(|| io::Error::from(io::ErrorKind::AddrNotAvailable))?;
-    let address = match named {
-        SocketAddr::V4(_) if on_all => (Ipv4Addr::UNSPECIFIED, port).into(),
-        SocketAddr::V6(_) if on_all => (Ipv6Addr::UNSPECIFIED, port).into(),
-        one => one,
-    };
-    let socket = match address {
-        SocketAddr::V4(_) => TcpSocket::new_v4(),
-        SocketAddr::V6(_) => TcpSocket::new_v6(),
-    }?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
+    let host = if on_all { "0.0.0.0" } else { host };
+    super::listener::for_members((host, port)).await
 }
 
 /// Limits the connections of all listeners together.
@@ -590,7 +614,8 @@ pub async fn accept(
     let mut trouble = Trouble::default();
     loop {
         match listener.accept().await {
-            Ok((stream, remote)) => {
+            Ok((stream, mut remote)) => {
+                remote.set_ip(remote.ip().to_canonical());
                 if let Some(place) = room.silent.enter(remote.ip()) {
                     begin(stream, remote, place);
                 }

@@ -67,7 +67,10 @@ async fn first_to_answer<A: ToSocketAddrs + Clone>(
         .iter()
         .enumerate()
         .map(|(place, address)| async move {
-            tokio::time::sleep(head_start * place as u32).await;
+            // Even a sleep of no time waits for the timer, and on a busy machine the head start may be over by then.
+            if place > 0 {
+                tokio::time::sleep(head_start * place as u32).await;
+            }
             let tcp = TcpStream::connect(address.clone()).await.ok()?;
             Some((place, tcp))
         });
@@ -156,9 +159,13 @@ pub(super) mod tests {
         (listener, address)
     }
 
-    /// An address where nothing listens any more.
-    async fn refuses() -> SocketAddr {
-        answers().await.1
+    /// An address that refuses connections until the test listens there. It stays bound as long as the process runs, so
+    /// the kernel gives its port to no other test.
+    pub(in crate::net) fn reserved() -> SocketAddr {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        Box::leak(Box::new(socket)).local_addr().unwrap()
     }
 
     /// The order in which addresses are tried, and the results.
@@ -178,7 +185,7 @@ pub(super) mod tests {
     #[tokio::test]
     async fn the_first_one_that_answers_comes_first() {
         let (_listening, good) = answers().await;
-        let (silent, refused) = (silent().await, refuses().await);
+        let (silent, refused) = (silent().await, reserved());
         let short = Duration::from_millis(50);
         let addresses = [silent.address, refused, good];
         // The check has no time limit. That it ends shows that the silent address was not waited for.
@@ -194,7 +201,8 @@ pub(super) mod tests {
         let (_one, first) = answers().await;
         let (other, second) = answers().await;
         let addresses = [first, second];
-        let mut tries = Tries::begin(&addresses, Some(LONG), LONG).await;
+        let busy = async { std::thread::sleep(2 * HEAD_START) };
+        let (mut tries, ()) = tokio::join!(Tries::begin(&addresses, Some(LONG), LONG), busy);
         let (address, connected) = tries.next().await.unwrap();
         assert_eq!((*address, connected.is_ok()), (first, true));
         // The other addresses saw no connection.
@@ -205,7 +213,7 @@ pub(super) mod tests {
     #[tokio::test]
     async fn without_an_answer_in_time_or_without_a_check_they_are_tried_one_by_one() {
         let (_listening, good) = answers().await;
-        let (silent, refused) = (silent().await, refuses().await);
+        let (silent, refused) = (silent().await, reserved());
         let short = Duration::from_millis(50);
         let one_by_one = [(silent.address, false), (good, true)];
         let addresses = [silent.address, good];

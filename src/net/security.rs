@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use rustls::pki_types::UnixTime;
+
 use super::places::Places;
 use super::socket::Socket;
 use crate::auth::Id;
@@ -150,6 +152,10 @@ impl ClientSecurity {
             // The client was not asked for a certificate, or needs none.
             return Ok((socket, Vec::new()));
         };
+        if let Some(session) = socket.tls() {
+            let checked = current.check_resumed(session, UnixTime::now());
+            checked.map_err(Refused::Untrusted)?;
+        }
         if self.context.checks_peers() {
             let (context, shown) = (self.context.clone(), chain.clone());
             let check = move || context.check_peer(&shown, remote.ip(), None, &current);

@@ -139,6 +139,10 @@ impl Socket {
         Ok(self)
     }
 
+    pub fn tls(&self) -> Option<&Session> {
+        self.tls.as_deref()
+    }
+
     /// The other side's certificates, if it sent any.
     pub fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
         self.tls.as_ref()?.peer_certificates()
@@ -192,6 +196,10 @@ impl Socket {
             }
             match read {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {
+                    super::loops::wake_after_others(cx);
+                    return Poll::Pending;
+                }
                 done => return Poll::Ready(done),
             }
         }

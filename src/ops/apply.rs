@@ -4,6 +4,7 @@ use super::applying::{Applied, Apply, Observer};
 use super::{
     close_session, create, create_session, delete, multi, quota, reconfig, set_acl, set_data,
 };
+use crate::hooks;
 use crate::ids::SessionId;
 use crate::proto::OpCode;
 use crate::proto::txn::{ErrorTxn, TxnDigest, TxnHeader};
@@ -17,6 +18,7 @@ pub fn apply<'a>(
 ) -> Result<(TxnHeader, Applied<'a>), jute::Error> {
     let mut body = bytes;
     let header: TxnHeader = jute::read(&mut body)?;
+    hooks::applies(tree.applied_zxid(), bytes);
     let mut cx = Apply {
         tree,
         observer,

@@ -2,9 +2,10 @@
 
 use super::quota;
 use crate::ids::SessionId;
+use crate::mistake::{Mistake, makes};
 use crate::proto::{ErrorCode, OpCode, Stat};
 use crate::tree::acl::AclList;
-use crate::tree::{NodeId, Tree, path};
+use crate::tree::{Kind, NodeId, Tree, path};
 use jute::{Buffer, Text};
 
 /// A change of a node, for its watchers. The ACL lists tell who may know of it.
@@ -32,6 +33,9 @@ pub trait Observer {
     /// False if there are no watches. Then changes need not be reported.
     fn is_watching(&self) -> bool;
     fn changed(&mut self, zxid: i64, change: Change<'_>);
+    /// These two are called with or without watches.
+    fn ttl_node_created(&mut self) {}
+    fn ttl_node_deleted(&mut self) {}
 }
 
 /// For replaying a log: nothing is watched.
@@ -107,7 +111,9 @@ impl<O: Observer> Apply<'_, O> {
     /// transactions created. Those transactions create the children again.
     pub(super) fn delete(&mut self, path: &str) -> Result<(), ErrorCode> {
         let Some(id) = self.tree.find(path) else {
-            self.tree.child_is_gone(path, self.zxid);
+            if !makes(Mistake::ParentMissesDelete) {
+                self.tree.child_is_gone(path, self.zxid);
+            }
             return Err(ErrorCode::NO_NODE);
         };
         if path::is_reserved(path::shown(path)) {
@@ -126,6 +132,9 @@ impl<O: Observer> Apply<'_, O> {
     /// Removes a node without children.
     fn remove(&mut self, id: NodeId, path: &str) {
         let data_len = self.tree.node(id).data_len();
+        if let Kind::Ttl(_) = self.tree.kind(self.tree.node(id)) {
+            self.observer.ttl_node_deleted();
+        }
         if !self.observer.is_watching() {
             self.tree.delete(id, self.zxid);
             quota::deleted(self.tree, path, data_len);

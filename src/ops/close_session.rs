@@ -4,6 +4,7 @@ use super::applying::{Applied, Apply};
 use super::judging::{DIGEST_BYTES, WriteContext};
 use super::pending::Effect;
 use super::{Observer, put};
+use crate::mistake::{Mistake, makes};
 use crate::proto::txn::{CloseSessionTxn, TxnHeader};
 use crate::proto::{ErrorCode, OpCode};
 use crate::tree::path;
@@ -34,7 +35,10 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpC
     if ctx.rules.close_session_lists_paths {
         // Every member also removes ephemerals that are not listed, so the list may be cut to fit. It only tells
         // members whose tree is of a later moment which nodes there were.
-        let mut room = ctx.rules.txn_bytes_max.saturating_sub(BESIDE_PATHS_BYTES);
+        let mut room = match makes(Mistake::SessionEndsTooLong) {
+            true => usize::MAX,
+            false => ctx.rules.txn_bytes_max.saturating_sub(BESIDE_PATHS_BYTES),
+        };
         let fits = |path: &String| {
             let left = room.checked_sub(LENGTH_BYTES + path.len());
             room = left.unwrap_or(0);

@@ -4,7 +4,7 @@ use super::applying::{Applied, Apply};
 use super::judging::{WriteContext, put_acl};
 use super::pending::{Change, Effect};
 use super::{Observer, put, quota, required};
-use crate::auth::perm;
+use crate::auth::{self, perm};
 use crate::proto::client::{CreateRequest, CreateTtlRequest};
 use crate::proto::txn::{CreateContainerTxn, CreateTtlTxn, CreateTxn, CreateTxnV0};
 use crate::proto::{Acl, ErrorCode, OpCode};
@@ -53,9 +53,12 @@ pub(super) const FLAG_CONTAINER: i32 = 4;
 const EPHEMERALS_MAX: usize = 200_000;
 const EPHEMERAL_PATH_BYTES_MAX: usize = 8 << 20;
 
-/// Limit for the depth of a node. Each change looks at every node above it for recursive watches and for quotas, and
-/// this is the total length of the paths that are looked up. It allows hundreds of short names, or a few long ones.
+/// Limit for the depth of a node: about the total length of the paths above it, which the tree keeps. It allows hundreds of
+/// short names, or a few long ones.
 const ABOVE_BYTES_MAX: usize = 4 << 20;
+
+/// Making an entry of an access list takes as long as so many comparisons.
+const MADE_TIMES: usize = 16;
 
 fn is_too_deep(path: &str) -> bool {
     // Shorter paths are never too deep.
@@ -125,13 +128,15 @@ pub(super) fn check(
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
     if ctx.pending.get(ctx.tree, path).is_some() {
+        // A multi goes on behind a createIfNotExists, and the length of its transaction does not limit these lists.
+        ctx.compared.count_many(auth::weight(&acl) * MADE_TIMES)?;
         return Err(ErrorCode::NODE_EXISTS);
     }
     if !parent.kind.allows_children() {
         return Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS);
     }
     if is_ephemeral(flags) {
-        let (count, path_bytes) = ctx.tree.ephemerals_size(ctx.session);
+        let (count, path_bytes) = ctx.pending.ephemerals_size(ctx.tree, ctx.session);
         if count >= EPHEMERALS_MAX || path_bytes + path.len() > EPHEMERAL_PATH_BYTES_MAX {
             return Err(ErrorCode::QUOTA_EXCEEDED);
         }
@@ -271,6 +276,9 @@ pub(super) fn apply<'a>(
     let stat = (op != OpCode::CREATE).then(|| cx.tree.stat(cx.tree.node(id)));
     quota::created(cx.tree, path, new.data.as_bytes());
     cx.created(id, path);
+    if op == OpCode::CREATE_TTL {
+        cx.observer.ttl_node_created();
+    }
     Ok(match stat {
         Some(stat) => Applied::PathStat(new.path, stat),
         None => Applied::Path(new.path),

@@ -3,7 +3,7 @@
 use super::members::Members;
 use super::pending::{Change, Effect, Pending};
 use super::{Compared, Rules, put};
-use crate::auth::{AclEntry, AclError, Id, RequestedAcl};
+use crate::auth::{self, AclEntry, AclError, Id, RequestedAcl};
 use crate::ids::SessionId;
 use crate::proto::{Acl, ErrorCode};
 use crate::tree::Tree;
@@ -54,11 +54,12 @@ impl WriteContext<'_> {
     }
 
     pub(super) fn allow(&self, node: &Change, perm: i32) -> Result<(), ErrorCode> {
-        let times = match node.acl.len() > SHORT_ACL {
+        let entries = auth::weight(&node.acl);
+        let times = match entries > SHORT_ACL {
             true => self.ids.len().max(WATCHED_TIMES),
             false => self.ids.len(),
         };
-        self.compared.count_many(node.acl.len() * times)?;
+        self.compared.count_many(entries * times)?;
         if self.rules.providers.check(&node.acl, perm, self.ids) {
             Ok(())
         } else {
@@ -102,7 +103,7 @@ pub(super) fn fix_up(
 
 /// Whether this is `world:anyone` with all permissions.
 pub(super) fn is_open(acl: &Acl<'_>) -> bool {
-    acl.perms == crate::auth::perm::ALL && acl.id.scheme == "world" && acl.id.id == "anyone"
+    acl.perms == auth::perm::ALL && acl.id.scheme == "world" && acl.id.id == "anyone"
 }
 
 /// Checks the version that the client expects, and returns the next one.

@@ -16,6 +16,7 @@ mod create_session;
 mod delete;
 mod early;
 mod ephemerals;
+mod forwarding;
 mod global;
 mod judging;
 pub mod keeper;
@@ -38,11 +39,12 @@ mod write;
 pub use apply::{apply, leading_path, path_of, recount_quotas, retally_quotas};
 pub use applying::{Applied, Change, Observer, Unwatched};
 pub use early::refusal as early_refusal;
+pub use forwarding::Forwarding;
 pub use global::needs_global_session;
 pub use judging::WriteContext;
 pub use kinds::{Read, Route, Write, route};
 pub use multi::{only_deletes, parts};
-pub use read::{answer_bytes, put_stat, read};
+pub use read::{LONG_READ_BYTES, answer_bytes, put_stat, read};
 pub use reading::{ReadContext, WatchTable};
 pub use validate::{Invalid, validate};
 pub use write::{Written, write};
@@ -50,7 +52,7 @@ pub use write::{Written, write};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use crate::auth::{AclEntry, Id, Providers};
+use crate::auth::{self, AclEntry, Id, Providers};
 use crate::proto::ErrorCode;
 use crate::tree::Kind;
 use crate::tree::quota::Exceeded;
@@ -118,19 +120,33 @@ const TOO_MUCH: ErrorCode = ErrorCode::MARSHALLING_ERROR;
 /// Counts the work of one request: how often it compared an identity with an ACL entry, or looked at a node that is not
 /// in its answer. A request with many parts may use the same long ACL list in each.
 #[derive(Debug, Default)]
-pub struct Compared(Cell<usize>);
+pub struct Compared {
+    times: Cell<usize>,
+    /// The weight of the access lists that a read has checked, and the identities for each.
+    entries: Cell<usize>,
+}
 
 const COMPARED_MAX: usize = 1 << 23;
 
+/// Checking an entry of an access list, or an identity, takes as long as making so many bytes of an answer.
+const ENTRY_BYTES: usize = 16;
+
 impl Compared {
+    /// The work of a read for access lists, as [`answer_bytes`] counts it.
+    pub fn acl_bytes(&self) -> usize {
+        self.entries.get() * ENTRY_BYTES
+    }
+
     fn count(&self, acl: &[AclEntry], ids: &[Id]) -> Result<(), ErrorCode> {
-        self.count_many(acl.len() * ids.len())
+        let entries = auth::weight(acl);
+        self.entries.set(self.entries.get() + entries + ids.len());
+        self.count_many(entries * ids.len())
     }
 
     /// Counts more work. An error if the limit was exceeded before, so that the first part may be as large as it likes.
     fn count_many(&self, times: usize) -> Result<(), ErrorCode> {
-        let before = self.0.get();
-        self.0.set(before + times);
+        let before = self.times.get();
+        self.times.set(before + times);
         match before > COMPARED_MAX {
             true => Err(TOO_MUCH),
             false => Ok(()),

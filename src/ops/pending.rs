@@ -4,10 +4,10 @@
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::hash::BuildHasher;
 
-use foldhash::fast::RandomState;
-use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
+use hashbrown::{HashMap, HashTable};
 
+use crate::hashing::RandomState;
 use crate::ids::SessionId;
 use crate::proto::Stat;
 use crate::tree::acl::AclList;
@@ -117,6 +117,8 @@ pub struct Pending {
     newest: HashTable<u64>,
     /// For each session the numbers of the promises about its ephemerals, so that ending a session looks at no others.
     ephemerals: BTreeSet<(i64, u64)>,
+    /// What the promises add to the number of a session's ephemerals, and to the length of their paths.
+    growth: HashMap<i64, (isize, isize), RandomState>,
     seed: RandomState,
     spare_paths: Vec<String>,
     /// Set while a multi is checked.
@@ -234,6 +236,7 @@ impl Pending {
         if let Some(owner) = change.lasting_owner() {
             self.ephemerals.insert((owner, number));
         }
+        self.count_ephemeral(zxid, path, &change, 1);
         let mut kept = self.spare_paths.pop().unwrap_or_default();
         kept.push_str(path);
         self.promises.push_back(Promise {
@@ -302,7 +305,37 @@ impl Pending {
         }
     }
 
+    /// Counts a promise if it creates or deletes an ephemeral. `sign` is -1 when it is forgotten.
+    fn count_ephemeral(&mut self, zxid: i64, path: &str, node: &Change, sign: isize) {
+        let Kind::Ephemeral(owner) = node.kind else {
+            return;
+        };
+        let more = match node.exists {
+            true if node.czxid == zxid && node.version == 0 => sign,
+            true => return,
+            false => -sign,
+        };
+        let growth = self.growth.entry(owner).or_default();
+        *growth = (growth.0 + more, growth.1 + more * path.len() as isize);
+        if *growth == (0, 0) {
+            self.growth.remove(&owner);
+        }
+    }
+
+    /// The number of ephemerals that a session will have, and the total length of their paths.
+    pub fn ephemerals_size(&mut self, tree: &Tree, session: SessionId) -> (usize, usize) {
+        // The tree may have some of the promises already.
+        self.applied(tree.applied_zxid().0);
+        let (count, bytes) = tree.ephemerals_size(session);
+        let (more, more_bytes) = self.growth.get(&session.0).copied().unwrap_or_default();
+        (
+            count.saturating_add_signed(more),
+            bytes.saturating_add_signed(more_bytes),
+        )
+    }
+
     fn forget(&mut self, number: u64, promise: Promise) {
+        self.count_ephemeral(promise.zxid, &promise.path, &promise.node, -1);
         if let Some(owner) = promise.node.lasting_owner() {
             self.ephemerals.remove(&(owner, number));
         }
@@ -367,13 +400,19 @@ impl Pending {
                 _ => {}
             }
         }
-        let stored = tree.find(top).into_iter().flat_map(|id| tree.from(id));
+        let id = tree.find(top);
+        // The tree knows how many they are, so nothing is looked at in vain.
+        let stored = id.map_or(0, |id| 1 + tree.below(id).nodes as usize);
+        if made.len() + stored > max + gone.len() {
+            return None;
+        }
+        let stored = id.into_iter().flat_map(|id| tree.from(id));
         let stored = stored.map(|id| tree.path_of(id));
         let stored = stored.filter(|path| !gone.contains(&**path));
         let (mut paths, mut bytes) = (Vec::new(), 0);
         for path in made.into_iter().chain(stored) {
             bytes += path.len();
-            if paths.len() == max || bytes > bytes_max {
+            if bytes > bytes_max {
                 return None;
             }
             paths.push(path);

@@ -3,8 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use super::reading::ReadContext;
-use super::{Read, TOO_MUCH, ephemerals, keeper, leading_path, multi, put, required, watches};
-use crate::auth::{AclEntry, perm};
+use super::{
+    ENTRY_BYTES, Read, TOO_MUCH, ephemerals, keeper, leading_path, multi, put, required, watches,
+};
+use crate::auth::{self, AclEntry, Id, perm};
 use crate::proto::client::{
     AddWatchRequest, CheckWatchesRequest, ErrorResponse, ExistsRequest, GetAclRequest,
     GetAllChildrenNumberRequest, GetChildren2Request, GetChildrenPageRequest,
@@ -12,10 +14,10 @@ use crate::proto::client::{
     RemoveWatchesRequest, SetWatches, SetWatches2, SyncRequest, WhoAmIResponse,
 };
 use crate::proto::{Acl, ClientInfo, ErrorCode, OpCode, Stat};
+use crate::tree::Tree;
 use crate::tree::acl;
 use crate::tree::first_names::FirstNames;
 use crate::tree::watch::Modes;
-use crate::tree::{Node, Tree};
 use jute::Text;
 
 /// Decodes a body. If that fails, the client gets an error, and the connection stays open.
@@ -75,6 +77,10 @@ pub fn read(
         }
         Read::GetAllChildrenNumber => {
             let request: GetAllChildrenNumberRequest<'_> = decode(body)?;
+            if let Some(stat) = keeper::stat(ctx, request.path.or_empty()) {
+                put(out, &stat.num_children);
+                return Ok(());
+            }
             let (id, node) = ctx.find(required(&request.path)?)?;
             ctx.allow(node, perm::READ)?;
             // With the path "" upstream also counts the root itself.
@@ -115,40 +121,42 @@ pub fn read(
     }
 }
 
+/// A read that counts this much is only answered by the task of its connection.
+pub const LONG_READ_BYTES: usize = 1 << 20;
+
 /// A rough length of the answer to a read, if it can be told without computing the answer. Answers that may be long, or
-/// take long, get a large value, so that a connection has few of them at once.
-pub fn answer_bytes(tree: &Tree, op: Read, body: &[u8]) -> usize {
-    const UNKNOWN: usize = 1 << 20;
+/// take long, get [`LONG_READ_BYTES`]. The check of the node's access list against `ids` counts as well.
+pub fn answer_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -> usize {
     /// The most identities that a connection may have.
     const IDENTITIES: usize = 16 << 10;
     const HEADER_AND_STAT: usize = 96;
+    let found = || {
+        let id = tree.find(leading_path(body))?;
+        let node = tree.node(id);
+        let checked = auth::weight(tree.acl(node)) + ids.len();
+        Some((id, node, checked * ENTRY_BYTES))
+    };
     let long = match op {
-        Read::GetData => tree.get(leading_path(body)).map_or(0, Node::data_len),
+        Read::Exists => found().map_or(0, |(_, _, check)| check),
+        Read::GetData => found().map_or(0, |(_, node, check)| check + node.data_len()),
+        Read::FilteredList if keeper::looks_at_children(body) => LONG_READ_BYTES,
         Read::GetChildren | Read::GetChildren2 | Read::FilteredList => {
-            let found = tree.find(leading_path(body));
-            found.map_or(0, |id| tree.listing_bytes(id))
+            found().map_or(0, |(id, _, check)| check + tree.listing_bytes(id))
         }
-        Read::GetAcl => {
-            let node = tree.get(leading_path(body));
-            let acl = node.map_or(&[][..], |node| tree.acl(node));
+        Read::GetAcl => found().map_or(0, |(_, node, check)| {
             let bytes = |entry: &AclEntry| 12 + entry.scheme.len() + entry.id.len();
-            acl.iter().map(bytes).sum()
-        }
+            check + tree.acl(node).iter().map(bytes).sum::<usize>()
+        }),
         Read::WhoAmI => IDENTITIES,
-        Read::MultiRead
-        | Read::GetAllChildrenNumber
+        Read::MultiRead => keeper::multi_read_bytes(tree, body, ids).unwrap_or(LONG_READ_BYTES),
+        Read::GetAllChildrenNumber
         | Read::GetEphemerals
         | Read::GetChildrenPage
         | Read::ListWithStatsAndData
         | Read::ListRecursive
         | Read::SetWatches
-        | Read::SetWatches2 => UNKNOWN,
-        Read::Exists
-        | Read::Sync
-        | Read::Ping
-        | Read::CheckWatches
-        | Read::RemoveWatches
-        | Read::AddWatch => 0,
+        | Read::SetWatches2 => LONG_READ_BYTES,
+        Read::Sync | Read::Ping | Read::CheckWatches | Read::RemoveWatches | Read::AddWatch => 0,
     };
     HEADER_AND_STAT + long
 }
@@ -214,6 +222,9 @@ pub(super) fn children(
         let names = keeper::children(ctx, path).ok_or(ErrorCode::NO_NODE)?;
         let names: Vec<Text<'_>> = names.iter().copied().map(Text::from).collect();
         put(out, &names);
+        if watch {
+            ctx.watch(path, Modes::CHILD)?;
+        }
         return keeper::stat(ctx, path).ok_or(ErrorCode::NO_NODE);
     };
     ctx.allow(node, perm::READ)?;
@@ -245,18 +256,28 @@ fn page(
     out: &mut Vec<u8>,
 ) -> Result<(), ErrorCode> {
     let limit = usize::try_from(request.limit).map_err(|_| ErrorCode::BAD_ARGUMENTS)?;
-    let (id, node) = ctx.find(required(&request.path)?)?;
-    ctx.allow(node, perm::READ)?;
+    let path = required(&request.path)?;
     let after = request.after.or_empty();
     let mut first = FirstNames::new(limit.min(PAGE_NAMES_MAX), PAGE_BYTES_MAX);
-    for (_, child) in ctx.tree.children(id) {
-        if child.name() > after {
-            first.see(child.name());
+    let mut see = |name: &str| {
+        if name > after {
+            first.see(name);
         }
-    }
+    };
+    let stat = if let Some(names) = keeper::children(ctx, path) {
+        names.iter().for_each(|name| see(name));
+        keeper::stat(ctx, path).ok_or(ErrorCode::NO_NODE)?
+    } else {
+        let (id, node) = ctx.find(path)?;
+        ctx.allow(node, perm::READ)?;
+        ctx.tree
+            .children(id)
+            .for_each(|(_, child)| see(child.name()));
+        ctx.tree.stat(node)
+    };
     let page = GetChildrenPageResponse {
         children: first.names.iter().map(|name| Text::from(&**name)).collect(),
-        stat: ctx.tree.stat(node),
+        stat,
         has_more: first.has_more,
     };
     put(out, &page);
@@ -264,7 +285,13 @@ fn page(
 }
 
 fn get_acl(ctx: &ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<(), ErrorCode> {
+    if let Some(stat) = keeper::stat(ctx, path) {
+        put(out, &vec![(perm::READ, "world", "anyone")]);
+        put_stat(out, &stat);
+        return Ok(());
+    }
     let (_, node) = ctx.find(path)?;
+    ctx.compared.count(ctx.tree.acl(node), ctx.ids)?;
     let visible = ctx
         .rules
         .providers

@@ -5,6 +5,7 @@
 
 use super::applying::{Applied, Apply};
 use super::judging::{DIGEST_BYTES, WriteContext};
+use super::keeper::Reach;
 use super::pending::Effect;
 use super::{Observer, TOO_MUCH, put, set_data};
 use crate::auth::perm;
@@ -81,6 +82,15 @@ fn next_members(
             ChangeError::Unreadable(_) => ErrorCode::MARSHALLING_ERROR,
         }
     })?;
+    // A Java server does not tell its release. Older ones could no longer follow, and the quorum might go with them.
+    let may_be_old = ctx.rules.extensions.reach() != Reach::Everywhere && !last.has_secure_ports();
+    if may_be_old && next.has_secure_ports() {
+        tracing::warn!(
+            "reconfig refused: a member may be ZooKeeper before 3.10, which cannot read a secure client port; \
+             see ferrokeeper help operations"
+        );
+        return Err(ErrorCode::BAD_ARGUMENTS);
+    }
     if !members.are_synced(&next) {
         tracing::warn!(
             "reconfig refused: too few voters of the new configuration are connected and synced"

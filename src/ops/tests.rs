@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used)]
 
 mod containers;
-mod equivalents;
 mod extensions;
 mod limits;
 

@@ -4,6 +4,7 @@ use super::put;
 use super::reading::ReadContext;
 use crate::proto::client::{ReplyHeader, SetWatches, SetWatches2, WatcherEvent};
 use crate::proto::{ErrorCode, EventType, KeeperState};
+use crate::tree::Node;
 use crate::tree::watch::Modes;
 use jute::Text;
 
@@ -84,7 +85,7 @@ pub(super) fn set(
         match ctx.tree.get(path) {
             None => catch_up(events, EventType::NODE_DELETED, path),
             Some(node) if node.mzxid > since => {
-                if ctx.may_read(node)? {
+                if may_hear(ctx, node)? {
                     catch_up(events, EventType::NODE_DATA_CHANGED, path);
                 }
             }
@@ -96,7 +97,7 @@ pub(super) fn set(
         match ctx.tree.get(path) {
             None => ctx.watch(path, Modes::DATA)?,
             Some(node) => {
-                if ctx.may_read(node)? {
+                if may_hear(ctx, node)? {
                     catch_up(events, EventType::NODE_CREATED, path);
                 }
             }
@@ -107,7 +108,7 @@ pub(super) fn set(
         match ctx.tree.get(path) {
             None => catch_up(events, EventType::NODE_DELETED, path),
             Some(node) if node.pzxid() > since => {
-                if ctx.may_read(node)? {
+                if may_hear(ctx, node)? {
                     catch_up(events, EventType::NODE_CHILDREN_CHANGED, path);
                 }
             }
@@ -121,6 +122,11 @@ pub(super) fn set(
         ctx.watch(path.or_empty(), Modes::RECURSIVE)?;
     }
     Ok(())
+}
+
+/// After too many checks the error is that of too many watches, with which the connection ends.
+fn may_hear(ctx: &ReadContext<'_>, node: &Node) -> Result<bool, ErrorCode> {
+    ctx.may_read(node).map_err(|_| ErrorCode::QUOTA_EXCEEDED)
 }
 
 fn paths<'a, 'b>(list: &'a Option<Vec<Text<'b>>>) -> Result<&'a [Text<'b>], ErrorCode> {

@@ -8,9 +8,8 @@
 
 pub mod checkpoint;
 pub mod journal;
-mod restore;
+pub mod restore;
 pub mod serving;
-pub mod slip;
 pub mod stats;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -28,7 +27,9 @@ use crate::storage::{Log, LogHandle, State, StorageError};
 use crate::tree::Tree;
 use checkpoint::recovery::remove_orphans;
 use checkpoint::{Checkpointer, Checkpoints, Pending};
-use journal::{BroughtBy, GROUP_BYTES_MAX, Gathering, Journal, Quorum, Request, Wake};
+use journal::{
+    BroughtBy, GROUP_BYTES_MAX, Gathering, Journal, OUTSTANDING_BYTES_MAX, Quorum, Request, Wake,
+};
 use serving::admission::{LargeRequests, RequestThrottle, RequestThrottleSettings};
 use serving::client::Client;
 use serving::connection_throttle::{ConnectionThrottle, ConnectionThrottleSettings};
@@ -90,6 +91,7 @@ pub struct Pipeline {
     rules: Rules,
     settings: Settings,
     large: LargeRequests,
+    line: serving::line::Line,
     throttle: Option<Arc<RequestThrottle>>,
     connection_throttle: Option<Mutex<ConnectionThrottle>>,
     pub checkpoints: Checkpoints,
@@ -100,6 +102,7 @@ pub struct Pipeline {
     pub upstream: Upstream,
     unheard: Arc<Unheard>,
     pub visitors: Visitors,
+    unrecorded: serving::audit::Unrecorded,
 }
 
 /// Work of the journal that ends with [`Final::finalize`](journal::Final).
@@ -114,12 +117,6 @@ impl Pipeline {
     /// See [`Journal::run`].
     pub fn run_disk(&self, log: Log) -> Result<Log, StorageError> {
         self.journal.run(log, self)
-    }
-
-    /// See [`Journal::run_alone`].
-    #[cfg(feature = "sim")]
-    pub fn run_disk_alone(&self, log: Log) -> Result<(), StorageError> {
-        self.journal.run_alone(log, self)
     }
 
     /// See [`Journal::see_to`].
@@ -175,6 +172,7 @@ impl Pipeline {
         );
         let pipeline = Pipeline {
             large,
+            line: Default::default(),
             throttle: throttle.map(|settings| Arc::new(RequestThrottle::new(settings))),
             connection_throttle: connection_throttle
                 .map(|settings| Mutex::new(ConnectionThrottle::new(settings, 0))),
@@ -192,6 +190,7 @@ impl Pipeline {
             upstream,
             unheard,
             visitors: Default::default(),
+            unrecorded: Default::default(),
         };
         (Arc::new(pipeline), pending)
     }
@@ -212,6 +211,12 @@ impl Pipeline {
         self.tree.read()
     }
 
+    /// The simulator must not wait for a server that it has frozen.
+    #[cfg(feature = "sim")]
+    pub fn try_tree(&self) -> Option<RwLockReadGuard<'_, Tree>> {
+        self.tree.try_read()
+    }
+
     /// Milliseconds on the clock that sessions live by.
     pub fn now_ms(&self) -> i64 {
         self.epoch.elapsed().as_millis() as i64
@@ -230,6 +235,7 @@ impl Pipeline {
     /// Ends the connection for both sides. [`Connections::forget_some`] does the rest.
     pub fn leave(&self, client: &Client) {
         client.give_up();
+        self.count_abandoned(client);
         if let Some(session) = client.session() {
             session.detach(client.id);
             if session.has_ended_locally() {
@@ -254,8 +260,19 @@ impl Pipeline {
     /// Whether connections that already wait for an answer are not read for now.
     pub fn is_busy(&self) -> bool {
         self.outstanding() > self.settings.outstanding_max
-            || self.journal.waiting_bytes() > GROUP_BYTES_MAX
+            || self.has_made_too_much()
             || self.asks_too_much()
+    }
+
+    /// Whether too many bytes of this server's transactions wait for the disk or the quorum.
+    fn has_made_too_much(&self) -> bool {
+        self.journal.waiting_bytes() > GROUP_BYTES_MAX
+            || self.journal.outstanding_bytes() > OUTSTANDING_BYTES_MAX
+    }
+
+    /// Bytes of writes that this server has taken on and not applied: as transactions, or as requests to its leader.
+    pub fn outstanding_bytes(&self) -> usize {
+        self.journal.outstanding_bytes() + self.upstream.outstanding_bytes()
     }
 
     /// Whether the leader has too many requests of this server to answer.

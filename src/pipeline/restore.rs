@@ -5,13 +5,18 @@ use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use super::Pipeline;
 use super::checkpoint::recovery::{check_types, remove_orphans};
 use super::checkpoint::write_aside;
 use super::journal::Role;
-use crate::ids::Zxid;
-use crate::storage::{Install, Log, Places, State, StorageError};
+use super::{Pipeline, wall_ms};
+use crate::ids::{Epoch, SessionId, Zxid};
+use crate::ops::pending::Pending;
+use crate::ops::{self, Rules, Unwatched, Write, WriteContext};
+use crate::storage::{Install, Log, Places, State, StorageError, group};
 use crate::tree::Tree;
+
+/// Bytes of one group in a log that is written aside.
+pub const GROUP_BYTES: usize = 1 << 20;
 
 impl Pipeline {
     /// Clients are sent away and come back to the other tree; what was acknowledged before is gone. Blocks. An error
@@ -32,36 +37,96 @@ impl Pipeline {
             return Err("the disk has no space for another tree beside the one in use".to_owned());
         }
         // While everybody is served: until it is there, nothing has changed.
-        let install = write_aside(&new, zxid, &places).map_err(|e| e.to_string())?;
+        let mut install = write_aside(&new, zxid, &places).map_err(|e| e.to_string())?;
         self.rest();
         let (done, installed) = sync_channel(1);
         let pipeline = self.clone();
         self.journal.log_job(Box::new(move |log| {
-            let result = pipeline.replace_settled(new, install, log, &state);
+            let seen = pipeline.settled(log);
+            if let Err(e) = pipeline.go_beyond(seen, &mut new, &mut install) {
+                let _ = done.send(Err(e.to_string()));
+                return Ok(());
+            }
+            let handle = log.handle();
+            let checkpointer = pipeline.checkpointer(&state, &handle);
+            let result = checkpointer.install(new, install, log);
             let _ = done.send(result.as_ref().copied().map_err(|e| e.to_string()));
-            result.map(drop)
+            result
         }));
-        let seen = installed.recv().map_err(|_| "the server is stopping")??;
-        self.resume_alone(seen);
-        Ok(())
+        let result = installed.recv().map_err(|_| "the server is stopping")?;
+        // After an error with the tree that it had.
+        self.resume_alone();
+        result
     }
 
-    /// Behind everything that was written, however long that takes to be applied: who went on before would give its zxids
-    /// again. Gives back what the last of it was.
-    fn replace_settled(
-        &self,
-        new: Tree,
-        install: Install,
-        log: &mut Log,
-        state: &State,
-    ) -> Result<Zxid, StorageError> {
+    /// Waits until everything in the log is applied, and returns its last zxid. The next tree must not give these zxids again.
+    fn settled(&self, log: &Log) -> Zxid {
         while self.tree().applied_zxid().0 < log.last_zxid() {
             std::thread::sleep(Duration::from_millis(1));
         }
-        let last = Zxid(log.last_zxid());
-        let handle = log.handle();
-        self.checkpointer(state, &handle)
-            .install(new, install, log)?;
-        Ok(last)
+        Zxid(log.last_zxid())
     }
+
+    /// If clients have seen more than the new tree has, it gets a new epoch before it takes effect. So whenever the server
+    /// stops, the next start finds the old tree, or one that lets these clients in.
+    fn go_beyond(
+        &self,
+        seen: Zxid,
+        new: &mut Tree,
+        install: &mut Install,
+    ) -> Result<(), StorageError> {
+        if seen.0 > install.zxid() {
+            let epoch = Epoch(seen.epoch().0 + 1);
+            begin_epoch(new, &self.rules, epoch, install)?;
+        }
+        Ok(())
+    }
+}
+
+/// Begins an epoch that no client has seen, for a tree that `install` has already, and ends all sessions. The transactions for
+/// this go to the new log; the first one changes nothing. Returns the zxid of the last one. Without the new epoch, no server
+/// would accept clients that have seen more than it has. And if such a client continued its session, it would believe in locks
+/// that are gone.
+pub fn begin_epoch(
+    tree: &mut Tree,
+    rules: &Rules,
+    epoch: Epoch,
+    install: &mut Install,
+) -> Result<Zxid, StorageError> {
+    let sessions = tree.sessions().map(|(id, _)| (Write::CloseSession, id));
+    let nothing = (Write::Unknown, SessionId::NONE);
+    let requests: Vec<_> = std::iter::once(nothing).chain(sessions).collect();
+    let mut group = Vec::new();
+    let mut zxid = Zxid::new(epoch, 0);
+    for (op, session) in requests {
+        zxid = zxid.next();
+        let mut txn = Vec::new();
+        let mut ctx = WriteContext {
+            tree,
+            pending: &mut Pending::default(),
+            rules,
+            session,
+            session_error: None,
+            ephemeral_error: None,
+            ids: &[],
+            zxid: zxid.0,
+            time: wall_ms(),
+            is_remote: true,
+            members: None,
+            compared: Default::default(),
+        };
+        ops::write(&mut ctx, 0, op, &[], &mut txn);
+        if let Err(e) = ops::apply(tree, &txn, &mut Unwatched) {
+            panic!("a transaction of our own cannot be read: {e}");
+        }
+        group::push(&mut group, &txn);
+        if group.len() >= GROUP_BYTES {
+            install.append(zxid.0, &group)?;
+            group.clear();
+        }
+    }
+    if !group.is_empty() {
+        install.append(zxid.0, &group)?;
+    }
+    Ok(zxid)
 }

@@ -1,15 +1,103 @@
-//! Compiles RocksDB's sources as a few large files into `librocksdb.a`.
+//! Compiles RocksDB's sources as a few large files for the linker to find as `librocksdb.a`.
 
 use std::path::{Path, PathBuf};
-use std::{env, fs, process};
+use std::{env, fs, process, thread};
 
-/// Each part costs some seconds for headers, so there are no more of them than cores; but the fewer there are, the more
-/// memory each takes (six: 1.9 GB at most, four: 2.1 GB) and the longer one core waits for the last.
-const PARTS: std::ops::RangeInclusive<usize> = 6..=16;
+/// Each part costs ten seconds for headers, so there are no more of them than cores, and than this.
+const PARTS_MAX: u64 = 16;
+
+/// Larger parts take more memory: g++ takes 1.9 GB for a sixth of RocksDB. Clang takes 1.5 GB for three quarters.
+const GCC_PARTS_MIN: u64 = 6;
 
 /// The checksum of the part of `librocksdb-sys`'s build script that [`compiler`] repeats. A new version may compile
 /// with other settings: compare the two, then write down the new sum.
 const SETTINGS_READ: u64 = 0xfbf2_3744_2378_1372;
+
+/// The feature `core-only` leaves out the sources whose paths begin like this: a sixth of the library.
+const NOT_CORE: &[&str] = &[
+    "db/db_impl/db_impl_follower.cc",
+    "db/experimental.cc",
+    "db/repair.cc",
+    "env/fs_on_demand.cc",
+    "table/external_table.cc",
+    "table/sst_file_dumper.cc",
+    "table/sst_file_reader.cc",
+    "tools/",
+    "utilities/agg_merge/",
+    "utilities/backup/",
+    "utilities/blob_db/",
+    "utilities/cache_dump",
+    "utilities/cassandra/",
+    "utilities/checkpoint/",
+    "utilities/copy_engine/",
+    "utilities/debug.cc",
+    "utilities/env_mirror.cc",
+    "utilities/fault_injection",
+    "utilities/option_change_migration/",
+    "utilities/persistent_cache/",
+    "utilities/secondary_index/",
+    "utilities/simulator_cache/",
+    "utilities/sorted_run_builder/",
+    "utilities/transactions/lock/",
+    "utilities/transactions/optimistic",
+    "utilities/transactions/pessimistic",
+    "utilities/transactions/transaction",
+    "utilities/transactions/write",
+];
+
+/// The feature `hot-only` optimises just the sources whose paths begin like this. They run for each write, and for each key
+/// of a scan, a flush or a compaction. The others run once for a block, a file or a database.
+const HOT: &[&str] = &[
+    "db/arena_wrapped_db_iter.cc",
+    "db/builder.cc",
+    "db/c.cc",
+    "db/compaction/compaction_iterator.cc",
+    "db/compaction/compaction_job.cc",
+    "db/compaction/compaction_outputs.cc",
+    "db/compaction/subcompaction_state.cc",
+    "db/db_impl/db_impl_write.cc",
+    "db/db_iter.cc",
+    "db/dbformat.cc",
+    "db/flush_scheduler.cc",
+    "db/log_",
+    "db/memtable.cc",
+    "db/output_validator.cc",
+    "db/range_del_aggregator.cc",
+    "db/table_properties_collector.cc",
+    "db/trim_history_scheduler.cc",
+    "db/version_edit.cc",
+    "db/version_set.cc",
+    "db/wide/read_path_blob_resolver.cc",
+    "db/write_batch.cc",
+    "db/write_controller.cc",
+    "db/write_thread.cc",
+    "env/io_posix.cc",
+    "file/writable_file_writer.cc",
+    "memory/arena.cc",
+    "memory/concurrent_arena.cc",
+    "memtable/skiplistrep.cc",
+    "monitoring/instrumented_mutex.cc",
+    "monitoring/perf_level.cc",
+    "port/port_posix.cc",
+    "table/block_based/block.cc",
+    "table/block_based/block_based_table_builder.cc",
+    "table/block_based/block_based_table_iterator.cc",
+    "table/block_based/block_builder.cc",
+    "table/block_based/flush_block_policy.cc",
+    "table/block_based/index_builder.cc",
+    "table/compaction_merging_iterator.cc",
+    "table/format.cc",
+    "table/merging_iterator.cc",
+    "table/meta_blocks.cc",
+    "table/sst_file_writer.cc",
+    "util/coding.cc",
+    "util/comparator.cc",
+    "util/crc32c",
+    "util/hash.cc",
+    "util/random.cc",
+    "util/xxhash.cc",
+    "utilities/transactions/snapshot_checker.cc",
+];
 
 fn main() {
     if let Err(message) = run() {
@@ -22,6 +110,10 @@ fn run() -> Result<(), String> {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo:rerun-if-env-changed=ROCKSDB_COMPILE");
+    // Clippy runs this script again in a directory of its own, and links nothing.
+    if cfg!(clippy) {
+        return Ok(());
+    }
     let Some(directory) = env::var_os("ROCKSDB_LIB_DIR") else {
         println!(
             "cargo:warning=ROCKSDB_LIB_DIR is not set, so librocksdb-sys compiles RocksDB file by file, which takes \
@@ -44,14 +136,63 @@ fn run() -> Result<(), String> {
     let package = PathBuf::from(variable("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
     check_settings(&package)?;
     let sources = sources(&package)?;
-    let mut compiler = compiler(&package)?;
+    let compiler = compiler(&package)?;
     // From there and by their names alone: in this way ccache finds what was compiled for another target directory.
     let directory = variable("OUT_DIR")?;
     env::set_current_dir(&directory).map_err(|error| format!("{directory}: {error}"))?;
+    let compiler = with_clang(&compiler).unwrap_or(compiler);
+
     let jobs = variable("NUM_JOBS")?.parse().unwrap_or(1);
-    let parts = jobs.clamp(*PARTS.start(), *PARTS.end());
-    for (number, part) in split(sources, parts).iter().enumerate() {
-        let file = PathBuf::from(format!("part_{number}.cc"));
+    let parts_min = if compiler.get_compiler().is_like_clang() {
+        1
+    } else {
+        GCC_PARTS_MIN
+    };
+    let part_bytes = bytes(&sources) / jobs.clamp(parts_min, PARTS_MAX);
+    let (hot, cold) = sources.into_iter().partition(Source::is_hot);
+    // The levels are the same in every profile, so that ccache has one copy.
+    let (hot, cold) = thread::scope(|scope| {
+        let hot = scope.spawn(|| compile(&compiler, 2, split(hot, part_bytes)));
+        let cold = compile(&compiler, 0, split(cold, part_bytes));
+        (hot.join().expect("the thread only calls `cc`"), cold)
+    });
+    write_library(&hot?, &cold?)?;
+    println!("cargo:rustc-link-search=native={directory}");
+    Ok(())
+}
+
+/// Clang compiles code that is not optimised much faster than g++. It is taken if it works here, unless the user has
+/// chosen a compiler or its flags, or compiles for another machine.
+fn with_clang(compiler: &cc::Build) -> Option<cc::Build> {
+    let is_chosen = ["CXX", "CXXFLAGS"]
+        .iter()
+        .any(|name| env::var_os(name).is_some());
+    if is_chosen || compiler.try_get_compiler().ok()?.path() != Path::new("c++") {
+        return None;
+    }
+    // The program is linked with libstdc++. An old Clang cannot read this header of a new one.
+    let probe = Path::new("probe.cc");
+    write_if_changed(probe, "#include <chrono>\nlong version = __GLIBCXX__;\n").ok()?;
+    let probed = process::Command::new("clang++")
+        .args(["-std=c++20", "-fsyntax-only"])
+        .arg(probe)
+        .output()
+        .ok()?;
+    probed
+        .status
+        .success()
+        .then(|| compiler.clone().compiler("clang++").clone())
+}
+
+/// Compiles each part as one file, with this level of optimisation.
+fn compile(
+    compiler: &cc::Build,
+    level: u32,
+    parts: Vec<Vec<Source>>,
+) -> Result<Vec<PathBuf>, String> {
+    let mut compiler = compiler.clone();
+    for (number, part) in parts.iter().enumerate() {
+        let file = PathBuf::from(format!("level_{level}_part_{number}.cc"));
         let includes: String = part
             .iter()
             .map(|source| format!("#include \"{}\"\n", source.name))
@@ -60,8 +201,23 @@ fn run() -> Result<(), String> {
         compiler.file(file);
     }
     compiler
-        .try_compile("rocksdb")
-        .map_err(|error| format!("RocksDB does not compile: {error}"))
+        .opt_level(level)
+        .try_compile_intermediates()
+        .map_err(|error| format!("RocksDB does not compile (CXX=g++ chooses g++): {error}"))
+}
+
+/// Writes `librocksdb.a` as a linker script, because the order matters, and an archive has none:
+///
+/// - Each object has its own copy of the functions in headers. The linker keeps the first, which must be the optimised one.
+/// - The linker meets this library after all crates, `lz4-sys` among them. GNU's linker does not go back to those.
+fn write_library(hot: &[PathBuf], cold: &[PathBuf]) -> Result<(), String> {
+    // Without their directories, which the linker searches anyway: so the target directory may be moved.
+    let objects = hot.iter().chain(cold).filter_map(|file| file.file_name());
+    let script: String = objects
+        .chain(["liblz4.a".as_ref()])
+        .map(|name| format!("INPUT(\"{}\")\n", name.display()))
+        .collect();
+    write_if_changed(Path::new("librocksdb.a"), &script)
 }
 
 struct Source {
@@ -69,10 +225,32 @@ struct Source {
     bytes: u64,
 }
 
-/// All sources of the library, in the order of the list that the package brings.
+impl Source {
+    fn is_hot(&self) -> bool {
+        let name = self.name.trim_start_matches("rocksdb/");
+        !cfg!(feature = "hot-only") || HOT.iter().any(|start| name.starts_with(start))
+    }
+}
+
+fn bytes(sources: &[Source]) -> u64 {
+    sources.iter().map(|source| source.bytes).sum()
+}
+
+/// The sources of the library, in the order of the list that the package brings.
 fn sources(package: &Path) -> Result<Vec<Source>, String> {
     let list = read(&package.join("rocksdb_lib_sources.txt"))?;
+    let is_listed = |start: &&&str| list.lines().any(|name| name.starts_with(**start));
+    if let Some(start) = HOT.iter().find(|start| !is_listed(start)) {
+        return Err(format!(
+            "this version of RocksDB has no source {start}: correct HOT in {}",
+            file!()
+        ));
+    }
+    let is_left_out = |name: &str| {
+        cfg!(feature = "core-only") && NOT_CORE.iter().any(|start| name.starts_with(start))
+    };
     list.lines()
+        .filter(|name| !is_left_out(name))
         .map(|line| match line.trim() {
             // The package has this one ready made: RocksDB's own build generates it.
             "util/build_version.cc" => "build_version.cc".to_owned(),
@@ -88,13 +266,14 @@ fn sources(package: &Path) -> Result<Vec<Source>, String> {
         .collect()
 }
 
-/// Neighbours stay together, since they include the same headers; the parts have about as many bytes each.
-fn split(sources: Vec<Source>, parts: usize) -> Vec<Vec<Source>> {
-    let total: u64 = sources.iter().map(|source| source.bytes).sum();
+/// Neighbours stay together, since they include the same headers. Each part has about `part_bytes`.
+fn split(sources: Vec<Source>, part_bytes: u64) -> Vec<Vec<Source>> {
+    let total = bytes(&sources);
+    let parts = ((total + part_bytes / 2) / part_bytes).max(1);
     let mut split: Vec<Vec<Source>> = (0..parts).map(|_| Vec::new()).collect();
     let mut before = 0;
     for source in sources {
-        let part = before * parts as u64 / total.max(1);
+        let part = before * parts / total.max(1);
         before += source.bytes;
         split[part as usize].push(source);
     }
@@ -113,8 +292,8 @@ fn compiler(package: &Path) -> Result<cc::Build, String> {
     build
         .cpp(true)
         .std("c++20")
-        // A first build waits for RocksDB most. The same level in every profile, so that ccache has one copy.
-        .opt_level(1)
+        // With huge pages for its heap, Clang waits less for memory.
+        .env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1")
         .debug(false)
         .warnings(false)
         .include(package.join("rocksdb/include"))
@@ -157,7 +336,9 @@ fn compiler(package: &Path) -> Result<cc::Build, String> {
                 }
             }
         }
-        "aarch64" if has("crc") && has("aes") => {
+        // RocksDB looks at run time whether the processor has these instructions, so they need not be among the features.
+        // Without them checksums take 13 times as long.
+        "aarch64" => {
             build.flag("-march=armv8-a+crc+aes+crypto");
         }
         _ => {}

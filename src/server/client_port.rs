@@ -1,5 +1,5 @@
-//! The port for clients. A reconfiguration may move it while the server runs. Existing connections stay. Answers to
-//! `ServerCnxnFactory.reconfigure`.
+//! The ports for clients. A reconfiguration may open, move or close them while the server runs. Connections outlast a
+//! move. Answers to `QuorumPeer.processReconfig` and `ServerCnxnFactory.reconfigure`.
 
 use std::fmt;
 use std::io;
@@ -12,7 +12,7 @@ use socket2::Socket;
 use tokio::task::AbortHandle;
 
 use crate::logging::Trouble;
-use crate::membership::ListenAddress;
+use crate::membership::{ListenAddress, ServerLine};
 use crate::net::Words;
 use crate::net::listener::{self, Counts, ListenSettings};
 use crate::net::loops::Loops;
@@ -32,28 +32,51 @@ pub struct ClientPort {
     state: Mutex<State>,
 }
 
+#[derive(Default)]
 struct State {
-    address: ListenAddress,
+    /// `None` while the port is closed.
+    address: Option<ListenAddress>,
+    /// Whether the address is from this server's line. One from zoo.cfg stays open without the line.
+    is_of_line: bool,
     accepting: Option<AbortHandle>,
 }
 
-/// The addresses of this server, for the log.
+/// The addresses of this server.
 #[derive(Default)]
 pub struct Doors {
-    /// The port that a reconfiguration may move.
     pub plain: Option<Arc<ClientPort>>,
+    /// `None` without certificates.
     pub secure: Option<Arc<ClientPort>>,
     pub dashboard: Option<String>,
 }
 
+impl Doors {
+    /// Makes the ports those of this server's line. A line without any changes nothing, as in ZooKeeper 3.9.
+    pub fn follow(&self, own: &ServerLine) {
+        if !own.has_client_ports() {
+            return;
+        }
+        if let Some(port) = &self.plain {
+            port.follow(own.client.as_ref());
+        }
+        match (&self.secure, &own.secure_client) {
+            (Some(port), address) => port.follow(address.as_ref()),
+            (None, Some(address)) => tracing::error!(
+                "cannot listen for clients with TLS on {address}: set ssl.keyStore.* and ssl.trustStore.*, and \
+                 restart. This server does not start again without them"
+            ),
+            (None, None) => {}
+        }
+    }
+}
+
 impl fmt::Display for Doors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let address = |port: &Arc<ClientPort>| port.state.lock().address.clone();
-        match (&self.plain, &self.secure) {
-            (Some(plain), None) => write!(f, "clients on {}", address(plain))?,
-            (None, Some(secure)) => write!(f, "clients with TLS on {}", address(secure))?,
+        let address = |port: &Option<Arc<ClientPort>>| port.as_ref()?.state.lock().address.clone();
+        match (address(&self.plain), address(&self.secure)) {
+            (Some(plain), None) => write!(f, "clients on {plain}")?,
+            (None, Some(secure)) => write!(f, "clients with TLS on {secure}")?,
             (Some(plain), Some(secure)) => {
-                let (plain, secure) = (address(plain), address(secure));
                 write!(f, "clients on {plain}, with TLS on {secure}")?;
             }
             (None, None) => f.write_str("no port for clients")?,
@@ -66,17 +89,15 @@ impl fmt::Display for Doors {
 }
 
 impl ClientPort {
-    /// Listens. `settings` has the resolved form of `address`.
+    /// Listens, if there is an address. `settings` has its resolved form.
     pub fn open(
-        address: ListenAddress,
+        address: Option<ListenAddress>,
         settings: ListenSettings,
         security: Security,
         loops: Arc<Loops>,
         pipeline: Arc<Pipeline>,
         words: Arc<dyn Words>,
     ) -> io::Result<Arc<ClientPort>> {
-        let listener = listener::bind(&settings)?;
-        say_where(&listener, settings.address, &security);
         let port = Arc::new(ClientPort {
             settings,
             security,
@@ -84,30 +105,44 @@ impl ClientPort {
             loops,
             pipeline,
             words,
-            state: Mutex::new(State {
-                address,
-                accepting: None,
-            }),
+            state: Mutex::default(),
         });
-        let accept = port.clone().accept(listener, port.settings.address);
-        port.state.lock().accepting = Some(port.loops.spawn(accept));
+        if address.is_some() {
+            let listener = listener::bind(&port.settings)?;
+            say_where(&listener, port.settings.address, &port.security);
+            let accept = port.clone().accept(listener, port.settings.address);
+            let mut state = port.state.lock();
+            state.address = address;
+            state.accepting = Some(port.loops.spawn(accept));
+        }
         Ok(port)
     }
 
-    /// Moves to this address, as soon as it is free.
-    pub fn move_to(self: &Arc<Self>, address: ListenAddress) {
+    /// Moves to the address in this server's line, as soon as it is free. Closes if the line no longer has one.
+    fn follow(self: &Arc<Self>, address: Option<&ListenAddress>) {
         let mut state = self.state.lock();
-        if state.address == address {
+        state.is_of_line |= address.is_some();
+        if !state.is_of_line || state.address.as_ref() == address {
             return;
         }
-        tracing::info!(
-            "the port for clients moves from {} to {address}",
-            state.address
-        );
-        state.address = address.clone();
+        match (&state.address, address) {
+            (Some(old), Some(new)) => {
+                tracing::info!("the port for clients moves from {old} to {new}")
+            }
+            (Some(old), None) => tracing::info!("the port for clients on {old} closes"),
+            (None, _) => {}
+        }
+        state.address = address.cloned();
         if let Some(accepting) = state.accepting.take() {
             accepting.abort();
         }
+        let Some(address) = address.cloned() else {
+            drop(state);
+            let is_secure = matches!(self.security, Security::Tls(_));
+            let mut clients = self.pipeline.connections.all();
+            clients.retain(|client| client.is_secure() == is_secure);
+            return clients.iter().for_each(|client| client.kill());
+        };
         let port = self.clone();
         state.accepting = Some(self.loops.spawn(async move {
             let (listener, at) = port.bind(&address).await;
@@ -116,8 +151,9 @@ impl ClientPort {
         }));
     }
 
-    pub fn number(&self) -> u16 {
-        self.state.lock().address.port
+    /// `None` while the port is closed.
+    pub fn number(&self) -> Option<u16> {
+        self.state.lock().address.as_ref().map(|at| at.port)
     }
 
     async fn bind(&self, address: &ListenAddress) -> (Socket, SocketAddr) {

@@ -12,18 +12,20 @@ use crate::tls::context::Context;
 use crate::tls::store;
 
 pub fn check(config: &Config) -> Vec<Doubt> {
-    let clients = config.client_tls.as_ref().map(|clients| &clients.tls);
+    let clients = config.client_tls.as_ref().filter(|tls| !tls.is_spare);
+    let clients = clients.map(|clients| &clients.tls);
     let members = config.quorum_tls.as_ref().map(|members| &members.tls);
     // The AdminServer uses the stores of the members, and does without them if they cannot be used.
-    let sets = [clients, members].into_iter().flatten();
+    let sets = [clients, members, config.metrics.tls.as_ref()]
+        .into_iter()
+        .flatten();
     let mut doubts: Vec<Doubt> = sets.flat_map(tls).collect();
     doubts.extend(config.sasl.jaas_file.as_deref().and_then(jaas));
     doubts
 }
 
 fn tls(settings: &Tls) -> Vec<Doubt> {
-    let stores = std::iter::once(&settings.key_store).chain(&settings.trust_store);
-    let mut doubts: Vec<Doubt> = stores.filter_map(cannot_be_opened).collect();
+    let mut doubts: Vec<Doubt> = settings.stores().filter_map(cannot_be_opened).collect();
     if doubts.is_empty() {
         // Does the key fit its certificate?
         let wrong = Context::new(settings.clone()).err();

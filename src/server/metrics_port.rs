@@ -17,6 +17,7 @@ use crate::admin::{runtime_metrics, version};
 use crate::config::{Config, MetricsProvider};
 use crate::net::http::{Answering, Body, HttpPort, Request, Response, Site, Transport};
 use crate::storage::{LogHandle, State};
+use crate::tls::context::Context;
 
 const IDLE: Duration = Duration::from_secs(30);
 
@@ -33,12 +34,14 @@ struct Exporter {
     log: LogHandle,
     state: Arc<State>,
     tells_of_process: bool,
+    has_totals: bool,
     windows: Mutex<Windows>,
 }
 
 /// Listens, if configured. If that fails, the server ends, as in Java.
 pub(super) fn open(
     config: &Config,
+    context: Option<Arc<Context>>,
     status: Arc<Status>,
     log: LogHandle,
     state: Arc<State>,
@@ -54,12 +57,22 @@ pub(super) fn open(
         log,
         state,
         tells_of_process,
+        has_totals: settings.has_totals,
         windows: Mutex::new(Windows::new(Instant::now())),
     };
-    let port = HttpPort::bind(address, Transport::Plain, IDLE, Arc::new(exporter))
+    let site = Scrapes {
+        text: Arc::new(move |wanted| exporter.text(wanted)),
+        turn: Default::default(),
+    };
+    let (transport, spoken) = match context {
+        None => (Transport::Plain, "HTTP"),
+        Some(context) if settings.takes_plaintext => (Transport::Either(context), "HTTP and HTTPS"),
+        Some(context) => (Transport::Tls(context), "HTTPS"),
+    };
+    let port = HttpPort::bind(address, transport, IDLE, Arc::new(site))
         .map_err(|error| ServerError::Metrics { address, error })?;
     tracing::info!(
-        "Starting /metrics HTTP endpoint at host: {}, port: {}, exportJvmInfo: {tells_of_process}",
+        "Starting /metrics {spoken} endpoint at host: {}, port: {}, exportJvmInfo: {tells_of_process}",
         settings.address.host.as_deref().unwrap_or("0.0.0.0"),
         port.local_addr().map_or(address.port(), |at| at.port()),
     );
@@ -68,7 +81,7 @@ pub(super) fn open(
 
 impl Exporter {
     fn text(&self, wanted: Vec<String>) -> String {
-        let mut out = Exposition::new(wanted);
+        let mut out = Exposition::new(wanted, self.has_totals);
         let state = self.status.state();
         if state.is_some() {
             let mut sink = |name: &str, value: Value| match value {
@@ -140,7 +153,25 @@ impl Exporter {
     }
 }
 
-impl Site for Exporter {
+/// Makes one answer at a time, on another thread: the links between members share the threads of this port, and an
+/// answer takes longer with each connection of a client.
+struct Scrapes {
+    text: Arc<dyn Fn(Vec<String>) -> String + Send + Sync>,
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl Scrapes {
+    async fn scrape(&self, wanted: Vec<String>) -> Response {
+        let _turn = self.turn.lock().await;
+        let text = self.text.clone();
+        match tokio::task::spawn_blocking(move || text(wanted)).await {
+            Ok(text) => Response::new(200, CONTENT_TYPE, text),
+            Err(_) => Response::of_status(500),
+        }
+    }
+}
+
+impl Site for Scrapes {
     fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> Answering<'a> {
         Box::pin(async move {
             let head = &request.head;
@@ -151,7 +182,7 @@ impl Site for Exporter {
                 return Response::of_status(405).with("Allow", "GET, HEAD");
             }
             // Made as one text: even all metrics together are short.
-            Response::new(200, CONTENT_TYPE, self.text(wanted(&head.query)))
+            self.scrape(wanted(&head.query)).await
         })
     }
 }
@@ -174,5 +205,19 @@ mod tests {
     fn names_that_are_asked_for() {
         assert_eq!(wanted("name[]=a&x=b&name%5B%5D=c%20d&name[]"), ["a", "c d"]);
         assert_eq!(wanted(""), Vec::<String>::new());
+    }
+
+    #[tokio::test]
+    async fn an_answer_is_not_made_on_the_thread_of_the_port() {
+        let port = std::thread::current().id();
+        let text = move |_| {
+            assert_ne!(std::thread::current().id(), port);
+            String::new()
+        };
+        let site = Scrapes {
+            text: Arc::new(text),
+            turn: Default::default(),
+        };
+        assert_eq!(site.scrape(Vec::new()).await.status, 200);
     }
 }

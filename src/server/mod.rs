@@ -11,8 +11,6 @@ mod keytab;
 mod metrics_port;
 mod resolve;
 mod sasl;
-#[cfg(feature = "sim")]
-pub mod simulated;
 mod status;
 mod tls;
 pub mod visitors;
@@ -26,7 +24,9 @@ use crate::admin::four_letter::{ConfigView, Whitelist};
 use crate::admin::process::{self, Usage};
 use crate::auth::{AuthSettings, Providers};
 use crate::config::{Config, ListenAddress, MetricsProvider};
+use crate::hooks;
 use crate::ids::ServerId;
+use crate::mistake::{Mistake, makes};
 use crate::net::Words;
 use crate::net::descriptors;
 use crate::net::listener::{BACKLOG, ListenSettings};
@@ -124,12 +124,20 @@ impl ServerError {
 /// Time between checks for connections without a handshake, and for other things that are not urgent.
 const SWEEP: Duration = Duration::from_secs(1);
 
-/// How long a leader refuses writes because its disk is nearly full, before it stops. A checkpoint may free space in
-/// the meantime.
+/// How long a leader refuses writes because its disk is nearly full, before it leaves the lead to others. A checkpoint may
+/// free space in the meantime.
 const WITHOUT_ROOM_MAX: Duration = Duration::from_secs(3);
 
-/// Runs a server until it is told to stop.
+/// Runs a server until a signal tells it to stop.
 pub fn run(config: &Config) -> Result<(), ServerError> {
+    run_until(config, wait_for_signal())
+}
+
+/// Runs a server until `told_to_stop` is ready.
+pub(crate) fn run_until(
+    config: &Config,
+    told_to_stop: impl Future<Output = Result<(), ServerError>>,
+) -> Result<(), ServerError> {
     let began = Instant::now();
     match descriptors::raise_limit() {
         Ok(limit) => tracing::debug!("{limit} file descriptors"),
@@ -208,6 +216,7 @@ pub fn run(config: &Config) -> Result<(), ServerError> {
             sasl.members,
         ))?),
     };
+    hooks::started(&pipeline);
     let voice = member.as_ref().map(|(member, _)| member.clone());
     let status = Arc::new(status(config, &pipeline, voice.clone(), log_handle.clone()));
     if let Some(member) = &voice {
@@ -227,7 +236,8 @@ pub fn run(config: &Config) -> Result<(), ServerError> {
             runtime.spawn(port.run());
         }
         let (log, state) = (log_handle.clone(), state.clone());
-        if let Some(port) = metrics_port::open(config, status.clone(), log, state)? {
+        let context = securities.metrics.clone();
+        if let Some(port) = metrics_port::open(config, context, status.clone(), log, state)? {
             runtime.spawn(port.run());
         }
     }
@@ -242,7 +252,7 @@ pub fn run(config: &Config) -> Result<(), ServerError> {
     let checkpointer = {
         let pipeline = pipeline.clone();
         let retained = Retained {
-            txns_min: u64::from(config.retained_txns_min),
+            txns_min: hooks::scaled(config.retained_txns_min as usize) as u64,
             ms_min: config.autopurge.interval_ms,
         };
         thread("checkpoint", move || {
@@ -256,7 +266,7 @@ pub fn run(config: &Config) -> Result<(), ServerError> {
         let (pipeline, stop) = (pipeline.clone(), stop.clone());
         let never_spoke = Duration::from_millis(u64::from(config.sessionless_timeout_ms));
         thread("clock", move || {
-            run_clock(&pipeline, voice.as_deref(), &stop, never_spoke)
+            run_clock(&pipeline, voice.as_ref(), &stop, never_spoke)
         })?
     };
 
@@ -284,6 +294,9 @@ pub fn run(config: &Config) -> Result<(), ServerError> {
             false => doors.plain = Some(opened),
         }
     }
+    if let Some(own) = config.own_line() {
+        doors.follow(own);
+    }
     match config.audit_enabled {
         true => {
             tracing::info!("ZooKeeper audit is enabled.");
@@ -296,7 +309,7 @@ pub fn run(config: &Config) -> Result<(), ServerError> {
         Some((member, inbox)) => member.begin(inbox, doors),
         None => tracing::info!("serving as a standalone server: {doors}"),
     }
-    let served = runtime.block_on(wait_for_signal());
+    let served = runtime.block_on(told_to_stop);
     if config.audit_enabled {
         audit::of_server("serverStop", Outcome::Invoked);
     }
@@ -352,6 +365,13 @@ pub(crate) fn storage_config(config: &Config) -> StorageConfig {
 fn open_store(config: &Config, storage: &StorageConfig) -> Result<(Storage, Tree), ServerError> {
     let mut restoring = Restoring::new(config.extended_types_enabled, config.tree_digest_enabled);
     let store = storage::open(storage, &mut restoring)?;
+    if store.epochs.is_restored() && !config.is_distributed() {
+        return Err(ServerError::Config(
+            "the data was restored for an ensemble, and a standalone server would revive its sessions and their \
+             locks. Start it as a member, or restore the backup again with this configuration"
+                .to_owned(),
+        ));
+    }
     let tree = restoring.finish();
     check_types(&tree).map_err(ServerError::Config)?;
     Ok((store, tree))
@@ -372,14 +392,18 @@ async fn wait_for_signal() -> Result<(), ServerError> {
 /// Ends the process after an error of the disk: nothing may be acknowledged any more, and only a restart finds out what
 /// the store holds.
 fn fatal(error: &StorageError) -> ! {
-    tracing::error!("Severe unrecoverable error, exiting: {error}");
-    std::process::exit(error.exit_code());
+    exit(error.exit_code(), error)
 }
 
 /// Ends the process, because going on would harm the rest of the ensemble.
 fn stop_at_once(why: &str) -> ! {
+    exit(1, &why)
+}
+
+fn exit(code: i32, why: &dyn std::fmt::Display) -> ! {
     tracing::error!("Severe unrecoverable error, exiting: {why}");
-    std::process::exit(1);
+    hooks::exits(why);
+    std::process::exit(code)
 }
 
 pub fn thread(
@@ -394,7 +418,7 @@ pub fn thread(
 
 fn run_clock(
     pipeline: &Pipeline,
-    member: Option<&Member>,
+    member: Option<&Arc<Member>>,
     stop: &AtomicBool,
     never_spoke: Duration,
 ) {
@@ -412,7 +436,6 @@ struct Clock {
     next_sweep: Instant,
     /// The code that only a start needs was dropped from memory.
     settled: bool,
-    began_low: bool,
     had_room: Instant,
 }
 
@@ -424,7 +447,6 @@ impl Clock {
             never_spoke,
             next_sweep: now + SWEEP,
             settled: false,
-            began_low: pipeline.journal.is_out_of_space(),
             had_room: now,
         }
     }
@@ -438,7 +460,7 @@ impl Clock {
         due.max(Duration::from_millis(1))
     }
 
-    fn act(&mut self, pipeline: &Pipeline, member: Option<&Member>) {
+    fn act(&mut self, pipeline: &Pipeline, member: Option<&Arc<Member>>) {
         pipeline.expire_sessions();
         let now = Instant::now();
         if now >= self.next_sweep {
@@ -448,8 +470,8 @@ impl Clock {
         self.containers.act(pipeline, now);
     }
 
-    fn sweep(&mut self, pipeline: &Pipeline, member: Option<&Member>, now: Instant) {
-        if !self.settled {
+    fn sweep(&mut self, pipeline: &Pipeline, member: Option<&Arc<Member>>, now: Instant) {
+        if !self.settled && !hooks::shares_process() {
             // Not done earlier, because each thread runs some code only once, when it begins.
             self.settled = true;
             footprint::drop_start_code();
@@ -458,6 +480,7 @@ impl Clock {
         if let Some(member) = member {
             member.note_committed();
             member.tell_who_is_alive();
+            member.look_at_restored_sessions();
         }
         pipeline.journal.look_at_idle_space();
         pipeline.look_for_long_nodes();
@@ -465,11 +488,12 @@ impl Clock {
             self.had_room = now;
         }
         let without_room = now - self.had_room;
-        if without_room >= WITHOUT_ROOM_MAX && !self.began_low && pipeline.role() == Role::Leading {
-            // A Java server ends at its first failed write, too. The next leader may have space. If this server finds
-            // its disk full after a restart, it refuses writes instead of ending: so members that are all full still
-            // serve reads.
-            stop_at_once("the disk is full, and others may lead");
+        if let Some(member) = member
+            && without_room >= WITHOUT_ROOM_MAX
+            && pipeline.role() == Role::Leading
+        {
+            // The next leader may have space. Members that are all full still serve reads.
+            member.is_out_of_space();
         }
     }
 }
@@ -497,7 +521,10 @@ pub(crate) fn rules(config: &Config) -> Result<Rules, ServerError> {
         extended_types: config.extended_types_enabled,
         enforce_quota: config.enforce_quota,
         close_session_lists_paths: config.close_session_txn_enabled,
-        txn_bytes_max: config.field_bytes_max(),
+        txn_bytes_max: match makes(Mistake::TxnTooLong) {
+            true => usize::MAX,
+            false => config.field_bytes_max(),
+        },
         reconfig_enabled: config.reconfig_enabled,
         container_never_used_ms: config.container.never_used_ms_max as i64,
         quota_warnings: Default::default(),
@@ -611,34 +638,38 @@ fn connection_throttle(config: &Config) -> Option<ConnectionThrottleSettings> {
 
 /// A port for clients.
 struct Listen {
-    address: ListenAddress,
+    /// `None`: closed, until a reconfiguration opens it.
+    address: Option<ListenAddress>,
     settings: ListenSettings,
     security: Security,
 }
 
 fn listen_settings(config: &Config, securities: &Securities) -> Result<Vec<Listen>, ServerError> {
     let unified = config.client_tls.as_ref().is_some_and(|tls| tls.unified);
+    let tls = securities.clients.clone();
+    let plain = tls.clone().filter(|_| unified);
+    let plain = (
+        &config.client_address,
+        plain.map_or(Security::Plain, Security::Either),
+    );
+    let secure = tls.map(|tls| (&config.secure_client_address, Security::Tls(tls)));
+    if secure.is_none() && config.secure_client_address.is_some() {
+        return Err(ServerError::Config(
+            "a secure port without certificates".to_owned(),
+        ));
+    }
     let mut listen = Vec::new();
-    for listener in config.client_listeners() {
-        let security = match &securities.clients {
-            Some(tls) if listener.is_secure => Security::Tls(tls.clone()),
-            Some(tls) if unified => Security::Either(tls.clone()),
-            None if listener.is_secure => {
-                return Err(ServerError::Config(
-                    "a secure port without certificates".to_owned(),
-                ));
-            }
-            _ => Security::Plain,
-        };
+    for (address, security) in [plain].into_iter().chain(secure) {
+        let resolved = address.as_ref().map(resolve).transpose()?;
         let settings = ListenSettings {
-            address: resolve(&listener.address)?,
+            address: resolved.unwrap_or(([0; 4], 0).into()),
             backlog: config.listen_backlog.unwrap_or(BACKLOG),
             per_ip_max: config.connections_per_ip_max as usize,
             total_max: config.connections_max as usize,
             keepalive: config.client_tcp_keepalive,
         };
         listen.push(Listen {
-            address: listener.address,
+            address: address.clone(),
             settings,
             security,
         });
@@ -710,6 +741,7 @@ fn status(
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
     use super::*;
 
     #[test]
@@ -727,6 +759,20 @@ mod tests {
             });
             assert!(error.advice().contains(advice), "{kind}");
         }
+    }
+
+    #[test]
+    fn data_that_was_restored_for_an_ensemble_is_not_served_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("zoo.cfg");
+        let text = format!("dataDir={}\nclientPort=1\n", dir.path().display());
+        std::fs::write(&file, text).unwrap();
+        let mut config = Config::load(&file, &Default::default()).unwrap().0;
+        let open = |config: &Config| open_store(config, &storage_config(config));
+        open(&config).unwrap().0.epochs.set_restored(true).unwrap();
+        assert!(matches!(open(&config), Err(ServerError::Config(_))));
+        config.membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
+        assert!(open(&config).is_ok());
     }
 
     #[test]

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use tokio::sync::Semaphore;
+
 use super::ensemble::Member;
 use crate::admin::commands::{
     AdminSource, LeaderView, LearnerView, SnapshotView, VoterView, ZabView,
@@ -30,12 +32,17 @@ use crate::tree::Tree;
 
 /// Trace bits of a Java server after its start.
 const TRACE_MASK: i64 = 306;
+/// With up to this many connections, a word that goes through all of them takes about a millisecond.
+const FEW_CONNECTIONS_MAX: usize = 256;
 
 pub struct Status {
     pub pipeline: Arc<Pipeline>,
     pub config: ConfigView,
     pub whitelist: Whitelist,
     lists: Lists,
+    /// One word at a time goes through all connections, and one through the directories, whose disk may hang.
+    at_connections: Arc<Semaphore>,
+    at_directories: Arc<Semaphore>,
     pub metrics: Arc<Metrics>,
     /// The directories whose sizes `dirs` and `conf` show.
     pub data_dir: PathBuf,
@@ -67,6 +74,18 @@ pub struct Told {
 }
 
 impl Status {
+    /// The ports for clients, without TLS and with it; -1 for none. A reconfiguration may have changed them.
+    pub(super) fn client_ports(&self) -> [i32; 2] {
+        match self
+            .member
+            .as_ref()
+            .and_then(|member| member.client_ports())
+        {
+            Some(ports) => ports.map(|port| port.map_or(-1, i32::from)),
+            None => [self.config.client_port, self.config.secure_client_port],
+        }
+    }
+
     pub fn new(
         pipeline: Arc<Pipeline>,
         config: ConfigView,
@@ -88,6 +107,8 @@ impl Status {
             config,
             whitelist,
             lists: Lists::default(),
+            at_connections: Arc::new(Semaphore::new(1)),
+            at_directories: Arc::new(Semaphore::new(1)),
             metrics,
             data_dir,
             data_log_dir,
@@ -192,6 +213,24 @@ impl Words for Status {
             Heard::More(wanted)
         } else {
             Heard::Word
+        }
+    }
+
+    fn takes_long(&self, first: &[u8]) -> bool {
+        let word = first.first_chunk().copied().and_then(Word::from_bytes);
+        word.is_some_and(|word| four_letter::is_list(word) && self.whitelist.allows(word))
+    }
+
+    fn permits(&self, first: &[u8]) -> Option<Arc<Semaphore>> {
+        let word = Word::from_bytes(*first.first_chunk()?);
+        match word.filter(|word| self.whitelist.allows(*word))? {
+            Word::Conf | Word::Dirs => Some(self.at_directories.clone()),
+            // `mntr` counts their file descriptors.
+            Word::Cons | Word::Crst | Word::Stat | Word::Mntr => {
+                let are_many = self.pipeline.connections.count() > FEW_CONNECTIONS_MAX;
+                are_many.then(|| self.at_connections.clone())
+            }
+            _ => None,
         }
     }
 
@@ -307,11 +346,11 @@ impl StatusSource for Status {
             }
             view
         });
-        // A reconfiguration may have moved the port.
-        let client_port = self.member.as_ref().and_then(|member| member.client_port());
+        let [client_port, secure_client_port] = self.client_ports();
         ConfigView {
             ensemble,
-            client_port: client_port.map_or(self.config.client_port, i32::from),
+            client_port,
+            secure_client_port,
             ..self.config.clone()
         }
     }
@@ -512,7 +551,8 @@ impl AdminSource for Status {
 
     fn zab(&self) -> Option<ZabView> {
         let member = self.member.as_ref().filter(|_| !self.is_read_only())?;
-        Some(member.zab_view(self.pipeline.tree().last_zxid()))
+        let applied = self.pipeline.tree().last_zxid();
+        Some(member.zab_view(applied))
     }
 
     fn observers(&self) -> Vec<LearnerView> {

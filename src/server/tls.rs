@@ -27,6 +27,8 @@ pub struct Securities {
     pub peers: PeerSecurity,
     /// `None`: the AdminServer speaks plaintext, or has no usable certificate.
     pub admin: Option<Arc<Context>>,
+    /// `None`: the port for Prometheus speaks plaintext.
+    pub metrics: Option<Arc<Context>>,
     /// Contexts to renew when their files change, each with its name for the log.
     reloaded: Vec<(&'static str, Arc<Context>)>,
 }
@@ -49,12 +51,19 @@ impl Securities {
                 tls,
                 handshakes_max,
                 early_drop,
+                is_spare,
                 ..
-            }) => Some(Arc::new(ClientSecurity {
-                context: context("clients", tls)?,
-                handshakes: handshakes_max.map(|max| Places::new(max as usize)),
-                early_drop: *early_drop,
-            })),
+            }) => match context("clients", tls) {
+                Err(e) if *is_spare => {
+                    tracing::warn!("a reconfiguration cannot open a secure port here: {e}");
+                    None
+                }
+                context => Some(Arc::new(ClientSecurity {
+                    context: context?,
+                    handshakes: handshakes_max.map(|max| Places::new(max as usize)),
+                    early_drop: *early_drop,
+                })),
+            },
         };
         let peers = match &config.quorum_tls {
             None => PeerSecurity::default(),
@@ -85,10 +94,13 @@ impl Securities {
         let missed = |e: &ServerError| tracing::warn!("Problem starting AdminServer: {e}");
         let admin = config.admin.tls.as_ref();
         let admin = admin.and_then(|tls| context("the AdminServer", tls).inspect_err(missed).ok());
+        let metrics = config.metrics.tls.as_ref();
+        let metrics = metrics.map(|tls| context("metrics", tls)).transpose()?;
         Ok(Securities {
             clients,
             peers,
             admin,
+            metrics,
             reloaded,
         })
     }
@@ -240,6 +252,8 @@ mod tests {
                 bytes: text.into_bytes(),
             },
             dynamic: None,
+            is_kept_apart: false,
+            earlier: Vec::new(),
             next: None,
             own: None,
             my_id: None,

@@ -14,11 +14,15 @@ use std::sync::atomic::{
     AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU32, AtomicU64, Ordering,
 };
 
+use crate::hashing::RandomState;
 use crate::locks::Mutex;
-use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
 use crate::ids::{ConnId, LinkId, SessionId};
+
+/// The timeout that a restore for an ensemble gives to the sessions of the backup. Snapshots carry it to the other
+/// members, so each of them ends these sessions if it leads.
+pub const RESTORED_TIMEOUT_MS: i32 = 0;
 
 #[derive(Debug)]
 pub struct Session {
@@ -37,6 +41,8 @@ pub struct Session {
     owner: AtomicU64,
     /// On a learner: it is in the list of sessions that the leader will be told of.
     touched: AtomicBool,
+    /// A connection of it ended here while writes were unanswered.
+    left_writes: AtomicBool,
     /// Which servers know it: a [`Reach`].
     reach: AtomicU8,
 }
@@ -134,6 +140,16 @@ impl Session {
 
     pub fn clear_touched(&self) {
         self.touched.store(false, Ordering::Release);
+    }
+
+    /// To be called when its connection ends while writes are unanswered.
+    pub fn leave_writes(&self) {
+        self.left_writes.store(true, Ordering::Release);
+    }
+
+    /// Whether [`Session::leave_writes`] was called since the last time.
+    pub fn take_left_writes(&self) -> bool {
+        self.left_writes.swap(false, Ordering::AcqRel)
     }
 
     pub fn timeout_ms(&self) -> i32 {
@@ -275,6 +291,7 @@ impl Sessions {
             conn: AtomicU32::new(0),
             owner: AtomicU64::new(0),
             touched: AtomicBool::new(false),
+            left_writes: AtomicBool::new(false),
             reach: AtomicU8::new(reach as u8),
         });
         table.by_id.insert(id, session.clone());

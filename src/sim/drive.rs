@@ -65,6 +65,7 @@ impl World {
             log: stable.log.shape(),
             delivered: tree.last_zxid(),
             may_have_lost_data: false,
+            is_restored: false,
         };
         let log = stable.log.clone();
         let now = Timestamp(server.clock_ms(self.now));

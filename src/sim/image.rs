@@ -82,7 +82,7 @@ impl Image {
 pub fn digest(tree: &Tree) -> u64 {
     let mut sum = 0u64;
     for (id, node) in tree.all() {
-        sum = sum.wrapping_add(node_hash(&tree.path_of(id), node));
+        sum = sum.wrapping_add(node_hash(tree, &tree.path_of(id), node));
     }
     for (session, timeout_ms) in tree.sessions() {
         let mut hasher = Fnv::default();
@@ -92,7 +92,19 @@ pub fn digest(tree: &Tree) -> u64 {
     sum
 }
 
-fn node_hash(path: &str, node: &Node) -> u64 {
+/// Says where a tree differs from the right one.
+pub fn difference(tree: &Tree, right: &Tree) -> String {
+    let paths = [tree, right].map(|tree| tree.all().map(|(id, _)| tree.path_of(id)));
+    let hash = |tree: &Tree, path: &str| tree.get(path).map(|node| node_hash(tree, path, node));
+    let mut paths = paths.into_iter().flatten();
+    let Some(path) = paths.find(|path| hash(tree, path) != hash(right, path)) else {
+        return "other sessions".to_owned();
+    };
+    let [has, lacks] = [tree, right].map(|tree| tree.get(&path).map(|node| tree.stat(node)));
+    format!("{path:?} as {has:x?}, and not as {lacks:x?}")
+}
+
+fn node_hash(tree: &Tree, path: &str, node: &Node) -> u64 {
     // Members update their configuration's node themselves, without a transaction.
     if path == "/zookeeper/config" {
         return 0;
@@ -110,6 +122,9 @@ fn node_hash(path: &str, node: &Node) -> u64 {
         stored.owner,
     ];
     numbers.hash(&mut hasher);
+    for entry in tree.acl(node).iter() {
+        (entry.perms, &entry.scheme, &entry.id).hash(&mut hasher);
+    }
     (stored.version, stored.cversion, stored.aversion).hash(&mut hasher);
     hasher.finish()
 }

@@ -3,7 +3,7 @@
 //! of worlds a minute. In [`real`] everything else is real as well, including clients' connections. A seed that fails
 //! is printed, and can be run again.
 //!
-//! Nothing here may depend on a clock, a thread, a source of randomness or the order of a hash table.
+//! Outside of [`real`], nothing here may depend on a clock, a thread, a source of randomness or the order of a hash table.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -30,7 +30,7 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::zab::mistake::{self, Mistake};
+use crate::mistake::{self, Mistake};
 
 pub use checkers::Violation;
 pub use world::Outcome;

@@ -3,34 +3,76 @@
 use jute::{Buffer, Text};
 
 use crate::proto::client::{
-    CheckVersionRequest, CreateRequest, DeleteRequest, ExistsRequest, GetChildrenRequest,
-    GetChildrenResponse, GetDataRequest, GetDataResponse, MultiHeader, RemoveRecursiveRequest,
+    CreateRequest, DeleteRequest, ExistsRequest, GetChildrenRequest, GetChildrenResponse,
+    GetDataRequest, GetDataResponse, MultiHeader, ReconfigRequest, RemoveRecursiveRequest,
     SetDataRequest, SetWatches, SyncRequest,
 };
-use crate::proto::{Acl, Id, OpCode};
+use crate::proto::{Acl, ErrorCode, Id, OpCode};
 
-fn bytes<T: serde::Serialize>(record: &T) -> Vec<u8> {
+/// A record is its fields in their order, so a tuple does as well.
+pub fn bytes<T: serde::Serialize>(record: &T) -> Vec<u8> {
     jute::to_vec(record).expect("a record of our own fits the format")
 }
 
 pub const PERSISTENT: i32 = 0;
 pub const EPHEMERAL: i32 = 1;
 pub const EPHEMERAL_SEQUENTIAL: i32 = 3;
+pub const CONTAINER: i32 = 4;
+const SEQUENTIAL_WITH_TTL: i32 = 6;
+
+/// An access list that gives all rights to one identity.
+fn acl(scheme: &'static str, id: &'static str) -> Option<Vec<Acl<'static>>> {
+    let (scheme, id) = (Text::from(scheme), Text::from(id));
+    Some(vec![Acl {
+        perms: crate::auth::perm::ALL,
+        id: Id { scheme, id },
+    }])
+}
 
 pub fn create(path: &str, data: &[u8], flags: i32) -> Vec<u8> {
-    let open = Acl {
-        perms: crate::auth::perm::ALL,
-        id: Id {
-            scheme: Text::from("world"),
-            id: Text::from("anyone"),
-        },
-    };
     bytes(&CreateRequest {
         path: Text::from(path),
         data: Buffer::from(data),
-        acl: Some(vec![open]),
+        acl: acl("world", "anyone"),
         flags,
     })
+}
+
+pub fn create_ttl(prefix: &str, ttl_ms: i64) -> Vec<u8> {
+    [create(prefix, b"", SEQUENTIAL_WITH_TTL), bytes(&ttl_ms)].concat()
+}
+
+/// Only the identities of the connection have rights on this node.
+pub fn create_own(path: &str, flags: i32) -> Vec<u8> {
+    bytes(&(path, "", acl("auth", ""), flags))
+}
+
+pub fn set_own_acl(path: &str) -> Vec<u8> {
+    bytes(&(path, acl("auth", ""), -1))
+}
+
+pub fn reconfig(joining: Option<&str>, leaving: Option<&str>, all: Option<&str>) -> Vec<u8> {
+    bytes(&ReconfigRequest {
+        joining_servers: joining.into(),
+        leaving_servers: leaving.into(),
+        new_members: all.into(),
+        cur_config_id: -1,
+    })
+}
+
+pub fn auth(credentials: &str) -> Vec<u8> {
+    bytes(&(0, "digest", credentials))
+}
+
+/// Each field of the stat is -1, which matches every value.
+pub fn check_any_stat(path: &str) -> Vec<u8> {
+    const STAT_BYTES: usize = 68;
+    [bytes(&(path, -1)), vec![0xff; STAT_BYTES]].concat()
+}
+
+/// A setWatches2 whose first four lists are empty.
+pub fn set_recursive_watch(path: &str) -> Vec<u8> {
+    bytes(&(0_i64, 0, 0, 0, 0, vec![path]))
 }
 
 pub fn set(path: &str, data: &[u8], version: i32) -> Vec<u8> {
@@ -84,20 +126,29 @@ pub fn sync(path: &str) -> Vec<u8> {
 
 /// Sets the data of all these nodes, if the first one exists.
 pub fn multi(sets: &[(&str, &[u8])]) -> Vec<u8> {
+    let check = sets
+        .first()
+        .map(|(path, _)| (OpCode::CHECK, bytes(&(path, -1))));
+    let sets = sets
+        .iter()
+        .map(|(path, data)| (OpCode::SET_DATA, set(path, data, -1)));
+    multi_of(check.into_iter().chain(sets))
+}
+
+pub fn multi_of(parts: impl IntoIterator<Item = (OpCode, Vec<u8>)>) -> Vec<u8> {
     let mut out = Vec::new();
-    if let Some((path, _)) = sets.first() {
-        out.extend(bytes(&MultiHeader::request(OpCode::CHECK)));
-        out.extend(bytes(&CheckVersionRequest {
-            path: Text::from(*path),
-            version: -1,
-        }));
-    }
-    for (path, data) in sets {
-        out.extend(bytes(&MultiHeader::request(OpCode::SET_DATA)));
-        out.extend(set(path, data, -1));
+    for (op, body) in parts {
+        out.extend(bytes(&MultiHeader::request(op)));
+        out.extend(body);
     }
     out.extend(bytes(&MultiHeader::END));
     out
+}
+
+/// The answer to the first part of a multiRead, unless that failed.
+pub fn first_part(mut body: &[u8]) -> Option<&[u8]> {
+    let header: MultiHeader = jute::read(&mut body).ok()?;
+    (header.err == ErrorCode::OK).then_some(body)
 }
 
 pub fn set_watches(last_zxid: i64, data: &[String], exist: &[String], child: &[String]) -> Vec<u8> {

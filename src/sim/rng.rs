@@ -42,6 +42,17 @@ impl Rng {
         &items[self.index(items.len())]
     }
 
+    /// Picks each item as often as its weight says.
+    pub fn weighted<'a, T>(&mut self, items: &'a [(u64, T)]) -> &'a T {
+        let number = self.below(items.iter().map(|(weight, _)| weight).sum());
+        let mut sum = 0;
+        let picked = items.iter().find(|(weight, _)| {
+            sum += weight;
+            number < sum
+        });
+        &picked.expect("the number is below the sum").1
+    }
+
     /// A generator of its own, so that one part of the world does not influence another.
     pub fn fork(&mut self) -> Rng {
         Rng::new(self.next())

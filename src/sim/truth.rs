@@ -51,7 +51,11 @@ pub struct Truth {
     pub sessions: BTreeMap<SessionId, Lifetime>,
     nodes: BTreeMap<String, Vec<(Zxid, Option<Version>)>>,
     events: BTreeMap<String, Vec<(Zxid, EventType)>>,
+    /// All events, in their order.
+    pub changes: Vec<(Zxid, String, EventType)>,
     by_request: BTreeMap<(SessionId, i32), usize>,
+    /// The numbers of a client's requests begin anew with each connection.
+    pub numbers_anew: bool,
 }
 
 impl Default for Truth {
@@ -63,7 +67,9 @@ impl Default for Truth {
             sessions: BTreeMap::new(),
             nodes: BTreeMap::new(),
             events: BTreeMap::new(),
+            changes: Vec::new(),
             by_request: BTreeMap::new(),
+            numbers_anew: false,
         }
     }
 }
@@ -108,14 +114,30 @@ impl Truth {
 
     /// The sorted names of a node's children when the tree was at `zxid`.
     pub fn children(&self, parent: &str, zxid: Zxid) -> Vec<&str> {
-        let prefix = format!("{parent}/");
+        let names = self.below(parent, zxid).map(|(name, _)| name);
+        names.filter(|name| !name.contains('/')).collect()
+    }
+
+    /// All nodes below this one when the tree was at `zxid`, with their paths from there.
+    pub fn below(&self, top: &str, zxid: Zxid) -> impl Iterator<Item = (&str, &Version)> + use<'_> {
+        let prefix = format!("{top}/");
         self.nodes
             .range(prefix.clone()..)
-            .take_while(|(path, _)| path.starts_with(&prefix))
-            .filter(|(path, _)| self.node(path, zxid).is_some())
-            .map(|(path, _)| &path[prefix.len()..])
-            .filter(|name| !name.contains('/'))
-            .collect()
+            .map_while(move |(path, _)| Some((path, path.strip_prefix(&prefix)?)))
+            .filter_map(move |(path, name)| Some((name, self.node(path, zxid)?)))
+    }
+
+    /// An operator restores the tree of the zxid `to`. Clients see it from the zxid `from` on.
+    pub fn go_back(&mut self, to: Zxid, from: Zxid) {
+        self.tree = Tree::new(true);
+        for txn in &self.committed[..self.position(to)] {
+            ops::apply(&mut self.tree, &txn.bytes, &mut ops::Unwatched)
+                .expect("it was applied before");
+        }
+        for versions in self.nodes.values_mut() {
+            let then = versions.iter().rfind(|(at, _)| *at <= to);
+            versions.push((from, then.and_then(|(_, version)| version.clone())));
+        }
     }
 
     /// The first change of a node after `since` that fires watches of these kinds.
@@ -161,6 +183,7 @@ impl Truth {
                     .or_default()
                     .push((zxid, now));
             }
+            self.changes.push((zxid, path.clone(), kind));
             self.events.entry(path).or_default().push((zxid, kind));
         }
         match header.op {
@@ -176,7 +199,8 @@ impl Truth {
             }
             _ if header.cxid != 0 => {
                 let at = self.committed.len() - 1;
-                if let Some(before) = self.by_request.insert((session, header.cxid), at) {
+                let before = self.by_request.insert((session, header.cxid), at);
+                if let Some(before) = before.filter(|_| !self.numbers_anew || header.cxid < 0) {
                     return Err(format!(
                         "request {} of session {session} was committed at {} and again at {zxid}",
                         header.cxid, self.committed[before].zxid

@@ -20,8 +20,8 @@ pub struct CheckpointBatch {
     installs: u64,
     /// Keys and values, one after the other.
     bytes: Vec<u8>,
-    /// How much of its memory was touched already, so that the system has provided it.
-    touched: usize,
+    /// How much of its memory was written to already, so that the system has provided it.
+    resident: usize,
     changes: Vec<Change>,
 }
 
@@ -41,7 +41,7 @@ impl CheckpointBatch {
             zxid,
             installs: 0,
             bytes: Vec::new(),
-            touched: 0,
+            resident: 0,
             changes: Vec::new(),
         }
     }
@@ -67,13 +67,13 @@ impl CheckpointBatch {
         if self.bytes.capacity() - len < wanted {
             let more = wanted + table_bytes.saturating_sub(len);
             self.bytes.reserve_exact(more);
-            self.touched = len;
+            self.resident = len;
         }
-        let (from, to) = (self.touched.max(len), len + wanted);
+        let (from, to) = (self.resident.max(len), len + wanted);
         for place in (from..to).step_by(PAGE_BYTES) {
             self.bytes.spare_capacity_mut()[place - len].write(0);
         }
-        self.touched = from.max(to);
+        self.resident = from.max(to);
     }
 
     #[cfg(test)]

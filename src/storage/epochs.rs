@@ -18,6 +18,9 @@ pub struct Epochs {
     accepted: Option<i64>,
     current: Option<i64>,
     committed: Option<i64>,
+    exact_from: Option<i64>,
+    is_restored: bool,
+    is_fuzzy: bool,
 }
 
 impl Epochs {
@@ -27,7 +30,11 @@ impl Epochs {
             dir: dir.to_path_buf(),
             accepted: read(&dir.join("acceptedEpoch"))?,
             current: read(&dir.join("currentEpoch"))?,
+            // A running server writes `exact-mark` before it removes this file.
+            is_fuzzy: dir.join(FUZZY).exists(),
+            exact_from: mark::read_hint(&dir.join(EXACT)),
             committed: mark::read_hint(&dir.join(COMMITTED)),
+            is_restored: dir.join(RESTORED).exists(),
         };
         if let (Some(accepted), Some(current)) = (epochs.accepted, epochs.current)
             && current > accepted
@@ -52,7 +59,7 @@ impl Epochs {
 
     /// The last zxid that is known to be committed, if one was ever noted. Later ones may be committed as well.
     pub fn committed(&self) -> Option<i64> {
-        self.committed
+        self.committed.max(self.exact_from)
     }
 
     /// Not synced: without it, a restarted server only knows less.
@@ -64,6 +71,51 @@ impl Epochs {
         if let Err(e) = mark::write_hint(&self.dir.join(COMMITTED), zxid) {
             tracing::warn!("cannot note what is committed: {e}");
         }
+    }
+
+    /// Whether the data is from a backup and has not been served since.
+    pub fn is_restored(&self) -> bool {
+        self.is_restored
+    }
+
+    /// Durable when it returns.
+    pub fn set_restored(&mut self, is_restored: bool) -> Result<(), StorageError> {
+        self.set_flag(RESTORED, is_restored)?;
+        self.is_restored = is_restored;
+        Ok(())
+    }
+
+    /// Whether the tree is from a leader's snapshot, and may lack the transactions that mend it.
+    pub fn is_fuzzy(&self) -> bool {
+        self.is_fuzzy
+    }
+
+    /// Durable when it returns.
+    pub fn set_fuzzy(&mut self, is_fuzzy: bool) -> Result<(), StorageError> {
+        self.set_flag(FUZZY, is_fuzzy)?;
+        self.is_fuzzy = is_fuzzy;
+        Ok(())
+    }
+
+    /// The transactions up to here mended the last snapshot of a leader. A state with an earlier zxid is not exact.
+    pub fn exact_from(&self) -> Option<i64> {
+        self.exact_from
+    }
+
+    /// The tree is not fuzzy any more. Durable when it returns, because the state stays fuzzy until the next checkpoint.
+    pub fn set_exact_from(&mut self, zxid: i64) -> Result<(), StorageError> {
+        mark::write_durably(&self.dir.join(EXACT), zxid)?;
+        self.exact_from = Some(zxid);
+        self.set_fuzzy(false)
+    }
+
+    fn set_flag(&self, name: &str, is_set: bool) -> Result<(), StorageError> {
+        let path = self.dir.join(name);
+        let changed = match is_set {
+            true => small::replace(&path, b""),
+            false => small::remove(&path),
+        };
+        changed.map_err(|e| StorageError::io("changing", &path, e))
     }
 
     /// Durable when it returns.
@@ -82,6 +134,9 @@ impl Epochs {
 }
 
 const COMMITTED: &str = "commit-mark";
+const RESTORED: &str = "restored";
+const FUZZY: &str = "fuzzy";
+const EXACT: &str = "exact-mark";
 
 fn read(path: &Path) -> Result<Option<i64>, StorageError> {
     let content = small::read(path).map_err(|e| StorageError::io("reading", path, e))?;
@@ -122,6 +177,21 @@ mod tests {
     }
 
     #[test]
+    fn restored_data_is_known_until_it_is_served() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Epochs::open(dir.path()).unwrap();
+        assert!(!open().is_restored());
+        open().set_restored(true).unwrap();
+        assert!(open().is_restored());
+        for is_fuzzy in [true, false] {
+            open().set_fuzzy(is_fuzzy).unwrap();
+            assert_eq!(open().is_fuzzy(), is_fuzzy);
+        }
+        open().set_restored(false).unwrap();
+        assert!(!open().is_restored());
+    }
+
+    #[test]
     fn what_was_committed_is_a_hint_and_no_more() {
         let dir = tempfile::tempdir().unwrap();
         let mut epochs = Epochs::open(dir.path()).unwrap();
@@ -134,6 +204,16 @@ mod tests {
         assert_eq!(Epochs::open(dir.path()).unwrap().committed(), Some(7));
         std::fs::write(dir.path().join(COMMITTED), b"torn").unwrap();
         assert_eq!(Epochs::open(dir.path()).unwrap().committed(), None);
+    }
+
+    #[test]
+    fn the_transactions_that_mend_a_snapshot_count_without_the_hint() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Epochs::open(dir.path()).unwrap();
+        open().set_fuzzy(true).unwrap();
+        open().set_exact_from(7).unwrap();
+        std::fs::write(dir.path().join(COMMITTED), b"torn").unwrap();
+        assert_eq!((open().is_fuzzy(), open().committed()), (false, Some(7)));
     }
 
     #[test]

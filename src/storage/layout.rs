@@ -42,12 +42,8 @@ pub(super) struct Locks {
 /// Checks, creates and locks both directories.
 pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
     check_swapped(config)?;
-    let importing = Importing::path(&config.data_dir);
-    if !config.beside_java && importing.exists() {
-        let dir = config.data_dir.clone();
-        let why =
-            "taking over a Java server's files into it was cut short; do that again".to_owned();
-        return Err(StorageError::Foreign { dir, why });
+    if !config.beside_java {
+        Importing::check_ended(&config.data_dir)?;
     }
     let log = directory(DirectoryKind::Log, &config.data_log_dir, config)?;
     let state = directory(DirectoryKind::State, &config.data_dir, config)?;
@@ -94,6 +90,7 @@ pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
 
 /// The directories of log and state, for readers: creates and locks nothing.
 pub(super) fn find(config: &StorageConfig) -> Result<(PathBuf, PathBuf), StorageError> {
+    Importing::check_ended(&config.data_dir)?;
     let place = |kind, base: &Path| base.join("ferrokeeper").join(name(kind));
     let log = place(DirectoryKind::Log, &config.data_log_dir);
     let state = place(DirectoryKind::State, &config.data_dir);
@@ -127,8 +124,19 @@ impl Importing {
         Self::path(data_dir).exists() || !super::view::is_there(data_dir)
     }
 
+    /// An error if the stores are incomplete.
+    pub fn check_ended(data_dir: &Path) -> Result<(), StorageError> {
+        if !Self::path(data_dir).exists() {
+            return Ok(());
+        }
+        let dir = data_dir.to_path_buf();
+        let why =
+            "taking over a Java server's files into it was cut short; do that again".to_owned();
+        Err(StorageError::Foreign { dir, why })
+    }
+
     /// Lets one import run at a time. To be held from before the first file is written.
-    pub fn turn(data_dir: &Path) -> Result<DirectoryLock, StorageError> {
+    pub fn lock(data_dir: &Path) -> Result<DirectoryLock, StorageError> {
         let dir = data_dir.join("ferrokeeper");
         fs::create_dir_all(&dir).map_err(|e| StorageError::io("creating", &dir, e))?;
         DirectoryLock::take(&dir)
@@ -155,9 +163,7 @@ impl Importing {
 
     /// To be called when the import is complete.
     pub fn end(self) -> Result<(), StorageError> {
-        fs::remove_file(&self.path)
-            .and_then(|()| small::sync_parent(&self.path))
-            .map_err(|e| StorageError::io("removing", &self.path, e))
+        small::remove(&self.path).map_err(|e| StorageError::io("removing", &self.path, e))
     }
 }
 

@@ -6,9 +6,8 @@
 //! record; the ack mark and the tracked WALs turn that into an error.
 //!
 //! After the first failed write nothing is appended any more: RocksDB does not recover while it is open, and it is
-//! unknown what is on the disk. One of the files that name RocksDB. Answers to Java's `FileTxnLog`.
+//! unknown what is on the disk. One of the modules that name RocksDB. Answers to Java's `FileTxnLog`.
 
-use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -17,10 +16,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
-use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, DBRawIterator, DBRecoveryMode, ErrorKind,
-    LogLevel, Options, ReadOptions, WriteBatch, WriteOptions,
-};
+use rocksdb::{DB, DBRawIterator, ErrorKind, WriteBatch, WriteOptions};
 
 use super::StorageConfig;
 use super::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
@@ -28,26 +24,24 @@ use super::figures::Figures;
 use super::group::{self, Txns};
 use super::layout::Locks;
 use super::mark::{self, AckMark};
-use super::room::{self, Left, Room};
-use crate::ids::Zxid;
+use super::room::{self, Room};
 use crate::logging::Trouble;
-use crate::proto::txn::TxnHeader;
 
 /// How long a write waits for flushes; the limit is for a disk that hangs.
 const STALL_MAX: Duration = Duration::from_secs(60);
 const STALL_STEP: Duration = Duration::from_millis(1);
-/// How fast the log's tables are written, so that appends keep a part of the disk. Appends cannot be faster than this
-/// for long.
-const FLUSH_BYTES_PER_SECOND: i64 = 256 << 20;
-/// The limit holds for each period of this length, in microseconds.
-const FLUSH_PACE_US: i64 = 10_000;
 const KEY_MAX: [u8; 9] = [0xff; 9];
 /// How much older than the log the ack mark on the disk may be.
 const MARK_AGE_MAX: Duration = Duration::from_secs(1);
 const MARK_STACK_BYTES: usize = 256 << 10;
-/// Size limit for old parts of the log that are kept because of their age; half of the space that the disk has left for
-/// the log is another limit. A member reads all of the log when it starts.
-const OLD_BYTES_MAX: u64 = 4 << 30;
+
+mod options;
+mod purge;
+mod reader;
+mod space;
+
+pub use purge::Purge;
+pub use reader::{LogReader, Runs};
 
 /// The writing end of the log. There is only one.
 pub struct Log {
@@ -122,7 +116,7 @@ impl Log {
         let (mark, acknowledged) = AckMark::open(dir, mark::Use::Write)?;
         let purged = mark::read_purged(dir)?;
         let db_dir = super::store_dir(dir)?;
-        let db = DB::open(&options(&db_dir, config.log_file_bytes), &db_dir)
+        let db = DB::open(&options::options(&db_dir, config.log_file_bytes), &db_dir)
             .map_err(|e| open_failed(&db_dir, &e))?;
         let last = check_end(&db, &db_dir, purged, acknowledged)?;
         let mut write = WriteOptions::default();
@@ -175,8 +169,11 @@ impl Log {
     ///
     /// A sync is quick (62 us against 84 us here) when it overwrites blocks that the file already has. That is so from
     /// the third WAL on, when recycling begins. So the first two are filled with nothing and retired at once: about a
-    /// tenth of a second of background writing.
+    /// tenth of a second of background writing. Does nothing when space is short.
     pub(super) fn warm(&mut self) {
+        if !self.shared.room.is_ample() {
+            return;
+        }
         let shared = Arc::clone(&self.shared);
         let work = move || {
             if let Err(e) = shared.warm() {
@@ -185,6 +182,11 @@ impl Log {
         };
         let thread = std::thread::Builder::new().name("log-warm".to_owned());
         self.warming = thread.spawn(work).ok();
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_warmed(&self) -> bool {
+        self.warming.is_some()
     }
 
     pub fn handle(&self) -> LogHandle {
@@ -343,7 +345,7 @@ impl LogHandle {
         let (mark, acknowledged) = AckMark::open(dir, mark::Use::Read)?;
         let purged = mark::read_purged(dir)?;
         let db_dir = dir.join("db");
-        let mut options = options(&db_dir, config.log_file_bytes);
+        let mut options = options::options(&db_dir, config.log_file_bytes);
         options.create_if_missing(false);
         // With all tables open, they stay readable when the writer deletes them.
         options.set_max_open_files(-1);
@@ -378,86 +380,6 @@ impl LogHandle {
         self.shared.appended_bytes.load(Ordering::Relaxed)
     }
 
-    /// Bytes that the state does not hold: a restart would replay them.
-    pub(super) fn bytes_behind(&self) -> u64 {
-        let in_state = self.shared.bytes_in_state.load(Ordering::Relaxed);
-        self.appended_bytes().saturating_add_signed(-in_state)
-    }
-
-    /// How much may still be appended before the disk is full.
-    pub fn left(&self) -> Left {
-        let shared = &*self.shared;
-        match self.has_state_beside() {
-            true => {
-                let merging = shared.merging_bytes.load(Ordering::Relaxed);
-                shared
-                    .room
-                    .left(self.unwritten(), self.bytes_behind() + merging)
-            }
-            false => shared.room.left(self.unwritten(), 0),
-        }
-    }
-
-    /// Whether `bytes` may be written to `dir` without this server having to refuse writes.
-    pub(super) fn has_place_at(&self, dir: &Path, bytes: u64) -> bool {
-        let is_beside = room::is_same_disk(dir, &self.shared.store().dir);
-        !is_beside || self.left().has_place_beside(bytes)
-    }
-
-    /// Bytes that are not in tables yet and have to be written there, now or by the next start.
-    pub(super) fn unwritten(&self) -> u64 {
-        let memtables = rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES;
-        let memtables = self.shared.store().db.property_int_value(memtables);
-        memtables.ok().flatten().unwrap_or(0)
-    }
-
-    /// Whether `bytes` more leave the space that the next start needs.
-    pub fn has_room(&self, bytes: usize) -> bool {
-        let room = &self.shared.room;
-        room.is_startable(self.unwritten(), bytes as u64)
-    }
-
-    /// An error if `bytes` more would take the space that the next start needs. For a member, which cannot refuse the
-    /// leader's transactions: it stops before it writes them, and can start again any number of times.
-    pub fn check_room(&self, bytes: usize) -> Result<(), StorageError> {
-        let shared = &*self.shared;
-        match self.has_room(bytes) {
-            false => {
-                shared.room.outgrown();
-                Err(StorageError::NoSpace {
-                    place: shared.store().dir.clone(),
-                    why: "the rest is kept for a restart".to_owned(),
-                })
-            }
-            true => Ok(()),
-        }
-    }
-
-    pub(super) fn keep_ballast(&self) {
-        self.shared.room.keep_ballast();
-    }
-
-    /// Notes whether the state, in `dir`, is on the disk of the log.
-    pub(super) fn has_state_at(&self, dir: &Path) {
-        let is_beside = room::is_same_disk(dir, &self.shared.store().dir);
-        let beside = &self.shared.has_state_beside;
-        beside.store(is_beside, Ordering::Relaxed);
-    }
-
-    pub(super) fn has_state_beside(&self) -> bool {
-        self.shared.has_state_beside.load(Ordering::Relaxed)
-    }
-
-    /// Notes how many of the appended bytes the state holds.
-    pub(super) fn in_state(&self, bytes: i64) {
-        self.shared.bytes_in_state.store(bytes, Ordering::Relaxed);
-    }
-
-    /// Notes how much space a merge of the state needs for a while.
-    pub(super) fn set_aside(&self, bytes: u64) {
-        self.shared.merging_bytes.store(bytes, Ordering::Relaxed);
-    }
-
     pub fn figures(&self) -> Figures {
         Figures::of(&self.shared.store().db)
     }
@@ -465,131 +387,6 @@ impl LogHandle {
     /// Syncs that took longer than `fsync.warningthresholdms`.
     pub fn slow_syncs(&self) -> u64 {
         self.shared.slow_syncs.load(Ordering::Relaxed)
-    }
-
-    /// Walks over the transactions from `zxid` on, as of now.
-    pub fn read_from(&self, zxid: i64) -> LogReader<'_> {
-        LogReader {
-            from: zxid,
-            position: 0,
-            groups: self.shared.groups(zxid),
-        }
-    }
-
-    /// Walks over all transactions after `zxid`, as of now; `None` if some of them may be purged.
-    pub fn read_after(&self, zxid: i64) -> Option<LogReader<'_>> {
-        // The reader keeps what it sees, and a purge notes how far it goes before it begins.
-        let reader = self.read_from(zxid + 1);
-        let purged = reader.groups.store.purged.load(Ordering::Acquire);
-        (purged <= zxid).then_some(reader)
-    }
-
-    /// The log's content as runs of contiguous zxids, and the zxid that the log continues from. An epoch begins with
-    /// its first zxid and has no gap; if there is a gap, everything before it is left out. Reads the whole log: for the
-    /// start and for tests.
-    pub fn runs(&self) -> Result<Runs, StorageError> {
-        let base = self.purged_zxid();
-        let mut runs = Runs {
-            base,
-            runs: Vec::new(),
-        };
-        let mut reader = self.read_from(base + 1);
-        while let Some((zxid, _)) = reader.next()? {
-            runs.append(zxid);
-        }
-        Ok(runs)
-    }
-
-    /// Deletes whole files of the log whose transactions are all at or below `durable_zxid` (the state's durable
-    /// marker), except the last `retain_txns` transactions before it. Returns whether anything was deleted. For a
-    /// background thread.
-    ///
-    /// `release` is asked before anything is deleted, and can forbid it.
-    ///
-    /// Only whole files go, without range deletes: a tombstone would overlap everything and make RocksDB rewrite tables
-    /// that it otherwise moves. The lower part of a file that stays does no harm.
-    pub fn purge(
-        &self,
-        durable_zxid: i64,
-        retain_txns: u64,
-        release: impl FnOnce(Purge) -> bool,
-    ) -> Result<bool, StorageError> {
-        let shared = &*self.shared;
-        shared.check_poison()?;
-        if shared.room.is_used_up() {
-            // A purge writes a little before it frees space, and a failed write is final.
-            return Ok(false);
-        }
-        let store = shared.store();
-        let Some(up_to) = store.purge_end(durable_zxid, retain_txns)? else {
-            return Ok(false);
-        };
-        let range = [rocksdb::Range::new(&[], &up_to)];
-        // A purge costs two syncs of a small file, so it has to be worth that.
-        let bytes = store.db.get_approximate_sizes(&range).iter().sum::<u64>();
-        let zxid = i64::from_be_bytes(up_to);
-        let purge = Purge {
-            up_to: Zxid(zxid),
-            is_pressing: room::is_scarce(&store.dir, bytes),
-        };
-        if bytes < shared.file_bytes / 2 || !release(purge) {
-            return Ok(false);
-        }
-        match store.purge(zxid) {
-            // Another log has replaced this one, whose directory is removed.
-            Err(_) if !Arc::ptr_eq(&store, &shared.store()) => Ok(false),
-            purged => purged.map(|()| true),
-        }
-    }
-
-    /// Up to here the log is too large to be kept for its age.
-    pub fn surplus(&self) -> i64 {
-        let store = self.shared.store();
-        let bytes = store.bytes_behind(0);
-        let free = room::free_bytes(&store.dir).unwrap_or(u64::MAX - bytes);
-        self.last_beyond(OLD_BYTES_MAX.min((bytes + free) / 2))
-    }
-
-    /// The first zxid behind which the log's tables have at most `bytes_max` bytes.
-    pub(super) fn last_beyond(&self, bytes_max: u64) -> i64 {
-        let store = self.shared.store();
-        if store.bytes_behind(0) <= bytes_max {
-            return 0;
-        }
-        let (mut too_many, mut behind) = (0, i64::MAX);
-        while behind - too_many > 1 {
-            let middle = too_many + (behind - too_many) / 2;
-            match store.bytes_behind(middle) > bytes_max {
-                true => too_many = middle,
-                false => behind = middle,
-            }
-        }
-        behind
-    }
-
-    /// The zxid of the last group that was logged before that time, by the clock of the leader of that time. Clocks of
-    /// different leaders may differ a little.
-    pub fn last_before(&self, time_ms: i64) -> Result<i64, StorageError> {
-        let store = self.shared.store();
-        let mut read = ReadOptions::default();
-        read.fill_cache(false);
-        let mut iter = store.db.raw_iterator_opt(read);
-        let (mut before, mut behind) = (0, i64::MAX);
-        while behind - before > 1 {
-            let middle = before + (behind - before) / 2;
-            iter.seek(key(middle));
-            let found = iter.item().and_then(|(found, group)| {
-                let zxid = i64::from_be_bytes(found.try_into().ok()?);
-                let (_, first) = Txns::new(group).next().ok()??;
-                (zxid < behind).then_some((zxid, TxnHeader::time_of(first)?))
-            });
-            match found {
-                Some((zxid, time)) if time < time_ms => before = zxid,
-                _ => behind = middle,
-            }
-        }
-        checked(&iter, &store.dir)?;
-        Ok(before)
     }
 
     pub(super) fn state_reached(&self, zxid: i64) {
@@ -638,6 +435,16 @@ impl LogHandle {
             .expect("a healthy store");
     }
 
+    /// Makes a hole: removes the group that ends with `zxid`.
+    #[cfg(test)]
+    pub(crate) fn lose(&self, zxid: i64) {
+        self.shared
+            .store()
+            .db
+            .delete(key(zxid))
+            .expect("a healthy store");
+    }
+
     /// Writes all memtables to tables.
     #[cfg(test)]
     pub(crate) fn flush(&self) {
@@ -652,38 +459,6 @@ impl LogHandle {
     #[cfg(test)]
     pub(super) fn fail_next_write(&self) {
         self.shared.fail_next.store(true, Ordering::Relaxed);
-    }
-}
-
-/// What [`LogHandle::purge`] is about to do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Purge {
-    /// Everything up to here is deleted.
-    pub up_to: Zxid,
-    /// The files to delete are larger than the space that is left.
-    pub is_pressing: bool,
-}
-
-/// See [`LogHandle::runs`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Runs {
-    /// The zxid that the log continues from.
-    pub base: i64,
-    /// First and last zxid of each run; at most one for an epoch.
-    pub runs: Vec<(i64, i64)>,
-}
-
-impl Runs {
-    fn append(&mut self, next: i64) {
-        let last = self.runs.last().map_or(self.base, |(_, last)| *last);
-        if !Zxid(next).follows(Zxid(last)) {
-            self.base = next - 1;
-            self.runs.clear();
-        }
-        match self.runs.last_mut() {
-            Some((_, last)) if Zxid(next).epoch() == Zxid(*last).epoch() => *last = next,
-            _ => self.runs.push((next, next)),
-        }
     }
 }
 
@@ -796,24 +571,6 @@ impl Shared {
         }
         Ok(())
     }
-
-    fn groups(&self, zxid: i64) -> Groups<'_> {
-        let mut read = ReadOptions::default();
-        read.fill_cache(false);
-        read.set_readahead_size(1 << 20);
-        let store = self.store();
-        let mut iter = store.db.raw_iterator_opt(read);
-        iter.seek(key(zxid.max(0)));
-        // SAFETY: the iterator borrows from the database, which `Groups` keeps: fields are dropped in their order, the
-        // iterator first, and the database does not move with its `Arc`.
-        let iter =
-            unsafe { std::mem::transmute::<DBRawIterator<'_>, DBRawIterator<'static>>(iter) };
-        Groups {
-            iter,
-            store,
-            _log: PhantomData,
-        }
-    }
 }
 
 impl Store {
@@ -843,104 +600,11 @@ impl Store {
         StorageError::Io { doing, place, why }
     }
 
-    /// Bytes in the tables from `zxid` on, roughly.
-    fn bytes_behind(&self, zxid: i64) -> u64 {
-        let first = key(zxid);
-        let range = [rocksdb::Range::new(&first[..], &KEY_MAX[..])];
-        self.db.get_approximate_sizes(&range).iter().sum()
-    }
-
-    /// The key of the newest group that a purge may take.
-    fn purge_end(&self, durable: i64, retain: u64) -> Result<Option<[u8; 8]>, StorageError> {
-        let mut read = ReadOptions::default();
-        read.fill_cache(false);
-        let mut iter = self.db.raw_iterator_opt(read);
-        iter.seek_for_prev(key(durable));
-        let mut kept = 0;
-        while let Some((found, group)) = iter.item() {
-            if kept >= retain {
-                return Ok(<[u8; 8]>::try_from(found).ok());
-            }
-            let mut txns = Txns::new(group);
-            while let Some((zxid, _)) = txns.next().map_err(|_| self.malformed(durable))? {
-                kept += u64::from(zxid <= durable);
-            }
-            iter.prev();
-        }
-        checked(&iter, &self.dir)?;
-        Ok(None)
-    }
-
-    fn purge(&self, up_to: i64) -> Result<(), StorageError> {
-        mark::write_purged(&self.dir, up_to)?;
-        self.purged.store(up_to, Ordering::Release);
-        let deleted = self.db.delete_file_in_range(&[][..], &key(up_to)[..]);
-        deleted.map_err(|e| failed("purging the log", &self.dir, &e))
-    }
-
     fn malformed(&self, zxid: i64) -> StorageError {
         damaged(
             &self.dir,
             format!("the group at zxid 0x{zxid:x} is malformed"),
         )
-    }
-}
-
-/// Walks over the keys of the log.
-struct Groups<'a> {
-    iter: DBRawIterator<'static>,
-    store: Arc<Store>,
-    _log: PhantomData<&'a Shared>,
-}
-
-impl Groups<'_> {
-    fn current(&self) -> Result<Option<(i64, &[u8])>, StorageError> {
-        let Some((found, group)) = self.iter.item() else {
-            checked(&self.iter, &self.store.dir)?;
-            return Ok(None);
-        };
-        match found.try_into() {
-            Ok(bytes) => Ok(Some((i64::from_be_bytes(bytes), group))),
-            Err(_) => Err(damaged(&self.store.dir, "a key is not a zxid".to_owned())),
-        }
-    }
-}
-
-/// See `LogHandle::read_from`.
-pub struct LogReader<'a> {
-    from: i64,
-    position: usize,
-    groups: Groups<'a>,
-}
-
-impl LogReader<'_> {
-    /// The next transaction and its zxid; `None` at the end of the log.
-    #[expect(clippy::should_implement_trait, reason = "lends what it returns")]
-    pub fn next(&mut self) -> Result<Option<(i64, &[u8])>, StorageError> {
-        loop {
-            let Some((last, group)) = self.groups.current()? else {
-                return Ok(None);
-            };
-            let rest = &group[self.position..];
-            let mut txns = Txns::new(rest);
-            let malformed = |_| self.groups.store.malformed(last);
-            match txns.next().map_err(malformed)? {
-                None => {
-                    self.position = 0;
-                    self.groups.iter.next();
-                }
-                Some((zxid, _)) => {
-                    let len = rest.len() - txns.rest_len();
-                    let start = self.position + 4;
-                    self.position += len;
-                    if zxid >= self.from {
-                        let end = self.position;
-                        let (_, group) = self.groups.current()?.expect("did not move");
-                        return Ok(Some((zxid, &group[start..end])));
-                    }
-                }
-            }
-        }
     }
 }
 
@@ -991,57 +655,4 @@ fn failed(doing: &'static str, dir: &Path, error: &rocksdb::Error) -> StorageErr
 fn open_failed(dir: &Path, error: &rocksdb::Error) -> StorageError {
     let is_io = error.kind() == ErrorKind::IOError;
     StorageError::opening(DirectoryKind::Log, dir, is_io, error.to_string())
-}
-
-fn options(dir: &Path, file_bytes: usize) -> Options {
-    let mut table = BlockBasedOptions::default();
-    table.set_block_size(16 << 10);
-    table.set_block_cache(&Cache::new_lru_cache(1 << 20));
-    table.set_format_version(6);
-
-    let mut options = Options::default();
-    // If the store exists, a missing CURRENT is damage and must not lead to a new store.
-    options.create_if_missing(super::is_new_store(dir));
-    options.set_paranoid_checks(true);
-    options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-    options.set_track_and_verify_wals_in_manifest(true);
-    options.set_recycle_log_file_num(4);
-    // Syncs a table while it is written. If all of it went out at its end, syncs of the log would wait for it.
-    options.set_bytes_per_sync(1 << 20);
-    // Limits how fast tables are written: otherwise syncs would wait behind a whole table.
-    options.set_ratelimiter(FLUSH_BYTES_PER_SECOND, FLUSH_PACE_US, 10);
-    options.set_write_buffer_size(file_bytes);
-    options.set_max_write_buffer_number(3);
-    options.set_allow_concurrent_memtable_write(false);
-    options.set_compression_type(DBCompressionType::None);
-    options.set_block_based_table_factory(&table);
-    // A purge deletes only files below level 0, so they have to move down soon (a move, not a rewrite).
-    options.set_level_zero_file_num_compaction_trigger(2);
-    options.set_target_file_size_base(file_bytes as u64);
-    options.set_max_background_jobs(2);
-    options.set_max_open_files(64);
-    super::quiet!(options);
-    options
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// New logs have no gaps; those of earlier versions may have some.
-    #[test]
-    fn runs_leave_out_what_is_before_a_hole() {
-        let epoch = 1 << 32;
-        let mut found = Runs::default();
-        for (next, base, runs) in [
-            (1, 0, vec![(1, 1)]),
-            (2, 0, vec![(1, 2)]),
-            (27, 26, vec![(27, 27)]),
-            (epoch + 1, 26, vec![(27, 27), (epoch + 1, epoch + 1)]),
-            (epoch + 3, epoch + 2, vec![(epoch + 3, epoch + 3)]),
-        ] {
-            found.append(next);
-            assert_eq!(found, Runs { base, runs });
-        }
-    }
 }

@@ -99,7 +99,7 @@ pub(super) fn write_hint(path: &Path, zxid: i64) -> std::io::Result<()> {
     file.write_all_at(&encode(zxid), 0)
 }
 
-fn write_durably(path: &Path, zxid: i64) -> Result<(), StorageError> {
+pub(super) fn write_durably(path: &Path, zxid: i64) -> Result<(), StorageError> {
     small::replace(path, &encode(zxid)).map_err(|e| StorageError::io("writing", path, e))
 }
 

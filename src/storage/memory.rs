@@ -7,8 +7,13 @@
 // Linked in any case, also where the allocator is the system's, as in a test.
 use mimalloc as _;
 
+use crate::hooks;
+
 /// To be called before the first store is opened; calling it again does no harm.
 pub(super) fn tame_malloc() {
+    if hooks::shares_process() {
+        return;
+    }
     #[cfg(target_env = "gnu")]
     // SAFETY: `mallopt` only sets parameters of the allocator.
     unsafe {
@@ -24,6 +29,9 @@ pub(super) fn tame_malloc() {
 pub fn give_back() {
     unsafe extern "C" {
         fn mi_collect(force: bool);
+    }
+    if hooks::shares_process() {
+        return;
     }
     // SAFETY: part of the stable interface of the allocator; any thread may call it at any time.
     unsafe { mi_collect(true) };

@@ -18,6 +18,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::ids::Zxid;
+
 mod background;
 mod batch;
 mod epochs;
@@ -57,7 +59,7 @@ mod state;
 pub(crate) mod tests;
 pub mod view;
 
-pub use background::step_back;
+pub use background::{set_background_threads, step_back};
 pub use batch::CheckpointBatch;
 pub use epochs::Epochs;
 pub use error::{DirectoryKind, StorageError};
@@ -70,6 +72,9 @@ pub use record::NodeRecord;
 use room::Room;
 pub use room::{Left, disk_space};
 use state::Pace;
+
+use crate::hooks;
+use crate::mistake::{Mistake, makes};
 pub use state::{Checkpoint, State};
 
 /// Where and how to store.
@@ -113,7 +118,7 @@ impl StorageConfig {
             force_sync: true,
             autocreate: true,
             fsync_warning_threshold_ms: 1000,
-            log_file_bytes: 16 << 20,
+            log_file_bytes: hooks::scaled(16 << 20),
             warm_log: true,
             replay: Replay::All,
             beside_java: false,
@@ -177,7 +182,7 @@ pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, S
     let (log_dir, state_dir) = install::current(&layout.log, &layout.state)?;
     let was_outgrown = room.was_outgrown();
     room.begin(room::bytes_of(&log_dir.join("db"), ".log"));
-    let mut log = Log::open(&log_dir, config, Arc::clone(&locks), room.clone())?;
+    let mut log = Log::open(&log_dir, config, Arc::clone(&locks), room)?;
     let state = State::open(
         &state_dir,
         Room::of(&layout.state),
@@ -191,11 +196,14 @@ pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, S
     state.restore(into)?;
     let replayed = match config.replay {
         Replay::All => replay(&log_dir, &log.handle(), &state, into)?,
-        Replay::None => 0,
+        Replay::None => {
+            check_whole(&log_dir, &log.handle(), marker)?;
+            0
+        }
     };
     log.keep_mark();
     state.keep_ballast();
-    if config.warm_log && room.is_ample() {
+    if config.warm_log {
         log.warm();
     }
     memory::give_back();
@@ -238,6 +246,23 @@ fn check_pair(dir: &Path, log: &LogHandle, marker: i64) -> Result<(), StorageErr
     })
 }
 
+/// An error if the log has a hole behind the state's marker.
+fn check_whole(dir: &Path, log: &LogHandle, marker: i64) -> Result<(), StorageError> {
+    match log.hole_after(marker)? {
+        Some((last, next)) => Err(hole(dir, last, next)),
+        None => Ok(()),
+    }
+}
+
+fn hole(dir: &Path, last: i64, next: i64) -> StorageError {
+    StorageError::Damaged {
+        what: "the log",
+        place: dir.to_path_buf(),
+        why: format!("transactions are missing between 0x{last:x} and 0x{next:x}"),
+        advice: error::ADVICE_DAMAGED,
+    }
+}
+
 fn replay(
     dir: &Path,
     log: &LogHandle,
@@ -245,8 +270,13 @@ fn replay(
     into: &mut dyn Restore,
 ) -> Result<u64, StorageError> {
     let (mut replayed, mut bytes) = (0, 0);
-    let mut reader = log.read_from(state.durable_zxid() + 1);
+    let mut last = state.durable_zxid();
+    let mut reader = log.read_from(last + 1);
     while let Some((zxid, txn)) = reader.next()? {
+        if !Zxid(zxid).follows(Zxid(last)) {
+            return Err(hole(dir, last, zxid));
+        }
+        last = zxid;
         into.txn(zxid, txn).map_err(|why| StorageError::Restore {
             place: dir.to_path_buf(),
             why: format!("transaction 0x{zxid:x}: {why}"),
@@ -277,6 +307,6 @@ fn is_new_store(dir: &Path) -> bool {
     };
     !entries.flatten().any(|entry| {
         let name = entry.file_name().to_string_lossy().into_owned();
-        name.ends_with(".sst") || name.ends_with(".log")
+        name.ends_with(".sst") || name.ends_with(".log") || makes(Mistake::HalfMadeStoreRefused)
     })
 }

@@ -14,6 +14,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use crate::mistake::{Mistake, makes};
+
 const MIB: u64 = 1 << 20;
 
 /// The size of one log file on a disk of `total` bytes. The log keeps seven: three that are written to tables, and four
@@ -113,7 +115,10 @@ impl Room {
         let path = self.ballast();
         let len = BALLAST_FILES * self.file_bytes;
         let is_there = fs::metadata(&path).is_ok_and(|file| file.len() >= len);
-        if is_there || !self.has_place_for(len + RESERVED_FILES * self.file_bytes) {
+        if is_there
+            || makes(Mistake::NoBallast)
+            || !self.has_place_for(len + RESERVED_FILES * self.file_bytes)
+        {
             return;
         }
         if let Err(e) = make_ballast(&path, len) {

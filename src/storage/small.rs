@@ -9,14 +9,41 @@ use std::path::Path;
 
 /// Replaces the content of `path`, durably.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    write(path, content, |_| Ok(()))
+}
+
+/// Like [`replace`]. The new file gets the permissions of `like`, because it may hold the same secrets.
+pub fn replace_as(path: &Path, content: &[u8], like: &Path) -> io::Result<()> {
+    let permissions = fs::metadata(like)?.permissions();
+    write(path, content, |file| file.set_permissions(permissions))
+}
+
+fn write(
+    path: &Path,
+    content: &[u8],
+    prepare: impl FnOnce(&File) -> io::Result<()>,
+) -> io::Result<()> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".tmp");
     let beside = Path::new(&beside);
     let mut file = File::create(beside)?;
+    prepare(&file)?;
     file.write_all(content)?;
     file.sync_all()?;
-    fs::rename(beside, path)?;
+    fs::rename(beside, path).inspect_err(|_| {
+        // The file may have secrets, and is not needed.
+        let _ = fs::remove_file(beside);
+    })?;
     sync_parent(path)
+}
+
+/// Removes a file, durably. It may be missing.
+pub fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Ok(()) => sync_parent(path),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Syncs the parent directory, so that a name that was created, renamed or removed there is durable.

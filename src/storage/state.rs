@@ -166,6 +166,11 @@ impl State {
         self.prepare_merge(&store, 0);
     }
 
+    /// The rough size of the tree, as [`State::see_to_merges`] was told last.
+    pub fn tree_bytes(&self) -> u64 {
+        self.tree_bytes.load(Ordering::Relaxed)
+    }
+
     /// Whether other files of `bytes` fit on this disk without writes being refused.
     pub fn has_place_beside(&self, bytes: u64) -> bool {
         match self.log.has_state_beside() {

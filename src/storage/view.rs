@@ -65,19 +65,27 @@ fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
     let (log_root, state_root) = layout::find(config)?;
     let (log_dir, state_dir) = install::in_use(&log_root, &state_root)?;
     let state = StateView::open(&state_dir)?;
-    let log = LogHandle::view(&log_dir, config)?;
+    // Before the log: if these say that the tree is mended, the log has the transactions for that.
     let epochs = Epochs::open(&state_root)?;
+    let log = LogHandle::view(&log_dir, config)?;
     super::check_pair(&log_dir, &log, state.marker())?;
+    super::check_whole(&log_dir, &log, state.marker())?;
     Ok(View { log, epochs, state })
 }
 
 /// Whether a directory has stores of this program.
 pub fn is_there(data_dir: &Path) -> bool {
-    data_dir
-        .join("ferrokeeper")
-        .join("state")
-        .join("FORMAT")
-        .exists()
+    has_store(data_dir, "state")
+}
+
+/// Whether there is a state or a log. From a whole log the state can be made again.
+pub fn is_any_there(config: &StorageConfig) -> bool {
+    is_there(&config.data_dir) || has_store(&config.data_log_dir, "log")
+}
+
+fn has_store(dir: &Path, name: &str) -> bool {
+    let store = dir.join("ferrokeeper").join(name);
+    store.join("FORMAT").exists()
 }
 
 #[cfg(test)]
@@ -138,5 +146,24 @@ mod tests {
         group::push(&mut bytes, txn);
         store.log.append(*zxid, &bytes).unwrap();
         assert_eq!(View::open(&config).unwrap().log.last_zxid(), *zxid);
+    }
+
+    #[test]
+    fn a_view_has_no_hole() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = StorageConfig {
+            warm_log: false,
+            ..StorageConfig::new(dir.path())
+        };
+        let mut store = open(&config, &mut Nothing::default()).unwrap();
+        let txns = golden_txns();
+        for (zxid, txn) in &txns[..3] {
+            let mut bytes = Vec::new();
+            group::push(&mut bytes, txn);
+            store.log.append(*zxid, &bytes).unwrap();
+        }
+        store.log.handle().lose(txns[1].0);
+        let error = attempt(&config).err().unwrap().to_string();
+        assert!(error.contains("are missing"), "{error}");
     }
 }

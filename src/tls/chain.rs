@@ -185,10 +185,15 @@ fn has_issued(
     }
     let mut at = issuer;
     loop {
-        if !constraints::allow(&authorities[at].certificate, certificate) {
+        let above = &authorities[at].certificate;
+        if !constraints::allow(above, certificate) {
             return false;
         }
         match authorities[at].source {
+            // Java does not limit common names by a certificate of the trust store.
+            Source::Shown { .. } if !constraints::allow_common_name(above, certificate) => {
+                return false;
+            }
             Source::Shown { issuer, .. } => at = issuer,
             Source::Store(_) => return true,
         }
@@ -333,7 +338,8 @@ mod tests {
     #[test]
     fn limits_of_names_count_for_all_below() {
         assert_eq!(judge(&["authority"], "in-team"), Ok(2));
-        for name in ["no-team", "other-host"] {
+        assert_eq!(judge(&["authority"], "named-in-team"), Ok(2));
+        for name in ["no-team", "other-host", "named-elsewhere"] {
             assert_eq!(
                 judge(&["authority"], name),
                 Err(CertificateError::UnknownIssuer),

@@ -2,6 +2,8 @@
 //!
 //! Answers to `NameConstraintsExtension`. The subject is checked as well, because ACL lists contain it.
 
+use std::net::IpAddr;
+
 use super::names;
 use super::x509::{
     ADDRESS, Certificate, DIRECTORY, DNS, GeneralName, MAIL, Name, NameConstraints, URI,
@@ -17,6 +19,33 @@ pub fn allow(authority: &Certificate<'_>, certificate: &Certificate<'_>) -> bool
     let mut names = certificate.extensions.alternative_names.iter();
     (!has_subject || is_allowed(&subject, constraints))
         && names.all(|name| is_allowed(name, constraints))
+}
+
+/// Whether the authority may issue a certificate with this common name. It counts as a host if it has the form of one,
+/// and the certificate has no alternative name of that kind.
+pub fn allow_common_name(authority: &Certificate<'_>, certificate: &Certificate<'_>) -> bool {
+    let Some(constraints) = &authority.extensions.name_constraints else {
+        return true;
+    };
+    let common = names::common_name(&certificate.subject)
+        .unwrap_or_default()
+        .to_lowercase();
+    let is_of_host = |c: char| c.is_ascii_alphanumeric() || "-.*".contains(c);
+    let (tag, bytes) = match common.parse() {
+        Ok(IpAddr::V4(v4)) => (ADDRESS, v4.octets().to_vec()),
+        Ok(IpAddr::V6(v6)) => (ADDRESS, v6.octets().to_vec()),
+        Err(_) if !common.is_empty() && common.chars().all(is_of_host) => {
+            (DNS, common.into_bytes())
+        }
+        Err(_) => return true,
+    };
+    let host = GeneralName {
+        tag,
+        contents: &bytes,
+        whole: &bytes,
+    };
+    let mut names = certificate.extensions.alternative_names.iter();
+    names.any(|name| name.tag == tag) || is_allowed(&host, constraints)
 }
 
 /// Only subtrees of the same kind of name are compared.

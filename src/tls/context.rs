@@ -9,12 +9,15 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{ClientHello, NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion, version};
 
+use super::chain::Purpose;
+use super::resumable::Resumable;
 use super::revocation::Lists;
+use super::session::Session;
 use super::store::{self, KeyEntry, StoreError};
 use super::trust::{Clients, Servers, Trust};
 use super::x509::Certificate;
@@ -34,7 +37,30 @@ pub struct Current {
     pub server: Arc<ServerConfig>,
     /// For connections that this server opens; `None` without trusted certificates.
     pub client: Option<Arc<ClientConfig>>,
+    /// For the certificates of clients.
     trust: Option<Arc<Trust>>,
+    trust_in_servers: Option<Arc<Trust>>,
+    resumable: Arc<Resumable>,
+}
+
+impl Current {
+    /// Checks the certificate of a client that resumes a TLS session: the handshake did so only when the session began, and
+    /// the certificate may have expired since.
+    pub fn check_resumed(&self, session: &Session, now: UnixTime) -> Result<(), String> {
+        let (true, Some(trust)) = (session.is_resumed(), &self.trust) else {
+            return Ok(());
+        };
+        let chain = session.peer_certificates().unwrap_or_default();
+        let Some((own, others)) = chain.split_first() else {
+            return Ok(());
+        };
+        let checked = trust.check(own, others, Purpose::Client, now);
+        checked.map_err(|why| {
+            // The client would resume the session again. Without it, the next handshake tells why, or gets a new certificate.
+            self.resumable.forget_all();
+            why.to_string()
+        })
+    }
 }
 
 #[cfg(test)]
@@ -88,8 +114,14 @@ impl Context {
         host: Option<&str>,
         trust: &Current,
     ) -> Result<(), String> {
+        let trust = match host {
+            Some(_) => &trust.trust_in_servers,
+            None => &trust.trust,
+        };
+        // The handshake has decided whether a peer may come without a certificate.
         if self.settings.crl
-            && let Some(trust) = &trust.trust
+            && !chain.is_empty()
+            && let Some(trust) = trust
         {
             self.lists.check(chain, trust)?;
         }
@@ -127,8 +159,8 @@ impl Context {
 
 fn stamps(settings: &Tls) -> Vec<Stamp> {
     let of_store = |store: &TlsStore| [Some(store.path.clone()), store.password_path.clone()];
-    let stores = std::iter::once(&settings.key_store).chain(&settings.trust_store);
-    stores
+    settings
+        .stores()
         .flat_map(of_store)
         .flatten()
         .map(|path| stamp(&path))
@@ -148,21 +180,24 @@ fn stamp(path: &Path) -> Stamp {
 
 fn load(settings: &Tls) -> Result<Current, StoreError> {
     let provider = provider(&settings.cipher_suites);
-    let keys = Keys::new(
-        &settings.key_store,
-        store::read_keys(&settings.key_store)?,
-        &provider,
-    )?;
-    let keys = Arc::new(keys);
-    let trust = match &settings.trust_store {
-        None => None,
-        Some(store) => {
-            let known = provider.signature_verification_algorithms;
-            let trust = Trust::new(store::read_trusted(store)?, known);
-            Some(Arc::new(
-                trust.map_err(|reason| store_error(store, reason))?,
-            ))
-        }
+    let keys_of =
+        |store: &TlsStore| Keys::new(store, store::read_keys(store)?, &provider).map(Arc::new);
+    let trust_of = |store: &TlsStore| {
+        let known = provider.signature_verification_algorithms;
+        let trust = Trust::new(store::read_trusted(store)?, known);
+        trust
+            .map(Arc::new)
+            .map_err(|reason| store_error(store, reason))
+    };
+    let keys = keys_of(&settings.key_store)?;
+    let client_keys = match &settings.client_key_store {
+        Some(store) => keys_of(store)?,
+        None => keys.clone(),
+    };
+    let trust_in_servers = settings.trust_store.as_ref().map(trust_of).transpose()?;
+    let trust = match &settings.server_trust_store {
+        Some(store) => Some(trust_of(store)?),
+        None => trust_in_servers.clone(),
     };
     let versions = versions(settings.protocols);
     let unusable = |e: rustls::Error| store_error(&settings.key_store, e.to_string());
@@ -178,13 +213,16 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
             })),
         _ => server.with_client_cert_verifier(Arc::new(NoClientAuth)),
     };
-    let mut server = server.with_cert_resolver(keys.clone());
-    if !settings.resumes {
+    let mut server = server.with_cert_resolver(keys);
+    let resumable = Arc::<Resumable>::default();
+    if settings.resumes {
+        server.session_storage = resumable.clone();
+    } else {
         server.send_tls13_tickets = 0;
         server.session_storage = Arc::new(NoServerSessionStorage {});
     }
 
-    let client = match &trust {
+    let client = match &trust_in_servers {
         None => None,
         Some(trust) => {
             let client = ClientConfig::builder_with_provider(provider)
@@ -194,7 +232,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
                 .with_custom_certificate_verifier(Arc::new(Servers {
                     trust: trust.clone(),
                 }));
-            let mut client = client.with_client_cert_resolver(keys);
+            let mut client = client.with_client_cert_resolver(client_keys);
             client.resumption = Resumption::disabled();
             Some(Arc::new(client))
         }
@@ -203,6 +241,8 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         server: Arc::new(server),
         client,
         trust,
+        trust_in_servers,
+        resumable,
     })
 }
 
@@ -217,15 +257,16 @@ pub fn for_client(
     client_of(key_store, (trust_store, trusted), protocols, cipher_suites)
 }
 
-/// For a connection to the server that has these settings. Both sides use the certificate of its key store, and trust
-/// only that one.
+/// For a connection to the server that has these settings. It trusts only the certificate of the key store, and shows
+/// the same one, unless there is a key store for clients.
 pub fn for_own_server(settings: &Tls) -> Result<Arc<ClientConfig>, StoreError> {
     let store = &settings.key_store;
     let own = store::read_keys(store)?
         .into_iter()
         .filter_map(|key| key.chain.into_iter().next());
     let (protocols, suites) = (settings.protocols, &settings.cipher_suites);
-    client_of(Some(store), (store, own.collect()), protocols, suites)
+    let shown = settings.client_key_store.as_ref().unwrap_or(store);
+    client_of(Some(shown), (store, own.collect()), protocols, suites)
 }
 
 fn client_of(

@@ -16,6 +16,7 @@ mod p521;
 mod pbes2;
 mod pem;
 mod pkcs12;
+mod resumable;
 mod revocation;
 pub mod session;
 mod signatures;

@@ -163,10 +163,7 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), String> {
         .filter(|name| matches!(name.tag, x509::DNS | x509::ADDRESS))
         .collect();
     if names.is_empty() {
-        let common = certificate.subject.parts().flatten();
-        let common = common.filter(|one| kind_of(one) == COMMON_NAME);
-        let common = common.filter_map(|one| string_of(&one.value)).next_back();
-        return match common {
+        return match common_name(&certificate.subject) {
             Some(common) if matches(host, &common) => Ok(()),
             Some(common) => Err(format!(
                 "the certificate is of {common}, not of <{host}>, and has no alternative names"
@@ -191,6 +188,13 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), String> {
         "the certificate is for {}, not for <{host}>",
         listed.join(", ")
     ))
+}
+
+/// The most specific one.
+pub(super) fn common_name(subject: &Name<'_>) -> Option<String> {
+    let all = subject.parts().flatten();
+    let common = all.filter(|one| kind_of(one) == COMMON_NAME);
+    common.filter_map(|one| string_of(&one.value)).next_back()
 }
 
 fn printed(name: &GeneralName<'_>) -> String {

@@ -9,12 +9,17 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
+use rustls::{
+    ClientConfig, ClientConnection, Connection, HandshakeKind, ServerConfig, ServerConnection,
+};
 
 /// How many bytes are made into records at once. The rest needs another call.
 const WRITE_BYTES: usize = 64 << 10;
 /// How many bytes are read from a socket at once.
 const READ_BYTES: usize = 32 << 10;
+/// After so many bytes of records that are not data, other connections of the thread have their turn. The other side
+/// may send key updates, padding and empty records without end.
+const OVERHEAD_BYTES_MAX: usize = 24 << 10;
 
 thread_local! {
     static RECORDS: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into_boxed_slice());
@@ -31,6 +36,8 @@ struct State {
     unreported: usize,
     /// Received records that did not fit into the reader's buffer.
     ahead: Vec<u8>,
+    /// Received bytes that gave no data, since other connections had their turn.
+    overhead: usize,
 }
 
 /// The state of a handshake, or what it waits for.
@@ -60,6 +67,7 @@ impl Session {
                 connection,
                 unreported: 0,
                 ahead: Vec::new(),
+                overhead: 0,
             }),
         }
     }
@@ -85,7 +93,8 @@ impl Session {
         }
     }
 
-    /// Reads data of the other side: 0 at the end, `WouldBlock` if the socket has no more for now.
+    /// Reads data of the other side: 0 at the end, `WouldBlock` if the socket has no more for now. After
+    /// `Interrupted` the caller serves its other connections before it reads on.
     pub fn read(&self, raw: &mut (impl Read + Write), out: &mut [u8]) -> io::Result<usize> {
         RECORDS.with_borrow_mut(|records| self.read_through(raw, records, out))
     }
@@ -97,10 +106,16 @@ impl Session {
         out: &mut [u8],
     ) -> io::Result<usize> {
         loop {
-            // Only one thread reads, so it can read the socket without the lock.
-            if let Some(done) = self.state.lock().take_plain(raw, &[], out)? {
+            let mut state = self.state.lock();
+            if let Some(done) = state.take_plain(raw, &[], out)? {
                 return Ok(done);
             }
+            if state.overhead > OVERHEAD_BYTES_MAX {
+                state.overhead = 0;
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            // Only one thread reads, so it can read the socket without the lock.
+            drop(state);
             let n = match raw.read(records) {
                 Ok(0) => return Ok(0),
                 Ok(n) => n,
@@ -150,6 +165,12 @@ impl Session {
         Some(chain.iter().map(|one| one.clone().into_owned()).collect())
     }
 
+    /// Whether this continues a TLS session of an earlier connection. Then no certificate was sent: those are known that
+    /// were sent first.
+    pub fn is_resumed(&self) -> bool {
+        self.state.lock().connection.handshake_kind() == Some(HandshakeKind::Resumed)
+    }
+
     /// TLS version and cipher suite, for the log.
     pub fn agreed(&self) -> String {
         let state = self.state.lock();
@@ -172,6 +193,7 @@ impl State {
         records: &[u8],
         out: &mut [u8],
     ) -> io::Result<Option<usize>> {
+        self.overhead += records.len();
         let ahead = std::mem::take(&mut self.ahead);
         let joined;
         let mut records = if ahead.is_empty() {
@@ -203,6 +225,7 @@ impl State {
             process(&mut self.connection, raw)?;
         }
         self.ahead.extend_from_slice(records);
+        self.overhead = self.overhead.saturating_sub(filled);
         Ok((filled > 0).then_some(filled))
     }
 }

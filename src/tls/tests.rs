@@ -5,10 +5,13 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::ClientConfig;
+use rustls::client::Resumption;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
-use super::context::Context;
+use super::context::{Context, Current};
 use super::session::{Handshake, Session};
 use super::{names, pem, store};
 use crate::config::{ClientAuth, Secret, StoreFormat, Tls, TlsProtocols, TlsStore};
@@ -39,6 +42,8 @@ fn settings(key: &str, trust: &str) -> Tls {
     Tls {
         key_store: a_store(key, "secret"),
         trust_store: Some(a_store(trust, "secret")),
+        client_key_store: None,
+        server_trust_store: None,
         protocols: TlsProtocols {
             v1_2: true,
             v1_3: true,
@@ -308,8 +313,16 @@ impl Wire {
 fn shake_hands(server: &Tls, client: &Tls, room: usize) -> io::Result<(Session, Session, Wire)> {
     let server = Context::new(server.clone()).unwrap().current();
     let client = Context::new(client.clone()).unwrap().current();
+    meet(&server, client.client.clone().unwrap(), room)
+}
+
+fn meet(
+    server: &Current,
+    client: Arc<ClientConfig>,
+    room: usize,
+) -> io::Result<(Session, Session, Wire)> {
     let name = ServerName::try_from("somewhere").unwrap();
-    let client = Session::client(client.client.clone().unwrap(), name)?;
+    let client = Session::client(client, name)?;
     let server = Session::server(server.server.clone())?;
     let mut wire = Wire::new(room);
     loop {
@@ -338,6 +351,58 @@ fn both_sides_know_one_another_by_certificates_of_the_same_ca() {
         "{}",
         client.agreed()
     );
+}
+
+#[test]
+fn each_direction_can_have_its_own_stores() {
+    let split = Tls {
+        client_key_store: Some(a_store("bob.pem", "")),
+        server_trust_store: Some(a_store("mallory.pem", "")),
+        ..settings("server.jks", "ca.jks")
+    };
+    let shown = |to: Session| to.peer_certificates().unwrap()[0].to_vec();
+    let (_, server, _) = shake_hands(&settings("server.jks", "ca.jks"), &split, 10_000).unwrap();
+    assert_eq!(shown(server), certificate("bob.pem"));
+    let (client, ..) = shake_hands(&split, &settings("mallory.pem", "ca.pem"), 10_000).unwrap();
+    assert_eq!(shown(client), certificate("server.pem"));
+    assert!(shake_hands(&split, &settings("bob.pem", "ca.pem"), 10_000).is_err());
+    assert!(shake_hands(&settings("mallory.pem", "ca.pem"), &split, 10_000).is_err());
+}
+
+#[test]
+fn who_resumes_a_session_needs_a_certificate_that_is_still_good() {
+    for v1_3 in [true, false] {
+        let resumes = Tls {
+            resumes: true,
+            protocols: TlsProtocols { v1_2: !v1_3, v1_3 },
+            ..settings("server.jks", "ca.jks")
+        };
+        let server = Context::new(resumes).unwrap().current();
+        let bob = Context::new(settings("bob.pem", "ca.pem")).unwrap();
+        let mut bob = (*bob.current().client.clone().unwrap()).clone();
+        bob.resumption = Resumption::in_memory_sessions(8);
+        let bob = Arc::new(bob);
+        let come = || {
+            let (client, session, mut wire) = meet(&server, bob.clone(), 10_000).unwrap();
+            // What it needs to come back follows the handshake.
+            let nothing = client.read(&mut wire.client(), &mut [0]);
+            assert_eq!(nothing.unwrap_err().kind(), io::ErrorKind::WouldBlock);
+            session
+        };
+        let now = UnixTime::now();
+        let later = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs() + (1 << 33)));
+        let first = come();
+        assert!(!first.is_resumed());
+        assert_eq!(server.check_resumed(&first, later), Ok(()));
+        let second = come();
+        assert!(second.is_resumed());
+        assert_eq!(server.check_resumed(&second, now), Ok(()));
+        let third = come();
+        assert!(third.is_resumed());
+        let refused = server.check_resumed(&third, later).unwrap_err();
+        assert!(refused.contains("invalid peer certificate"), "{refused}");
+        assert!(!come().is_resumed(), "it has to show one again");
+    }
 }
 
 #[test]
@@ -444,6 +509,29 @@ fn every_byte_arrives_once_through_a_socket_that_is_always_full() {
 }
 
 #[test]
+fn records_with_little_data_leave_other_connections_their_turn() {
+    let tls = settings("server.pem", "ca.pem");
+    for (bytes_in_record, is_interrupted) in [(1, true), (500, false)] {
+        let (client, server, mut wire) = shake_hands(&tls, &tls, 1 << 20).unwrap();
+        let data = vec![7; bytes_in_record];
+        let (mut sent, mut received, mut turns) = (0, 0, 0);
+        while wire.up.bytes.len() < 200_000 {
+            sent += client.try_write(&mut wire.client(), &data).unwrap();
+        }
+        while received < sent {
+            match server.read(&mut wire.server(), &mut [0; 1000]) {
+                Ok(n) => received += n,
+                Err(e) => {
+                    assert_eq!(e.kind(), io::ErrorKind::Interrupted);
+                    turns += 1;
+                }
+            }
+        }
+        assert_eq!(turns > 0, is_interrupted);
+    }
+}
+
+#[test]
 fn keys_that_java_takes_work_on_both_sides() {
     // Certificates of version 1, as `openssl x509 -req` makes them, and keys of the curve P-521.
     for (own, trusted) in [("old", "authority"), ("p521", "p521-authority")] {
@@ -471,6 +559,7 @@ fn revoked_certificates_are_found_in_their_list() {
     let current = context.current();
     let address = std::net::Ipv4Addr::LOCALHOST.into();
     let chain = |name: &str| vec![certificate(name).into()];
+    assert_eq!(context.check_peer(&[], address, None, &current), Ok(()));
     // The certificates name a web server that does not exist.
     let told = context.check_peer(&chain("bob.pem"), address, None, &current);
     let told = told.unwrap_err();

@@ -73,7 +73,7 @@ impl Trust {
         Ok(Some(chain))
     }
 
-    fn check(
+    pub(super) fn check(
         &self,
         own: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],

@@ -7,20 +7,19 @@ use std::path::Path;
 use super::heir::Heir;
 use super::progress::Progress;
 use crate::config::Config;
-use crate::ids::{Epoch, SessionId, Zxid};
-use crate::ops::pending::Pending;
-use crate::ops::{self, Rules, Unwatched, Write, WriteContext};
+use crate::ids::{Epoch, ServerId, Zxid};
+use crate::membership::Role;
+use crate::ops::{self, Unwatched};
 use crate::pipeline::checkpoint::recovery::{Restoring, check_types};
 use crate::pipeline::checkpoint::write_aside;
+use crate::pipeline::restore::{GROUP_BYTES, begin_epoch};
 use crate::pipeline::wall_ms;
 use crate::server::{ServerError, resolve, rules};
+use crate::session::RESTORED_TIMEOUT_MS;
 use crate::storage::java::{self, LogWriter, TakenOver};
 use crate::storage::snapshot::Limits;
-use crate::storage::{self, Importing, Install, Replay, StorageConfig, group};
+use crate::storage::{self, Importing, Replay, StorageConfig, group};
 use crate::tree::Tree;
-
-/// Bytes of one group in the log.
-const GROUP_BYTES: usize = 1 << 20;
 
 pub(super) fn storage_config(config: &Config) -> StorageConfig {
     StorageConfig {
@@ -59,7 +58,7 @@ impl std::fmt::Display for Migrated {
 pub fn import(config: &Config) -> Result<Migrated, ServerError> {
     check_java_has_stopped(config)?;
     let _heirs = heirs(config);
-    let _turn = Importing::turn(&config.data_dir)?;
+    let _lock = Importing::lock(&config.data_dir)?;
     take_over(config, &config.data_dir, &config.data_log_dir, None, None)
 }
 
@@ -151,11 +150,17 @@ pub(super) fn take_over(
     // The snapshot may contain parts of later transactions, but a state here has exactly one zxid. So those are applied
     // first. They were committed, because they had been applied when the snapshot was taken.
     let is_wanted = |zxid| up_to.is_none_or(|up_to| Zxid(zxid) <= up_to);
+    // For an ensemble, a restored tree has all transactions, and the log begins after them: other members may have given
+    // their zxids to other transactions, so nobody may go on from the middle.
+    let is_whole = seen.is_some() && config.is_distributed();
     let (mut txns, mut last) = (0, java.zxid.0);
-    while last < tree.exact_from().0
+    while (is_whole || last < tree.exact_from().0)
         && let Some((zxid, txn)) = java.log.next().map_err(refused)?
     {
         if !is_wanted(zxid) {
+            if last >= tree.exact_from().0 {
+                break;
+            }
             return Err(refused(format!(
                 "the tree at zxid {} changed while it was saved: it can be restored as of {} and later",
                 java.zxid,
@@ -163,6 +168,7 @@ pub(super) fn take_over(
             )));
         }
         replay(&mut tree, zxid, &txn)?;
+        java.unreadable.retain(|(of, _)| of.0 != zxid);
         differs |= self::differs(&tree, expected);
         (txns, last) = (txns + 1, zxid);
     }
@@ -177,6 +183,11 @@ pub(super) fn take_over(
             last = tree.exact_from().0;
         }
     }
+    if is_whole {
+        for (id, _) in tree.sessions().collect::<Vec<_>>() {
+            tree.restore_session(id, RESTORED_TIMEOUT_MS);
+        }
+    }
     let mut install = write_aside(&tree, Zxid(last), &store.places)?;
 
     // The rest stays in the log, and an ensemble decides how much of it is committed. It is applied here only to check
@@ -189,6 +200,7 @@ pub(super) fn take_over(
         }
         progress.at(txns);
         replay(&mut tree, zxid, &txn)?;
+        java.unreadable.retain(|(of, _)| of.0 != zxid);
         group::push(&mut bytes, &txn);
         (txns, last) = (txns + 1, zxid);
         if bytes.len() >= GROUP_BYTES {
@@ -207,15 +219,13 @@ pub(super) fn take_over(
         )));
     }
     check_types(&tree).map_err(refused)?;
-    if let Some((zxid, path)) = java.unreadable
+    if let Some((zxid, path)) = java.unreadable.first()
         && up_to.is_none()
-        && last < zxid.0
     {
         return Err(refused(format!(
-            "{} cannot be read, and without it everything behind zxid {} would be missing, where the log ends. If it is \
+            "{} cannot be read, and without it changes up to zxid {zxid} would be missing, which the log lacks. If it is \
              compressed, start the Java server once without snapshot.compression.method. To do without it, move it away",
-            path.display(),
-            Zxid(last)
+            path.display()
         )));
     }
     let is_import = data_dir == config.data_dir;
@@ -235,13 +245,26 @@ pub(super) fn take_over(
         tracing::error!("the tree differs from what the snapshot says it was");
     }
     let mut end = Zxid(last);
+    let mut promised = java.accepted_epoch;
     if let Some(seen) = seen {
-        end = end_sessions(&mut tree, &rules, seen.max(end), &mut install)?;
+        let epoch = unseen_epoch(seen.max(end), wall_ms());
+        if config.is_distributed() {
+            // An ensemble elects the newest history. If others have served since the backup, that must be theirs. So this
+            // history stays as it is, and only the next leader's epoch has to be later.
+            // Only a voter may become that leader. An observer with such an epoch could not follow an earlier one.
+            if is_voter(config) {
+                promised = Some(epoch.0);
+            }
+        } else {
+            end = begin_epoch(&mut tree, &rules, epoch, &mut install)?;
+        }
     }
+    // Also removes the flag of an earlier restore that was interrupted.
+    store.epochs.set_restored(is_whole)?;
     // A backup has no epoch files. The epoch of its last transaction is used.
     let of_end = (!is_import).then(|| end.epoch().0);
     let current = java.current_epoch.or(of_end);
-    if let Some(epoch) = java.accepted_epoch.or(current) {
+    if let Some(epoch) = promised.or(current) {
         store.epochs.set_accepted(epoch)?;
     }
     if let Some(epoch) = current {
@@ -261,6 +284,12 @@ pub(super) fn take_over(
     })
 }
 
+fn is_voter(config: &Config) -> bool {
+    let own = config.server_id.map(ServerId);
+    let own = own.and_then(|id| config.membership.servers.get(&id));
+    own.is_some_and(|own| own.role == Role::Participant)
+}
+
 /// An epoch that no client has seen. The backup knows the epochs only up to its end. Later ones may have come from elections
 /// and from earlier restores of the same backup, so the epoch also grows with the time, faster than servers elect leaders.
 fn unseen_epoch(seen: Zxid, now_ms: i64) -> Epoch {
@@ -273,52 +302,7 @@ fn unseen_epoch(seen: Zxid, now_ms: i64) -> Epoch {
     Epoch(by_time.max(seen.epoch().0 + 1))
 }
 
-/// Ends all sessions, with transactions of a new epoch after everything that clients have seen. The first transaction
-/// changes nothing. Without the new epoch, no server would accept clients that have seen more than it has. And if such
-/// a client continued its session, it would believe in locks that are gone.
-fn end_sessions(
-    tree: &mut Tree,
-    rules: &Rules,
-    seen: Zxid,
-    install: &mut Install,
-) -> Result<Zxid, ServerError> {
-    let sessions = tree.sessions().map(|(id, _)| (Write::CloseSession, id));
-    let nothing = (Write::Unknown, SessionId::NONE);
-    let requests: Vec<_> = std::iter::once(nothing).chain(sessions).collect();
-    let mut group = Vec::new();
-    let mut zxid = Zxid::new(unseen_epoch(seen, wall_ms()), 0);
-    for (op, session) in requests {
-        zxid = zxid.next();
-        let mut txn = Vec::new();
-        let mut ctx = WriteContext {
-            tree,
-            pending: &mut Pending::default(),
-            rules,
-            session,
-            session_error: None,
-            ephemeral_error: None,
-            ids: &[],
-            zxid: zxid.0,
-            time: wall_ms(),
-            is_remote: true,
-            members: None,
-            compared: Default::default(),
-        };
-        ops::write(&mut ctx, 0, op, &[], &mut txn);
-        replay(tree, zxid.0, &txn)?;
-        group::push(&mut group, &txn);
-        if group.len() >= GROUP_BYTES {
-            install.append(zxid.0, &group)?;
-            group.clear();
-        }
-    }
-    if !group.is_empty() {
-        install.append(zxid.0, &group)?;
-    }
-    Ok(zxid)
-}
-
-fn replay(tree: &mut Tree, zxid: i64, txn: &[u8]) -> Result<(), ServerError> {
+pub(super) fn replay(tree: &mut Tree, zxid: i64, txn: &[u8]) -> Result<(), ServerError> {
     let applied = ops::apply(tree, txn, &mut Unwatched);
     applied
         .map(drop)
@@ -335,11 +319,26 @@ fn differs(tree: &Tree, expected: Option<(Zxid, u64)>) -> bool {
 
 /// Writes this server's data to `to/version-2`, from which a Java server starts.
 pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, ServerError> {
+    if !storage::view::is_any_there(&storage_config(config)) {
+        // Opening them would make new ones, without data.
+        let dir = config.data_dir.display();
+        return Err(refused(format!("there is no data of this server in {dir}")));
+    }
+    Importing::check_ended(&config.data_dir)?;
+    for dir in [to, log_to] {
+        java::check_unused(dir).map_err(refused)?;
+    }
     // The server's own stores too: opening them to write makes new files there.
     let _own = heirs(config);
     let _heirs = [to, log_to].map(|dir| Heir::of(&dir.join("version-2")));
     let mut restoring = Restoring::new(config.extended_types_enabled, config.tree_digest_enabled);
     let store = storage::open(&storage_config(config), &mut restoring)?;
+    if store.epochs.is_restored() {
+        return Err(refused(
+            "this data is from a backup, and a Java server would revive its sessions and their locks. Let this \
+             member serve for a few seconds, and export again",
+        ));
+    }
     let mut tree = restoring.finish();
     let (mut txns, mut last) = (0, tree.last_zxid().0);
     let handle = store.log.handle();
@@ -563,20 +562,30 @@ mod tests {
     }
 
     #[test]
+    fn nothing_is_exported_from_where_no_server_was() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = config(dir.path());
+        let to = dir.path().join("java");
+        let refused = export(&config, &to, &to).unwrap_err().to_string();
+        assert!(refused.contains("no data"), "{refused}");
+        assert!(!to.exists() && !config.data_dir.join("ferrokeeper").exists());
+    }
+
+    #[test]
     fn half_of_what_was_given_back_is_nothing_to_start_from() {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         java_directory(&config.data_dir, 3, 3);
         import_files(&config).unwrap();
-        let (back, no_directory) = (dir.path().join("back"), dir.path().join("file"));
-        fs::write(&no_directory, b"").unwrap();
+        let (back, no_directory) = (dir.path().join("back"), dir.path().join("link"));
+        std::os::unix::fs::symlink("nowhere", &no_directory).unwrap();
         export(&config, &back, &no_directory).unwrap_err();
         assert!(java::read(&back, &back, LIMITS, || Tree::bare(true)).is_err());
         export(&config, &back, &back).unwrap();
     }
 
     #[test]
-    fn data_that_is_there_is_not_touched() {
+    fn data_that_is_there_is_not_changed() {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         java_directory(&config.data_dir, 3, 3);
@@ -693,5 +702,53 @@ mod tests {
         fs::create_dir(&version_dir).unwrap();
         fs::rename(aside, version_dir.join(log)).unwrap();
         import_files(&config).unwrap();
+    }
+
+    /// A leader sent the snapshot, and the log goes on with that leader's first transaction.
+    #[test]
+    fn a_later_epoch_does_not_make_up_for_a_snapshot_that_cannot_be_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = config(dir.path());
+        java_directory(&config.data_dir, 3, 3);
+        let (end, mut txn) = golden_txns().pop().unwrap();
+        let next = Zxid::new(Epoch(6), 1).0;
+        txn[12..20].copy_from_slice(&next.to_be_bytes());
+        let mut log = LogWriter::create(dir.path(), next).unwrap();
+        log.append(&txn).unwrap();
+        log.finish().unwrap();
+        let log = format!("version-2/log.{next:x}");
+        fs::rename(dir.path().join(&log), config.data_dir.join(&log)).unwrap();
+        for zxid in [end + 100, next] {
+            let name = format!("version-2/snapshot.{zxid:x}.gz");
+            fs::write(config.data_dir.join(name), b"packed").unwrap();
+        }
+        let refused = import_files(&config).unwrap_err().to_string();
+        assert!(refused.contains("would be missing"), "{refused}");
+    }
+
+    #[test]
+    fn an_export_leaves_the_files_of_a_java_server_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = config(dir.path());
+        let (old, last) = (&config.data_dir, golden_txns().len() - 1);
+        java_directory(old, last, last);
+        import_files(&config).unwrap();
+        java::write_epochs(old, Some(4), Some(4)).unwrap();
+        export(&config, old, old).unwrap_err();
+        assert_eq!(fs::read(old.join("version-2/currentEpoch")).unwrap(), b"4");
+        export(&config, &dir.path().join("new"), old).unwrap_err();
+    }
+
+    #[test]
+    fn an_import_that_failed_is_neither_exported_nor_backed_up() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = config(dir.path());
+        java_directory(&config.data_dir, 3, 3);
+        config.extended_types_enabled = false;
+        import_files(&config).unwrap_err();
+        let to = dir.path().join("java");
+        let refused = export(&config, &to, &to).unwrap_err().to_string();
+        assert!(refused.contains("cut short"), "{refused}");
+        assert!(storage::view::View::open(&storage_config(&config)).is_err());
     }
 }

@@ -4,10 +4,10 @@
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
-use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 
 use crate::auth::AclEntry;
+use crate::hashing::RandomState;
 use crate::proto::{Acl, Id};
 use jute::Text;
 

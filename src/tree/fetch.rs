@@ -6,8 +6,8 @@ use std::hint::black_box;
 use super::index::PathHash;
 use super::{NodeId, Tree};
 
-/// Trees with fewer nodes are assumed to be in the caches.
-const CACHED_NODES: usize = 1 << 16;
+/// Trees with fewer nodes are assumed to be in the caches. So many take about the megabyte that a core has for itself.
+const CACHED_NODES: usize = 1 << 12;
 /// How many nodes are fetched at once: no more than the nearest cache holds.
 const AT_ONCE: usize = 64;
 
@@ -31,7 +31,7 @@ impl Tree {
             return count;
         }
         for hash in hashes {
-            black_box(self.index.touch(*hash));
+            black_box(self.index.preload(*hash));
         }
         let mut found = [NodeId::ROOT; AT_ONCE];
         for (place, hash) in found.iter_mut().zip(hashes) {
@@ -49,10 +49,10 @@ impl Tree {
         let nodes = || ids.iter().map(|id| self.slab.get(*id));
         let parents = || nodes().map(|node| self.slab.get(node.parent_or_root()));
         for node in nodes() {
-            black_box(node.touch());
+            black_box(node.preload());
         }
         for node in nodes() {
-            black_box(node.touch_bytes());
+            black_box(node.preload_bytes());
         }
         for parent in parents() {
             black_box(parent.dir.is_some());

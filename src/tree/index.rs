@@ -2,13 +2,12 @@
 //! any depth, and growing a single small table is quick.
 //!
 //! An entry has eight bytes, and probing is linear. So in a tree far larger than the processor's caches a lookup waits
-//! only once for memory here, and that memory can be loaded ahead ([`PathIndex::touch`]).
+//! only once for memory here, and that memory can be loaded ahead ([`PathIndex::preload`]).
 
 use std::hash::BuildHasher;
 
-use foldhash::quality::RandomState;
-
 use super::node::NodeId;
+use crate::hashing::QualityState;
 
 const TABLES: usize = 1024;
 
@@ -28,14 +27,14 @@ impl PathHash {
 }
 
 pub(super) struct PathIndex {
-    seed: RandomState,
+    seed: QualityState,
     tables: Box<[Table]>,
 }
 
 impl Default for PathIndex {
     fn default() -> Self {
         PathIndex {
-            seed: RandomState::default(),
+            seed: QualityState::default(),
             tables: (0..TABLES).map(|_| Table::default()).collect(),
         }
     }
@@ -57,7 +56,7 @@ impl PathIndex {
     }
 
     /// Loads the memory where a lookup begins.
-    pub(super) fn touch(&self, hash: PathHash) -> u64 {
+    pub(super) fn preload(&self, hash: PathHash) -> u64 {
         let table = self.table(hash);
         let entry = table.entries.get(table.home(hash.tag()));
         entry.map_or(0, |entry| entry.0)
@@ -244,7 +243,7 @@ mod tests {
     fn an_index_without_nodes_finds_nothing() {
         let index = PathIndex::default();
         let hash = index.hash("/a");
-        assert_eq!(index.touch(hash), 0);
+        assert_eq!(index.preload(hash), 0);
         assert!(index.propose(hash).is_none());
     }
 

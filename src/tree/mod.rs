@@ -17,13 +17,14 @@ mod node;
 pub mod path;
 pub mod quota;
 pub mod stored;
+mod tops;
 pub mod watch;
 
 use std::sync::OnceLock;
 
-use foldhash::fast::RandomState;
 use hashbrown::{HashMap, HashSet};
 
+use crate::hashing::RandomState;
 use crate::ids::{SessionId, Zxid};
 use crate::proto::Stat;
 use crate::proto::txn::TxnDigest;
@@ -144,6 +145,7 @@ impl Tree {
             path: "".into(),
             first: NodeId::NONE,
             count: 0,
+            name_bytes: 0,
             cversion: 0,
             pzxid: 0,
             below: Below::default(),
@@ -276,16 +278,10 @@ impl Tree {
         Children { tree: self, next }
     }
 
-    /// The rough length of [`Tree::listing`], assuming that all names are about as long as the first.
+    /// The length of [`Tree::listing`].
     pub fn listing_bytes(&self, id: NodeId) -> usize {
         let Some(dir) = self.dir(id) else { return 4 };
-        match (dir.listing.get(), self.children(id).next()) {
-            (Some(kept), _) => kept.len(),
-            (None, first) => {
-                let name = first.map_or(0, |(_, node)| node.name().len());
-                4 + dir.count as usize * (4 + name)
-            }
-        }
+        4 + 4 * dir.count as usize + dir.name_bytes
     }
 
     /// The length of the same list, if it is cached.
@@ -305,15 +301,15 @@ impl Tree {
             out.extend_from_slice(kept);
             return true;
         }
+        if self.listing_bytes(id) > bytes_max {
+            return false;
+        }
         let start = out.len();
         out.extend_from_slice(&dir.count.to_be_bytes());
         for (_, node) in self.children(id) {
             let name = node.name().as_bytes();
             out.extend_from_slice(&(name.len() as u32).to_be_bytes());
             out.extend_from_slice(name);
-            if out.len() - start > bytes_max {
-                return false;
-            }
         }
         let listing = &out[start..];
         if dir.count > 0 && listing.len() <= KEPT_BYTES_MAX {
@@ -530,6 +526,7 @@ impl Tree {
         }
         let dir = self.dir_mut(node.parent);
         dir.count -= 1;
+        dir.name_bytes -= node.name().len();
         dir.pzxid = dir.pzxid.max(zxid);
         dir.listing.take();
         self.resize(node.parent, -1, -(node.data_len() as i64));
@@ -693,7 +690,7 @@ impl Tree {
 
     /// Links a complete node below its parent and adds it to every index.
     fn insert(&mut self, parent: NodeId, path: &str, mut node: Node) -> NodeId {
-        let data_len = node.data_len();
+        let (name_len, data_len) = (node.name().len(), node.data_len());
         let kind = self.kind(&node);
         self.ensure_dir(parent);
         let first = self.dir_mut(parent).first;
@@ -710,6 +707,7 @@ impl Tree {
         let dir = self.dir_mut(parent);
         dir.first = id;
         dir.count += 1;
+        dir.name_bytes += name_len;
         dir.listing.take();
         self.resize(parent, 1, data_len as i64);
         let hash = self.index.hash(path);
@@ -746,6 +744,7 @@ impl Tree {
             path: path.into_boxed_str(),
             first: NodeId::NONE,
             count: 0,
+            name_bytes: 0,
             cversion: 0,
             pzxid: node.czxid,
             below: Below::default(),

@@ -94,6 +94,8 @@ pub struct Dir {
     pub path: Box<str>,
     pub(super) first: NodeId,
     pub count: u32,
+    /// The total length of the children's names.
+    pub(super) name_bytes: usize,
     /// Children ever created: the next sequence number.
     pub cversion: i32,
     pub pzxid: i64,
@@ -239,14 +241,14 @@ impl Node {
     }
 
     /// Loads all cache lines of the node.
-    pub(super) fn touch(&self) -> i64 {
+    pub(super) fn preload(&self) -> i64 {
         let bytes = self.name_len ^ u32::from(self.flags.0.load(Ordering::Relaxed));
         let links = self.parent.0 ^ self.buf.len() as u32;
         self.czxid ^ self.owner ^ self.mtime ^ i64::from(bytes ^ links ^ self.dir.is_some() as u32)
     }
 
     /// The same for name and data, or for their beginning if they are long.
-    pub(super) fn touch_bytes(&self) -> u8 {
+    pub(super) fn preload_bytes(&self) -> u8 {
         const LINE: usize = 64;
         const LINES: usize = 3;
         let is_short = self.buf.len() <= LINE * LINES;

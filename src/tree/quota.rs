@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use hashbrown::HashSet;
+use super::tops::Tops;
 
 /// The parent of all quota nodes.
 pub const QUOTA_ROOT: &str = "/zookeeper/quota";
@@ -292,14 +292,14 @@ pub fn exceeds(
 /// The paths that have a quota.
 #[derive(Debug, Clone, Default)]
 pub struct QuotaIndex {
-    marked: HashSet<Box<str>>,
+    marked: Tops<()>,
 }
 
 impl QuotaIndex {
     /// Adds a quota for `path`. The root cannot have one.
     pub fn mark(&mut self, path: &str) {
         if path.len() > 1 && path.starts_with('/') {
-            self.marked.insert(path.into());
+            self.marked.insert(path, ());
         }
     }
 
@@ -317,24 +317,14 @@ impl QuotaIndex {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &str> {
-        self.marked.iter().map(|path| &**path)
+        self.marked.iter()
     }
 
     /// The path whose quota counts `path`: the path itself or its nearest ancestor with a quota.
     pub fn deepest<'a>(&self, path: &'a str) -> Option<&'a str> {
-        if self.marked.is_empty() {
-            return None;
-        }
-        let mut candidate = path;
-        loop {
-            if self.marked.contains(candidate) {
-                return Some(candidate);
-            }
-            let (parent, _) = candidate.rsplit_once('/')?;
-            if parent.is_empty() {
-                return None;
-            }
-            candidate = parent;
+        match self.marked.is_empty() {
+            true => None,
+            false => self.marked.nearest(path),
         }
     }
 }

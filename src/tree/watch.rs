@@ -3,11 +3,12 @@
 //!
 //! Knows connections by number only. The caller sends the events.
 
-use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
 use super::index::{PathHash, PathIndex};
 use super::node::NodeId;
+use super::tops::Tops;
+use crate::hashing::RandomState;
 use crate::ids::ConnId;
 
 /// The kinds of watches that one connection has on one path, for both of upstream's tables.
@@ -60,6 +61,10 @@ struct Watched {
     path: Box<str>,
     /// The first watch of the path; `NONE`: this entry is free.
     first: u32,
+    /// How many of its watches are recursive.
+    recursive: u32,
+    /// How many of its watches events of the child table reach.
+    child: u32,
 }
 
 /// The watches of one connection on one path.
@@ -114,11 +119,22 @@ pub struct Watches {
     /// Finds a watch by connection and path.
     by_both: PathIndex,
     by_conn: HashMap<ConnId, Held, RandomState>,
-    recursive: usize,
+    /// Paths with recursive watches.
+    recursive: Tops<u32>,
+    above: Above,
     total: usize,
     /// The memory for the watches of all connections.
     bytes: usize,
     bytes_max: usize,
+}
+
+/// Connections with recursive watches at a path or above it. Changes one after the other are often below the same node, and
+/// thousands of connections may watch it.
+#[derive(Default)]
+struct Above {
+    path: String,
+    conns: Vec<ConnId>,
+    is_known: bool,
 }
 
 impl Default for Watches {
@@ -137,7 +153,8 @@ impl Watches {
             by_path: PathIndex::default(),
             by_both: PathIndex::default(),
             by_conn: HashMap::default(),
-            recursive: 0,
+            recursive: Tops::default(),
+            above: Above::default(),
             total: 0,
             bytes: 0,
             bytes_max,
@@ -150,13 +167,7 @@ impl Watches {
             Some(id) => id,
             None => self.insert(conn, path, known)?,
         };
-        let held = &mut self.watches.get_mut(id).modes;
-        if modes.intersects(Modes::RECURSIVE) && !held.intersects(Modes::RECURSIVE) {
-            self.recursive += 1;
-        }
-        self.total -= held.count();
-        held.insert(modes);
-        self.total += held.count();
+        self.change(id, |held| held.insert(modes));
         Ok(())
     }
 
@@ -183,44 +194,70 @@ impl Watches {
         self.by_conn.contains_key(&conn)
     }
 
-    /// Finds the connections that get an event at `path` through `table`, and removes one-shot watches there. `out` is
-    /// sorted and has no duplicates.
-    pub fn trigger(&mut self, path: &str, table: Table, out: &mut Vec<ConnId>) {
-        out.clear();
+    /// Finds the connections that get an event at `path` through `table`, and removes one-shot watches there. `above` are those
+    /// with a recursive watch above the path, `here` the others. Both are sorted.
+    pub fn trigger(
+        &mut self,
+        path: &str,
+        table: Table,
+        here: &mut Vec<ConnId>,
+        above: &mut Vec<ConnId>,
+    ) {
+        here.clear();
+        above.clear();
         if self.total == 0 {
             return;
+        }
+        if table == Table::Data && !self.recursive.is_empty() {
+            self.look_above(path);
+            above.extend_from_slice(&self.above.conns);
         }
         let (reach, once) = match table {
             Table::Data => (Modes::DATA_TABLE, Modes::DATA),
             Table::Child => (Modes::CHILD_TABLE, Modes::CHILD),
         };
-        let mut next = self.find(path).map_or(NONE, |at| self.paths.get(at).first);
+        let watched = self.find(path).map(|at| self.paths.get(at));
+        let reached = watched.filter(|watched| table == Table::Data || watched.child > 0);
+        let mut next = reached.map_or(NONE, |watched| watched.first);
         while next != NONE {
             let (id, watch) = (next, self.watches.get(next));
             next = watch.links[HERE].next;
             if watch.modes.intersects(reach) {
-                out.push(watch.conn);
+                here.push(watch.conn);
             }
             if watch.modes.intersects(once) {
                 self.strip(id, once);
             }
         }
-        if table == Table::Data && self.recursive > 0 {
-            let mut rest = path;
-            while let Some(at) = rest.rfind('/') {
-                let parent = if at == 0 { "/" } else { &rest[..at] };
-                if parent != path
-                    && let Some(at) = self.find(parent)
-                {
-                    let here = self.watches_at(at);
-                    let recursive = here.filter(|watch| watch.modes.intersects(Modes::RECURSIVE));
-                    out.extend(recursive.map(|watch| watch.conn));
-                }
-                rest = &rest[..at];
-            }
+        here.sort_unstable();
+        if !above.is_empty() {
+            here.retain(|conn| above.binary_search(conn).is_err());
         }
-        out.sort_unstable();
-        out.dedup();
+    }
+
+    /// Finds the connections with recursive watches above `path`.
+    fn look_above(&mut self, path: &str) {
+        let parent = match path.rfind('/') {
+            Some(0) if path.len() > 1 => "/",
+            Some(at) => &path[..at],
+            None => "",
+        };
+        if self.above.is_known && self.above.path == parent {
+            return;
+        }
+        let mut conns = std::mem::take(&mut self.above.conns);
+        conns.clear();
+        for (_, at) in self.recursive.over(parent) {
+            let there = self.watches_at(*at);
+            let recursive = there.filter(|watch| watch.modes.intersects(Modes::RECURSIVE));
+            conns.extend(recursive.map(|watch| watch.conn));
+        }
+        conns.sort_unstable();
+        conns.dedup();
+        self.above.conns = conns;
+        self.above.path.clear();
+        self.above.path.push_str(parent);
+        self.above.is_known = true;
     }
 
     fn find(&self, path: &str) -> Option<u32> {
@@ -273,6 +310,8 @@ impl Watches {
             let at = self.paths.insert(Watched {
                 path: path.into(),
                 first: NONE,
+                recursive: 0,
+                child: 0,
             });
             self.by_path.insert(self.by_path.hash(path), NodeId(at));
             at
@@ -307,18 +346,33 @@ impl Watches {
     }
 
     fn strip(&mut self, id: u32, modes: Modes) -> bool {
-        let held = &mut self.watches.get_mut(id).modes;
-        let before = *held;
-        held.remove(modes);
-        let left = *held;
-        self.total -= before.count() - left.count();
-        if before.intersects(Modes::RECURSIVE) && !left.intersects(Modes::RECURSIVE) {
-            self.recursive -= 1;
-        }
+        let (before, left) = self.change(id, |held| held.remove(modes));
         if left.is_empty() {
             self.forget(id);
         }
         before.intersects(modes)
+    }
+
+    /// Changes the kinds of a watch. Returns those before and after.
+    fn change(&mut self, id: u32, change: impl FnOnce(&mut Modes)) -> (Modes, Modes) {
+        let watch = self.watches.get_mut(id);
+        let before = watch.modes;
+        change(&mut watch.modes);
+        let (now, at) = (watch.modes, watch.path);
+        self.total = self.total + now.count() - before.count();
+        let more = |kinds| i32::from(now.intersects(kinds)) - i32::from(before.intersects(kinds));
+        let watched = self.paths.get_mut(at);
+        watched.child = watched.child.wrapping_add_signed(more(Modes::CHILD_TABLE));
+        let recursive = more(Modes::RECURSIVE);
+        if recursive != 0 {
+            watched.recursive = watched.recursive.wrapping_add_signed(recursive);
+            match watched.recursive {
+                0 => self.recursive.remove(&watched.path),
+                _ => self.recursive.insert(&watched.path, at),
+            }
+            self.above.is_known = false;
+        }
+        (before, now)
     }
 
     /// Removes a watch that has no kinds left.
@@ -362,6 +416,11 @@ impl Watches {
 
     pub fn total(&self) -> usize {
         self.total
+    }
+
+    /// Paths with watches of any kind.
+    pub fn path_count(&self) -> usize {
+        self.paths.chunks.iter().map(Vec::len).sum::<usize>() - self.paths.free.len()
     }
 
     /// How many paths a connection watches.
@@ -442,9 +501,12 @@ mod tests {
     const B: ConnId = ConnId(2);
 
     fn fired(watches: &mut Watches, path: &str, table: Table) -> Vec<u32> {
-        let mut out = Vec::new();
-        watches.trigger(path, table, &mut out);
-        out.into_iter().map(|c| c.0).collect()
+        let (mut here, mut above) = (Vec::new(), Vec::new());
+        watches.trigger(path, table, &mut here, &mut above);
+        assert!(here.is_sorted() && above.is_sorted());
+        here.extend(above);
+        here.sort_unstable();
+        here.into_iter().map(|c| c.0).collect()
     }
 
     fn add(watches: &mut Watches, conn: ConnId, path: &str, modes: Modes) {
@@ -455,7 +517,8 @@ mod tests {
     fn sizes(watches: &Watches) -> (usize, usize, usize) {
         let paths = watches.paths.chunks.iter().flatten();
         let paths = paths.filter(|watched| watched.first != NONE);
-        (watches.total(), paths.count(), watches.by_conn.len())
+        assert_eq!(watches.path_count(), paths.count());
+        (watches.total(), watches.path_count(), watches.by_conn.len())
     }
 
     #[test]

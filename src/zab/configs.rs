@@ -7,9 +7,9 @@ use crate::ids::ServerId;
 use crate::membership::{Membership, Role};
 
 use super::disk::Disk;
-use super::mistake::{Mistake, makes};
 use super::quorum::Quorum;
 use super::{Output, Write};
+use crate::mistake::{Mistake, makes};
 
 #[derive(Debug)]
 pub(super) struct Configs {
@@ -180,6 +180,7 @@ mod tests {
             log: LogShape::default(),
             delivered: Zxid::ZERO,
             may_have_lost_data: false,
+            is_restored: false,
         })
     }
 

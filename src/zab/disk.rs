@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 
 use crate::ids::{Epoch, LinkId, Zxid};
 
-use super::mistake::{Mistake, makes};
 use super::role::pop_if;
 use super::{Durable, LogShape, Mark, Output, Txn, Write};
+use crate::mistake::{Mistake, makes};
 
 #[derive(Debug)]
 pub(super) struct Disk {
@@ -26,8 +26,12 @@ pub(super) struct Disk {
     /// Answers for the driver. Each goes out after its zxid is delivered, and before anything later is.
     upward: VecDeque<(Zxid, Output)>,
     may_have_lost_data: bool,
+    /// The end of a history that is from a backup.
+    restored: Option<Zxid>,
     /// The disk has no space for what follows the log.
     is_outgrown: bool,
+    /// The log after this zxid has too many bytes for a DIFF.
+    far_behind: Option<Zxid>,
     /// Marks of the writes that the disk has not finished, in order.
     pending: VecDeque<Mark>,
 }
@@ -50,7 +54,9 @@ impl Disk {
             delivered: durable.delivered,
             upward: VecDeque::new(),
             may_have_lost_data: durable.may_have_lost_data,
+            restored: durable.is_restored.then_some(last),
             is_outgrown: false,
+            far_behind: None,
             pending: VecDeque::new(),
         }
     }
@@ -83,13 +89,32 @@ impl Disk {
         self.may_have_lost_data
     }
 
-    /// Whether the next leader has to send a snapshot, whatever the log holds.
-    pub(super) fn wants_snapshot(&self) -> bool {
-        self.may_have_lost_data || self.is_outgrown
+    /// Whether a zxid is of a history from a backup. Another server with this zxid may have other transactions.
+    pub(super) fn is_from_backup(&self, zxid: Zxid) -> bool {
+        self.restored.is_some_and(|end| zxid <= end)
+    }
+
+    pub(super) fn note_far_behind(&mut self, zxid: Zxid) {
+        self.far_behind = self.far_behind.max(Some(zxid));
+    }
+
+    /// Whether a learner at `zxid` lacks too many bytes of the log, and a snapshot would take it further.
+    pub(super) fn is_far_behind(&self, zxid: Zxid) -> bool {
+        Some(zxid) <= self.far_behind && zxid < self.delivered
+    }
+
+    /// Whether this server wants a snapshot because its log has no space: the tree may be smaller.
+    pub(super) fn is_outgrown(&self) -> bool {
+        self.is_outgrown
     }
 
     pub(super) fn outgrown(&mut self) {
         self.is_outgrown = true;
+    }
+
+    /// The log has the leader's whole history, so there is space again.
+    pub(super) fn has_caught_up(&mut self) {
+        self.is_outgrown = false;
     }
 
     /// Whether the disk has finished every write.
@@ -110,6 +135,8 @@ impl Disk {
             Write::CurrentEpoch(epoch) => {
                 assert!(*epoch >= self.current_epoch && *epoch <= self.accepted_epoch);
                 self.current_epoch = *epoch;
+                // The epoch is written after everything that the leader sent.
+                self.may_have_lost_data = false;
             }
             Write::Append(txns) => {
                 for txn in txns {
@@ -131,8 +158,9 @@ impl Disk {
                 self.durable = *zxid;
                 self.committed = *zxid;
                 self.delivered = *zxid;
-                self.may_have_lost_data = false;
                 self.is_outgrown = false;
+                self.restored = None;
+                self.far_behind = None;
             }
             Write::SeenConfig(_) | Write::CommittedConfig(_) => {}
         }

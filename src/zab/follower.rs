@@ -9,9 +9,9 @@ use crate::membership::Membership;
 use crate::proto::quorum::{PacketKind, QuorumPacket};
 
 use super::learner::{next_committed, take, txn_of};
-use super::mistake::{Mistake, makes};
 use super::observer_master::ObserverMaster;
 use super::role::{Ctx, End, about_no_transaction, pop_if, simple};
+use crate::mistake::{Mistake, makes};
 
 #[derive(Debug)]
 pub(super) struct Follower {

@@ -19,18 +19,18 @@ mod reconfig;
 mod syncs;
 mod watch;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::membership::Membership;
 use crate::proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
 
 use super::learner_link::{LearnerLink, Phase as LinkPhase, syncs_under_way};
-use super::mistake::{Mistake, makes};
 use super::proposals::Proposals;
 use super::role::{Ctx, End};
 use super::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Txn, Write};
-use syncs::SyncRequest;
+use crate::mistake::{Mistake, makes};
+use syncs::Syncs;
 
 #[derive(Debug)]
 pub(super) struct Leader {
@@ -55,7 +55,7 @@ pub(super) struct Leader {
     reconfig: Option<(Zxid, Membership)>,
     /// The next leader, if a committed configuration made another server lead. Then this server commits nothing more.
     successor: Option<ServerId>,
-    syncs: VecDeque<SyncRequest>,
+    syncs: Syncs,
     /// The number of the last ping to live learners.
     pinged: u64,
     /// When the learners are checked next, twice a tick.
@@ -100,7 +100,7 @@ impl Leader {
             proposals: Proposals::after(history),
             reconfig: None,
             successor: None,
-            syncs: VecDeque::new(),
+            syncs: Syncs::default(),
             pinged: 0,
             next_pass: ctx.now.after(ctx.config.tick_ms / 2),
             passes: 0,
@@ -168,7 +168,7 @@ impl Leader {
 
     fn forget(&mut self, link: LinkId) {
         self.links_changed |= self.links.remove(&link).is_some();
-        self.syncs.retain(|sync| sync.asker != Some(link));
+        self.syncs.forget(link);
     }
 
     fn cut(&mut self, link: LinkId, why: &str, ctx: &mut Ctx<'_>) {

@@ -53,8 +53,9 @@ enum Phase {
     Asking(Epoch),
     /// A snapshot is being received. The next packet means that it is complete.
     Receiving(Epoch, Zxid),
-    /// The snapshot is complete, but the own log goes further. Installing it would lose, for a while, transactions that
-    /// may be committed thanks to this server. So this server waits to see which transactions follow the snapshot.
+    /// The snapshot is complete, but this server's log goes further, or did before it was lost. With the snapshot alone,
+    /// this server would vote without transactions that may be committed thanks to it. So it waits for those that follow
+    /// the snapshot.
     Comparing(Comparison),
     Syncing(Sync),
     /// NEWLEADER came. History and current epoch are being written.
@@ -75,7 +76,7 @@ impl Learner {
         Learner {
             leader,
             is_observer: ctx.configs.is_observer(),
-            wants_snapshot: wants_snapshot || ctx.disk.wants_snapshot(),
+            wants_snapshot: wants_snapshot || ctx.disk.may_have_lost_data(),
             link: None,
             heard_at: ctx.now,
             phase: Phase::Dialling,

@@ -18,7 +18,6 @@ mod leader;
 mod learner;
 mod learner_link;
 pub mod log_shape;
-pub mod mistake;
 mod observer;
 mod observer_master;
 pub mod peer;
@@ -95,7 +94,7 @@ pub struct PeerConfig {
     /// A leader that has waited longer than this for epochs gives up when one of its voters looks for a leader again.
     /// `None`: it waits until `init_limit`.
     pub epoch_wait_ms_max: Option<u64>,
-    /// A follower with more unacknowledged bytes than this is disconnected.
+    /// A follower is disconnected when more bytes than this are committed without its acknowledgement.
     pub bytes_in_flight_max: u64,
 }
 
@@ -111,6 +110,8 @@ pub struct Durable {
     /// The log may lack transactions that this server has acknowledged. Until it gets a snapshot, it neither votes nor
     /// counts.
     pub may_have_lost_data: bool,
+    /// The data is from a backup, and was not served since. Other servers may have given its zxids to other transactions.
+    pub is_restored: bool,
 }
 
 /// What happened. The peer takes every input at once. The driver must not hold one back because earlier outputs are not
@@ -155,9 +156,16 @@ pub enum Input {
     SentSnapshot(LinkId, Zxid),
     /// An [`Output::Persist`] is done, in order. Of consecutive appends, the last one's mark is enough.
     Persisted(Mark),
+    /// Leading: this server refuses writes, because its disk is full. Others lead if they are enough.
+    OutOfSpace,
+    /// Looking: this zxid was known to be committed before a restart, and is to be delivered. Ignored if the log does
+    /// not have it.
+    WasCommitted(Zxid),
     /// The log will drop all entries up to here, and continue from the state with this zxid. To be told before they are
     /// deleted. Unless the disk is full, only allowed while [`Peer::needs_log`] is false.
     Purged(Zxid),
+    /// The log after this zxid has too many bytes for a DIFF. To be told before the ACKEPOCH of a learner that is there.
+    FarBehind(Zxid),
 }
 
 /// What to do. The order counts for each link, each server and the disk.

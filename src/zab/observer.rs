@@ -5,23 +5,40 @@
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::proto::quorum::{PacketKind, QuorumPacket};
 
-use super::Txn;
 use super::follower::activate;
 use super::learner::{next_committed, take, txn_of};
 use super::role::{Ctx, End, about_no_transaction};
+use super::{Timestamp, Txn};
 
 #[derive(Debug)]
 pub(super) struct Observer {
     epoch: Epoch,
+    /// The end of the log at an earlier ping, and the time of that ping.
+    awaited: Option<(Zxid, Timestamp)>,
 }
 
 impl Observer {
     pub(super) fn new(epoch: Epoch) -> Observer {
-        Observer { epoch }
+        Observer {
+            epoch,
+            awaited: None,
+        }
     }
 
     pub(super) fn epoch(&self) -> Epoch {
         self.epoch
+    }
+
+    /// Leaves if the disk is further behind than that of a follower may be (`syncLimit`). Nothing is applied before it is
+    /// durable, so clients would see no changes. The leader cannot notice that, because it gets no acknowledgements.
+    fn check_own_disk(&mut self, ctx: &Ctx<'_>) -> Result<(), End> {
+        self.awaited
+            .take_if(|(zxid, _)| *zxid <= ctx.disk.durable());
+        let (_, since) = self.awaited.get_or_insert((ctx.disk.log().last(), ctx.now));
+        match ctx.now > since.after(ctx.sync_ms()) {
+            true => End::look("its own disk takes too long"),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn packet(
@@ -31,6 +48,9 @@ impl Observer {
         packet: QuorumPacket,
         ctx: &mut Ctx<'_>,
     ) -> Result<(), End> {
+        if packet.kind == PacketKind::PING {
+            self.check_own_disk(ctx)?;
+        }
         match packet.kind {
             PacketKind::INFORM => inform(txn_of(&packet)?, self.epoch, ctx)?,
             PacketKind::INFORMANDACTIVATE => {

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
+use crate::mistake::{Mistake, makes};
 use crate::proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use super::learner_link::{
@@ -117,6 +118,7 @@ impl ObserverMaster {
         };
         while let Some((after, _)) = self.syncs.front().copied()
             && after < available
+            && !makes(Mistake::ObserverSyncLate)
         {
             self.tell(after, ctx);
             self.answer_syncs(ctx);
@@ -154,7 +156,9 @@ impl ObserverMaster {
     /// is committed later: the observer may have sent more requests behind its sync, and expects answers in order.
     pub(super) fn answered(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
         self.syncs.push_back((ctx.disk.committed(), link));
-        self.answer_syncs(ctx);
+        if !makes(Mistake::ObserverSyncLate) {
+            self.answer_syncs(ctx);
+        }
     }
 
     fn answer_syncs(&mut self, ctx: &mut Ctx<'_>) {

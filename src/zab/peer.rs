@@ -15,12 +15,12 @@ use super::disk::Disk;
 use super::election::{Candidacy, Election, ElectionSettings, Outcome};
 use super::leader::Leader;
 use super::learner::Learner;
-use super::mistake::{Mistake, makes};
 use super::role::{Ctx, End};
 use super::vote::Vote;
 use super::{
     Durable, Input, LearnerStatus, LogShape, Mark, Output, PeerConfig, Status, Timestamp, Write,
 };
+use crate::mistake::{Mistake, makes};
 
 /// One server's part in the protocol.
 #[derive(Debug)]
@@ -35,11 +35,31 @@ pub struct Peer {
     lost: Option<ServerId>,
     /// The highest epoch that another server is known to have accepted.
     accepted_elsewhere: Epoch,
+    /// When this server last left the lead to others because its disk was full, and for how long it does not do so again.
+    gave_way: Option<(Timestamp, u64)>,
     /// How often this server gave up leading because a voter that had elected it looked for another leader.
     deserted: u64,
 }
 
 type Unheard = BTreeMap<ServerId, Notification>;
+
+/// How long a server without space stays out of an election.
+const GIVES_WAY_MS: u64 = 2_000;
+/// The first and the longest time until it does so again.
+const LEADS_ON_MS: (u64, u64) = (30_000, 600_000);
+
+/// How long a server goes on leading if it gives way now and is elected again. `None` if it gave way a short time ago: the
+/// disks of the others are probably full as well, and the lead should not change all the time.
+fn pause_after(before: Option<(Timestamp, u64)>, now: Timestamp) -> Option<u64> {
+    let (first, longest) = LEADS_ON_MS;
+    match before {
+        Some((at, pause_ms)) if now < at.after(pause_ms) => None,
+        Some((at, pause_ms)) if now < at.after(pause_ms + longest) => {
+            Some((2 * pause_ms).min(longest))
+        }
+        _ => Some(first),
+    }
+}
 
 #[derive(Debug)]
 enum Role {
@@ -94,6 +114,7 @@ impl Peer {
             status: Status::Looking,
             lost: None,
             accepted_elsewhere: Epoch(0),
+            gave_way: None,
             deserted: 0,
         }
     }
@@ -142,11 +163,33 @@ impl Peer {
                     }
                 }
             }
+            Input::WasCommitted(zxid) => {
+                if self.disk.log().contains(zxid) {
+                    self.disk.commit(zxid, out);
+                }
+            }
             Input::Purged(zxid) => self.disk.purge(zxid),
+            Input::FarBehind(zxid) => self.disk.note_far_behind(zxid),
+            Input::OutOfSpace => return self.give_way(now, out),
             Input::Persisted(mark) => return self.persisted(now, mark, out),
             input => return self.take_of_role(now, input, out),
         }
         Ok(())
+    }
+
+    /// This server leads, and has no space for writes.
+    fn give_way(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
+        let Some(pause_ms) = pause_after(self.gave_way, now) else {
+            return Ok(());
+        };
+        let (role, ctx) = self.role(now, out);
+        match role {
+            Role::Leading(leader) if leader.can_be_spared(&ctx) => {
+                self.gave_way = Some((now, pause_ms));
+                Err(End::GiveWay)
+            }
+            _ => Ok(()),
+        }
     }
 
     fn tick(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
@@ -327,6 +370,10 @@ impl Peer {
                 tracing::warn!("looking for a leader, later: {reason}");
                 Next::LookIn(self.config.min_notification_ms)
             }
+            (_, End::GiveWay) => {
+                tracing::warn!("the disk is full: others may lead");
+                Next::LookIn(GIVES_WAY_MS)
+            }
             (_, End::Outdated(epoch)) => {
                 tracing::warn!(
                     "looking for a leader: epoch {} was accepted elsewhere",
@@ -414,10 +461,11 @@ impl Peer {
     }
 
     /// If the log has a transaction of an epoch, it also has the history that the epoch began with. So the epoch was
-    /// entered, even if a crash kept its file from being written. Returns true if there is nothing to repair.
+    /// entered, even if a crash kept its file from being written. Returns true if there is nothing to repair. A server that
+    /// may have lost data has no such history.
     fn recover_epoch(&mut self, out: &mut Vec<Output>) -> bool {
         let (last, disk) = (self.disk.log().last().epoch(), &mut self.disk);
-        if last <= disk.current_epoch() {
+        if last <= disk.current_epoch() || disk.may_have_lost_data() {
             return true;
         }
         if last <= disk.accepted_epoch() {
@@ -536,5 +584,27 @@ fn candidacy(disk: &Disk) -> Candidacy {
             false => disk.log().last(),
         },
         current_epoch: disk.current_epoch(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn where_all_disks_are_full_the_lead_changes_more_and_more_rarely() {
+        let (mut before, mut times) = (None, Vec::new());
+        for second in 0..4000 {
+            let now = Timestamp(1000 * second);
+            if let Some(pause_ms) = pause_after(before, now) {
+                before = Some((now, pause_ms));
+                times.push(second);
+            }
+        }
+        assert_eq!(
+            times,
+            [0, 30, 90, 210, 450, 930, 1530, 2130, 2730, 3330, 3930]
+        );
+        assert_eq!(pause_after(before, Timestamp(10_000_000)), Some(30_000));
     }
 }

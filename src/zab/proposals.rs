@@ -89,11 +89,15 @@ impl Proposals {
         self.batches.get(first).map(|batch| batch.at)
     }
 
-    /// Bytes that such a follower has not acknowledged. The first batch counts as a whole.
-    pub(super) fn bytes_in_flight(&self, acked: Zxid) -> u64 {
-        let first = self.batches.partition_point(|batch| batch.last <= acked);
-        let behind = self.batches.get(first);
-        behind.map_or(0, |batch| self.bytes_total - batch.bytes_before)
+    /// Bytes that are committed, and that such a follower has not acknowledged. Only whole batches count. What is not
+    /// committed does not: the quorum lacks it as well.
+    pub(super) fn bytes_behind(&self, acked: Zxid) -> u64 {
+        let after = |zxid| self.batches.partition_point(|batch| batch.last <= zxid);
+        let bytes_before = |at| {
+            let batch = self.batches.get(at);
+            batch.map_or(self.bytes_total, |batch| batch.bytes_before)
+        };
+        bytes_before(after(self.committed)).saturating_sub(bytes_before(after(acked) + 1))
     }
 }
 
@@ -147,12 +151,16 @@ mod tests {
         assert_eq!(proposals.waits_since(z(2)), Some(Timestamp(0)));
         assert_eq!(proposals.waits_since(z(3)), Some(Timestamp(1)));
         assert_eq!(proposals.waits_since(z(6)), None);
-        assert_eq!(proposals.bytes_in_flight(z(3)), 30);
-        assert_eq!(proposals.bytes_in_flight(z(6)), 0);
+        assert_eq!(proposals.bytes_behind(z(0)), 0);
+        proposals.commit(z(5));
+        assert_eq!(proposals.bytes_behind(z(2)), 10);
+        proposals.commit(z(6));
+        assert_eq!(proposals.bytes_behind(z(2)), 30);
+        assert_eq!(proposals.bytes_behind(z(6)), 0);
         proposals.acked_by_all(z(4));
         assert_eq!(proposals.waits_since(z(4)), Some(Timestamp(2)));
-        assert_eq!(proposals.bytes_in_flight(z(4)), 20);
+        assert_eq!(proposals.bytes_behind(z(4)), 0);
         proposals.acked_by_all(z(6));
-        assert_eq!(proposals.bytes_in_flight(z(6)), 0);
+        assert_eq!(proposals.bytes_behind(z(6)), 0);
     }
 }

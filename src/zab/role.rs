@@ -31,7 +31,8 @@ impl Ctx<'_> {
 
     /// How to bring a learner, whose log ends at `learner`, to `end`.
     pub(super) fn plan_sync(&self, learner: Zxid, end: Zxid) -> SyncPlan {
-        match self.config.always_snapshot {
+        let needs_snapshot = self.disk.is_from_backup(learner) || self.disk.is_far_behind(learner);
+        match self.config.always_snapshot || needs_snapshot {
             true => SyncPlan::Snap,
             false => plan_sync(learner, self.disk.log(), end, self.config.history_sent_max),
         }
@@ -75,6 +76,8 @@ pub(super) enum End {
     Look(String),
     /// An election after a pause. Without the pause the same unsuitable leader would be found again.
     LookLater(String),
+    /// Leaves the election to the other servers, if they are a quorum.
+    GiveWay,
     /// An election. The next leader's epoch has to be above this one, which a voter has accepted.
     Outdated(Epoch),
     /// Joining the same leader again, to get a snapshot from it.

@@ -62,7 +62,9 @@ fn place(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
     if learner.counter() == 0 {
         // The learner led an epoch, or got a snapshot from a leader, before anything was proposed in that epoch. That
         // leader was established, so all history before its epoch is committed, and this leader has it.
-        return match learner < end {
+        // But if the log has only later epochs, it may continue a backup that lacks a part of that history.
+        let may_be_restored = floor == log.base() && !log.contains(learner.next());
+        return match learner < end && !may_be_restored {
             true => SyncPlan::Diff { after: floor },
             false => SyncPlan::Snap,
         };
@@ -135,6 +137,15 @@ mod tests {
         for (name, learner, end, expected) in cases {
             assert_eq!(plan_sync(learner, &log(), end, 100), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn an_epoch_that_a_restore_took_back_needs_a_snapshot() {
+        let (backup, end) = (z(1, 2), z(9, 1));
+        let mut log = LogShape::starting_at(backup);
+        log.append(end).unwrap();
+        assert_eq!(plan_sync(z(2, 0), &log, end, 10), Snap);
+        assert_eq!(plan_sync(z(9, 0), &log, end, 10), Diff { after: backup });
     }
 
     #[test]

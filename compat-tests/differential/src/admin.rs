@@ -17,6 +17,7 @@ const BURST: usize = 200;
 
 pub struct Admin {
     connection: Connection,
+    pub address: SocketAddr,
     pub zxid: i64,
 }
 
@@ -52,6 +53,7 @@ impl Admin {
         };
         let mut admin = Admin {
             connection,
+            address,
             zxid: 0,
         };
         let auth = Request::new(
@@ -89,7 +91,7 @@ impl Admin {
     }
 
     /// All paths, parents first, siblings sorted.
-    fn paths(&mut self) -> Result<Vec<Vec<u8>>> {
+    pub fn paths(&mut self) -> Result<Vec<Vec<u8>>> {
         let mut all: Vec<Vec<u8>> = vec![b"/".to_vec()];
         let mut level = 0..1;
         while !level.is_empty() {
@@ -279,11 +281,11 @@ pub fn level(left: &mut Admin, right: &mut Admin) -> Result<(i64, i64)> {
     // The configuration's node stays as it is born until a script has changed it.
     let born = |c: &Counters| c.mzxid == 0 && c.aversion == -1 && c.pzxid == 0;
     let count = if born(&a[3]) && born(&b[3]) { 3 } else { 4 };
-    let touched = |admin: &mut Admin| {
+    let new_counters = |admin: &mut Admin| {
         admin.touch(count)?;
         admin.counters()
     };
-    let (a, b) = both(left, right, touched, touched)?;
+    let (a, b) = both(left, right, new_counters, new_counters)?;
     ensure!(
         counter(left.zxid) == counter(right.zxid),
         "not level: zxid {:x} and {:x}",

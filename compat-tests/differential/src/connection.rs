@@ -9,6 +9,8 @@ pub struct Connection {
     input: Vec<u8>,
     start: usize,
     pub next_xid: i32,
+    /// The client has read ClickHouse Keeper's flags from the model.
+    pub knows_flags: bool,
 }
 
 pub enum Incoming {
@@ -27,12 +29,18 @@ impl Connection {
             input: Vec::new(),
             start: 0,
             next_xid: 1,
+            knows_flags: false,
         })
     }
 
     /// An error is not reported: what the server did is seen by reading.
     pub fn send(&mut self, bytes: &[u8]) {
         let _ = self.stream.write_all(bytes);
+    }
+
+    /// These frames are received next.
+    pub fn put_back(&mut self, frames: Vec<u8>) {
+        self.input.splice(self.start..self.start, frames);
     }
 
     pub fn receive(&mut self, patience: Duration) -> Incoming {

@@ -1,5 +1,6 @@
 //! Which operation was answered with which code, how often; and what must have been seen.
 
+use crate::keeper;
 use crate::play::Transcript;
 use crate::request::{OPCODES, op_name};
 use std::collections::BTreeMap;
@@ -58,10 +59,10 @@ impl Coverage {
     }
 
     /// What should have been seen but was not.
-    pub fn gaps(&self) -> Vec<String> {
+    pub fn gaps(&self, extensions: bool) -> Vec<String> {
         let mut gaps = Vec::new();
         for (name, code) in OPCODES {
-            if NOT_SENT.contains(code) {
+            if NOT_SENT.contains(code) || !extensions && keeper::OPS.contains(code) {
                 continue;
             }
             let seen = self.counts.get(*name);
@@ -72,10 +73,13 @@ impl Coverage {
                 gaps.push(format!("{name} never failed"));
             }
         }
-        for sub in [1, 2, 5, 13, 15, 19, 21] {
+        let extended = keeper::WRITES.filter(|_| extensions);
+        for sub in [1, 2, 5, 13, 15, 19, 21].into_iter().chain(extended) {
             let name = format!("{} in multi", op_name(sub));
             let seen = self.counts.get(&name);
-            if !seen.is_some_and(|s| s.contains_key(&0) && s.keys().any(|c| *c < -100)) {
+            // A tryRemove seldom fails for anything but its arguments.
+            let below = if sub == 505 { -2 } else { -100 };
+            if !seen.is_some_and(|s| s.contains_key(&0) && s.keys().any(|c| *c < below)) {
                 gaps.push(format!("{name} needs successes and failures"));
             }
         }

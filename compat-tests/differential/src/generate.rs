@@ -118,7 +118,7 @@ const USAGE: &[&str] = &[
 ];
 
 /// Hashes of the users that the scripts log in as (SHA-1 and SHA-256 of `user:password`).
-const DIGEST_IDS: &[&str] = &[
+pub const DIGEST_IDS: &[&str] = &[
     "alice:AIueg8ag5ALfqeEyKdLnva1Wvi0=",
     "bob:LcrmCNs/wfVD+i5a5yaz89GyjIM=",
     "alice:DEiyweFegiwnTyn6Rh8CY29u/r+EErWMQdWaUvOs4Vk=",
@@ -184,6 +184,11 @@ const GOOD_IDS: &[(&str, &str)] = &[
 ];
 
 pub fn generate(seed: u64, profile: &Profile) -> Script {
+    let config = profile.name.to_string();
+    if profile.extensions {
+        let steps = crate::keeper::steps(seed);
+        return Script { config, steps };
+    }
     let mut g = Generator {
         rng: Rng::new(seed),
         profile: *profile,
@@ -210,13 +215,10 @@ pub fn generate(seed: u64, profile: &Profile) -> Script {
         let client = g.rng.below(CLIENTS);
         steps.extend(g.step(client));
     }
-    Script {
-        config: profile.name.to_string(),
-        steps,
-    }
+    Script { config, steps }
 }
 
-fn create(op: i32, path: &str, flags: i32) -> Request {
+pub fn create(op: i32, path: &str, flags: i32) -> Request {
     Request::new(
         op,
         vec![
@@ -232,7 +234,7 @@ fn acl(perms: i32, scheme: &str, id: &str) -> Field {
     Field::List(vec![entry(perms, scheme, id)])
 }
 
-fn entry(perms: i32, scheme: &str, id: &str) -> Field {
+pub fn entry(perms: i32, scheme: &str, id: &str) -> Field {
     Field::Acl(
         perms,
         Box::new(Field::str(scheme)),

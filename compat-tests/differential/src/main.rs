@@ -7,6 +7,7 @@ mod coverage;
 mod defects;
 mod deliberate;
 mod generate;
+mod keeper;
 mod play;
 mod profile;
 mod reply;
@@ -43,7 +44,7 @@ struct Arguments {
     #[arg(long, default_value = "ferrokeeper")]
     right: String,
     /// Operations to send, at least.
-    #[arg(long, default_value_t = 100_000)]
+    #[arg(long, default_value_t = 103_000)]
     ops: u64,
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -143,6 +144,7 @@ struct Pair {
     left: Server,
     right: Server,
     ignored: Vec<String>,
+    extensions: bool,
     played: u64,
 }
 
@@ -168,6 +170,7 @@ impl Pair {
                 profile,
             )?,
             ignored: arguments.ignore.clone(),
+            extensions: profile.extensions,
             played: 0,
         })
     }
@@ -186,13 +189,18 @@ impl Pair {
         // In an ensemble the clients of each script go to other members than those of the last.
         self.played += 1;
         let turn = self.played;
-        let play = |server: &mut Server, base| {
+        let play = |server: &mut Server, base, has_model| {
             let addresses = server.addresses(turn);
-            Player::new(addresses, server.admins(), base, patience).play(script)
+            Player::new(addresses, server.admins(), base, patience)
+                .with_model(has_model)
+                .play(script)
         };
         let (left, right) = std::thread::scope(|scope| {
-            let right = scope.spawn(|| play(&mut self.right, right_base));
-            (play(&mut self.left, left_base), right.join())
+            let right = scope.spawn(|| play(&mut self.right, right_base, false));
+            (
+                play(&mut self.left, left_base, self.extensions),
+                right.join(),
+            )
         });
         let right = right.map_err(|_| anyhow::anyhow!("the right player panicked"))?;
         Ok(match (left, right) {
@@ -236,9 +244,11 @@ struct Found {
 }
 
 fn compare_generated(arguments: &Arguments) -> Result<()> {
+    let extensions = !arguments.right.contains("java");
     let chosen: Vec<Profile> = PROFILES
         .iter()
         .filter(|p| arguments.config.as_ref().is_none_or(|c| c == p.name))
+        .filter(|p| extensions || !p.extensions)
         .map(|p| arguments.fitting(p))
         .collect();
     ensure!(!chosen.is_empty(), "no such configuration");
@@ -305,7 +315,7 @@ fn compare_generated(arguments: &Arguments) -> Result<()> {
     }
     coverage.print();
     print!("\n{}", summary(&found));
-    let gaps = coverage.gaps();
+    let gaps = coverage.gaps(extensions);
     // A short run cannot have seen everything.
     let complete = arguments.ops < 50_000 || arguments.config.is_some() || gaps.is_empty();
     for gap in &gaps {

@@ -9,6 +9,7 @@
 
 use crate::admin::Admin;
 use crate::connection::{Connection, Incoming};
+use crate::keeper::Model;
 use crate::reply::{Outcome, View, header, raw};
 use crate::request::{Request, framed, op_name};
 use crate::script::{Action, Hello, Password, Script, Step, request_text};
@@ -65,6 +66,7 @@ pub struct Player<'a> {
     left_behind: Vec<(usize, Session)>,
     /// Zxids of sessions' ends in this step: their ephemerals go in no particular order.
     closings: Vec<i64>,
+    has_model: bool,
 }
 
 impl<'a> Player<'a> {
@@ -84,7 +86,13 @@ impl<'a> Player<'a> {
             entries: Vec::new(),
             left_behind: Vec::new(),
             closings: Vec::new(),
+            has_model: false,
         }
+    }
+
+    /// Whether the model of ClickHouse Keeper's extensions stands between the clients and the server.
+    pub fn with_model(self, has_model: bool) -> Self {
+        Player { has_model, ..self }
     }
 
     pub fn play(mut self, script: &Script) -> Result<Transcript> {
@@ -218,6 +226,28 @@ impl<'a> Player<'a> {
         let Some(mut connection) = self.clients[client].connection.take() else {
             return;
         };
+        if self.has_model {
+            let member = client % self.addresses.len();
+            let admin = self
+                .admins
+                .iter_mut()
+                .find(|admin| admin.address == self.addresses[member]);
+            let served = admin.and_then(|admin| {
+                let model = Model {
+                    connection: &mut connection,
+                    admin,
+                    zxid_base: self.view.zxid_base,
+                    patience: self.patience.reply,
+                    zxid: 0,
+                    output: Vec::new(),
+                };
+                model.serve(requests)
+            });
+            return match served {
+                Some(()) => self.replies(client, connection, requests),
+                None => self.note(client, "model", "", "no answer".into()),
+            };
+        }
         let mut bytes = Vec::new();
         for request in requests {
             let xid = request.xid.unwrap_or(connection.next_xid);
@@ -398,16 +428,9 @@ impl<'a> Player<'a> {
             return;
         }
         if self.clients[client].connection.is_none() {
-            let hello = Hello {
-                timeout: 100_000,
-                legacy: false,
-                read_only: false,
-                last_zxid: 0,
-                passwd_len: 16,
-            };
             self.step(&Step {
                 client,
-                action: Action::Reconnect(hello, Password::Own),
+                action: Action::Reconnect(Hello::USUAL, Password::Own),
             });
         }
         self.send(client, &[Request::new(-11, vec![])]);

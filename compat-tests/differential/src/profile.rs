@@ -7,10 +7,12 @@ pub struct Profile {
     pub lines: &'static [&'static str],
     /// Quotas are enforced: the usage that counts is the committed one, so writes are not pipelined.
     pub enforces_quota: bool,
-    /// How many of a hundred operations run in it.
+    /// Its part of the operations, in relation to the others.
     pub share: u64,
     /// Of several members: what would part them or stop them is not sent.
     pub ensemble: bool,
+    /// The scripts use ClickHouse Keeper's extensions.
+    pub extensions: bool,
 }
 
 /// No session may expire, and no container be cleaned up, at a moment that differs between two runs.
@@ -30,6 +32,7 @@ pub const PROFILES: &[Profile] = &[
         enforces_quota: false,
         share: 78,
         ensemble: false,
+        extensions: false,
     },
     Profile {
         name: "quota",
@@ -43,6 +46,7 @@ pub const PROFILES: &[Profile] = &[
         enforces_quota: true,
         share: 12,
         ensemble: false,
+        extensions: false,
     },
     Profile {
         name: "sha256",
@@ -54,6 +58,19 @@ pub const PROFILES: &[Profile] = &[
         enforces_quota: false,
         share: 10,
         ensemble: false,
+        extensions: false,
+    },
+    Profile {
+        name: "keeper",
+        lines: &[
+            "extendedTypesEnabled=true",
+            "forceSync=no",
+            "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
+        ],
+        enforces_quota: false,
+        share: 3,
+        ensemble: false,
+        extensions: true,
     },
 ];
 

@@ -106,7 +106,7 @@ impl View {
         let text = if matches!(request.op, 14 | 22) {
             self.results(request, &mut c, &mut outcomes)
         } else {
-            self.record(request.op, &mut c)
+            self.record(request.op, Some(request), &mut c)
         };
         let text = text.filter(|_| c.rest.is_empty());
         (text.unwrap_or_else(|| raw(body)), outcomes)
@@ -135,7 +135,9 @@ impl View {
                 let _ = write!(out, "error{index}={code} ");
                 code
             } else {
-                let _ = write!(out, "{} ", self.record(kind, c)?);
+                if err == 0 {
+                    let _ = write!(out, "{} ", self.record(kind, subs.get(index), c)?);
+                }
                 err
             };
             if let Some(sub) = subs.get(index) {
@@ -149,22 +151,40 @@ impl View {
     }
 
     /// The success body of an operation (or of a multi result of that type).
-    fn record(&mut self, op: i32, c: &mut Cursor) -> Option<String> {
+    fn record(&mut self, op: i32, request: Option<&Request>, c: &mut Cursor) -> Option<String> {
         Some(match op {
-            1 => format!("path={}", c.string()?),
+            1 | 502 => format!("path={}", c.string()?),
             15 | 19 | 21 => format!("path={} {}", c.string()?, self.stat(c)?),
             3 | 5 | 7 => self.stat(c)?,
             4 | 16 => format!("data={} {}", without_ports(c.data()?), self.stat(c)?),
             6 => format!("acl={} {}", c.acl()?, self.stat(c)?),
             8 | 103 => format!("names={}", c.sorted_names()?),
-            12 => format!("names={} {}", c.sorted_names()?, self.stat(c)?),
+            12 | 500 => format!("names={} {}", c.sorted_names()?, self.stat(c)?),
             9 => format!("path={}", c.string()?),
             102 => format!("token={}", c.data()?),
             104 => format!("number={}", c.int()?),
             106 => format!("code={}", c.int()?),
             107 => format!("ids={}", c.sorted_ids()?),
+            506 => self.children(c)?,
+            507 => c.descendants(request?)?,
             _ => String::new(),
         })
+    }
+
+    /// A list with Stats and data: each child with its own.
+    fn children(&mut self, c: &mut Cursor) -> Option<String> {
+        let mut children = c.vector(|c| Some(format!("name={}", c.string()?)))??;
+        let parent = self.stat(c)?;
+        let stats = c.vector(|c| self.stat(c))??;
+        let data = c.vector(|c| Some(format!("data={}", c.data()?)))??;
+        let counts = format!("counts={},{}", stats.len(), data.len());
+        for column in [stats, data] {
+            for (child, more) in children.iter_mut().zip(column) {
+                let _ = write!(child, " {more}");
+            }
+        }
+        children.sort();
+        Some(format!("{parent} {counts} {}", children.join(" ")))
     }
 
     fn stat(&mut self, c: &mut Cursor) -> Option<String> {
@@ -328,6 +348,22 @@ impl<'a> Cursor<'a> {
                     format!("[{}]", names.join(","))
                 }),
         )
+    }
+
+    /// A recursive list. Siblings have no order, so a list that reaches its limit may have any nodes of its last level.
+    fn descendants(&mut self, request: &Request) -> Option<String> {
+        let mut paths = self.vector(Self::string)??;
+        let depth = |path: &String| path.matches('/').count().to_string();
+        let depths: Vec<String> = paths.iter().map(depth).collect();
+        if request.fields.get(1) == Some(&Field::Int(paths.len() as i32)) {
+            paths.retain(|path| Some(&depth(path)) != depths.last());
+        }
+        paths.sort();
+        Some(format!(
+            "depths=[{}] paths=[{}]",
+            depths.join(","),
+            paths.join(",")
+        ))
     }
 
     /// The names of a children list as they are, for walking the tree.

@@ -47,6 +47,16 @@ pub struct Hello {
     pub passwd_len: i32,
 }
 
+impl Hello {
+    pub const USUAL: Hello = Hello {
+        timeout: 100_000,
+        legacy: false,
+        read_only: false,
+        last_zxid: 0,
+        passwd_len: 16,
+    };
+}
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Password {
     Own,
@@ -157,13 +167,7 @@ fn hello_text(h: &Hello) -> String {
 }
 
 fn parse_hello(words: &[&str]) -> Result<Hello> {
-    let mut h = Hello {
-        timeout: 100_000,
-        legacy: false,
-        read_only: false,
-        last_zxid: 0,
-        passwd_len: 16,
-    };
+    let mut h = Hello::USUAL;
     for word in words {
         let (key, value) = word.split_once('=').context("expected key=value")?;
         match key {
@@ -391,7 +395,8 @@ mod tests {
     #[test]
     fn text_form_returns_the_same_script() {
         for seed in 0..200 {
-            let script = generate(seed, &Profile::named("plain").unwrap());
+            let name = if seed % 10 == 0 { "keeper" } else { "plain" };
+            let script = generate(seed, &Profile::named(name).unwrap());
             assert_eq!(Script::parse(&script.to_text()).unwrap(), script);
         }
     }

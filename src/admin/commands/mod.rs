@@ -31,6 +31,7 @@ pub enum Action {
     Restore,
     /// The answer depends on the client's permissions.
     Children,
+    Shed,
 }
 
 pub struct Command {
@@ -48,11 +49,14 @@ impl Command {
 
     /// Whether the client needs all permissions for the root.
     pub fn needs_auth(&self) -> bool {
-        matches!(self.action, Action::Snapshot | Action::Restore)
+        matches!(
+            self.action,
+            Action::Snapshot | Action::Restore | Action::Shed
+        )
     }
 
     pub fn is_post(&self) -> bool {
-        matches!(self.action, Action::Restore)
+        matches!(self.action, Action::Restore | Action::Shed)
     }
 }
 
@@ -131,6 +135,7 @@ pub const COMMANDS: &[Command] = &[
     command(&["ruok"], |_, _, _| {}),
     command(&["server_stats", "srvr"], replies::server_stats),
     always(&["set_trace_mask", "stmk"], replies::set_trace_mask),
+    binary(&["shed_connections", "shed"], Action::Shed),
     binary(&["snapshot", "snap"], Action::Snapshot),
     command(&["stat_reset", "srst"], replies::stat_reset),
     list(&["stats", "stat"], replies::stats),

@@ -497,6 +497,8 @@ fn only_so_many_long_lists_of_watches_are_under_way() {
         "imok",
         "everything else is as ever"
     );
+    assert!(is_list(Word::Wchs), "it goes through all watches");
+    assert!(ask(&fake, Word::Wchs).0.contains("Total watches"));
     drop(held);
     // Short lists do not count.
     fake.endless = false;
@@ -609,6 +611,9 @@ fn envi() {
             "os.memory.free",
             "os.memory.max",
             "os.memory.total",
+            "jvm.memory.free",
+            "jvm.memory.max",
+            "jvm.memory.total",
             "server.implementation",
         ]
     );

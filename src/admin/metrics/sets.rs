@@ -4,7 +4,6 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use parking_lot::RwLock;
 
@@ -13,6 +12,7 @@ use super::histogram::DetailedSummary;
 use super::windows::Windows;
 use super::{Sink, Value};
 use crate::admin::prometheus::{Exposition, Kind};
+use crate::hashing::RandomState;
 
 /// Clients create keys, so their number is limited. Further keys are not recorded.
 const KEYS_MAX: usize = 1000;
@@ -86,9 +86,11 @@ impl CounterSet {
 
 impl CounterSet {
     pub(super) fn expose(&self, name: &str, out: &mut Exposition) {
-        out.family(name, Kind::Counter);
-        for (key, counter) in self.keyed.entries.read().iter() {
-            out.sample(name, &[("key", key)], counter.load(Relaxed) as f64);
+        for name in out.counter_names(name) {
+            out.family(&name, Kind::Counter);
+            for (key, counter) in self.keyed.entries.read().iter() {
+                out.sample(&name, &[("key", key)], counter.load(Relaxed) as f64);
+            }
         }
     }
 }
@@ -228,7 +230,7 @@ mod tests {
         let (sizes, times) = (SummarySet::default(), DetailedSummarySet::default());
         let mut windows = Windows::new(std::time::Instant::now());
         let mut text = |sizes: &SummarySet, times: &DetailedSummarySet| {
-            let mut out = Exposition::new(Vec::new());
+            let mut out = Exposition::new(Vec::new(), false);
             sizes.expose("size", None, &mut out);
             times.expose("time", &mut windows, &[("0.5", 0.5)], &mut out);
             out.text()

@@ -52,7 +52,10 @@ mod tests {
         for us in [10, 50, 60, 900, 20_000_000] {
             stages.sync.record(us);
         }
-        let mut out = Exposition::new(vec!["ferrokeeper_log_sync_seconds_bucket".to_owned()]);
+        let mut out = Exposition::new(
+            vec!["ferrokeeper_log_sync_seconds_bucket".to_owned()],
+            false,
+        );
         stages.expose(&mut out);
         let text = out.text();
         for line in [

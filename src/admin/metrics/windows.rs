@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     fn median(windows: &mut Windows, now: Instant, summary: &DetailedSummary) -> String {
-        let mut out = Exposition::new(vec!["m".to_owned()]);
+        let mut out = Exposition::new(vec!["m".to_owned()], false);
         windows.begin(now);
         windows.expose("m", summary, &[("0.5", 0.5)], &mut out);
         let text = out.text();

@@ -26,11 +26,7 @@ pub(super) fn directories(r: &mut Reader<'_>) -> (PathBuf, PathBuf) {
     (data_dir.into(), data_log_dir.into())
 }
 
-pub(super) fn listen_address(
-    port_key: &str,
-    host_key: &str,
-    r: &mut Reader<'_>,
-) -> Option<ListenAddress> {
+fn listen_address(port_key: &str, host_key: &str, r: &mut Reader<'_>) -> Option<ListenAddress> {
     let errors_before = r.diagnostics.errors.len();
     let port = r.int(port_key, 0, 0..=65535, "a port number, 0 for none,") as u16;
     let host = r
@@ -67,55 +63,53 @@ fn agrees(from_file: &ListenAddress, line: &ListenAddress) -> bool {
             || is_name(line))
 }
 
-/// The address for clients, taken from this server's own line if it has one. `only`: the only server line, for a server
-/// that does not know its id.
-pub(super) fn client_address(
-    from_file: Option<ListenAddress>,
-    has_secure: bool,
+/// The addresses for clients, without TLS and with it. Those in this server's own line come first. `only`: the only
+/// server line, for a server that does not know its id.
+pub(super) fn for_clients(
     own: Option<&ServerLine>,
     only: Option<&ServerLine>,
     r: &mut Reader<'_>,
-) -> Option<ListenAddress> {
-    if let Some((own, line)) = own.and_then(|own| Some((own, own.client.as_ref()?))) {
-        if let Some(from_file) = &from_file
-            && !agrees(from_file, line)
-        {
-            let message = format!(
-                "client address for this server (id = {}) in static config file is {from_file} \
-                     is different from client address found in dynamic file: {line}",
-                own.id
-            );
-            match r.settings.get("clientPort") {
-                Some(setting) => r.diagnostics.error(&setting.origin, "clientPort", message),
-                None => r.diagnostics.errors.push(ConfigError::general(message)),
+) -> (Option<ListenAddress>, Option<ListenAddress>) {
+    let mut read = |key: &str, what: &str, part: fn(&ServerLine) -> Option<&ListenAddress>| {
+        let from_file = listen_address(key, &format!("{key}Address"), r);
+        if let Some((own, line)) = own.and_then(|own| Some((own, part(own)?))) {
+            if let (Some(from_file), Some(setting)) = (&from_file, r.settings.get(key))
+                && !agrees(from_file, line)
+            {
+                let message = format!(
+                    "{what} for this server (id = {}) in static config file is {from_file} \
+                     is different from {what} found in dynamic file: {line}",
+                    own.id
+                );
+                r.diagnostics.error(&setting.origin, key, message);
             }
+            return Some(line.clone());
         }
-        return Some(line.clone());
-    }
-    if from_file.is_some() {
-        return from_file;
-    }
-    // Java would start but listen on no port, because without myid it does not know its own line.
-    if let Some((only, line)) = only.and_then(|only| Some((only, only.client.as_ref()?))) {
-        let text = format!(
-            "no clientPort and no myid; {line} is taken from server.{}, the only one",
-            only.id
-        );
+        if from_file.is_some() {
+            return from_file;
+        }
+        // Java would start but listen on no port, because without myid it does not know its own line.
+        let (id, line) = (only?.id, part(only?)?);
+        let text = format!("no {key} and no myid; {line} is taken from server.{id}, the only one");
         r.diagnostics.general(Level::Warn, text);
-        return Some(line.clone());
-    }
+        Some(line.clone())
+    };
+    let plain = read("clientPort", "client address", |line| line.client.as_ref());
+    let secure = read("secureClientPort", "secure client address", |line| {
+        line.secure_client.as_ref()
+    });
     let failed_port = r.diagnostics.errors.iter().any(|error| {
         error
             .key
             .as_deref()
             .is_some_and(|key| key.starts_with("clientPort") || is_membership(key))
     });
-    if !has_secure && !failed_port {
+    if plain.is_none() && secure.is_none() && !failed_port {
         let text = "clientPort is not set, and no server line gives a client port: no client can connect. \
                     Set clientPort=2181";
         r.diagnostics.general(Level::Warn, text);
     }
-    None
+    (plain, secure)
 }
 
 pub(super) fn session_times(r: &mut Reader<'_>) -> (u32, u32, u32) {

@@ -5,7 +5,7 @@
 use super::super::settings::Reader;
 use super::super::{Auth, EnforceAuth, Secret, values};
 
-/// Java's names of the hashes that this server supports.
+/// Java's names of the hashes that this server supports. `SHA-256` may also be written `SHA256`.
 const DIGESTS: &[&str] = &[
     "MD5",
     "SHA",
@@ -59,6 +59,7 @@ pub(super) fn auth(has_tls: bool, r: &mut Reader<'_>) -> Auth {
         .unwrap_or_else(|| "SHA1".to_owned());
     if !DIGESTS
         .iter()
+        .flat_map(|known| [known.to_string(), known.replace("SHA-", "SHA")])
         .any(|known| known.eq_ignore_ascii_case(&digest_algorithm))
         && let Some(setting) = r.setting("DigestAuthenticationProvider.digestAlg")
     {

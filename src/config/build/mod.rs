@@ -16,13 +16,15 @@ use std::sync::Arc;
 
 use crate::ids::ServerId;
 use crate::membership::MembershipError;
+use crate::mistake::{Mistake, makes};
 
 use super::diagnostics::{ConfigError, Invalid, Level, Notice, Origin};
 use super::load::{SourceFile, Sources};
 use super::settings::{Diagnostics, Given, Reader, Settings};
 use super::system_properties::SystemProperties;
 use super::{
-    Config, ConfigSource, Loaded, Membership, Positional, ServerLine, properties, release, shown,
+    Config, ConfigSource, Loaded, Membership, Positional, ServerLine, dynamic, properties, release,
+    shown,
 };
 
 const MILLISECONDS: &str = "a number of milliseconds";
@@ -59,7 +61,7 @@ pub(super) fn from_sources(
     let version = sources
         .dynamic
         .as_ref()
-        .map_or(0, |file| version_of(&file.name));
+        .map_or(0, |file| dynamic::version_of(&file.name));
     let last_seen = sources
         .next
         .as_ref()
@@ -83,7 +85,10 @@ pub(super) fn settings(
 ) -> Settings {
     let mut given = lines_of(&sources.zoo_cfg, diagnostics);
     if let Some(dynamic) = &sources.dynamic {
-        forbid_static_membership(&given, diagnostics);
+        match sources.is_kept_apart {
+            true => leave_out_older(&mut given, dynamic, sources, diagnostics),
+            false => forbid_static_membership(&given, diagnostics),
+        }
         given.extend(dynamic_lines(dynamic, diagnostics));
     }
     Settings::resolve(given, properties, diagnostics)
@@ -219,6 +224,38 @@ fn forbid_static_membership(given: &[Given], diagnostics: &mut Diagnostics) {
     }
 }
 
+/// Leaves out what a reconfiguration would have removed from zoo.cfg.
+fn leave_out_older(
+    given: &mut Vec<Given>,
+    dynamic: &SourceFile,
+    sources: &Sources,
+    diagnostics: &mut Diagnostics,
+) {
+    let text = format!(
+        "the members are those in {}, by the last reconfiguration, and not those in {}, which could not be replaced",
+        dynamic.name, sources.zoo_cfg.name
+    );
+    diagnostics.general(Level::Warn, text);
+    let id = sources.my_id.as_ref();
+    let id = id.and_then(|file| my_id(file, &mut Diagnostics::default()));
+    // Earlier lines count too: a port that a reconfiguration took out of the line stays closed.
+    let first = given.iter().filter(|line| line.key.starts_with("server."));
+    let first =
+        first.filter_map(|line| Membership::part(&format!("{}={}", line.key, line.value)).ok());
+    let read = |file: &SourceFile| members_of(file, Membership::part, &mut Diagnostics::default());
+    let earlier = first.chain(sources.earlier.iter().filter_map(read));
+    let own: Vec<ServerLine> = [Some(dynamic), sources.own.as_ref()]
+        .into_iter()
+        .flatten()
+        .filter_map(read)
+        .filter_map(|mut members| members.servers.remove(&ServerId(id?)))
+        .collect();
+    let has_ports = own.iter().any(ServerLine::has_client_ports);
+    let earlier = earlier.filter_map(|mut members| members.servers.remove(&ServerId(id?)));
+    let own: Vec<ServerLine> = earlier.filter(|_| has_ports).chain(own).collect();
+    given.retain(|line| !dynamic::is_moved(&line.key, &own));
+}
+
 fn dynamic_lines(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<Given> {
     let mut lines = lines_of(file, diagnostics);
     lines.retain(|line| {
@@ -238,14 +275,6 @@ fn dynamic_lines(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<Given>
         false
     });
     lines
-}
-
-/// The version in a file name: `zoo.cfg.dynamic.100000000` -> 0x100000000. Other names have version 0.
-fn version_of(file_name: &str) -> i64 {
-    let suffix = file_name.rsplit_once('.').map(|(_, suffix)| suffix);
-    suffix
-        .and_then(|suffix| i64::from_str_radix(suffix, 16).ok())
-        .unwrap_or(0)
 }
 
 fn members_of(
@@ -302,19 +331,16 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
     let membership = cluster::membership(version, standalone_enabled, r);
     let listed = server_id.and_then(|id| membership.servers.get(&ServerId(id)));
     let unlisted = unlisted.filter(|_| listed.is_none());
-    let own = listed.or(unlisted.as_ref());
+    let own = listed.or(unlisted
+        .as_ref()
+        .filter(|_| !makes(Mistake::RemovedMemberRefused)));
     // If this server is not the single member, it must not run alone.
     let is_distributed = membership.is_distributed(standalone_enabled) || unlisted.is_some();
     if !is_distributed {
         let text = "Either no config or no quorum defined in config, running in standalone mode";
         r.diagnostics.general(Level::Warn, text);
     }
-    let static_client = addresses::listen_address("clientPort", "clientPortAddress", r);
-    let secure_client_address =
-        addresses::listen_address("secureClientPort", "secureClientPortAddress", r);
-    let client_address = addresses::client_address(
-        static_client,
-        secure_client_address.is_some(),
+    let (client_address, secure_client_address) = addresses::for_clients(
         own,
         release::only_member(&membership).filter(|_| server_id.is_none()),
         r,
@@ -382,8 +408,11 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
         );
     }
     let throttled_op_wait_time_ms = r.int("throttled_op_wait_time", 0, INT, MILLISECONDS);
-    let client_tls = tls::client(secure_client_address.is_some(), r);
-    let has_tls = client_tls.is_some();
+    let reconfig_enabled = r.boolean("reconfigEnabled", false);
+    let may_get_port = is_distributed && reconfig_enabled;
+    let client_tls = tls::client(secure_client_address.is_some(), may_get_port, r);
+    // A leader checks the ACLs that clients of other members set.
+    let has_tls = client_tls.is_some() || membership.has_secure_ports();
     let enforce_auth = auth::enforce_auth(has_tls, r);
     let sasl_is_enforced =
         enforce_auth.enabled && enforce_auth.schemes.iter().any(|scheme| scheme == "sasl");
@@ -447,7 +476,7 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
             .ok()
             .filter(|ms| *ms > 0),
         read_only_mode,
-        reconfig_enabled: r.boolean("reconfigEnabled", false),
+        reconfig_enabled,
         standalone_enabled,
         server_id,
         membership,

@@ -138,6 +138,9 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
     }
 }
 
+const HTTP_PORT: &str = "metricsProvider.httpPort";
+const HTTPS_PORT: &str = "metricsProvider.httpsPort";
+
 pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
     let provider = match r.setting("metricsProvider.className") {
         None => MetricsProvider::Default,
@@ -159,10 +162,31 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
         },
     };
     let host = r.nonempty("metricsProvider.httpHost");
-    let port = r.int("metricsProvider.httpPort", 7000, 0..=65535, "a port number") as u16;
+    let [http, https] = [HTTP_PORT, HTTPS_PORT]
+        .map(|key| u16::try_from(r.int(key, -1, -1..=65535, "a port number, -1 for none,")).ok());
+    let is_served = provider == MetricsProvider::Prometheus;
+    let takes_plaintext = https.is_none() || https == http;
+    if let Some(setting) = r.setting(HTTP_PORT).filter(|_| is_served) {
+        if https.is_none() && values::integer(&setting.value) == Some(-1) {
+            let message =
+                "Either httpPort or httpsPort must be configured for Prometheus exporter.";
+            r.diagnostics.error(&setting.origin, HTTP_PORT, message);
+        } else if http.is_some() && !takes_plaintext {
+            let text = format!(
+                "{HTTP_PORT} has no effect: only {HTTPS_PORT} is opened, as by ZooKeeper. With the same number for \
+                 both, that port takes HTTP too"
+            );
+            r.diagnostics.warn(&setting.origin, text);
+        }
+    }
+    let port = https.or(http).unwrap_or(7000);
+    let user = (is_served && https.is_some()).then_some(HTTPS_PORT);
     Metrics {
         provider,
         address: ListenAddress::new(host.as_deref(), port),
+        tls: super::tls::metrics(user, r),
+        takes_plaintext,
+        has_totals: r.boolean("metricsProvider.totalSuffix", false),
         // In Java every value other than true means false.
         tells_of_process: r
             .text("metricsProvider.exportJvmInfo")

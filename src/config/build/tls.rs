@@ -21,6 +21,8 @@ const DETECTION_MS: i64 = 5000;
 struct Names {
     key_store: &'static str,
     trust_store: &'static str,
+    client_key_store: Option<&'static str>,
+    server_trust_store: Option<&'static str>,
     prefix: &'static str,
     /// Whether the client's certificate is compared with its address by default.
     verifies_clients: bool,
@@ -35,6 +37,8 @@ struct Names {
 const CLIENT: Names = Names {
     key_store: "ssl.keyStore",
     trust_store: "ssl.trustStore",
+    client_key_store: Some("ssl.client.keyStore"),
+    server_trust_store: Some("ssl.server.trustStore"),
     prefix: "ssl",
     verifies_clients: false,
     looks_up: false,
@@ -44,6 +48,8 @@ const CLIENT: Names = Names {
 const QUORUM: Names = Names {
     key_store: "ssl.quorum.keyStore",
     trust_store: "ssl.quorum.trustStore",
+    client_key_store: Some("ssl.quorum.client.keyStore"),
+    server_trust_store: Some("ssl.quorum.server.trustStore"),
     prefix: "ssl.quorum",
     verifies_clients: true,
     looks_up: true,
@@ -51,8 +57,12 @@ const QUORUM: Names = Names {
     client_auth: None,
 };
 
-/// `None` if no port uses TLS.
-pub(super) fn client(has_secure_port: bool, r: &mut Reader<'_>) -> Option<ClientTls> {
+/// `None` if no port uses TLS. `may_get_port`: a reconfiguration may add one.
+pub(super) fn client(
+    has_secure_port: bool,
+    may_get_port: bool,
+    r: &mut Reader<'_>,
+) -> Option<ClientTls> {
     let unified = is_unified("client.portUnification", &CLIENT, r);
     let handshakes_max = r.int("netty.server.outstandingHandshake.limit", -1, INT, COUNT);
     let early_drop = r.boolean("netty.server.earlyDropSecureConnectionHandshakes", false);
@@ -62,10 +72,21 @@ pub(super) fn client(has_secure_port: bool, r: &mut Reader<'_>) -> Option<Client
         (_, true) => Some("client.portUnification"),
         _ => None,
     };
+    let is_spare = user.is_none() && may_get_port && r.nonempty("ssl.keyStore.location").is_some();
+    let user = user.or(is_spare.then_some("ssl.keyStore.location"));
+    let errors_before = r.diagnostics.errors.len();
     check_provider(user.is_some(), r);
-    let tls = set(&CLIENT, user, reload, r);
+    let mut tls = set(&CLIENT, user, reload, r);
+    if is_spare {
+        for error in r.diagnostics.errors.split_off(errors_before) {
+            tls = None;
+            let text = format!("a reconfiguration cannot open a secure port here: {error}");
+            r.diagnostics.general(Level::Warn, text);
+        }
+    }
     Some(ClientTls {
         tls: tls?,
+        is_spare,
         unified,
         handshakes_max: u32::try_from(handshakes_max).ok().filter(|max| *max > 0),
         early_drop,
@@ -119,6 +140,8 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
 /// enables TLS.
 pub(super) fn admin(user: &str, needs_certificates: bool, r: &mut Reader<'_>) -> Option<Tls> {
     let names = Names {
+        client_key_store: None,
+        server_trust_store: None,
         verifies_clients: false,
         dials: false,
         client_auth: Some(match needs_certificates {
@@ -137,12 +160,74 @@ pub(super) fn admin(user: &str, needs_certificates: bool, r: &mut Reader<'_>) ->
     })
 }
 
+/// The port for Prometheus has stores of its own, and fewer keys. `user` is the key that enables TLS.
+pub(super) fn metrics(user: Option<&str>, r: &mut Reader<'_>) -> Option<Tls> {
+    const KEYS: &str = "metricsProvider.ssl.keyStore";
+    const TRUST: &str = "metricsProvider.ssl.trustStore";
+    const NEED: &str = "metricsProvider.ssl.need.client.auth";
+    const WANT: &str = "metricsProvider.ssl.want.client.auth";
+    const ENABLED: &str = "metricsProvider.ssl.enabledProtocols";
+    let is_used = user.is_some();
+    let [key_store, trust_store] = [KEYS, TRUST].map(|key| store_with(key, None, is_used, r));
+    let protocols = protocols(ENABLED, ENABLED, is_used, r);
+    let cipher_suites = cipher_suites("metricsProvider.ssl.ciphersuites", protocols, is_used, r);
+    let [needs, wants] = [NEED, WANT].map(|key| {
+        let Some(setting) = r.setting(key) else {
+            return true;
+        };
+        let is = |word| setting.value.eq_ignore_ascii_case(word);
+        if is_used && !is("true") && !is("false") {
+            let text = format!(
+                "{key}: '{}' counts as false. Choose true or false",
+                setting.value
+            );
+            r.diagnostics.warn(&setting.origin, text);
+        }
+        is("true")
+    });
+    let user = user?;
+    let origin = &r.setting(user)?.origin;
+    if r.nonempty(&format!("{KEYS}.location")).is_none() {
+        let message = format!("{KEYS}.location is not set");
+        r.diagnostics.error(origin, user, message);
+    }
+    if needs && r.nonempty(&format!("{TRUST}.location")).is_none() {
+        let message = format!(
+            "{TRUST}.location is not set; set it, or {NEED}=false for clients without certificates"
+        );
+        r.diagnostics.error(origin, user, message);
+    }
+    let client_auth = match (needs, wants && trust_store.is_some()) {
+        (true, _) => ClientAuth::Need,
+        (_, true) => ClientAuth::Want,
+        _ => ClientAuth::None,
+    };
+    Some(Tls {
+        key_store: key_store?,
+        trust_store,
+        client_key_store: None,
+        server_trust_store: None,
+        protocols,
+        cipher_suites,
+        client_auth,
+        verify_server_host: false,
+        verify_client_host: false,
+        reverse_lookup: false,
+        crl: false,
+        detection_ms: DETECTION_MS as u32,
+        resumes: true,
+        reload: true,
+    })
+}
+
 /// Reads one set. Every key is read even if the set is not used. `user` is the key that needs the set.
 fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> Option<Tls> {
     let before = r.diagnostics.errors.len();
     let is_used = user.is_some();
     let key_store = store(names.key_store, is_used, r);
     let trust_store = store(names.trust_store, is_used, r);
+    let [client_key_store, server_trust_store] =
+        [names.client_key_store, names.server_trust_store].map(|key| store(key?, is_used, r));
     // If a location has a wrong value, that is reported already, so it counts as set.
     let is_set = |store: &str| r.settings.get(&format!("{store}.location")).is_some();
     let (has_key_store, has_trust_store) = (is_set(names.key_store), is_set(names.trust_store));
@@ -188,7 +273,8 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
     let verify_server_host = r.boolean(&server, true);
     let verify_client_host = r.boolean(&client, names.verifies_clients) && verify_server_host;
     let reverse_lookup = r.boolean(&lookup, names.looks_up);
-    let crl = r.boolean(&crl, false);
+    let crl_by_default = r.boolean("com.sun.net.ssl.checkRevocation", false);
+    let crl = r.boolean(&crl, crl_by_default);
     if r.boolean(&ocsp, false)
         && is_used
         && let Some(setting) = r.setting(&ocsp)
@@ -223,7 +309,8 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
             names.key_store
         ));
     }
-    let needs_trust = client_auth != ClientAuth::None || names.dials;
+    let needs_trust =
+        (client_auth != ClientAuth::None && server_trust_store.is_none()) || names.dials;
     if trust_store.is_none() && !has_trust_store && needs_trust {
         missing(format!(
             "{}.location is not set, so nobody's certificate could be trusted; set it{}",
@@ -244,6 +331,8 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
     Some(Tls {
         key_store: key_store?,
         trust_store,
+        client_key_store,
+        server_trust_store,
         protocols,
         cipher_suites,
         client_auth,
@@ -258,11 +347,20 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
 }
 
 fn store(key: &'static str, is_used: bool, r: &mut Reader<'_>) -> Option<TlsStore> {
+    let password_path = r.nonempty(&format!("{key}.passwordPath"));
+    store_with(key, password_path, is_used, r)
+}
+
+fn store_with(
+    key: &'static str,
+    password_path: Option<String>,
+    is_used: bool,
+    r: &mut Reader<'_>,
+) -> Option<TlsStore> {
     let location = r
         .setting(&format!("{key}.location"))
         .filter(|setting| !setting.value.is_empty());
     let password = r.text(&format!("{key}.password")).unwrap_or_default();
-    let password_path = r.nonempty(&format!("{key}.passwordPath"));
     let kind = r
         .setting(&format!("{key}.type"))
         .filter(|setting| !setting.value.is_empty());

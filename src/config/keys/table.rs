@@ -72,7 +72,6 @@ const TESTING: &str = "it exists for ZooKeeper's own tests";
 const NO_KERBEROS_LOGIN: &str =
     "this server does not log in to Kerberos: it believes tickets for the key of its keytab";
 const NEVER_READ: &str = "ZooKeeper does not read it either";
-const METRICS_TLS: &str = "metrics are served by HTTP alone, as by ZooKeeper 3.9; let them out through a proxy, or bind them to loopback";
 
 pub static KEYS: &[Key] = &[
     // Basic
@@ -266,6 +265,7 @@ pub static KEYS: &[Key] = &[
     tls("ssl.clientHostnameVerification"),
     tls("ssl.allowReverseDnsLookup"),
     tls("ssl.crl"),
+    tls("com.sun.net.ssl.checkRevocation").named(&["com.sun.net.ssl.checkRevocation"]),
     tls("ssl.ocsp"),
     tls("ssl.clientAuth"),
     tls("ssl.handshakeDetectionTimeoutMillis"),
@@ -286,6 +286,22 @@ pub static KEYS: &[Key] = &[
     tls("ssl.quorum.ocsp"),
     tls("ssl.quorum.clientAuth"),
     tls("ssl.quorum.handshakeDetectionTimeoutMillis"),
+    tls("ssl.client.keyStore.location"),
+    tls("ssl.client.keyStore.password").secret(),
+    tls("ssl.client.keyStore.passwordPath"),
+    tls("ssl.client.keyStore.type"),
+    tls("ssl.server.trustStore.location"),
+    tls("ssl.server.trustStore.password").secret(),
+    tls("ssl.server.trustStore.passwordPath"),
+    tls("ssl.server.trustStore.type"),
+    tls("ssl.quorum.client.keyStore.location"),
+    tls("ssl.quorum.client.keyStore.password").secret(),
+    tls("ssl.quorum.client.keyStore.passwordPath"),
+    tls("ssl.quorum.client.keyStore.type"),
+    tls("ssl.quorum.server.trustStore.location"),
+    tls("ssl.quorum.server.trustStore.password").secret(),
+    tls("ssl.quorum.server.trustStore.passwordPath"),
+    tls("ssl.quorum.server.trustStore.type"),
     // Performance
     prop("nio.numSelectorThreads").no_effect(THREADS),
     prop("nio.numWorkerThreads").no_effect(THREADS),
@@ -355,6 +371,7 @@ pub static KEYS: &[Key] = &[
     prop("admin.dashboard.edit"),
     prop("admin.allowedHosts"),
     prop("clickhouse.extensions"),
+    direct("metricsProvider.totalSuffix"),
     // Metrics
     direct("metricsProvider.className"),
     direct("metricsProvider.httpHost"),
@@ -363,21 +380,17 @@ pub static KEYS: &[Key] = &[
     direct("metricsProvider.numWorkerThreads").silent(),
     direct("metricsProvider.maxQueueSize").silent(),
     direct("metricsProvider.workerShutdownTimeoutMs").silent(),
-    direct("metricsProvider.httpsPort").no_effect(METRICS_TLS),
-    direct("metricsProvider.ssl.keyStore.location").no_effect(METRICS_TLS),
-    direct("metricsProvider.ssl.keyStore.password")
-        .secret()
-        .no_effect(METRICS_TLS),
-    direct("metricsProvider.ssl.keyStore.type").no_effect(METRICS_TLS),
-    direct("metricsProvider.ssl.trustStore.location").no_effect(METRICS_TLS),
-    direct("metricsProvider.ssl.trustStore.password")
-        .secret()
-        .no_effect(METRICS_TLS),
-    direct("metricsProvider.ssl.trustStore.type").no_effect(METRICS_TLS),
-    direct("metricsProvider.ssl.need.client.auth").no_effect(METRICS_TLS),
-    direct("metricsProvider.ssl.want.client.auth").no_effect(METRICS_TLS),
-    direct("metricsProvider.ssl.enabledProtocols").no_effect(METRICS_TLS),
-    direct("metricsProvider.ssl.ciphersuites").no_effect(METRICS_TLS),
+    direct("metricsProvider.httpsPort"),
+    direct("metricsProvider.ssl.keyStore.location"),
+    direct("metricsProvider.ssl.keyStore.password").secret(),
+    direct("metricsProvider.ssl.keyStore.type"),
+    direct("metricsProvider.ssl.trustStore.location"),
+    direct("metricsProvider.ssl.trustStore.password").secret(),
+    direct("metricsProvider.ssl.trustStore.type"),
+    direct("metricsProvider.ssl.need.client.auth"),
+    direct("metricsProvider.ssl.want.client.auth"),
+    direct("metricsProvider.ssl.enabledProtocols"),
+    direct("metricsProvider.ssl.ciphersuites"),
     direct("metricsProvider.prometheusMetricsSummaryRotateIntervalSeconds")
         .no_effect("summaries are over the last five minutes"),
     // Audit
@@ -411,6 +424,7 @@ pub static KEYS: &[Key] = &[
     prop("auditlog.file").silent(),
     prop("auditlog.threshold").silent(),
     prop("audit.logger").silent(),
+    prop("server.principal").silent(),
     prop("sasl.client").silent(),
     prop("sasl.clientconfig").silent(),
     prop("sasl.client.*").silent(),

@@ -23,6 +23,8 @@ fn sources(text: &str) -> Sources {
     Sources {
         zoo_cfg,
         dynamic: None,
+        is_kept_apart: false,
+        earlier: Vec::new(),
         next: None,
         own: None,
         my_id: None,

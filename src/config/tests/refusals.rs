@@ -93,3 +93,9 @@ fn who_relies_on_the_admin_server_for_every_address_is_told() {
     assert_eq!(told("admin.serverAddress=0.0.0.0"), 0);
     assert_eq!(told("admin.enableServer=false"), 0);
 }
+
+#[test]
+fn a_digest_may_be_named_without_its_hyphen() {
+    let (config, _) = read("DigestAuthenticationProvider.digestAlg=SHA256");
+    assert_eq!(config.auth.digest_algorithm, "SHA256");
+}

@@ -154,6 +154,15 @@ fn what_nothing_depends_on_is_no_reason_to_refuse() {
 }
 
 #[test]
+fn the_revocation_flag_of_the_jvm_is_the_default_of_crl() {
+    for (line, checks) in [("", true), ("ssl.crl=false", false)] {
+        let text = format!("{STORES}secureClientPort=2281\n{line}");
+        let (config, _) = read_with(&text, "-Dcom.sun.net.ssl.checkRevocation=true");
+        assert_eq!(config.client_tls.unwrap().tls.crl, checks, "{line}");
+    }
+}
+
+#[test]
 fn clients_without_certificates_need_no_trust_store() {
     let (config, _) =
         read("secureClientPort=2281\nssl.keyStore.location=/k.pem\nssl.clientAuth=none");
@@ -227,4 +236,127 @@ fn an_admin_server_without_certificates_is_missed() {
     );
     let (config, _) = read("admin.forceHttps=true");
     assert!(!config.admin.enabled);
+}
+
+#[test]
+fn the_trust_store_for_servers_is_enough_for_a_secure_port() {
+    let (config, _) = read(
+        "secureClientPort=2281\nssl.keyStore.location=/k.pem\nssl.client.keyStore.location=/c.pem\n\
+         ssl.server.trustStore.location=/s.pem",
+    );
+    let tls = config.client_tls.expect("there is a secure port").tls;
+    let keys: Vec<_> = tls.stores().map(|store| store.key).collect();
+    assert_eq!(
+        keys,
+        [
+            "ssl.keyStore",
+            "ssl.client.keyStore",
+            "ssl.server.trustStore"
+        ]
+    );
+}
+
+/// The settings for Prometheus, given without their prefix and separated by blanks.
+fn prometheus(settings: &str) -> String {
+    let class = "className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
+    let lines = settings.split_whitespace().chain([class]);
+    lines
+        .map(|line| format!("metricsProvider.{line}\n"))
+        .collect()
+}
+
+#[test]
+fn metrics_have_one_port() {
+    let stores = "ssl.keyStore.location=/k.pem ssl.trustStore.location=/t.jks";
+    // The port, whether it takes HTTP and HTTPS, and the number of warnings.
+    for (ports, expected) in [
+        ("", (7000, true, false, 0)),
+        ("httpPort=1 httpsPort=-1", (1, true, false, 0)),
+        ("httpsPort=7000", (7000, false, true, 0)),
+        ("httpPort=-1 httpsPort=2", (2, false, true, 0)),
+        ("httpPort=1 httpsPort=2", (2, false, true, 1)),
+        ("httpPort=2 httpsPort=2", (2, true, true, 0)),
+    ] {
+        let loaded = read(&prometheus(&format!("{ports} {stores}")));
+        let (it, warned) = (&loaded.0.metrics, warnings(&loaded).len());
+        let found = (
+            it.address.port,
+            it.takes_plaintext,
+            it.tls.is_some(),
+            warned,
+        );
+        assert_eq!(found, expected, "{ports}");
+    }
+    assert!(only_error(&prometheus("httpPort=-1")).contains("Either httpPort or httpsPort"));
+    assert!(read("metricsProvider.httpsPort=2").0.metrics.tls.is_none());
+}
+
+#[test]
+fn metrics_ask_for_a_certificate_by_default() {
+    let (key, trust) = (
+        "ssl.keyStore.location=/k.pem",
+        "ssl.trustStore.location=/t.jks",
+    );
+    let (no_need, no_wish) = ("ssl.need.client.auth=false", "ssl.want.client.auth=false");
+    let text = |settings: &[&str]| prometheus(&format!("httpsPort=2 {}", settings.join(" ")));
+    let asked = |settings: &[&str]| read(&text(settings)).0.metrics.tls.unwrap().client_auth;
+    assert_eq!(asked(&[key, trust]), ClientAuth::Need);
+    assert_eq!(asked(&[key, trust, no_wish]), ClientAuth::Need);
+    assert_eq!(asked(&[key, trust, no_need]), ClientAuth::Want);
+    assert_eq!(asked(&[key, trust, no_need, no_wish]), ClientAuth::None);
+    assert_eq!(asked(&[key, no_need]), ClientAuth::None);
+    assert!(only_error(&text(&[key])).contains("trustStore.location is not set"));
+    assert!(only_error(&text(&[trust])).contains("keyStore.location is not set"));
+    let slip = text(&[key, "ssl.need.client.auth=yes"]);
+    assert!(only_warning(&slip).contains("counts as false"));
+}
+
+/// Server 1 of two, with these ports in its line.
+fn member(ports: &str, text: &str) -> Sources {
+    let mut sources = sources(&format!(
+        "dataDir=/d\ninitLimit=5\nsyncLimit=2\nserver.1=a:1:2{ports}\nserver.2=b:1:2\n{text}"
+    ));
+    sources.my_id = file("/d/myid", "1");
+    sources
+}
+
+fn load(sources: &Sources) -> Result<Config, String> {
+    let loaded = Config::from_sources(sources, &SystemProperties::default());
+    loaded.map(|loaded| loaded.0).map_err(|e| e.to_string())
+}
+
+#[test]
+fn the_secure_port_may_stand_in_the_server_line() {
+    let with = |text| load(&member(";;a:7", &format!("{STORES}{text}")));
+    for text in ["", "secureClientPort=7"] {
+        let config = with(text).unwrap();
+        assert_eq!(config.client_address, None);
+        assert_eq!(config.secure_client_address.unwrap().to_string(), "a:7");
+    }
+    let told = with("secureClientPort=8").unwrap_err();
+    assert!(told.contains("is different from secure client address"));
+    let told = load(&member(";;7", "")).unwrap_err();
+    assert!(told.contains("ssl.keyStore.location is not set"));
+}
+
+#[test]
+fn a_member_keeps_its_stores_ready_for_a_reconfiguration() {
+    let tls = |text: &str| load(&member(";6", text)).unwrap().client_tls;
+    assert!(tls(STORES).is_none());
+    assert!(
+        tls(&format!("{STORES}reconfigEnabled=true"))
+            .unwrap()
+            .is_spare
+    );
+    assert!(tls("ssl.keyStore.location=/k.odd\nreconfigEnabled=true").is_none());
+}
+
+#[test]
+fn a_zoo_cfg_that_could_not_be_replaced_opens_no_closed_port() {
+    let mut sources = member(";6", &format!("{STORES}clientPort=6\nsecureClientPort=7"));
+    sources.is_kept_apart = true;
+    sources.dynamic = file("/d/members.dynamic.5", "server.1=a:1:2;;8\nserver.2=b:1:2");
+    let config = load(&sources).unwrap();
+    assert_eq!(config.client_address, None);
+    assert_eq!(config.secure_client_address.unwrap().port, 8);
 }

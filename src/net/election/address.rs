@@ -1,7 +1,5 @@
 //! Addresses for elections: from a configuration, and as a greeting contains them.
 
-use std::net::SocketAddr;
-
 use crate::ids::ServerId;
 use crate::membership::{Membership, PeerAddress};
 
@@ -36,21 +34,8 @@ pub(super) fn of(
     addresses
 }
 
-/// The addresses for a greeting. They are numeric, so the other side need not resolve this server's names.
-pub(super) async fn told(own: &[PeerAddress], multiple: bool) -> Vec<String> {
+/// The addresses for a greeting. Names stay names: what they resolve to here and now may be wrong for others, or later.
+pub(super) fn told(own: &[PeerAddress], multiple: bool) -> Vec<String> {
     let count = if multiple { own.len() } else { 1 };
-    let mut told = Vec::with_capacity(count);
-    for address in own.iter().take(count) {
-        let text = address.election();
-        let resolved = tokio::net::lookup_host(&text).await;
-        let first = resolved.ok().and_then(|mut found| found.next());
-        told.push(first.map_or(text, |found| printed(&found)));
-    }
-    told
-}
-
-/// In the original's form: an IPv6 address with all its groups.
-fn printed(address: &SocketAddr) -> String {
-    crate::membership::ListenAddress::new(Some(&address.ip().to_string()), address.port())
-        .to_string()
+    own.iter().take(count).map(PeerAddress::election).collect()
 }

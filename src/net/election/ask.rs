@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{ElectionNet, Shared, address, dial};
+use super::{ElectionNet, Shared, dial};
 use crate::ids::ServerId;
 use crate::net::peer_stream::PeerStream;
 use crate::net::reach::Tries;
@@ -35,10 +35,7 @@ impl ElectionNet {
     /// the configuration. The caller has to limit the time.
     pub async fn ask(&self, member: ServerId) -> io::Result<String> {
         let config = &self.shared.config;
-        let addresses = {
-            let configs = self.shared.configs.lock();
-            address::of(&configs.committed, configs.last_seen.as_ref(), member)
-        };
+        let addresses = self.shared.configs.lock().addresses(member);
         let check = config.reachability_check;
         let mut tries = Tries::begin(&addresses, check, config.connect_timeout).await;
         let mut last = io::Error::from(io::ErrorKind::NotFound);

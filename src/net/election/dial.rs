@@ -10,7 +10,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use super::{ElectionNetConfig, Shared, address};
+use super::{ElectionNetConfig, Shared};
 use crate::ids::ServerId;
 use crate::logging::Trouble;
 use crate::net::peer_stream::PeerStream;
@@ -50,18 +50,19 @@ async fn try_configured(shared: &Arc<Shared>, peer: ServerId) -> bool {
     if !shared.peers.lock().begin_dial(peer, true) {
         return true;
     }
-    let addresses = {
-        let configs = shared.configs.lock();
-        address::of(&configs.committed, configs.last_seen.as_ref(), peer)
-    };
+    let addresses = shared.configs.lock().addresses(peer);
     let is_reached = attempt(shared, peer, &addresses).await;
     shared.peers.lock().end_dial(peer);
     is_reached
 }
 
-/// Tries these addresses once. Does nothing if there is a connection or another attempt.
-pub(super) fn at(shared: Arc<Shared>, peer: ServerId, addresses: Vec<String>) {
-    let is_listed = shared.configs.lock().is_listed(peer);
+/// Tries the addresses of a greeting once, then those of the configuration: a server may be wrong about its own. Does
+/// nothing if there is a connection or another attempt.
+pub(super) fn at(shared: Arc<Shared>, peer: ServerId, mut addresses: Vec<String>) {
+    let mut listed = shared.configs.lock().addresses(peer);
+    let is_listed = !listed.is_empty();
+    listed.retain(|address| !addresses.contains(address));
+    addresses.extend(listed);
     if shared.peers.lock().begin_dial(peer, is_listed) {
         shared.runtime.clone().spawn(async move {
             attempt(&shared, peer, &addresses).await;

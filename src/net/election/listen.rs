@@ -1,7 +1,7 @@
 //! Listens on the election port, and finds out which server opened a connection.
 
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ use super::{ElectionNetConfig, ElectionNetError, Shared, address, ask, dial};
 use crate::ids::ServerId;
 use crate::logging::Trouble;
 use crate::membership::PeerAddress;
-use crate::net::listener::{self, BACKLOG, ListenSettings};
+use crate::net::listener;
 use crate::net::peer_stream::is_probe;
 use crate::proto::election::{Greeting, QUESTION};
 
@@ -47,7 +47,7 @@ async fn bind(address: &str, config: &ElectionNetConfig) -> Result<TcpListener, 
     let mut attempts = 0;
     let mut trouble = Trouble::default();
     loop {
-        let error = match bind_once(address).await {
+        let error = match listener::for_members(address).await {
             Ok(listener) => {
                 tracing::info!("listening for elections on {address}");
                 return Ok(listener);
@@ -69,32 +69,11 @@ async fn bind(address: &str, config: &ElectionNetConfig) -> Result<TcpListener, 
     }
 }
 
-async fn bind_once(address: &str) -> io::Result<TcpListener> {
-    let found = tokio::net::lookup_host(address).await?.next();
-    let mut address = found.ok_or(io::ErrorKind::NotFound)?;
-    if address.ip().is_unspecified() && has_ipv6() {
-        // The IPv6 wildcard also accepts IPv4.
-        address = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
-    }
-    let listener = listener::bind(&ListenSettings {
-        address,
-        backlog: BACKLOG,
-        per_ip_max: 0,
-        total_max: 0,
-        keepalive: false,
-    })?;
-    TcpListener::from_std(listener.into())
-}
-
-fn has_ipv6() -> bool {
-    std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
-}
-
 /// Listens at a new address. Tries without end: meanwhile the server can still connect to others.
 pub(super) fn again(shared: Arc<Shared>, own: Vec<PeerAddress>) {
     shared.runtime.clone().spawn(async move {
         shared.accept_on(Vec::new());
-        let told = address::told(&own, shared.config.multiple_addresses).await;
+        let told = address::told(&own, shared.config.multiple_addresses);
         shared.configs.lock().own_addresses = told;
         let for_ever = ElectionNetConfig {
             bind_attempts_max: 0,

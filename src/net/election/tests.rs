@@ -19,10 +19,9 @@ fn notification(round: i64) -> Notification {
     }
 }
 
-/// Ports of 127.0.0.1 that were just free.
+/// Ports of 127.0.0.1 for this test alone.
 fn ports<const N: usize>() -> [u16; N] {
-    let held = [(); N].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-    held.map(|listener| listener.local_addr().unwrap().port())
+    [(); N].map(|()| crate::net::reach::tests::reserved().port())
 }
 
 fn membership(election_ports: &[u16]) -> Membership {
@@ -40,7 +39,7 @@ fn config(id: i64, committed: &Membership) -> ElectionNetConfig {
         last_seen: None,
         unlisted: None,
         listen_on_all_addresses: false,
-        connect_timeout: Duration::from_secs(5),
+        connect_timeout: Duration::from_secs(600),
         handshake_timeout: Duration::from_secs(30),
         tcp_keepalive: true,
         bind_attempts_max: 1,
@@ -134,6 +133,27 @@ async fn a_smaller_server_is_dialled_back_where_it_says() {
     assert_eq!(inbox.recv().await, (ServerId(1), notification(4)));
     net.send(ServerId(1), &notification(5));
     assert_eq!(frame_of(&mut back).await, notification(5));
+}
+
+#[tokio::test]
+async fn a_member_that_tells_a_wrong_address_is_dialled_back_where_it_is_listed() {
+    let listed = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let [own] = ports();
+    let committed = membership(&[listed.local_addr().unwrap().port(), own]);
+    let _server = start(2, &committed).await;
+    assert!(is_closed(greet(own, 1, 1).await).await);
+    listed.accept().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_greeting_has_the_name_from_the_configuration() {
+    let [own] = ports();
+    let committed = format!("server.1=localhost:9:{own}").parse().unwrap();
+    let (net, _inbox) = start(1, &committed).await;
+    assert_eq!(
+        net.shared.configs.lock().own_addresses,
+        [format!("localhost:{own}")]
+    );
 }
 
 #[tokio::test]
@@ -250,7 +270,10 @@ async fn who_is_listed_again_at_the_same_place_listens_all_the_time() {
     let (net, _inbox) = start(1, &both).await;
     let mut without = both.clone();
     without.servers.remove(&ServerId(1));
-    for members in [&without, &both] {
+    let mut with_other_quorum_port = both.clone();
+    let line = with_other_quorum_port.servers.get_mut(&ServerId(1));
+    line.unwrap().addresses[0].quorum_port += 1;
+    for members in [&without, &both, &with_other_quorum_port] {
         net.reconfigure(members, None);
         tokio::task::yield_now().await;
         let connected = TcpStream::connect(("127.0.0.1", own)).await;

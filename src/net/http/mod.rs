@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -211,7 +211,10 @@ impl HttpPort {
             input: BytesMut::new(),
             idle: self.idle,
         };
-        while connection.serve_one(self).await? {}
+        while connection.serve_one(self).await? {
+            // The client may have sent more requests already. Other connections of this thread come first.
+            tokio::task::yield_now().await;
+        }
         connection.end().await;
         Ok(())
     }
@@ -235,15 +238,20 @@ impl HttpPort {
         };
         let current = context.current();
         let stream = PeerStream::accept(tcp, current.server.clone()).await?;
+        let refused = |why| {
+            tracing::warn!(%remote, "a certificate is not accepted: {why}");
+            io::Error::new(io::ErrorKind::PermissionDenied, why)
+        };
+        if let Some(session) = stream.tls() {
+            let checked = current.check_resumed(session, UnixTime::now());
+            checked.map_err(refused)?;
+        }
         let chain = stream.peer_certificates().unwrap_or_default();
         if context.checks_peers() && !chain.is_empty() {
             let context = context.clone();
             let check = move || context.check_peer(&chain, remote.ip(), None, &current);
             let checked = tokio::task::spawn_blocking(check).await;
-            checked.map_err(io::Error::other)?.map_err(|why| {
-                tracing::warn!(%remote, "a certificate is not accepted: {why}");
-                io::Error::new(io::ErrorKind::PermissionDenied, why)
-            })?;
+            checked.map_err(io::Error::other)?.map_err(refused)?;
         }
         Ok(Some(stream))
     }
@@ -310,6 +318,8 @@ impl Connection {
 
     /// Reads more input. Its end is an error.
     async fn read_more(&mut self) -> io::Result<()> {
+        // A body may be long, and come as quickly as it is read.
+        tokio::task::yield_now().await;
         self.input.reserve(PIECE_BYTES);
         let read = self.stream.read_buf(&mut self.input);
         match self.place.wait(self.idle, read).await? {

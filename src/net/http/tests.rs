@@ -31,7 +31,12 @@ impl Site for Echo {
 
 /// Sends these pieces, and returns everything that comes until the other side closes.
 async fn talk(pieces: &[&str]) -> String {
-    let idle = Duration::from_millis(300);
+    talk_until(None, pieces).await
+}
+
+/// With `silence` the server has to end the connection after that time. Without, the client says that it has finished.
+async fn talk_until(silence: Option<Duration>, pieces: &[&str]) -> String {
+    let idle = silence.unwrap_or(Duration::from_secs(3600));
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     let port = HttpPort::bind(address, Transport::Plain, idle, Arc::new(Echo)).unwrap();
     let address = port.local_addr().unwrap();
@@ -40,6 +45,10 @@ async fn talk(pieces: &[&str]) -> String {
     for piece in pieces {
         client.write_all(piece.as_bytes()).await.unwrap();
         tokio::task::yield_now().await;
+    }
+    if silence.is_none() {
+        // The server may have closed the connection already.
+        let _ = client.shutdown().await;
     }
     let mut answer = String::new();
     client.read_to_string(&mut answer).await.unwrap();
@@ -152,8 +161,9 @@ async fn refused_and_silent_connections_end() {
             .await
             .starts_with("HTTP/1.1 403")
     );
-    assert_eq!(talk(&["GET / HTTP/1.1\r\nHost"]).await, "");
-    assert_eq!(talk(&[]).await, "");
+    let silence = Some(Duration::from_millis(300));
+    assert_eq!(talk_until(silence, &["GET / HTTP/1.1\r\nHost"]).await, "");
+    assert_eq!(talk_until(silence, &[]).await, "");
     let head = talk(&["HEAD /x HTTP/1.0\r\n\r\n"]).await;
     assert!(
         head.contains("Content-Length: 8\r\n") && head.ends_with("\r\n\r\n"),
@@ -250,5 +260,39 @@ async fn however_much_work_is_asked_for_it_is_found_alive() {
         tokio::task::yield_now().await;
     }
     assert!(ask("/live").await.starts_with("HTTP/1.1 200"));
+    server.abort();
+}
+
+/// Counts what it is asked.
+#[derive(Default)]
+struct Counter(AtomicUsize);
+
+impl Site for Counter {
+    fn answer<'a>(&'a self, _: &'a Request, _: &'a mut Body<'_>) -> Answering<'a> {
+        Box::pin(async move {
+            self.0.fetch_add(1, Ordering::Relaxed);
+            Response::of_status(200)
+        })
+    }
+}
+
+#[tokio::test]
+async fn who_always_has_more_to_ask_lets_others_have_their_turn() {
+    const REQUESTS: usize = 100;
+    let site = Arc::new(Counter::default());
+    let address = SocketAddr::from(([127, 0, 0, 1], 0));
+    let idle = Duration::from_secs(3600);
+    let port = HttpPort::bind(address, Transport::Plain, idle, site.clone()).unwrap();
+    let address = port.local_addr().unwrap();
+    let server = tokio::spawn(port.run());
+    let mut client = TcpStream::connect(address).await.unwrap();
+    let requests = "GET / HTTP/1.1\r\nHost: h\r\n\r\n".repeat(REQUESTS);
+    client.write_all(requests.as_bytes()).await.unwrap();
+    let answered = || site.0.load(Ordering::Relaxed);
+    while answered() < REQUESTS {
+        let before = answered();
+        tokio::task::yield_now().await;
+        assert!(answered() - before <= 1, "{before}, then {}", answered());
+    }
     server.abort();
 }

@@ -140,6 +140,38 @@ fn what_came_together_is_told_together_and_a_refusal_ends_it() {
 }
 
 #[test]
+fn who_always_has_more_to_say_lets_others_have_their_turn() {
+    test(async {
+        let pair = pair(Heard::default()).await;
+        let packet = bytes_of(&[QuorumPacket::new(PacketKind::PING, 1)]);
+        let packets = 200_000;
+        let far = pair.far.into_std().unwrap();
+        far.set_nonblocking(false).unwrap();
+        let bytes = packet.repeat(packets);
+        let saying = std::thread::spawn(move || {
+            std::io::Write::write_all(&mut &far, &bytes).unwrap();
+            far
+        });
+        let heard = || pair.heard.packets.lock().len();
+        let others = async {
+            while heard() < packets {
+                let before = heard();
+                tokio::task::yield_now().await;
+                let at_once = (heard() - before) * packet.len();
+                assert!(at_once < 4 * READ_BYTES, "{at_once} bytes at once");
+            }
+        };
+        // In a random order the link could have two turns between two looks.
+        tokio::select! {
+            biased;
+            () = pair.link => panic!("it ended"),
+            () = others => {}
+        }
+        saying.join().unwrap();
+    });
+}
+
+#[test]
 fn a_snapshot_that_stops_coming_ends_the_link() {
     test(async {
         let mut pair = pair(Heard {
@@ -187,7 +219,12 @@ fn behind_a_snapshot_a_link_may_be_silent_again() {
         bytes.put_bytes(0, 1000);
         bytes.extend_from_slice(&bytes_of(&[QuorumPacket::new(PacketKind::NEWLEADER, 2)]));
         pair.far.write_all(&bytes).await.unwrap();
-        let silence = tokio::time::sleep(4 * LIMITS.snapshot_silence);
+        let silence = async {
+            while pair.heard.packets.lock().len() < 2 {
+                tokio::task::yield_now().await;
+            }
+            tokio::time::sleep(4 * LIMITS.snapshot_silence).await;
+        };
         tokio::select! {
             () = &mut pair.link => panic!("it ended"),
             () = silence => {}
@@ -460,12 +497,7 @@ fn who_is_not_served_yet_has_little_to_say() {
 #[test]
 fn a_leader_is_dialled_again_after_the_pause() {
     test(async {
-        // This port was taken and released, so nothing listens there now.
-        let left = listen("127.0.0.1", 0, false)
-            .await
-            .unwrap()
-            .local_addr()
-            .unwrap();
+        let left = crate::net::reach::tests::reserved();
         let hosts = [("127.0.0.1".to_owned(), left.port())];
         let began = std::time::Instant::now();
         let pause = Duration::from_millis(150);
@@ -495,5 +527,39 @@ fn a_leader_that_is_silent_at_one_address_is_found_at_another() {
         };
         let dialled = dial(&hosts, &dialling, &PeerSecurity::default()).await;
         assert_eq!(dialled.unwrap().1, good);
+    });
+}
+
+#[test]
+fn all_addresses_are_those_of_both_families_whatever_the_own_name_is() {
+    test(async {
+        for (host, on_all) in [("0.0.0.0", false), ("127.0.0.1", true), ("", true)] {
+            let listener = listen(host, 0, on_all).await.unwrap();
+            let port = listener.local_addr().unwrap().port();
+            TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            if crate::net::listener::has_ipv6() {
+                TcpStream::connect(("::1", port)).await.unwrap();
+            }
+        }
+    });
+}
+
+#[test]
+fn bytes_that_are_allowed_do_not_close_a_link() {
+    test(async {
+        let mut pair = pair(Heard::default()).await;
+        tokio::select! {
+            biased;
+            () = &mut pair.link => panic!("it ended"),
+            () = async {} => {}
+        }
+        let link = pair.heard.ups.lock()[0].clone();
+        link.allow(|| 100);
+        link.queue.lock().bytes = UNSENT_BYTES_MAX;
+        link.put(|out| out.put_bytes(0, 50));
+        link.ask(|out| out.put_bytes(0, 50));
+        assert!(!link.queue.lock().closed);
+        link.put(|out| out.put_u8(0));
+        assert!(link.queue.lock().closed);
     });
 }

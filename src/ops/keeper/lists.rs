@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use super::super::read::{ANSWER_BYTES_MAX, children};
 use super::super::reading::ReadContext;
 use super::super::{TOO_MUCH, put, put_stat, required};
+use super::nodes;
 use crate::auth::perm;
 use crate::proto::ErrorCode;
 use crate::proto::client::{
@@ -45,19 +46,47 @@ impl Filter {
     }
 }
 
+/// Whether a filtered list has to look at each child and its access list, however short the answer is.
+pub fn looks_at_children(body: &[u8]) -> bool {
+    jute::from_slice::<FilteredListRequest<'_>>(body)
+        .is_ok_and(|request| Filter::of(request.filter) != Ok(Filter::All))
+}
+
 pub fn filtered(
     ctx: &mut ReadContext<'_>,
     request: &FilteredListRequest<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), ErrorCode> {
     let path = required(&request.path)?;
-    let filter = Filter::of(request.filter)?;
-    if filter == Filter::All {
-        let stat = children(ctx, path, request.watch, out)?;
-        put_stat(out, &stat);
-        return Ok(());
+    names(ctx, path, request.watch, Filter::of(request.filter)?, out)
+}
+
+/// The names and the parent's Stat. Without a filter, the client needs no rights to the children.
+fn names(
+    ctx: &mut ReadContext<'_>,
+    path: &str,
+    watch: bool,
+    filter: Filter,
+    out: &mut Vec<u8>,
+) -> Result<(), ErrorCode> {
+    if filter != Filter::All && nodes::children(ctx, path).is_none() {
+        return list(ctx, path, watch, filter, out).map(drop);
     }
-    list(ctx, path, request.watch, filter, out).map(drop)
+    let began = out.len();
+    let stat = children(ctx, path, watch, out)?;
+    if filter == Filter::Ephemeral {
+        // The nodes below `/keeper` are persistent.
+        out.truncate(began);
+        put(out, &0i32);
+    }
+    put_stat(out, &stat);
+    Ok(())
+}
+
+/// The paths of the children, if the node is one of those that are in no tree.
+fn virtual_children(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<String>> {
+    let names = nodes::children(ctx, path)?.iter();
+    Some(names.map(|name| format!("{path}/{name}")).collect())
 }
 
 pub fn with_stats_and_data(
@@ -67,6 +96,31 @@ pub fn with_stats_and_data(
 ) -> Result<(), ErrorCode> {
     let path = required(&request.path)?;
     let filter = Filter::of(request.filter)?;
+    if !request.with_stats && !request.with_data {
+        names(ctx, path, request.watch, filter, out)?;
+        put(out, &(0i32, 0i32));
+        return Ok(());
+    }
+    if let Some(paths) = virtual_children(ctx, path) {
+        names(ctx, path, request.watch, filter, out)?;
+        let asked = |is_asked| {
+            paths
+                .iter()
+                .filter(move |_| is_asked && filter != Filter::Ephemeral)
+        };
+        let stats: Vec<_> = asked(request.with_stats)
+            .filter_map(|path| nodes::stat(ctx, path))
+            .collect();
+        let data: Vec<_> = asked(request.with_data)
+            .filter_map(|path| nodes::data(ctx, path))
+            .collect();
+        let data: Vec<_> = data
+            .iter()
+            .map(|data| jute::Buffer::from(&data[..]))
+            .collect();
+        put(out, &(stats, data));
+        return Ok(());
+    }
     let began = out.len();
     let nodes = list(ctx, path, request.watch, filter, out)?;
     let count = |is_asked: bool| if is_asked { nodes.len() as i32 } else { 0 };
@@ -103,10 +157,11 @@ fn list<'t>(
     let mut nodes = Vec::new();
     put(out, &0i32);
     for (_, node) in tree.children(id) {
+        // Also for a child that is left out: that tells whether it is ephemeral.
+        ctx.allow(node, perm::READ)?;
         if !filter.takes(tree.kind(node)) {
             continue;
         }
-        ctx.allow(node, perm::READ)?;
         put(out, &Text::from(node.name()));
         nodes.push(node);
         if out.len() - began > LIST_BYTES_MAX {
@@ -127,9 +182,15 @@ pub fn recursive(
     request: &ListRecursiveRequest<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), ErrorCode> {
-    let (top, node) = ctx.find(required(&request.path)?)?;
-    ctx.allow(node, perm::READ)?;
+    let path = required(&request.path)?;
     let limit = request.limit as u32;
+    if let Some(mut paths) = virtual_children(ctx, path) {
+        paths.truncate(limit as usize);
+        put(out, &paths);
+        return Ok(());
+    }
+    let (top, node) = ctx.find(path)?;
+    ctx.allow(node, perm::READ)?;
     let began = out.len();
     let mut count = 0u32;
     put(out, &0i32);

@@ -8,14 +8,15 @@ mod nodes;
 mod writes;
 
 pub use answers::{answer, is_extended};
-pub(super) use lists::{filtered, recursive, with_stats_and_data};
-pub(super) use multi_read::multi_read;
+pub(super) use lists::{filtered, looks_at_children, recursive, with_stats_and_data};
+pub(super) use multi_read::{multi_read, multi_read_bytes};
 pub use nodes::Flag;
 pub(super) use nodes::{children, data, stat};
 pub(super) use writes::{Request, check};
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
+use super::Rules;
 use crate::proto::OpCode;
 
 /// Whether clients can use the extensions.
@@ -24,6 +25,8 @@ pub struct Extensions {
     /// `jute.maxbuffer`.
     request_bytes_max: usize,
     reach: AtomicU8,
+    /// The other members have `extendedTypesEnabled`.
+    others_have_ttl: AtomicBool,
 }
 
 /// Which members support the extensions.
@@ -54,6 +57,7 @@ impl Extensions {
             is_enabled,
             request_bytes_max,
             reach: AtomicU8::new(Reach::Everywhere as u8),
+            others_have_ttl: AtomicBool::new(true),
         }
     }
 
@@ -69,6 +73,10 @@ impl Extensions {
         self.reach.store(reach as u8, Ordering::Relaxed);
     }
 
+    pub fn set_others_have_ttl(&self, have_ttl: bool) {
+        self.others_have_ttl.store(have_ttl, Ordering::Relaxed);
+    }
+
     fn reaches(&self, reach: Reach) -> bool {
         self.is_enabled && self.reach() >= reach
     }
@@ -81,6 +89,13 @@ impl Extensions {
     /// Whether clients are told that there are extensions.
     fn are_told(&self) -> bool {
         self.reaches(Reach::Everywhere)
+    }
+}
+
+impl Rules {
+    /// Whether all members serve nodes with a TTL.
+    pub fn all_have_ttl(&self) -> bool {
+        self.extended_types && self.extensions.others_have_ttl.load(Ordering::Relaxed)
     }
 }
 

@@ -1,12 +1,14 @@
 //! A multiRead for clients of ClickHouse: it accepts all reads, with their watches, and as many as fit into a request.
 
 use super::super::reading::ReadContext;
-use super::super::{Read, TOO_MUCH, put, read};
+use super::super::{Read, TOO_MUCH, answer_bytes, put, read};
+use crate::auth::Id;
 use crate::proto::ErrorCode;
 use crate::proto::client::{
     FilteredListRequest, GetDataRequest, ListRecursiveRequest, ListWithStatsAndDataRequest,
     MultiHeader,
 };
+use crate::tree::Tree;
 
 pub fn multi_read(
     ctx: &mut ReadContext<'_>,
@@ -15,7 +17,7 @@ pub fn multi_read(
 ) -> Result<(), ErrorCode> {
     let undecodable = |_| ErrorCode::MARSHALLING_ERROR;
     let (mut rest, began) = (body, out.len());
-    let mut ops = 0;
+    let (mut ops, mut dropped_bytes) = (0, 0);
     loop {
         let header: MultiHeader = jute::read(&mut rest).map_err(undecodable)?;
         if header.done {
@@ -35,6 +37,8 @@ pub fn multi_read(
             if err == TOO_MUCH {
                 return Err(err);
             }
+            // A list may fail at its last child, and has taken its time by then.
+            dropped_bytes += out.len() - start;
             out.truncate(start);
             // Java answers with an error record. These clients expect the answer to this operation, with the error in
             // its header.
@@ -44,10 +48,30 @@ pub fn multi_read(
             };
             put(out, &failed);
         }
-        if !ctx.rules.multi_read.allow_bytes(out.len() - began) {
+        if !ctx
+            .rules
+            .multi_read
+            .allow_bytes(out.len() - began + dropped_bytes)
+        {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
     }
+}
+
+/// The sum of [`answer_bytes`] for the parts of a multiRead, if they are few. ZooKeeper's own has the same records.
+pub fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Option<usize> {
+    const PARTS_MAX: usize = 128;
+    let mut bytes = 0;
+    for _ in 0..=PARTS_MAX {
+        let header: MultiHeader = jute::read(&mut rest).ok()?;
+        if header.done {
+            return Some(bytes);
+        }
+        let (op, request) = (Read::of(header.op)?, rest);
+        skip(op, &mut rest).ok()?;
+        bytes += answer_bytes(tree, op, request, ids);
+    }
+    None
 }
 
 /// Skips the request at the front.

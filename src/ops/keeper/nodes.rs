@@ -3,6 +3,8 @@
 
 use std::sync::atomic::Ordering;
 
+use super::super::Rules;
+use super::super::judging::WriteContext;
 use super::super::reading::ReadContext;
 use crate::proto::Stat;
 
@@ -27,10 +29,13 @@ pub enum Flag {
     TryRemove = 9,
     ListWithStatsAndData = 10,
     ListRecursive = 11,
+    CreateTtl = 12,
+    CreateContainer = 13,
     MaxRequestSize = 14,
 }
 
-const FLAGS: [Flag; 13] = [
+/// The flags that depend on no other setting.
+const FLAGS: [Flag; 14] = [
     Flag::FilteredList,
     Flag::MultiRead,
     Flag::CheckNotExists,
@@ -43,6 +48,7 @@ const FLAGS: [Flag; 13] = [
     Flag::TryRemove,
     Flag::ListWithStatsAndData,
     Flag::ListRecursive,
+    Flag::CreateContainer,
     Flag::MaxRequestSize,
 ];
 
@@ -64,8 +70,24 @@ impl Flag {
 /// For clients that do not know the flags. This version stands for the first three of them.
 const API_VERSION: &[u8] = b"3";
 
-/// The data of a path that does not exist in the tree.
+/// Whether a request that tests or removes the path means one of these nodes, or a place below them.
+pub fn is_reserved(ctx: &mut WriteContext<'_>, path: &str) -> bool {
+    let is_inside = path
+        .strip_prefix(TOP)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    is_inside && ctx.rules.extensions.are_told() && ctx.node(TOP).is_err()
+}
+
+/// The data of a path that does not exist in the tree. A client that reads the flags knows the extensions.
 pub fn data(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
+    let data = content(ctx, path)?;
+    if path == Flag::PATH {
+        ctx.is_extended.store(true, Ordering::Relaxed);
+    }
+    Some(data)
+}
+
+fn content(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
     let name = path.strip_prefix(TOP)?;
     let extensions = &ctx.rules.extensions;
     if !extensions.are_told() || ctx.tree.find(TOP).is_some() {
@@ -74,17 +96,14 @@ pub fn data(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
     match name {
         "" => Some(Vec::new()),
         "/api_version" => Some(API_VERSION.to_vec()),
-        "/feature_flags" => {
-            ctx.is_extended.store(true, Ordering::Relaxed);
-            Some(feature_flags())
-        }
+        "/feature_flags" => Some(feature_flags(ctx.rules)),
         "/max_request_size" => Some(extensions.request_bytes_max.to_string().into_bytes()),
         _ => None,
     }
 }
 
 pub fn stat(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
-    let data_length = data(ctx, path)?.len() as i32;
+    let data_length = content(ctx, path)?.len() as i32;
     let num_children = children(ctx, path)?.len() as i32;
     Some(Stat {
         data_length,
@@ -94,13 +113,14 @@ pub fn stat(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
 }
 
 pub fn children(ctx: &ReadContext<'_>, path: &str) -> Option<&'static [&'static str]> {
-    data(ctx, path)?;
+    content(ctx, path)?;
     Some(if path == TOP { &NAMES } else { &[] })
 }
 
-fn feature_flags() -> Vec<u8> {
+fn feature_flags(rules: &Rules) -> Vec<u8> {
     let mut bytes = vec![0; 2];
-    for flag in FLAGS {
+    let ttl = rules.all_have_ttl().then_some(Flag::CreateTtl);
+    for flag in FLAGS.into_iter().chain(ttl) {
         let (at, bit) = flag.bit();
         bytes[at] |= bit;
     }

@@ -2,6 +2,7 @@
 
 use super::super::judging::{WriteContext, next_version};
 use super::super::{create, delete, multi, put, valid_path};
+use super::nodes;
 use crate::auth::perm;
 use crate::proto::client::{
     CheckStatRequest, CheckVersionRequest, CreateRequest, DeleteRequest, RemoveRecursiveRequest,
@@ -62,6 +63,10 @@ pub fn check(
 ) -> Result<i32, ErrorCode> {
     ctx.check_session()?;
     let path = valid_path(request.path())?;
+    // A client may create a real node of that name.
+    if !matches!(request, Request::CreateIfNotExists(_)) && nodes::is_reserved(ctx, path) {
+        return Err(ErrorCode::BAD_ARGUMENTS);
+    }
     let done = match request {
         Request::CheckNotExists(r) => {
             if let Ok(node) = ctx.node(path) {
@@ -132,8 +137,12 @@ fn matches(stat: &Stat, expected: &Stat) -> bool {
 const PART_BYTES: usize = 12;
 const REST_BYTES: usize = 64;
 
-/// Deletes a node and everything below it, children before their parents. If there are more than `limit` nodes, or more
-/// than fit into a transaction, none is deleted.
+/// How many nodes a recursive removal deletes. Other writes wait while these are judged, also if the removal is refused in
+/// the end.
+const REMOVED_MAX: usize = 10_000;
+
+/// Deletes a node and everything below it, children before their parents. If there are more than `limit` or [`REMOVED_MAX`]
+/// nodes, or more than fit into a transaction, none is deleted.
 fn remove(
     ctx: &mut WriteContext<'_>,
     top: &str,
@@ -149,10 +158,9 @@ fn remove(
     }
     ctx.compared.count_many(ctx.pending.len())?;
     let bytes_max = ctx.rules.txn_bytes_max.saturating_sub(REST_BYTES);
-    let nodes_max = bytes_max / (PART_BYTES + top.len());
     let paths = ctx
         .pending
-        .from_top(ctx.tree, top, nodes_max.min(limit as usize), bytes_max)
+        .from_top(ctx.tree, top, REMOVED_MAX.min(limit as usize), bytes_max)
         .filter(|paths| {
             let bytes = paths.iter().map(|path| PART_BYTES + path.len());
             bytes.sum::<usize>() <= bytes_max

@@ -3,21 +3,22 @@
 use super::*;
 use crate::proto::client::{CheckStatRequest, RemoveRecursiveRequest};
 use crate::proto::{ErrorCode, Stat};
+use crate::tree::quota::QuotaUsage;
 use std::collections::BTreeSet;
 
 const ALL: i32 = -1;
 
-pub(super) fn remove(path: &str, limit: i32) -> Vec<u8> {
+fn remove(path: &str, limit: i32) -> Vec<u8> {
     let path = Text::from(path);
     jute::to_vec(&RemoveRecursiveRequest { path, limit }).unwrap()
 }
 
-pub(super) fn version(path: &str, version: i32) -> Vec<u8> {
+fn version(path: &str, version: i32) -> Vec<u8> {
     let path = Text::from(path);
     jute::to_vec(&CheckVersionRequest { path, version }).unwrap()
 }
 
-pub(super) fn check_stat(path: &str, stat: Stat) -> Vec<u8> {
+fn check_stat(path: &str, stat: Stat) -> Vec<u8> {
     let (path, version) = (Text::from(path), -1);
     let request = CheckStatRequest {
         path,
@@ -27,7 +28,7 @@ pub(super) fn check_stat(path: &str, stat: Stat) -> Vec<u8> {
     jute::to_vec(&request).unwrap()
 }
 
-pub(super) const ANY: Stat = Stat {
+const ANY: Stat = Stat {
     czxid: -1,
     mzxid: -1,
     ctime: -1,
@@ -42,7 +43,7 @@ pub(super) const ANY: Stat = Stat {
 };
 
 /// The error codes of a multi's parts, or the error of a single request.
-pub(super) type Heard = Result<Vec<ErrorCode>, ErrorCode>;
+type Heard = Result<Vec<ErrorCode>, ErrorCode>;
 
 impl Server {
     fn of(paths: &[&str]) -> Server {
@@ -55,17 +56,6 @@ impl Server {
 
     /// The answer to the client, and the parts of the transaction.
     fn told(&mut self, op: OpCode, body: &[u8]) -> (Heard, Vec<String>) {
-        let (written, heard, parts) = self.ask(op, body, &mut Unwatched);
-        assert_eq!(written, Written::Extended);
-        (heard, parts)
-    }
-
-    pub(super) fn ask(
-        &mut self,
-        op: OpCode,
-        body: &[u8],
-        observer: &mut impl Observer,
-    ) -> (Written, Heard, Vec<String>) {
         self.apply(usize::MAX);
         self.zxid += 1;
         let mut txn = Vec::new();
@@ -84,7 +74,7 @@ impl Server {
             compared: Default::default(),
         };
         let written = write(&mut ctx, 1, Write::of(op).unwrap(), body, &mut txn);
-        let (header, applied) = apply(&mut self.tree, &txn, observer).unwrap();
+        let (header, applied) = apply(&mut self.tree, &txn, &mut Unwatched).unwrap();
         self.pending.applied(header.zxid);
         let answer = keeper::answer(op, body, &txn, &applied).unwrap_or(applied);
         let heard = match answer {
@@ -104,7 +94,8 @@ impl Server {
                 .collect(),
             op => vec![op.to_string()],
         };
-        (written, heard, parts)
+        assert_eq!(written, Written::Extended);
+        (heard, parts)
     }
 }
 
@@ -264,6 +255,21 @@ fn what_does_not_fit_into_a_transaction_stays() {
     assert_eq!(server.tree.get("/a").unwrap().child_count(), 100);
 }
 
+/// Others would wait for that.
+#[test]
+fn a_small_request_does_not_delete_a_large_tree() {
+    let mut server = Server::of(&["/a"]);
+    for n in 0..10_000 {
+        server.submit(1, OpCode::CREATE, &create(&format!("/a/{n}"), b"", 0));
+    }
+    let remove = remove("/a", ALL);
+    let (heard, _) = server.told(OpCode::REMOVE_RECURSIVE, &remove);
+    assert_eq!(heard, Err(ErrorCode::NOT_EMPTY));
+    server.submit(1, OpCode::DELETE, &version("/a/7", -1));
+    let (heard, parts) = server.told(OpCode::REMOVE_RECURSIVE, &remove);
+    assert_eq!((heard, parts.len()), (Ok(Vec::new()), 10_000));
+}
+
 #[test]
 fn where_they_are_not_served_a_multi_with_one_is_refused_as_by_java() {
     let mut server = Server::of(&[]);
@@ -314,4 +320,34 @@ proptest! {
         prop_assert_eq!(server.tree.digest().unwrap().mismatches(), 0);
         prop_assert_eq!(server.tree.digest_sum(), Some(recount(&server.tree)));
     }
+}
+
+#[test]
+fn quotas_count_and_limit_them() {
+    let usage = "/zookeeper/quota/a/zookeeper_stats";
+    let mut server = Server::of(&["/a", "/a/b", "/zookeeper/quota/a", usage]);
+    server.rules.enforce_quota = true;
+    let limits = b"count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=3";
+    let limits = create("/zookeeper/quota/a/zookeeper_limits", limits, 0);
+    server.submit(1, OpCode::CREATE, &limits);
+    let mut used_after = |op, body: Vec<u8>| {
+        server.told(op, &body).0?;
+        let used = QuotaUsage::parse(server.tree.get(usage).unwrap().data());
+        Ok((used.count, used.bytes))
+    };
+    let op = OpCode::CREATE_IF_NOT_EXISTS;
+    assert_eq!(used_after(op, create("/a/b/c", b"xy", 0)), Ok((3, 2)));
+    assert_eq!(used_after(op, create("/a/b/c", b"xyz", 0)), Ok((3, 2)));
+    assert_eq!(
+        used_after(op, create("/a/d", b"", 0)),
+        Err(ErrorCode::QUOTA_EXCEEDED)
+    );
+    assert_eq!(
+        used_after(OpCode::REMOVE_RECURSIVE, remove("/a/b", ALL)),
+        Ok((1, 0))
+    );
+    assert_eq!(
+        used_after(OpCode::TRY_REMOVE, version("/a", -1)),
+        Ok((0, 0))
+    );
 }

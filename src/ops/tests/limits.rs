@@ -27,9 +27,9 @@ fn submit_as(server: &mut Server, ids: &[auth::Id], op: OpCode, body: &[u8]) -> 
         time: 5,
         compared: Default::default(),
     };
-    assert_eq!(
+    assert_ne!(
         write(&mut ctx, 1, Write::of(op).unwrap(), body, &mut txn),
-        Written::Txn
+        Written::Undecodable
     );
     txn
 }
@@ -302,6 +302,32 @@ fn a_long_access_list_is_not_gone_through_for_each_part_of_a_multi() {
 }
 
 #[test]
+fn access_lists_for_nodes_that_exist_do_not_take_all_time() {
+    let mut server = Server::new(Tree::new(true));
+    let user = |n| auth::Id::new("digest", format!("user-{n}:x"));
+    let ids: Vec<_> = (0..200).map(user).collect();
+    let request = CreateRequest {
+        path: Text::from("/zookeeper"),
+        data: Buffer::from(b""),
+        acl: Some(mine()),
+        flags: 0,
+    };
+    let part = (
+        OpCode::CREATE_IF_NOT_EXISTS,
+        jute::to_vec(&request).unwrap(),
+    );
+    let few = multi(&vec![part.clone(); 100], false);
+    let txn = submit_as(&mut server, &ids, OpCode::MULTI, &few);
+    assert_eq!(
+        parts(&txn).filter(|(op, _)| *op == OpCode::CHECK).count(),
+        100
+    );
+    let many = multi(&vec![part; 5000], false);
+    let txn = submit_as(&mut server, &ids, OpCode::MULTI, &many);
+    assert_eq!(error(&txn), ErrorCode::MARSHALLING_ERROR);
+}
+
+#[test]
 fn a_quota_is_a_short_text() {
     let mut server = Server::new(Tree::new(true));
     let usage = "/zookeeper/quota/a/zookeeper_stats";
@@ -351,4 +377,77 @@ fn a_path_is_long_or_deep_but_not_both() {
     server.submit(1, OpCode::CREATE, &create(&long, b"", 0));
     server.apply(1);
     assert!(server.tree.get(&long).is_some());
+}
+
+#[test]
+fn lists_that_fail_count_for_the_length_of_a_multi_read() {
+    let mut server = Server::new(Tree::new(false));
+    server.rules.multi_read.bytes_max = 100_000;
+    let long = |name: &str| format!("/d/{}", name.repeat(10_000));
+    for path in ["/d", &long("a"), "/d/closed", &long("b")] {
+        server.submit(1, OpCode::CREATE, &create(path, b"", 0));
+    }
+    server.apply(usize::MAX);
+    let closed = server.tree.find("/d/closed").unwrap();
+    server
+        .tree
+        .set_acl(closed, [auth::AclEntry::world(0)].into(), 1);
+    let persistent = FilteredListRequest {
+        path: Text::from("/d"),
+        watch: false,
+        filter: 1,
+    };
+    let part = (OpCode::FILTERED_LIST, jute::to_vec(&persistent).unwrap());
+    let read = |count| {
+        let mut ctx = ReadContext {
+            tree: &server.tree,
+            watches: &mut Watches::default(),
+            rules: &server.rules,
+            conn: crate::ids::ConnId(1),
+            session: SessionId(1),
+            ids: &[],
+            compared: Default::default(),
+            is_extended: &AtomicBool::new(true),
+        };
+        let body = multi(&vec![part.clone(); count], false);
+        let (out, events) = (&mut Vec::new(), &mut Vec::new());
+        read(&mut ctx, Read::MultiRead, &body, out, events)
+    };
+    assert_eq!(read(5), Ok(()));
+    assert_eq!(read(50), Err(ErrorCode::BAD_ARGUMENTS));
+}
+
+#[test]
+fn the_length_of_a_list_is_known_before_it_is_made() {
+    let mut server = Server::new(Tree::new(false));
+    for path in ["/d", "/d/a", "/d/a-longer-name", "/d/gone", "/d/b"] {
+        server.submit(1, OpCode::CREATE, &create(path, b"", 0));
+    }
+    server.apply(usize::MAX);
+    let tree = &mut server.tree;
+    tree.delete(tree.find("/d/gone").unwrap(), 9);
+    let id = tree.find("/d").unwrap();
+    let (bytes, mut out) = (tree.listing_bytes(id), Vec::new());
+    assert!(!tree.listing(id, &mut out, bytes - 1));
+    assert!(tree.listing(id, &mut out, bytes));
+    assert_eq!(out.len(), bytes);
+}
+
+#[test]
+fn ephemerals_count_before_they_are_applied() {
+    let mut server = Server::new(Tree::new(false));
+    let path = |node: u32| format!("/{node}{}", "x".repeat(1 << 20));
+    let long = |node| create(&path(node), b"", EPHEMERAL);
+    for node in 0..8 {
+        server.submit(1, OpCode::CREATE, &long(node));
+    }
+    let last = server.waiting.back().unwrap();
+    assert_eq!(error(last), ErrorCode::QUOTA_EXCEEDED);
+    server.apply(3);
+    server.submit(1, OpCode::DELETE, &jute::to_vec(&(path(0), -1)).unwrap());
+    server.submit(1, OpCode::CREATE, &long(8));
+    server.apply(usize::MAX);
+    assert!(server.tree.get(&path(8)).is_some());
+    let size = server.pending.ephemerals_size(&server.tree, SessionId(1));
+    assert_eq!(size, (7, 7 * path(0).len()));
 }

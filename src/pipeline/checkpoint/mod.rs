@@ -17,8 +17,10 @@ use std::time::{Duration, Instant};
 use super::journal::Journal;
 use super::stats::Stats;
 use super::wall_ms;
+use crate::hooks;
 use crate::ids::Zxid;
 use crate::locks::{Mutex, RwLock};
+use crate::mistake::{Mistake, makes};
 use crate::ops::put;
 use crate::proto::Acl;
 use crate::storage::{
@@ -194,21 +196,10 @@ impl Checkpointer<'_> {
         }
     }
 
-    /// A checkpoint now, and no more of the log than is to be retained.
-    #[cfg(feature = "sim")]
-    pub fn make_one(&self, retained_txns: u64) -> Result<(), StorageError> {
-        // The thread would wait for the log.
-        if self.log.last_zxid() >= self.tree.read().applied_zxid().0 {
-            self.checkpoint(&mut CheckpointBatch::new(0), Pace::Quick)?;
-            self.purge_up_to(self.state.durable_zxid(), retained_txns)?;
-        }
-        Ok(())
-    }
-
     fn purge(&self, kept: Retained, ages: &mut Ages) -> Result<(), StorageError> {
         let log = self.log;
         let old = match kept.ms_min {
-            Some(0) => i64::MAX,
+            Some(ms) if ms == 0 || makes(Mistake::PurgedTooYoung) => i64::MAX,
             Some(ms) => {
                 let by_time = || log.last_before(wall_ms().saturating_sub_unsigned(ms));
                 let (age, now) = (Duration::from_millis(ms), Instant::now());
@@ -304,7 +295,7 @@ impl Checkpointer<'_> {
                     // Another tree took its place, so this image is of no use.
                     return Ok(true);
                 }
-                tree.take_nodes(&mut image, NODES_AT_ONCE, |path, node| {
+                tree.take_nodes(&mut image, hooks::scaled(NODES_AT_ONCE), |path, node| {
                     writer.batch.put_node(path, &record(node));
                 })
             };
@@ -423,7 +414,7 @@ struct Writer<'a> {
 }
 
 pub(super) fn table_bytes(tree_bytes: u64) -> usize {
-    (tree_bytes / TABLE_PART).clamp(TABLE_BYTES.0, TABLE_BYTES.1) as usize
+    hooks::scaled((tree_bytes / TABLE_PART).clamp(TABLE_BYTES.0, TABLE_BYTES.1) as usize)
 }
 
 impl Writer<'_> {

@@ -12,9 +12,9 @@ use crate::locks::{Condvar, Mutex};
 
 use super::Journal;
 use super::group::Group;
-use super::member::Member;
 use super::prep::GROUP_BYTES_MAX;
 use super::queue::{Proposed, Queue, Sealed};
+use super::replication::Replication;
 
 /// When a write takes longer, the next group is proposed without waiting for it.
 pub const PATIENCE: Duration = Duration::from_millis(20);
@@ -90,39 +90,31 @@ impl Ahead {
 
 impl Journal {
     /// Until [`Ahead::close`].
-    pub(super) fn run_ahead(&self, member: &Member) {
+    pub(super) fn run_ahead(&self, replication: &Replication) {
         let mut busy = Duration::ZERO;
         while self.ahead.wait(!busy.is_zero()) {
-            busy = self.look_ahead(member);
+            busy = self.look_ahead(replication);
         }
     }
 
     /// For how long the log has been busy.
-    fn look_ahead(&self, member: &Member) -> Duration {
+    fn look_ahead(&self, replication: &Replication) -> Duration {
         let busy = self.is_busy_for();
         if busy >= PATIENCE {
-            member.quorum.log_is_late();
-            self.propose_ahead(member);
+            replication.quorum.log_is_late();
+            self.propose_ahead(replication);
         }
         busy
     }
 
-    /// One look of the thread, for the simulator, which calls it every [`PATIENCE`].
-    #[cfg(feature = "sim")]
-    pub fn look_ahead_once(&self) {
-        if let Some(member) = self.member.get() {
-            self.look_ahead(member);
-        }
-    }
-
     /// Proposes the group that gathers, and leaves it in the queue for the thread that writes the log.
-    pub(super) fn propose_ahead(&self, member: &Member) {
+    pub(super) fn propose_ahead(&self, replication: &Replication) {
         // Another thread is about to propose.
         let Some(_proposing) = self.disk.proposing.try_lock() else {
             return;
         };
         let group = self.take_unknown();
-        if let Some(proposed) = group.and_then(|group| self.propose(member, group)) {
+        if let Some(proposed) = group.and_then(|group| self.propose(replication, group)) {
             self.queue.lock().put_ahead(proposed);
             // Maybe nobody writes any more.
             self.work.notify_one();

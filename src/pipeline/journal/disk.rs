@@ -10,12 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::locks::{Mutex, MutexGuard};
+use crate::mistake::{Mistake, makes};
 
 use super::group::Group;
 use super::queue::{Queue, Sealed};
 use super::{Final, Journal};
-#[cfg(feature = "sim")]
-use crate::sim::steps;
 use crate::storage::{Log, StorageError};
 
 /// The log, for whoever has something to write, and what went wrong with it.
@@ -89,12 +88,13 @@ impl Journal {
         *self.disk.log.lock() = Some(log);
         let written = std::thread::scope(|scope| {
             // A member applies a transaction when it is committed, and on the thread that learns of it.
-            let member = self.member.get();
+            let replication = self.replication.get();
+            let name = replication.map_or("apply", |_| "ahead");
             std::thread::Builder::new()
-                .name(if member.is_some() { "ahead" } else { "apply" }.to_owned())
+                .name(name.to_owned())
                 .stack_size(APPLY_STACK_BYTES)
-                .spawn_scoped(scope, move || match member {
-                    Some(member) => self.run_ahead(member),
+                .spawn_scoped(scope, move || match replication {
+                    Some(replication) => self.run_ahead(replication),
                     None => self.run_apply(next),
                 })
                 .expect("a server that starts gets its threads");
@@ -105,22 +105,6 @@ impl Journal {
         });
         let log = self.disk.log.lock().take();
         written.map(|()| log.expect("nobody else takes it"))
-    }
-
-    /// As [`Journal::run`], where others look ahead.
-    #[cfg(feature = "sim")]
-    pub(in crate::pipeline) fn run_alone(
-        &self,
-        log: Log,
-        next: &dyn Final,
-    ) -> Result<(), StorageError> {
-        *self.disk.log.lock() = Some(log);
-        self.write_groups(next)
-    }
-
-    #[cfg(feature = "sim")]
-    pub fn has_work(&self) -> bool {
-        self.queue.lock().has_work() || self.disk.failed.lock().is_some()
     }
 
     fn write_groups(&self, next: &dyn Final) -> Result<(), StorageError> {
@@ -144,10 +128,6 @@ impl Journal {
             }
             if queue.stopping {
                 return false;
-            }
-            #[cfg(feature = "sim")]
-            if MutexGuard::unlocked(&mut queue, || steps::wait(steps::For::Work)) {
-                continue;
             }
             self.work.wait_for(&mut queue, IDLE_CHECK);
         }
@@ -197,8 +177,10 @@ impl Journal {
         let group = match queue.sealed.pop_front() {
             Some(Sealed::Proposed(proposed)) => {
                 drop((queue, proposing));
-                return match (self.member.get(), held) {
-                    (Some(member), Some(log)) => self.write_proposed(member, log, proposed),
+                return match (self.replication.get(), held) {
+                    (Some(replication), Some(log)) => {
+                        self.write_proposed(replication, log, proposed)
+                    }
                     _ => Ok(()),
                 };
             }
@@ -221,8 +203,8 @@ impl Journal {
             return Ok(());
         };
         let Some(log) = held else { return Ok(()) };
-        if let Some(member) = self.member.get() {
-            return self.write_as_member(member, log, group, proposing);
+        if let Some(replication) = self.replication.get() {
+            return self.write_as_member(replication, log, group, proposing);
         }
         drop(proposing);
         self.append_group(log, &group)?;
@@ -269,8 +251,6 @@ impl Journal {
         let writing = &self.disk.writing_since_us;
         writing.store(since_us.max(1), Ordering::Relaxed);
         self.ahead.begins();
-        #[cfg(feature = "sim")]
-        steps::wait(steps::For::Disk);
         let done = work();
         writing.store(0, Ordering::Relaxed);
         let took = began.elapsed();
@@ -336,7 +316,7 @@ impl Journal {
             let written = self.write_group(&mut held, proposing, next);
             self.disk.is_written_here.store(false, Ordering::Relaxed);
             match written {
-                Ok(()) if self.member.get().is_none() => return,
+                Ok(()) if self.replication.get().is_none() => return,
                 // Of a member, what was sealed went first.
                 Ok(()) => {
                     drop(held);
@@ -352,8 +332,10 @@ impl Journal {
 
     /// The same for a task that must not wait for the disk.
     pub(in crate::pipeline) fn see_to_soon(&self, wake: Wake, next: &dyn Final) {
-        match (wake, self.member.get()) {
-            (Wake::WriteHere, Some(member)) => member.quorum.write_soon(),
+        match (wake, self.replication.get()) {
+            (Wake::WriteHere, Some(replication)) if !makes(Mistake::LinkWaitsForDisk) => {
+                replication.quorum.write_soon()
+            }
             _ => self.see_to(wake, next),
         }
     }

@@ -57,6 +57,12 @@ impl Group {
         self.txns.is_empty()
     }
 
+    /// Bytes of its transactions with their lengths, without those that were taken out.
+    pub fn txn_bytes(&self) -> usize {
+        let ends = self.txns.first().zip(self.txns.last());
+        ends.map_or(0, |(first, last)| size_of::<u32>() + last.end - first.start)
+    }
+
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.txns.clear();

@@ -5,16 +5,16 @@
 //! The journal owns all that lies on this way, and what the server's role is, which decides who makes transactions. It keeps
 //! for whom each of them is and asks nothing of clients; what is to be applied goes to [`Final`].
 //!
-//! Locks, in the order in which they are taken: the log ([`disk`]), the turn to propose, the queue. A member's committed
+//! Locks, in the order in which they are taken: the log ([`disk`]), `proposing`, the queue. A member's committed
 //! transactions have one of their own, which is taken before the tree ([`Journal::no_delivery`]).
 
 mod ahead;
 mod disk;
 mod durable;
 mod group;
-mod member;
 mod prep;
 mod queue;
+mod replication;
 mod role;
 mod space;
 #[cfg(test)]
@@ -24,24 +24,21 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use super::slip;
 use super::stats::Stats;
 use super::unheard::Unheard;
 use super::wall_ms;
 use crate::ids::Zxid;
 use crate::locks::{Condvar, Mutex};
 use ahead::Ahead;
-#[cfg(feature = "sim")]
-pub use ahead::PATIENCE as LOOKS_AHEAD_EVERY;
 use disk::Disk;
 pub use disk::Wake;
 use durable::Durable;
 pub(super) use group::{BroughtBy, Group, Queued};
-use member::Member;
-pub use member::{LogJob, Quorum};
-pub(super) use prep::{GROUP_BYTES_MAX, Prep, Request};
+pub(super) use prep::{GROUP_BYTES_MAX, OUTSTANDING_BYTES_MAX, Prep, Request};
 pub(super) use queue::Preparing;
 use queue::Queue;
+use replication::Replication;
+pub use replication::{LogJob, Quorum};
 use role::CurrentRole;
 pub use role::Role;
 use space::Space;
@@ -72,6 +69,8 @@ pub struct Journal {
     gathering: Gathering,
     /// Requests that wait for their transaction to be applied.
     outstanding: AtomicUsize,
+    /// Bytes of their transactions.
+    outstanding_bytes: AtomicUsize,
     /// Bytes that gather in the queue.
     group_bytes: AtomicUsize,
     disk: Disk,
@@ -79,7 +78,7 @@ pub struct Journal {
     durable: Durable,
     space: Space,
     /// `None`: no ensemble.
-    member: OnceLock<Member>,
+    replication: OnceLock<Replication>,
     stats: Arc<Stats>,
     unheard: Arc<Unheard>,
     /// When the clock of sessions began.
@@ -101,12 +100,13 @@ impl Journal {
             work: Condvar::new(),
             gathering,
             outstanding: AtomicUsize::new(0),
+            outstanding_bytes: AtomicUsize::new(0),
             group_bytes: AtomicUsize::new(0),
             disk: Disk::default(),
             ahead: Ahead::default(),
             durable: Durable::default(),
             space: Space::default(),
-            member: OnceLock::new(),
+            replication: OnceLock::new(),
             stats,
             unheard,
             epoch,
@@ -122,6 +122,11 @@ impl Journal {
         self.outstanding.load(Ordering::Relaxed)
     }
 
+    /// Bytes of transactions that were made here and are not applied.
+    pub(super) fn outstanding_bytes(&self) -> usize {
+        self.outstanding_bytes.load(Ordering::Relaxed)
+    }
+
     /// Bytes of transactions that wait for the log.
     pub fn waiting_bytes(&self) -> usize {
         self.group_bytes.load(Ordering::Relaxed)
@@ -134,11 +139,13 @@ impl Journal {
         }
     }
 
-    /// So many requests have their transaction applied. Those of a role that ended are not counted any more.
-    pub(super) fn completed(&self, requests: usize) {
-        let subtract = |outstanding: usize| Some(outstanding.saturating_sub(requests));
-        let _ = self
-            .outstanding
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+    /// These transactions, which were made here, are applied. Those of a role that ended are not counted any more.
+    pub(super) fn completed(&self, group: &Group) {
+        let subtract = |from: &AtomicUsize, done| {
+            let rest = |all: usize| Some(all.saturating_sub(done));
+            let _ = from.fetch_update(Ordering::Relaxed, Ordering::Relaxed, rest);
+        };
+        subtract(&self.outstanding, group.txns.len());
+        subtract(&self.outstanding_bytes, group.txn_bytes());
     }
 }

@@ -51,6 +51,8 @@ pub struct Request<'a> {
 /// Bytes of a group beyond which no more is read from clients until it is on its way to the disk. The same of writes that
 /// are on their way to a leader.
 pub const GROUP_BYTES_MAX: usize = 32 << 20;
+/// The same of all transactions that are not applied: a leader's disk may be faster than its quorum.
+pub const OUTSTANDING_BYTES_MAX: usize = 4 * GROUP_BYTES_MAX;
 
 impl Prep {
     /// Of a server alone, behind a tree of this zxid.

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use super::Journal;
 use super::disk::Wake;
 use super::group::{BroughtBy, Group};
-use super::member::LogJob;
 use super::prep::Prep;
+use super::replication::LogJob;
 use crate::locks::MutexGuard;
 use crate::ops::members::Members;
 
@@ -152,6 +152,10 @@ impl Preparing<'_> {
         };
         prep.group.brought_by.add(by);
         let bytes = prep.group.bytes.len();
+        let added = bytes.saturating_sub(journal.waiting_bytes());
+        journal
+            .outstanding_bytes
+            .fetch_add(added, Ordering::Relaxed);
         journal.group_bytes.store(bytes, Ordering::Relaxed);
         journal.outstanding.fetch_add(txns, Ordering::Relaxed);
         let is_alone = queue.lone.is(&prep.group.brought_by);

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use super::Journal;
 use super::prep::Prep;
 use crate::ids::{Epoch, Zxid};
+use crate::mistake::{Mistake, makes};
 use crate::ops::members::Members;
 use crate::tree::Tree;
 
@@ -80,10 +81,15 @@ impl Journal {
 
     /// Transactions that were made here and not proposed are dropped. Those that a leader sent are still written.
     pub fn rest(&self, tree: &mut Tree) {
+        let keeps_prep = makes(Mistake::WritesDuringRestore)
+            || (makes(Mistake::ExLeaderWrites) && self.role() != Role::Alone);
         self.role.set(Role::Idle, tree);
-        self.queue.lock().prep = None;
+        if !keeps_prep {
+            self.queue.lock().prep = None;
+        }
         self.group_bytes.store(0, Ordering::Relaxed);
         self.outstanding.store(0, Ordering::Relaxed);
+        self.outstanding_bytes.store(0, Ordering::Relaxed);
     }
 
     /// A leader's requests are judged by these from now on; to be told before it leads.

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use super::Journal;
+use crate::mistake::{Mistake, makes};
 use crate::ops::{self, Write};
 use crate::storage::{Left, Log};
 
@@ -42,7 +43,9 @@ impl Default for Space {
 impl Space {
     /// Subtracts what is about to be written.
     pub fn take(&self, bytes: usize) {
-        self.left.fetch_sub(bytes as i64, Ordering::Relaxed);
+        if !makes(Mistake::SpaceLookedAtRarely) {
+            self.left.fetch_sub(bytes as i64, Ordering::Relaxed);
+        }
     }
 
     pub fn left(&self) -> i64 {
@@ -60,6 +63,9 @@ impl Space {
     }
 
     pub fn wants_a_look(&self, now_us: u64) -> bool {
+        if makes(Mistake::SpaceLookedAtRarely) {
+            return false;
+        }
         now_us >= self.look_at_us.load(Ordering::Relaxed)
             || self.left() < self.look_below.load(Ordering::Relaxed)
     }
@@ -140,6 +146,7 @@ impl Journal {
         }
         match op {
             Write::CloseSession => false,
+            Write::CreateSession if makes(Mistake::SessionsNeedSpace) => true,
             Write::Delete | Write::TryRemove | Write::RemoveRecursive | Write::CreateSession => {
                 left < 0
             }

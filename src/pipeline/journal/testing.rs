@@ -1,5 +1,7 @@
 //! What tests look at and hold in the journal.
 
+use std::sync::atomic::Ordering;
+
 use super::Journal;
 use super::ahead::Ahead;
 use super::group::Group;
@@ -20,6 +22,7 @@ impl Journal {
     /// What gathered, as if it were written.
     pub fn take_prepared(&self) -> Group {
         let mut queue = self.queue.lock();
+        self.group_bytes.store(0, Ordering::Relaxed);
         let prep = queue.prep.as_mut();
         prep.map_or_else(Group::default, |prep| std::mem::take(&mut prep.group))
     }
@@ -35,12 +38,12 @@ impl Journal {
     }
 
     pub fn propose_now(&self) {
-        self.propose_ahead(self.member.get().expect("it is a member"));
+        self.propose_ahead(self.replication.get().expect("it is a member"));
     }
 
     pub fn is_delivering(&self) -> bool {
-        let member = self.member.get().expect("it is a member");
-        member.applying.is_locked()
+        let replication = self.replication.get().expect("it is a member");
+        replication.applying.is_locked()
     }
 
     pub fn ahead(&self) -> &Ahead {

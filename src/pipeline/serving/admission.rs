@@ -65,12 +65,16 @@ impl RequestThrottle {
                 || settings.stale_latency_check && age > timeout)
     }
 
-    /// Sessions are kept alive and ended even then.
+    /// Sessions are kept alive and ended even then. And a client takes it for granted that its watches are set again.
     pub fn is_too_late(&self, op: OpCode, waited: Duration) -> bool {
         self.settings.op_wait.is_some_and(|max| waited > max)
             && !matches!(
                 op,
-                OpCode::PING | OpCode::CREATE_SESSION | OpCode::CLOSE_SESSION
+                OpCode::PING
+                    | OpCode::CREATE_SESSION
+                    | OpCode::CLOSE_SESSION
+                    | OpCode::SET_WATCHES
+                    | OpCode::SET_WATCHES2
             )
     }
 }
@@ -188,7 +192,7 @@ impl LargeRequests {
 pub(in crate::pipeline) struct Ticket {
     _place: Option<Place>,
     _large: Option<Large>,
-    _forwarded: Option<Forwarded>,
+    forwarded: Option<Forwarded>,
 }
 
 /// Writes that wait for their leader.
@@ -220,6 +224,15 @@ impl Drop for Forwarded {
     }
 }
 
+impl Ticket {
+    /// The bytes that it counts as on their way to the leader.
+    pub(super) fn forwarded_bytes(&self) -> usize {
+        self.forwarded
+            .as_ref()
+            .map_or(0, |forwarded| forwarded.bytes)
+    }
+}
+
 /// Nothing to give back costs nothing to carry.
 pub(in crate::pipeline) type Held = Option<Box<Ticket>>;
 
@@ -231,7 +244,7 @@ pub(super) fn held(place: Option<Place>, large: Option<Large>) -> Held {
     Some(Box::new(Ticket {
         _place: place,
         _large: large,
-        _forwarded: None,
+        forwarded: None,
     }))
 }
 
@@ -244,7 +257,7 @@ pub(super) fn held_forwarded(
     Some(Box::new(Ticket {
         _place: place,
         _large: large,
-        _forwarded: Some(forwarded),
+        forwarded: Some(forwarded),
     }))
 }
 
@@ -375,7 +388,13 @@ mod tests {
         ] {
             assert!(throttle.is_too_late(op, long), "{op:?}");
         }
-        for op in [OpCode::PING, OpCode::CREATE_SESSION, OpCode::CLOSE_SESSION] {
+        for op in [
+            OpCode::PING,
+            OpCode::CREATE_SESSION,
+            OpCode::CLOSE_SESSION,
+            OpCode::SET_WATCHES,
+            OpCode::SET_WATCHES2,
+        ] {
             assert!(!throttle.is_too_late(op, long), "{op:?}");
         }
         let off = RequestThrottle::new(RequestThrottleSettings {

@@ -4,16 +4,22 @@
 //!
 //! Hashes of passwords are left out of ACLs, which the original writes down.
 
+use std::cell::Cell;
+use std::collections::HashMap;
 use std::fmt::Write as _;
-use std::sync::OnceLock;
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
 
 use jute::Text;
 
 use super::client::Client;
 use crate::auth::{Id, ip};
+use crate::ids::SessionId;
+use crate::locks::Mutex;
 use crate::ops::{self, Applied, Write};
 use crate::proto::client::{
-    CreateRequest, CreateTtlRequest, DeleteRequest, MultiHeader, SetAclRequest, SetDataRequest,
+    CheckStatRequest, CreateRequest, CreateTtlRequest, DeleteRequest, MultiHeader,
+    RemoveRecursiveRequest, SetAclRequest, SetDataRequest,
 };
 use crate::proto::{Acl, OpCode};
 
@@ -63,7 +69,7 @@ fn look_up_user() -> String {
 }
 
 /// Whether requests of this kind are recorded.
-pub(super) fn covers(op: Write) -> bool {
+fn covers(op: Write) -> bool {
     match op {
         Write::Create
         | Write::Create2
@@ -114,9 +120,54 @@ pub(super) fn session_ended(session: i64, paths: &[String], records: &mut Vec<Re
     }));
 }
 
+/// Requests whose transactions are not applied yet. They are not kept with their connections: a write takes effect even if
+/// its client hangs up.
+#[derive(Default)]
+pub(in crate::pipeline) struct Unrecorded(Mutex<HashMap<Key, Request>>);
+
+/// The session, and on a learner the number of the request, elsewhere the zxid of its transaction.
+type Key = (SessionId, i64);
+
+struct Request {
+    address: IpAddr,
+    ids: Arc<[Id]>,
+    op: OpCode,
+    body: Box<[u8]>,
+}
+
+impl Unrecorded {
+    /// To be called under the hold of the tree in which the request was submitted.
+    pub(super) fn add(&self, key: Key, client: &Client, ids: &Arc<[Id]>, op: Write, body: &[u8]) {
+        if covers(op) {
+            let request = Request {
+                address: client.remote.ip(),
+                ids: ids.clone(),
+                op: op.code(),
+                body: body.into(),
+            };
+            self.0.lock().entry(key).or_insert(request);
+        }
+    }
+
+    /// Makes the records of a transaction, if a client of this server asked for it.
+    pub(super) fn applied(&self, key: Key, done: (&[u8], &Applied<'_>), records: &mut Vec<Record>) {
+        let Some(asked) = self.0.lock().remove(&key) else {
+            return;
+        };
+        let (session, _) = key;
+        let asker = (session.0, &*asked.ids);
+        completed(asked.address, asker, (asked.op, &asked.body), done, records);
+    }
+
+    /// To be called when the role ends.
+    pub(super) fn forget(&self) {
+        self.0.lock().clear();
+    }
+}
+
 /// A request that was completed.
-pub(super) fn completed(
-    client: &Client,
+fn completed(
+    address: IpAddr,
     (session, ids): (i64, &[Id]),
     (op, body): (OpCode, &[u8]),
     (txn, applied): (&[u8], &Applied<'_>),
@@ -125,11 +176,12 @@ pub(super) fn completed(
     let common = Common {
         session: format!("0x{session:x}"),
         users: users(ids),
-        ip: ip::java_text(client.remote.ip()),
+        is_repeated: Cell::new(false),
+        ip: ip::java_text(address),
     };
     if let Applied::Multi(results) = applied {
         if ops::keeper::is_extended(op, body) {
-            return extended(&common, txn, results, records);
+            return extended(&common, (op, body), txn, results, records);
         }
         return multi(&common, body, results, records);
     }
@@ -185,9 +237,10 @@ fn multi(
     }
 }
 
-/// The operation that took place, which such a request does not tell.
+/// A request with ClickHouse Keeper's extensions. Only its transaction tells which nodes it changed.
 fn extended(
     common: &Common,
+    (op, mut body): (OpCode, &[u8]),
     txn: &[u8],
     results: &[(OpCode, Applied<'_>)],
     records: &mut Vec<Record>,
@@ -196,15 +249,29 @@ fn extended(
         records.push(common.record("multiOperation", None, None, None, Outcome::Failure));
         return;
     }
-    records.extend(ops::parts(txn).filter_map(|(op, path)| {
-        let operation = match op {
-            OpCode::DELETE => "delete",
-            OpCode::SET_DATA => "setData",
-            OpCode::CHECK => return None,
-            _ => "create",
-        };
-        Some(common.record(operation, Some(path), None, None, Outcome::Success))
-    }));
+    let mut parts = ops::parts(txn);
+    let mut add = |op, body: &mut &[u8]| {
+        let asked = Asked::read(op, body)?;
+        loop {
+            let (done, path) = parts.next()?;
+            if done != OpCode::CHECK {
+                records.push(asked.record(common, Some(path), Outcome::Success));
+            }
+            // A recursive removal ends with its own node. All other operations have one part.
+            if op != OpCode::REMOVE_RECURSIVE || path == asked.path {
+                return Some(());
+            }
+        }
+    };
+    if op != OpCode::MULTI {
+        add(op, &mut body);
+        return;
+    }
+    while let Ok(header) = jute::read::<MultiHeader>(&mut body) {
+        if header.done || add(header.op, &mut body).is_none() {
+            return;
+        }
+    }
 }
 
 fn has_failed((_, result): &(OpCode, Applied<'_>)) -> bool {
@@ -230,7 +297,10 @@ impl Asked {
             acl: None,
         };
         Some(match op {
-            OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER => {
+            OpCode::CREATE
+            | OpCode::CREATE2
+            | OpCode::CREATE_CONTAINER
+            | OpCode::CREATE_IF_NOT_EXISTS => {
                 let request: CreateRequest<'_> = jute::read(body).ok()?;
                 let kind = create_mode(request.flags);
                 Asked {
@@ -246,14 +316,13 @@ impl Asked {
                     ..asked("create", &request.path)
                 }
             }
-            OpCode::DELETE | OpCode::DELETE_CONTAINER => {
+            OpCode::DELETE | OpCode::DELETE_CONTAINER | OpCode::TRY_REMOVE => {
                 let request: DeleteRequest<'_> = jute::read(body).ok()?;
                 asked("delete", &request.path)
             }
-            // As they fail: what else they do is told by the transaction.
-            OpCode::CREATE_IF_NOT_EXISTS => asked("create", &jute::read(body).ok()?),
-            OpCode::TRY_REMOVE | OpCode::REMOVE_RECURSIVE => {
-                asked("delete", &jute::read(body).ok()?)
+            OpCode::REMOVE_RECURSIVE => {
+                let request: RemoveRecursiveRequest<'_> = jute::read(body).ok()?;
+                asked("delete", &request.path)
             }
             OpCode::SET_DATA => {
                 let request: SetDataRequest<'_> = jute::read(body).ok()?;
@@ -267,7 +336,11 @@ impl Asked {
                     ..asked("setAcl", &request.path)
                 }
             }
-            OpCode::CHECK => {
+            OpCode::CHECK_STAT => {
+                let request: CheckStatRequest<'_> = jute::read(body).ok()?;
+                asked("", &request.path)
+            }
+            OpCode::CHECK | OpCode::CHECK_NOT_EXISTS => {
                 let request: crate::proto::client::CheckVersionRequest<'_> =
                     jute::read(body).ok()?;
                 asked("", &request.path)
@@ -283,9 +356,14 @@ impl Asked {
     }
 }
 
+/// Only the first record of a request has more of its users' names: a multi has thousands of records.
+const REPEATED_BYTES_MAX: usize = 512;
+
 struct Common {
     session: String,
     users: String,
+    /// The request has a record already.
+    is_repeated: Cell<bool>,
     ip: String,
 }
 
@@ -298,10 +376,15 @@ impl Common {
         acl: Option<&str>,
         outcome: Outcome,
     ) -> Record {
+        let is_cut = self.is_repeated.replace(true) && self.users.len() > REPEATED_BYTES_MAX;
+        let cut = is_cut.then(|| {
+            let end = self.users.floor_char_boundary(REPEATED_BYTES_MAX);
+            format!("{}...", &self.users[..end])
+        });
         record(
             &[
                 ("session", Some(&self.session)),
-                ("user", Some(&self.users)),
+                ("user", Some(cut.as_ref().unwrap_or(&self.users))),
                 ("ip", Some(&self.ip)),
                 ("operation", Some(operation)),
                 ("znode", path),
@@ -383,6 +466,7 @@ mod tests {
         Common {
             session: "0x1".to_owned(),
             users: users(&[id("ip", "10.0.0.7"), id("digest", "bob:hash")]),
+            is_repeated: Cell::new(false),
             ip: "10.0.0.7".to_owned(),
         }
     }
@@ -391,6 +475,17 @@ mod tests {
         let body = jute::to_vec(request).unwrap();
         let asked = Asked::read(op, &mut &body[..]).unwrap();
         asked.record(&common(), made, Outcome::Success).text
+    }
+
+    #[test]
+    fn long_names_are_whole_only_in_the_first_record_of_a_request() {
+        let common = Common {
+            users: "€".repeat(5000),
+            ..common()
+        };
+        let next = || common.record("delete", None, None, None, Outcome::Success);
+        assert!(next().text.contains(&common.users));
+        assert!(next().text.len() < 2 * REPEATED_BYTES_MAX);
     }
 
     #[test]

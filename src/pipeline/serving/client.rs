@@ -13,10 +13,17 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, AtomicUsize
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use smallvec::SmallVec;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::hooks;
 use crate::locks::{Mutex, MutexGuard};
+use crate::mistake::{Mistake, makes};
 
 use super::admission::Held;
-use super::kept::Kept;
+use super::events::Untaken;
+use super::kept::{Kept, Share};
+use super::line::InLine;
 use super::outbox::Outbox;
 use super::sasl::Exchange;
 use super::too_long::TooLong;
@@ -60,13 +67,16 @@ pub(in crate::pipeline) enum Waiting {
         held: Held,
         /// The error for the client if the leader refuses the request: the leader does not know every reason.
         refused_as: Option<ErrorCode>,
-        /// The request, if the audit log or the answer needs it.
+        /// The request, if the answer needs it.
         asked: Option<Box<[u8]>>,
+        /// The length of the request.
+        bytes: usize,
     },
     Read {
         xid: i32,
         op: Read,
-        body: Box<[u8]>,
+        /// Most are short, and then need no allocation that another thread has to free.
+        body: SmallVec<[u8; 64]>,
         ids: Arc<[Id]>,
         since: Instant,
         held: Held,
@@ -81,6 +91,8 @@ pub(in crate::pipeline) enum Waiting {
         held: Held,
         synced: bool,
     },
+    /// An empty transaction behind the writes of the session's last connection. The client hears nothing of it.
+    EarlierWrites { number: i32 },
     /// The end of a session that only this server knows.
     CloseLocal { xid: i32, since: Instant },
     /// Not even looked at, but answered in its turn.
@@ -100,7 +112,7 @@ impl Waiting {
     /// How much it counts towards `OUT_BYTES_HIGH`.
     fn bytes(&self) -> usize {
         match self {
-            Waiting::Read { bytes, .. } => *bytes,
+            Waiting::Read { bytes, .. } if !makes(Mistake::ReadsPileUp) => *bytes,
             Waiting::Sync { body, .. } => body.len(),
             _ => 0,
         }
@@ -109,9 +121,36 @@ impl Waiting {
     fn has_its_turn(&self) -> bool {
         !matches!(
             self,
-            Waiting::Connect { .. } | Waiting::Write { .. } | Waiting::Sync { synced: false, .. }
+            Waiting::Connect { .. }
+                | Waiting::Write { .. }
+                | Waiting::EarlierWrites { .. }
+                | Waiting::Sync { synced: false, .. }
         )
     }
+}
+
+/// How much more than they counted the reads cost that wait at the same time. Their nodes may grow meanwhile.
+#[derive(Default)]
+pub(super) struct Overrun {
+    bytes: usize,
+    since: Option<Instant>,
+}
+
+impl Overrun {
+    /// Counts `more` for a read that came at `came`, and returns the sum.
+    pub fn add(&mut self, more: usize, came: Instant) -> usize {
+        if self.since.is_none_or(|since| came > since) {
+            (self.bytes, self.since) = (0, Some(Instant::now()));
+        }
+        self.bytes += more;
+        self.bytes
+    }
+}
+
+/// Output that waits before `out`.
+enum Piece {
+    Bytes(Vec<u8>),
+    Events(Untaken),
 }
 
 /// How far the connection is.
@@ -119,7 +158,7 @@ impl Waiting {
 pub enum Phase {
     /// The first frame has not come.
     New,
-    /// Its answer waits for a transaction; nothing more is read until then.
+    /// It waits for its session; nothing more is read until then.
     Connecting,
     Established,
 }
@@ -133,17 +172,33 @@ pub(in crate::pipeline) struct State {
     /// Its SASL exchange, while the next token is awaited.
     pub sasl: Option<Exchange>,
     pub queue: VecDeque<Waiting>,
+    pub in_line: InLine,
+    /// The next request is a read that is too long for the queue. It stays in the input until that is empty.
+    pub has_long_read: bool,
+    /// It is one of the few connections whose waiting reads may count more than `WAITING_BYTES_LOW`.
+    heavy_reader: Option<OwnedSemaphorePermit>,
+    overrun: Overrun,
+    /// On a learner: the last number and the bytes of the writes that were dropped from the queue.
+    pub abandoned: Option<(i32, usize)>,
     /// Of the reads in the queue with their answers, and of syncs.
     waiting_bytes: usize,
+    /// The writes in the queue: their total length, and no less than the length of each.
+    writes_bytes: usize,
+    longest_write_bytes: usize,
     /// Output that the socket did not take, from `left_at` on. It is sent before `out`.
     left: Vec<u8>,
     left_at: usize,
+    /// Output between `left` and `out`, if a long transaction had events for this connection.
+    between: VecDeque<Piece>,
+    between_bytes: usize,
     out: Vec<u8>,
     /// Of the last read that was answered. Nothing else is handled while a long one is unsent.
     answer_bytes: usize,
     sent_bytes: u64,
     /// A thread is writing to the socket, outside the lock.
     sending: bool,
+    /// The last flush left output for the connection's task.
+    has_more: bool,
     /// The unsent bytes that [`Kept`] was told of.
     untaken: usize,
     /// The socket takes nothing. The connection's task waits for room, and nobody else tries.
@@ -173,8 +228,14 @@ const OUT_BYTES_HIGH: usize = 1 << 20;
 const UNREAD_BYTES_HIGH: usize = 64 << 10;
 /// Requests of one connection that may wait for writes before it.
 const QUEUE_MAX: usize = 4096;
+/// Each connection may have reads that count this much behind its writes.
+const WAITING_BYTES_LOW: usize = 128 << 10;
+/// Waiting reads may cost so many times more than they may count. Work beyond that counts for a limit of all connections.
+const OVERRUN_TIMES: usize = 8;
 /// A buffer that grew beyond this is given back rather than kept.
 const SPARE_BYTES_MAX: usize = 256 << 10;
+/// Sends of one flush. The connection's task may add answers as quickly as another thread sends them.
+const SENDS_MAX: usize = 4;
 /// For the other side to close after the last word.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -250,6 +311,8 @@ pub enum Next {
     Read,
     /// Bytes are left that the socket does not take.
     AwaitWritable,
+    /// There is more to send, after other connections had their turn.
+    SendOn,
     /// Too much is unanswered or unsent; a wake-up comes.
     Pause,
     /// All was said: the other side closes next. Closing first, with input unread, would reset the connection and
@@ -281,13 +344,23 @@ impl Client {
             too_long: None,
             sasl: None,
             queue: VecDeque::new(),
+            in_line: InLine::No,
+            has_long_read: false,
+            heavy_reader: None,
+            overrun: Overrun::default(),
+            abandoned: None,
             waiting_bytes: 0,
+            writes_bytes: 0,
+            longest_write_bytes: 0,
             left: Vec::new(),
             left_at: 0,
+            between: VecDeque::new(),
+            between_bytes: 0,
             out: Vec::new(),
             answer_bytes: 0,
             sent_bytes: 0,
             sending: false,
+            has_more: false,
             untaken: 0,
             is_full: false,
             seen: (0, 0),
@@ -404,6 +477,9 @@ impl Client {
         if state.is_full {
             return Next::AwaitWritable;
         }
+        if state.has_more || !state.between.is_empty() {
+            return Next::SendOn;
+        }
         if state.finishing {
             return Next::AwaitEnd;
         }
@@ -429,6 +505,7 @@ impl Client {
     pub fn outstays(&self, now: Instant, patience: Duration) -> bool {
         let mut state = self.state.lock();
         let patience = match state.ended {
+            _ if state.finishing && makes(Mistake::UntakenAnswersStay) => return false,
             true => LINGER,
             false if state.finishing || state.phase == Phase::New => patience,
             false => return false,
@@ -441,6 +518,10 @@ impl Client {
         let mut state = self.state.lock();
         state.paused = !state.queue.is_empty();
         state.paused
+    }
+
+    pub fn set_in_line(&self, in_line: InLine) {
+        self.state.lock().in_line = in_line;
     }
 
     /// It is not read, and not for its own sake: requests of it wait.
@@ -463,11 +544,13 @@ impl Client {
         self.state.lock().phase
     }
 
-    /// Sends what there is, unless somebody else is at it, who goes on until nothing is left, or the socket is full.
+    /// Sends what there is, unless another thread is sending. The connection's task is woken for what is left.
     pub fn flush(&self) {
         let mut spare = SPARE.take();
         let mut state = self.state.lock();
         state.is_to_flush = false;
+        state.has_more = false;
+        let mut sends = 0;
         if state.is_full {
             self.note_untaken(&mut state);
         }
@@ -476,6 +559,8 @@ impl Client {
             if !state.left.is_empty() {
                 spare = std::mem::take(&mut state.left);
                 at = std::mem::take(&mut state.left_at);
+            } else if !state.between.is_empty() {
+                state.take_between(&mut spare);
             } else if !state.out.is_empty() {
                 std::mem::swap(&mut state.out, &mut spare);
             } else {
@@ -487,7 +572,7 @@ impl Client {
                 break;
             }
             state.sending = true;
-            let last = state.finishing && state.out.is_empty();
+            let last = state.finishing && state.between.is_empty() && state.out.is_empty();
             drop(state);
 
             let sent = self.send(&spare[at..], last);
@@ -518,6 +603,12 @@ impl Client {
             if state.untaken > 0 {
                 self.note_untaken(&mut state);
             }
+            sends += 1;
+            state.has_more = sends >= SENDS_MAX && !state.out.is_empty();
+            if state.has_more || !state.between.is_empty() {
+                wake(state);
+                break;
+            }
             if state.paused && state.out.is_empty() && !state.finishing {
                 wake(state);
                 break;
@@ -529,10 +620,19 @@ impl Client {
     }
 
     fn note_untaken(&self, state: &mut State) {
-        let bytes = state.left.len() + state.out.len();
-        let now = if bytes > OUT_BYTES_HIGH { bytes } else { 0 };
+        let bytes = state.own_bytes();
+        let now = match bytes > hooks::scaled(OUT_BYTES_HIGH) {
+            true => bytes,
+            // The memory of shared events counts once. These connections are listed as ones that keep much memory.
+            false => usize::from(!state.between.is_empty()),
+        };
         let before = std::mem::replace(&mut state.untaken, now);
         self.untaken.change(self.id, before, now);
+    }
+
+    /// Notes memory that this connection shares with others.
+    pub(super) fn share(&self, bytes: usize) -> Share {
+        self.untaken.share(bytes)
     }
 
     fn send(&self, bytes: &[u8], last: bool) -> io::Result<usize> {
@@ -583,7 +683,7 @@ impl State {
     }
 
     fn keeps_waiting(&self) -> bool {
-        self.paused && !self.queue.is_empty()
+        self.paused && !self.queue.is_empty() || self.in_line != InLine::No
     }
 
     pub(in crate::pipeline) fn is_open(&self) -> bool {
@@ -601,22 +701,80 @@ impl State {
 
     /// No more of its requests are taken on until some are answered, or some answers are sent.
     pub(super) fn has_enough(&self) -> bool {
-        self.unsent() + self.waiting_bytes > OUT_BYTES_HIGH || self.queue.len() >= QUEUE_MAX
+        self.unsent() + self.waiting_bytes > hooks::scaled(OUT_BYTES_HIGH)
+            || self.queue.len() >= QUEUE_MAX
+            || self.has_long_read && !self.queue.is_empty()
     }
 
     fn unsent(&self) -> usize {
-        self.left.len() - self.left_at + self.out.len()
+        self.left.len() - self.left_at + self.between_bytes + self.out.len()
+    }
+
+    /// The memory of the buffer that answers are appended to. An answer that was refused in the end leaves it as large.
+    pub(super) fn buffer_bytes(&self) -> usize {
+        self.out.capacity()
+    }
+
+    /// The memory of its output, without events that it shares with others.
+    pub(in crate::pipeline) fn own_bytes(&self) -> usize {
+        let between = self.between.iter().map(|piece| match piece {
+            Piece::Bytes(bytes) => bytes.capacity(),
+            Piece::Events(events) => events.own_bytes(),
+        });
+        self.left.capacity() + between.sum::<usize>() + self.out.capacity()
     }
 
     /// Reads behind a write are all answered at once, before anything later is applied: so no more of them wait than
     /// there is room for their answers.
     pub(super) fn wait_with(&mut self, request: Waiting) {
         self.waiting_bytes += request.bytes();
+        if let Waiting::Write { bytes, .. } = request {
+            self.writes_bytes += bytes;
+            self.longest_write_bytes = self.longest_write_bytes.max(bytes);
+        }
         self.queue.push_back(request);
+    }
+
+    /// Whether a read that counts `bytes` may wait in the queue. That may take one of the permits.
+    pub(super) fn finds_room(&mut self, bytes: usize, permits: &Arc<Semaphore>) -> bool {
+        if self.waiting_bytes + bytes <= WAITING_BYTES_LOW || self.heavy_reader.is_some() {
+            return true;
+        }
+        self.heavy_reader = permits.clone().try_acquire_owned().ok();
+        self.heavy_reader.is_some()
+    }
+
+    /// A read that came at `came` costs so much `more` than it counted. True if that is much by now.
+    pub(super) fn overruns(&mut self, more: usize, came: Instant) -> bool {
+        let room = match self.heavy_reader {
+            Some(_) => OUT_BYTES_HIGH,
+            None => WAITING_BYTES_LOW,
+        };
+        self.overrun.add(more, came) > OVERRUN_TIMES * room
+    }
+
+    /// A write of this length has left the queue.
+    pub(super) fn write_done(&mut self, bytes: usize) {
+        self.writes_bytes -= bytes;
+        self.longest_write_bytes = self.longest_write_bytes.min(self.writes_bytes);
+    }
+
+    /// What a read counts more because the writes before it may make its answer longer. They seldom do, so only a part
+    /// counts: enough to stay far below `OUT_BYTES_MAX`.
+    pub(super) fn growth_bytes(&self, op: Read) -> usize {
+        match op {
+            Read::GetChildren | Read::GetChildren2 | Read::FilteredList | Read::MultiRead => {
+                self.writes_bytes / OVERRUN_TIMES
+            }
+            _ => self.longest_write_bytes / OVERRUN_TIMES,
+        }
     }
 
     /// The oldest that waits, unless it waits for something else than its turn.
     pub(super) fn next_in_turn(&mut self) -> Option<Waiting> {
+        if self.waiting_bytes == 0 {
+            self.heavy_reader = None;
+        }
         self.queue.front().filter(|next| next.has_its_turn())?;
         let next = self.queue.pop_front()?;
         self.waiting_bytes -= next.bytes();
@@ -625,12 +783,10 @@ impl State {
 
     /// The output, for appending whole frames.
     pub(super) fn out(&mut self) -> &mut Vec<u8> {
-        if self.unsent() > OUT_BYTES_MAX + self.answer_bytes {
+        if self.unsent() > hooks::scaled(OUT_BYTES_MAX) + self.answer_bytes {
             self.kill();
             // Its task may be waiting for a socket that takes nothing any more.
-            if let Some(waker) = self.waker.take() {
-                waker.wake();
-            }
+            self.wake();
         }
         if self.out.capacity() == 0 {
             self.out = SPARE.take();
@@ -638,20 +794,89 @@ impl State {
         &mut self.out
     }
 
+    /// Events of a long transaction. Later output comes behind them.
+    pub(super) fn put_events(&mut self, events: Untaken) {
+        let before = std::mem::take(self.out());
+        if self.dead {
+            return;
+        }
+        self.between_bytes += before.len() + events.heard.bytes;
+        if !before.is_empty() {
+            self.between.push_back(Piece::Bytes(before));
+        }
+        self.between.push_back(Piece::Events(events));
+    }
+
+    /// Moves some of what waits before `out` to the empty buffer `to`.
+    fn take_between(&mut self, to: &mut Vec<u8>) {
+        let is_all = match self.between.front_mut() {
+            Some(Piece::Bytes(bytes)) => {
+                std::mem::swap(bytes, to);
+                true
+            }
+            Some(Piece::Events(events)) => {
+                events.take(to);
+                events.heard.bytes == 0
+            }
+            None => false,
+        };
+        if is_all {
+            self.between.pop_front();
+        }
+        self.between_bytes -= to.len();
+    }
+
+    /// Wakes the connection's task where no flush would.
+    pub(super) fn wake(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+
     pub(super) fn answered(&mut self, bytes: usize) {
         self.answer_bytes = bytes;
     }
 
+    /// Its writes take effect all the same, and the session's next connection waits for them.
+    fn drop_queue(&mut self) {
+        let is_write = |waiting: &Waiting| {
+            matches!(
+                waiting,
+                Waiting::Write { .. } | Waiting::EarlierWrites { .. }
+            )
+        };
+        if let Some(session) = &self.session
+            && self.queue.iter().any(is_write)
+            && !makes(Mistake::NumbersOfClients)
+        {
+            session.leave_writes();
+        }
+        self.heavy_reader = None;
+        for waiting in self.queue.drain(..) {
+            if let Waiting::Write {
+                number,
+                held: Some(held),
+                ..
+            } = waiting
+            {
+                let before = self.abandoned.map_or(0, |(_, bytes)| bytes);
+                self.abandoned = Some((number, before + held.forwarded_bytes()));
+            }
+        }
+    }
+
     pub(super) fn finish(&mut self) {
         self.finishing = true;
-        self.queue.clear();
+        self.drop_queue();
     }
 
     pub(super) fn kill(&mut self) {
         self.dead = true;
-        self.queue.clear();
+        self.drop_queue();
         self.left = Vec::new();
         self.left_at = 0;
+        self.between = VecDeque::new();
+        self.between_bytes = 0;
         self.out = Vec::new();
     }
 
@@ -691,6 +916,13 @@ pub(super) fn put_reply(
     }
     let len = (out.len() - start - 4) as u32;
     out[start..start + 4].copy_from_slice(&len.to_be_bytes());
+}
+
+/// The error of a reply frame.
+pub(super) fn error_of(mut reply: &[u8]) -> Option<ErrorCode> {
+    let _length: i32 = jute::read(&mut reply).ok()?;
+    let header: ReplyHeader = jute::read(&mut reply).ok()?;
+    (header.err != ErrorCode::OK).then_some(header.err)
 }
 
 /// A reply of nothing but its header.

@@ -4,16 +4,20 @@
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
-use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use tokio::sync::Semaphore;
 
 use super::audit;
-use super::client::{Client, Sink};
+use super::client::{Client, Overrun, Sink};
+use super::events::{Gathered, Untaken};
 use super::kept::Kept;
 use super::outbox::Outbox;
 use crate::admin::metrics::Metrics;
-use crate::auth::{Asker, Id, Providers, perm};
+use crate::auth::{self, Asker, Id, Providers, perm};
+use crate::hashing::RandomState;
 use crate::ids::ConnId;
 use crate::locks::{Mutex, MutexGuard};
 use crate::ops::{Change, Observer, Rules, WatchTable, watches::put_event};
@@ -28,7 +32,18 @@ pub struct Connections {
     untaken: Arc<Kept>,
     /// Requests of which the end does not come.
     unread: Arc<Kept>,
+    /// Has [`HEAVY_READERS_MAX`] permits.
+    pub(super) heavy_readers: Arc<Semaphore>,
+    /// What counts for [`OVERRUNS_BYTES_MAX`].
+    overruns: Mutex<Overrun>,
+    /// The last count was beyond that limit.
+    is_overrun: AtomicBool,
 }
+
+/// So many connections at a time may have much to read behind their writes.
+const HEAVY_READERS_MAX: usize = 32;
+/// Limits the unforeseen work for all reads that wait at the same time. No transaction is applied while it is done.
+const OVERRUNS_BYTES_MAX: usize = 128 << 20;
 
 impl Connections {
     pub(in crate::pipeline) fn new(memory_share_bytes: usize) -> Connections {
@@ -37,6 +52,9 @@ impl Connections {
             watchers: Mutex::new(Watchers::new(memory_share_bytes)),
             untaken: kept(),
             unread: kept(),
+            heavy_readers: Arc::new(Semaphore::new(HEAVY_READERS_MAX)),
+            overruns: Mutex::default(),
+            is_overrun: AtomicBool::new(false),
         }
     }
 
@@ -103,6 +121,10 @@ impl Connections {
         self.watchers.lock().watches.total()
     }
 
+    pub fn watched_path_count(&self) -> usize {
+        self.watchers.lock().watches.path_count()
+    }
+
     /// Paths that a client watches.
     pub fn watch_count_of(&self, client: ConnId) -> usize {
         self.watchers.lock().watches.count_of(client)
@@ -137,15 +159,27 @@ impl Connections {
         Locked(&self.watchers)
     }
 
+    /// Counts unforeseen work for a read that came at `came`. False if its connection has to be closed.
+    #[cold]
+    pub(super) fn may_overrun(&self, more: usize, came: Instant) -> bool {
+        let may = self.overruns.lock().add(more, came) <= OVERRUNS_BYTES_MAX;
+        self.is_overrun.store(!may, Ordering::Relaxed);
+        may
+    }
+
+    pub(super) fn is_overrun(&self) -> bool {
+        self.is_overrun.load(Ordering::Relaxed)
+    }
+
     /// To be called before there are more answers.
     pub(super) fn make_room_for_answers(&self) {
         self.make_room(&self.untaken, "it does not take its answers");
     }
 
-    /// To be called when so many bytes from a client are kept unhandled.
-    pub fn keeps_unread(&self, client: &Client, bytes: usize) {
-        if client.keeps_unread(bytes) {
-            self.make_room(&self.unread, "the end of its request does not come");
+    /// To be called when bytes of a client are kept for later. The whole buffer counts, not only its content.
+    pub fn keeps_unread(&self, client: &Client, unread: &Vec<u8>) {
+        if client.keeps_unread(unread.capacity()) {
+            self.make_room(&self.unread, "its request is incomplete or has to wait");
         }
     }
 
@@ -205,28 +239,88 @@ impl Watchers {
 /// Sends notifications while transactions are applied.
 pub(super) struct Firing<'a> {
     pub watchers: &'a mut Watchers,
-    pub rules: &'a Rules,
     pub metrics: &'a Metrics,
     /// Clients with new output, for the flush after the batch.
     pub to_flush: &'a mut Vec<Arc<Client>>,
     pub sent: u64,
+    /// Memory of the events and of the answers to reads that were added to outputs.
+    pub output_bytes: usize,
     /// For the audit log, when no lock is held any more.
     pub audit: Vec<audit::Record>,
-    /// Connections with many identities.
-    askers: HashMap<ConnId, Asker<Arc<[Id]>>, RandomState>,
-    /// Watches, and entries of the access lists that say who may hear of events.
-    looked_at: usize,
-    first: Vec<ConnId>,
-    second: Vec<ConnId>,
+    readers: Readers<'a>,
+    here: Vec<ConnId>,
+    above: Vec<ConnId>,
+    children: Vec<ConnId>,
     /// Events that are not handed out yet, and how many there are.
     frames: Vec<u8>,
     events: u64,
+    /// Events of this transaction, counted for each connection.
+    copies: usize,
+    /// Further events of this transaction, if these are many.
+    shared: Gathered,
+    /// What counts for [`SORTED_OUT_MAX`].
+    sorted_out: usize,
+}
+
+/// Checks which connections may read a node, and so hear its events.
+struct Readers<'a> {
+    providers: &'a Providers,
+    /// Connections with many identities.
+    askers: HashMap<ConnId, Asker<Arc<[Id]>>, RandomState>,
+    /// Whether long access lists let everybody read, by their address. Keeping a list keeps its address taken.
+    long_lists: HashMap<usize, (AclList, bool), RandomState>,
+    /// Watches, and entries of the access lists.
+    looked_at: usize,
+}
+
+impl Readers<'_> {
+    /// The end of a session may ask this of the same parent for each of its ephemerals.
+    fn all_may_read(&mut self, acl: &AclList) -> bool {
+        let check = || self.providers.check(acl, perm::READ, &[]);
+        if acl.len() <= FEW_ENTRIES {
+            return check();
+        }
+        let known = self.long_lists.entry(acl.as_ptr().addr());
+        let (_, all_may) = known.or_insert_with(|| {
+            self.looked_at += acl.len();
+            (acl.clone(), check())
+        });
+        *all_may
+    }
+
+    fn may_read(&mut self, conn: ConnId, ids: &Arc<[Id]>, acl: &AclList) -> bool {
+        self.looked_at += auth::weight(acl);
+        if ids.len() <= FEW_IDS {
+            return self.providers.check(acl, perm::READ, ids);
+        }
+        let new = || self.providers.asker(ids.clone());
+        let asker = self.askers.entry(conn).or_insert_with(new);
+        if !Arc::ptr_eq(asker.ids(), ids) {
+            *asker = new();
+        }
+        self.providers.check_asker(acl, perm::READ, asker)
+    }
 }
 
 /// With so few it takes longer to remember somebody.
 const FEW_IDS: usize = 8;
+/// The same for an access list.
+const FEW_ENTRIES: usize = 8;
 /// When so many were looked at, others have their turn before the next transaction.
 const LOOKED_AT_MAX: usize = 1 << 18;
+/// The most copies of events that one transaction makes. Further events are kept once for all connections.
+const COPIES_MAX: usize = 1 << 14;
+
+/// An event counts once more for so many bytes of its path.
+const COPY_BYTES: usize = 256;
+/// And for so many entries of its access list, which is checked for each copy.
+const COPY_ENTRIES: usize = 32;
+/// Limits the groups of connections that hear the same events of one transaction: connections over all groups, times the
+/// entries of access lists. There are nearly always few groups. Beyond the limit, it is cheaper for a client to be
+/// disconnected and to read again what it watches.
+const SORTED_OUT_MAX: usize = 1 << 23;
+/// Groups up to this size do not count for [`SORTED_OUT_MAX`].
+const FEW_CONNS: usize = 16;
 
 impl<'a> Firing<'a> {
     pub fn new(
@@ -237,17 +331,25 @@ impl<'a> Firing<'a> {
     ) -> Self {
         Firing {
             watchers,
-            rules,
             metrics,
             to_flush,
             sent: 0,
+            output_bytes: 0,
             audit: Vec::new(),
-            askers: HashMap::default(),
-            looked_at: 0,
-            first: Vec::new(),
-            second: Vec::new(),
+            readers: Readers {
+                providers: &rules.providers,
+                askers: HashMap::default(),
+                long_lists: HashMap::default(),
+                looked_at: 0,
+            },
+            here: Vec::new(),
+            above: Vec::new(),
+            children: Vec::new(),
             frames: Vec::new(),
             events: 0,
+            copies: 0,
+            shared: Gathered::default(),
+            sorted_out: 0,
         }
     }
 
@@ -255,10 +357,14 @@ impl<'a> Firing<'a> {
         if to.is_empty() {
             return;
         }
-        self.looked_at += to.len();
-        let rules = self.rules;
-        let providers = &rules.providers;
-        if providers.check(acl, perm::READ, &[]) {
+        self.readers.looked_at += to.len();
+        self.copies += to.len() * (1 + path.len() / COPY_BYTES + acl.len() / COPY_ENTRIES);
+        let is_for_all = self.readers.all_may_read(acl);
+        if self.copies > COPIES_MAX {
+            let acl = (!is_for_all).then_some(acl);
+            return self.share(to, acl, |out| put_event(out, zxid, kind, path));
+        }
+        if is_for_all {
             // One transaction may have thousands of events for the same connections. They get all of them at once.
             if self.watchers.told != to {
                 self.hand_out();
@@ -275,23 +381,12 @@ impl<'a> Firing<'a> {
                 continue;
             };
             let mut state = client.state();
-            let mut may_read = || {
-                self.looked_at += acl.len();
-                if state.ids.len() <= FEW_IDS {
-                    return providers.check(acl, perm::READ, &state.ids);
-                }
-                let new = || providers.asker(state.ids.clone());
-                let asker = self.askers.entry(*conn).or_insert_with(new);
-                if !Arc::ptr_eq(asker.ids(), &state.ids) {
-                    *asker = new();
-                }
-                providers.check_asker(acl, perm::READ, asker)
-            };
-            if !state.is_open() || !may_read() {
+            if !state.is_open() || !self.readers.may_read(*conn, &state.ids, acl) {
                 continue;
             }
             state.out().extend_from_slice(&self.frames);
             self.sent += 1;
+            self.output_bytes += self.frames.len();
             if !std::mem::replace(&mut state.is_to_flush, true) {
                 self.to_flush.push(client.clone());
             }
@@ -299,8 +394,88 @@ impl<'a> Firing<'a> {
         self.frames.clear();
     }
 
+    /// Keeps an event once for all connections of `to` that `acl` lets read the node.
+    #[cold]
+    fn share(&mut self, to: &[ConnId], acl: Option<&AclList>, put: impl FnOnce(&mut Vec<u8>)) {
+        self.hand_out();
+        let audience = match self.shared.find(to, acl) {
+            Some(known) => known,
+            None => {
+                if to.len() > FEW_CONNS {
+                    // The first group has no limit.
+                    if self.sorted_out > SORTED_OUT_MAX {
+                        return self.disconnect(to);
+                    }
+                    self.sorted_out += to.len() * (1 + acl.map_or(0, |acl| auth::weight(acl)));
+                }
+                let (clients, readers) = (&self.watchers.clients, &mut self.readers);
+                let mut may_read = |conn: &ConnId| match (acl, clients.get(conn)) {
+                    (Some(acl), Some(client)) => readers.may_read(*conn, &client.state().ids, acl),
+                    (None, Some(_)) => true,
+                    (_, None) => false,
+                };
+                let hearing = to.iter().copied().filter(|conn| may_read(conn));
+                let hearing = hearing.collect();
+                self.shared.add(to, acl, hearing)
+            }
+        };
+        self.shared.push(audience, put);
+    }
+
+    fn disconnect(&mut self, conns: &[ConnId]) {
+        for conn in conns {
+            let client = self.watchers.clients.get(conn);
+            if let Some(client) = client.filter(|client| client.state().is_open()) {
+                tracing::warn!(
+                    remote = %client.remote,
+                    "closing a connection: one transaction has too many events for those who watch"
+                );
+                client.give_up();
+            }
+            // Without this, the next event would find the connection again.
+            self.watchers.watches.remove_some(*conn);
+        }
+    }
+
     /// To be called after each transaction, before anything else is sent to these connections.
-    pub fn hand_out(&mut self) {
+    pub fn end_txn(&mut self) {
+        self.hand_out();
+        self.copies = 0;
+        if !self.shared.is_empty() {
+            self.hand_out_shared();
+        }
+    }
+
+    #[cold]
+    fn hand_out_shared(&mut self) {
+        self.sorted_out = 0;
+        let shared = std::mem::take(&mut self.shared);
+        let heard = shared.heard();
+        let clients = &self.watchers.clients;
+        let Some(any) = heard.iter().find_map(|(conn, _)| clients.get(conn)) else {
+            return;
+        };
+        let events = shared.shared(|bytes| any.share(bytes));
+        for (conn, heard) in heard {
+            let Some(client) = clients.get(&conn) else {
+                continue;
+            };
+            let mut state = client.state();
+            if !state.is_open() {
+                continue;
+            }
+            self.sent += heard.events;
+            state.put_events(Untaken {
+                events: events.clone(),
+                heard,
+            });
+            if !std::mem::replace(&mut state.is_to_flush, true) {
+                self.to_flush.push(client.clone());
+            }
+        }
+    }
+
+    fn hand_out(&mut self) {
         if self.events == 0 {
             return;
         }
@@ -314,6 +489,7 @@ impl<'a> Firing<'a> {
             }
             state.out().extend_from_slice(&self.frames);
             self.sent += self.events;
+            self.output_bytes += self.frames.len();
             if !std::mem::replace(&mut state.is_to_flush, true) {
                 self.to_flush.push(client.clone());
             }
@@ -324,7 +500,7 @@ impl<'a> Firing<'a> {
     }
 
     pub fn took_long(&self) -> bool {
-        self.looked_at > LOOKED_AT_MAX
+        self.readers.looked_at > LOOKED_AT_MAX
     }
 
     /// How many watches a change fires, if any.
@@ -341,15 +517,27 @@ impl<'a> Firing<'a> {
     }
 
     fn trigger(&mut self, zxid: i64, kind: EventType, path: &str, acl: &AclList, table: Table) {
-        let mut to = std::mem::take(&mut self.first);
-        self.watchers.watches.trigger(path, table, &mut to);
-        self.count(kind, to.len());
-        self.send(zxid, kind, path, acl, &to);
-        self.first = to;
+        let mut here = std::mem::take(&mut self.here);
+        let mut above = std::mem::take(&mut self.above);
+        let watches = &mut self.watchers.watches;
+        watches.trigger(path, table, &mut here, &mut above);
+        self.count(kind, here.len() + above.len());
+        self.send(zxid, kind, path, acl, &here);
+        self.send(zxid, kind, path, acl, &above);
+        self.here = here;
+        self.above = above;
     }
 }
 
 impl Observer for Firing<'_> {
+    fn ttl_node_created(&mut self) {
+        self.metrics.ttl_node_created_count.increment();
+    }
+
+    fn ttl_node_deleted(&mut self) {
+        self.metrics.ttl_node_deleted_count.increment();
+    }
+
     fn is_watching(&self) -> bool {
         self.watchers.watches.total() > 0
     }
@@ -378,12 +566,17 @@ impl Observer for Firing<'_> {
                 parent_acl,
             } => {
                 self.trigger(zxid, EventType::NODE_DELETED, path, acl, Table::Data);
-                let mut to = std::mem::take(&mut self.second);
-                self.watchers.watches.trigger(path, Table::Child, &mut to);
+                let mut to = std::mem::take(&mut self.children);
+                let watches = &mut self.watchers.watches;
+                watches.trigger(path, Table::Child, &mut to, &mut Vec::new());
                 self.count(EventType::NODE_DELETED, to.len());
-                to.retain(|conn| self.first.binary_search(conn).is_err());
+                let has_heard = |conn: &ConnId| {
+                    let told = [&self.here, &self.above];
+                    told.iter().any(|conns| conns.binary_search(conn).is_ok())
+                };
+                to.retain(|conn| !has_heard(conn));
                 self.send(zxid, EventType::NODE_DELETED, path, acl, &to);
-                self.second = to;
+                self.children = to;
                 self.trigger(
                     zxid,
                     EventType::NODE_CHILDREN_CHANGED,
@@ -396,5 +589,29 @@ impl Observer for Firing<'_> {
                 self.trigger(zxid, EventType::NODE_DATA_CHANGED, path, acl, Table::Data);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::auth::AclEntry;
+    use crate::pipeline::tests::Rig;
+
+    #[test]
+    fn a_long_access_list_is_not_checked_for_each_event_of_a_transaction() {
+        let rig = Rig::new();
+        let (pipeline, to) = (&rig.pipeline, [rig.connected().client.id]);
+        let list = |perms| AclList::from(vec![AclEntry::world(perms); 1000]);
+        let lists = [list(perm::WRITE), list(perm::READ)];
+        let (mut watchers, mut to_flush) = (pipeline.connections.watchers(), Vec::new());
+        let metrics = &pipeline.stats.metrics;
+        let mut firing = Firing::new(&mut watchers, &pipeline.rules, metrics, &mut to_flush);
+        for acl in lists.iter().cycle().take(10_000) {
+            firing.send(1, EventType::NODE_CHILDREN_CHANGED, "/a", acl, &to);
+        }
+        firing.end_txn();
+        assert_eq!(firing.sent, 5000);
+        assert!(firing.readers.looked_at < 500_000);
     }
 }

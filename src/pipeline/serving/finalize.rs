@@ -11,7 +11,7 @@ use super::outbox::deliver;
 use crate::ids::{SessionId, Zxid};
 use crate::ops::{self, Applied, Read, WatchTable, Write};
 use crate::pipeline::Pipeline;
-use crate::pipeline::journal::{Final, Group, Queued};
+use crate::pipeline::journal::{Final, Group, Queued, Role};
 use crate::proto::client::{ErrorResponse, MultiHeader};
 use crate::proto::txn::TxnHeader;
 use crate::proto::{ErrorCode, OpCode};
@@ -21,12 +21,25 @@ use crate::tree::Tree;
 /// about thousands of nodes.
 const APPLY_MAX: usize = 256;
 const APPLY_BYTES_MAX: usize = 1 << 20;
+/// When a group has made this much output, it is sent before the next transaction is applied. Only then does output count
+/// as not taken.
+const OUTPUT_BYTES_MAX: usize = 32 << 20;
 
 /// How many of these are applied next.
 fn piece(txns: &[Queued]) -> usize {
     let end = txns.first().map_or(0, |txn| txn.start + APPLY_BYTES_MAX);
     let few = txns.iter().take(APPLY_MAX);
     few.take_while(|txn| txn.start < end).count()
+}
+
+/// Answers that the statistics do not have yet. Writes that came together from one connection have the same latency, and
+/// are counted together: each count takes a dozen atomic operations.
+struct Uncounted {
+    client: Arc<Client>,
+    came: Option<Instant>,
+    txns: u64,
+    answers: u64,
+    last_zxid: i64,
 }
 
 impl Final for Pipeline {
@@ -39,6 +52,7 @@ impl Final for Pipeline {
         // One look at the clocks for all of them.
         let (now, now_ms) = (Instant::now(), self.now_ms());
         let mut rest = &mut group.txns[..];
+        let mut room = OUTPUT_BYTES_MAX;
         while !rest.is_empty() {
             let next = piece(rest);
             let chunk = &mut rest[..next];
@@ -49,7 +63,8 @@ impl Final for Pipeline {
             let mut firing = Firing::new(&mut watchers, &self.rules, metrics, &mut to_flush);
             let bytes_of = |txn: &Queued| &group.bytes[txn.start..txn.end];
             let mut fetched = 0;
-            while done < chunk.len() && !firing.took_long() {
+            let mut uncounted: Option<Uncounted> = None;
+            while done < chunk.len() && !firing.took_long() && firing.output_bytes < room {
                 let at = done;
                 done += 1;
                 if at == fetched && tree.is_large() {
@@ -65,7 +80,10 @@ impl Final for Pipeline {
                     Ok(done) => done,
                     Err(e) => panic!("a transaction of our own cannot be read: {e}"),
                 };
-                firing.hand_out();
+                firing.end_txn();
+                if self.settings.audit {
+                    self.audit_request(&header, (bytes, &applied), &mut firing);
+                }
                 if header.op == OpCode::CREATE_SESSION {
                     // Its client may be gone already. Then it expires like any other session.
                     let id = SessionId(header.client_id);
@@ -84,12 +102,27 @@ impl Final for Pipeline {
                 }
                 // Before the answer: a client that has it finds the room that it made.
                 txn.held = None;
-                if let Some(client) = &txn.origin {
-                    let done = (&header, bytes, &applied);
-                    self.complete(client, done, &tree, &mut firing, (now, now_ms));
+                if let Some(client) = &txn.origin
+                    && let Some((answers, came)) =
+                        self.complete(client, (&header, bytes, &applied), &tree, &mut firing)
+                {
+                    let other = uncounted.take_if(|u| u.came != came || u.client.id != client.id);
+                    self.count_answers(other, now, now_ms);
+                    let same = uncounted.get_or_insert_with(|| Uncounted {
+                        client: client.clone(),
+                        came,
+                        txns: 0,
+                        answers: 0,
+                        last_zxid: 0,
+                    });
+                    same.txns += 1;
+                    same.answers += answers;
+                    same.last_zxid = header.zxid;
                 }
             }
+            self.count_answers(uncounted, now, now_ms);
             let sent = firing.sent;
+            room = room.saturating_sub(firing.output_bytes);
             let audit = std::mem::take(&mut firing.audit);
             let last = tree.last_zxid();
             drop(watchers);
@@ -98,9 +131,14 @@ impl Final for Pipeline {
             audit.iter().for_each(audit::write);
             self.stats.sent(sent);
             self.journal.applied(last);
+            if room == 0 {
+                to_flush.drain(..).for_each(|client| client.flush());
+                room = OUTPUT_BYTES_MAX;
+            }
+            self.connections.make_room_for_answers();
         }
         if group.is_prepared {
-            self.journal.completed(group.txns.len());
+            self.journal.completed(group);
         }
         deliver(to_flush);
         let took = now.elapsed();
@@ -110,6 +148,21 @@ impl Final for Pipeline {
 }
 
 impl Pipeline {
+    #[cold]
+    fn audit_request(
+        &self,
+        header: &TxnHeader,
+        done: (&[u8], &Applied<'_>),
+        firing: &mut Firing<'_>,
+    ) {
+        let number = match self.role() {
+            Role::Learning => header.cxid.into(),
+            _ => header.zxid,
+        };
+        let key = (SessionId(header.client_id), number);
+        self.unrecorded.applied(key, done, &mut firing.audit);
+    }
+
     fn session_closed(&self, firing: &mut Firing<'_>, id: SessionId, origin: Option<&Arc<Client>>) {
         let Some(session) = self.sessions.remove(id) else {
             return;
@@ -124,18 +177,18 @@ impl Pipeline {
         }
     }
 
-    /// Answers the request that a transaction came from, and the reads that waited behind it.
+    /// Answers the request that a transaction came from, and the reads that waited behind it. Returns the number of
+    /// answers, and when the oldest request came. `None` if the connection is closed.
     fn complete(
         &self,
         client: &Arc<Client>,
         (header, txn, applied): (&TxnHeader, &[u8], &Applied<'_>),
         tree: &Tree,
         firing: &mut Firing<'_>,
-        (now, now_ms): (Instant, i64),
-    ) {
+    ) -> Option<(u64, Option<Instant>)> {
         let mut state = client.state();
         if !state.is_open() {
-            return;
+            return None;
         }
         if !std::mem::replace(&mut state.is_to_flush, true) {
             firing.to_flush.push(client.clone());
@@ -160,14 +213,11 @@ impl Pipeline {
                 held,
                 refused_as,
                 asked,
+                bytes,
             }) => {
+                state.write_done(bytes);
                 drop(held);
                 let body = asked.as_deref();
-                if let Some(body) = body.filter(|_| self.settings.audit && audit::covers(op)) {
-                    let asker = (header.client_id, &*state.ids);
-                    let (asked, done) = ((op.code(), body), (txn, applied));
-                    audit::completed(client, asker, asked, done, &mut firing.audit);
-                }
                 let answer =
                     body.and_then(|body| ops::keeper::answer(op.code(), body, txn, applied));
                 let applied = answer.as_ref().unwrap_or(applied);
@@ -184,19 +234,37 @@ impl Pipeline {
                     state.finish();
                 }
             }
+            Some(Waiting::EarlierWrites { .. }) => state.wake(),
             _ => panic!("a transaction without its request at the head of the connection's queue"),
         }
         let watches = &mut firing.watchers.watches;
+        let before = state.buffer_bytes();
         answered += self.answer_waiting(client, &mut state, tree, watches, &mut slowest);
-        drop(state);
-        let took = slowest.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
-        let latency_ms = took.as_millis() as i64;
-        self.stats.stages.write.record(took.as_micros() as i64);
-        self.stats.answered(answered, latency_ms);
-        self.stats.metrics.updatelatency.record(latency_ms);
-        client
-            .stats
-            .answered(answered, latency_ms, header.zxid, now_ms);
+        firing.output_bytes += state.buffer_bytes().saturating_sub(before);
+        Some((answered, slowest))
+    }
+
+    #[inline]
+    fn count_answers(&self, uncounted: Option<Uncounted>, now: Instant, now_ms: i64) {
+        let Some(Uncounted {
+            client,
+            came,
+            txns,
+            answers,
+            last_zxid,
+        }) = uncounted
+        else {
+            return;
+        };
+        let took = came.map_or(Duration::ZERO, |came| now.saturating_duration_since(came));
+        let (stats, took_ms) = (&self.stats, took.as_millis() as i64);
+        stats
+            .stages
+            .write
+            .record_many(took.as_micros() as i64, txns);
+        stats.answered(answers, took_ms);
+        stats.metrics.updatelatency.record_many(took_ms, txns);
+        client.stats.answered(answers, took_ms, last_zxid, now_ms);
     }
 
     /// Answers everything in the queue up to the next write.
@@ -218,12 +286,27 @@ impl Pipeline {
                     ids,
                     since,
                     held,
-                    bytes: _,
+                    bytes,
                 } => {
                     drop(held);
                     answered += 1;
                     slowest.get_or_insert(since);
-                    self.answer(client, state, tree, watches, xid, op, &body, &ids);
+                    let may_cost = |state: &mut State, work: usize| {
+                        work <= bytes
+                            || !state.overruns(work - bytes, since)
+                            || self.connections.may_overrun(work - bytes, since)
+                    };
+                    // Counting afterwards saves a look at the tree. But a multiRead may fail after much work.
+                    if op != Read::MultiRead && !self.connections.is_overrun() {
+                        let work = self.answer(client, state, tree, watches, xid, op, &body, &ids);
+                        may_cost(state, work);
+                    } else if may_cost(state, ops::answer_bytes(tree, op, &body, &ids)) {
+                        self.answer(client, state, tree, watches, xid, op, &body, &ids);
+                    } else {
+                        tracing::warn!(remote = %client.remote, "closing a connection: nodes grew too much while its reads waited");
+                        state.kill();
+                        state.wake();
+                    }
                 }
                 Waiting::Refused {
                     xid,
@@ -261,7 +344,7 @@ impl Pipeline {
                 }
                 Waiting::Ready(bytes) => state.out().extend_from_slice(&bytes),
                 Waiting::Close => state.finish(),
-                Waiting::Write { .. } | Waiting::Connect { .. } => {
+                Waiting::Write { .. } | Waiting::EarlierWrites { .. } | Waiting::Connect { .. } => {
                     unreachable!("they wait for a transaction")
                 }
             }

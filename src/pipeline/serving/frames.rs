@@ -10,11 +10,13 @@ use jute::frame::{FrameError, HEADER_LEN};
 use super::admission::{Place, Waited};
 use super::client::{Client, Phase, State};
 use super::entry::Entry;
+use super::handshake::Resumed;
+use super::line::InLine;
 use super::too_long::{READ_PAST_MAX, SEEN_BYTES};
-use crate::ids::ConnId;
 use crate::ops;
 use crate::pipeline::Pipeline;
 use crate::pipeline::journal::{BroughtBy, Prep, Preparing};
+use crate::proto::OpCode;
 use crate::session::Session;
 use crate::tree::Tree;
 
@@ -23,10 +25,12 @@ use crate::tree::Tree;
 pub struct Received {
     /// Bytes that are done with; the rest is the beginning of a frame.
     pub consumed: usize,
-    /// How long the frame that is not complete yet will be, if that is known.
+    /// The rest is read again when it has this many bytes.
     pub wanted: usize,
     /// A complete frame is left that has to wait until fewer requests are in process.
     pub stalled: bool,
+    /// A long write is left that has to wait for its turn: see [`Pipeline::join_line`].
+    pub needs_turn: bool,
     /// Complete frames may be left, for when others had their turn.
     pub took_long: bool,
 }
@@ -57,6 +61,32 @@ pub(in crate::pipeline) struct Batch<'a> {
     pub waited: Option<&'a mut Waited>,
     /// The current request waited for too long.
     pub too_late: bool,
+    /// The operation of the last requests, and how many of them the metrics do not have yet.
+    pub uncounted: (OpCode, u64),
+}
+
+impl<'a> Batch<'a> {
+    pub fn new(
+        tree: RwLockReadGuard<'a, Tree>,
+        now: Instant,
+        waited: Option<&'a mut Waited>,
+    ) -> Batch<'a> {
+        Batch {
+            tree,
+            preparing: None,
+            now,
+            wall_ms: None,
+            answered: 0,
+            submitted: 0,
+            forwarded: false,
+            syncs_here: false,
+            place: None,
+            takes_long: false,
+            waited,
+            too_late: false,
+            uncounted: (OpCode::ERROR, 0),
+        }
+    }
 }
 
 impl Pipeline {
@@ -79,35 +109,29 @@ impl Pipeline {
         waited: Option<&mut Waited>,
     ) -> Received {
         self.connections.make_room_for_answers();
-        let mut kicked = None;
+        let mut resumed = None;
         let received = {
-            let mut batch = Batch {
-                tree: self.tree.read(),
-                preparing: None,
-                now: Instant::now(),
-                wall_ms: None,
-                answered: 0,
-                submitted: 0,
-                forwarded: false,
-                syncs_here: false,
-                place: None,
-                takes_long: false,
-                waited,
-                too_late: false,
-            };
+            let mut batch = Batch::new(self.tree.read(), Instant::now(), waited);
             let mut state = client.state();
-            let received = self.take_frames(client, &mut state, &mut batch, input, &mut kicked);
+            let received = self.take_frames(client, &mut state, &mut batch, input, &mut resumed);
             drop(state);
             self.finish_batch(client, batch);
             received
         };
-        if let Some(old) = kicked.and_then(|id| self.connections.get(id)) {
-            old.kill();
+        if let Some(resumed) = resumed {
+            self.take_over(client, resumed);
         }
         received
     }
 
-    fn finish_batch(&self, client: &Client, batch: Batch<'_>) {
+    pub(super) fn count_requests(&self, batch: &mut Batch<'_>) {
+        let (op, count) = &mut batch.uncounted;
+        self.stats
+            .metrics
+            .count_requests(*op, std::mem::take(count));
+    }
+
+    pub(super) fn finish_batch(&self, client: &Client, batch: Batch<'_>) {
         let Batch {
             tree,
             preparing,
@@ -155,13 +179,13 @@ impl Pipeline {
         state: &mut State,
         batch: &mut Batch<'a>,
         input: &[u8],
-        kicked: &mut Option<ConnId>,
+        resumed: &mut Option<Resumed>,
     ) -> Received {
         let mut rest = input;
         let (mut frames, mut fetched) = (0, 0);
         let mut is_heard = false;
         let (mut stalled, mut took_long) = (false, false);
-        let mut wanted = None;
+        let (has_line, mut needs_turn) = (self.has_line(), false);
         let is_counting = self.hot_paths.is_counting();
         while state.takes_requests() && !state.has_enough() && state.phase != Phase::Connecting {
             let looks = batch.takes_long || frames % LOOK_EVERY == LOOK_EVERY - 1;
@@ -195,7 +219,6 @@ impl Pipeline {
                     let beginning = &rest[HEADER_LEN..];
                     let seen = length.min(SEEN_BYTES);
                     if beginning.len() < seen {
-                        wanted = Some(HEADER_LEN + seen);
                         break;
                     }
                     self.begin_too_long(client, state, beginning, length);
@@ -209,6 +232,10 @@ impl Pipeline {
                     break;
                 }
             };
+            if has_line && self.has_to_wait(state, frame) {
+                needs_turn = true;
+                break;
+            }
             if let Some(throttle) = &self.throttle {
                 let end = input.len() - after.len();
                 match self.entry(throttle, state, batch, frame, end) {
@@ -226,10 +253,12 @@ impl Pipeline {
             if frames == fetched && batch.tree.is_large() {
                 fetched += batch.tree.fetch(paths_of(rest, bytes_max));
             }
-            rest = after;
+            state.in_line = InLine::No;
+            state.has_long_read = false;
+            let with_frame = std::mem::replace(&mut rest, after);
             frames += 1;
             if state.phase == Phase::New {
-                self.handshake(client, state, batch, frame, kicked);
+                self.handshake(client, state, batch, frame, resumed);
                 continue;
             }
             if !is_heard {
@@ -248,8 +277,13 @@ impl Pipeline {
                 self.hot_paths.note(frame);
             }
             self.request(client, state, batch, frame);
+            if state.has_long_read {
+                rest = with_frame;
+                frames -= 1;
+            }
         }
         if frames > 0 {
+            self.count_requests(batch);
             self.stats
                 .metrics
                 .bytes_received_count
@@ -265,16 +299,30 @@ impl Pipeline {
             rest = &[];
         }
         let consumed = input.len() - rest.len();
-        let wanted = wanted.unwrap_or_else(|| match rest.first_chunk::<HEADER_LEN>() {
-            Some(len) => (u32::from_be_bytes(*len) as usize).saturating_add(HEADER_LEN),
-            None => HEADER_LEN,
-        });
         Received {
             consumed,
-            wanted,
+            wanted: self.wanted(state, rest),
             stalled,
+            needs_turn,
             took_long,
         }
+    }
+
+    /// How many bytes `rest` needs before it is worth reading again.
+    fn wanted(&self, state: &State, rest: &[u8]) -> usize {
+        if state.too_long.is_some() {
+            // The rest is the middle of a frame, so its first bytes are no length.
+            return 0;
+        }
+        let Some(length) = rest.first_chunk::<HEADER_LEN>() else {
+            return HEADER_LEN;
+        };
+        let length = u32::from_be_bytes(*length) as usize;
+        HEADER_LEN
+            + match length > self.settings.frame_bytes_max {
+                true => length.min(SEEN_BYTES),
+                false => length,
+            }
     }
 
     /// Something came of a client whose requests cannot be handled now. Its session must not pay for that.

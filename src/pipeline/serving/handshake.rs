@@ -5,18 +5,25 @@
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use super::admission::held;
 use super::client::{Client, Phase, State, Waiting};
 use super::frames::Batch;
 use crate::ids::{ConnId, SessionId};
+use crate::mistake::{Mistake, makes};
 use crate::ops::{Write, put};
 use crate::pipeline::journal::{Request, Role};
-use crate::pipeline::slip::{Slip, makes};
 use crate::pipeline::{Pipeline, wall_ms};
-use crate::proto::client::{ConnectRequest, ConnectResponse};
+use crate::proto::client::{ConnectRequest, ConnectResponse, MultiHeader};
 use crate::proto::{OpCode, Trailing};
 use crate::session::{Owner, Session, password};
+
+/// A session has a new connection, which is not served before [`Pipeline::take_over`].
+pub(in crate::pipeline) struct Resumed {
+    /// The connection that it had until now.
+    before: Option<ConnId>,
+}
 
 impl Pipeline {
     pub(super) fn handshake<'a>(
@@ -25,7 +32,7 @@ impl Pipeline {
         state: &mut State,
         batch: &mut Batch<'a>,
         frame: &[u8],
-        kicked: &mut Option<ConnId>,
+        resumed: &mut Option<Resumed>,
     ) {
         let Ok(request) = jute::from_slice::<ConnectRequest<'_>>(frame) else {
             tracing::warn!(remote = %client.remote, "closing a connection: its first frame is no handshake");
@@ -49,7 +56,7 @@ impl Pipeline {
             return state.finish();
         }
         let is_behind = request.last_zxid_seen > batch.tree.last_zxid().0;
-        if is_behind && !makes(Slip::WelcomeFromTheFuture) {
+        if is_behind && !makes(Mistake::WelcomeFromTheFuture) {
             tracing::info!(
                 remote = %client.remote,
                 "refusing a client that has seen zxid 0x{:x}: this server is at {}",
@@ -85,7 +92,7 @@ impl Pipeline {
                 batch.forwarded = true;
                 self.resume_session_at_leader(client, state, id, timeout_ms, legacy);
             } else {
-                self.resume_session(client, state, id, timeout_ms, legacy, kicked);
+                self.resume_session(client, state, id, timeout_ms, legacy, resumed);
             }
         } else {
             tracing::warn!(remote = %client.remote, "wrong password for session {id}");
@@ -135,23 +142,23 @@ impl Pipeline {
         id: SessionId,
         timeout_ms: i32,
         legacy: bool,
-        kicked: &mut Option<ConnId>,
+        resumed: &mut Option<Resumed>,
     ) {
         match self.sessions.get(id).filter(|s| !s.is_closing()) {
             Some(session) => {
                 session.set_owner(Owner::Here);
-                *kicked = self.session_resumed(client, state, &session, timeout_ms, legacy);
+                *resumed = Some(self.session_resumed(client, state, &session, timeout_ms, legacy));
             }
             None if self.role() == Role::ReadOnly && !self.settings.local_sessions => {
                 // Without a leader nobody can say whether it is still valid.
                 let session = self.sessions.track(id, timeout_ms, self.now_ms());
-                *kicked = self.session_resumed(client, state, &session, timeout_ms, legacy);
+                *resumed = Some(self.session_resumed(client, state, &session, timeout_ms, legacy));
             }
             None => self.refuse_session(state, legacy),
         }
     }
 
-    /// A session that is alive goes on over this connection. Returns the one that it went over before.
+    /// A session that is alive goes on over this connection.
     pub(super) fn session_resumed(
         &self,
         client: &Client,
@@ -159,14 +166,70 @@ impl Pipeline {
         session: &Arc<Session>,
         timeout_ms: i32,
         legacy: bool,
-    ) -> Option<ConnId> {
+    ) -> Resumed {
         self.sessions.touch_with(session, timeout_ms, self.now_ms());
         let before = session.attach(client.id);
         state.session = Some(session.clone());
-        state.phase = Phase::Established;
+        state.phase = Phase::Connecting;
         self.welcome(client, state, session.id, timeout_ms, legacy);
         self.stats.metrics.connection_revalidate_count.add(1);
-        before
+        Resumed { before }
+    }
+
+    /// Ends the session's old connection, and serves the new one. To be called without a lock.
+    pub(super) fn take_over(&self, client: &Arc<Client>, resumed: Resumed) {
+        if let Some(old) = resumed.before.and_then(|id| self.connections.get(id)) {
+            old.give_up();
+        }
+        let mut batch = Batch::new(self.tree.read(), Instant::now(), None);
+        let mut state = client.state();
+        state.phase = Phase::Established;
+        if state.is_open()
+            && let Some(session) = &state.session
+            && session.take_left_writes()
+            && let Some(number) = self.submit_nothing(client, session.id, &mut batch)
+        {
+            // A client that comes back reads to find out whether its last write took effect.
+            state.queue.push_back(Waiting::EarlierWrites { number });
+        }
+        drop(state);
+        self.finish_batch(client, batch);
+    }
+
+    /// Submits an empty multi, which is applied after all writes that came through this server. Returns its number, or
+    /// `None` if there is nothing to wait for.
+    #[cold]
+    fn submit_nothing<'a>(
+        &'a self,
+        client: &Arc<Client>,
+        session: SessionId,
+        batch: &mut Batch<'a>,
+    ) -> Option<i32> {
+        let mut body = Vec::new();
+        put(&mut body, &MultiHeader::END);
+        if self.role() == Role::Learning {
+            batch.forwarded = true;
+            return Some(self.upstream.write(session, 0, OpCode::MULTI, &body, &[]));
+        }
+        let prep = self.prep(&mut batch.preparing)?;
+        if prep.last() <= batch.tree.last_zxid() {
+            return None;
+        }
+        let request = Request {
+            session,
+            session_error: None,
+            ephemeral_error: None,
+            cxid: 0,
+            op: Write::Multi,
+            body: &body,
+            ids: &[],
+            origin: Some(client.clone()),
+            is_remote: false,
+            held: None,
+        };
+        prep.submit(&batch.tree, &self.rules, wall_ms(), request);
+        batch.submitted += 1;
+        Some(0)
     }
 
     /// The transaction of a new session is applied: its client may go on.
@@ -183,6 +246,7 @@ impl Pipeline {
         session.set_owner(Owner::Here);
         state.session = Some(session);
         state.phase = Phase::Established;
+        self.stats.metrics.count_requests(OpCode::CREATE_SESSION, 1);
         self.welcome(client, state, id, timeout_ms, legacy);
     }
 

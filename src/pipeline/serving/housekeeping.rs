@@ -52,6 +52,20 @@ impl Pipeline {
         }
     }
 
+    /// Ends the sessions whose timeout `is_over` accepts, on a leader that begins to serve. Returns them.
+    pub fn end_sessions(&self, is_over: impl Fn(i32) -> bool) -> Vec<SessionId> {
+        let ending = |(id, timeout_ms)| is_over(timeout_ms).then_some(id);
+        let all: Vec<SessionId> = self.tree().sessions().filter_map(ending).collect();
+        for id in &all {
+            if let Some(session) = self.sessions.get(*id)
+                && session.begin_closing()
+            {
+                self.submit_own(*id, Write::CloseSession, &[]);
+            }
+        }
+        all
+    }
+
     /// Its client may have said something that nobody heard. It gets back the time that was lost, and a moment for what waits
     /// to be read by now.
     fn may_speak_until(&self, session: &Session, now_ms: i64) -> Option<i64> {

@@ -6,6 +6,7 @@ use super::client::{Client, State, header_frame};
 use super::sasl::{Proved, Step};
 use crate::auth::{AuthOutcome, Id};
 use crate::ids::SessionId;
+use crate::mistake::{Mistake, makes};
 use crate::ops;
 use crate::pipeline::{Pipeline, wall_ms};
 use crate::proto::client::{AuthPacket, GetSaslRequest, RequestHeader, SetSaslResponse};
@@ -128,7 +129,7 @@ fn add_ids(client: &Client, state: &mut State, proved: &[Id]) -> bool {
     }
     let bytes = |id: &Id| size_of::<Id>() + id.scheme.len() + id.id.len();
     let all = || state.ids.iter().chain(proved.iter().filter(|id| !has(id)));
-    if all().map(bytes).sum::<usize>() > IDS_BYTES_MAX {
+    if all().map(bytes).sum::<usize>() > IDS_BYTES_MAX && !makes(Mistake::ManyIdentities) {
         tracing::warn!(remote = %client.remote, "closing a connection: it has too many identities");
         return false;
     }

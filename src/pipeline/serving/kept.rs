@@ -2,6 +2,7 @@
 //! requests of which the end does not come. Each has a bound of its own, but there may be thousands.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::locks::Mutex;
@@ -35,6 +36,15 @@ impl Kept {
         }
     }
 
+    /// Notes memory that several connections keep together.
+    pub fn share(self: &Arc<Self>, bytes: usize) -> Share {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        Share {
+            kept: self.clone(),
+            bytes,
+        }
+    }
+
     fn is_too_much(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) > self.bytes_max
     }
@@ -45,5 +55,17 @@ impl Kept {
             true => self.conns.lock().pop_front(),
             false => None,
         }
+    }
+}
+
+/// Memory that several connections keep together, as long as one of them does.
+pub struct Share {
+    kept: Arc<Kept>,
+    bytes: usize,
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.kept.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

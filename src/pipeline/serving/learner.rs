@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::admission::{Held, Large, held, held_forwarded};
+use super::admission::{Held, Large, held};
 use super::client::{Client, Phase, State, Waiting};
 use super::connections::Watchers;
 use super::frames::Batch;
@@ -44,7 +44,7 @@ impl Pipeline {
     }
 
     fn resumed(&self, client: &Arc<Client>, id: SessionId, is_valid: bool) {
-        let mut kicked = None;
+        let mut resumed = None;
         {
             let mut state = client.state();
             let head = state.queue.pop_front();
@@ -53,14 +53,16 @@ impl Pipeline {
             {
                 if is_valid {
                     let session = self.sessions.track(id, timeout_ms, self.now_ms());
-                    kicked = self.session_resumed(client, &mut state, &session, timeout_ms, legacy);
+                    resumed = Some(
+                        self.session_resumed(client, &mut state, &session, timeout_ms, legacy),
+                    );
                 } else {
                     self.refuse_session(&mut state, legacy);
                 }
             }
         }
-        if let Some(old) = kicked.and_then(|id| self.connections.get(id)) {
-            old.kill();
+        if let Some(resumed) = resumed {
+            self.take_over(client, resumed);
         }
         client.flush();
         client.wake();
@@ -78,8 +80,7 @@ impl Pipeline {
         let Some(session) = &state.session else {
             return;
         };
-        let under_way = self.upstream.is_under_way(body.len());
-        let held = held_forwarded(batch.place.take(), large, under_way);
+        let held = held(batch.place.take(), large);
         self.upstream.sync(client, session.id, xid, body);
         batch.forwarded = true;
         wait_for_sync(state, batch, xid, body, held);
@@ -127,6 +128,7 @@ impl Pipeline {
     }
 
     fn answer_synced(&self, client: &Arc<Client>) {
+        self.connections.make_room_for_answers();
         let tree = self.tree.read();
         let mut state = client.state();
         if state.sync_done() {
@@ -139,6 +141,18 @@ impl Pipeline {
         client.wake();
     }
 
+    /// Writes of a connection that has ended are still on their way to the leader, and count until they are delivered.
+    pub(in crate::pipeline) fn count_abandoned(&self, client: &Client) {
+        let Some((number, bytes)) = client.state().abandoned.take() else {
+            return;
+        };
+        // The role does not change while the tree is held.
+        let _tree = self.tree.read();
+        if self.role() == Role::Learning {
+            self.upstream.weighs(number, bytes);
+        }
+    }
+
     /// The connection that waits for this transaction, if it is one of ours.
     pub(super) fn waits_here(
         &self,
@@ -148,6 +162,7 @@ impl Pipeline {
         if self.role() != Role::Learning {
             return None;
         }
+        self.upstream.delivered(header.cxid);
         let id = SessionId(header.client_id);
         if header.op == OpCode::CREATE_SESSION {
             return self.upstream.opened(id);
@@ -156,7 +171,8 @@ impl Pipeline {
         let client = watchers.clients.get(&conn)?;
         let is_its = matches!(
             client.state().queue.front(),
-            Some(Waiting::Write { number, .. }) if *number == header.cxid
+            Some(Waiting::Write { number, .. } | Waiting::EarlierWrites { number })
+                if *number == header.cxid
         );
         is_its.then(|| client.clone())
     }

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use super::client::{Client, Phase, State, Waiting};
 use super::frames::Batch;
 use crate::ids::SessionId;
+use crate::mistake::{Mistake, makes};
 use crate::ops::{self, Write};
 use crate::pipeline::journal::{Request, Role};
-use crate::pipeline::slip::{Slip, makes};
 use crate::pipeline::{Pipeline, wall_ms};
 use crate::proto::{ErrorCode, OpCode};
 use crate::session::{Owner, Session};
@@ -44,6 +44,7 @@ impl Pipeline {
         session.set_owner(Owner::Here);
         session.attach(client.id);
         state.session = Some(session);
+        self.stats.metrics.count_requests(OpCode::CREATE_SESSION, 1);
         self.welcome(client, state, id, timeout_ms, legacy);
         state.phase = Phase::Established;
     }
@@ -110,9 +111,9 @@ impl Pipeline {
         Ok(())
     }
 
-    /// On purpose: see [`Slip`].
+    /// On purpose: see [`Mistake`].
     pub(super) fn forgets_upgrade(&self, session: &Session, tree: &Tree) -> bool {
-        makes(Slip::StaleUpgrade)
+        makes(Mistake::StaleUpgrade)
             && self.settings.local_sessions
             && tree.session_timeout(session.id).is_none()
     }

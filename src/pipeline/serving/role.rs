@@ -3,10 +3,9 @@
 
 use crate::ids::{Epoch, SessionId, Zxid};
 use crate::membership::Membership;
-use crate::ops::Write;
+use crate::mistake::{Mistake, makes};
 use crate::ops::keeper::Reach;
 use crate::pipeline::journal::Role;
-use crate::pipeline::slip::{Slip, makes};
 use crate::pipeline::{Pipeline, wall_ms};
 use crate::tree::{Tree, path};
 
@@ -63,6 +62,7 @@ impl Pipeline {
             let mut tree = self.tree.write();
             self.journal.rest(&mut tree);
             self.upstream.forget();
+            self.unrecorded.forget();
         }
         for client in self.connections.all() {
             client.kill();
@@ -85,39 +85,20 @@ impl Pipeline {
         }
     }
 
-    /// Alone again, with a tree that was put in the place of the one before, of which clients have seen all up to `seen`. If
-    /// that is more than there is, a new epoch begins: nobody would be let in. And all sessions end: who went on would believe
-    /// in locks that are gone.
-    pub(in crate::pipeline) fn resume_alone(&self, seen: Zxid) {
-        let (at, sessions) = {
-            let mut tree = self.tree.write();
-            let at = tree.applied_zxid();
-            let begins = match seen > at {
-                true => Zxid::new(Epoch(seen.epoch().0 + 1), 0),
-                false => at,
-            };
-            tree.begin_epoch(begins);
-            self.track_all_sessions(&tree);
-            self.journal.serve_alone(begins, &mut tree);
-            (at, tree.sessions().map(|(id, _)| id).collect::<Vec<_>>())
-        };
-        if seen > at {
-            // For the next start.
-            self.submit_own(SessionId::NONE, Write::Unknown, &[]);
-            for id in sessions {
-                let session = self.sessions.get(id);
-                if session.is_some_and(|session| session.begin_closing()) {
-                    self.submit_own(id, Write::CloseSession, &[]);
-                }
-            }
-        }
+    /// Alone again, with the tree that is there now.
+    pub(in crate::pipeline) fn resume_alone(&self) {
+        let mut tree = self.tree.write();
+        let at = tree.applied_zxid();
+        tree.begin_epoch(at);
+        self.track_all_sessions(&tree);
+        self.journal.serve_alone(at, &mut tree);
     }
 
     /// It is unknown which clients are alive, so each session gets its whole timeout.
     fn track_all_sessions(&self, tree: &Tree) {
         let now_ms = self.now_ms();
         self.sessions.clear();
-        if makes(Slip::SessionsForgotten) {
+        if makes(Mistake::SessionsForgotten) {
             return;
         }
         for (id, timeout_ms) in tree.sessions() {

@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::admission::{Large, held, held_forwarded};
-use super::audit;
-use super::client::{Client, State, Waiting, header_frame, put_reply};
+use super::client::{Client, State, Waiting, error_of, header_frame, put_reply};
 use super::frames::Batch;
 use super::local::NoUpgrade;
 use crate::auth::Id;
 use crate::ids::{SessionId, Xid};
+use crate::mistake::{Mistake, makes};
 use crate::ops::{self, Read, ReadContext, Route, WatchTable, Write, Written};
 use crate::pipeline::journal::{Preparing, Request, Role};
-use crate::pipeline::slip::{Slip, makes};
 use crate::pipeline::{Pipeline, wall_ms};
 use crate::proto::client::RequestHeader;
 use crate::proto::{ErrorCode, OpCode};
@@ -72,6 +71,11 @@ impl Pipeline {
         if batch.too_late && matches!(route, Route::Read(_) | Route::Write(_)) {
             return self.refuse_late(state, batch, header.xid);
         }
+        if batch.uncounted.0 != header.op {
+            self.count_requests(batch);
+            batch.uncounted.0 = header.op;
+        }
+        batch.uncounted.1 += u64::from(route != Route::Refused);
         match route {
             // Java's leader looks for the owner with reads as with writes.
             Route::Read(_) if self.role() == Role::Leading && has_moved(state) => {
@@ -80,7 +84,7 @@ impl Pipeline {
             _ if self.role() == Role::ReadOnly && asks_for_a_leader(header.op) => {
                 self.refuse(state, batch, header.xid, ErrorCode::NOT_READ_ONLY);
             }
-            Route::Read(op @ Read::Sync) if makes(Slip::SyncIsARead) => {
+            Route::Read(op @ Read::Sync) if makes(Mistake::SyncIsARead) => {
                 self.answer_now(client, state, batch, (header.xid, op), body);
             }
             Route::Read(Read::Sync) if self.role() == Role::Learning => {
@@ -89,19 +93,29 @@ impl Pipeline {
             Route::Read(Read::Sync) if self.role() == Role::Leading => {
                 self.sync_here(client, state, batch, header.xid, body, large);
             }
-            Route::Read(op) if state.queue.is_empty() || makes(Slip::ReadOvertakesWrite) => {
+            Route::Read(op) if state.queue.is_empty() || makes(Mistake::ReadOvertakesWrite) => {
                 self.answer_now(client, state, batch, (header.xid, op), body);
             }
             Route::Read(op) => {
+                let bytes = ops::answer_bytes(&batch.tree, op, body, &state.ids);
+                let bytes = body.len() + bytes + state.growth_bytes(op);
+                if bytes >= ops::LONG_READ_BYTES
+                    || !state.finds_room(bytes, &self.connections.heavy_readers)
+                {
+                    // The thread that applies transactions has no time for it: that may be the one of a link.
+                    state.has_long_read = true;
+                    batch.uncounted.1 -= 1;
+                    return;
+                }
                 let ids = state.ids.clone();
                 state.wait_with(Waiting::Read {
                     xid: header.xid,
                     op,
-                    body: body.into(),
+                    body: smallvec::SmallVec::from_slice(body),
                     ids,
                     since: batch.now,
                     held: held(batch.place.take(), large),
-                    bytes: body.len() + ops::answer_bytes(&batch.tree, op, body),
+                    bytes,
                 });
             }
             Route::Write(op) => {
@@ -237,13 +251,22 @@ impl Pipeline {
             false => None,
         };
         if self.role() == Role::Learning {
-            let number = self.upstream.write(session.id, op.code(), body, &state.ids);
+            let number = self
+                .upstream
+                .write(session.id, xid, op.code(), body, &state.ids);
             batch.forwarded = true;
+            if self.settings.audit {
+                let key = (session.id, number.into());
+                self.unrecorded.add(key, client, &state.ids, op, body);
+            }
+            let forwarding = ops::Forwarding::of(op, body, &state.ids);
+            self.upstream.weighs(number, forwarding.weight);
+            let is_extended = forwarding.is_extended && self.rules.extensions.are_served();
             // The identities are sent along with each request.
             let ids = state.ids.iter().map(|id| id.scheme.len() + id.id.len());
             let bytes = body.len() + ids.sum::<usize>();
             let forwarded = self.upstream.is_under_way(bytes);
-            state.queue.push_back(Waiting::Write {
+            state.wait_with(Waiting::Write {
                 xid,
                 op,
                 number,
@@ -251,24 +274,28 @@ impl Pipeline {
                 held: held_forwarded(batch.place.take(), large, forwarded),
                 // Of a multi the client sees what the leader made of each part.
                 refused_as: refused_as.filter(|_| op != Write::Multi),
-                asked: self.kept(op, body, self.needs_request(op, body)),
+                asked: is_extended.then(|| body.into()),
+                bytes: body.len(),
             });
             return;
         }
         let time = *batch.wall_ms.get_or_insert_with(wall_ms);
+        let seemed_open = makes(Mistake::ClosingAskedEarly) && !session.is_closing();
         let Some(prep) = self.prep(&mut batch.preparing) else {
             // The role ended, and the connection is about to.
             return state.kill();
         };
         let session_error = match op {
             Write::CloseSession => None,
+            _ if seemed_open => None,
             _ => prep.refusal(session, Owner::Here),
         };
         let request = Request {
             session: session.id,
             session_error,
             ephemeral_error: refused_as.or(session_error),
-            cxid: xid,
+            // Learners would take a negative one for the number of a write that they sent.
+            cxid: xid & i32::MAX,
             op,
             body,
             ids: &state.ids,
@@ -279,14 +306,19 @@ impl Pipeline {
         match prep.submit(&batch.tree, &self.rules, time, request) {
             written @ (Written::Txn | Written::Extended) => {
                 batch.submitted += 1;
-                state.queue.push_back(Waiting::Write {
+                if self.settings.audit {
+                    let key = (session.id, prep.last().0);
+                    self.unrecorded.add(key, client, &state.ids, op, body);
+                }
+                state.wait_with(Waiting::Write {
                     xid,
                     op,
                     number: 0,
                     since: batch.now,
                     held: None,
                     refused_as: None,
-                    asked: self.kept(op, body, written == Written::Extended),
+                    asked: (written == Written::Extended).then(|| body.into()),
+                    bytes: body.len(),
                 });
             }
             Written::Undecodable => {
@@ -295,16 +327,7 @@ impl Pipeline {
         }
     }
 
-    /// A copy of the request, if the audit log or the answer needs it.
-    fn kept(&self, op: Write, body: &[u8], is_extended: bool) -> Option<Box<[u8]>> {
-        (is_extended || self.settings.audit && audit::covers(op)).then(|| body.into())
-    }
-
-    fn needs_request(&self, op: Write, body: &[u8]) -> bool {
-        self.rules.extensions.are_served() && ops::keeper::is_extended(op.code(), body)
-    }
-
-    /// Answers one read from the tree as it is.
+    /// Answers one read from the tree as it is. Returns its cost, as [`ops::answer_bytes`] counts it.
     #[expect(clippy::too_many_arguments)]
     pub(super) fn answer(
         &self,
@@ -316,7 +339,7 @@ impl Pipeline {
         op: Read,
         body: &[u8],
         ids: &[Id],
-    ) {
+    ) -> usize {
         let session = state.session.as_ref().map_or(SessionId::NONE, |s| s.id);
         let mut ctx = ReadContext {
             tree,
@@ -331,7 +354,7 @@ impl Pipeline {
         let out = state.out();
         let start = out.len();
         let mut events = Vec::new();
-        let forgets = makes(Slip::WatchesLeftBehind) && op == Read::SetWatches;
+        let forgets = makes(Mistake::WatchesLeftBehind) && op == Read::SetWatches;
         let xid = if op == Read::Ping { Xid::PING.0 } else { xid };
         put_reply(out, xid, tree.last_zxid().0, |out| {
             if forgets {
@@ -339,10 +362,22 @@ impl Pipeline {
             }
             ops::read(&mut ctx, op, body, out, &mut events)
         });
+        if matches!(op, Read::SetWatches | Read::SetWatches2)
+            && error_of(&out[start..]) == Some(ErrorCode::QUOTA_EXCEEDED)
+        {
+            // Clients do not look at the answer, and would miss what they watch. Another server may have room for it.
+            tracing::warn!(remote = %client.remote, "closing a connection: it brings too many watches");
+            out.truncate(start);
+            // The client does not bring these watches again.
+            out.extend_from_slice(&events);
+            state.finish();
+            return 0;
+        }
         if !events.is_empty() {
             out.splice(start..start, events);
         }
         let bytes = out.len() - start;
         state.answered(bytes);
+        bytes + ctx.compared.acl_bytes()
     }
 }

@@ -2,18 +2,18 @@
 //! wait for their syncs here as well. All of it ends with the role.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
 use super::admission::{AtLeader, Forwarded};
 use super::client::Client;
 use crate::auth::Id;
+use crate::hashing::RandomState;
 use crate::ids::{LinkId, SessionId, Zxid};
 use crate::locks::Mutex;
-use crate::pipeline::slip::{Slip, makes};
+use crate::mistake::{Mistake, makes};
 use crate::proto::OpCode;
 use crate::session::Session;
 
@@ -33,6 +33,8 @@ pub struct Upstream {
     numbers: Numbers,
     /// Writes that wait for the leader.
     writes: Arc<AtLeader>,
+    /// The sum of [`Waiting::weights`], changed under their lock.
+    weight: AtomicUsize,
     waiting: Mutex<Waiting>,
 }
 
@@ -43,6 +45,8 @@ pub struct Upstream {
 struct Numbers {
     server: u32,
     next: AtomicU32,
+    /// The leader is done with all numbers up to this one. Changed under the tree's write lock.
+    done: AtomicI32,
 }
 
 #[derive(Default)]
@@ -52,13 +56,16 @@ struct Waiting {
     /// Handshakes whose old session the leader is asked about, in the order of asking.
     resuming: HashMap<SessionId, VecDeque<Asker>, RandomState>,
     /// Syncs that the leader has not answered, oldest first.
-    syncing: VecDeque<Asker>,
+    /// Those of a learner's clients count as under way, even if their connection ends.
+    syncing: VecDeque<(Asker, Option<Forwarded>)>,
     /// Clients whose sync the leader has answered, until this server has applied everything before it.
     synced: VecDeque<Arc<Client>>,
     /// On a leader: for each sync that the quorum was not told of yet, the last transaction before it.
     asking: Vec<Zxid>,
     /// Sessions heard of since the leader was last told.
     touched: Vec<Arc<Session>>,
+    /// Numbers and weights of writes that may cost the leader more than their length, or whose connection has ended.
+    weights: VecDeque<(i32, usize)>,
 }
 
 /// On whose behalf the leader was asked.
@@ -77,6 +84,27 @@ impl Numbers {
         let counter = self.next.fetch_add(1, Ordering::Relaxed) % (1 << Self::COUNTER_BITS);
         (Self::OF_SERVERS | self.server | counter) as i32
     }
+
+    fn is_ours(&self, number: i32) -> bool {
+        (number as u32 ^ (Self::OF_SERVERS | self.server)) >> Self::COUNTER_BITS == 0
+    }
+
+    /// The counter of the last number that was given.
+    fn last(&self) -> i32 {
+        self.next.load(Ordering::Relaxed).wrapping_sub(1) as i32
+    }
+
+    /// Whether this server gave the number, and the leader is not done with it.
+    fn is_under_way(&self, number: i32) -> bool {
+        self.is_ours(number)
+            && Self::is_up_to(number, self.last())
+            && !Self::is_up_to(number, self.done.load(Ordering::Relaxed))
+    }
+
+    /// Whether `number` was given no later than `other`. The counter goes round.
+    fn is_up_to(number: i32, other: i32) -> bool {
+        other.wrapping_sub(number) & (1 << (Self::COUNTER_BITS - 1)) == 0
+    }
 }
 
 impl Upstream {
@@ -87,8 +115,10 @@ impl Upstream {
             numbers: Numbers {
                 server: u32::from(server) << Numbers::COUNTER_BITS,
                 next: AtomicU32::new(wall_ms as u32),
+                done: AtomicI32::new((wall_ms - 1) as i32),
             },
             writes: Arc::default(),
+            weight: AtomicUsize::new(0),
             waiting: Mutex::default(),
         }
     }
@@ -100,7 +130,11 @@ impl Upstream {
 
     /// To be called when the role ends.
     pub(super) fn forget(&self) {
-        *self.waiting.lock() = Waiting::default();
+        let mut waiting = self.waiting.lock();
+        *waiting = Waiting::default();
+        self.weight.store(0, Ordering::Relaxed);
+        let last = self.numbers.last();
+        self.numbers.done.store(last, Ordering::Relaxed);
     }
 
     /// To the leader; whoever asked waits in the queue of its connection.
@@ -118,10 +152,47 @@ impl Upstream {
     }
 
     /// A write, and the number that its transaction will have.
-    pub(super) fn write(&self, session: SessionId, op: OpCode, body: &[u8], ids: &[Id]) -> i32 {
-        let number = self.numbers.next();
+    pub(super) fn write(
+        &self,
+        session: SessionId,
+        xid: i32,
+        op: OpCode,
+        body: &[u8],
+        ids: &[Id],
+    ) -> i32 {
+        let number = match makes(Mistake::NumbersOfClients) {
+            true => xid,
+            false => self.numbers.next(),
+        };
         self.request(session, number, op, body, ids);
         number
+    }
+
+    /// The write of this number counts as so many more bytes until it is delivered, even if its connection ends before.
+    pub(super) fn weighs(&self, number: i32, weight: usize) {
+        if weight > 0 && self.numbers.is_under_way(number) {
+            let mut waiting = self.waiting.lock();
+            waiting.weights.push_back((number, weight));
+            self.weight.fetch_add(weight, Ordering::Relaxed);
+        }
+    }
+
+    /// A transaction with this number is applied. The leader is done with earlier writes as well.
+    pub(super) fn delivered(&self, number: i32) {
+        if !self.numbers.is_under_way(number) {
+            return;
+        }
+        self.numbers.done.store(number, Ordering::Relaxed);
+        if self.weight.load(Ordering::Relaxed) == 0 {
+            return;
+        }
+        let weights = &mut self.waiting.lock().weights;
+        while let Some(&(oldest, weight)) = weights.front()
+            && Numbers::is_up_to(oldest, number)
+        {
+            weights.pop_front();
+            self.weight.fetch_sub(weight, Ordering::Relaxed);
+        }
     }
 
     /// Sends all requests that were queued.
@@ -141,7 +212,7 @@ impl Upstream {
     }
 
     pub(in crate::pipeline) fn outstanding_bytes(&self) -> usize {
-        self.writes.bytes.load(Ordering::Relaxed)
+        self.writes.bytes.load(Ordering::Relaxed) + self.weight.load(Ordering::Relaxed)
     }
 
     pub(super) fn open_session(&self, client: &Arc<Client>, session: SessionId, timeout_ms: i32) {
@@ -189,27 +260,30 @@ impl Upstream {
     }
 
     pub(super) fn sync(&self, client: &Arc<Client>, session: SessionId, xid: i32, body: &[u8]) {
-        self.sync_for(Asker::Client(client.clone()), || {
+        let under_way = self.is_under_way(body.len());
+        self.sync_for(Asker::Client(client.clone()), Some(under_way), || {
             self.request(session, xid, OpCode::SYNC, body, &[]);
         });
     }
 
     /// Passes an observer's sync on.
     pub fn sync_for_observer(&self, link: LinkId, pass_on: impl FnOnce()) {
-        self.sync_for(Asker::Observer(link), pass_on);
+        self.sync_for(Asker::Observer(link), None, pass_on);
     }
 
     /// The lock keeps the order here that of the way to the leader.
-    fn sync_for(&self, asker: Asker, ask: impl FnOnce()) {
+    fn sync_for(&self, asker: Asker, under_way: Option<Forwarded>, ask: impl FnOnce()) {
         let mut waiting = self.waiting.lock();
-        waiting.syncing.push_back(asker);
+        waiting.syncing.push_back((asker, under_way));
         ask();
     }
 
     /// On a leader, whose quorum has to be asked: `last` was made before.
     pub(super) fn sync_here(&self, client: &Arc<Client>, last: Zxid) {
         let mut waiting = self.waiting.lock();
-        waiting.syncing.push_back(Asker::Client(client.clone()));
+        waiting
+            .syncing
+            .push_back((Asker::Client(client.clone()), None));
         waiting.asking.push(last);
     }
 
@@ -223,7 +297,7 @@ impl Upstream {
     /// [`super::Pipeline::synced`] follows.
     pub fn sync_answered(&self) -> Option<LinkId> {
         let mut waiting = self.waiting.lock();
-        match waiting.syncing.pop_front()? {
+        match waiting.syncing.pop_front()?.0 {
             Asker::Client(client) => waiting.synced.push_back(client),
             Asker::Observer(link) => return Some(link),
         }
@@ -247,7 +321,7 @@ impl Upstream {
         let touched = std::mem::take(&mut self.waiting.lock().touched);
         touched
             .iter()
-            .filter(|_| !makes(Slip::TouchesLost))
+            .filter(|_| !makes(Mistake::TouchesLost))
             .map(|session| {
                 session.clear_touched();
                 (session.id, session.timeout_ms())

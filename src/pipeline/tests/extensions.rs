@@ -57,7 +57,7 @@ fn a_client_finds_out_by_nodes_that_are_in_no_tree() {
         "/keeper/max_request_size",
     ]);
     let told: Vec<_> = rig.bodies(&peer).iter().map(|body| data_of(body)).collect();
-    assert_eq!(told, [&[0xff, 0xf2][..], b"3", b"1048576"]);
+    assert_eq!(told, [&[0xff, 0xfe][..], b"3", b"1048576"]);
     let list = |path| request(2, OpCode::GET_CHILDREN, &read(path, false));
     rig.send(&peer, &[list("/"), list("/keeper")].concat());
     let lists: Vec<_> = rig.bodies(&peer).iter().map(|body| names(body)).collect();
@@ -73,6 +73,91 @@ fn a_client_finds_out_by_nodes_that_are_in_no_tree() {
     rig.answers(&peer);
     ask(&["/keeper/feature_flags"]);
     assert_eq!(rig.answers(&peer), [(1, NO_NODE)]);
+}
+
+#[test]
+fn all_reads_find_the_nodes_that_are_in_no_tree() {
+    use crate::proto::Stat;
+    const TOP: &str = "/keeper";
+    let rig = Rig::new();
+    let peer = rig.connected();
+    let answer = |frame: Vec<u8>| {
+        rig.send(&peer, &frame);
+        rig.bodies(&peer).remove(0)
+    };
+    let all = answer(request(1, OpCode::GET_CHILDREN2, &read(TOP, false)));
+    let filtered = |filter: u8| answer(request(1, OpCode::FILTERED_LIST, &(TOP, false, filter)));
+    assert_eq!(filtered(1), all);
+    assert!(names(&filtered(2)).is_empty());
+
+    let paths: Vec<_> = names(&all)
+        .iter()
+        .map(|name| format!("{TOP}/{name}"))
+        .collect();
+    let recursive = |limit: i32| names(&answer(request(1, OpCode::LIST_RECURSIVE, &(TOP, limit))));
+    assert_eq!(recursive(-1), paths);
+    assert_eq!(recursive(2), paths[..2]);
+
+    let nodes: Vec<_> = paths
+        .iter()
+        .map(|path| answer(request(1, OpCode::GET_DATA, &(path, false))))
+        .collect();
+    let (data, stats): (Vec<_>, Vec<_>) = nodes
+        .iter()
+        .map(|body| jute::from_slice::<(Buffer<'_>, Stat)>(body).unwrap())
+        .unzip();
+    let full = |filter: u8| {
+        let asked = (TOP, false, filter, true, true);
+        answer(request(1, OpCode::LIST_WITH_STATS_AND_DATA, &asked))
+    };
+    assert_eq!(
+        full(0),
+        [all, jute::to_vec(&(stats, data)).unwrap()].concat()
+    );
+    assert_eq!(full(2), [filtered(2), vec![0; 8]].concat());
+
+    assert_eq!(
+        answer(request(1, OpCode::GET_ALL_CHILDREN_NUMBER, &TOP)),
+        [0, 0, 0, 3]
+    );
+    let page = crate::proto::client::GetChildrenPageRequest {
+        path: TOP.into(),
+        after: "b".into(),
+        limit: 1,
+    };
+    assert_eq!(
+        names(&answer(request(1, OpCode::GET_CHILDREN_PAGE, &page))),
+        ["feature_flags"]
+    );
+    let acl = answer(request(1, OpCode::GET_ACL, &TOP));
+    assert!(acl.starts_with(&jute::to_vec(&(1, 1, "world", "anyone")).unwrap()));
+}
+
+#[test]
+fn the_nodes_that_are_in_no_tree_are_neither_removed_nor_missing() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    let ask = |frame: Vec<u8>| {
+        rig.send(&peer, &frame);
+        rig.disk();
+        rig.answers(&peer)[0].1
+    };
+    for op in [
+        OpCode::REMOVE_RECURSIVE,
+        OpCode::TRY_REMOVE,
+        OpCode::CHECK_NOT_EXISTS,
+    ] {
+        assert_eq!(
+            ask(request(1, op, &("/keeper", -1))),
+            ErrorCode::BAD_ARGUMENTS.0
+        );
+        assert_eq!(ask(request(1, op, &("/keeper_map", -1))), OK);
+    }
+    assert_eq!(ask(create(1, "/keeper", 0)), OK);
+    assert_eq!(
+        ask(request(1, OpCode::REMOVE_RECURSIVE, &("/keeper", -1))),
+        OK
+    );
 }
 
 #[test]
@@ -260,6 +345,16 @@ fn who_does_not_ask_for_them_has_the_multi_read_of_java() {
             put(out, &MultiHeader::END);
         })
     };
+    // A client that only walks past the flags has not read them.
+    rig.send(
+        &peer,
+        &request(
+            1,
+            OpCode::GET_CHILDREN2,
+            &read("/keeper/feature_flags", false),
+        ),
+    );
+    rig.bodies(&peer);
     rig.send(&peer, &multi_read(OpCode::GET_DATA));
     let failure = jute::from_slice(&rig.bodies(&peer)[0]);
     assert_eq!(failure, Ok(MultiHeader::failure(ErrorCode::NO_NODE)));
@@ -294,6 +389,86 @@ fn what_was_recorded_of_clickhouse_is_answered_as_it_was() {
         rig.send(&peer, &framed(|out| out.extend(bytes(asked))));
         rig.disk();
         assert_eq!(rig.bodies(&peer), [bytes(answered)]);
+    }
+}
+
+/// The bytes are written by hand from ClickHouse Keeper's layout, so they do not depend on the records of `proto`.
+#[test]
+fn each_record_has_the_bytes_of_clickhouse_keeper() {
+    const A: &str = "00000002 2f61";
+    const B: &str = "00000004 2f612f62";
+    const DATA_AND_ACL: &str =
+        "00000001 78 00000001 0000001f 00000005 776f726c64 00000006 616e796f6e65";
+    const END: &str = "ffffffff 01 ffffffff";
+    let (any, names) = ("ff".repeat(56), "00000001 00000001 62");
+    // The operation, its body, and the answer. A path in the answer stands for the Stat of that node.
+    let records = [
+        (501, format!("{A} ffffffff"), String::new()),
+        (502, format!("{A} {DATA_AND_ACL} 00000000"), A.to_owned()),
+        (
+            19,
+            format!("{B} {DATA_AND_ACL} 00000004"),
+            format!("{B} /a/b"),
+        ),
+        (500, format!("{A} 00 01"), format!("{names} /a")),
+        (505, format!("{B} 00000000"), String::new()),
+        (
+            21,
+            format!("{B} {DATA_AND_ACL} 00000005 000000000000ea60"),
+            format!("{B} /a/b"),
+        ),
+        (500, format!("{A} 00 02"), "00000000 /a".to_owned()),
+        (
+            504,
+            format!("{A} 00000000 {any} 00000001 ffffffffffffffff"),
+            String::new(),
+        ),
+        (
+            506,
+            format!("{A} 00 01 01 00"),
+            format!("{names} /a 00000001 /a/b 00000000"),
+        ),
+        (
+            506,
+            format!("{A} 00 00 00 01"),
+            format!("{names} /a 00000000 00000001 00000001 78"),
+        ),
+        (507, format!("{A} ffffffff"), format!("00000001 {B}")),
+        (503, format!("{A} 00000002"), String::new()),
+        (501, format!("{A} ffffffff"), String::new()),
+    ];
+    for is_part in [false, true] {
+        let rig = Rig::new();
+        let peer = rig.connected();
+        rig.send(&peer, &get(1, "/keeper/feature_flags"));
+        rig.bodies(&peer);
+        for (op, body, answer) in &records {
+            let multi = if matches!(op, 500 | 506 | 507) {
+                22
+            } else {
+                14
+            };
+            // As in Java, each create with a Stat is answered as create2. ClickHouse reads it by its request.
+            let answered = if *op < 500 { 15 } else { *op };
+            let (asked, answer) = match is_part {
+                false => (format!("00000001 {op:08x} {body}"), answer.clone()),
+                true => (
+                    format!("00000001 {multi:08x} {op:08x} 00 ffffffff {body} {END}"),
+                    format!("{answered:08x} 00 00000000 {answer} {END}"),
+                ),
+            };
+            rig.send(&peer, &framed(|out| out.extend(bytes(&asked))));
+            rig.disk();
+            let field = |word: &str| {
+                if !word.starts_with('/') {
+                    return bytes(word);
+                }
+                let tree = rig.pipeline.tree();
+                jute::to_vec(&tree.stat(tree.get(word).unwrap())).unwrap()
+            };
+            let expected: Vec<u8> = answer.split(' ').flat_map(field).collect();
+            assert_eq!(rig.bodies(&peer), [expected], "{asked}");
+        }
     }
 }
 
@@ -332,15 +507,16 @@ fn who_has_no_right_to_a_part_of_a_tree_lists_the_rest_and_removes_nothing() {
         request(3, OpCode::REMOVE_RECURSIVE, &remove),
         request(4, OpCode::CHECK_NOT_EXISTS, &of("/a/b")),
         request(5, OpCode::TRY_REMOVE, &of("/a/b/d")),
-        get(6, "/a/c"),
     ];
     rig.send(&peer, &asked.concat());
     rig.disk();
+    rig.send(&peer, &request(6, OpCode::FILTERED_LIST, &filtered(2)));
+    rig.send(&peer, &get(7, "/a/c"));
     let no_auth = ErrorCode::NO_AUTH.0;
-    let refused = (2..=5).map(|xid| (xid, no_auth));
+    let refused = (2..=6).map(|xid| (xid, no_auth));
     let expected: Vec<_> = std::iter::once((1, OK))
         .chain(refused)
-        .chain([(6, OK)])
+        .chain([(7, OK)])
         .collect();
     assert_eq!(rig.answers(&peer), expected);
 }

@@ -2,6 +2,7 @@
 
 use super::member::LINK;
 use super::*;
+use crate::mistake::{self, Mistake};
 use crate::sim::steps::interleave;
 
 const SEEDS: u64 = 200;
@@ -13,6 +14,13 @@ fn without_owner(pipeline: &Pipeline) -> usize {
     owners
         .filter(|(owner, _)| tree.session_timeout(*owner).is_none())
         .count()
+}
+
+#[test]
+#[should_panic = "an ephemeral node has no owner"]
+fn a_session_that_is_asked_too_early_leaves_an_ephemeral() {
+    mistake::make(Some(Mistake::ClosingAskedEarly));
+    no_ephemeral_outlives_its_session();
 }
 
 #[test]
@@ -34,7 +42,11 @@ fn no_ephemeral_outlives_its_session() {
             ],
         );
         rig.disk();
-        assert_eq!(without_owner(&rig.pipeline), 0, "seed {seed}");
+        assert_eq!(
+            without_owner(&rig.pipeline),
+            0,
+            "seed {seed}: an ephemeral node has no owner"
+        );
         match rig.answers(&peer)[..] {
             [(1, OK)] => created += 1,
             _ => refused += 1,

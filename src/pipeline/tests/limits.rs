@@ -2,11 +2,12 @@
 
 use std::time::Instant;
 
-use super::super::serving::frames::{Batch, HELD_MAX, LOOK_EVERY};
-use super::member::{Server, client_of};
+use super::super::serving::frames::{Batch, HELD_MAX, LOOK_EVERY, Received};
+use super::member::{LINK, Server, client_of};
 use super::*;
 use crate::proto::client::{
-    AuthPacket, GetAllChildrenNumberRequest, GetEphemeralsRequest, SyncRequest,
+    AuthPacket, FilteredListRequest, GetAllChildrenNumberRequest, GetEphemeralsRequest,
+    MultiHeader, RemoveRecursiveRequest, SetWatches, SyncRequest,
 };
 use crate::proto::quorum::{ForwardedRequest, QuorumPacket};
 
@@ -48,31 +49,26 @@ fn who_wants_to_be_everybody_is_sent_away() {
     assert_eq!(packet.authinfo.unwrap().len(), ids.len());
 }
 
+/// When others have waited for long enough.
+fn receive_late(rig: &Rig, peer: &Peer, input: &[u8], takes_long: bool) -> Received {
+    let began = Instant::now() - 2 * HELD_MAX;
+    let mut batch = Batch::new(rig.pipeline.tree.read(), began, None);
+    batch.takes_long = takes_long;
+    let state = &mut peer.client.state();
+    let received = rig
+        .pipeline
+        .take_frames(&peer.client, state, &mut batch, input, &mut None);
+    assert!(received.took_long);
+    received
+}
+
 #[test]
 fn who_asks_for_much_lets_others_have_their_turn() {
     let rig = Rig::new();
     let peer = rig.connected();
-    // How many of 20 requests are answered, when others have waited for long enough.
+    // How many of 20 requests are answered.
     let taken = |frame: &[u8], takes_long| {
-        let mut batch = Batch {
-            tree: rig.pipeline.tree.read(),
-            preparing: None,
-            now: Instant::now() - 2 * HELD_MAX,
-            wall_ms: None,
-            answered: 0,
-            submitted: 0,
-            forwarded: false,
-            syncs_here: false,
-            place: None,
-            takes_long,
-            waited: None,
-            too_late: false,
-        };
-        let (frames, state) = (frame.repeat(20), &mut peer.client.state());
-        let received =
-            rig.pipeline
-                .take_frames(&peer.client, state, &mut batch, &frames, &mut None);
-        assert!(received.took_long);
+        let received = receive_late(&rig, &peer, &frame.repeat(20), takes_long);
         received.consumed / frame.len()
     };
     assert_eq!(taken(&get(1, "/"), false), LOOK_EVERY - 1);
@@ -96,7 +92,7 @@ fn what_takes_long_is_not_piled_up_behind_a_write() {
     let counts = request(2, OpCode::GET_ALL_CHILDREN_NUMBER, &count).repeat(100);
     let burst = [create(1, "/a", 0), counts].concat();
     rig.pipeline.receive(&peer.client, &burst, None);
-    assert_eq!(peer.client.queued(), 2, "the write, and one");
+    assert_eq!(peer.client.queued(), 1, "the write");
 }
 
 /// A leader may take long to answer them, and what it is asked for shares one connection.
@@ -159,6 +155,27 @@ fn a_request_that_is_too_long_is_refused_and_its_session_lives() {
     assert_eq!(rig.pipeline.tree().get("/a").unwrap().data_len(), 1);
 }
 
+/// Its end may come in pieces of any length, and none of them is the beginning of a frame.
+#[test]
+fn what_is_read_past_is_not_waited_for() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    let mut frame = request(1, OpCode::SET_DATA, &vec![0i32; 5000]);
+    frame[..4].copy_from_slice(&(2u32 << 20).to_be_bytes());
+    let received = rig.pipeline.receive(&peer.client, &frame, None);
+    assert_eq!((received.consumed, received.wanted), (frame.len(), 0));
+}
+
+#[test]
+fn what_will_be_read_past_is_not_kept_while_others_have_their_turn() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    let beginning = (100u32 << 20).to_be_bytes();
+    let received = receive_late(&rig, &peer, &beginning, true);
+    assert_eq!(received.consumed, 0);
+    assert!(received.wanted < 5000, "{}", received.wanted);
+}
+
 #[test]
 fn what_is_far_too_long_or_has_to_be_done_costs_the_connection() {
     let rig = Rig::new();
@@ -177,6 +194,39 @@ fn what_is_far_too_long_or_has_to_be_done_costs_the_connection() {
     let peer = rig.connected();
     rig.pipeline.receive(&peer.client, b"ruok", None);
     assert!(!peer.client.state().is_open());
+}
+
+/// A client that moves here with its watches takes it for granted that they are set.
+#[test]
+fn who_cannot_watch_again_what_it_watched_is_sent_away() {
+    let rig = Rig::of(Settings {
+        memory_share_bytes: 10_000,
+        ..settings()
+    });
+    let watches = |count: usize| {
+        let paths = (0..count).map(|n| Text::from(format!("/{n}")));
+        let record = SetWatches {
+            relative_zxid: 0,
+            data_watches: Some(Vec::new()),
+            exist_watches: Some(paths.collect()),
+            child_watches: Some(Vec::new()),
+        };
+        request(-8, OpCode::SET_WATCHES, &record)
+    };
+    let [few, many] = [rig.connected(), rig.connected()];
+    rig.send(&few, &watches(10));
+    assert_eq!(rig.answers(&few), [(-8, OK)]);
+    rig.send(&many, &[watches(1000), get(1, "/")].concat());
+    assert_eq!(rig.answers(&many), []);
+    assert!(!many.client.state().is_open());
+    // The same behind a write.
+    let many = rig.connected();
+    rig.send(&many, &create(1, "/a", 0));
+    rig.disk();
+    rig.send(&many, &watches(1000));
+    assert_eq!(rig.answers(&many), [(1, OK)]);
+    assert!(!many.client.state().is_open());
+    assert!(few.client.state().is_open());
 }
 
 #[test]
@@ -211,4 +261,134 @@ fn nodes_that_clients_can_hardly_take_are_known() {
     rig.disk();
     rig.pipeline.look_for_long_nodes();
     assert_eq!(rig.pipeline.long_nodes().count, 1);
+}
+
+#[test]
+fn a_learner_sends_few_short_requests_that_may_cost_its_leader_much() {
+    let multi = |op, frame: &[u8], parts| {
+        framed(|out| {
+            put(
+                out,
+                &RequestHeader {
+                    xid: 1,
+                    op: OpCode::MULTI,
+                },
+            );
+            for _ in 0..parts {
+                put(out, &MultiHeader::request(op));
+                out.extend_from_slice(&frame[12..]);
+            }
+            put(out, &MultiHeader::END);
+        })
+    };
+    let removal = RemoveRecursiveRequest {
+        path: Text::from("/a"),
+        limit: -1,
+    };
+    let removal = request(1, OpCode::REMOVE_RECURSIVE, &removal);
+    let mine = |perms| Acl {
+        perms,
+        id: Id {
+            scheme: Text::from("auth"),
+            id: Text::from(""),
+        },
+    };
+    let swelling = CreateRequest {
+        path: Text::from("/nowhere/a"),
+        data: Buffer::from(b""),
+        acl: Some((0..100).map(mine).collect()),
+        flags: 0,
+    };
+    let swelling = request(1, OpCode::CREATE, &swelling);
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    for costly in [
+        multi(OpCode::DELETE, &delete(1, "/a"), 500),
+        multi(OpCode::REMOVE_RECURSIVE, &removal, 1),
+        multi(OpCode::CREATE, &swelling, 1),
+        removal,
+        swelling,
+    ] {
+        let peer = client_of(&mut learner, &mut leader);
+        learner
+            .rig
+            .send(&peer, &identify(&format!("{}:secret", "u".repeat(10_000))));
+        while !learner.pipeline().is_busy() {
+            learner.rig.send(&peer, &costly);
+            assert!(learner.pipeline().outstanding() < 100);
+        }
+        learner.pipeline().disconnect(&peer.client);
+        assert!(learner.pipeline().upstream.outstanding_bytes() > 30 << 20);
+        learner.pass_on(LINK, &leader);
+        learner.follow(&leader.commit());
+        assert_eq!(learner.pipeline().upstream.outstanding_bytes(), 0);
+    }
+}
+
+#[test]
+fn a_filtered_list_behind_a_write_stays_in_the_input() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    let list = FilteredListRequest {
+        path: Text::from("/a"),
+        watch: false,
+        filter: 1,
+    };
+    rig.send(&peer, &create(1, "/a", 0));
+    let list = request(2, OpCode::FILTERED_LIST, &list);
+    assert_eq!(rig.pipeline.receive(&peer.client, &list, None).consumed, 0);
+    assert_eq!(peer.client.next(Waker::noop(), true), Next::Pause);
+}
+
+#[test]
+fn writes_count_at_a_learner_although_their_client_hangs_up() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let under_way = |learner: &Server| learner.pipeline().upstream.outstanding_bytes();
+    let peer = client_of(&mut learner, &mut leader);
+    learner.rig.send(&peer, &delete(1, "/a").repeat(3));
+    let before = under_way(&learner);
+    learner.pipeline().disconnect(&peer.client);
+    assert_eq!(under_way(&learner), before);
+    learner.pass_on(LINK, &leader);
+    learner.follow(&leader.commit());
+    assert_eq!(under_way(&learner), 0);
+}
+
+#[test]
+fn a_client_of_the_leader_cannot_use_the_number_of_a_learners_write() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    learner.rig.send(&peer, &delete(1, "/a"));
+    learner.pipeline().disconnect(&peer.client);
+    let number = learner.upstream.requests.lock()[0].1;
+    let other = leader.rig.peer();
+    leader.rig.send(&other, &connect());
+    learner.follow(&leader.commit());
+    leader.rig.answers_to_connect(&other);
+    leader.rig.send(&other, &delete(number, "/a"));
+    learner.follow(&leader.commit());
+    assert_eq!(leader.rig.answers(&other), [(number, NO_NODE)]);
+    assert_ne!(learner.pipeline().outstanding_bytes(), 0);
+}
+
+#[test]
+fn a_write_that_is_delivered_while_its_connection_ends_counts_no_more() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    learner.rig.send(&peer, &delete(1, "/a"));
+    peer.client.give_up();
+    learner.pass_on(LINK, &leader);
+    learner.follow(&leader.commit());
+    learner.pipeline().disconnect(&peer.client);
+    assert_eq!(learner.pipeline().outstanding_bytes(), 0);
+}
+
+#[test]
+fn syncs_count_at_a_learner_although_their_client_hangs_up() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    learner.rig.send(&peer, &super::member::sync(1));
+    learner.pipeline().disconnect(&peer.client);
+    assert_ne!(learner.pipeline().outstanding_bytes(), 0);
+    learner.pipeline().upstream.sync_answered();
+    assert_eq!(learner.pipeline().outstanding_bytes(), 0);
 }

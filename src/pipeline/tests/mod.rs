@@ -2,10 +2,15 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod audit;
 mod disk;
+mod events;
 mod extensions;
 #[cfg(feature = "sim")]
 mod interleaved;
+mod journal;
+mod leading;
+mod learning;
 mod limits;
 mod local;
 mod member;
@@ -74,7 +79,7 @@ pub(crate) struct Rig {
 }
 
 pub(crate) struct Peer {
-    client: Arc<Client>,
+    pub client: Arc<Client>,
     wire: Wire,
 }
 

@@ -163,3 +163,28 @@ fn a_session_bears_the_number_of_the_server_that_made_it() {
     let session = peer.client.state().session.as_ref().map(|s| s.id.0 as u64);
     assert_eq!(session.map(|id| id >> 56), Some(0x5e));
 }
+
+#[test]
+fn a_read_waits_for_writes_of_earlier_connections() {
+    for is_noticed in [true, false] {
+        let rig = Rig::new();
+        let mut peer = rig.connected();
+        let session = peer.client.session().unwrap().id;
+        rig.send(&peer, &create(1, "/lock", 1));
+        for _ in 0..2 {
+            if is_noticed {
+                rig.pipeline.disconnect(&peer.client);
+            }
+            peer = rig.peer();
+            rig.send(
+                &peer,
+                &[greeting(session, 4000, false), get(2, "/lock")].concat(),
+            );
+            rig.answers_to_connect(&peer);
+        }
+        rig.disk();
+        assert_eq!(rig.answers(&peer), [(2, OK)]);
+        rig.send(&rig.peer(), &greeting(session, 4000, false));
+        assert_eq!(rig.disk(), 0, "no write was unanswered");
+    }
+}

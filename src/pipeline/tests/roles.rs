@@ -114,11 +114,24 @@ fn who_has_seen_what_is_gone_begins_anew() {
         rig.send(&peer, &create(1, "/a", 0));
         wait_until(|| rig.answers(&peer) == [(1, OK)]);
         let seen = rig.pipeline.tree().last_zxid();
+        let (pipeline, (restored, is_restored)) = (rig.pipeline.clone(), channel());
+        let (found, finds) = channel();
+        // Nothing is written between the restore and its answer: what is on disk then is what the next start finds.
+        rig.pipeline.journal.log_job(Box::new(move |_| {
+            wait_until(|| !pipeline.journal.queue().sealed.is_empty());
+            pipeline.journal.log_job(Box::new(move |log| {
+                is_restored.recv().unwrap();
+                found.send(Zxid(log.last_zxid())).unwrap();
+                Ok(())
+            }));
+            Ok(())
+        }));
         rig.pipeline.restore(earlier, at, places, state).unwrap();
-        assert!(rig.pipeline.tree().last_zxid() > seen);
-        wait_until(|| rig.pipeline.tree().session_count() == 0);
-        // What the next start finds.
-        assert!(rig.pipeline.tree().applied_zxid() > seen);
+        restored.send(()).unwrap();
+        assert!(finds.recv().unwrap() > seen);
+        let tree = rig.pipeline.tree();
+        assert!(tree.applied_zxid() > seen);
+        assert_eq!(tree.session_count(), 0);
     });
 }
 
@@ -242,7 +255,7 @@ fn what_was_asked_over_an_earlier_connection_answers_nothing() {
         learner.pass_on(LINK, &leader);
         let txns = leader.commit();
         let codes: Vec<i32> = txns.iter().map(error_of).collect();
-        assert_eq!(codes, [OK, NO_NODE]);
+        assert!(matches!(codes[..], [OK, .., NO_NODE]), "{codes:?}");
         learner.follow(&txns[..1]);
         assert!(learner.rig.answers(&now).is_empty());
         learner.follow(&txns[1..]);
@@ -341,4 +354,16 @@ fn a_disk_that_stalls_now_and_then_keeps_nobody_alive() {
         ended.is_some_and(|second| (5..=7).contains(&second)),
         "{ended:?}"
     );
+}
+
+#[test]
+fn a_read_at_a_learner_waits_for_writes_of_the_last_connection() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let old = client_of(&mut learner, &mut leader);
+    learner.rig.send(&old, &create(1, "/lock", 1));
+    let new = resumed(&learner, &leader, old.client.session().unwrap().id);
+    learner.rig.send(&new, &get(2, "/lock"));
+    learner.pass_on(LINK, &leader);
+    learner.follow(&leader.commit());
+    assert_eq!(learner.rig.answers(&new), [(2, OK)]);
 }

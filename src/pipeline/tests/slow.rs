@@ -5,7 +5,7 @@ use std::task::Wake;
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::proto::client::GetAclRequest;
+use crate::proto::client::{AddWatchRequest, GetAclRequest, MultiHeader};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -78,10 +78,11 @@ fn slow_client(rig: &Rig) -> (Arc<Client>, Narrow) {
     (client, socket)
 }
 
-/// With room for two of these clients who do not take what [`ask`] asks for, and not for three.
+/// With room for two of these clients who do not take what [`ask`] asks for, and not for three. The buffer
+/// of each has grown to four million bytes.
 fn crowd(clients: usize) -> (Rig, Vec<(Arc<Client>, Narrow)>) {
     let rig = Rig::of(Settings {
-        memory_share_bytes: 5_000_000,
+        memory_share_bytes: 10_000_000,
         ..settings()
     });
     let clients = (0..clients).map(|_| slow_client(&rig)).collect();
@@ -133,6 +134,59 @@ fn who_has_not_taken_its_answers_for_longest_makes_room_for_others() {
     assert_eq!(open(), [true, false, true, true]);
     ask(&clients[3].0);
     assert_eq!(open(), [true, false, false, true]);
+}
+
+fn kept_bytes(clients: &[(Arc<Client>, Narrow)]) -> usize {
+    let bytes = clients.iter().map(|(client, _)| client.state().own_bytes());
+    bytes.sum()
+}
+
+#[test]
+fn answers_behind_the_writes_of_one_group_do_not_take_all_memory() {
+    let (rig, clients) = crowd(40);
+    let quick = rig.connected();
+    let burst = [delete(1, "/none"), get(2, "/big"), get(3, "/big")].concat();
+    rig.send(&quick, &burst);
+    for (client, _) in &clients {
+        rig.pipeline.receive(client, &burst, None);
+    }
+    rig.disk();
+    assert!(kept_bytes(&clients) < 50_000_000);
+    assert_eq!(rig.answers(&quick), [(1, NO_NODE), (2, OK), (3, OK)]);
+}
+
+#[test]
+fn events_of_one_group_do_not_take_all_memory() {
+    let (rig, clients) = crowd(20);
+    let path = &*format!("/{}", "x".repeat(100_000)).leak();
+    let watch = AddWatchRequest {
+        path: Text::from(path),
+        mode: 0,
+    };
+    let watch = request(1, OpCode::ADD_WATCH, &watch);
+    for (client, _) in &clients {
+        rig.pipeline.receive(client, &watch, None);
+    }
+    let writer = rig.connected();
+    rig.send(&writer, &create(1, path, 0));
+    rig.send(&writer, &set(2, path, 0).repeat(40));
+    rig.disk();
+    assert!(kept_bytes(&clients) < 50_000_000);
+}
+
+#[test]
+fn answers_behind_syncs_do_not_take_all_memory() {
+    let (rig, clients) = crowd(10);
+    rig.pipeline.learn(crate::ids::Epoch(1));
+    let burst = [member::sync(1), get(2, "/big"), get(3, "/big")].concat();
+    for (client, _) in &clients {
+        rig.pipeline.receive(client, &burst, None);
+    }
+    for _ in &clients {
+        rig.pipeline.upstream.sync_answered();
+        rig.pipeline.synced();
+    }
+    assert!((1..15_000_000).contains(&kept_bytes(&clients)));
 }
 
 #[test]
@@ -363,7 +417,10 @@ fn whose_request_does_not_come_to_its_end_makes_room_for_others() {
         ..settings()
     });
     let clients = [(); 3].map(|()| rig.connected().client);
-    let says = |client: &Client, bytes| rig.pipeline.connections.keeps_unread(client, bytes);
+    let says = |client: &Client, room| {
+        let unread = Vec::with_capacity(room);
+        rig.pipeline.connections.keeps_unread(client, &unread);
+    };
     says(&clients[0], 1_000_000);
     says(&clients[1], 1_000_000);
     // It came to its end, and what comes now begins later.
@@ -373,4 +430,210 @@ fn whose_request_does_not_come_to_its_end_makes_room_for_others() {
     says(&clients[2], 900_000);
     let open = clients.each_ref().map(|client| client.state().is_open());
     assert_eq!(open, [true, false, true]);
+}
+
+/// Sends requests as the connection's task would. Returns how many answers each group of transactions brought.
+fn in_rounds(rig: &Rig, peer: &Peer, mut rest: &[u8]) -> Vec<usize> {
+    let mut rounds = Vec::new();
+    while !rest.is_empty() {
+        let received = rig.pipeline.receive(&peer.client, rest, None);
+        rest = &rest[received.consumed..];
+        if !received.took_long || rest.is_empty() {
+            rig.disk();
+            rounds.push(rig.answers(peer).len());
+        }
+    }
+    rounds
+}
+
+#[test]
+fn writes_may_make_the_answers_behind_them_long() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    let reads = get(3, "/a").repeat(80);
+    let burst = [create(1, "/a", 0), set(2, "/a", 1_000_000), reads].concat();
+    assert_eq!(in_rounds(&rig, &peer, &burst).iter().sum::<usize>(), 82);
+
+    let sequential = create(4, format!("/a/{}", "x".repeat(2000)).leak(), 2);
+    let lists = request(5, OpCode::GET_CHILDREN, &("/a", false)).repeat(400);
+    let burst = [sequential.repeat(100), lists].concat();
+    assert_eq!(in_rounds(&rig, &peer, &burst).iter().sum::<usize>(), 500);
+
+    // Writes that are done count no more.
+    let burst = [delete(6, "/none"), get(7, "/").repeat(100)].concat();
+    assert_eq!(in_rounds(&rig, &peer, &burst), [101]);
+}
+
+#[test]
+fn a_long_read_behind_a_write_is_answered_by_its_own_task() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    let reads = [request(2, OpCode::GET_EPHEMERALS, &"/"), get(3, "/a")].concat();
+    rig.send(&peer, &create(1, "/a", 0));
+    assert_eq!(rig.pipeline.receive(&peer.client, &reads, None).consumed, 0);
+    let wakes = Arc::new(Wakes::default());
+    assert_eq!(peer.client.next(&wakes.clone().into(), true), Next::Pause);
+    assert!(peer.client.is_kept_waiting());
+    rig.disk();
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
+    assert_eq!(peer.client.next(Waker::noop(), true), Next::Read);
+    rig.send(&peer, &reads);
+    assert_eq!(rig.answers(&peer), [(1, OK), (2, OK), (3, OK)]);
+}
+
+#[test]
+fn few_checks_of_a_long_access_list_wait_behind_a_write() {
+    let rig = Rig::new();
+    let (writer, early) = (rig.connected(), rig.connected());
+    let long = format!("user:{}", "x".repeat(500_000));
+    let acl = ("/a", vec![(31, "digest", &*long)], -1);
+    rig.send(&writer, &create(1, "/a", 0));
+    rig.send(&writer, &request(2, OpCode::SET_ACL, &acl));
+    let reads = request(2, OpCode::EXISTS, &("/a", false)).repeat(3000);
+    let burst = [delete(1, "/none"), reads].concat();
+    rig.send(&early, &burst);
+    rig.disk();
+    assert!(!early.client.state().is_open());
+
+    let rounds = in_rounds(&rig, &rig.connected(), &burst);
+    assert!(rounds[0] < 50, "{rounds:?}");
+    assert_eq!(rounds.iter().sum::<usize>(), 3001);
+}
+
+#[test]
+fn a_client_that_asks_on_does_not_keep_the_thread_that_sends() {
+    /// Requests come during each send.
+    #[derive(Clone)]
+    struct Asking(Arc<Pipeline>, Arc<Mutex<Vec<Arc<Client>>>>);
+    impl Sink for Asking {
+        fn try_send(&self, bytes: &[u8], _last: bool) -> io::Result<usize> {
+            if let Some(client) = self.1.lock().pop() {
+                self.0.receive(&client, &ping(), None);
+            }
+            Ok(bytes.len())
+        }
+
+        fn end(&self) {}
+    }
+    let rig = Rig::new();
+    let socket = Asking(rig.pipeline.clone(), Arc::default());
+    let (remote, sink) = ("127.0.0.1:1000".parse().unwrap(), Box::new(socket.clone()));
+    let connections = &rig.pipeline.connections;
+    let client = connections.add(remote, Vec::new(), sink, Arc::default());
+    *socket.1.lock() = vec![client.clone(); 100];
+    rig.pipeline.receive(&client, &connect(), None);
+    let wakes = Arc::new(Wakes::default());
+    client.next(&wakes.clone().into(), false);
+    rig.disk();
+    assert!(socket.1.lock().len() > 90);
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
+    while client.next(Waker::noop(), false) == Next::SendOn {
+        client.flush();
+    }
+    assert!(socket.1.lock().is_empty());
+    rig.pipeline.disconnect(&client);
+}
+
+#[test]
+fn a_node_that_grows_is_not_read_without_end_behind_the_writes_of_others() {
+    let rig = Rig::new();
+    let writer = rig.connected();
+    let readers = [(); 8].map(|()| rig.connected());
+    let burst = |reads| [delete(1, "/none"), get(2, "/a").repeat(reads)].concat();
+    rig.send(&writer, &create(1, "/a", 0));
+    rig.send(&writer, &set(2, "/a", 1_000_000));
+    for reader in &readers {
+        rig.send(reader, &burst(30));
+    }
+    rig.send(&writer, &burst(2));
+    rig.disk();
+    assert_eq!(rig.answers(&readers[0]).len(), 31);
+    assert!(!readers[7].client.state().is_open());
+    assert_eq!(rig.answers(&writer).len(), 5);
+}
+
+#[test]
+fn few_connections_have_much_to_read_behind_their_writes() {
+    let rig = Rig::new();
+    let peers = [(); 40].map(|()| rig.connected());
+    rig.send(&peers[0], &set(1, "/", 200_000));
+    rig.disk();
+    let waits = |peer: &&Peer| {
+        rig.send(peer, &[delete(2, "/none"), get(3, "/none")].concat());
+        rig.pipeline
+            .receive(&peer.client, &get(4, "/"), None)
+            .consumed
+            > 0
+    };
+    assert_eq!(peers.iter().filter(waits).count(), 32);
+    rig.disk();
+    rig.send(&peers[39], &get(4, "/"));
+    assert_eq!(
+        rig.answers(&peers[39]),
+        [(2, NO_NODE), (3, NO_NODE), (4, OK)]
+    );
+    assert!(waits(&&peers[39]));
+}
+
+#[test]
+fn a_list_that_grows_is_not_made_once_for_each_connection() {
+    let rig = Rig::new();
+    let (writer, modest) = (rig.connected(), rig.connected());
+    let readers = [(); 40].map(|()| rig.connected());
+    let child = create(1, format!("/{}", "x".repeat(1_000_000)).leak(), 2);
+    rig.send(&writer, &[child.repeat(4), set(2, "/", 1_000_000)].concat());
+    let list = request(2, OpCode::GET_CHILDREN, &("/", false));
+    for reader in &readers {
+        rig.send(reader, &[&delete(1, "/none")[..], &list].concat());
+    }
+    rig.send(&modest, &[delete(1, "/none"), get(2, "/")].concat());
+    rig.disk();
+    assert_eq!(rig.answers(&readers[0]), [(1, NO_NODE), (2, OK)]);
+    assert!(!readers[39].client.state().is_open());
+    assert_eq!(rig.answers(&modest), [(1, NO_NODE), (2, OK)]);
+}
+
+#[test]
+fn short_multi_reads_do_not_hold_up_the_writes_behind_them() {
+    let behind_write = |parts| {
+        let mut read = Vec::new();
+        put(&mut read, &(2, OpCode::MULTI_READ));
+        for _ in 0..parts {
+            put(
+                &mut read,
+                &(MultiHeader::success(OpCode::GET_DATA), "/", false),
+            );
+        }
+        put(&mut read, &MultiHeader::END);
+        [delete(1, "/none"), framed(|out| out.extend(read))].concat()
+    };
+    let rig = Rig::new();
+    let [peer, writer, late] = [(); 3].map(|()| rig.connected());
+    assert_eq!(in_rounds(&rig, &peer, &behind_write(3).repeat(20)), [40]);
+    assert_eq!(in_rounds(&rig, &peer, &behind_write(500)), [1, 1]);
+
+    // They count by their nodes, when they come and when they are answered.
+    rig.send(&writer, &set(1, "/", 1_000_000));
+    rig.send(&writer, &behind_write(100));
+    rig.send(&late, &behind_write(100));
+    rig.disk();
+    assert!(!late.client.state().is_open());
+    assert_eq!(in_rounds(&rig, &peer, &behind_write(3)), [1, 1]);
+}
+
+#[test]
+fn reads_behind_a_write_count_the_identities_that_they_check() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    let acl = ("/", vec![(31, "digest", "other:hash")], -1);
+    let burst = [request(1, OpCode::SET_ACL, &acl), get(2, "/").repeat(500)].concat();
+    assert_eq!(in_rounds(&rig, &peer, &burst), [501]);
+    for user in 0..200 {
+        let packet = (0, "digest", user.to_string());
+        rig.send(&peer, &request(-4, OpCode::AUTH, &packet));
+    }
+    rig.answers(&peer);
+    let rounds = in_rounds(&rig, &peer, &burst);
+    assert!(rounds[0] < 400, "{rounds:?}");
+    assert_eq!(rounds.iter().sum::<usize>(), 501);
 }

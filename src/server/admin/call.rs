@@ -16,6 +16,7 @@ use crate::ids::SessionId;
 use crate::ops::put;
 use crate::pipeline::Pipeline;
 use crate::pipeline::serving::client::{Client, Next, Sink};
+use crate::pipeline::serving::line::InLine;
 use crate::pipeline::serving::outbox::Outbox;
 use crate::proto::client::{ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader};
 use crate::proto::{Buffer, ErrorCode, OpCode, Trailing};
@@ -166,20 +167,30 @@ impl Line {
     }
 
     async fn say(&self, frame: Vec<u8>) {
-        let mut rest = frame;
+        let (mut rest, mut turn) = (frame, None);
         loop {
             let (pipeline, client) = (self.pipeline.clone(), self.client.clone());
             // Takes locks and may write the log, so it runs on a blocking thread.
             let receive = move || {
                 let received = pipeline.receive(&client, &rest, None);
                 rest.drain(..received.consumed);
-                (rest, received.stalled)
+                (rest, received)
             };
-            match tokio::task::spawn_blocking(receive).await {
-                Ok((unread, true)) => rest = unread,
-                _ => return,
+            let Ok((unread, received)) = tokio::task::spawn_blocking(receive).await else {
+                return;
+            };
+            rest = unread;
+            // A call has no place in the throttle's queue, so other long writes must not wait until it gets in.
+            drop(turn.take());
+            if received.needs_turn {
+                self.client.set_in_line(InLine::Waits);
+                turn = Some(self.pipeline.clone().join_line().await);
+                self.client.set_in_line(InLine::HasTurn);
+            } else if received.stalled {
+                tokio::time::sleep(PAUSE).await;
+            } else {
+                return;
             }
-            tokio::time::sleep(PAUSE).await;
         }
     }
 
@@ -188,9 +199,9 @@ impl Line {
     }
 
     fn poll_answer(&self, cx: &mut Context<'_>) -> Poll<Result<Vec<u8>, Failure>> {
-        let mut touched = Vec::new();
-        while self.outbox.poll_take(cx, &mut touched).is_ready() {
-            touched.clear();
+        let mut ignored = Vec::new();
+        while self.outbox.poll_take(cx, &mut ignored).is_ready() {
+            ignored.clear();
         }
         // The wakers are set before the check below, so nothing that comes afterwards is missed.
         let next = self.client.next(cx.waker(), false);
@@ -213,4 +224,38 @@ fn framed(fill: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let length = (out.len() - 4) as u32;
     out[..4].copy_from_slice(&length.to_be_bytes());
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pipeline::tests::{Rig, request};
+    use crate::proto::Text;
+    use crate::proto::client::SetDataRequest;
+
+    #[tokio::test]
+    async fn a_long_write_waits_for_its_turn() {
+        let rig = Rig::new();
+        let line = Line {
+            pipeline: rig.pipeline.clone(),
+            client: rig.connected().client,
+            answers: Answers::default(),
+            outbox: Arc::default(),
+        };
+        let record = SetDataRequest {
+            path: Text::from("/"),
+            data: Buffer::from(vec![7; 17_000]),
+            version: -1,
+        };
+        let first = rig.pipeline.clone().join_line().await;
+        let (client, write) = (line.client.clone(), request(XID, OpCode::SET_DATA, &record));
+        let saying = tokio::spawn(async move { line.say(write).await });
+        while !client.is_kept_waiting() && !saying.is_finished() {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(rig.pipeline.outstanding(), 0);
+        drop(first);
+        assert!(saying.await.is_ok());
+        assert_eq!(rig.disk(), 1);
+    }
 }

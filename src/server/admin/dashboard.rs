@@ -64,7 +64,7 @@ const HOT_PATHS_MAX: usize = 50;
 pub(super) struct Dashboard {
     status: Arc<Status>,
     trusts_forwarded_for: bool,
-    /// Clients can only connect with a certificate.
+    /// Clients of the secure port need a certificate.
     needs_certificate: bool,
     edits: bool,
     members: members::Watch,
@@ -141,7 +141,9 @@ impl Dashboard {
 
     /// Whether this user could connect at the ports for clients. Nobody else reads or changes data over HTTP.
     pub fn serves(&self, request: &Request, ids: &[Id]) -> bool {
-        let has_certificate = !self.needs_certificate || !request.certificates.is_empty();
+        let [plain_port, _] = self.status.client_ports();
+        let needs_certificate = self.needs_certificate && plain_port < 0;
+        let has_certificate = !needs_certificate || !request.certificates.is_empty();
         auth::is_super(ids) || has_certificate && auth::is_served(&self.status.pipeline, ids)
     }
 
@@ -211,7 +213,6 @@ impl Dashboard {
 fn needs_certificate(config: &Config) -> bool {
     let tls = config.client_tls.as_ref();
     tls.is_some_and(|clients| clients.tls.client_auth == ClientAuth::Need)
-        && config.client_listeners().iter().all(|port| port.is_secure)
 }
 
 fn json(status: u16, members: &Object) -> Response {
@@ -271,7 +272,6 @@ fn overview(asked: &Asked) -> Object {
     let status = &asked.status;
     let (state, server, gauges) = (status.state(), status.server(), status.gauges());
     let pipeline = &status.pipeline;
-    let watches = status.watch_summary();
     let mut out = Object::default()
         .with("version", version::FULL)
         .with(
@@ -288,7 +288,7 @@ fn overview(asked: &Asked) -> Object {
         .with("ephemerals", gauges.ephemerals)
         .with("sessions", gauges.global_sessions + gauges.local_sessions)
         .with("watches", gauges.watches)
-        .with("watched_paths", watches.paths)
+        .with("watched_paths", pipeline.connections.watched_path_count())
         .with("long_nodes", pipeline.long_nodes().count)
         .with("slow_syncs", status.slow_syncs())
         .with(

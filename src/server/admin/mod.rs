@@ -10,6 +10,7 @@ pub(super) mod dashboard;
 mod host;
 mod limiter;
 mod lists;
+mod shed;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -203,6 +204,10 @@ impl AdminServer {
             }
             Action::Snapshot => self.snapshot(command, request).await,
             Action::Restore => self.restore(command, body).await,
+            Action::Shed => match shed::shed(&self.status.pipeline, body).await {
+                Ok(done) => json(200, &commands::finished(done, command.name(), None)),
+                Err(why) => json(400, &commands::bare(command.name(), Some(why))),
+            },
             Action::Children => match self.dashboard.children(request).await {
                 Ok(list) => json(200, &commands::finished(list, command.name(), None)),
                 Err(denied) => json(

@@ -7,8 +7,8 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::config::Config;
-use crate::config::dynamic::DynamicFiles;
-use crate::ids::ServerId;
+use crate::config::dynamic::{self, DynamicFiles};
+use crate::ids::{ServerId, Zxid};
 use crate::membership::{Membership, ServerLine};
 use crate::server::ServerError;
 use crate::storage::StorageError;
@@ -16,6 +16,9 @@ use crate::storage::StorageError;
 pub(super) struct ConfigFiles {
     files: DynamicFiles,
     place: PathBuf,
+    /// The configuration in force while no file has it: zoo.cfg cannot be replaced, and nothing was changed yet. So the
+    /// members that an operator writes there count, as with Java's server.
+    unwritten: Option<Membership>,
     /// Version of the newest configuration that was written, in force or not.
     seen_version: i64,
     id: ServerId,
@@ -25,7 +28,7 @@ pub(super) struct ConfigFiles {
 
 impl ConfigFiles {
     /// `None` if reconfiguration is off. A zoo.cfg that still lists the members will be rewritten, so a copy of it is
-    /// kept. This happens at the start, so that a directory without write permission is noticed at once.
+    /// kept. Where it cannot be replaced, which is noticed here, changed members are written below dataDir.
     pub fn of(config: &Config, id: ServerId) -> Result<Option<ConfigFiles>, ServerError> {
         if !config.reconfig_enabled {
             return Ok(None);
@@ -34,47 +37,79 @@ impl ConfigFiles {
             let why = "reconfigEnabled=true needs a configuration file to write to";
             return Err(ServerError::Config(why.to_owned()));
         };
-        let files = DynamicFiles::new(place.clone(), id);
-        let tried = match config.ensemble.dynamic_config_file {
-            None => files.back_up(),
-            Some(_) => files.try_directory(),
-        };
-        tried.map_err(|error| {
-            ServerError::Config(format!(
-                "reconfigEnabled=true, but the directory of {} cannot be written: {error}",
-                place.display()
-            ))
-        })?;
+        let version = config.membership.version;
         let seen_version = config.last_seen.as_ref().map_or(0, |seen| seen.version);
-        Ok(Some(ConfigFiles {
-            files,
+        let mut files = ConfigFiles {
+            files: DynamicFiles::new(place.clone(), id),
             place,
-            seen_version: seen_version.max(config.membership.version),
+            unwritten: None,
+            seen_version: seen_version.max(version),
             id,
             own: config.own_line().cloned(),
-        }))
+        };
+        let is_kept = dynamic::kept_in(&config.data_dir).is_some_and(|(_, kept)| kept == version);
+        let replaced = match is_kept {
+            true => Ok(()),
+            false => files.files.try_to_replace(),
+        };
+        if is_kept || replaced.is_err() {
+            files.files = DynamicFiles::in_data_dir(&config.data_dir, id);
+        }
+        match replaced {
+            Err(error) => {
+                tracing::warn!(
+                    "{} cannot be replaced ({error}): the members after a reconfiguration will be kept in {}, \
+                     and those in zoo.cfg do not count from then on",
+                    files.place.display(),
+                    config.data_dir.display()
+                );
+                files.unwritten = Some(config.membership.clone());
+                if let Some(seen) = &config.last_seen {
+                    files.see(seen)?;
+                }
+            }
+            Ok(()) if !is_kept && config.ensemble.dynamic_config_file.is_none() => {
+                let copied = files.files.back_up();
+                copied.map_err(|error| files.failed("keeping a copy of zoo.cfg", &error))?;
+            }
+            Ok(()) => {}
+        }
+        Ok(Some(files))
     }
 
     /// Stores a configuration that was proposed.
     pub fn see(&mut self, members: &Membership) -> Result<(), StorageError> {
-        let written = self.files.write_seen(members);
         self.seen_version = members.version;
+        if self.unwritten.is_some() && is_first(members) {
+            return Ok(());
+        }
+        let in_force = self.unwritten.take();
+        let written = in_force.map_or(Ok(()), |in_force| self.write_committed(&in_force));
+        let written = written.and_then(|()| self.files.write_seen(members));
         written.map_err(|error| self.failed("keeping the proposed members", &error))
     }
 
     /// Stores a configuration that is in force.
     pub fn commit(&mut self, members: &Membership) -> Result<(), StorageError> {
         self.seen_version = self.seen_version.max(members.version);
-        let kept = match (members.servers.get(&self.id), &self.own) {
-            (None, Some(own)) => self.files.write_own(own),
-            (None, None) => Ok(()),
-            (listed, _) => {
-                self.own = listed.cloned();
-                Ok(())
-            }
-        };
-        let written = kept.and_then(|()| self.files.write_committed(members, self.seen_version));
+        if self.unwritten.is_some() && is_first(members) {
+            self.unwritten = Some(members.clone());
+            return Ok(());
+        }
+        self.unwritten = None;
+        let written = self.write_committed(members);
         written.map_err(|error| self.failed("writing the new members", &error))
+    }
+
+    fn write_committed(&mut self, members: &Membership) -> io::Result<()> {
+        let earlier = self.own.clone();
+        match (members.servers.get(&self.id), &self.own) {
+            (None, Some(own)) => self.files.write_own(own)?,
+            (None, None) => {}
+            (listed, _) => self.own = listed.cloned(),
+        }
+        self.files
+            .write_committed(members, self.seen_version, earlier)
     }
 
     fn failed(&self, doing: &'static str, error: &io::Error) -> StorageError {
@@ -82,6 +117,151 @@ impl ConfigFiles {
             doing,
             place: self.place.clone(),
             why: error.to_string(),
+        }
+    }
+}
+
+/// Whether this is the operators' configuration. A leader gives it a number, so it has a version as well.
+fn is_first(members: &Membership) -> bool {
+    Zxid(members.version).counter() == 0
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::config::SystemProperties;
+
+    const FIRST: i64 = 0x1_0000_0000;
+
+    fn members(version: i64, last: u8) -> Membership {
+        let lines = (1..=last).map(|id| format!("server.{id}=127.0.0.{id}:2:3:participant"));
+        Membership {
+            version,
+            ..lines.collect::<Vec<_>>().join("\n").parse().unwrap()
+        }
+    }
+
+    /// A zoo.cfg that cannot be replaced: somebody else has the name of the file that would take its place. That stops
+    /// root as well.
+    fn fixed() -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        let at = dir.path();
+        std::fs::create_dir(at.join("zoo.cfg.tmp")).unwrap();
+        std::fs::create_dir(at.join("data")).unwrap();
+        std::fs::write(at.join("data/myid"), "1").unwrap();
+        let text = format!(
+            "dataDir={}/data\nclientPort=2181\ninitLimit=10\nsyncLimit=5\nreconfigEnabled=true\n{}",
+            at.display(),
+            dynamic::committed_text(&members(0, 3))
+        );
+        std::fs::write(at.join("zoo.cfg"), text).unwrap();
+        dir
+    }
+
+    fn start(dir: &tempfile::TempDir) -> (Config, ConfigFiles) {
+        let zoo_cfg = dir.path().join("zoo.cfg");
+        let (config, _) = Config::load(&zoo_cfg, &SystemProperties::default()).unwrap();
+        let files = ConfigFiles::of(&config, ServerId(1)).unwrap().unwrap();
+        (config, files)
+    }
+
+    /// What the server knows of its members at the next start.
+    fn known(dir: &tempfile::TempDir) -> (Membership, Option<Membership>) {
+        let (config, _) = start(dir);
+        (config.membership, config.last_seen)
+    }
+
+    #[test]
+    fn changed_members_survive_beside_a_zoo_cfg_that_cannot_be_replaced() {
+        let dir = fixed();
+        let (_, mut files) = start(&dir);
+        let changed = members(FIRST + 5, 4);
+        files.see(&members(FIRST, 3)).unwrap();
+        files.commit(&members(FIRST, 3)).unwrap();
+        assert_eq!(known(&dir), (members(0, 3), None), "the operator's count");
+        files.see(&changed).unwrap();
+        let both = (members(FIRST, 3), Some(changed.clone()));
+        assert_eq!(known(&dir), both);
+        files.commit(&changed).unwrap();
+        assert_eq!(known(&dir), (changed.clone(), None));
+
+        // It can be replaced again. The files go on where they are.
+        std::fs::remove_dir(dir.path().join("zoo.cfg.tmp")).unwrap();
+        let (_, mut files) = start(&dir);
+        let next = members(FIRST + 6, 5);
+        files.see(&next).unwrap();
+        assert_eq!(known(&dir), (changed, Some(next.clone())));
+        files.commit(&next).unwrap();
+        assert_eq!(known(&dir), (next, None));
+    }
+
+    /// Its zoo.cfg lists it, and the ensemble does not yet.
+    #[test]
+    fn a_server_that_is_to_be_added_finds_its_addresses_again() {
+        let dir = fixed();
+        let (config, mut files) = start(&dir);
+        let own = config.own_line().cloned();
+        let others = |version| {
+            let mut others = members(version, 3);
+            others.servers.remove(&ServerId(1));
+            others
+        };
+        files.see(&others(FIRST)).unwrap();
+        files.commit(&others(FIRST)).unwrap();
+        files.see(&others(FIRST + 5)).unwrap();
+        let (config, _) = start(&dir);
+        assert_eq!(config.membership, others(FIRST));
+        assert_eq!(config.own_line().cloned(), own);
+    }
+
+    #[test]
+    fn a_proposal_survives_when_zoo_cfg_cannot_be_replaced_any_more() {
+        let dir = fixed();
+        let blocker = dir.path().join("zoo.cfg.tmp");
+        std::fs::remove_dir(&blocker).unwrap();
+        let (_, mut files) = start(&dir);
+        files.commit(&members(FIRST, 3)).unwrap();
+        files.see(&members(FIRST + 5, 4)).unwrap();
+        std::fs::create_dir(&blocker).unwrap();
+        for _ in 0..2 {
+            let both = (members(FIRST, 3), Some(members(FIRST + 5, 4)));
+            assert_eq!(known(&dir), both);
+        }
+    }
+
+    /// Whether `clientPort` of zoo.cfg counts at a start, after this server's line had these ports one after the other.
+    fn is_open_after(ports: &[&str], is_replaced: bool) -> bool {
+        let dir = tempfile::tempdir().unwrap();
+        let (dir, id) = (dir.path(), ServerId(1));
+        let lines = |ports| format!("server.1=a:1:2{ports}\nserver.2=b:1:2");
+        let zoo_cfg = format!(
+            "dataDir={0}\ndynamicConfigFile={0}/zoo.cfg.dynamic.5\ninitLimit=5\nsyncLimit=2\n\
+             reconfigEnabled=true\nclientPort=6\nssl.keyStore.location=/k.pem\nssl.trustStore.location=/t.pem",
+            dir.display()
+        );
+        std::fs::write(dir.join("zoo.cfg"), zoo_cfg).unwrap();
+        std::fs::write(dir.join("zoo.cfg.dynamic.5"), lines(ports[0])).unwrap();
+        std::fs::write(dir.join("myid"), "1").unwrap();
+        let load = || Config::load(&dir.join("zoo.cfg"), &SystemProperties::default());
+        let mut files = ConfigFiles::of(&load().unwrap().0, id).unwrap().unwrap();
+        if !is_replaced {
+            files.files = DynamicFiles::in_data_dir(dir, id);
+        }
+        for (version, &ports) in (6..).zip(&ports[1..]) {
+            let members = lines(ports).parse().unwrap();
+            files.commit(&Membership { version, ..members }).unwrap();
+        }
+        load().unwrap().0.client_address.is_some()
+    }
+
+    #[test]
+    fn a_port_that_left_the_line_stays_closed_after_a_restart() {
+        for is_replaced in [true, false] {
+            assert!(!is_open_after(&[";6", ";;7"], is_replaced));
+            assert!(!is_open_after(&["", ";6;7", ";;7", ";;8"], is_replaced));
+            assert!(is_open_after(&["", ";;7"], is_replaced));
+            assert!(is_open_after(&[";6", ""], is_replaced));
         }
     }
 }

@@ -108,6 +108,7 @@ impl Member {
         snapshot: SnapshotReader,
         zxid: Zxid,
     ) -> Result<(), StorageError> {
+        self.epochs.lock().set_fuzzy(true)?;
         let snapshot = snapshot.finish(zxid).map_err(|e| StorageError::Restore {
             place: "the snapshot that the leader sent".into(),
             why: e.to_string(),
@@ -115,6 +116,12 @@ impl Member {
         let install = write_aside(&snapshot.tree, zxid, &self.places)?;
         let handle = log.handle();
         let checkpointer = self.pipeline.checkpointer(&self.state, &handle);
-        checkpointer.install(snapshot.tree, install, log)
+        let is_newer = zxid.0 > log.last_zxid();
+        checkpointer.install(snapshot.tree, install, log)?;
+        if is_newer {
+            // These sessions are not those of a backup. They live on, even if this server leads next.
+            self.forget_restore();
+        }
+        Ok(())
     }
 }

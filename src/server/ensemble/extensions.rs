@@ -1,8 +1,11 @@
 //! Finds out whether the whole ensemble serves ClickHouse Keeper's extensions. Members tell one another in bytes that
 //! Java members do not read, at the end of packets: a learner in its greeting that it has the extensions, its leader in
-//! UPTODATE and PING who else has them.
+//! UPTODATE and PING who else has them. A second byte says the same of nodes with a TTL (`extendedTypesEnabled`).
+//!
+//! A leader does not see the observers that a follower serves. The follower lists them in each answer to a ping, in the
+//! `authinfo`, which no other member reads there.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 
@@ -10,18 +13,64 @@ use super::{Core, Member};
 use crate::ids::{LinkId, ServerId};
 use crate::ops::keeper::Reach;
 use crate::proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
+use crate::proto::{Id, Text};
 use crate::zab::Status;
 
 /// The byte after the greeting of a learner with the extensions.
 const HAS_THEM: u8 = 1;
 
+/// What a learner serves. The numbers are those in a follower's list of its observers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Support {
+    Plain = 0,
+    Extensions = 1,
+    ExtensionsAndTtl = 2,
+}
+
+type Learner = (ServerId, Support);
+
+fn to_wire((server, support): Learner) -> Id<'static> {
+    Id {
+        scheme: Text::from((support as u8).to_string()),
+        id: Text::from(server.0.to_string()),
+    }
+}
+
+fn from_wire(entry: &Id<'_>) -> Option<Learner> {
+    let support = match entry.scheme.or_empty() {
+        "1" => Support::Extensions,
+        "2" => Support::ExtensionsAndTtl,
+        _ => Support::Plain,
+    };
+    Some((ServerId(entry.id.or_empty().parse().ok()?), support))
+}
+
 /// What is known of the members.
 #[derive(Default)]
 pub(super) struct Extended {
-    /// Learners with the extensions, in the current role.
-    links: BTreeSet<LinkId>,
-    /// Members that did not have them when they were last heard of, as leader or as learner.
-    plain: BTreeSet<ServerId>,
+    /// Learners with the extensions, in the current role, and whether they serve nodes with a TTL.
+    links: BTreeMap<LinkId, bool>,
+    /// The observers that the follower on each link serves.
+    observers: BTreeMap<LinkId, Vec<Learner>>,
+    /// What members served when they were last heard of.
+    last_heard: BTreeMap<ServerId, Support>,
+}
+
+/// The learners that are connected to this server.
+fn learners(core: &Core) -> impl Iterator<Item = Learner> {
+    core.peer.learners().into_iter().filter_map(|learner| {
+        let support = match core.extended.links.get(&learner.link) {
+            None => Support::Plain,
+            Some(false) => Support::Extensions,
+            Some(true) => Support::ExtensionsAndTtl,
+        };
+        Some((learner.server?, support))
+    })
+}
+
+/// Reads the second byte.
+fn has_ttl(told: &[u8]) -> bool {
+    told.get(1) == Some(&1)
 }
 
 impl Member {
@@ -29,72 +78,94 @@ impl Member {
         self.pipeline.rules().extensions.is_enabled()
     }
 
-    fn reach(&self, reach: Reach) {
-        self.pipeline.rules().extensions.set_reach(reach);
+    fn reach(&self, reach: Reach, others_have_ttl: bool) {
+        let extensions = &self.pipeline.rules().extensions;
+        extensions.set_others_have_ttl(others_have_ttl);
+        extensions.set_reach(reach);
     }
 
     /// Called when a role ends.
     pub(super) fn forget_extensions(&self, core: &mut Core) {
         core.extended.links.clear();
-        self.reach(Reach::Nowhere);
+        core.extended.observers.clear();
+        self.reach(Reach::Nowhere, false);
     }
 
     /// A learner's greeting.
     pub(super) fn greeted(&self, core: &mut Core, link: LinkId, greeting: &QuorumPacket) {
-        match greeting.data_or_empty().get(LearnerInfo::LEN) {
-            Some(&HAS_THEM) => core.extended.links.insert(link),
+        match greeting.data_or_empty().get(LearnerInfo::LEN..) {
+            Some(told @ [HAS_THEM, ..]) => core.extended.links.insert(link, has_ttl(told)),
             _ => core.extended.links.remove(&link),
         };
     }
 
     pub(super) fn left(&self, core: &mut Core, link: LinkId) {
         core.extended.links.remove(&link);
+        core.extended.observers.remove(&link);
     }
 
-    /// Updates the leader's view: when it begins to serve, and when members join or change.
+    /// Adds this follower's observers to its answer to a ping.
+    pub(super) fn tell_of_observers(&self, core: &Core, answer: &mut QuorumPacket) {
+        let serves_them = self.settings.observer_master_port.is_some() && !core.peer.is_observer();
+        if serves_them && self.pipeline.rules().extensions.are_served() {
+            answer.authinfo = Some(learners(core).map(to_wire).collect());
+        }
+    }
+
+    /// Reads that list.
+    pub(super) fn hear_of_observers(&self, core: &mut Core, link: LinkId, answer: &QuorumPacket) {
+        if let Some(listed) = &answer.authinfo
+            && core.extended.links.contains_key(&link)
+        {
+            let observers = listed.iter().filter_map(from_wire).collect();
+            core.extended.observers.insert(link, observers);
+            self.look_at_extensions(core);
+        }
+    }
+
+    /// Updates the leader's view: when it begins to serve, and when members join, leave or change.
     pub(super) fn look_at_extensions(&self, core: &mut Core) {
         if core.peer.status() != Status::Leading {
             return;
         }
-        let Extended { links, plain } = &mut core.extended;
-        for learner in core.peer.learners() {
-            let Some(server) = learner.server else {
-                continue;
-            };
-            match links.contains(&learner.link) {
-                true => plain.remove(&server),
-                false => plain.insert(server),
-            };
-        }
+        let behind_followers = core.extended.observers.values().flatten().copied();
+        let connected: Vec<Learner> = behind_followers.chain(learners(core)).collect();
         let members = &core.peer.committed_config().servers;
-        let has_learner = |id: &ServerId| {
-            let mut learners = core.peer.learners().into_iter();
-            learners.any(|learner| learner.server == Some(*id))
-        };
-        plain.retain(|id| members.contains_key(id) || has_learner(id));
-        self.reach(match plain.is_empty() {
-            true => Reach::Everywhere,
-            false => Reach::Here,
-        });
+        let last_heard = &mut core.extended.last_heard;
+        last_heard.retain(|server, _| members.contains_key(server));
+        last_heard.extend(connected.iter().copied());
+        // Observers that are no members may have the same id.
+        let all = connected
+            .iter()
+            .map(|(_, support)| support)
+            .chain(last_heard.values());
+        match all.min() {
+            Some(Support::Plain) => self.reach(Reach::Here, false),
+            Some(Support::Extensions) => self.reach(Reach::Everywhere, false),
+            Some(Support::ExtensionsAndTtl) | None => self.reach(Reach::Everywhere, true),
+        }
     }
 
-    /// Adds the byte about the extensions to a packet for another member.
+    /// Adds the bytes about the extensions to a packet for another member.
     pub(super) fn tell_of_extensions(&self, core: &Core, link: LinkId, packet: &mut QuorumPacket) {
+        let rules = self.pipeline.rules();
         let told = match packet.kind {
-            PacketKind::FOLLOWERINFO | PacketKind::OBSERVERINFO => HAS_THEM,
-            PacketKind::UPTODATE | PacketKind::PING if core.extended.links.contains(&link) => {
-                self.pipeline.rules().extensions.reach() as u8
+            PacketKind::FOLLOWERINFO | PacketKind::OBSERVERINFO => {
+                [HAS_THEM, rules.extended_types.into()]
+            }
+            PacketKind::UPTODATE | PacketKind::PING if core.extended.links.contains_key(&link) => {
+                [rules.extensions.reach() as u8, rules.all_have_ttl().into()]
             }
             _ => return,
         };
         if self.has_extensions() {
             let mut data = BytesMut::from(packet.data_or_empty());
-            data.extend_from_slice(&[told]);
+            data.extend_from_slice(&told);
             packet.data = Some(data.freeze());
         }
     }
 
-    /// Reads the byte in packets from the leader.
+    /// Reads the bytes in packets from the leader.
     pub(super) fn hear_of_extensions(&self, packets: &[QuorumPacket]) {
         let told = packets
             .iter()
@@ -103,14 +174,15 @@ impl Member {
         let Some(told) = told else { return };
         let mut core = self.core.lock();
         let reach = Reach::of(told.data_or_empty().first().copied());
+        let ttl = has_ttl(told.data_or_empty());
         match core.peer.status() {
             Status::Following(leader) => {
                 if reach == Reach::Nowhere {
-                    core.extended.plain.insert(leader);
+                    core.extended.last_heard.insert(leader, Support::Plain);
                 }
-                self.reach(reach);
+                self.reach(reach, ttl);
             }
-            Status::Observing(_) => self.reach(reach),
+            Status::Observing(_) => self.reach(reach, ttl),
             Status::Looking | Status::Leading => {}
         }
     }

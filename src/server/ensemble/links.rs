@@ -15,10 +15,12 @@ use super::figures::Heard;
 use super::{Core, Member, start};
 use crate::auth::Id;
 use crate::ids::{LinkId, ServerId, SessionId, Zxid};
+use crate::mistake::{Mistake, makes};
 use crate::net::peer_stream::{PeerStream, is_probe};
 use crate::net::places::Place;
 use crate::net::quorum::{self, Events, Link};
 use crate::ops;
+use crate::pipeline::journal::Role;
 use crate::pipeline::serving::upstream::Forward;
 use crate::pipeline::wall_ms;
 use crate::proto::quorum::{
@@ -29,6 +31,12 @@ use crate::zab::{Input, Status};
 
 /// Time between attempts to listen.
 const LISTEN_PAUSE: Duration = Duration::from_millis(100);
+
+/// A learner that lacks more bytes of the log than this, and more than the tree has, gets a snapshot.
+pub(super) const HISTORY_BYTES_MAX: u64 = 64 << 20;
+
+/// A learner that joins does not read its link while more bytes than this wait for its disk.
+pub(super) const JOINING_BYTES_MAX: u64 = 16 << 20;
 
 /// The task that accepts learners, and its addresses.
 pub(super) struct Accepting {
@@ -253,6 +261,9 @@ impl Member {
     }
 
     fn up(self: &Arc<Self>, link: &Arc<Link>, input: Input) {
+        // The writes that are under way have their own bounds. They do not show that the other server is slow.
+        let pipeline = self.pipeline.clone();
+        link.allow(move || pipeline.outstanding_bytes());
         self.links.lock().insert(link.id, link.clone());
         self.input(input);
     }
@@ -260,6 +271,14 @@ impl Member {
     fn packets(self: &Arc<Self>, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) {
         let packets = packets.drain(..);
         self.inputs(packets.map(|packet| Input::Packet(link.id, packet)));
+    }
+
+    /// Measures the log that a learner at `zxid` lacks. A Java learner keeps all of a DIFF in memory.
+    #[cold]
+    fn weigh_history(self: &Arc<Self>, zxid: Zxid) {
+        if self.log.bytes_from(zxid.0) > HISTORY_BYTES_MAX.max(self.state.tree_bytes()) {
+            self.input(Input::FarBehind(zxid));
+        }
     }
 
     fn down(self: &Arc<Self>, link: &Arc<Link>, closing: Duration) {
@@ -297,6 +316,16 @@ impl Events for Inbound {
     }
 
     fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String> {
+        let has_many = |packet: &QuorumPacket| packet.authinfo.iter().flatten().count() > 1024;
+        if makes(Mistake::ManyIdentities) && packets.iter().any(has_many) {
+            return Err("too many identities".to_owned());
+        }
+        // A learner waits for the answer to its ACKEPOCH, so no packet follows.
+        if let Some(last) = packets.last()
+            && last.kind == PacketKind::ACKEPOCH
+        {
+            self.0.weigh_history(Zxid(last.zxid));
+        }
         keep_last_acks(packets);
         self.0.packets(link, packets);
         Ok(())
@@ -383,6 +412,16 @@ impl Events for Outbound {
         self.member.snapshots.take(link.id, bytes)
     }
 
+    fn has_room(&self) -> bool {
+        let journal = &self.member.pipeline.journal;
+        let bytes_max = match journal.role() {
+            // Sessions depend on its answers to pings, so it reads as far as a follower may lag.
+            Role::Learning => start::BYTES_IN_FLIGHT_MAX,
+            _ => JOINING_BYTES_MAX,
+        };
+        journal.received_bytes() as u64 <= bytes_max
+    }
+
     fn down(&self, link: &Arc<Link>, closing: Duration) {
         self.member.down(link, closing);
     }
@@ -430,12 +469,15 @@ pub(super) fn ping_answer(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPac
 
 /// What is not part of ZAB: requests, sessions and syncs, in both directions.
 impl Member {
-    pub(super) fn upward(self: &Arc<Self>, id: LinkId, packets: &[QuorumPacket]) {
-        let Some(link) = self.link(id) else { return };
-        let upstream = self.upstream.read().clone();
-        let taken = match &upstream {
-            Some(upstream) if upstream.id != id => self.pass_all_on(&link, packets, upstream),
-            _ => self.take_all_upward(&link, packets, upstream.is_some()),
+    pub(super) fn upward_now(
+        self: &Arc<Self>,
+        link: &Arc<Link>,
+        packets: &[QuorumPacket],
+        upstream: Option<&Link>,
+    ) {
+        let taken = match upstream {
+            Some(upstream) if upstream.id != link.id => self.pass_all_on(link, packets, upstream),
+            _ => self.take_all_upward(link, packets, upstream.is_some()),
         };
         if let Err(e) = taken {
             tracing::warn!("closing the connection to {link}: {e}");
@@ -497,7 +539,11 @@ impl Member {
             PacketKind::REVALIDATE => {
                 let answer = Revalidated::decode(packet)?;
                 let session = SessionId(answer.session_id);
-                if let Some(observer) = self.pipeline.revalidated(session, answer.is_valid) {
+                let observer = self.pipeline.revalidated(session, answer.is_valid);
+                if answer.is_valid {
+                    self.cancel_writes_left_behind(session, observer);
+                }
+                if let Some(observer) = observer {
                     self.send_down(observer, packet);
                 }
             }
@@ -521,7 +567,7 @@ impl Member {
     pub(in crate::server) fn tell_who_is_alive(&self) {
         let tick = Duration::from_millis(self.pipeline.settings().tick_ms as u64);
         let pinged_at = self.core.lock().pinged_at;
-        if pinged_at.is_some_and(|at| at.elapsed() < tick) {
+        if pinged_at.is_some_and(|at| at.elapsed() < tick) || makes(Mistake::LinkWaitsForDisk) {
             return;
         }
         let touched = self.pipeline.upstream.take_touched();

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
+use crate::hooks;
 use crate::ids::Zxid;
+use crate::mistake::{Mistake, makes};
 use crate::net::quorum::Pieces;
 use crate::pipeline::Pipeline;
 use crate::proto::quorum::{PacketKind, QuorumPacket};
@@ -37,6 +39,9 @@ pub(super) fn history(log: LogHandle, after: Zxid, up_to: Zxid, form: HistoryFor
 impl Pieces for History {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         let Some(mut reader) = self.log.read_after(self.after.0) else {
+            if makes(Mistake::PurgedLogSkipped) {
+                return Ok(false);
+            }
             return Err(io::Error::other(format!(
                 "what follows {} is purged from the log; it has to come again",
                 self.after
@@ -59,7 +64,7 @@ impl Pieces for History {
                 HistoryForm::Inform => QuorumPacket::put(out, PacketKind::INFORM, zxid, bytes),
             }
             self.after = Zxid(zxid);
-            if out.len() >= PIECE_BYTES {
+            if out.len() >= hooks::scaled(PIECE_BYTES) {
                 break;
             }
         }
@@ -122,7 +127,7 @@ impl Pieces for SnapshotPieces {
             writer
         });
         self.piece.clear();
-        let more = writer.fill(&tree, PIECE_BYTES / 4, &mut self.piece);
+        let more = writer.fill(&tree, hooks::scaled(PIECE_BYTES / 4), &mut self.piece);
         out.extend_from_slice(&self.piece);
         Ok(more)
     }

@@ -6,6 +6,7 @@
 //! changing roles) is done afterwards, in the same order, by the first thread that gets to it.
 
 mod acks;
+mod backlog;
 mod config_files;
 mod disk;
 mod extensions;
@@ -20,7 +21,7 @@ mod start;
 mod status;
 mod times;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -34,17 +35,18 @@ pub(in crate::server) use start::forget_initialize;
 pub(in crate::server) use status::MemberView;
 
 use crate::admin::metrics::DetailedSummary;
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
+use crate::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
 use crate::membership::change::Limits;
+use crate::mistake::{Mistake, makes};
 use crate::net::election::ElectionNet;
 use crate::net::peer_auth::PeerAuth;
 use crate::net::peer_stream::PeerSecurity;
 use crate::net::quorum::{self, Dialling, Link, LinkLimits, Links, Pieces};
 use crate::ops::members::Members;
-use crate::pipeline::journal::{LogJob, Quorum, Wake};
+use crate::pipeline::journal::{LogJob, Quorum, Role, Wake};
 use crate::pipeline::{Pipeline, wall_ms};
 use crate::proto::quorum::{PacketKind, QuorumPacket};
-use crate::server::client_port::{ClientPort, Doors};
+use crate::server::client_port::Doors;
 use crate::storage::{Epochs, LogHandle, Places, Purge, State};
 use crate::zab::quorum::is_quorum;
 use crate::zab::{Input, Mark, Output, Peer, Status, Timestamp, Txn, Write};
@@ -102,6 +104,7 @@ pub struct Member {
     state: Arc<State>,
     places: Places,
     links: Mutex<HashMap<LinkId, Arc<Link>>>,
+    backlogs: Mutex<BTreeMap<LinkId, backlog::Backlog>>,
     numbers: Links,
     /// Places for connections of learners.
     inbound: quorum::Room,
@@ -109,6 +112,8 @@ pub struct Member {
     upstream: RwLock<Option<Arc<Link>>>,
     snapshots: receive::Snapshots,
     epochs: Mutex<Epochs>,
+    /// Sessions that end because the data was restored.
+    restored_sessions: Mutex<Option<Vec<SessionId>>>,
     /// The files of the configurations. `None` if they never change.
     config_files: Option<Mutex<ConfigFiles>>,
     /// The addresses for the log. Set by [`Member::begin`].
@@ -189,6 +194,11 @@ impl Member {
         self.finish(core);
     }
 
+    /// Called while this server leads, and refuses writes because its disk is full.
+    pub fn is_out_of_space(self: &Arc<Self>) {
+        self.input(Input::OutOfSpace);
+    }
+
     /// Called when the process is about to end. Closes all links, so that the other members look for another leader at
     /// once. From now on their packets are ignored: if they sent faster than the disk writes, the log would never be
     /// finished.
@@ -204,6 +214,7 @@ impl Member {
         let input = self.addressed(input);
         let mut out = std::mem::take(&mut core.out);
         let introduced = self.look_at(core, &input);
+        let has_left = matches!(input, Input::Down(_));
         let passed_on = self.passed_on(core, &input);
         core.peer.step(self.now(), input, &mut out);
         if let Some((metric, began)) = passed_on {
@@ -211,6 +222,8 @@ impl Member {
         }
         if let Some(link) = introduced {
             self.measure(core, link);
+        }
+        if introduced.is_some() || has_left {
             self.look_at_extensions(core);
         }
         for output in out.drain(..) {
@@ -240,6 +253,7 @@ impl Member {
                     self.greeted(core, *link, packet);
                     return Some(*link);
                 }
+                PacketKind::PING => self.hear_of_observers(core, *link, packet),
                 PacketKind::LEADERINFO => core.times.registered(),
                 _ => {}
             },
@@ -329,23 +343,29 @@ impl Member {
                     super::fatal(&e);
                 }
             }
-            Later::Upward(link, packets) => self.upward(link, &packets),
+            Later::Upward(link, packets) => self.upward(link, packets),
             Later::SyncedHere => self.pipeline.synced_here(),
             Later::Became(status) => {
                 tracing::info!("{}", describe(status));
                 *self.upstream.write() = None;
+                self.backlogs.lock().clear();
                 self.pipeline.rest();
             }
             Later::Serve(epoch, None) => {
+                self.tree_is_exact();
                 self.show_configuration();
                 self.tell_members();
                 self.pipeline.lead(epoch);
+                self.end_restored_sessions();
                 self.say_that_it_serves("the leader");
             }
             Later::Serve(epoch, Some(upstream)) => {
+                self.tree_is_exact();
                 *self.upstream.write() = self.link(upstream);
                 self.show_configuration();
                 self.pipeline.learn(epoch);
+                // The leader's sessions are in force, not those of the backup.
+                self.forget_restore();
                 let status = self.core.lock().peer.status();
                 match status {
                     Status::Following(leader) => {
@@ -358,8 +378,44 @@ impl Member {
                     Status::Looking | Status::Leading => {}
                 }
             }
-            Later::Configure => self.move_client_port(),
+            Later::Configure => self.move_client_ports(),
             Later::ServeReadOnly => self.serve_read_only(),
+        }
+    }
+
+    /// The first leader after a restore ends all sessions: their clients don't know what became of their ephemeral nodes.
+    fn end_restored_sessions(&self) {
+        let is_restored = self.epochs.lock().is_restored();
+        let is_over = |timeout_ms| is_restored || timeout_ms == crate::session::RESTORED_TIMEOUT_MS;
+        let ending = self.pipeline.end_sessions(is_over);
+        if is_restored {
+            *self.restored_sessions.lock() = Some(ending);
+        }
+    }
+
+    /// To be called regularly: the restore is over when no session from before it is left.
+    pub(in crate::server) fn look_at_restored_sessions(&self) {
+        if !self.epochs.lock().is_restored() || self.pipeline.role() != Role::Leading {
+            return;
+        }
+        let is_over = {
+            let (sessions, tree) = (self.restored_sessions.lock(), self.pipeline.tree());
+            let has_ended = |id: &SessionId| tree.session_timeout(*id).is_none();
+            sessions
+                .as_ref()
+                .is_some_and(|all| all.iter().all(has_ended))
+        };
+        if is_over {
+            self.forget_restore();
+        }
+    }
+
+    fn forget_restore(&self) {
+        let mut epochs = self.epochs.lock();
+        if epochs.is_restored()
+            && let Err(e) = epochs.set_restored(false)
+        {
+            super::fatal(&e);
         }
     }
 
@@ -381,11 +437,6 @@ impl Member {
         self.pipeline.journal.set_members(members);
     }
 
-    /// `None` if there is no port for clients.
-    fn port_for_clients(&self) -> Option<&Arc<ClientPort>> {
-        self.doors.get()?.plain.as_ref()
-    }
-
     /// Logs one line with the new role and the addresses.
     fn say_that_it_serves(&self, role: &str) {
         if let Some(doors) = self.doors.get() {
@@ -393,15 +444,12 @@ impl Member {
         }
     }
 
-    /// Moves the port for clients to where the committed configuration says.
-    fn move_client_port(&self) {
-        let Some(port) = self.port_for_clients() else {
-            return;
-        };
+    /// Moves the ports for clients to where the committed configuration says.
+    fn move_client_ports(&self) {
         let committed = self.core.lock().peer.committed_config().clone();
         let own = committed.servers.get(&self.settings.id);
-        if let Some(address) = own.and_then(|own| own.client.clone()) {
-            port.move_to(address);
+        if let (Some(doors), Some(own)) = (self.doors.get(), own) {
+            doors.follow(own);
         }
     }
 
@@ -463,7 +511,9 @@ impl Member {
             Output::AnswerPing(link, zxid) => {
                 core.pinged_at = Some(Instant::now());
                 let touched = self.pipeline.upstream.take_touched();
-                self.send(core, link, &links::ping_answer(zxid, &touched));
+                let mut answer = links::ping_answer(zxid, &touched);
+                self.tell_of_observers(core, &mut answer);
+                self.send(core, link, &answer);
             }
             Output::Became(status) => {
                 let metrics = &self.pipeline.stats.metrics;
@@ -497,7 +547,9 @@ impl Member {
                 self.pipeline
                     .journal
                     .change_members(|members| members.commit(&committed));
-                self.listen(core);
+                if !makes(Mistake::LeaderKeepsOldPort) {
+                    self.listen(core);
+                }
                 self.look_at_extensions(core);
                 core.later.push_back(Later::Configure);
             }
@@ -602,7 +654,7 @@ impl Quorum for Voice {
 
     fn may_purge(&self, purge: Purge) -> bool {
         let mut core = self.0.core.lock();
-        let may = purge.is_pressing || !core.peer.needs_log();
+        let may = purge.is_pressing || !core.peer.needs_log() || makes(Mistake::PurgedLogSkipped);
         if may {
             self.0.step(&mut core, Input::Purged(purge.up_to));
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{Core, Later, Member};
 use crate::config::Config;
 use crate::ids::Zxid;
-use crate::zab::Status;
+use crate::zab::{Input, Status};
 
 /// A successful election takes less time than this.
 const GRACE_MIN: Duration = Duration::from_secs(2);
@@ -26,13 +26,35 @@ impl Member {
 
     /// Without a leader it is unknown how much of the log is committed. But everything counts that was known to be
     /// committed before a restart.
-    pub(super) fn serve_read_only(&self) {
+    pub(super) fn begin_read_only(self: &Arc<Self>) {
         let committed = self.epochs.lock().committed();
-        if let Some(committed) = committed
-            && committed <= self.log.last_zxid()
-            && let Err(e) = self.pipeline.deliver(Zxid(committed))
-        {
-            crate::server::fatal(&e);
+        let mut core = self.core.lock();
+        // A leader may have been found at this very moment.
+        if core.peer.status() == Status::Looking {
+            if let Some(committed) = committed {
+                self.step(&mut core, Input::WasCommitted(Zxid(committed)));
+            }
+            core.later.push_back(Later::ServeReadOnly);
+        }
+        self.finish(core);
+    }
+
+    /// To be called when the tree has a leader's whole history.
+    pub(super) fn tree_is_exact(&self) {
+        if self.epochs.lock().is_fuzzy() {
+            let zxid = self.pipeline.tree().applied_zxid();
+            if let Err(e) = self.epochs.lock().set_exact_from(zxid.0) {
+                crate::server::fatal(&e);
+            }
+        }
+    }
+
+    pub(super) fn serve_read_only(&self) {
+        if self.epochs.lock().is_fuzzy() {
+            tracing::warn!(
+                "not serving read-only: the synchronisation with the last leader is incomplete"
+            );
+            return;
         }
         self.pipeline.serve_read_only();
         tracing::info!("Read-only server started");
@@ -54,12 +76,7 @@ impl Member {
         let member = self.clone();
         let task = self.runtime.spawn(async move {
             tokio::time::sleep(grace).await;
-            let mut core = member.core.lock();
-            // A leader may have been found at this very moment.
-            if core.peer.status() == Status::Looking {
-                core.later.push_back(Later::ServeReadOnly);
-            }
-            member.finish(core);
+            member.begin_read_only();
         });
         core.secluding = Some(task.abort_handle());
     }

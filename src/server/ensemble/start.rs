@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
-use std::io;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -21,6 +20,7 @@ use super::{Core, Member, MemberSettings, Stores, Voice};
 use crate::config::Config;
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::membership::change;
+use crate::mistake::{Mistake, makes};
 use crate::net::election::{ElectionInbox, ElectionNet, ElectionNetConfig};
 use crate::net::peer_auth::PeerAuth;
 use crate::net::peer_stream::PeerSecurity;
@@ -37,8 +37,8 @@ use crate::zab::{Durable, Input, LogShape, Peer, PeerConfig, Status, Timestamp};
 const FINALIZE_WAIT_MS: u64 = 200;
 /// A learner that lacks more transactions than this gets a snapshot, which is quicker.
 const HISTORY_SENT_MAX: u64 = 100_000;
-/// Bytes of proposals that a follower may leave unacknowledged.
-const BYTES_IN_FLIGHT_MAX: u64 = 256 << 20;
+/// Bytes of committed proposals that a follower may leave unacknowledged.
+pub(super) const BYTES_IN_FLIGHT_MAX: u64 = 256 << 20;
 
 /// The settings of the peer.
 pub(super) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
@@ -79,6 +79,9 @@ fn shape(log: &LogHandle) -> Result<LogShape, ServerError> {
 
 /// Whether this server may have lost data that it voted for: it has none, and the operator did not say that it is new.
 /// The operator says so by the file `initialize` beside the log's directory, or by `db.autocreate`.
+///
+/// This lasts until the server has the whole history of a leader. The current epoch is written last, so a server with an
+/// accepted epoch and no current one may have the leader's snapshot without the transactions after it.
 fn may_have_lost_data(
     data_log_dir: &Path,
     autocreate: bool,
@@ -86,25 +89,34 @@ fn may_have_lost_data(
     shape: &LogShape,
 ) -> Result<bool, ServerError> {
     let marker = data_log_dir.join(INITIALIZE);
-    let is_empty = shape.last() <= Zxid(0) && epochs.current().is_none();
-    if is_empty && marker.exists() {
-        // From now on the epoch's file shows that this server is not empty by accident.
-        epochs.set_current(0)?;
-        tracing::info!(
-            "{} is there: beginning with an empty tree",
-            marker.display()
-        );
-        forget_initialize(data_log_dir)?;
-        return Ok(false);
+    let is_empty = shape.last() <= Zxid(0);
+    if epochs.current().is_none() {
+        let is_new = is_empty && marker.exists();
+        if is_new {
+            tracing::info!(
+                "{} is there: beginning with an empty tree",
+                marker.display()
+            );
+        }
+        // A server that ran alone has data and no epochs.
+        let ran_alone = !is_empty && epochs.accepted().is_none();
+        if is_new || ran_alone {
+            // From now on the epoch's file shows that this server has lost no data.
+            epochs.set_current(shape.last().epoch().0)?;
+        }
     }
     forget_initialize(data_log_dir)?;
-    if is_empty && !autocreate {
+    let is_lost = epochs.current().is_none() && !autocreate;
+    if is_lost {
+        let what = match is_empty {
+            true => format!("no data here, and no {}", marker.display()),
+            false => "only a part of what a leader sent is here".to_owned(),
+        };
         tracing::warn!(
-            "no data here, and no {}: without a vote until a leader has sent its tree (db.autocreate=false)",
-            marker.display()
+            "{what}: without a vote until a leader has sent its tree (db.autocreate=false)"
         );
     }
-    Ok(is_empty && !autocreate)
+    Ok(is_lost)
 }
 
 /// Name of the file by which the operator says that an empty server has not lost data.
@@ -113,12 +125,12 @@ const INITIALIZE: &str = "initialize";
 /// Removes the file, which counts for one start only. If it stayed and the data were lost later, the server would vote
 /// all the same.
 pub(in crate::server) fn forget_initialize(data_log_dir: &Path) -> Result<(), ServerError> {
+    if makes(Mistake::InitializeStays) {
+        return Ok(());
+    }
     let marker = data_log_dir.join(INITIALIZE);
-    let removed = match std::fs::remove_file(&marker) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        removed => removed.and_then(|()| small::sync_parent(&marker)),
-    };
-    removed.map_err(|e| ServerError::Ensemble(format!("removing {}: {e}", marker.display())))
+    small::remove(&marker)
+        .map_err(|e| ServerError::Ensemble(format!("removing {}: {e}", marker.display())))
 }
 
 /// What the disk holds. If an epoch's file is missing, the epoch of the last transaction is used. That one may also be
@@ -133,6 +145,7 @@ pub(super) fn durable(epochs: &Epochs, shape: LogShape, delivered: Zxid) -> Dura
         log: shape,
         delivered,
         may_have_lost_data: false,
+        is_restored: epochs.is_restored(),
     }
 }
 
@@ -204,12 +217,21 @@ impl Member {
         let began = Instant::now();
         let shape = shape(&stores.log)?;
         let mut durable = durable(&stores.epochs, shape.clone(), delivered);
+        // The data may have been removed, and not the files of members that were changed. The next change needs a later
+        // version than theirs.
+        let seen = config.last_seen.as_ref().map_or(0, |seen| seen.version);
+        let version = Zxid(config.membership.version.max(seen));
+        durable.accepted_epoch = durable.accepted_epoch.max(version.epoch());
         durable.may_have_lost_data = may_have_lost_data(
             &config.data_log_dir,
             config.db_autocreate,
             &mut stores.epochs,
             &shape,
         )?;
+        // The peer does not write an epoch that it has accepted already, and the file must never be below the current epoch.
+        if durable.accepted_epoch.0 > stores.epochs.accepted().unwrap_or(0) {
+            stores.epochs.set_accepted(durable.accepted_epoch.0)?;
+        }
         let mut peer = Peer::new(Timestamp::default(), peer_config, durable);
         if stores.was_outgrown {
             peer.log_is_outgrown();
@@ -244,11 +266,13 @@ impl Member {
             state: stores.state,
             places: stores.places,
             links: Mutex::default(),
+            backlogs: Mutex::default(),
             numbers: Links::default(),
             inbound: quorum::Room::default(),
             upstream: RwLock::new(None),
             snapshots: Snapshots::new(limits, config.extended_types_enabled),
             epochs: Mutex::new(stores.epochs),
+            restored_sessions: Mutex::default(),
             config_files: config_files.map(Mutex::new),
             doors: OnceLock::new(),
             runtime: tokio::runtime::Handle::current(),
@@ -318,6 +342,35 @@ mod tests {
         assert!(!marker.exists(), "it is of one start, whatever is there");
         std::fs::remove_file(dir.path().join("currentEpoch")).unwrap();
         assert!(lost(false, &empty), "unless all is gone again");
+    }
+
+    /// The server was killed between the leader's snapshot and the end of what follows it.
+    #[test]
+    fn half_of_what_a_leader_sent_is_no_vote_at_the_next_start_either() {
+        let dir = tempfile::tempdir().unwrap();
+        let snapshot = LogShape::read(Zxid::new(Epoch(1), 7), []).unwrap();
+        let open = || Epochs::open(dir.path()).unwrap();
+        let lost = || may_have_lost_data(dir.path(), false, &mut open(), &snapshot).unwrap();
+        open().set_accepted(2).unwrap();
+        assert!(lost());
+        assert!(lost(), "at every start");
+        open().set_current(2).unwrap();
+        assert!(!lost(), "all of it is here");
+    }
+
+    #[test]
+    fn a_server_that_ran_alone_has_its_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let used = LogShape::read(Zxid(0), [(Zxid::new(Epoch(1), 1), Zxid::new(Epoch(1), 2))]);
+        let used = used.unwrap();
+        let open = || Epochs::open(dir.path()).unwrap();
+        let lost = || may_have_lost_data(dir.path(), false, &mut open(), &used).unwrap();
+        assert!(!lost());
+        open().set_accepted(2).unwrap();
+        assert!(
+            !lost(),
+            "also when it was killed before it entered an epoch"
+        );
     }
 
     fn peer_config_of(lines: &str) -> PeerConfig {

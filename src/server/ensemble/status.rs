@@ -59,9 +59,10 @@ impl Member {
         }
     }
 
-    /// The current port for clients. `None` if there is none.
-    pub(in crate::server) fn client_port(&self) -> Option<u16> {
-        self.port_for_clients().map(|port| port.number())
+    /// The current ports for clients, without TLS and with it. `None` until the member begins.
+    pub(in crate::server) fn client_ports(&self) -> Option<[Option<u16>; 2]> {
+        let doors = self.doors.get()?;
+        Some([&doors.plain, &doors.secure].map(|port| port.as_ref()?.number()))
     }
 
     pub(in crate::server) fn leader_view(&self) -> LeaderView {
@@ -150,7 +151,7 @@ impl Member {
     /// The members of the ensemble, with what this server knows about each without asking.
     pub(in crate::server) fn members(&self) -> Vec<MemberView> {
         let leader = self.leader_view().id;
-        let own_port = self.client_port();
+        let own_port = self.client_ports().and_then(|[plain, _]| plain);
         let core = self.core.lock();
         let learners = core.peer.learners();
         let servers = &core.peer.committed_config().servers;

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod backlog;
+
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::thread::JoinHandle;
 
@@ -97,7 +99,10 @@ async fn member_of(
     let (pipeline, _) = Pipeline::new(
         restoring.finish(),
         rules(&config).unwrap(),
-        settings(&config),
+        crate::pipeline::Settings {
+            memory_share_bytes: 128 << 20,
+            ..settings(&config)
+        },
     );
     let stores = Stores {
         log: log.handle(),
@@ -160,7 +165,11 @@ impl Follower {
 
     /// A follower that serves clients, with an empty log.
     async fn serving() -> Follower {
-        let mut follower = Follower::connected("participant", "").await;
+        Follower::serving_with("").await
+    }
+
+    async fn serving_with(lines: &str) -> Follower {
+        let mut follower = Follower::connected("participant", lines).await;
         let begin = Zxid::new(EPOCH, 0).0;
         assert_eq!(follower.hears().await.kind, PacketKind::FOLLOWERINFO);
         let number = PROTOCOL_VERSION;
@@ -370,6 +379,71 @@ async fn a_leader_listens_where_the_configuration_in_force_says() {
     disk.join().unwrap().unwrap();
 }
 
+/// Writes a log of so many transactions of one MiB, which change nothing.
+fn write_long_log(dir: &std::path::Path, txns: i64) {
+    let store = StorageConfig {
+        warm_log: false,
+        force_sync: false,
+        ..StorageConfig::new(dir)
+    };
+    let mut store = storage::open(&store, &mut Restoring::new(true, false)).unwrap();
+    for zxid in 1..=txns {
+        let mut group = Vec::new();
+        storage::group::push(&mut group, &[txn(zxid), vec![0; 1 << 20]].concat());
+        store.log.append(zxid, &group).unwrap();
+    }
+    store.log.handle().flush();
+}
+
+/// Joins as an observer whose log ends at `last`. Returns the leader's answer to that.
+async fn way_to_join(mut leader: TcpStream, last: i64) -> PacketKind {
+    let mut kind = PacketKind::LEADERINFO;
+    for packet in [
+        QuorumPacket::new(PacketKind::OBSERVERINFO, 0),
+        QuorumPacket::with_number(PacketKind::ACKEPOCH, last, 0),
+    ] {
+        let mut bytes = BytesMut::new();
+        packet.encode(&mut bytes);
+        leader.write_all_buf(&mut bytes).await.unwrap();
+        kind = loop {
+            assert_ne!(leader.read_buf(&mut bytes).await.unwrap(), 0);
+            if let Some(answer) = QuorumPacket::decode(&mut bytes, 1 << 20).unwrap() {
+                break answer.kind;
+            }
+        };
+    }
+    kind
+}
+
+#[tokio::test]
+async fn a_learner_that_lacks_few_but_long_transactions_gets_a_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let txns = (links::HISTORY_BYTES_MAX >> 20) as i64 + 8;
+    write_long_log(dir.path(), txns);
+    let host = own_host();
+    let zoo_cfg = format!(
+        "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nstandaloneEnabled=false\n\
+         server.1={host}:23888:23889:participant;2181\n",
+        dir.path().display(),
+    );
+    let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
+    member.begin(inbox, Doors::default());
+    for (last, expected) in [(1, PacketKind::SNAP), (txns - 1, PacketKind::DIFF)] {
+        let leader = loop {
+            if member.pipeline.role() == Role::Leading
+                && let Ok(leader) = TcpStream::connect((host.as_str(), 23888)).await
+            {
+                break leader;
+            }
+            tokio::task::yield_now().await;
+        };
+        assert_eq!(way_to_join(leader, last).await, expected);
+    }
+    member.leave();
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}
+
 fn reconfiguration(zxid: Zxid, members: &str) -> Txn {
     let header = TxnHeader {
         client_id: 0,
@@ -418,7 +492,7 @@ async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
     let host = own_host();
     let zoo_cfg = format!(
         "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nstandaloneEnabled=false\n\
-         server.1={host}:23888:23889:participant;2181\n",
+         server.1={host}:23888:23889:participant;2181\nserver.5=127.0.0.1:10:11:observer\n",
         dir.path().display(),
     );
     let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
@@ -433,13 +507,9 @@ async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
             tokio::task::yield_now().await;
         }
         reaches(Reach::Everywhere).await;
-        for (has_them, reach) in [
-            (&[][..], Reach::Here),
-            (&[1], Reach::Everywhere),
-            (&[], Reach::Here),
-        ] {
+        let join = async |serverid, has_them: &[u8]| {
             let info = LearnerInfo {
-                serverid: 5,
+                serverid,
                 protocol_version: PROTOCOL_VERSION,
                 config_version: 0,
             };
@@ -449,12 +519,195 @@ async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
             greeting.encode(&mut bytes);
             let mut observer = TcpStream::connect((host.as_str(), 23888)).await.unwrap();
             observer.write_all(&bytes).await.unwrap();
-            reaches(reach).await;
-        }
+            observer
+        };
+        let plain = join(5, &[]).await;
+        reaches(Reach::Here).await;
+        drop(plain);
+        let _replaced = join(5, &[1]).await;
+        reaches(Reach::Everywhere).await;
+        // A learner that is no member counts only while it is connected.
+        let stranger = join(6, &[]).await;
+        reaches(Reach::Here).await;
+        drop(stranger);
+        reaches(Reach::Everywhere).await;
     };
     let heard = tokio::time::timeout(PATIENCE, come_and_go).await;
     heard.expect("it goes by what each learner says");
     member.leave();
     member.pipeline.journal.stop();
     disk.join().unwrap().unwrap();
+}
+
+/// Otherwise the peer would offer learners a part of the log that was purged, or cut what is in the tree.
+#[tokio::test]
+async fn the_peer_knows_what_a_read_only_server_has_applied() {
+    let mut follower = Follower::serving().await;
+    for counter in [1, 2] {
+        follower.say(&[proposal(counter)]).await;
+        follower.acknowledges(counter).await;
+    }
+    let member = follower.member;
+    let link = *member.links.lock().keys().next().unwrap();
+    member.input(Input::Down(link));
+    let [no_txn, first] = [0, 1].map(|counter| Zxid::new(EPOCH, counter));
+    for (noted, delivered) in [(no_txn, Zxid::ZERO), (first, first)] {
+        member.epochs.lock().note_committed(noted.0);
+        member.begin_read_only();
+        assert_eq!(member.core.lock().peer.delivered(), delivered);
+    }
+    member.leave();
+    member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+/// The restored member may lose the lead after it has sent its tree.
+#[tokio::test]
+async fn any_leader_ends_the_sessions_of_a_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let (restored, live) = (SessionId(1), SessionId(2));
+    let mut tree = Restoring::new(true, false).finish();
+    tree.add_session(restored, crate::session::RESTORED_TIMEOUT_MS);
+    tree.add_session(live, 4000);
+    {
+        let config = StorageConfig {
+            warm_log: false,
+            ..StorageConfig::new(dir.path())
+        };
+        let mut store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
+        let install =
+            crate::pipeline::checkpoint::write_aside(&tree, Zxid(2), &store.places).unwrap();
+        install.switch(&mut store.log, &store.state).unwrap();
+    }
+    let (member, _inbox, disk) = member(dir.path(), 8, ("participant", "")).await;
+    let sessions = [restored, live].map(|id| member.pipeline.sessions().track(id, 4000, 0));
+    member.end_restored_sessions();
+    assert_eq!(sessions.map(|session| session.is_closing()), [true, false]);
+    member.leave();
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}
+
+/// A snapshot may show half of a multi until the transactions after it are applied.
+#[tokio::test]
+async fn a_snapshot_alone_is_not_served_read_only() {
+    for (is_completed, role) in [(false, Role::Idle), (true, Role::ReadOnly)] {
+        let mut follower = Follower::connected("participant", "").await;
+        let member = follower.member.clone();
+        let begin = Zxid::new(EPOCH, 0).0;
+        follower.hears().await;
+        let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
+        follower.say(&[info]).await;
+        follower.hears().await;
+        let mut snapshot = long::snapshot(member.pipeline.clone());
+        let mut bytes = BytesMut::new();
+        while snapshot.next(&mut bytes).unwrap() {}
+        QuorumPacket::new(PacketKind::NEWLEADER, begin).encode(&mut bytes);
+        follower.leader.write_all(&bytes).await.unwrap();
+        follower.acknowledges(0).await;
+        if is_completed {
+            follower
+                .say(&[QuorumPacket::new(PacketKind::UPTODATE, -1)])
+                .await;
+            while member.pipeline.role() != Role::Learning {
+                tokio::task::yield_now().await;
+            }
+        }
+        let link = *member.links.lock().keys().next().unwrap();
+        member.input(Input::Down(link));
+        while member.pipeline.role() != Role::Idle {
+            tokio::task::yield_now().await;
+        }
+        member.serve_read_only();
+        assert_eq!(member.pipeline.role(), role);
+        member.leave();
+        member.pipeline.journal.stop();
+        follower.disk.join().unwrap().unwrap();
+    }
+}
+
+/// The data is older than the files of the members, for example from a snapshot of its volume.
+#[tokio::test]
+async fn an_epoch_that_counts_as_accepted_is_in_its_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = dir.path().join("zoo.cfg.dynamic.200000005");
+    let line = format!("server.1={}:23888:23889:participant;2181", own_host());
+    std::fs::write(&members, line).unwrap();
+    let zoo_cfg = format!(
+        "dataDir={}\ninitLimit=10\nsyncLimit=5\nreconfigEnabled=true\nstandaloneEnabled=false\n\
+         dynamicConfigFile={}\n",
+        dir.path().display(),
+        members.display(),
+    );
+    let (member, _inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
+    assert_eq!(member.core.lock().peer.accepted_epoch(), Epoch(2));
+    assert_eq!(member.epochs.lock().accepted(), Some(2));
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}
+
+/// Its leader may be lost before UPTODATE. If it led then, it would end the sessions of living clients.
+#[tokio::test]
+async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
+    let mut follower = Follower::connected("participant", "").await;
+    follower.member.epochs.lock().set_restored(true).unwrap();
+    let begin = Zxid::new(EPOCH, 0).0;
+    follower.hears().await;
+    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
+    follower.say(&[info]).await;
+    follower.hears().await;
+    let (tree, mut bytes) = (crate::tree::Tree::new(true), Vec::new());
+    let mut writer = storage::snapshot::SnapshotWriter::packet(&tree);
+    while writer.fill(&tree, 1 << 20, &mut bytes) {}
+    let [snap, new_leader] =
+        [PacketKind::SNAP, PacketKind::NEWLEADER].map(|kind| QuorumPacket::new(kind, begin));
+    follower.say(&[snap]).await;
+    follower.leader.write_all(&bytes).await.unwrap();
+    follower.say(&[new_leader]).await;
+    follower.acknowledges(0).await;
+    assert!(!follower.member.epochs.lock().is_restored());
+    follower.member.leave();
+    follower.member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
+    let mut follower = Follower::connected("participant", "").await;
+    let member = follower.member.clone();
+    let journal = &member.pipeline.journal;
+    let begin = Zxid::new(EPOCH, 0).0;
+    follower.hears().await;
+    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
+    follower.say(&[info]).await;
+    follower.hears().await;
+    let (release, hang) = std::sync::mpsc::channel::<()>();
+    journal.log_job(Box::new(move |_| {
+        let _ = hang.recv();
+        Ok(())
+    }));
+    let bytes_max = links::JOINING_BYTES_MAX as usize;
+    let (mut packets, txns) = (vec![QuorumPacket::new(PacketKind::DIFF, 0)], 48);
+    for zxid in begin + 1..=begin + txns {
+        let long = [txn(zxid), vec![0; bytes_max / 32]].concat();
+        packets.push(QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, long));
+    }
+    packets.push(QuorumPacket::new(PacketKind::NEWLEADER, begin));
+    let watch = async {
+        while journal.received_bytes() <= bytes_max {
+            tokio::task::yield_now().await;
+        }
+        // The link's task runs on this thread. These turns would be enough for it to read the rest.
+        for _ in 0..2000 {
+            tokio::task::yield_now().await;
+        }
+        assert!(journal.received_bytes() < bytes_max + bytes_max / 2);
+        drop(release);
+    };
+    tokio::join!(follower.say(&packets), watch);
+    follower.acknowledges(0).await;
+    assert_eq!(follower.log.last_zxid(), begin + txns);
+    member.leave();
+    journal.stop();
+    follower.disk.join().unwrap().unwrap();
 }

@@ -48,11 +48,13 @@ fn client_string(config: &str) -> String {
         if let Some(text) = value(line, "version=") {
             version = text;
         } else if let Some(server) = value(line, "server.") {
-            let address = server.split_once(';').map(|(_, address)| address.trim());
-            addresses.extend(address.map(|address| match address.contains(':') {
+            let address = server.split(';').nth(1).map(str::trim);
+            // As in Java, a member without this port leaves its place empty.
+            let address = address.unwrap_or_default();
+            addresses.push(match address.is_empty() || address.contains(':') {
                 true => address.to_owned(),
                 false => format!("0.0.0.0:{address}"),
-            }));
+            });
         }
     }
     format!("{version} {}", addresses.join(","))
@@ -137,5 +139,7 @@ mod tests {
         let config = "server.1=a:1:2:participant;0.0.0.0:2181\nserver.2=b:1:2:participant;2182\nversion=100000000";
         assert_eq!(client_string(config), "100000000 0.0.0.0:2181,0.0.0.0:2182");
         assert_eq!(client_string("version=0"), "0 ");
+        let secure = "server.1=a:1:2;a:3;a:4\nserver.2=b:1:2;;b:4\nversion=1";
+        assert_eq!(client_string(secure), "1 a:3,");
     }
 }

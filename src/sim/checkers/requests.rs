@@ -43,10 +43,10 @@ impl Requests {
         error: ErrorCode,
         path: Option<&str>,
     ) -> Verdict {
-        // Requests that a learner forwards have a number of the learner.
-        let numbered = |txn: &&Committed| txn.session == session && txn.cxid < 0;
-        let txn = truth.of_request(session, cxid);
-        let Some(txn) = txn.or_else(|| truth.at(zxid).filter(numbered)) else {
+        // Requests that a learner forwards have a number of the learner. A client's own numbers may begin anew.
+        let is_it = |txn: &&Committed| txn.session == session && (txn.cxid == cxid || txn.cxid < 0);
+        let txn = truth.at(zxid).filter(is_it);
+        let Some(txn) = txn.or_else(|| truth.of_request(session, cxid)) else {
             return violated(
                 NAME,
                 format!(

@@ -124,6 +124,49 @@ impl ClientWatches {
     }
 }
 
+/// A persistent, recursive watch: as long as its connection lasts, it hears of every change below its node, in order.
+pub struct RecursiveWatch {
+    top: &'static str,
+    /// It has heard all of [`Truth::changes`] before this one.
+    heard: usize,
+}
+
+impl RecursiveWatch {
+    pub fn new(truth: &Truth, top: &'static str, since: Zxid) -> RecursiveWatch {
+        let heard = truth.changes.partition_point(|(at, ..)| *at <= since);
+        RecursiveWatch { top, heard }
+    }
+
+    fn next<'t>(&mut self, truth: &'t Truth) -> Option<(Zxid, &'t str, EventType)> {
+        loop {
+            let (zxid, path, event) = truth.changes.get(self.heard)?;
+            if path.starts_with(self.top) && *event != EventType::NODE_CHILDREN_CHANGED {
+                return Some((*zxid, path, *event));
+            }
+            self.heard += 1;
+        }
+    }
+
+    pub fn fired(&mut self, truth: &Truth, path: &str, event: EventType, zxid: Zxid) -> Verdict {
+        let next = self.next(truth);
+        self.heard += 1;
+        match next == Some((zxid, path, event)) {
+            true => Ok(()),
+            false => violated(
+                NAME,
+                format!("{event} of {path} at {zxid} came, and not {next:x?}"),
+            ),
+        }
+    }
+
+    pub fn seen(&mut self, truth: &Truth, zxid: Zxid) -> Verdict {
+        match self.next(truth).filter(|(at, ..)| *at <= zxid) {
+            None => Ok(()),
+            Some(missed) => violated(NAME, format!("a client sees {zxid} before {missed:x?}")),
+        }
+    }
+}
+
 fn same_txn(truth: &Truth, path: &str, at: Zxid, event: EventType) -> bool {
     truth
         .first_event(path, &[event], Zxid(at.0 - 1))

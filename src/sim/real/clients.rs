@@ -1,27 +1,30 @@
 //! Simulated clients at real ports: turns their requests into bytes, and the received bytes into answers.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, Read, Write};
-use std::net::{SocketAddrV4, TcpStream};
+use std::io;
 
 use jute::{Buffer, Trailing};
 
-use super::Time;
+use super::system::sockets::{self, Stream};
 use super::wires::Pipe;
+use super::{CLIENT_PORT, Time};
 use crate::ids::{Epoch, SessionId, Xid, Zxid};
-use crate::pipeline::slip::{Slip, makes};
+use crate::mistake::{Mistake, makes};
 use crate::proto::client::{
     ConnectRequest, ConnectResponse, CreateResponse, ErrorResponse, MultiHeader, ReplyHeader,
     RequestHeader, WatcherEvent,
 };
-use crate::proto::{ErrorCode, OpCode, Stat};
-use crate::sim::requests;
+use crate::proto::{ErrorCode, OpCode};
+use crate::sim::requests::{self, bytes as record};
 use crate::sim::workload::{Answer, Request};
+
+/// Clients send their identities under this number.
+const AUTH_XID: i32 = -4;
 
 /// A client's connection.
 pub struct Connection {
     pub server: usize,
-    stream: TcpStream,
+    stream: Stream,
     up: Pipe,
     came: Vec<u8>,
     answers: VecDeque<(Time, Answer)>,
@@ -41,19 +44,48 @@ fn frame(parts: &[Vec<u8>]) -> Vec<u8> {
     bytes
 }
 
-fn record(record: &impl serde::Serialize) -> Vec<u8> {
-    jute::to_vec(record).expect("a record of our own fits the format")
+pub fn encode(request: &Request, passwords: &Passwords) -> Vec<u8> {
+    match request {
+        Request::Connect {
+            session,
+            timeout_ms,
+            last_zxid,
+            read_only,
+        } => {
+            let password = passwords.get(session).cloned().unwrap_or(vec![0; 16]);
+            frame(&[record(&ConnectRequest {
+                protocol_version: 0,
+                last_zxid_seen: last_zxid.0,
+                time_out: *timeout_ms,
+                session_id: session.0,
+                passwd: Buffer::from(password),
+                read_only: Trailing(Some(*read_only)),
+            })])
+        }
+        Request::Auth(credentials) => {
+            let (xid, op) = (AUTH_XID, OpCode::AUTH);
+            frame(&[
+                record(&RequestHeader { xid, op }),
+                requests::auth(credentials),
+            ])
+        }
+        Request::Ping => frame(&[record(&RequestHeader {
+            xid: Xid::PING.0,
+            op: OpCode::PING,
+        })]),
+        Request::Do { xid, op, body } => {
+            frame(&[record(&RequestHeader { xid: *xid, op: *op }), body.clone()])
+        }
+    }
 }
 
 impl Connection {
-    pub fn open(server: usize, address: SocketAddrV4) -> io::Result<Connection> {
-        let stream = TcpStream::connect(address)?;
-        stream.set_nonblocking(true)?;
-        stream.set_nodelay(true)?;
+    pub fn open(server: usize) -> io::Result<Connection> {
+        let stream = Stream::connect(sockets::address(server, CLIENT_PORT))?;
         Ok(Connection {
             server,
             stream,
-            up: Pipe::new(),
+            up: Pipe::default(),
             came: Vec::new(),
             answers: VecDeque::new(),
             last: 0,
@@ -64,32 +96,10 @@ impl Connection {
     }
 
     pub fn send(&mut self, now: Time, delay: Time, request: &Request, passwords: &Passwords) {
-        let bytes = match request {
-            Request::Connect {
-                session,
-                timeout_ms,
-                last_zxid,
-            } => {
-                let password = passwords.get(session).cloned().unwrap_or(vec![0; 16]);
-                frame(&[record(&ConnectRequest {
-                    protocol_version: 0,
-                    last_zxid_seen: last_zxid.0,
-                    time_out: *timeout_ms,
-                    session_id: session.0,
-                    passwd: Buffer::from(password),
-                    read_only: Trailing(Some(false)),
-                })])
-            }
-            Request::Ping => frame(&[record(&RequestHeader {
-                xid: Xid::PING.0,
-                op: OpCode::PING,
-            })]),
-            Request::Do { xid, op, body } => {
-                self.asked.push_back(*op);
-                frame(&[record(&RequestHeader { xid: *xid, op: *op }), body.clone()])
-            }
-        };
-        self.up.put(now, delay, bytes);
+        if let Request::Do { op, .. } = request {
+            self.asked.push_back(*op);
+        }
+        self.up.put(now + delay, encode(request, passwords));
     }
 
     /// Sends what is due, and reads what came. `epoch` is the server's epoch.
@@ -100,15 +110,10 @@ impl Connection {
         epoch: Epoch,
         passwords: &mut Passwords,
     ) -> Result<(), String> {
-        self.ended |= !self.up.empty(&self.stream, now);
-        let mut piece = [0; 16 << 10];
-        while !self.ended {
-            match self.stream.read(&mut piece) {
-                Ok(0) => self.ended = true,
-                Ok(n) => self.came.extend_from_slice(&piece[..n]),
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
-                Err(_) => self.ended = true,
-            }
+        self.ended |= !self.up.empty(&self.stream, now, usize::MAX);
+        self.ended = self.ended || !self.stream.read(&mut self.came, usize::MAX);
+        if self.came.is_empty() {
+            return Ok(());
         }
         let came = std::mem::take(&mut self.came);
         let mut rest = &came[..];
@@ -117,7 +122,7 @@ impl Connection {
             rest = after;
             answers.push(self.answer(frame, epoch, passwords)?);
         }
-        if makes(Slip::EventsLate) {
+        if makes(Mistake::EventsLate) {
             answers.sort_by_key(|answer| matches!(answer, Answer::Event { .. }));
         }
         self.last = self.last.max(now + delay);
@@ -134,11 +139,6 @@ impl Connection {
             Some((due, _)) if *due <= now => self.answers.pop_front().map(|(_, answer)| answer),
             _ => None,
         }
-    }
-
-    /// The connection ends. Nothing more is read.
-    pub fn cut(&mut self) {
-        self.ended = true;
     }
 
     /// Whether the server has closed it and all answers were delivered.
@@ -163,7 +163,7 @@ impl Connection {
             return Ok(Answer::Connected { session });
         }
         let header: ReplyHeader = jute::read(&mut frame).map_err(unreadable)?;
-        if header.xid == Xid::PING.0 {
+        if header.xid == Xid::PING.0 || header.xid == AUTH_XID {
             return Ok(Answer::Pong);
         }
         if header.xid == Xid::NOTIFICATION.0 {
@@ -198,68 +198,16 @@ impl Connection {
     }
 }
 
-/// A connection that sends more and more requests, and reads nothing.
-pub struct Flood {
-    stream: TcpStream,
-    asks: Vec<u8>,
-    sent: usize,
-}
-
-impl Flood {
-    pub fn open(address: SocketAddrV4) -> io::Result<Flood> {
-        let stream = TcpStream::connect(address)?;
-        stream.set_nonblocking(true)?;
-        let greeting = frame(&[record(&ConnectRequest {
-            protocol_version: 0,
-            last_zxid_seen: 0,
-            time_out: 4000,
-            session_id: 0,
-            passwd: Buffer::from(vec![0; 16]),
-            read_only: Trailing(Some(false)),
-        })]);
-        Ok(Flood {
-            stream,
-            asks: greeting,
-            sent: 0,
-        })
-    }
-
-    /// Returns false when the server has closed it.
-    pub fn goes_on(&mut self) -> bool {
-        if self.sent == self.asks.len() {
-            let header = record(&RequestHeader {
-                xid: 1,
-                op: OpCode::GET_CHILDREN2,
-            });
-            self.asks = frame(&[header, requests::children("/", false)]).repeat(100);
-            self.sent = 0;
-        }
-        match self.stream.write(&self.asks[self.sent..]) {
-            Ok(sent) => self.sent += sent,
-            Err(e) => return e.kind() == io::ErrorKind::WouldBlock,
-        }
-        true
-    }
-}
-
-/// The first error in the answer to a multi of checks and sets.
+/// The first error in the answer to a multi. If one part fails, all parts are errors.
 fn first_error(mut body: &[u8]) -> Result<ErrorCode, jute::Error> {
     loop {
         let part: MultiHeader = jute::read(&mut body)?;
-        if part.done {
+        if part.done || part.op != OpCode::ERROR {
             return Ok(ErrorCode::OK);
         }
-        match part.op {
-            OpCode::ERROR => {
-                let ErrorResponse { err } = jute::read(&mut body)?;
-                if err != ErrorCode::OK {
-                    return Ok(err);
-                }
-            }
-            OpCode::SET_DATA => {
-                let _: Stat = jute::read(&mut body)?;
-            }
-            _ => {}
+        let ErrorResponse { err } = jute::read(&mut body)?;
+        if err != ErrorCode::OK {
+            return Ok(err);
         }
     }
 }

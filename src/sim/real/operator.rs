@@ -2,28 +2,28 @@
 //! so.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddrV4};
 
 use super::clients::{Connection, Passwords};
-use super::{CLIENT_PORT, MS, Time};
+use super::system::sockets;
+use super::{CLIENT_PORT, ELECTION_PORT, MS, Phase, QUORUM_PORT, SUPER, Time, World};
 use crate::ids::{Epoch, SessionId, Zxid};
 use crate::proto::OpCode;
-use crate::proto::client::ReconfigRequest;
+use crate::sim::requests;
 use crate::sim::rng::Rng;
+use crate::sim::truth::Truth;
 use crate::sim::workload::{Answer, Request};
+use crate::tree::path;
 
 /// How long it waits for an answer before it asks another server.
 const PATIENCE: Time = 2000 * MS;
 const TIMEOUT_MS: i32 = 4000;
 
-#[derive(Debug)]
-pub struct Server {
-    pub address: Ipv4Addr,
-    pub observes: bool,
-}
-
 pub struct Operator {
-    servers: Vec<Server>,
+    /// The first members: voters come before observers.
+    voters: usize,
+    servers: usize,
+    /// For each server, what was last added to its quorum port.
+    ports: Vec<u16>,
     rng: Rng,
     connection: Option<Connection>,
     passwords: Passwords,
@@ -39,10 +39,33 @@ struct Change {
     all: Option<String>,
 }
 
+impl World {
+    pub(super) fn operate(&mut self) {
+        if !self.scenario.reconfigures {
+            return;
+        }
+        let restores = (self.phase != Phase::Faults).then(|| members(&self.truth));
+        self.operator.act(self.now, restores);
+    }
+
+    /// Whether the first members are in force again.
+    pub(super) fn has_first_members(&self) -> bool {
+        self.operator.are_first(members(&self.truth))
+    }
+}
+
+/// The configuration that was committed last. Empty before the first change.
+fn members(truth: &Truth) -> &str {
+    let text = truth.tree.get(path::CONFIG).and_then(|node| node.data());
+    std::str::from_utf8(text.unwrap_or_default()).expect("a configuration is text")
+}
+
 impl Operator {
-    pub fn new(servers: Vec<Server>, rng: Rng) -> Operator {
+    pub fn new(voters: usize, observers: usize, rng: Rng) -> Operator {
         Operator {
-            servers,
+            voters,
+            servers: voters + observers,
+            ports: vec![0; voters + observers],
             rng,
             connection: None,
             passwords: BTreeMap::new(),
@@ -52,15 +75,17 @@ impl Operator {
         }
     }
 
-    /// The server's line in the first configuration.
+    /// The server's line with its first role, and its last port.
     pub fn line(&self, at: usize) -> String {
-        let observes = self.servers[at].observes;
-        line(&self.servers[at], observes, 0)
+        line(at, at >= self.voters, self.ports[at])
     }
 
-    /// Sends the next request if it is time. If `restores` is true, it wants the first members back, until
-    /// `is_restored`.
-    pub fn act(&mut self, now: Time, restores: bool, is_restored: bool) -> Option<String> {
+    fn are_first(&self, members: &str) -> bool {
+        (0..self.servers).all(|at| members.contains(&self.line(at)))
+    }
+
+    /// Sends the next request if it is time. `restores` has the current members if the first ones are wanted back.
+    fn act(&mut self, now: Time, restores: Option<&str>) {
         if let Some(connection) = &mut self.connection {
             let passed = connection.pass(now, 0, Epoch(0), &mut self.passwords);
             let mut is_answered = passed.is_err();
@@ -71,57 +96,62 @@ impl Operator {
                 self.connection = None;
                 self.acts_at = now + self.rng.between(30, 900) * MS;
             }
-            return None;
+            return;
         }
-        if now < self.acts_at || is_restored {
-            return None;
+        if now < self.acts_at || restores.is_some_and(|members| self.are_first(members)) {
+            return;
         }
-        let change = if restores {
-            self.beginning()
-        } else {
-            self.change()
+        let change = match restores {
+            Some(members) => self.beginning(members),
+            None => self.change(),
         };
-        let server = self.rng.index(self.servers.len());
+        let server = self.rng.index(self.servers);
         self.acts_at = now + 100 * MS;
-        let address = SocketAddrV4::new(self.servers[server].address, CLIENT_PORT);
-        let mut connection = Connection::open(server, address).ok()?;
+        let Ok(mut connection) = Connection::open(server) else {
+            return;
+        };
         let connect = Request::Connect {
             session: SessionId::NONE,
             timeout_ms: TIMEOUT_MS,
             last_zxid: Zxid::ZERO,
+            read_only: false,
         };
         connection.send(now, 0, &connect, &self.passwords);
-        let wanted = ReconfigRequest {
-            joining_servers: change.joining.as_deref().into(),
-            leaving_servers: change.leaving.as_deref().into(),
-            new_members: change.all.as_deref().into(),
-            cur_config_id: -1,
-        };
+        connection.send(now, 0, &Request::Auth(SUPER.to_owned()), &self.passwords);
         let reconfigure = Request::Do {
             xid: self.next_xid,
             op: OpCode::RECONFIG,
-            body: jute::to_vec(&wanted).expect("it is a record of the protocol"),
+            body: requests::reconfig(
+                change.joining.as_deref(),
+                change.leaving.as_deref(),
+                change.all.as_deref(),
+            ),
         };
         connection.send(now, 0, &reconfigure, &self.passwords);
         self.next_xid += 1;
         self.gives_up_at = now + PATIENCE;
         self.connection = Some(connection);
-        Some(format!(
-            "the operator asks server {} for {change:?}",
-            server + 1
-        ))
+        trace!("the operator asks server {} for {change:?}", server + 1);
     }
 
     /// A step back to the first members. All at once would be refused if too many of them have no vote now.
-    fn beginning(&mut self) -> Change {
+    fn beginning(&mut self, members: &str) -> Change {
+        // An observer counts for no quorum, so a lone voter cannot promote one. It has to leave first.
+        let observer = members.lines().find(|line| line.contains("observer"));
+        if let Some(line) = observer.filter(|_| members.matches("participant").count() == 1) {
+            return Change {
+                leaving: line.split(['.', '=']).nth(1).map(str::to_owned),
+                ..Change::default()
+            };
+        }
         if self.rng.chance(700) {
-            let at = self.rng.index(self.servers.len());
+            let at = self.rng.index(self.servers);
             return Change {
                 joining: Some(self.line(at)),
                 ..Change::default()
             };
         }
-        let lines: Vec<String> = (0..self.servers.len()).map(|at| self.line(at)).collect();
+        let lines: Vec<String> = (0..self.servers).map(|at| self.line(at)).collect();
         Change {
             all: Some(lines.join(",")),
             ..Change::default()
@@ -132,7 +162,7 @@ impl Operator {
     fn change(&mut self) -> Change {
         if self.rng.chance(150) {
             let mut lines = Vec::new();
-            for at in 0..self.servers.len() {
+            for at in 0..self.servers {
                 if self.rng.chance(700) {
                     lines.push(self.changed(at));
                 }
@@ -142,7 +172,7 @@ impl Operator {
                 ..Change::default()
             };
         }
-        let at = self.rng.index(self.servers.len());
+        let at = self.rng.index(self.servers);
         match self.rng.chance(400) {
             true => Change {
                 leaving: Some((at + 1).to_string()),
@@ -157,18 +187,16 @@ impl Operator {
 
     fn changed(&mut self, at: usize) -> String {
         let observes = self.rng.chance(200);
-        let port = match self.rng.chance(150) {
-            true => self.rng.between(1, 3) as u16,
-            false => 0,
-        };
-        line(&self.servers[at], observes, port)
+        if self.rng.chance(200) {
+            self.ports[at] = self.rng.below(4) as u16;
+        }
+        line(at, observes, self.ports[at])
     }
 }
 
-fn line(server: &Server, observes: bool, port: u16) -> String {
-    let address = server.address;
-    let id = address.octets()[3];
+/// A line of the configuration. `port` is added to the quorum port.
+pub fn line(at: usize, observes: bool, port: u16) -> String {
     let role = if observes { "observer" } else { "participant" };
-    let quorum_port = 2888 + port;
-    format!("server.{id}={address}:{quorum_port}:3888:{role};{address}:{CLIENT_PORT}")
+    let [quorum, client] = [QUORUM_PORT + port, CLIENT_PORT].map(|port| sockets::address(at, port));
+    format!("server.{}={quorum}:{ELECTION_PORT}:{role};{client}", at + 1)
 }

@@ -1,16 +1,18 @@
-//! The network between simulated servers: real sockets of this machine, with the world in between. It delays data,
-//! holds it back, or breaks the connection.
+//! The network between simulated servers. It delays data, holds it back, lets only a little through, or breaks the
+//! connection.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, TcpStream};
+use std::io;
 
-use super::{MS, Time, outside};
+use super::system::sockets::{self, Opened, Stream};
 use crate::sim::rng::Rng;
+use crate::sim::workload::{MS, Time};
 
 /// One direction of a connection.
+#[derive(Default)]
 pub struct Pipe {
     waiting: VecDeque<(Time, Vec<u8>)>,
+    waiting_bytes: usize,
     /// When the last data arrives. Later data does not overtake it.
     last: Time,
     /// The end was read. `told`: it was passed on, too.
@@ -18,134 +20,103 @@ pub struct Pipe {
     told: bool,
 }
 
-const PIECE_BYTES: usize = 64 << 10;
-
 impl Pipe {
-    pub fn new() -> Pipe {
-        Pipe {
-            waiting: VecDeque::new(),
-            last: 0,
-            ended: false,
-            told: false,
-        }
-    }
-
-    pub fn put(&mut self, now: Time, delay: Time, bytes: Vec<u8>) {
-        self.last = self.last.max(now + delay);
+    pub fn put(&mut self, arrives: Time, bytes: Vec<u8>) {
+        self.last = self.last.max(arrives);
+        self.waiting_bytes += bytes.len();
         self.waiting.push_back((self.last, bytes));
     }
 
-    /// Reads what `from` has. An error counts as the end.
-    fn fill(&mut self, mut from: &TcpStream, now: Time, delay: Time, piece: &mut [u8]) {
-        while !self.ended {
-            match from.read(piece) {
-                Ok(0) => self.ended = true,
-                Ok(n) => self.put(now, delay, piece[..n].to_vec()),
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return,
-                Err(_) => self.ended = true,
-            }
+    /// Reads what `from` has, as far as there is room.
+    fn fill(&mut self, from: &Stream, arrives: impl FnOnce() -> Time) {
+        let room = sockets::buffer_bytes().saturating_sub(self.waiting_bytes);
+        let mut bytes = Vec::new();
+        self.ended = self.ended || !from.read(&mut bytes, room);
+        if !bytes.is_empty() {
+            self.put(arrives(), bytes);
         }
     }
 
-    /// Writes to `to` what is due, and then the end. Returns false if the connection broke.
-    pub fn empty(&mut self, mut to: &TcpStream, now: Time) -> bool {
+    /// Writes to `to` up to `bytes_max` of what is due, and then the end. Returns false if the connection broke.
+    pub fn empty(&mut self, to: &Stream, now: Time, mut bytes_max: usize) -> bool {
         while let Some((due, bytes)) = self.waiting.front_mut() {
-            if *due > now {
+            if *due > now || bytes_max == 0 {
                 return true;
             }
-            match to.write(bytes) {
-                Ok(n) => {
-                    bytes.drain(..n);
-                    if bytes.is_empty() {
-                        self.waiting.pop_front();
-                    }
-                }
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return true,
-                Err(_) => return false,
+            let written = match to.write(&bytes[..bytes.len().min(bytes_max)]) {
+                Ok(written) => written,
+                Err(e) => return e.kind() == io::ErrorKind::WouldBlock,
+            };
+            bytes.drain(..written);
+            bytes_max -= written;
+            self.waiting_bytes -= written;
+            if bytes.is_empty() {
+                self.waiting.pop_front();
             }
         }
         if self.ended && !self.told {
             self.told = true;
-            let _ = to.shutdown(Shutdown::Write);
+            to.end();
         }
         true
     }
 }
 
-struct Wire {
-    ends: [usize; 2],
-    streams: [TcpStream; 2],
-    /// Indexed by the sending end.
-    pipes: [Pipe; 2],
-}
+/// A narrow line delivers a piece at this interval.
+const NARROW_EVERY: Time = 50 * MS;
 
 #[derive(Default)]
 pub struct Wires {
-    wires: Vec<Wire>,
-    piece: Vec<u8>,
+    /// The pipes are indexed by the sending end.
+    wires: Vec<(Opened, [Pipe; 2])>,
     /// Directions (from, to) that are blocked.
-    pub blocked: BTreeSet<(usize, usize)>,
+    blocked: BTreeSet<(usize, usize)>,
     /// Everything takes longer until this time.
     pub slow_until: Time,
+    /// Each connection brings this server only so many bytes a second.
+    pub narrow: Option<(usize, u64)>,
 }
 
 impl Wires {
+    pub fn block(&mut self, blocked: BTreeSet<(usize, usize)>) {
+        sockets::set_blocked(blocked.clone());
+        self.blocked = blocked;
+    }
+
+    pub fn blocked(&self) -> &BTreeSet<(usize, usize)> {
+        &self.blocked
+    }
+
     /// One step of time for all connections.
-    pub fn pass(
-        &mut self,
-        now: Time,
-        delays: (Time, Time),
-        rng: &mut Rng,
-        of: impl Fn(Ipv4Addr) -> usize,
-    ) {
-        for (from, to, streams) in outside::opened() {
-            if let Ok(wire) = Wire::new([from, of(to)], streams) {
-                self.wires.push(wire);
-            }
+    pub fn pass(&mut self, now: Time, delays: (Time, Time), rng: &mut Rng) {
+        for opened in sockets::take_opened() {
+            self.wires.push((opened, Default::default()));
         }
         let slow = if now < self.slow_until { 50 * MS } else { 0 };
-        let blocked = &self.blocked;
-        let streams = self.wires.iter().flat_map(|wire| &wire.streams);
-        let mut has_something = outside::readable(streams).into_iter();
-        self.piece.resize(PIECE_BYTES, 0);
-        let piece = &mut self.piece;
-        self.wires.retain_mut(|wire| {
-            let mut is_whole = true;
-            for (from, to) in [(0, 1), (1, 0)] {
-                if has_something.next() == Some(true) {
-                    let delay = rng.between(delays.0, delays.1) + rng.below(slow + 1);
-                    wire.pipes[from].fill(&wire.streams[from], now, delay, piece);
+        let bytes_max = |from, to| match self.narrow.filter(|(server, _)| *server == to) {
+            _ if self.blocked.contains(&(from, to)) => None,
+            None => Some(usize::MAX),
+            Some((_, per_second)) => now
+                .is_multiple_of(NARROW_EVERY)
+                .then_some((per_second * NARROW_EVERY / (1000 * MS)) as usize),
+        };
+        self.wires
+            .retain_mut(|(Opened { servers, streams }, pipes)| {
+                let mut is_whole = true;
+                for (from, to) in [(0, 1), (1, 0)] {
+                    let arrives = || now + rng.between(delays.0, delays.1 + slow);
+                    pipes[from].fill(&streams[from], arrives);
+                    if let Some(bytes_max) = bytes_max(servers[from], servers[to]) {
+                        is_whole &= pipes[from].empty(&streams[to], now, bytes_max);
+                    }
                 }
-                if !blocked.contains(&(wire.ends[from], wire.ends[to])) {
-                    is_whole &= wire.pipes[from].empty(&wire.streams[to], now);
-                }
-            }
-            is_whole && !wire.pipes.iter().all(|pipe| pipe.told)
-        });
+                is_whole && !pipes.iter().all(|pipe| pipe.told)
+            });
     }
 
     /// Breaks connections of that server, where `does` returns true.
     pub fn cut(&mut self, server: usize, mut does: impl FnMut() -> bool) {
-        let (cut, kept) = std::mem::take(&mut self.wires)
-            .into_iter()
-            .partition(|wire| wire.ends.contains(&server) && does());
-        self.wires = kept;
-        for wire in Vec::into_iter(cut) {
-            wire.streams.into_iter().for_each(outside::reset);
-        }
-    }
-}
-
-impl Wire {
-    fn new(ends: [usize; 2], streams: [TcpStream; 2]) -> io::Result<Wire> {
-        for stream in &streams {
-            stream.set_nonblocking(true)?;
-            stream.set_nodelay(true)?;
-        }
-        Ok(Wire {
-            ends,
-            streams,
-            pipes: [Pipe::new(), Pipe::new()],
-        })
+        self.wires
+            .retain(|(wire, _)| !(wire.servers.contains(&server) && does()));
     }
 }

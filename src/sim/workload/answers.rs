@@ -1,6 +1,7 @@
 //! Checks the answers that a client gets, as they come.
 
-use super::{Act, Answer, Client, History, Link, Time, What};
+use super::shelf::SHELF;
+use super::{Act, Answer, Client, History, Link, Request, Time, What};
 use crate::ids::{Epoch, SessionId, Zxid};
 use crate::ops::keeper::Flag;
 use crate::ops::{Route, route};
@@ -29,7 +30,12 @@ impl Client {
             Answer::Pong => {}
             Answer::Event { zxid, kind, path } => {
                 self.look_again |= path == "/lock";
-                return self.watches.fired(truth, &path, kind, zxid);
+                return match &mut self.shelf_watch {
+                    Some(watch) if path.starts_with(SHELF) => {
+                        watch.fired(truth, &path, kind, Zxid(zxid))
+                    }
+                    _ => self.watches.fired(truth, &path, kind, zxid),
+                };
             }
             Answer::Reply {
                 xid,
@@ -46,11 +52,17 @@ impl Client {
                     .replied(self.session, xid, outstanding.xid, zxid)?;
                 self.last_zxid = self.last_zxid.max(zxid);
                 let is_write = matches!(route(outstanding.op), Route::Write(_));
-                if is_write && outstanding.op != OpCode::CLOSE_SESSION {
+                // A server without space or without a leader refuses writes itself.
+                let is_judged =
+                    !matches!(error, ErrorCode::SYSTEM_ERROR | ErrorCode::NOT_READ_ONLY);
+                if is_write && is_judged && outstanding.op != OpCode::CLOSE_SESSION {
                     Requests::acknowledged(truth, self.session, xid, zxid, error, path.as_deref())?;
                 }
                 if !matches!(outstanding.what, What::Watches) {
                     self.watches.seen(truth, zxid)?;
+                }
+                if let Some(watch) = &mut self.shelf_watch {
+                    watch.seen(truth, zxid)?;
                 }
                 let stale = newest.is_some_and(|newest| newest > epoch);
                 let reply = Reply {
@@ -82,6 +94,10 @@ impl Client {
             self.order = SessionOrder::default();
         }
         self.session = session;
+        acts.push(Act::Send(Request::Auth(format!(
+            "client{}:secret",
+            self.number
+        ))));
         if !self.watches.is_empty() {
             let body = requests::set_watches(
                 self.last_zxid.0,
@@ -185,6 +201,15 @@ impl Client {
                 self.session = SessionId::NONE;
                 self.is_done = true;
             }
+            What::Other(expected) => self.check(&expected, &reply, truth)?,
+            What::Sync if error != ErrorCode::OK => {
+                // The read behind it may be of an old state.
+                if let Some(What::Read { counts, .. }) =
+                    self.outstanding.front_mut().map(|next| &mut next.what)
+                {
+                    *counts = None;
+                }
+            }
             What::Sync | What::Release | What::Ephemeral | What::Probe => {}
         }
         Ok(())
@@ -214,11 +239,11 @@ impl Client {
     }
 }
 
-struct Reply {
-    zxid: Zxid,
-    error: ErrorCode,
+pub struct Reply {
+    pub zxid: Zxid,
+    pub error: ErrorCode,
     path: Option<String>,
-    body: Vec<u8>,
+    pub body: Vec<u8>,
     /// The server was still in an old epoch.
     stale: bool,
 }

@@ -1,6 +1,6 @@
 //! Chooses the next request of a client that has nothing special to do.
 
-use super::{Act, Client, History, KEYS, LOCK_KEY, Time, What, path_of};
+use super::{Act, Client, EPHEMERALS_MAX, History, KEYS, LOCK_KEY, Time, What, path_of};
 use crate::proto::OpCode;
 use crate::sim::checkers::linearizability::Call;
 use crate::sim::requests;
@@ -11,12 +11,29 @@ impl Client {
         self.number << 32 | self.values
     }
 
+    fn create_ephemeral(&mut self, now: Time, acts: &mut Vec<Act>) {
+        let name = self.rng.below(EPHEMERALS_MAX);
+        let path = self.ephemeral(name);
+        let body = requests::create(&path, b"", requests::EPHEMERAL);
+        let op = match self.has_extensions && self.rng.chance(500) {
+            true => OpCode::CREATE_IF_NOT_EXISTS,
+            false => OpCode::CREATE,
+        };
+        self.send(What::Ephemeral, op, body, now, acts);
+    }
+
     pub(super) fn something(&mut self, now: Time, history: &mut History, acts: &mut Vec<Act>) {
         if self.look_again && self.ticket.is_some() {
             self.look_again = false;
             let body = requests::children("/lock", true);
             self.send(What::Rank, OpCode::GET_CHILDREN, body, now, acts);
             return;
+        }
+        if self.habits.many_ephemerals && self.rng.chance(200) {
+            return self.create_ephemeral(now, acts);
+        }
+        if self.rng.chance(self.habits.shelves) {
+            return self.use_shelf(now, acts);
         }
         let key = self.rng.below(u64::from(KEYS)) as u32;
         let path = path_of(key);
@@ -102,15 +119,7 @@ impl Client {
                     acts,
                 );
             }
-            86..90 => {
-                let path = format!("/e{}-{}", self.number, self.rng.below(3));
-                let body = requests::create(&path, b"", requests::EPHEMERAL);
-                let op = match self.has_extensions && self.rng.chance(500) {
-                    true => OpCode::CREATE_IF_NOT_EXISTS,
-                    false => OpCode::CREATE,
-                };
-                self.send(What::Ephemeral, op, body, now, acts);
-            }
+            86..90 => self.create_ephemeral(now, acts),
             _ => match self.ticket.take() {
                 // Left over from a lost connection.
                 Some(ticket) => {

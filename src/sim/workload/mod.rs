@@ -5,12 +5,13 @@
 
 mod answers;
 mod asking;
+mod shelf;
 
 use std::collections::VecDeque;
 
 use super::checkers::linearizability::{self, Call, Operation};
 use super::checkers::session_order::SessionOrder;
-use super::checkers::watches::ClientWatches;
+use super::checkers::watches::{ClientWatches, RecursiveWatch};
 use super::network::NodeIx;
 use super::requests;
 use super::rng::Rng;
@@ -28,7 +29,11 @@ pub enum Request {
         session: SessionId,
         timeout_ms: i32,
         last_zxid: Zxid,
+        /// A server without a leader may serve it.
+        read_only: bool,
     },
+    /// A name and a password.
+    Auth(String),
     Ping,
     Do {
         xid: i32,
@@ -106,6 +111,7 @@ enum What {
     Watches,
     /// Asks for the extensions of the server.
     Flags,
+    Other(shelf::Expected),
     Probe,
     Close,
 }
@@ -158,6 +164,7 @@ pub struct Client {
     link: Link,
     outstanding: VecDeque<Outstanding>,
     watches: ClientWatches,
+    shelf_watch: Option<RecursiveWatch>,
     order: SessionOrder,
     /// When the server was last heard.
     pub heard_at: Time,
@@ -170,7 +177,22 @@ pub struct Client {
     has_extensions: bool,
     pub is_done: bool,
     pub leaving: Option<Leave>,
-    busy: u64,
+    habits: Habits,
+}
+
+/// What clients are like. Shares are of a thousand.
+#[derive(Clone, Copy, Debug)]
+pub struct Habits {
+    /// How often it sends something when it may.
+    pub busy: u64,
+    /// How often it changes to another server.
+    pub moves: u64,
+    /// The numbers of its requests begin anew with each connection.
+    pub numbers_anew: bool,
+    /// It creates many ephemeral nodes, with long names.
+    pub many_ephemerals: bool,
+    /// How often it uses the shelf.
+    pub shelves: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -191,6 +213,11 @@ pub enum Leave {
 pub const KEYS: u32 = 4;
 const LOCK_KEY: u32 = 50;
 const OUTSTANDING_MAX: usize = 3;
+/// The data of a large node.
+pub const LARGE_BYTES: usize = 3000;
+const LONG_NAME_BYTES: usize = 1500;
+/// The most ephemeral nodes of a client, besides its place in the queue for the lock.
+const EPHEMERALS_MAX: u64 = 5;
 
 fn path_of(key: u32) -> String {
     if key == LOCK_KEY {
@@ -201,7 +228,7 @@ fn path_of(key: u32) -> String {
 }
 
 impl Client {
-    pub fn new(role: Role, number: u64, servers: usize, busy: u64, mut rng: Rng) -> Client {
+    pub fn new(role: Role, number: u64, servers: usize, habits: Habits, mut rng: Rng) -> Client {
         Client {
             role,
             servers,
@@ -214,6 +241,7 @@ impl Client {
             link: Link::Down,
             outstanding: VecDeque::new(),
             watches: ClientWatches::default(),
+            shelf_watch: None,
             order: SessionOrder::default(),
             heard_at: 0,
             asked_at: 0,
@@ -222,7 +250,7 @@ impl Client {
             has_extensions: false,
             is_done: false,
             leaving: None,
-            busy,
+            habits,
             rng,
         }
     }
@@ -258,6 +286,7 @@ impl Client {
                     session: self.session,
                     timeout_ms: self.timeout_ms,
                     last_zxid: self.last_zxid,
+                    read_only: self.number == 1,
                 }));
                 Some(now + 700 * MS)
             }
@@ -281,8 +310,12 @@ impl Client {
     pub fn disconnected(&mut self) {
         self.link = Link::Down;
         self.outstanding.clear();
+        self.shelf_watch = None;
         self.look_again = false;
         self.has_extensions = false;
+        if self.habits.numbers_anew {
+            self.next_xid = 1;
+        }
     }
 
     fn work(&mut self, now: Time, history: &mut History, acts: &mut Vec<Act>) -> Time {
@@ -298,7 +331,7 @@ impl Client {
             {
                 if self.rng.chance(400) {
                     // This create may make a local session known to all servers, and the close follows right behind it.
-                    let path = format!("/e{}-last", self.number);
+                    let path = self.ephemeral("last");
                     let body = requests::create(&path, b"", requests::EPHEMERAL);
                     self.send(What::Ephemeral, OpCode::CREATE, body, now, acts);
                 }
@@ -315,14 +348,14 @@ impl Client {
             }
             return now + 300 * MS;
         }
-        if self.outstanding.len() < OUTSTANDING_MAX && self.rng.chance(self.busy) {
+        if self.outstanding.len() < OUTSTANDING_MAX && self.rng.chance(self.habits.busy) {
             self.something(now, history, acts);
         } else if now > self.asked_at + self.timeout() / 4 {
             self.asked_at = now;
             acts.push(Act::Send(Request::Ping));
         }
         // Sometimes a client changes to another server.
-        if self.rng.chance(3) {
+        if self.rng.chance(self.habits.moves) {
             self.drop_link(acts);
             return now + self.rng.between(1, 30) * MS;
         }
@@ -335,6 +368,14 @@ impl Client {
         self.asked_at = now;
         self.outstanding.push_back(Outstanding { xid, what, op });
         acts.push(Act::Send(Request::Do { xid, op, body }));
+    }
+
+    fn ephemeral(&self, name: impl std::fmt::Display) -> String {
+        let rest = match self.habits.many_ephemerals {
+            true => LONG_NAME_BYTES,
+            false => 0,
+        };
+        format!("/e{}-{name}{:x>rest$}", self.number, "")
     }
 
     pub fn is_connected(&self) -> bool {

@@ -17,8 +17,9 @@ pub struct JavaData {
     pub snapshot: Snapshot,
     /// The zxid in the snapshot's name. The log is read from there on.
     pub zxid: Zxid,
-    /// The newest snapshot that is later than this one and cannot be read. The log has to reach its zxid.
-    pub unreadable: Option<(Zxid, PathBuf)>,
+    /// The later snapshots, which cannot be read; the newest comes first. The log has to have each one's transaction:
+    /// otherwise the snapshot may have come from a leader, in the place of a part of the log.
+    pub unreadable: Vec<(Zxid, PathBuf)>,
     pub log: LogFiles,
     pub accepted_epoch: Option<i64>,
     pub current_epoch: Option<i64>,
@@ -33,7 +34,7 @@ pub fn read(
 ) -> Result<JavaData, JavaError> {
     let (state, logs) = (data_dir.join(VERSION_DIR), log_dir.join(VERSION_DIR));
     check_places(&state, &logs)?;
-    let (mut newest, mut unreadable) = (None, None);
+    let (mut newest, mut unreadable) = (None, Vec::new());
     for (zxid, path) in numbered(&state, "snapshot")?
         .into_iter()
         .rev()
@@ -46,7 +47,7 @@ pub fn read(
             }
             Err(error @ JavaError::Snapshot { .. }) => {
                 tracing::warn!("{error}; trying the one before it");
-                unreadable.get_or_insert((Zxid(zxid), path));
+                unreadable.push((Zxid(zxid), path));
             }
             Err(error) => return Err(error),
         }
@@ -55,12 +56,13 @@ pub fn read(
         Some(newest) => newest,
         None => match numbered(&logs, "log")?.first() {
             None => return Err(JavaError::Nothing { dir: state }),
-            Some((first, _)) if is_the_beginning(Zxid(*first), unreadable.is_some()) => {
+            Some((first, _)) if is_the_beginning(Zxid(*first), !unreadable.is_empty()) => {
                 (Zxid::ZERO, nothing(&bare()))
             }
             Some(_) => return Err(JavaError::NoSnapshot { dir: state }),
         },
     };
+    unreadable.retain(|(later, _)| *later > zxid);
     // An entry is one transaction with its header: a multi may hold several long fields.
     let entry_bytes_max = limits.field_bytes_max;
     Ok(JavaData {

@@ -318,7 +318,7 @@ fn the_newest_whole_snapshot_counts() {
     let bare = || Tree::bare(true);
     let java = read(dir.path(), dir.path(), LIMITS, bare).unwrap();
     assert_eq!(java.zxid, Zxid(LAST));
-    let (unreadable, path) = java.unreadable.unwrap();
+    let (unreadable, path) = java.unreadable[0].clone();
     assert_eq!(unreadable, Zxid(0x5_0000_0020));
     assert!(path.ends_with("snapshot.500000020"));
     let logs = directory(&[("log.500000001", &golden("log "))]);

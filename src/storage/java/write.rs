@@ -22,6 +22,13 @@ fn version_dir(base: &Path) -> Result<PathBuf, JavaError> {
     Ok(dir)
 }
 
+/// An error if there are snapshots or logs already: a Java server would take them and the new ones for one history.
+pub fn check_unused(base: &Path) -> Result<(), JavaError> {
+    let dir = base.join(VERSION_DIR);
+    check_empty(&dir, "snapshot")?;
+    check_empty(&dir, "log")
+}
+
 fn check_empty(dir: &Path, prefix: &str) -> Result<(), JavaError> {
     match numbered(dir, prefix)?.pop() {
         None => Ok(()),

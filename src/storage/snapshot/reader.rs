@@ -2,9 +2,8 @@
 //!
 //! The bytes may come from a stranger. So no memory is reserved for a count, a string or buffer has a limit, and bytes
 //! that are no snapshot are an error that names the place and what was expected there. The tree that is in use is not
-//! touched.
+//! changed.
 
-use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use serde::Deserialize;
 
@@ -13,6 +12,7 @@ use super::{
     Seal, SessionRecord, VERSION,
 };
 use crate::auth::AclEntry;
+use crate::hashing::RandomState;
 use crate::ids::{SessionId, Zxid};
 use crate::ops;
 use crate::tree::acl::{self, AclList};

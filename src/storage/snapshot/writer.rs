@@ -3,7 +3,6 @@
 //! Needs memory for one bit a node, a few bytes a session and a reference for each distinct ACL list. The caller holds
 //! the tree's lock only for a piece.
 
-use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
 use super::{
@@ -11,6 +10,7 @@ use super::{
     SIGNATURE, Seal, SessionRecord, VERSION,
 };
 use crate::auth::AclEntry;
+use crate::hashing::RandomState;
 use crate::ids::Zxid;
 use crate::ops::put;
 use crate::tree::acl::{self, AclList};

@@ -358,3 +358,18 @@ fn whatever_file_is_damaged_all_is_there_or_nothing_is_served() {
     }
     assert!(refused > 20, "{refused}");
 }
+
+/// The ack mark does not show it, because the end of the log is there.
+#[test]
+fn a_hole_in_the_middle_of_the_log_is_seen() {
+    for (lost, replay) in [(1, Replay::All), (3, Replay::All), (3, Replay::None)] {
+        let image = image_of(5);
+        open_at(image.path()).unwrap().0.log.handle().lose(lost);
+        let config = StorageConfig {
+            replay,
+            ..config(image.path())
+        };
+        let error = open(&config, &mut Restored::default()).err().unwrap();
+        assert!(error.to_string().contains("are missing"), "{error}");
+    }
+}

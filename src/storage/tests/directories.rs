@@ -49,7 +49,7 @@ fn a_lock_file_left_behind_is_no_lock() {
 }
 
 #[test]
-fn a_java_directory_is_refused_and_not_touched() {
+fn a_java_directory_is_refused_and_not_changed() {
     for name in ["snapshot.0", "log.1"] {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("version-2")).unwrap();
@@ -141,7 +141,7 @@ fn what_operators_leave_in_a_data_directory_is_tolerated() {
 }
 
 #[test]
-fn another_format_is_refused_and_not_touched() {
+fn another_format_is_refused_and_not_changed() {
     for store in ["log", "state"] {
         for (text, part) in [
             (
@@ -168,7 +168,7 @@ fn another_format_is_refused_and_not_touched() {
 }
 
 #[test]
-fn a_directory_of_something_else_is_refused_and_not_touched() {
+fn a_directory_of_something_else_is_refused_and_not_changed() {
     let dir = tempfile::tempdir().unwrap();
     let own = dir.path().join("ferrokeeper/log");
     fs::create_dir_all(&own).unwrap();

@@ -221,3 +221,15 @@ fn the_state_waits_for_space_and_the_log_has_the_rest() {
     assert_eq!(restored.marker, Some(durable + 1));
     assert_eq!(restored.twin.nodes.len() as i64, zxid);
 }
+
+#[test]
+fn the_log_behind_a_snapshot_is_not_warmed_when_space_is_short() {
+    let Some(disk) = SmallDisk::mount(64) else {
+        return;
+    };
+    let config = StorageConfig::new(disk.dir.path());
+    let mut storage = open(&config, &mut Restored::default()).unwrap();
+    let install = storage.places.begin_install(7).unwrap();
+    install.switch(&mut storage.log, &storage.state).unwrap();
+    assert!(!storage.log.is_warmed());
+}

@@ -179,11 +179,22 @@ fn changes_a_file(now: &libc::user_regs_struct) -> bool {
     }
 }
 
+/// A process that ends loses nothing that the kernel has, so these tests need no disk. Their thousands of syncs would hold
+/// up all other tests.
+fn directory_in_memory() -> tempfile::TempDir {
+    let memory = Path::new("/dev/shm");
+    match crate::storage::disk_space(memory) {
+        Some((left, _)) if left >= 4 << 30 => tempfile::tempdir_in(memory),
+        _ => tempfile::tempdir(),
+    }
+    .unwrap()
+}
+
 /// Runs into the fault at each call, and then opens the store without one.
 fn every_step(fault: impl Fn(usize) -> Fault) {
     let mut failures = Vec::new();
     for at in 0.. {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = directory_in_memory();
         let (output, reached) = run(dir.path(), at, fault(at));
         let mut acknowledged = output.lines().filter_map(|line| line.split_once("ack "));
         let acknowledged = acknowledged

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
+use crate::mistake::{Mistake, makes};
 use crate::storage::small;
 
 pub const FILE: &str = "MANIFEST";
@@ -78,6 +79,9 @@ impl Manifest {
         let mut content = Vec::new();
         let read = file.take(BYTES_MAX).read_to_end(&mut content);
         read.map_err(failed)?;
+        if makes(Mistake::ManifestReadInPart) {
+            content.truncate(4096);
+        }
         let text = String::from_utf8_lossy(&content);
         let parsed = parse(&text).map_err(|why| format!("{} is damaged: {why}", path.display()))?;
         Ok(Some(parsed))
@@ -140,6 +144,19 @@ impl Manifest {
             0 => bases.chain(segments).max().unwrap_or(0),
             ms => ms,
         }
+    }
+
+    /// How far the segments lead from the tree at `zxid`: the last transaction, and its time. The time is 0 if there are none.
+    pub fn reached(&self, zxid: i64) -> (i64, i64) {
+        let mut segments: Vec<&Segment> = self.segments.iter().collect();
+        segments.sort_by_key(|segment| segment.after);
+        let mut reached = (zxid, 0);
+        for segment in segments {
+            if segment.after <= reached.0 && segment.last >= reached.0 {
+                reached = (segment.last, segment.last_time_ms);
+            }
+        }
+        reached
     }
 
     /// The segments from `zxid` to `up_to`. `None` if there is a gap.

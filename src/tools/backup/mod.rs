@@ -16,7 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use manifest::{Base, Manifest, SealedFile, Segment};
 
-use super::migrate::{refused, storage_config};
+use super::migrate::{refused, replay, storage_config};
 use super::progress::Progress;
 use crate::client::word;
 use crate::config::Config;
@@ -30,6 +30,8 @@ use crate::storage::view::View;
 
 const STAGING: &str = "incoming";
 const FILES: &str = "version-2";
+/// Bytes of the log that are copied between two looks at the disk's space.
+const LOOK_BYTES: u64 = 1 << 20;
 
 /// What one run wrote.
 #[derive(Debug, PartialEq, Eq)]
@@ -60,6 +62,12 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<Taken, ServerErr
     // Asked before the stores are opened, so everything that the server has applied by now will be in them.
     let (asked_ms, served) = (now_ms(), served(config));
     let view = View::open(&storage_config(config))?;
+    if config.is_distributed() && view.epochs.is_fuzzy() {
+        return Err(refused(
+            "this member has a snapshot of its leader, and may lack the transactions that complete it. Back up again \
+             when it serves, or back up another member",
+        ));
+    }
     let opened_ms = now_ms();
     let end = match config.is_distributed() {
         false => view.log.last_zxid(),
@@ -74,12 +82,16 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<Taken, ServerErr
         .mode(0o700)
         .create(dir.join(FILES))
         .map_err(|e| refused(format!("{}: {e}", dir.display())))?;
-    let _turn = turn(dir)?;
+    let _lock = lock_directory(dir)?;
     let mut manifest = Manifest::read(dir).map_err(refused)?.unwrap_or_default();
     let _staging = Staging::begin(dir)?;
 
     let had = (!manifest.bases.is_empty()).then(|| manifest.last_zxid());
-    let gap = had.is_some_and(|had| had < view.log.purged_zxid());
+    let gap = match had {
+        // A view is only known to be whole behind its marker.
+        Some(had) => had < view.log.purged_zxid() || view.log.hole_after(had)?.is_some(),
+        None => false,
+    };
     if let Some(had) = had {
         check_same_history(config, &view, &manifest, had)?;
     }
@@ -150,8 +162,17 @@ impl Drop for Staging {
     }
 }
 
+struct BackupLock(File);
+
+impl Drop for BackupLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a program that another thread is starting has a copy of the descriptor.
+        let _ = self.0.unlock();
+    }
+}
+
 /// Only one run at a time, because two would write files with the same names. The lock ends with the process.
-fn turn(dir: &Path) -> Result<File, ServerError> {
+fn lock_directory(dir: &Path) -> Result<BackupLock, ServerError> {
     let path = dir.join("LOCK");
     let lock = File::create(&path).map_err(|e| refused(format!("{}: {e}", path.display())))?;
     match lock.try_lock() {
@@ -160,7 +181,7 @@ fn turn(dir: &Path) -> Result<File, ServerError> {
             Err(refused(format!("another backup writes to {dir}")))
         }
         // Some network file systems have no locks. Then the run goes on without.
-        _ => Ok(lock),
+        _ => Ok(BackupLock(lock)),
     }
 }
 
@@ -189,13 +210,17 @@ fn check_same_history(
             false => other(why),
         });
     }
-    let last = manifest.segments.iter().find(|segment| segment.last == had);
-    let Some(last) = last.filter(|_| had > view.log.purged_zxid()) else {
+    if had <= view.log.purged_zxid() {
         return Ok(());
-    };
+    }
+    // If the backup ends with a tree, only the zxid can be compared.
+    let last = manifest.segments.iter().find(|segment| segment.last == had);
+    let is_same = |txn: &[u8]| last.is_none_or(|last| crc32fast::hash(txn) == last.last_crc);
     let mut reader = view.log.read_from(had);
     match reader.next()? {
-        Some((zxid, txn)) if zxid == had && crc32fast::hash(txn) == last.last_crc => Ok(()),
+        Some((zxid, txn)) if zxid == had && is_same(txn) => Ok(()),
+        // A leader's snapshot from the beginning of its epoch is of no transaction. This member has that epoch, too.
+        Some((zxid, _)) if Zxid(had).counter() == 0 && zxid == had + 1 => Ok(()),
         _ => Err(other(format!(
             "transaction 0x{had:x} is not the one in the backup"
         ))),
@@ -211,19 +236,21 @@ fn write_base(
 ) -> Result<(Zxid, usize), ServerError> {
     let mut restoring = Restoring::new(config.extended_types_enabled, config.tree_digest_enabled);
     view.restore(&mut restoring)?;
-    let tree = restoring.finish();
+    let mut tree = restoring.finish();
+    // The state may still be a leader's snapshot. That can lack nodes that were deleted later, without a sign of it.
+    let mut reader = view.log.read_from(view.marker() + 1);
+    while let Some((zxid, txn)) = reader.next()?
+        && Some(zxid) <= view.epochs.exact_from()
+    {
+        replay(&mut tree, zxid, txn)?;
+    }
     let zxid = tree.last_zxid();
     let had = manifest.bases.iter().find(|base| base.zxid == zxid.0);
     if had.is_some_and(|base| base.file.verify(dir).is_ok()) {
         // The file is not replaced: if this run were interrupted, the manifest would not match it any more.
         return Ok((zxid, tree.node_count()));
     }
-    if !view.has_place_beside(dir, tree.data_bytes()) {
-        let dir = dir.display();
-        return Err(refused(format!(
-            "{dir} is on the server's disk, which has no space for another tree"
-        )));
-    }
+    check_space(view, dir, tree.data_bytes(), "another tree")?;
     let written = java::write_snapshot(&dir.join(STAGING), &tree).map_err(refused)?;
     let name = take_in(dir, &written)?;
     let file = SealedFile::of(dir, name).map_err(|e| refused(e.to_string()))?;
@@ -234,6 +261,17 @@ fn write_base(
         file,
     });
     Ok((zxid, tree.node_count()))
+}
+
+/// A backup must not take the space that the server needs.
+fn check_space(view: &View, dir: &Path, bytes: u64, what: &str) -> Result<(), ServerError> {
+    match view.has_place_beside(dir, bytes) {
+        true => Ok(()),
+        false => Err(refused(format!(
+            "{} is on the server's disk, which has no space for {what}",
+            dir.display()
+        ))),
+    }
 }
 
 /// When the transaction was logged. 0 if the log does not have it any more.
@@ -256,7 +294,7 @@ fn write_segment(
 ) -> Result<u64, ServerError> {
     let mut reader = view.log.read_from(after + 1);
     let mut progress = Progress::new("transactions", end.saturating_sub(after).max(0) as u64);
-    let mut writer = None;
+    let (mut writer, mut unchecked) = (None, 0);
     let (mut txns, mut last, mut last_time_ms, mut last_crc, mut first) = (0, after, 0, 0, 0);
     while let Some((zxid, txn)) = reader.next()? {
         if zxid > end {
@@ -270,6 +308,11 @@ fn write_segment(
                 writer.insert(log)
             }
         };
+        unchecked += txn.len() as u64;
+        if unchecked >= LOOK_BYTES {
+            check_space(view, dir, unchecked, "a copy of the log")?;
+            unchecked = 0;
+        }
         writer.append(txn).map_err(refused)?;
         let header: TxnHeader = jute::from_slice(txn).map_err(refused)?;
         (last, last_time_ms, last_crc) = (zxid, header.time, crc32fast::hash(txn));
@@ -429,6 +472,64 @@ mod tests {
         assert!(refused.contains("caught up"), "{refused}");
     }
 
+    /// A leader's snapshot may show half of a multi.
+    #[test]
+    fn a_snapshot_alone_is_not_backed_up() {
+        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut config = server(dir.path(), &golden_txns()[..5]);
+        config.membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
+        let mut epochs = View::open(&storage_config(&config)).unwrap().epochs;
+        for is_fuzzy in [true, false] {
+            epochs.set_fuzzy(is_fuzzy).unwrap();
+            assert_eq!(take(&config, to.path(), false).is_err(), is_fuzzy);
+        }
+    }
+
+    #[test]
+    fn a_backup_begins_where_a_snapshot_is_mended() {
+        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let txns = golden_txns();
+        let config = server(dir.path(), &txns[..5]);
+        let mut nothing = Restoring::new(false, false);
+        let mut store = storage::open(&storage_config(&config), &mut nothing).unwrap();
+        for (zxid, txn) in &txns[5..9] {
+            let mut bytes = Vec::new();
+            group::push(&mut bytes, txn);
+            store.log.append(*zxid, &bytes).unwrap();
+        }
+        store.epochs.set_exact_from(txns[6].0).unwrap();
+        drop(store);
+        let taken = take(&config, to.path(), false).unwrap();
+        assert_eq!(taken.base.unwrap().0, Zxid(txns[6].0));
+        assert_eq!(taken.last, Zxid(txns[8].0));
+    }
+
+    #[test]
+    fn a_restored_member_is_not_exported_before_its_sessions_have_ended() {
+        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let config = server(dir.path(), &golden_txns()[..5]);
+        let mut epochs = View::open(&storage_config(&config)).unwrap().epochs;
+        for is_restored in [true, false] {
+            epochs.set_restored(is_restored).unwrap();
+            let exported = crate::tools::migrate::export(&config, to.path(), to.path());
+            assert_eq!(exported.is_err(), is_restored);
+        }
+    }
+
+    #[test]
+    fn the_tree_of_a_restored_member_says_that_its_sessions_are_over() {
+        let [from, to, new] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let mut config = server(from.path(), &golden_txns()[..5]);
+        take(&config, to.path(), false).unwrap();
+        config.membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
+        (config.data_dir, config.data_log_dir) = (new.path().into(), new.path().into());
+        restore(&config, to.path(), Target::End).unwrap();
+        let mut restoring = Restoring::new(true, false);
+        storage::open(&storage_config(&config), &mut restoring).unwrap();
+        let longest = restoring.finish().sessions().map(|(_, ms)| ms).max();
+        assert_eq!(longest, Some(crate::session::RESTORED_TIMEOUT_MS));
+    }
+
     /// Old clients have seen later zxids, and believe in data that is gone.
     #[test]
     fn who_knew_a_server_before_begins_anew_when_it_is_restored() {
@@ -512,10 +613,83 @@ mod tests {
     fn only_one_backup_is_written_to_a_directory_at_a_time() {
         let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let config = server(dir.path(), &golden_txns()[..5]);
-        let other = turn(to.path()).unwrap();
+        let other = lock_directory(to.path()).unwrap();
         let refused = take(&config, to.path(), false).unwrap_err().to_string();
         assert!(refused.contains("another backup"), "{refused}");
         drop(other);
         take(&config, to.path(), false).unwrap();
+    }
+
+    fn open(config: &Config) -> storage::Storage {
+        storage::open(&storage_config(config), &mut Restoring::new(false, false)).unwrap()
+    }
+
+    #[test]
+    fn a_hole_in_the_log_does_not_get_into_a_backup() {
+        let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
+        let (to, txns) = (dirs[0].path(), golden_txns());
+        take(&server(dirs[1].path(), &txns[..5]), to, false).unwrap();
+        let later = server(dirs[2].path(), &txns[..9]);
+        open(&later).log.handle().lose(txns[6].0);
+        let taken = take(&later, to, false).unwrap();
+        assert_eq!(taken.base.unwrap().0, Zxid(txns[8].0));
+    }
+
+    #[test]
+    fn a_backup_that_ends_with_a_tree_does_not_go_on_with_other_data() {
+        let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
+        let (to, txns) = (dirs[0].path(), golden_txns());
+        take(&server(dirs[1].path(), &txns[..9]), to, false).unwrap();
+        // As of a member that has just got a snapshot from its leader.
+        let mut manifest = Manifest::read(to).unwrap().unwrap();
+        manifest.segments.clear();
+        manifest.write(to).unwrap();
+
+        let mut went_back = txns[..6].to_vec();
+        let (zxid, txn) = &mut went_back[5];
+        *zxid = 0x9_0000_0001;
+        txn[12..20].copy_from_slice(&zxid.to_be_bytes());
+        let refused = take(&server(dirs[2].path(), &went_back), to, false);
+        assert!(refused.unwrap_err().to_string().contains("of other data"));
+    }
+
+    #[test]
+    fn a_backup_that_ends_where_an_epoch_begins_goes_on_at_another_member() {
+        let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
+        let (to, mut txns) = (dirs[0].path(), golden_txns());
+        take(&server(dirs[1].path(), &txns[..5]), to, false).unwrap();
+        let mut manifest = Manifest::read(to).unwrap().unwrap();
+        manifest.segments.clear();
+        manifest.bases[0].zxid = 0x9_0000_0000;
+        manifest.write(to).unwrap();
+
+        let (zxid, txn) = &mut txns[5];
+        *zxid = 0x9_0000_0001;
+        txn[12..20].copy_from_slice(&zxid.to_be_bytes());
+        let taken = take(&server(dirs[2].path(), &txns[..6]), to, false);
+        assert_eq!(taken.unwrap().txns, 1);
+    }
+
+    #[test]
+    fn a_copy_of_the_log_does_not_fill_the_servers_disk() {
+        let Some(disk) = storage::tests::full_disk::SmallDisk::mount(64) else {
+            return;
+        };
+        let (to, mut txns) = (disk.dir.path().join("backup"), golden_txns());
+        take(&server(disk.dir.path(), &txns[..5]), &to, false).unwrap();
+        for (_, txn) in &mut txns[5..] {
+            txn.resize(500_000, 0);
+        }
+        let config = server(disk.dir.path(), &txns[5..]);
+        disk.leave(7 << 20);
+        let refused = take(&config, &to, false).unwrap_err().to_string();
+        assert!(refused.contains("on the server's disk"), "{refused}");
+    }
+
+    #[test]
+    fn the_lock_ends_although_its_descriptor_was_copied() {
+        let dir = tempfile::tempdir().unwrap();
+        let _copy = lock_directory(dir.path()).unwrap().0.try_clone().unwrap();
+        lock_directory(dir.path()).unwrap();
     }
 }

@@ -1,11 +1,13 @@
 //! Makes the data of a new server from a backup: as of its end, of a transaction, or of a time.
 
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use super::manifest::{Base, Manifest, Segment};
 use crate::config::Config;
 use crate::ids::Zxid;
+use crate::mistake::{Mistake, makes};
 use crate::proto::txn::TxnHeader;
 use crate::server::ServerError;
 use crate::storage::Importing;
@@ -46,17 +48,12 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
     let up_to = match target {
         Target::Zxid(zxid) if zxid > last => return Err(outside(manifest, target)),
         Target::Zxid(zxid) => zxid,
-        Target::Time(ms) if ms > manifest.reached_ms() => return Err(outside(manifest, target)),
-        Target::Time(_) => {
-            // Times may go back, so the transactions have to be checked one by one.
-            let mut reached = base.zxid;
-            for segment in &manifest.segments {
-                if segment.after <= reached {
-                    reached = reached.max(segment.last);
-                }
-            }
-            reached
+        Target::Time(_) if makes(Mistake::RestoreBeyondBackup) => last,
+        Target::Time(ms) if !spans(manifest).iter().any(|span| span.contains(&ms)) => {
+            return Err(outside(manifest, target));
         }
+        // Times may go back, so the transactions have to be checked one by one.
+        Target::Time(_) => manifest.reached(base.zxid).0,
         Target::End => last,
     };
     let segments = manifest.chain(base.zxid, up_to).ok_or_else(|| {
@@ -87,16 +84,48 @@ fn outside(manifest: &Manifest, target: Target) -> String {
     }
 }
 
+/// The times of which the backup has every transaction, in order. Between two of them the server had purged its log before
+/// the next backup. When the last one before that was made is unknown, so a span ends with its last transaction.
+fn spans(manifest: &Manifest) -> Vec<RangeInclusive<i64>> {
+    let mut bases: Vec<&Base> = manifest.bases.iter().collect();
+    bases.sort_by_key(|base| base.zxid);
+    let mut spans: Vec<RangeInclusive<i64>> = Vec::new();
+    let mut reached = None;
+    for base in bases {
+        let (zxid, last_ms) = manifest.reached(base.zxid);
+        let last_ms = last_ms.max(base.taken_ms);
+        match spans.last_mut() {
+            Some(span) if reached >= Some(base.zxid) => {
+                *span = *span.start()..=last_ms.max(*span.end());
+            }
+            _ => spans.push(base.taken_ms..=last_ms),
+        }
+        reached = reached.max(Some(zxid));
+    }
+    if let Some(last) = spans.last_mut() {
+        *last = *last.start()..=manifest.reached_ms();
+    }
+    spans
+}
+
 /// Says which times can be restored.
 fn times(manifest: &Manifest) -> String {
-    let first = manifest.bases.iter().map(|base| base.taken_ms).min();
-    let (first, last) = (first.unwrap_or(0), manifest.reached_ms());
-    match first <= last {
-        true => format!("any time from {} to {}", iso_date(first), iso_date(last)),
-        false => format!(
+    let spans = spans(manifest);
+    let told = spans.iter().filter(|span| !span.is_empty());
+    let told = told.map(|span| {
+        format!(
+            "from {} to {}",
+            iso_date(*span.start()),
+            iso_date(*span.end())
+        )
+    });
+    let told: Vec<String> = told.collect();
+    match told.is_empty() {
+        false => format!("any time {}", told.join(", and ")),
+        true => format!(
             "one moment, {}, which is restored without --time; the next backup into its directory adds what \
              follows",
-            iso_date(first)
+            iso_date(spans.last().map_or(0, |span| *span.start()))
         ),
     }
 }
@@ -106,7 +135,7 @@ pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Migrated, 
     let manifest = read(dir)?;
     let Plan { base, segments } = plan(&manifest, target).map_err(refused)?;
     let _heirs = migrate::heirs(config);
-    let _turn = Importing::turn(&config.data_dir)?;
+    let _lock = Importing::lock(&config.data_dir)?;
     // Only the files that are needed, in a directory of their own, because the reader takes all that it finds.
     let staging = config.data_dir.join("ferrokeeper").join("restoring");
     let failed = |e: std::io::Error| refused(format!("{}: {e}", staging.display()));
@@ -178,18 +207,10 @@ pub fn verify(dir: &Path) -> Result<Vec<String>, ServerError> {
         files().count()
     )];
     for base in &manifest.bases {
-        let mut reached = base.zxid;
-        let mut segments: Vec<&Segment> = manifest.segments.iter().collect();
-        segments.sort_by_key(|segment| segment.after);
-        for segment in segments {
-            if segment.after <= reached {
-                reached = reached.max(segment.last);
-            }
-        }
         lines.push(format!(
             "any zxid from {} to {} (tree of {})",
             Zxid(base.zxid),
-            Zxid(reached),
+            Zxid(manifest.reached(base.zxid).0),
             iso_date(base.taken_ms),
         ));
     }
@@ -253,6 +274,22 @@ mod tests {
         };
         let refused = plan(&first, Target::Time(99)).map(drop).unwrap_err();
         assert!(refused.contains("without --time"), "{refused}");
+    }
+
+    /// The server had purged its log when the second tree was saved.
+    #[test]
+    fn times_of_which_the_log_is_missing_are_refused() {
+        let mut manifest = manifest();
+        manifest.segments = vec![manifest.segments[0].clone()];
+        manifest.segments[0].last_time_ms = 150;
+        let from = |ms| plan(&manifest, Target::Time(ms)).map(|plan| plan.base.zxid);
+        for (ms, base) in [(100, 5), (150, 5), (300, 20), (400, 20)] {
+            assert_eq!(from(ms), Ok(base), "{ms}");
+        }
+        for ms in [99, 151, 299, 401] {
+            let refused = from(ms).unwrap_err();
+            assert!(refused.contains("00.150+0000, and from 1970"), "{refused}");
+        }
     }
 
     #[test]

@@ -5,10 +5,10 @@ use crate::ids::{LinkId, ServerId, Zxid};
 use crate::proto::quorum::PacketKind;
 
 use super::super::learner_link::Phase as LinkPhase;
-use super::super::mistake::{Mistake, makes};
 use super::super::role::{Ctx, End, simple};
 use super::super::{Output, Txn};
 use super::{Cut, Leader, Phase, with_txn};
+use crate::mistake::{Mistake, makes};
 
 impl Leader {
     pub(in crate::zab) fn propose(
@@ -128,8 +128,7 @@ impl Leader {
     pub(super) fn commit(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
         loop {
             let committed = self.proposals.committed();
-            let waits = self.syncs.iter().map(|sync| sync.after);
-            let next = waits.filter(|at| *at > committed && *at < to).min();
+            let next = self.syncs.next_awaited(committed).filter(|at| *at < to);
             self.commit_up_to(next.unwrap_or(to), ctx);
             if next.is_none() {
                 return;

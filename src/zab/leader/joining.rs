@@ -7,10 +7,10 @@ use crate::proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPack
 use super::super::learner_link::{
     LearnerLink, Phase as LinkPhase, Rival, may_sync, of_server, settled_rivals,
 };
-use super::super::mistake::{Mistake, makes};
 use super::super::role::{Ctx, End, simple};
 use super::super::{HistoryForm, Output, Timestamp};
 use super::{Cut, Leader, Phase, with_txn};
+use crate::mistake::{Mistake, makes};
 
 impl Leader {
     pub(super) fn greeted(

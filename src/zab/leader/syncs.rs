@@ -5,23 +5,63 @@
 //! has acknowledged something that was proposed after it. Java's leader answers at once (ZOOKEEPER-2136). One ping at a
 //! time serves all waiting syncs. Answers to `Leader.processSync`.
 
+use std::collections::VecDeque;
+
 use crate::ids::{LinkId, ServerId, Zxid};
 use crate::proto::quorum::PacketKind;
 
 use super::super::Output;
 use super::super::learner_link::LearnerLink;
-use super::super::role::{Ctx, simple};
+use super::super::role::{Ctx, pop_if, simple};
 use super::{Leader, Phase};
 
 /// A sync that is not answered yet.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SyncRequest {
+struct SyncRequest {
     /// What has to be committed first.
-    pub(super) after: Zxid,
+    after: Zxid,
     /// The number of the first ping that was sent after the sync arrived.
     ping: u64,
     /// The learner that sent it. `None`: a client of this server.
-    pub(super) asker: Option<LinkId>,
+    asker: Option<LinkId>,
+}
+
+/// The syncs that wait: those of this server's clients, and those of learners. There may be very many. In each queue
+/// `after` and `ping` rise, so the ones that are due are at its front.
+#[derive(Debug, Default)]
+pub(super) struct Syncs([VecDeque<SyncRequest>; 2]);
+
+impl Syncs {
+    fn push(&mut self, sync: SyncRequest) {
+        self.0[usize::from(sync.asker.is_some())].push_back(sync);
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.iter().map(VecDeque::len).sum()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    pub(super) fn forget(&mut self, link: LinkId) {
+        let [_, of_learners] = &mut self.0;
+        of_learners.retain(|sync| sync.asker != Some(link));
+    }
+
+    /// The first zxid above `committed` that a sync waits for.
+    pub(super) fn next_awaited(&self, committed: Zxid) -> Option<Zxid> {
+        let next = |queue: &VecDeque<SyncRequest>| {
+            let at = queue.partition_point(|sync| sync.after <= committed);
+            queue.get(at).map(|sync| sync.after)
+        };
+        self.0.iter().filter_map(next).min()
+    }
+
+    fn need_ping_after(&self, pinged: u64) -> bool {
+        let mut newest = self.0.iter().filter_map(VecDeque::back);
+        newest.any(|sync| sync.ping > pinged)
+    }
 }
 
 impl Leader {
@@ -44,7 +84,7 @@ impl Leader {
             0 => self.proposals.last(),
             _ => self.proposals.last().max(prepared),
         };
-        self.syncs.push_back(SyncRequest {
+        self.syncs.push(SyncRequest {
             after,
             ping: self.pinged + 1,
             asker,
@@ -55,7 +95,7 @@ impl Leader {
     /// A follower went live. It may have sent its ACK before the waiting syncs arrived, so it has to answer a new ping
     /// to count for them.
     pub(super) fn ask_anew_for_syncs(&mut self) {
-        for sync in &mut self.syncs {
+        for sync in self.syncs.0.iter_mut().flatten() {
             sync.ping = self.pinged + 1;
         }
     }
@@ -77,8 +117,7 @@ impl Leader {
         }
         let (committed, answered) = (self.proposals.committed(), self.answered_by_quorum(ctx));
         self.answer_where(ctx, |sync| sync.after <= committed && sync.ping <= answered);
-        let is_next = |sync: &SyncRequest| sync.ping > self.pinged;
-        if answered >= self.pinged && self.syncs.iter().any(is_next) {
+        if answered >= self.pinged && self.syncs.need_ping_after(self.pinged) {
             self.ping(|learner| learner.is_live() && !learner.is_observer, ctx);
         }
     }
@@ -91,15 +130,14 @@ impl Leader {
     }
 
     fn answer_where(&mut self, ctx: &mut Ctx<'_>, is_due: impl Fn(&SyncRequest) -> bool) {
-        self.syncs.retain(|sync| {
-            let is_due = is_due(sync);
-            match sync.asker {
-                Some(link) if is_due => ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO)),
-                None if is_due => ctx.disk.upward(Output::SyncedHere, ctx.out),
-                _ => {}
+        for queue in &mut self.syncs.0 {
+            while let Some(sync) = pop_if(queue, &is_due) {
+                match sync.asker {
+                    Some(link) => ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO)),
+                    None => ctx.disk.upward(Output::SyncedHere, ctx.out),
+                }
             }
-            !is_due
-        });
+        }
     }
 
     /// The last ping that a quorum has answered.

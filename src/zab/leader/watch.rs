@@ -2,6 +2,7 @@
 //! `Leader.lead` and to `LearnerHandler.SyncLimitCheck`.
 
 use crate::ids::{LinkId, ServerId, Zxid};
+use crate::mistake::{Mistake, makes};
 use crate::proto::quorum::PacketKind;
 
 use super::super::Timestamp;
@@ -66,8 +67,12 @@ impl Leader {
                 continue;
             }
             all_acked = all_acked.min(acked);
-            let is_late = owes.is_some_and(|(_, since)| ctx.now > since.after(ctx.sync_ms()));
-            if is_late || self.proposals.bytes_in_flight(acked) > ctx.config.bytes_in_flight_max {
+            let since = match makes(Mistake::LateFromProposal) {
+                true => self.proposals.waits_since(acked),
+                false => owes.map(|(_, since)| since),
+            };
+            let is_late = since.is_some_and(|since| ctx.now > since.after(ctx.sync_ms()));
+            if is_late || self.proposals.bytes_behind(acked) > ctx.config.bytes_in_flight_max {
                 laggards.push(*link);
             }
         }
@@ -88,6 +93,17 @@ impl Leader {
             true => End::look("its own disk takes too long"),
             false => Ok(()),
         }
+    }
+
+    /// Whether the live followers are a quorum without this server.
+    pub(in crate::zab) fn can_be_spared(&self, ctx: &Ctx<'_>) -> bool {
+        let follows = |id: ServerId| {
+            let mut links = self.links.values();
+            links.any(|learner| learner.is_follower(id) && learner.is_live())
+        };
+        self.phase == Phase::Serving
+            && self.successor.is_none()
+            && ctx.configs.met(|id| id != self.id && follows(id))
     }
 
     /// Checks once a tick whether a quorum is alive.

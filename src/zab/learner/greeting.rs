@@ -6,11 +6,11 @@
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
-use super::super::mistake::{Mistake, makes};
 use super::super::role::{Ctx, End, packet_out_of_place};
 use super::super::{Output, Write};
 use super::syncing::Sync;
 use super::{Learner, Phase};
+use crate::mistake::{Mistake, makes};
 
 impl Learner {
     pub(in crate::zab) fn connected(&mut self, to: ServerId, link: LinkId, ctx: &mut Ctx<'_>) {
@@ -79,9 +79,20 @@ impl Learner {
         current: i32,
         ctx: &mut Ctx<'_>,
     ) {
+        // A new leader needs a quorum of promises, and none counts that asks for a snapshot. If this server cannot use what
+        // it gets instead, it comes again in the same epoch, and asks then.
+        let may_count = current != -1;
+        let last = ctx.disk.log().last();
+        self.wants_snapshot = match may_count {
+            true => ctx.disk.may_have_lost_data(),
+            false => {
+                let is_from_backup = ctx.disk.is_from_backup(last);
+                self.wants_snapshot || ctx.disk.is_outgrown() || is_from_backup
+            }
+        };
         let last = match self.wants_snapshot {
             true => Zxid(-1),
-            false => ctx.disk.log().last(),
+            false => last,
         };
         self.phase = Phase::Asking(epoch);
         ctx.send(
@@ -116,6 +127,10 @@ pub(super) fn begin_sync(
         PacketKind::SNAP => return Ok(Phase::Receiving(epoch, zxid)),
         PacketKind::DIFF | PacketKind::TRUNC if wants_snapshot => {
             return End::look("a snapshot was asked for and did not come");
+        }
+        PacketKind::DIFF | PacketKind::TRUNC if ctx.disk.is_from_backup(last) => {
+            let why = "the data is from a backup, and needs a snapshot";
+            return Err(End::Resync(why.to_owned()));
         }
         PacketKind::DIFF => {}
         PacketKind::TRUNC if zxid == last || makes(Mistake::TruncIgnored) => {}

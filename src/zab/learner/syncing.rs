@@ -11,12 +11,15 @@ use crate::proto::quorum::{PacketKind, QuorumPacket};
 
 use super::super::configs::stays;
 use super::super::follower::Follower;
-use super::super::mistake::{Mistake, makes};
 use super::super::observer::Observer;
 use super::super::observer_master::ObserverMaster;
 use super::super::role::{Ctx, End, membership, packet_out_of_place, simple};
 use super::super::{Output, Txn, Write};
 use super::{Broadcast, Learner, Phase};
+use crate::mistake::{Mistake, makes};
+
+/// Bytes of transactions beyond the own log that wait in memory for the end of a [`Comparison`].
+const COMPARED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 pub(super) struct Sync {
@@ -37,6 +40,8 @@ pub(super) struct Comparison {
     common: Option<Zxid>,
     /// The packets that followed the snapshot.
     packets: Vec<QuorumPacket>,
+    /// Bytes of the transactions among them that lie beyond the own log.
+    bytes_beyond: usize,
 }
 
 impl Learner {
@@ -49,7 +54,7 @@ impl Learner {
         ctx: &mut Ctx<'_>,
     ) {
         let log = ctx.disk.log();
-        if snapshot > log.last() || ctx.disk.wants_snapshot() {
+        if snapshot > log.last() && !ctx.disk.may_have_lost_data() {
             ctx.disk.install(link, snapshot, ctx.out);
             self.phase = Phase::Syncing(Sync::new(epoch, snapshot));
             return;
@@ -59,11 +64,13 @@ impl Learner {
             snapshot,
             common: log.contains(snapshot).then_some(snapshot),
             packets: Vec::new(),
+            bytes_beyond: 0,
         });
     }
 
-    /// The leader's whole history has arrived. If the own log has its end, or a part that goes beyond what is
-    /// delivered, the snapshot is not needed: only entries that the leader does not have are cut.
+    /// Enough of the leader's history has arrived. If the own log has its end, or a part that goes beyond what is
+    /// delivered, the snapshot is not needed: only entries that the leader does not have are cut. But a snapshot that
+    /// covers the whole log is always installed: `forceSnapshotSync` is there to replace a tree that differs.
     pub(super) fn compare(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let phase = std::mem::replace(&mut self.phase, Phase::Dialling);
         let Phase::Comparing(Comparison {
@@ -71,13 +78,20 @@ impl Learner {
             snapshot,
             common,
             packets,
+            ..
         }) = phase
         else {
             self.phase = phase;
             return Ok(());
         };
         let log = ctx.disk.log();
-        let committed = match common.filter(|common| *common >= ctx.disk.delivered()) {
+        let is_kept = |common: &Zxid| {
+            snapshot < log.last()
+                && *common >= ctx.disk.delivered()
+                && !ctx.disk.may_have_lost_data()
+                && !ctx.disk.is_from_backup(*common)
+        };
+        let committed = match common.filter(is_kept) {
             Some(common) => {
                 let committed = log.floor(snapshot).unwrap_or(log.base());
                 let has_tail = common < log.last();
@@ -183,6 +197,7 @@ impl Learner {
         let epoch = sync.epoch;
         let sync = std::mem::replace(sync, Sync::new(epoch, Zxid::ZERO));
         ctx.disk.commit(sync.committed, ctx.out);
+        ctx.disk.has_caught_up();
         // The original's leaders also send a configuration that is only proposed. That one is put in force when its
         // transaction is committed. The first configuration has no transaction, and one of an earlier epoch came into
         // force with this epoch.
@@ -226,12 +241,17 @@ impl Comparison {
         if is_history && ctx.disk.log().contains(zxid) {
             self.common = Some(zxid);
         }
+        if is_history && zxid > ctx.disk.log().last() {
+            self.bytes_beyond += size_of_val(&packet) + packet.data_or_empty().len();
+        }
         self.packets.push(packet);
     }
 
-    /// Whether the packet comes after all history.
+    /// Whether the packet comes after all history, or far beyond the own log. Then the rest of the history cannot change
+    /// the outcome. A server that may have lost data has no vote before NEWLEADER in either case.
     pub(super) fn ends_with(&self, packet: &QuorumPacket) -> bool {
         matches!(packet.kind, PacketKind::NEWLEADER | PacketKind::UPTODATE)
+            || self.bytes_beyond > COMPARED_BYTES_MAX
     }
 }
 

@@ -33,6 +33,7 @@ impl Store {
             log,
             delivered: self.tree_zxid,
             may_have_lost_data: false,
+            is_restored: false,
         }
     }
 

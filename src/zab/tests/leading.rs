@@ -349,6 +349,33 @@ fn the_answer_to_a_sync_does_not_fall_behind_later_commits() {
     );
 }
 
+/// This would take many minutes if each sync looked at those that wait.
+#[test]
+fn very_many_syncs_may_wait_for_one_ping() {
+    const SYNCS: usize = 1_000_000;
+    let mut script = Script::leading_two(used(3, 3));
+    for _ in 0..SYNCS {
+        script.step(Input::SyncHere(z(2, 0)));
+    }
+    for left in [SYNCS - 1, 0] {
+        script.from(1, PacketKind::PING, z(2, 0));
+        assert_eq!(script.peer.syncs_that_wait(), left);
+    }
+}
+
+/// The syncs of a leader's own clients reach the peer later than those of learners.
+#[test]
+fn a_sync_does_not_wait_behind_one_that_needs_a_later_commit() {
+    let mut script = Script::leading_two(used(3, 3));
+    script.step(Input::Sync(LinkId(1), z(2, 2)));
+    script.step(Input::SyncHere(z(2, 1)));
+    script.propose([z(2, 1), z(2, 2)]);
+    script.persist_all();
+    let mut out = script.from(2, PacketKind::ACK, z(2, 2));
+    out.retain(|line| !line.contains("<-"));
+    assert_eq!(out, ["deliver 2.1", "synced here", "deliver 2.2"]);
+}
+
 /// The leader may have stood still while the others chose another one.
 #[test]
 fn a_sync_is_answered_when_a_quorum_still_follows() {
@@ -603,21 +630,44 @@ fn a_leader_whose_disk_is_too_late_for_the_others_looks_again() {
     assert!(!out.iter().any(|line| line == "became Looking"), "{out:?}");
 }
 
+/// It would refuse all writes, though others may have space.
 #[test]
-fn a_follower_with_too_much_in_flight_is_cut() {
+fn a_leader_without_space_leaves_the_lead_to_others_if_they_are_enough() {
+    let mut script = Script::leading_two(used(3, 3));
+    let out = script.step(Input::OutOfSpace);
+    assert_eq!(out, ["1 close", "2 close", "became Looking"]);
+    let pause = script.peer.deadline();
+    assert_eq!(
+        pause,
+        Some(script.now.after(2000)),
+        "an election without it"
+    );
+
+    let mut script = Script::leading_two(used(3, 3));
+    script.step(Input::Down(LinkId(1)));
+    assert_eq!(script.step(Input::OutOfSpace), [""; 0], "it is needed");
+}
+
+#[test]
+fn a_follower_is_cut_when_it_is_too_far_behind_the_quorum() {
     let mut config = config(3, members(3, 0));
     // A transaction of the tests has 11 bytes.
     config.bytes_in_flight_max = 30;
     let mut script = Script::elected(config, fresh());
-    script.greet(1, 0);
+    for id in [1, 2] {
+        script.greet(id, 0);
+        script.persist_all();
+        script.ack_epoch(id, 0, Zxid::ZERO);
+        script.persist_all();
+        script.from(id, PacketKind::ACK, z(1, 0));
+    }
+    for counter in 1..=4 {
+        script.propose([z(1, counter)]);
+    }
     script.persist_all();
-    script.ack_epoch(1, 0, Zxid::ZERO);
-    script.persist_all();
-    script.from(1, PacketKind::ACK, z(1, 0));
-    script.persist_all();
-    script.propose([z(1, 1)]);
-    script.propose([z(1, 2)]);
-    let out = script.propose([z(1, 3)]);
+    assert_eq!(script.peer.learners().len(), 2, "only the leader is ahead");
+    script.from(2, PacketKind::ACK, z(1, 4));
+    let out = script.propose([z(1, 5)]);
     assert_eq!(out.last().map(String::as_str), Some("1 close"));
 }
 

@@ -180,6 +180,37 @@ fn zookeeper_2846_a_hole_in_a_diff_is_answered_by_asking_for_a_snapshot() {
     }
 }
 
+/// Servers that began anew may have given the zxids of the backup to other transactions.
+#[test]
+fn a_restored_server_takes_a_snapshot() {
+    let restored = Durable {
+        is_restored: true,
+        ..used(3, 3)
+    };
+    let mut script = Script::asking(restored, 3);
+    let out = script.up(PacketKind::DIFF, z(1, 5));
+    assert_eq!(out.last().map(String::as_str), Some("dial 2"));
+    script.step(Input::Connected(ServerId(2), UP));
+    let out = script.step(Input::Packet(UP, leader_info(3)));
+    assert_eq!(out, ["9 <- ACKEPOCH -1 -1"]);
+    script.up(PacketKind::SNAP, z(1, 2));
+    script.up_proposal(z(1, 3));
+    script.up(PacketKind::COMMIT, z(1, 3));
+    let expected = ["write snapshot 1.2", "write log 1.3", "write current 3"];
+    assert_eq!(script.up(PacketKind::NEWLEADER, z(3, 0)), expected);
+}
+
+/// The leader that was to send the snapshot has to be elected again, and this promise may be the one that it lacks.
+#[test]
+fn who_asks_for_a_snapshot_promises_a_new_epoch_all_the_same() {
+    let mut script = Script::asking(used(3, 3), 3);
+    script.up(PacketKind::DIFF, z(1, 5));
+    script.up_proposal(z(1, 5));
+    script.step(Input::Connected(ServerId(2), UP));
+    script.step(Input::Packet(UP, leader_info(4)));
+    assert_eq!(script.persist(), ["9 <- ACKEPOCH 1.3 1"]);
+}
+
 #[test]
 fn zookeeper_3642_half_a_snapshot_is_dropped() {
     let mut script = Script::asking(used(3, 3), 2);
@@ -223,6 +254,14 @@ fn a_snapshot_takes_nothing_away_that_the_leader_has_too() {
         QuorumPacket::new(PacketKind::UPTODATE, -1),
     ));
     assert_eq!(out, ["deliver 2.1", "9 <- ACK 3.0", "serve 3"]);
+}
+
+#[test]
+fn a_snapshot_replaces_a_tree_of_the_same_zxid() {
+    let mut script = Script::asking(used(3, 3), 2);
+    script.up(PacketKind::SNAP, z(1, 3));
+    let expected = ["write snapshot 1.3", "write current 2"];
+    assert_eq!(script.up(PacketKind::NEWLEADER, z(2, 0)), expected);
 }
 
 #[test]
@@ -501,14 +540,83 @@ fn a_server_that_may_have_lost_data_does_not_vote_and_gets_a_snapshot() {
     assert_eq!(script.persist(), ["9 <- ACKEPOCH -1 1"]);
 }
 
+/// Otherwise there would be no leader if a quorum needs such a server.
 #[test]
-fn a_server_whose_log_has_outgrown_its_disk_votes_and_gets_a_snapshot() {
+fn a_promise_counts_though_the_log_has_outgrown_its_disk() {
     let mut script = Script::new(config(1, members(3, 0)), used(3, 3));
     script.peer.log_is_outgrown();
     script.find_leader();
     script.step(Input::Connected(ServerId(2), UP));
     script.step(Input::Packet(UP, leader_info(2)));
-    assert_eq!(script.persist(), ["9 <- ACKEPOCH -1 1"]);
+    assert_eq!(script.persist(), ["9 <- ACKEPOCH 1.3 1"]);
+    script.join(z(1, 3));
+}
+
+/// Server 1, which has the entries 1 to 5 and no space for more. It promised the epoch before.
+fn outgrown() -> Script {
+    let mut durable = used(5, 2);
+    durable.accepted_epoch = Epoch(2);
+    let mut script = Script::new(config(1, members(3, 0)), durable);
+    script.peer.log_is_outgrown();
+    script.find_leader();
+    script.step(Input::Connected(ServerId(2), UP));
+    let out = script.step(Input::Packet(UP, leader_info(2)));
+    assert_eq!(out, ["9 <- ACKEPOCH -1 -1"]);
+    script
+}
+
+#[test]
+fn a_server_whose_log_has_outgrown_its_disk_gets_a_snapshot() {
+    let mut script = outgrown();
+    script.up(PacketKind::SNAP, z(2, 7));
+    assert_eq!(script.up_proposal(z(2, 8))[0], "write snapshot 2.7");
+}
+
+/// Transactions may be committed thanks to this server. The leader may fail before it has sent them again.
+#[test]
+fn half_of_what_a_leader_sends_takes_nothing_from_a_log_that_has_outgrown_its_disk() {
+    let mut script = outgrown();
+    script.up(PacketKind::SNAP, z(1, 3));
+    assert_eq!(script.up_proposal(z(1, 4)), NONE);
+    script.step(Input::Down(UP));
+    assert_eq!(script.peer.log().last(), z(1, 5));
+}
+
+#[test]
+fn a_server_that_may_have_lost_data_does_not_vote_with_half_of_what_a_leader_sends() {
+    let mut durable = fresh();
+    durable.may_have_lost_data = true;
+    let mut script = Script::asking(durable, 2);
+    script.up(PacketKind::SNAP, z(1, 3));
+    assert_eq!(script.up_proposal(z(1, 4)), NONE);
+    script.up(PacketKind::COMMIT, z(1, 4));
+    script.step(Input::Down(UP));
+    assert_eq!(script.peer.log().last(), Zxid::ZERO);
+
+    script.find_leader();
+    script.ask(3);
+    script.up(PacketKind::SNAP, z(1, 3));
+    script.up_proposal(z(1, 4));
+    let expected = ["write snapshot 1.3", "write log 1.4", "write current 3"];
+    assert_eq!(script.up(PacketKind::NEWLEADER, z(3, 0)), expected);
+}
+
+#[test]
+fn a_server_that_may_have_lost_data_does_not_vote_with_a_history_that_has_a_hole() {
+    let mut durable = fresh();
+    durable.may_have_lost_data = true;
+    let mut script = Script::asking(durable, 2);
+    script.up(PacketKind::SNAP, z(1, 3));
+    script.up_proposal(z(1, 5));
+    script.up(PacketKind::NEWLEADER, z(2, 0));
+    script.persist_all();
+    assert_eq!(script.peer.log().last(), z(1, 3));
+    assert_eq!(script.peer.current_epoch(), Epoch(0));
+
+    script.find_leader();
+    script.step(Input::Connected(ServerId(2), UP));
+    script.step(Input::Packet(UP, leader_info(3)));
+    assert_eq!(script.persist(), ["9 <- ACKEPOCH -1 0"]);
 }
 
 /// The server crashed after it had logged a transaction of an epoch, and before it wrote the epoch's own file.
@@ -564,6 +672,31 @@ fn an_observer_is_informed_and_acknowledges_nothing() {
         LOOKING,
         "one is missing"
     );
+}
+
+#[test]
+fn an_observer_leaves_when_its_disk_hangs() {
+    let mut script = Script::observing(used(3, 3));
+    script.ask(2);
+    script.join(z(1, 3));
+    let config = config(4, members(3, 1));
+    let inform_and_ping = |script: &mut Script, counter| {
+        let zxid = z(2, counter);
+        let inform = QuorumPacket::with_data(PacketKind::INFORM, zxid.0, txn(zxid).bytes);
+        script.step(Input::Packet(UP, inform));
+        script.pass(config.tick_ms);
+        script.up(PacketKind::PING, zxid)
+    };
+    inform_and_ping(&mut script, 1);
+    for counter in 2..20 {
+        assert_ne!(
+            inform_and_ping(&mut script, counter),
+            LOOKING,
+            "the disk is only a little behind"
+        );
+        script.persist();
+    }
+    assert!((20..30).any(|counter| inform_and_ping(&mut script, counter) == LOOKING));
 }
 
 #[test]
@@ -633,4 +766,38 @@ fn the_vote_that_brings_a_newer_configuration_counts() {
     assert_eq!(script.peer.committed_config().version, newer.version);
     let out = script.pass(200);
     assert_eq!(out, ["became Following(ServerId(3))", "dial 3"]);
+}
+
+fn very_long_proposal(zxid: Zxid) -> Input {
+    let packet = QuorumPacket::with_data(PacketKind::PROPOSAL, zxid.0, vec![0; 17 << 20]);
+    Input::Packet(UP, packet)
+}
+
+#[test]
+fn a_long_history_behind_a_snapshot_is_written_once_it_has_passed_the_own_log() {
+    let mut script = Script::asking(used(5, 2), 2);
+    script.up(PacketKind::SNAP, z(1, 3));
+    for counter in 4..=6 {
+        assert_eq!(script.step(very_long_proposal(z(1, counter))), NONE);
+    }
+    let expected = ["9 drop snapshot", "write log 1.6", "write log 1.7"];
+    assert_eq!(script.up_proposal(z(1, 7)), expected);
+}
+
+#[test]
+fn a_server_that_may_have_lost_data_does_not_count_with_a_part_of_a_long_history() {
+    let mut durable = fresh();
+    durable.may_have_lost_data = true;
+    let mut script = Script::asking(durable, 2);
+    script.up(PacketKind::SNAP, z(1, 3));
+    script.step(very_long_proposal(z(1, 4)));
+    let expected = ["write snapshot 1.3", "write log 1.4"];
+    assert_eq!(script.up(PacketKind::COMMIT, z(1, 4)), expected);
+    script.persist_all();
+    script.step(Input::Down(UP));
+
+    script.find_leader();
+    script.step(Input::Connected(ServerId(2), UP));
+    script.step(Input::Packet(UP, leader_info(3)));
+    assert_eq!(script.persist(), ["9 <- ACKEPOCH -1 0"]);
 }

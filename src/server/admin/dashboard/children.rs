@@ -11,7 +11,7 @@ const CHILDREN_SEEN_MAX: usize = 2000;
 const CHILDREN_MAX: usize = 2000;
 /// The default length of an answer.
 const CHILDREN_SHOWN: usize = 200;
-/// A name may be as long as a request, so the names of an answer are limited together.
+/// A name may be as long as a request, so the names of a piece, and of an answer, are limited together.
 const NAMES_BYTES_MAX: usize = 128 << 10;
 /// When the child where the last piece ended is deleted, the search begins again: this often at most.
 const LOOKS_MAX: usize = 5;
@@ -44,28 +44,30 @@ fn look(asked: &Asked) -> Option<Object> {
             None => tree.children(parent),
             Some(seen) => tree.children_behind(child_of(&tree, wanted, seen)?),
         };
-        let mut last = None;
-        for (_, child) in rest.by_ref().take(CHILDREN_SEEN_MAX) {
-            let name = child.name();
-            last = Some(name);
+        let mut piece = piece(rest.by_ref().map(|(_, child)| child.name()));
+        let is_last = rest.next().is_none();
+        let count = i64::from(tree.node(parent).child_count());
+        // Searching a long name takes much longer than copying it.
+        drop(tree);
+        for name in &piece {
             if !find.is_empty() && !name.to_lowercase().contains(&find) {
                 continue;
             }
             found += 1;
-            if name > after {
+            if name.as_str() > after {
                 first.see(name);
             }
         }
-        if rest.next().is_some() {
-            seen = last.map(str::to_owned);
+        if !is_last {
+            seen = piece.pop();
             continue;
         }
-        let count = i64::from(tree.node(parent).child_count());
         let FirstNames {
             names, has_more, ..
         } = &first;
         let next = names.last().filter(|_| *has_more).cloned();
         let shown = names.iter().filter_map(|name| {
+            let tree = asked.status.pipeline.tree();
             let child = tree.node(child_of(&tree, wanted, name)?);
             let one = Object::default().with("name", name.as_str());
             // Only users who may read a child see more than its name.
@@ -87,7 +89,39 @@ fn look(asked: &Asked) -> Option<Object> {
     }
 }
 
+/// The names that are copied while the tree is locked once.
+fn piece<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let (mut piece, mut bytes) = (Vec::new(), 0);
+    for name in names.take(CHILDREN_SEEN_MAX) {
+        piece.push(name.to_owned());
+        bytes += name.len();
+        if bytes >= NAMES_BYTES_MAX {
+            break;
+        }
+    }
+    piece
+}
+
 fn child_of(tree: &Tree, parent: &str, name: &str) -> Option<NodeId> {
     let parent = if parent == "/" { "" } else { parent };
     tree.find(&format!("{parent}/{name}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_piece_has_few_long_names_and_leaves_the_rest() {
+        for (bytes, count) in [
+            (1, CHILDREN_SEEN_MAX),
+            (NAMES_BYTES_MAX / 4, 4),
+            (1 << 20, 1),
+        ] {
+            let name = "x".repeat(bytes);
+            let mut names = std::iter::repeat_n(name.as_str(), count + 3);
+            assert_eq!(piece(names.by_ref()).len(), count);
+            assert_eq!(names.len(), 3);
+        }
+    }
 }

@@ -21,7 +21,7 @@ impl Random {
     }
 }
 
-struct Member {
+struct Elector {
     election: Election,
     candidacy: Candidacy,
     status: Status,
@@ -31,7 +31,7 @@ struct Member {
 struct Cluster {
     random: Random,
     now: u64,
-    members: BTreeMap<i64, Member>,
+    members: BTreeMap<i64, Elector>,
     voters: i64,
     /// Messages by time of arrival, and a number that makes the key unique.
     flying: BTreeMap<(u64, u64), (i64, i64, Notification)>,
@@ -58,7 +58,7 @@ impl Cluster {
             let since = random.below(3000);
             members.insert(
                 id,
-                Member {
+                Elector {
                     election,
                     candidacy,
                     status: Status::Looking,

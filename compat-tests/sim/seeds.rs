@@ -1,0 +1,94 @@
+//! Many seeds of both simulators, on the optimised library: no world goes wrong, and each mistake of the past is noticed.
+
+use ferrokeeper::mistake::Mistake;
+use ferrokeeper::sim::real::seeds::{Search, run_world_if_asked};
+use ferrokeeper::sim::{Options, run};
+
+fn count(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).map_or(default, |count| count.parse().expect("a number of seeds"))
+}
+
+const SEARCH: Search<'_> = Search {
+    arguments: &["--exact", "--nocapture", "one_world"],
+    mistake: None,
+    traces: false,
+    keeps_going: false,
+};
+
+/// Each mistake must be noticed within this many seeds. `sim --real --mistake all` says how many it takes.
+const REAL_SEEDS_MAX: u64 = 2000;
+
+/// Each world of real servers runs in a process of its own: this program, started for this test.
+#[test]
+fn one_world() {
+    run_world_if_asked();
+}
+
+#[test]
+fn servers_as_they_ship_lose_nothing() {
+    let seeds = count("SIM_REAL_SEEDS", 200);
+    let found = SEARCH.run(0..seeds);
+    assert_eq!(found.failures, []);
+    assert!(found.figures.txns > 100 * seeds, "{}", found.figures);
+    assert!(found.figures.snapshots > seeds / 4, "{}", found.figures);
+}
+
+#[test]
+fn what_real_servers_do_wrong_is_noticed() {
+    use Mistake::{CommitWithoutQuorum, LeaderForgetsTail, UncommittedDelivered};
+    let of_protocol = [CommitWithoutQuorum, LeaderForgetsTail, UncommittedDelivered];
+    let mut unnoticed = Vec::new();
+    for mistake in Mistake::OF_SERVERS.iter().chain(&of_protocol) {
+        let search = Search {
+            mistake: Some(*mistake),
+            ..SEARCH
+        };
+        let found = search.run(0..REAL_SEEDS_MAX);
+        let Some((seed, what)) = found.failures.first() else {
+            unnoticed.push(*mistake);
+            continue;
+        };
+        assert!(!what.starts_with("signal"), "{mistake:?}: {what}");
+        println!("{mistake:?}: seed {seed}");
+        assert_eq!(
+            SEARCH.run(*seed..=*seed).failures,
+            [],
+            "without {mistake:?}"
+        );
+    }
+    assert_eq!(unnoticed, []);
+}
+
+#[test]
+fn the_core_as_it_is_passes() {
+    for seed in 0..count("SIM_SEEDS", 4000) {
+        assert_eq!(run(seed, Options::default()).violation, None, "seed {seed}");
+    }
+}
+
+#[test]
+fn members_that_change_under_faults_go_on() {
+    let options = Options {
+        operator: true,
+        ..Options::default()
+    };
+    for seed in 0..count("SIM_SEEDS", 4000) {
+        assert_eq!(run(seed, options).violation, None, "seed {seed}");
+    }
+}
+
+/// Each mistake of the protocol must be noticed within this many seeds.
+const SEEDS_MAX: u64 = 300;
+
+#[test]
+fn every_mistake_of_the_past_is_noticed() {
+    for mistake in Mistake::OF_PROTOCOL {
+        let options = Options {
+            mistake: Some(*mistake),
+            operator: mistake.is_about_members(),
+            ..Options::default()
+        };
+        let noticed = (0..SEEDS_MAX).find(|seed| run(*seed, options).violation.is_some());
+        assert!(noticed.is_some(), "{mistake:?} goes unnoticed");
+    }
+}

@@ -1,0 +1,133 @@
+//! The servers that SRV records name. The C library asks DNS, so `resolv.conf` counts as it does for hosts.
+//! Priorities and weights do not count. Answers to `DnsSrvHostProvider`.
+
+use std::ffi::{CString, c_char, c_int, c_void};
+
+const INTERNET: c_int = 1;
+const SRV: u16 = 33;
+const HEADER_BYTES: usize = 12;
+/// A name has at most 127 labels, and a pointer may lead to each.
+const STEPS_MAX: usize = 256;
+
+/// At least one host and its port. Blocks.
+pub fn look_up(name: &str) -> Result<Vec<(String, u16)>, String> {
+    let failed = |why| format!("DNS SRV lookup failed for {name}: {why}");
+    let answer = ask(name).map_err(failed)?;
+    match servers(&answer) {
+        None => Err(failed("the answer cannot be read")),
+        Some(servers) if servers.is_empty() => Err(failed("its records name no server")),
+        Some(servers) => Ok(servers),
+    }
+}
+
+type Search = unsafe extern "C" fn(*const c_char, c_int, c_int, *mut u8, c_int) -> c_int;
+
+/// Finds `res_search`. Before glibc 2.34 it had another name and another library, and one binary runs with both.
+fn search() -> Option<Search> {
+    // SAFETY: the names end with zero, both symbols have that signature, and the library is never closed.
+    unsafe {
+        let mut found = libc::dlsym(libc::RTLD_DEFAULT, c"res_search".as_ptr());
+        if found.is_null() {
+            let library = libc::dlopen(c"libresolv.so.2".as_ptr(), libc::RTLD_NOW);
+            if !library.is_null() {
+                found = libc::dlsym(library, c"__res_search".as_ptr());
+            }
+        }
+        std::mem::transmute::<*mut c_void, Option<Search>>(found)
+    }
+}
+
+fn ask(name: &str) -> Result<Vec<u8>, &'static str> {
+    let search = search().ok_or("the C library has no res_search")?;
+    let name = CString::new(name).map_err(|_| "it is no name")?;
+    let room = u16::MAX;
+    let mut answer = vec![0; room.into()];
+    // SAFETY: the name ends with zero, and the buffer has that room.
+    let len = unsafe {
+        search(
+            name.as_ptr(),
+            INTERNET,
+            SRV.into(),
+            answer.as_mut_ptr(),
+            room.into(),
+        )
+    };
+    let len = usize::try_from(len).map_err(|_| "it has no SRV records, or DNS does not answer")?;
+    answer.truncate(len);
+    Ok(answer)
+}
+
+/// Reads a message of DNS (RFC 1035, RFC 2782).
+fn servers(message: &[u8]) -> Option<Vec<(String, u16)>> {
+    let number = |at: usize| Some(u16::from_be_bytes(*message.get(at..)?.first_chunk()?));
+    let (questions, records) = (number(4)?, number(6)?);
+    let mut at = HEADER_BYTES;
+    for _ in 0..questions {
+        // Type and class follow the name.
+        at = name(message, at)?.1 + 4;
+    }
+    let mut servers = Vec::new();
+    for _ in 0..records {
+        // Type, class, time to live and the length of the data follow the name.
+        let (_, head) = name(message, at)?;
+        let data = head + 10;
+        at = data + usize::from(number(head + 8)?);
+        if number(head)? == SRV {
+            // Priority and weight come first.
+            servers.push((name(message, data + 6)?.0, number(data + 4)?));
+        }
+    }
+    servers.retain(|(host, port)| !host.is_empty() && *port != 0);
+    Some(servers)
+}
+
+/// The name that begins at `at`, and where the next field begins.
+fn name(message: &[u8], mut at: usize) -> Option<(String, usize)> {
+    let (mut labels, mut end) = (Vec::new(), None);
+    for _ in 0..STEPS_MAX {
+        match usize::from(*message.get(at)?) {
+            0 => return Some((labels.join("."), end.unwrap_or(at + 1))),
+            len @ 1..64 => {
+                labels.push(message.get(at + 1..=at + len)?.escape_ascii().to_string());
+                at += 1 + len;
+            }
+            pointer @ 0xc0.. => {
+                end.get_or_insert(at + 2);
+                at = ((pointer & 0x3f) << 8) | usize::from(*message.get(at + 1)?);
+            }
+            _ => return None,
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// For `zk.test`: an alias, a host with a pointer, one without, and the record that stands for no server.
+    const ANSWER: &[u8] = b"\0\0\x81\x80\0\x01\0\x04\0\0\0\0\x02zk\x04test\0\0\x21\0\x01\
+        \xc0\x0c\0\x05\0\x01\0\0\0\0\0\x02\xc0\x0f\
+        \xc0\x0f\0\x21\0\x01\0\0\0\0\0\x0a\0\0\0\0\x08\x85\x01a\xc0\x0c\
+        \xc0\x0f\0\x21\0\x01\0\0\0\0\0\x09\0\x09\0\x09\0\x07\x01b\0\
+        \xc0\x0f\0\x21\0\x01\0\0\0\0\0\x07\0\0\0\0\0\x07\0";
+
+    #[test]
+    fn records_name_hosts_and_ports() {
+        let expected = vec![("a.zk.test".to_owned(), 2181), ("b".to_owned(), 7)];
+        assert_eq!(servers(ANSWER), Some(expected));
+    }
+
+    #[test]
+    fn short_answers_and_circles_are_refused() {
+        for len in 0..ANSWER.len() {
+            assert_eq!(servers(&ANSWER[..len]), None, "{len}");
+        }
+        assert_eq!(name(b"\x01a\xc0\0", 0), None);
+    }
+
+    #[test]
+    fn the_c_library_has_a_resolver() {
+        assert!(search().is_some());
+    }
+}

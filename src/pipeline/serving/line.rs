@@ -1,0 +1,93 @@
+//! The line in which long writes wait while too many bytes are under way.
+//!
+//! A busy server still takes one request of each connection, so that every client goes on. That is too much if many
+//! connections have a long write each. Such a write stays in its connection's input, and waits for its turn.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::client::{Phase, State};
+use crate::ops::{self, Read, Route};
+use crate::pipeline::Pipeline;
+use crate::pipeline::journal::{GROUP_BYTES_MAX, Role};
+use crate::proto::client::RequestHeader;
+
+/// A write that weighs no more than this never waits in the line.
+const SHORT_BYTES_MAX: usize = 16 << 10;
+/// The first in the line looks for room this often, so applying a transaction has to wake nobody.
+const LOOK_PAUSE: Duration = Duration::from_millis(2);
+
+/// The first in the line has the only permit.
+pub(in crate::pipeline) struct Line(Arc<Semaphore>);
+
+impl Default for Line {
+    fn default() -> Line {
+        Line(Arc::new(Semaphore::new(1)))
+    }
+}
+
+/// Where a connection's next request stands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum InLine {
+    No,
+    Waits,
+    HasTurn,
+}
+
+/// The rest of the line waits until this is dropped.
+pub struct Turn(#[expect(dead_code)] Option<OwnedSemaphorePermit>);
+
+/// A place in the line. A connection that stops polling it has to drop it.
+pub type AwaitedTurn = Pin<Box<dyn Future<Output = Turn> + Send>>;
+
+impl Pipeline {
+    /// Whether a long write that comes now has to wait.
+    pub(super) fn has_line(&self) -> bool {
+        self.line.0.available_permits() == 0 || self.lacks_room()
+    }
+
+    fn lacks_room(&self) -> bool {
+        // Short writes pass the line, so they must not use up a learner's room.
+        let short = || self.upstream.outstanding() * SHORT_BYTES_MAX;
+        self.has_made_too_much()
+            || self.asks_too_much() && self.upstream.outstanding_bytes() > GROUP_BYTES_MAX + short()
+    }
+
+    /// Whether this request may not pass the line.
+    #[cold]
+    pub(super) fn has_to_wait(&self, state: &State, mut frame: &[u8]) -> bool {
+        if state.phase != Phase::Established || state.in_line == InLine::HasTurn {
+            return false;
+        }
+        let Ok(header) = jute::read::<RequestHeader>(&mut frame) else {
+            return false;
+        };
+        let is_learning = self.role() == Role::Learning;
+        let weight = match ops::route(header.op) {
+            Route::Write(op) => {
+                let sent_along = state.ids.iter().filter(|_| is_learning);
+                let ids: usize = sent_along.map(|id| id.scheme.len() + id.id.len()).sum();
+                ids + ops::Forwarding::of(op, frame, &state.ids).weight
+            }
+            Route::Read(Read::Sync) if is_learning => 0,
+            _ => return false,
+        };
+        frame.len() + weight > SHORT_BYTES_MAX
+    }
+
+    pub fn join_line(self: Arc<Self>) -> AwaitedTurn {
+        Box::pin(async move {
+            let turn = Turn(self.line.0.clone().acquire_owned().await.ok());
+            // Learners and short writes may use up the room for ever. Then one long write is under way at a time.
+            let before = self.journal.prepared();
+            while self.lacks_room() && before.is_none_or(|last| self.tree().last_zxid() < last) {
+                tokio::time::sleep(LOOK_PAUSE).await;
+            }
+            turn
+        })
+    }
+}

@@ -1,0 +1,237 @@
+//! Thousands of events of one transaction for many connections.
+
+use std::task::Waker;
+
+use super::*;
+use crate::auth::perm;
+use crate::proto::client::{AddWatchRequest, MultiHeader, SetWatches, WatcherEvent};
+
+const PERSISTENT: i32 = 0;
+const RECURSIVE: i32 = 1;
+
+fn watching(rig: &Rig, path: &'static str, mode: i32) -> Peer {
+    let peer = rig.connected();
+    let path = Text::from(path);
+    let watch = AddWatchRequest { path, mode };
+    rig.send(&peer, &request(1, OpCode::ADD_WATCH, &watch));
+    assert_eq!(rig.answers(&peer), [(1, OK)]);
+    peer
+}
+
+/// One transaction that changes the data of these nodes in turn.
+fn sets(xid: i32, paths: &[&'static str], count: usize) -> Vec<u8> {
+    framed(|out| {
+        let op = OpCode::MULTI;
+        put(out, &RequestHeader { xid, op });
+        for path in paths.iter().cycle().take(count) {
+            put(out, &MultiHeader::request(OpCode::SET_DATA));
+            let set = SetDataRequest {
+                path: Text::from(*path),
+                data: Buffer::from(b"y"),
+                version: -1,
+            };
+            put(out, &set);
+        }
+        put(out, &MultiHeader::END);
+    })
+}
+
+/// Everything it is sent, and the paths of events; an answer is "".
+fn told(peer: &Peer) -> (usize, Vec<String>) {
+    peer.client.flush();
+    while peer.client.next(Waker::noop(), false) == Next::SendOn {
+        peer.client.flush();
+    }
+    let sent = std::mem::take(&mut *peer.wire.0.lock());
+    let (mut rest, mut told) = (&sent[..], Vec::new());
+    while let Some((mut frame, after)) = jute::frame::split(rest, usize::MAX).unwrap() {
+        let header: ReplyHeader = jute::read(&mut frame).unwrap();
+        told.push(match header.xid {
+            -1 => {
+                let event: WatcherEvent<'_> = jute::read(&mut frame).unwrap();
+                event.path.or_empty().to_owned()
+            }
+            _ => String::new(),
+        });
+        rest = after;
+    }
+    (sent.len(), told)
+}
+
+#[test]
+fn connections_have_no_copy_each_of_thousands_of_events() {
+    let rig = Rig::new();
+    let writer = rig.connected();
+    for path in ["/a", "/b", "/c"] {
+        rig.send(&writer, &create(1, path, 0));
+    }
+    let only = |perms, scheme, id| {
+        let (scheme, id) = (Text::from(scheme), Text::from(id));
+        let id = Id { scheme, id };
+        Some(vec![Acl { perms, id }])
+    };
+    let lists = [
+        ("/b", only(perm::ALL, "ip", "127.0.0.1")),
+        ("/c", only(perm::WRITE, "world", "anyone")),
+    ];
+    for (path, acl) in lists {
+        let path = Text::from(path);
+        let version = -1;
+        let set = SetAclRequest { path, acl, version };
+        rig.send(&writer, &request(1, OpCode::SET_ACL, &set));
+    }
+    rig.disk();
+    let all: Vec<Peer> = (0..40).map(|_| watching(&rig, "/", RECURSIVE)).collect();
+    let one = watching(&rig, "/a", PERSISTENT);
+    rig.send(&writer, &sets(2, &["/a", "/b", "/c"], 3000));
+    rig.disk();
+    rig.send(&all[0], &get(2, "/a"));
+    let copied = |peer: &Peer| peer.client.state().own_bytes();
+    let copied: usize = all.iter().map(copied).sum();
+
+    let mut sent = 0;
+    let events = ["/a", "/b"].repeat(1000);
+    for (n, peer) in all.iter().enumerate() {
+        let (bytes, mut told) = told(peer);
+        sent += bytes;
+        if n == 0 {
+            assert_eq!(told.pop().as_deref(), Some(""), "the answer comes last");
+        }
+        assert_eq!(told, events);
+    }
+    assert!(copied < sent / 3, "{copied} of {sent} bytes");
+    assert_eq!(told(&one).1, ["/a"].repeat(1000));
+}
+
+const ABOVE: [&str; 10] = ["/0", "/1", "/2", "/3", "/4", "/5", "/6", "/7", "/8", "/9"];
+const BELOW: [&str; 10] = [
+    "/0/x", "/1/x", "/2/x", "/3/x", "/4/x", "/5/x", "/6/x", "/7/x", "/8/x", "/9/x",
+];
+
+/// Each change is for another group of connections than the one before.
+#[test]
+fn who_watches_nearly_the_same_as_others_hears_of_everything() {
+    let rig = Rig::new();
+    let writer = rig.connected();
+    for path in ABOVE.into_iter().chain(BELOW) {
+        rig.send(&writer, &create(1, path, 0));
+    }
+    rig.disk();
+    let some = ABOVE.map(|path| watching(&rig, path, RECURSIVE));
+    let one = watching(&rig, "/3/x", PERSISTENT);
+    let all: Vec<Peer> = (0..400).map(|_| watching(&rig, "/", RECURSIVE)).collect();
+    rig.send(&writer, &sets(2, &BELOW, 6000));
+    rig.disk();
+    assert!(all.iter().all(|peer| peer.client.state().is_open()));
+    for peer in &all[..5] {
+        assert_eq!(told(peer).1, BELOW.repeat(600));
+    }
+    for (peer, below) in some.iter().zip(BELOW) {
+        assert_eq!(told(peer).1, [below].repeat(600));
+    }
+    assert_eq!(told(&one).1, ["/3/x"].repeat(600));
+}
+
+/// It has to be found out for each of many long access lists who may hear.
+#[test]
+fn who_hears_of_too_much_is_disconnected() {
+    let rig = Rig::new();
+    let writer = rig.connected();
+    for (n, path) in ABOVE.into_iter().enumerate() {
+        rig.send(&writer, &create(1, path, 0));
+        let ids = (0..1000).map(|id| format!("10.{n}.{}.{}", id / 250, id % 250));
+        let ids = ["127.0.0.1".to_owned()].into_iter().chain(ids);
+        let entries = ids.map(|id| Acl {
+            perms: perm::ALL,
+            id: Id {
+                scheme: Text::from("ip"),
+                id: Text::from(id),
+            },
+        });
+        let set = SetAclRequest {
+            path: Text::from(path),
+            acl: Some(entries.collect()),
+            version: -1,
+        };
+        rig.send(&writer, &request(1, OpCode::SET_ACL, &set));
+    }
+    rig.send(&writer, &create(1, "/open", 0));
+    rig.disk();
+    rig.answers(&writer);
+    let one = watching(&rig, "/0", PERSISTENT);
+    let all: Vec<Peer> = (0..2000).map(|_| watching(&rig, "/", RECURSIVE)).collect();
+    // Of the first events each connection gets a copy.
+    let paths = [&["/open"; 10][..], &ABOVE].concat();
+    rig.send(&writer, &sets(2, &paths, paths.len()));
+    rig.disk();
+    assert!(all.iter().all(|peer| !peer.client.state().is_open()));
+    assert_eq!(rig.answers(&writer), [(2, OK)]);
+    assert_eq!(told(&one).1, ["/0"]);
+}
+
+/// Creates "/a" with an access list of one entry, which takes long to read.
+fn with_long_entry(rig: &Rig) -> Peer {
+    let peer = rig.connected();
+    let id = Id {
+        scheme: Text::from("ip"),
+        id: Text::from(format!("{}127.0.0.1", "0".repeat(900_000))),
+    };
+    let set = SetAclRequest {
+        path: Text::from("/a"),
+        acl: Some(vec![Acl {
+            perms: perm::ALL,
+            id,
+        }]),
+        version: -1,
+    };
+    rig.send(&peer, &create(1, "/a", 0));
+    rig.send(&peer, &request(2, OpCode::SET_ACL, &set));
+    rig.disk();
+    assert_eq!(rig.answers(&peer), [(1, OK), (2, OK)]);
+    peer
+}
+
+#[test]
+fn a_long_entry_of_an_access_list_counts_as_many() {
+    let rig = Rig::new();
+    let peer = with_long_entry(&rig);
+    rig.send(
+        &peer,
+        &[sets(3, &["/a"], 2), sets(4, &["/a"], 100)].concat(),
+    );
+    rig.disk();
+    assert_eq!(
+        rig.answers(&peer),
+        [(3, OK), (4, ErrorCode::MARSHALLING_ERROR.0)]
+    );
+}
+
+#[test]
+fn connections_have_no_copy_each_of_long_paths() {
+    let rig = Rig::new();
+    let writer = rig.connected();
+    let path: &str = format!("/{}", "x".repeat(100_000)).leak();
+    rig.send(&writer, &create(1, path, 0));
+    rig.disk();
+    let all: Vec<Peer> = (0..100).map(|_| watching(&rig, "/", RECURSIVE)).collect();
+    rig.send(&writer, &sets(2, &[path], 4));
+    rig.disk();
+    let copied = all.iter().map(|peer| peer.client.state().own_bytes());
+    assert!(copied.sum::<usize>() < 1 << 20);
+    assert_eq!(told(&all[0]).1, [path; 4]);
+}
+
+#[test]
+fn watches_that_take_too_many_checks_are_not_dropped_in_silence() {
+    let rig = Rig::new();
+    let peer = with_long_entry(&rig);
+    let watches = SetWatches {
+        relative_zxid: 0,
+        data_watches: Some(vec![Text::from("/a"); 2000]),
+        exist_watches: Some(vec![Text::from("/b")]),
+        child_watches: Some(Vec::new()),
+    };
+    rig.send(&peer, &request(-8, OpCode::SET_WATCHES, &watches));
+    assert!(!peer.client.state().is_open());
+    assert_eq!(told(&peer).1.last().unwrap(), "/a");
+}

@@ -1,0 +1,260 @@
+//! What a member proposes, writes and delivers, and by whom it is written.
+
+use std::time::Duration;
+
+use super::member::*;
+use super::*;
+use crate::ids::{Epoch, Zxid};
+use crate::pipeline::journal::{Final, Group, LogJob, Role, Wake};
+use crate::zab::Txn;
+
+#[test]
+fn what_waits_for_a_log_that_stalls_is_proposed_and_written_in_order() {
+    let mut leader = Server::leader();
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    leader.commit();
+    leader.rig.answers_to_connect(&peer);
+    let propose_ahead = |leader: &Server| {
+        let pipeline = leader.pipeline();
+        pipeline.journal.propose_now();
+    };
+    let done = Arc::<Mutex<Vec<usize>>>::default();
+    propose_ahead(&leader);
+    for (xid, path) in (1..).zip(["/a", "/b", "/c", "/d"]) {
+        leader.rig.send(&peer, &create(xid, path, 0));
+        if xid == 3 {
+            let (done, told) = (done.clone(), leader.told.clone());
+            let job: LogJob = Box::new(move |_| {
+                done.lock().push(told.durable.lock().len());
+                Ok(())
+            });
+            leader.told.before.lock().push(job);
+        }
+        if xid < 4 {
+            propose_ahead(&leader);
+        }
+        let known = xid.min(3) as usize;
+        assert_eq!(leader.told.proposed.lock().len(), known);
+    }
+    let before = leader.told.durable.lock().clone();
+    assert_eq!(before.len(), 1, "nothing of it is durable");
+    let txns = leader.commit();
+    let last = |n: usize| txns[n].zxid.0;
+    let durable = [before[0], last(1), last(2), last(3)];
+    assert_eq!(*leader.told.durable.lock(), durable);
+    assert_eq!(*done.lock(), [2], "behind what was proposed before it");
+    let answers = [(1, OK), (2, OK), (3, OK), (4, OK)];
+    assert_eq!(leader.rig.answers(&peer), answers);
+}
+
+#[test]
+fn the_end_of_a_role_forgets_what_was_asked_and_keeps_what_is_logged() {
+    let mut leader = Server::leader();
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    leader.commit();
+    leader.rig.answers_to_connect(&peer);
+    leader.rig.send(&peer, &create(1, "/logged", 0));
+    leader.write();
+    let logged = std::mem::take(&mut *leader.told.proposed.lock());
+    leader.rig.send(&peer, &create(2, "/lost", 0));
+    leader.pipeline().rest();
+    leader.write();
+    assert!(leader.told.proposed.lock().is_empty());
+    assert_eq!(leader.pipeline().outstanding(), 0);
+    assert_eq!(leader.pipeline().role(), Role::Idle);
+    // Under the next leader it turns out to be committed.
+    leader.pipeline().learn(Epoch(2));
+    leader.deliver(&logged[0]);
+    assert!(leader.pipeline().tree().get("/logged").is_some());
+    assert!(leader.pipeline().tree().get("/lost").is_none());
+    assert_eq!(leader.pipeline().outstanding(), 0);
+}
+
+#[test]
+fn what_came_before_the_role_is_read_from_the_log_and_the_rest_is_at_hand() {
+    let (mut leader, mut learner) = (Server::leader(), Server::new());
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    leader.rig.answers_to_connect(&peer);
+    let mut txns = leader.commit();
+    for (xid, path) in ["/a", "/b", "/c", "/d"].into_iter().enumerate() {
+        leader.rig.send(&peer, &create(xid as i32, path, 0));
+        txns.extend(leader.commit());
+    }
+    learner.pipeline().journal.append(&txns[..2]);
+    learner.write();
+    learner.pipeline().learn(Epoch(1));
+    learner.pipeline().journal.append(&txns[2..]);
+    learner.write();
+    learner.deliver(&txns[0]);
+    assert!(learner.pipeline().tree().get("/a").is_none());
+    learner.deliver(&txns[3]);
+    assert!(learner.pipeline().tree().get("/c").is_some());
+    assert!(learner.pipeline().tree().get("/d").is_none());
+    learner.deliver(&txns[4]);
+    assert!(learner.pipeline().tree().get("/d").is_some());
+    assert_eq!(learner.pipeline().outstanding(), 0);
+}
+
+#[test]
+fn who_brings_few_proposals_writes_them_while_the_disk_is_quick() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    leader.rig.answers_to_connect(&peer);
+    let mut txns = leader.commit();
+    for xid in 0..6 {
+        leader.rig.send(&peer, &create(xid, "/n-", 2));
+        txns.extend(leader.commit());
+    }
+    assert_eq!(
+        learner.pipeline().journal.append(&txns[..1]),
+        Wake::WriteHere
+    );
+    // There is something to write already, by whoever said that he would.
+    assert_eq!(learner.pipeline().journal.append(&txns[1..2]), Wake::Disk);
+    learner.write();
+    assert_eq!(
+        learner.pipeline().journal.append(&txns[2..5]),
+        Wake::Disk,
+        "many"
+    );
+    learner.write();
+    learner
+        .pipeline()
+        .journal
+        .disk_takes(Duration::from_millis(5));
+    assert_eq!(
+        learner.pipeline().journal.append(&txns[5..6]),
+        Wake::Disk,
+        "slow"
+    );
+    learner.write();
+    learner.deliver(&txns[5]);
+    assert_eq!(learner.pipeline().tree().applied_zxid(), txns[5].zxid);
+}
+
+#[test]
+fn a_member_knows_how_long_its_disk_takes() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    learner
+        .pipeline()
+        .journal
+        .disk_takes(Duration::from_secs(3600));
+    let before = learner.pipeline().journal.disk_usually_takes();
+    learner.follow(&leader.commit());
+    assert!(learner.pipeline().journal.disk_usually_takes() < before);
+}
+
+#[test]
+fn what_a_peer_wants_written_first_is_written_before_the_group() {
+    let mut server = Server::leader();
+    let order = Arc::new(Mutex::new(Vec::new()));
+    let noted = order.clone();
+    let job: LogJob = Box::new(move |log| {
+        noted.lock().push(log.last_zxid());
+        Ok(())
+    });
+    let before = server.log.as_ref().unwrap().last_zxid();
+    server.told.before.lock().push(job);
+    let peer = server.rig.peer();
+    server.rig.send(&peer, &connect());
+    server.commit();
+    assert_eq!(*order.lock(), [before]);
+    assert!(server.log.as_ref().unwrap().last_zxid() > before);
+}
+
+#[test]
+fn jobs_are_taken_out_from_among_groups() {
+    let mut server = Server::leader();
+    let peer = server.rig.peer();
+    server.pipeline().journal.log_job(Box::new(|_| Ok(())));
+    server.rig.send(&peer, &connect());
+    server.pipeline().journal.log_job(Box::new(|_| Ok(())));
+    assert_eq!(server.pipeline().journal.take_log_jobs().len(), 2);
+    assert_eq!(server.pipeline().journal.take_log_jobs().len(), 0);
+    assert_eq!(server.commit().len(), 1, "the group is left");
+}
+
+/// How often something was measured.
+fn counts(server: &Server) -> [u64; 4] {
+    let metrics = &server.pipeline().stats.metrics;
+    [
+        &metrics.proposal_ack_creation_latency,
+        &metrics.quorum_ack_latency,
+        &metrics.propagation_latency,
+        &metrics.write_commit_proc_issued,
+    ]
+    .map(|summary| summary.totals().count)
+}
+
+#[test]
+fn a_leader_and_a_learner_measure_how_long_a_transaction_takes() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    let mut txns = leader.commit();
+    leader
+        .rig
+        .send(&peer, &[create(1, "/a", 0), create(2, "/b", 0)].concat());
+    txns.extend(leader.commit());
+    assert_eq!(counts(&leader), [3, 3, 3, 2]);
+    learner.follow(&txns);
+    assert_eq!(counts(&learner), [3, 0, 3, 1]);
+    let committed = |server: &Server| server.pipeline().stats.metrics.request_commit_queued.get();
+    assert_eq!((committed(&leader), committed(&learner)), (3, 3));
+}
+
+#[test]
+fn what_is_caught_up_with_is_not_measured() {
+    let mut leader = Server::leader();
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    let txns = leader.commit();
+    let mut learner = Server::new();
+    // Sent by the leader before it says that this server is up to date.
+    learner.follow(&txns);
+    assert_eq!(counts(&learner)[..3], [0, 0, 0]);
+}
+
+/// Notes the last counter of each group that is delivered.
+#[derive(Default)]
+struct Delivered(Mutex<Vec<i64>>);
+
+impl Final for Delivered {
+    fn finalize(&self, group: &mut Group) -> Duration {
+        assert_eq!(self.applied().0 + group.txns.len() as i64, group.last.0);
+        self.0.lock().push(group.last.0);
+        Duration::ZERO
+    }
+
+    fn applied(&self) -> Zxid {
+        Zxid(self.0.lock().last().copied().unwrap_or(0))
+    }
+}
+
+#[test]
+fn a_long_history_is_written_in_groups_and_its_end_is_read_from_the_log() {
+    let mut learner = Server::new();
+    let (pipeline, delivered) = (learner.rig.pipeline.clone(), Delivered::default());
+    let mut receive = |zxids: std::ops::RangeInclusive<i64>| {
+        for zxid in zxids.map(Zxid) {
+            // One MiB with its length.
+            let mut bytes = vec![0; (1 << 20) - 4];
+            bytes[12..20].copy_from_slice(&zxid.0.to_be_bytes());
+            let bytes = bytes.into();
+            pipeline.journal.append(&[Txn { zxid, bytes }]);
+        }
+        learner.write();
+    };
+    receive(1..=74);
+    pipeline.journal.deliver(Zxid(65), &delivered).unwrap();
+    receive(75..=76);
+    pipeline.journal.deliver(Zxid(76), &delivered).unwrap();
+    assert_eq!(*learner.told.durable.lock(), [32, 64, 74, 76]);
+    assert_eq!(*delivered.0.lock(), [32, 64, 65, 73, 74, 76]);
+}

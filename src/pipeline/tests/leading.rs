@@ -1,0 +1,249 @@
+//! A leader and its clients: what is answered when, who is refused, and when it has to go.
+
+use super::member::*;
+use super::*;
+use crate::ids::{Epoch, LinkId, Zxid};
+
+#[test]
+fn a_leader_answers_when_it_is_committed_and_not_before() {
+    let mut leader = Server::leader();
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    let first = leader.commit();
+    assert_eq!(first[0].zxid, Zxid::new(Epoch(1), 1));
+    leader.rig.answers_to_connect(&peer);
+    leader.rig.send(&peer, &create(1, "/a", 0));
+    leader.rig.send(&peer, &get(2, "/a"));
+    leader.write();
+    let txns = std::mem::take(&mut *leader.told.proposed.lock());
+    assert_eq!(*leader.told.durable.lock().last().unwrap(), txns[0].zxid.0);
+    assert!(leader.rig.answers(&peer).is_empty());
+    assert_eq!(leader.pipeline().outstanding(), 1);
+    leader.deliver(&txns[0]);
+    assert_eq!(leader.rig.answers(&peer), [(1, OK), (2, OK)]);
+    assert_eq!(leader.pipeline().outstanding(), 0);
+}
+
+#[test]
+fn a_leaders_own_sync_waits_for_what_others_may_have_seen() {
+    let mut leader = Server::leader();
+    let (writer, reader) = (leader.rig.peer(), leader.rig.peer());
+    for peer in [&writer, &reader] {
+        leader.rig.send(peer, &connect());
+        leader.commit();
+        leader.rig.answers_to_connect(peer);
+    }
+    leader.rig.send(&reader, &sync(1));
+    assert!(
+        leader.rig.answers(&reader).is_empty(),
+        "another server may lead"
+    );
+    leader.commit();
+    assert_eq!(leader.rig.answers(&reader), [(1, OK)]);
+    leader.rig.send(&writer, &create(1, "/a", 0));
+    // A quorum of the others may commit it before this server's own disk is done.
+    leader
+        .rig
+        .send(&reader, &[sync(2), get(3, "/a"), sync(4)].concat());
+    assert!(leader.rig.answers(&reader).is_empty());
+    leader.commit();
+    let answers = leader.rig.answers(&reader);
+    assert_eq!(answers, [(2, OK), (3, OK), (4, OK)]);
+}
+
+/// All in one write, and applied at once: each read sees what was written before it, and nothing that comes later.
+#[test]
+fn a_leaders_own_sync_may_have_writes_behind_it() {
+    let mut leader = Server::leader();
+    let (writer, peer) = (leader.rig.peer(), leader.rig.peer());
+    for peer in [&writer, &peer] {
+        leader.rig.send(peer, &connect());
+        leader.commit();
+        leader.rig.answers_to_connect(peer);
+    }
+    let requests = [
+        create(1, "/a", 0),
+        sync(2),
+        get(3, "/b"),
+        create(4, "/b", 0),
+        sync(5),
+        get(6, "/b"),
+        create(7, "/c", 0),
+    ];
+    leader.rig.send(&peer, &requests.concat());
+    leader.rig.send(&writer, &create(1, "/d", 0));
+    leader.commit();
+    let no_node = ErrorCode::NO_NODE.0;
+    assert_eq!(
+        leader.rig.answers(&peer),
+        [
+            (1, OK),
+            (2, OK),
+            (3, no_node),
+            (4, OK),
+            (5, OK),
+            (6, OK),
+            (7, OK)
+        ]
+    );
+    assert_eq!(leader.rig.answers(&writer), [(1, OK)]);
+}
+
+#[test]
+fn a_session_that_moved_is_refused_at_its_old_place() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    let session = peer.client.session().unwrap().id;
+    let elsewhere = LinkId(8);
+    assert!(
+        leader
+            .pipeline()
+            .revalidate_remote(elsewhere, session, 4000)
+    );
+    create_as(&leader, elsewhere, session, 5, "/new");
+    learner.rig.send(&peer, &create(1, "/old", 0));
+    learner.pass_on(LINK, &leader);
+    let txns = leader.commit();
+    let codes: Vec<i32> = txns.iter().map(error_of).collect();
+    assert_eq!(codes, [OK, ErrorCode::SESSION_MOVED.0]);
+    learner.follow(&txns);
+    assert!(peer.wire.0.lock().is_empty(), "no answer, only the end");
+    assert!(has_ended(&peer));
+}
+
+/// As Java's leader refuses reads: whoever reads there could miss what the session did elsewhere.
+#[test]
+fn a_session_that_moved_reads_nothing_at_its_old_place() {
+    let mut leader = Server::leader();
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    leader.commit();
+    leader.rig.answers_to_connect(&peer);
+    leader.rig.send(&peer, &get(1, "/a"));
+    assert_eq!(leader.rig.answers(&peer), [(1, NO_NODE)]);
+    let session = peer.client.session().unwrap().id;
+    assert!(leader.pipeline().revalidate_remote(LINK, session, 4000));
+    leader.rig.send(&peer, &get(2, "/a"));
+    assert!(leader.rig.answers(&peer).is_empty());
+    assert!(has_ended(&peer));
+}
+
+#[test]
+fn zookeeper_1277_an_epoch_ends_before_its_counters_do() {
+    let mut leader = Server::leader();
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    leader.commit();
+    let last = leader.pipeline().journal.end_epoch_after(1);
+    let writes = [create(1, "/a", 0), create(2, "/b", 0), create(3, "/c", 0)];
+    leader.rig.send(&peer, &writes.concat());
+    leader.write();
+    let proposed = std::mem::take(&mut *leader.told.proposed.lock());
+    let zxids: Vec<Zxid> = proposed.iter().map(|txn| txn.zxid).collect();
+    assert_eq!(zxids, [Zxid(last.0 - 1), last]);
+    assert!(proposed[1].bytes.is_empty(), "a sign, and no transaction");
+    let durable = leader.told.durable.lock().last().copied();
+    assert_eq!(durable, Some(last.0 - 1), "the sign is not logged");
+    leader.deliver(&proposed[0]);
+    leader.rig.send(&peer, &create(4, "/d", 0));
+    leader.pipeline().rest();
+    leader.write();
+    assert!(leader.told.proposed.lock().is_empty());
+    leader.pipeline().lead(Epoch(2));
+    let next = leader.rig.peer();
+    leader.rig.send(&next, &connect());
+    assert_eq!(leader.commit()[0].zxid, Zxid::new(Epoch(2), 1));
+}
+
+#[test]
+fn whatever_is_wrong_with_a_remote_request_it_gets_one_transaction() {
+    let mut leader = Server::leader();
+    let unknown = SessionId(0x77);
+    create_as(&leader, LINK, unknown, 1, "/a");
+    let ask = |op, body: &[u8]| {
+        let request = forwarded(unknown, 0, op, body);
+        leader.pipeline().remote_requests(LINK, &[request]).unwrap();
+    };
+    ask(OpCode::CREATE_SESSION, &4000i32.to_be_bytes());
+    ask(OpCode::CREATE, &[1, 2, 3]);
+    ask(OpCode::GET_DATA, &[]);
+    ask(OpCode(4711), &[]);
+    ask(OpCode::CLOSE_SESSION, &[]);
+    create_as(&leader, LINK, unknown, 1, "/a");
+    let codes: Vec<i32> = leader.commit().iter().map(error_of).collect();
+    let (expired, unimplemented) = (ErrorCode::SESSION_EXPIRED.0, ErrorCode::UNIMPLEMENTED.0);
+    assert_eq!(
+        codes,
+        [
+            expired,
+            OK,
+            ErrorCode::MARSHALLING_ERROR.0,
+            unimplemented,
+            unimplemented,
+            OK,
+            expired
+        ]
+    );
+}
+
+#[test]
+fn only_a_leader_ends_sessions() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    let session = peer.client.session().unwrap();
+    learner.pipeline().expire_sessions();
+    assert!(!session.is_closing());
+    learner.rig.pipeline.remove_outdated("/x");
+    assert!(learner.upstream.requests.lock().is_empty());
+    assert!(learner.told.proposed.lock().is_empty());
+}
+
+#[test]
+fn a_leader_that_leaves_clients_to_the_others_takes_none() {
+    let server = Server::of(Settings {
+        leader_serves: false,
+        ..settings()
+    });
+    let turned_away = || {
+        let peer = server.rig.peer();
+        server.rig.send(&peer, &connect());
+        has_ended(&peer)
+    };
+    server.pipeline().lead(Epoch(1));
+    assert!(!server.pipeline().serves_clients());
+    assert!(turned_away());
+    server.pipeline().rest();
+    server.pipeline().learn(Epoch(2));
+    assert!(server.pipeline().serves_clients());
+    assert!(!turned_away());
+}
+
+#[test]
+fn a_leader_does_not_run_far_ahead_of_its_quorum() {
+    let mut leader = Server::leader();
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    leader.commit();
+    let data = vec![0; 1_000_000];
+    let record = SetDataRequest {
+        path: Text::from("/"),
+        data: Buffer::from(&data[..]),
+        version: -1,
+    };
+    for xid in 1..=135 {
+        assert!(!leader.pipeline().is_busy());
+        leader
+            .rig
+            .send(&peer, &request(xid, OpCode::SET_DATA, &record));
+        if xid % 15 == 0 {
+            leader.write();
+        }
+    }
+    assert!(leader.pipeline().is_busy());
+    // A part of a group is committed first.
+    let second = leader.told.proposed.lock()[1].clone();
+    leader.deliver(&second);
+    assert!(!leader.pipeline().is_busy());
+    leader.commit();
+    assert_eq!(leader.pipeline().outstanding_bytes(), 0);
+}

@@ -1,0 +1,226 @@
+//! A learner and its clients: what it asks the leader, and which of the leader's transactions answers whom.
+
+use super::member::*;
+use super::*;
+use crate::ids::Epoch;
+
+#[test]
+fn without_a_leader_nobody_is_served() {
+    let server = Server::new();
+    let peer = server.rig.peer();
+    server.rig.send(&peer, &connect());
+    assert!(has_ended(&peer));
+    assert!(server.told.proposed.lock().is_empty());
+}
+
+#[test]
+fn a_learners_write_is_answered_by_its_transaction() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    let (a, b) = (create(1, "/a", 0), create(2, "/a", 0));
+    learner
+        .rig
+        .send(&peer, &[a, b, get(3, "/a"), get(4, "/b")].concat());
+    learner.pass_on(LINK, &leader);
+    let txns = leader.commit();
+    assert_eq!(txns.len(), 2, "an error is a transaction, too");
+    learner.follow(&txns[..1]);
+    assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
+    learner.follow(&txns[1..]);
+    let exists = ErrorCode::NODE_EXISTS.0;
+    assert_eq!(
+        learner.rig.answers(&peer),
+        [(2, exists), (3, OK), (4, NO_NODE)]
+    );
+}
+
+#[test]
+fn others_transactions_answer_nothing() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    learner.rig.send(&peer, &create(1, "/a", 0));
+    let other = leader.rig.peer();
+    leader.rig.send(&other, &connect());
+    learner.follow(&leader.commit());
+    leader.rig.answers_to_connect(&other);
+    // The same cxid, of another session.
+    leader.rig.send(&other, &create(1, "/b", 0));
+    learner.follow(&leader.commit());
+    assert!(learner.rig.answers(&peer).is_empty());
+    learner.pass_on(LINK, &leader);
+    learner.follow(&leader.commit());
+    assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
+}
+
+#[test]
+fn syncs_are_answered_in_their_order_and_behind_earlier_writes() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    learner.rig.send(
+        &peer,
+        &[create(1, "/a", 0), sync(2), get(3, "/a"), sync(4)].concat(),
+    );
+    let ops: Vec<OpCode> = learner
+        .upstream
+        .requests
+        .lock()
+        .iter()
+        .map(|r| r.2)
+        .collect();
+    assert_eq!(ops, [OpCode::CREATE, OpCode::SYNC, OpCode::SYNC]);
+    learner
+        .upstream
+        .requests
+        .lock()
+        .retain(|r| r.2 != OpCode::SYNC);
+    let answer = |learner: &Server| {
+        assert_eq!(learner.pipeline().upstream.sync_answered(), None);
+        learner.pipeline().synced();
+    };
+    answer(&learner);
+    assert!(learner.rig.answers(&peer).is_empty());
+    learner.pass_on(LINK, &leader);
+    learner.follow(&leader.commit());
+    assert_eq!(learner.rig.answers(&peer), [(1, OK), (2, OK), (3, OK)]);
+    answer(&learner);
+    assert_eq!(learner.rig.answers(&peer), [(4, OK)]);
+}
+
+#[test]
+fn what_waits_for_the_leader_counts_until_it_is_answered_or_given_up() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    let writes = [create(1, "/a", 0), create(2, "/b", 0)];
+    learner.rig.send(&peer, &writes.concat());
+    assert_eq!(learner.pipeline().outstanding(), 2);
+    learner.pass_on(LINK, &leader);
+    let txns = leader.commit();
+    learner.follow(&txns[..1]);
+    assert_eq!(learner.pipeline().outstanding(), 1);
+    learner.pipeline().disconnect(&peer.client);
+    assert_eq!(learner.pipeline().outstanding(), 0);
+    learner.follow(&txns[1..]);
+    assert_eq!(learner.pipeline().outstanding(), 0);
+}
+
+#[test]
+fn a_client_that_comes_back_waits_for_the_leaders_word() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let old = client_of(&mut learner, &mut leader);
+    let id = old.client.session().unwrap().id;
+    let resume = greeting(id, 5000, false);
+    let (valid, refused) = (learner.rig.peer(), learner.rig.peer());
+    learner.rig.send(&valid, &resume);
+    learner.rig.send(&refused, &resume);
+    assert_eq!(*learner.upstream.revalidations.lock(), [(id, 5000); 2]);
+    learner.pipeline().revalidated(id, true);
+    learner.pipeline().revalidated(id, false);
+    assert_eq!(valid.client.phase(), Phase::Established);
+    assert_eq!(
+        valid.client.session().unwrap().conn(),
+        Some(valid.client.id)
+    );
+    assert!(refused.client.session().is_none());
+    assert_eq!(
+        old.client.next(Waker::noop(), false),
+        Next::Close,
+        "replaced"
+    );
+    // An answer that nobody waits for is nothing.
+    learner.pipeline().revalidated(id, true);
+}
+
+#[test]
+fn touched_sessions_are_told_once() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    let id = peer.client.session().unwrap().id;
+    learner
+        .rig
+        .send(&peer, &[get(1, "/"), get(2, "/")].concat());
+    learner.rig.send(&peer, &get(3, "/"));
+    assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 4000)]);
+    assert!(learner.pipeline().upstream.take_touched().is_empty());
+    learner.rig.send(&peer, &get(4, "/"));
+    assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 4000)]);
+}
+
+#[test]
+fn a_learner_forgets_sessions_that_ended() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    let session = Arc::downgrade(&peer.client.session().unwrap());
+    learner.rig.send(&peer, &close(1));
+    learner.pass_on(LINK, &leader);
+    learner.follow(&leader.commit());
+    assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
+    learner.pipeline().disconnect(&peer.client);
+    drop(peer);
+    learner.pipeline().upstream.take_touched();
+    learner.pipeline().look_at_sessions(i64::MAX / 2);
+    assert!(session.upgrade().is_none());
+}
+
+#[test]
+fn a_learner_refuses_by_its_own_lists_what_the_leader_need_not_hear_of() {
+    let mut server = Server::of(Settings {
+        eager_acl_check: true,
+        ..settings()
+    });
+    let pipeline = server.rig.pipeline.clone();
+    pipeline.lead(Epoch(1));
+    let peer = server.rig.peer();
+    server.rig.send(&peer, &connect());
+    server.commit();
+    server.rig.answers_to_connect(&peer);
+    server.rig.send(&peer, &create(1, "/a", 0));
+    server.rig.send(&peer, &closed_to_all(2, "/a"));
+    let zxid = server.commit().last().unwrap().zxid;
+    assert_eq!(server.rig.answers(&peer), [(1, OK), (2, OK)]);
+    // A leader makes no transaction of it either.
+    server.rig.send(&peer, &create(3, "/a/b", 0));
+    server.write();
+    assert_eq!(pipeline.tree().last_zxid(), zxid);
+    assert_eq!(server.rig.answers(&peer), [(3, ErrorCode::NO_AUTH.0)]);
+
+    let session = peer.client.session().unwrap().id;
+    pipeline.rest();
+    pipeline.learn(Epoch(2));
+    let peer = server.rig.peer();
+    server.rig.send(&peer, &greeting(session, 4000, false));
+    pipeline.revalidated(session, true);
+    server.rig.answers_to_connect(&peer);
+    server.rig.send(&peer, &create(4, "/a/b", 0));
+    assert_eq!(server.rig.answers(&peer), [(4, ErrorCode::NO_AUTH.0)]);
+    assert!(server.upstream.requests.lock().is_empty());
+    // What it cannot judge goes to the leader.
+    server.rig.send(&peer, &create(5, "/nowhere/b", 0));
+    assert_eq!(server.upstream.requests.lock().len(), 1);
+}
+
+#[test]
+fn a_learner_takes_on_no_more_than_fits_on_the_way_to_its_leader() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    let data = vec![0; 1_000_000];
+    let write = |xid| {
+        let record = SetDataRequest {
+            path: Text::from("/"),
+            data: Buffer::from(&data[..]),
+            version: -1,
+        };
+        request(xid, OpCode::SET_DATA, &record)
+    };
+    let frames: Vec<u8> = (1..=40).flat_map(write).collect();
+    let pipeline = learner.pipeline();
+    let mut taken = 0;
+    while !pipeline.is_busy() {
+        let received = pipeline.receive(&peer.client, &frames[taken..], None);
+        taken += received.consumed;
+    }
+    assert!((32 << 20..35 << 20).contains(&taken), "{taken}");
+    pipeline.disconnect(&peer.client);
+    assert!(pipeline.is_busy());
+    pipeline.rest();
+    assert!(!pipeline.is_busy());
+}

@@ -1,0 +1,39 @@
+//! The command `shed_connections`: closes a share of the clients' connections, so that their sessions move to other members.
+//! Answers to `Commands.ShedConnectionsCommand`.
+
+use crate::json::Object;
+use crate::net::http::Body;
+use crate::pipeline::Pipeline;
+
+const BODY_BYTES_MAX: usize = 4096;
+const INVALID: &str = "Invalid JSON or failed to read request body: expected {\"percentage\": N}";
+
+pub(super) async fn shed(pipeline: &Pipeline, body: &mut Body<'_>) -> Result<Object, &'static str> {
+    let body = body.whole(BODY_BYTES_MAX).await.ok().flatten();
+    let percentage = percentage(&String::from_utf8_lossy(&body.ok_or(INVALID)?))?;
+    let mut clients = pipeline.connections.all();
+    clients.retain(|_| getrandom::u32().is_ok_and(|chance| i64::from(chance % 100) < percentage));
+    clients.iter().for_each(|client| client.kill());
+    tracing::info!("Shed {} connections ({percentage}%)", clients.len());
+    Ok(Object::default()
+        .with("connections_shed", clients.len())
+        .with("percentage_requested", percentage))
+}
+
+/// Reads an object with this one member.
+fn percentage(body: &str) -> Result<i64, &'static str> {
+    if !body.contains("\"percentage\"") {
+        return Err("Missing required field: percentage");
+    }
+    let number = || {
+        let mut rest = body.trim_end().strip_suffix('}')?;
+        for token in ["{", "\"percentage\"", ":"] {
+            rest = rest.trim_start().strip_prefix(token)?;
+        }
+        rest.trim().trim_matches('"').parse().ok()
+    };
+    match number().ok_or(INVALID)? {
+        percentage @ 0..=100 => Ok(percentage),
+        _ => Err("Percentage must be between 0 and 100"),
+    }
+}

@@ -1,0 +1,194 @@
+//! Requests of learners that wait because this server is loaded: a leader with transactions that are not applied, or a
+//! follower with requests that its leader does not take.
+//!
+//! The link is read on, because acknowledgements and pings come behind the requests. Each learner has a share of its own
+//! under way, so none waits for the backlog of another. All of this runs as [`Later`] work, one piece at a time.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::AbortHandle;
+
+use super::{Later, Member};
+use crate::hooks;
+use crate::ids::{LinkId, SessionId};
+use crate::net::quorum::Link;
+use crate::proto::client::DeleteRequest;
+use crate::proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
+use crate::proto::{OpCode, Text};
+
+/// With fewer bytes under way, requests are not counted.
+const LOADED_BYTES: usize = 32 << 20;
+/// A learner's share at a leader. It is more than a Ferrokeeper sends for its own clients.
+const PREPARED_BYTES_MAX: usize = 48 << 20;
+/// An observer's share of what waits for the line to the leader.
+const PASSED_ON_BYTES_MAX: usize = 1 << 20;
+/// After so many bytes other work has its turn.
+const TURN_BYTES: usize = 4 << 20;
+/// A backlog is looked at this often, so making room has to wake nobody.
+const LOOK_PAUSE: Duration = Duration::from_millis(5);
+
+pub(super) struct Backlog {
+    waiting: VecDeque<QuorumPacket>,
+    waiting_bytes: usize,
+    /// Bytes that were taken, and the position at which they are done. See [`Member::positions`].
+    under_way: VecDeque<(i64, usize)>,
+    under_way_bytes: usize,
+    looking: AbortHandle,
+}
+
+impl Backlog {
+    /// The oldest requests, as far as the share has room for them.
+    fn take(&mut self, done: i64, share: usize) -> Vec<QuorumPacket> {
+        while let Some(&(position, bytes)) = self.under_way.front()
+            && position <= done
+        {
+            self.under_way.pop_front();
+            self.under_way_bytes -= bytes;
+        }
+        let limit = share.min(self.under_way_bytes + TURN_BYTES);
+        let mut taken = Vec::new();
+        while self.under_way_bytes < limit
+            && let Some(packet) = self.waiting.pop_front()
+        {
+            let bytes = bytes_of(&packet);
+            self.waiting_bytes -= bytes;
+            self.under_way_bytes += bytes;
+            taken.push(packet);
+        }
+        taken
+    }
+}
+
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        self.looking.abort();
+    }
+}
+
+fn bytes_of(packet: &QuorumPacket) -> usize {
+    let ids = packet.authinfo.iter().flatten();
+    let len = |text: &Text<'_>| text.as_str().map_or(0, str::len);
+    let ids = ids.map(|id| size_of_val(id) + len(&id.scheme) + len(&id.id));
+    size_of_val(packet) + packet.data_or_empty().len() + ids.sum::<usize>()
+}
+
+/// Turns a write of this session into one that every leader refuses: the deletion of the root. It cannot be dropped,
+/// because a learner waits for one transaction for each write.
+fn cancel(packet: &mut QuorumPacket, session: SessionId) {
+    const KEPT: [OpCode; 3] = [OpCode::SYNC, OpCode::CREATE_SESSION, OpCode::CLOSE_SESSION];
+    if packet.kind == PacketKind::REQUEST
+        && let Ok(mut request) = ForwardedRequest::decode(packet)
+        && request.session_id == session.0
+        && !KEPT.contains(&request.op)
+    {
+        let root = DeleteRequest {
+            path: Text::from("/"),
+            version: -1,
+        };
+        request.op = OpCode::DELETE;
+        request.record = jute::to_vec(&root).expect("it is short").into();
+        packet.data = Some(request.encode());
+    }
+}
+
+impl Member {
+    /// A session has moved to this follower, or to its observer `to`. Its writes that wait for other observers must not
+    /// take effect after its next ones. The leader cannot refuse them, because all come over the same link.
+    pub(super) fn cancel_writes_left_behind(&self, session: SessionId, to: Option<LinkId>) {
+        let mut backlogs = self.backlogs.lock();
+        for (_, backlog) in backlogs.iter_mut().filter(|(id, _)| Some(**id) != to) {
+            for packet in &mut backlog.waiting {
+                cancel(packet, session);
+            }
+            backlog.waiting_bytes = backlog.waiting.iter().map(bytes_of).sum();
+        }
+    }
+
+    /// Handles packets that are no part of ZAB, or keeps them for later.
+    pub(super) fn upward(self: &Arc<Self>, id: LinkId, packets: Vec<QuorumPacket>) {
+        let backlog = self.backlogs.lock().remove(&id);
+        let Some(link) = self.link(id) else { return };
+        let upstream = self.upstream.read().clone();
+        let upstream = upstream.as_deref();
+        let (load, share) = match upstream {
+            None => (self.pipeline.outstanding_bytes(), PREPARED_BYTES_MAX),
+            Some(leader) if leader.id == id => return self.upward_now(&link, &packets, upstream),
+            Some(leader) => (leader.unsent_bytes(), PASSED_ON_BYTES_MAX),
+        };
+        let new: usize = packets.iter().map(|p| p.data_or_empty().len()).sum();
+        let is_loaded = load + new > hooks::scaled(LOADED_BYTES);
+        if backlog.is_none() && !is_loaded {
+            return self.upward_now(&link, &packets, upstream);
+        }
+        let mut backlog = backlog.unwrap_or_else(|| self.new_backlog(id));
+        let is_ping = |packet: &QuorumPacket| packet.kind == PacketKind::PING;
+        let (pings, requests): (Vec<_>, Vec<_>) = packets.into_iter().partition(is_ping);
+        self.upward_now(&link, &pings, upstream);
+        backlog.waiting_bytes += requests.iter().map(bytes_of).sum::<usize>();
+        backlog.waiting.extend(requests);
+
+        let (done, _) = self.positions(upstream);
+        let taken = backlog.take(done, hooks::scaled(share));
+        if !taken.is_empty() {
+            self.upward_now(&link, &taken, upstream);
+            let (_, last) = self.positions(upstream);
+            let bytes = taken.iter().map(bytes_of).sum();
+            backlog.under_way.push_back((last, bytes));
+        }
+        if is_loaded || !backlog.waiting.is_empty() {
+            self.backlogs.lock().insert(id, backlog);
+            self.limit_backlogs();
+        }
+    }
+
+    /// The positions of the last request that is done, and of the last one that was taken. On a leader they are zxids.
+    fn positions(&self, upstream: Option<&Link>) -> (i64, i64) {
+        if let Some(leader) = upstream {
+            return leader.asked_positions();
+        }
+        let applied = self.pipeline.tree().last_zxid();
+        let prepared = self.pipeline.journal.prepared().unwrap_or(applied);
+        (applied.0, prepared.0)
+    }
+
+    fn new_backlog(self: &Arc<Self>, id: LinkId) -> Backlog {
+        let member = self.clone();
+        let is_look = move |later: &Later| matches!(later, Later::Upward(of, _) if *of == id);
+        let looking = self.runtime.spawn(async move {
+            loop {
+                tokio::time::sleep(LOOK_PAUSE).await;
+                let mut core = member.core.lock();
+                if !core.later.iter().any(is_look) {
+                    core.later.push_back(Later::Upward(id, Vec::new()));
+                }
+                member.finish(core);
+            }
+        });
+        Backlog {
+            waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            under_way: VecDeque::new(),
+            under_way_bytes: 0,
+            looking: looking.abort_handle(),
+        }
+    }
+
+    /// Closes the link with the longest backlog if all together are too long. The backlog stays until the link is gone, so
+    /// that no later request overtakes it.
+    fn limit_backlogs(&self) {
+        let backlogs = self.backlogs.lock();
+        let lengths = backlogs.iter().map(|(id, one)| (one.waiting_bytes, *id));
+        let all: usize = lengths.clone().map(|(bytes, _)| bytes).sum();
+        let longest = lengths.max();
+        drop(backlogs);
+        if all > self.pipeline.settings().memory_share_bytes
+            && let Some((bytes, id)) = longest
+            && let Some(link) = self.link(id)
+        {
+            tracing::warn!("closing the connection to {link}: {bytes} bytes of its requests wait");
+            link.close();
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Learners that ask for more than a member can take.
+
+use super::*;
+use crate::proto::client::SetDataRequest;
+use crate::proto::quorum::{ForwardedRequest, Revalidated};
+
+const SESSION: SessionId = SessionId(7);
+
+async fn until(done: impl Fn() -> bool) {
+    while !done() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+/// A learner that the test plays.
+struct Learner {
+    stream: TcpStream,
+    received: BytesMut,
+}
+
+impl Learner {
+    async fn join(member: &Member, port: u16, kind: PacketKind, serverid: i64) -> Learner {
+        let members = member.core.lock().peer.committed_config().clone();
+        let host = &members.servers[&ServerId(1)].addresses[0].host;
+        let stream = loop {
+            match TcpStream::connect((host.as_str(), port)).await {
+                Ok(stream) => break stream,
+                Err(_) => tokio::time::sleep(Duration::from_millis(1)).await,
+            }
+        };
+        let received = BytesMut::new();
+        let mut learner = Learner { stream, received };
+        let info = LearnerInfo {
+            serverid,
+            protocol_version: PROTOCOL_VERSION,
+            config_version: 0,
+        };
+        learner
+            .say(QuorumPacket::with_data(kind, 0, info.encode()))
+            .await;
+        learner.hears(PacketKind::LEADERINFO).await;
+        learner
+            .say(QuorumPacket::with_number(PacketKind::ACKEPOCH, 0, 0))
+            .await;
+        let begin = learner.hears(PacketKind::NEWLEADER).await.zxid;
+        learner.say(QuorumPacket::new(PacketKind::ACK, begin)).await;
+        learner.hears(PacketKind::UPTODATE).await;
+        until(|| member.pipeline.role() != Role::Idle).await;
+        learner
+    }
+
+    /// False if the connection is closed.
+    async fn say(&mut self, packet: QuorumPacket) -> bool {
+        let mut bytes = BytesMut::new();
+        packet.encode(&mut bytes);
+        self.stream.write_all(&bytes).await.is_ok()
+    }
+
+    /// Skips packets of other kinds.
+    async fn hears(&mut self, kind: PacketKind) -> QuorumPacket {
+        loop {
+            match QuorumPacket::decode(&mut self.received, 2 << 20).unwrap() {
+                Some(packet) if packet.kind == kind => return packet,
+                Some(_) => {}
+                None => assert_ne!(self.stream.read_buf(&mut self.received).await.unwrap(), 0),
+            }
+        }
+    }
+
+    /// Sends long writes and a ping, and waits until the member has handled the ping.
+    async fn flood(&mut self, member: &Member, writes: i32, is_heard: impl Fn() -> bool) {
+        member.pipeline.sessions().track(SESSION, 4000, 0);
+        for cxid in 0..writes {
+            assert!(self.say(long_write(cxid)).await);
+        }
+        self.say(links::ping_answer(Zxid(NO_ZXID), &[(SESSION, 5000)]))
+            .await;
+        until(is_heard).await;
+    }
+}
+
+fn long_write(cxid: i32) -> QuorumPacket {
+    let record = SetDataRequest {
+        path: Text::from("/"),
+        data: Buffer::from(vec![0; 1_000_000]),
+        version: -1,
+    };
+    let request = ForwardedRequest {
+        session_id: SESSION.0,
+        cxid,
+        op: OpCode::SET_DATA,
+        record: jute::to_vec(&record).unwrap().into(),
+    };
+    QuorumPacket::with_data(PacketKind::REQUEST, NO_ZXID, request.encode())
+}
+
+#[tokio::test]
+async fn a_follower_keeps_its_leader_whatever_an_observer_asks() {
+    let mut follower = Follower::serving_with("observerMasterPort=23891\n").await;
+    let member = follower.member.clone();
+    let mut observer = Learner::join(&member, 23891, PacketKind::OBSERVERINFO, 9).await;
+    let is_heard = || !member.pipeline.upstream.take_touched().is_empty();
+    observer.flood(&member, 60, is_heard).await;
+    let leader = member.upstream.read().clone().unwrap();
+    assert!(leader.unsent_bytes() < 40 << 20);
+    for cxid in 0..60 {
+        let request = ForwardedRequest::decode(&follower.hears().await);
+        assert_eq!(request.unwrap().cxid, cxid);
+    }
+    while observer.say(long_write(0)).await {}
+    until(|| member.backlogs.lock().is_empty()).await;
+    assert_eq!(member.pipeline.role(), Role::Learning);
+    member.leave();
+    member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
+    let mut follower = Follower::serving_with("observerMasterPort=23891\n").await;
+    let member = follower.member.clone();
+    let mut old = Learner::join(&member, 23891, PacketKind::OBSERVERINFO, 8).await;
+    let mut new = Learner::join(&member, 23891, PacketKind::OBSERVERINFO, 9).await;
+    let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
+    let session_id = SESSION.0;
+    let question = Touch {
+        session_id,
+        timeout_ms: 4000,
+    };
+    new.say(revalidate(Touch::encode_all(&[question]))).await;
+    assert_eq!(follower.hears().await.kind, PacketKind::REVALIDATE);
+    let is_heard = || !member.pipeline.upstream.take_touched().is_empty();
+    old.flood(&member, 80, is_heard).await;
+    let answer = Revalidated {
+        session_id,
+        is_valid: true,
+    };
+    follower.say(&[revalidate(answer.encode())]).await;
+    new.hears(PacketKind::REVALIDATE).await;
+    let mut ops = Vec::new();
+    for cxid in 0..80 {
+        let request = ForwardedRequest::decode(&follower.hears().await).unwrap();
+        assert_eq!(request.cxid, cxid);
+        ops.push(request.op);
+    }
+    ops.dedup();
+    assert_eq!(ops, [OpCode::SET_DATA, OpCode::DELETE]);
+    member.leave();
+    member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_leader_hears_a_follower_whose_requests_wait() {
+    let dir = tempfile::tempdir().unwrap();
+    let zoo_cfg = format!(
+        "dataDir={}\nclientPort=2181\ninitLimit=1000\nsyncLimit=1000\n\
+         server.1={}:23888:23889\nserver.2=127.0.0.1:10:11\n",
+        dir.path().display(),
+        own_host(),
+    );
+    let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
+    member.begin(inbox, Doors::default());
+    let vote = Notification {
+        leader: 1,
+        ..said(PeerState::Looking)
+    };
+    member.input(Input::Notification(ServerId(2), vote));
+    let mut follower = Learner::join(&member, 23888, PacketKind::FOLLOWERINFO, 2).await;
+    let is_heard = || {
+        member
+            .pipeline
+            .sessions()
+            .get(SESSION)
+            .unwrap()
+            .timeout_ms()
+            == 5000
+    };
+    follower.flood(&member, 100, is_heard).await;
+    assert!(member.pipeline.outstanding() < 90);
+    for cxid in 0..100 {
+        let proposal = follower.hears(PacketKind::PROPOSAL).await;
+        let header: TxnHeader = jute::from_slice(proposal.data_or_empty()).unwrap();
+        assert_eq!((header.cxid, header.op), (cxid, OpCode::SET_DATA));
+        follower
+            .say(QuorumPacket::new(PacketKind::ACK, proposal.zxid))
+            .await;
+    }
+    until(|| member.backlogs.lock().is_empty()).await;
+    member.leave();
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}

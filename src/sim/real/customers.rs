@@ -1,0 +1,95 @@
+//! Connects the clients of the workload to the servers.
+
+use super::clients::Connection;
+use super::{MS, Time, World};
+use crate::sim::checkers::{Verdict, violated};
+use crate::sim::workload::{Act, Client, Role};
+
+pub struct Customer {
+    pub client: Client,
+    connection: Option<Connection>,
+    pub wakes_at: Option<Time>,
+}
+
+impl World {
+    pub(super) fn add_client(&mut self, role: Role) {
+        let number = self.customers.len() as u64 + 1;
+        let rng = self.rng.fork();
+        let client = Client::new(role, number, self.nodes.len(), self.scenario.habits, rng);
+        self.customers.push(Customer {
+            client,
+            connection: None,
+            wakes_at: Some(self.now + self.rng.below(300) * MS),
+        });
+    }
+
+    pub(super) fn attend(&mut self, at: usize) -> Verdict {
+        let mut acts = Vec::new();
+        let customer = &mut self.customers[at];
+        if customer.wakes_at.is_some_and(|due| due <= self.now) {
+            let next = customer.client.wake(self.now, &mut self.history, &mut acts);
+            customer.wakes_at = next;
+            self.act(at, std::mem::take(&mut acts));
+        }
+        let (low, high) = self.scenario.link_delay;
+        let delay = self.rng.between(low, high);
+        let customer = &mut self.customers[at];
+        let Some(connection) = &mut customer.connection else {
+            return Ok(());
+        };
+        let epoch = self.nodes[connection.server].epoch;
+        let passed = connection.pass(self.now, delay, epoch, &mut self.passwords);
+        passed.or_else(|e| violated("answers", e))?;
+        while let Some(connection) = &mut self.customers[at].connection
+            && let Some(answer) = connection.next(self.now)
+        {
+            trace!("client {} <- {answer:?}", at + 1);
+            let was_connected = self.customers[at].client.is_connected();
+            self.customers[at].client.answered(
+                self.now,
+                answer,
+                &self.truth,
+                Some(self.newest),
+                &mut self.history,
+                &mut acts,
+            )?;
+            self.act(at, std::mem::take(&mut acts));
+            let customer = &mut self.customers[at];
+            if !was_connected && customer.client.is_connected() {
+                // It waited for the answer to its handshake, and has something to ask.
+                customer.wakes_at = Some(self.now);
+            }
+        }
+        let customer = &mut self.customers[at];
+        if customer
+            .connection
+            .as_ref()
+            .is_some_and(Connection::is_over)
+        {
+            customer.connection = None;
+            customer.client.disconnected();
+        }
+        Ok(())
+    }
+
+    fn act(&mut self, at: usize, acts: Vec<Act>) {
+        for act in acts {
+            match act {
+                Act::Connect(server) => {
+                    self.customers[at].connection = Connection::open(server).ok();
+                    let is_open = self.customers[at].connection.is_some();
+                    trace!("client {} connects to {}: {is_open}", at + 1, server + 1);
+                }
+                Act::Send(request) => {
+                    trace!("client {} -> {request:?}", at + 1);
+                    let (low, high) = self.scenario.link_delay;
+                    let delay = self.rng.between(low, high);
+                    if let Some(connection) = &mut self.customers[at].connection {
+                        connection.send(self.now, delay, &request, &self.passwords);
+                    }
+                }
+                Act::Disconnect => self.customers[at].connection = None,
+            }
+        }
+    }
+}

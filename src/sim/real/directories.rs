@@ -1,0 +1,89 @@
+//! The directories of simulated servers, in memory if the system has a place for that. Each process of a server gets a copy
+//! of the last one's directory, because the files of a killed process stay open and locked.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use super::system::disks;
+use crate::storage::disk_space;
+
+/// A container may have less shared memory than a few worlds need.
+const MEMORY_BYTES_MIN: u64 = 1 << 30;
+/// By this file the operator says that a server without data is new.
+const INITIALIZE: &str = "data/initialize";
+
+/// The directory of the world that runs in this process. The first call must come from outside a world.
+pub fn of_world(process: u32) -> PathBuf {
+    static PARENT: LazyLock<PathBuf> = LazyLock::new(|| {
+        let memory = Path::new("/dev/shm");
+        match disk_space(memory) {
+            Some((_, size)) if size >= MEMORY_BYTES_MIN => memory.to_owned(),
+            _ => std::env::temp_dir(),
+        }
+    });
+    PARENT.join(format!("ferrokeeper-sim-{process:010}"))
+}
+
+pub fn prepare(place: &Path, id: usize, zoo_cfg: &str) {
+    let data = place.join("data");
+    fs::create_dir_all(&data).expect("there is space for a directory");
+    write(&data.join("myid"), &id.to_string());
+    let text = format!("dataDir={}\n{zoo_cfg}", data.display());
+    write(&place.join("zoo.cfg"), &text);
+}
+
+fn write(path: &Path, text: &str) {
+    let written = fs::write(path, text).and_then(|()| File::open(path)?.sync_all());
+    written.expect("there is space for a small file");
+}
+
+pub fn mark_new(place: &Path) {
+    write(&place.join(INITIALIZE), "");
+}
+
+pub fn is_marked_new(place: &Path) -> bool {
+    place.join(INITIALIZE).exists()
+}
+
+/// The directory for the next process.
+pub fn next(place: &Path) -> PathBuf {
+    let name = place.file_name().and_then(|name| name.to_str());
+    let number: u32 = name.and_then(|name| name.parse().ok()).unwrap_or(0);
+    place.with_file_name((number + 1).to_string())
+}
+
+/// Copies the files of a process for the next one. After a power failure, they end where they were synced.
+pub fn copy(place: &Path, power_failed: bool) -> PathBuf {
+    let next = next(place);
+    copy_all(place, &next, power_failed).expect("no other thread runs");
+    // The file contains the paths of the data directory and of the dynamic configuration.
+    let file = next.join("zoo.cfg");
+    let text = fs::read_to_string(&file).expect("a server always has its zoo.cfg");
+    let [old, new] = [place, &next].map(|place| format!("{}/", place.display()));
+    write(&file, &text.replace(&old, &new));
+    next
+}
+
+fn copy_all(from: &Path, to: &Path, power_failed: bool) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to, about) = (entry.path(), to.join(entry.file_name()), entry.metadata()?);
+        if about.is_dir() {
+            copy_all(&from, &to, power_failed)?;
+            continue;
+        }
+        let mut copy = File::create(to)?;
+        // A ballast file is one long hole.
+        if about.blocks() > 0 {
+            io::copy(&mut File::open(from)?, &mut copy)?;
+        }
+        let synced = disks::synced_bytes(&about).min(about.len());
+        copy.set_len(if power_failed { synced } else { about.len() })?;
+        disks::set_synced_bytes(&copy.metadata()?, synced);
+    }
+    Ok(())
+}

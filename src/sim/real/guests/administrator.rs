@@ -1,0 +1,157 @@
+//! What an operator does beside a server: backups, restores, and cleaning up a full disk.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use super::{MS, Outcome, Session, Visit, ensure, sockets, threads};
+use crate::pipeline::checkpoint::recovery::Restoring;
+use crate::pipeline::wall_ms;
+use crate::proto::{ErrorCode, OpCode};
+use crate::sim::real::hooks;
+use crate::sim::real::system::disks;
+use crate::sim::real::{ADMIN_PORT, QUORUM_PORT, SUPER, directories, operator, servers};
+use crate::sim::requests::{self, PERSISTENT};
+use crate::sim::workload::{LARGE_BYTES, Request};
+use crate::storage::{self, StorageConfig};
+use crate::tools::backup;
+use crate::tools::backup::restore::{Target, restore};
+
+/// It counts in a node, and takes backups in between. Then it restores one of these moments for a new server.
+pub fn backs_up(mut visit: Visit) -> Outcome {
+    const PATH: &str = "/counter";
+    let config = servers::load(&visit.place)?;
+    let backup = visit.place.with_file_name("backup");
+    let mut session = Session::open(&visit, "the operator")?;
+    session.ask(OpCode::CREATE, requests::create(PATH, b"", PERSISTENT))?;
+    backup::take(&config, &backup, false)?;
+    let mut moments = Vec::new();
+    for count in 0..150 {
+        let write = requests::set(PATH, &[count; LARGE_BYTES], -1);
+        let zxid = session.ask(OpCode::SET_DATA, write)?;
+        moments.extend([Target::Zxid(zxid.0), Target::Time(wall_ms())].map(|at| (at, count)));
+        threads::sleep(20 * MS);
+        // One long pause, in which the server could purge its log, and then many backups.
+        if count >= 110 {
+            let taken = backup::take(&config, &backup, false)?;
+            ensure(!taken.gap, "the log was purged before its time")?;
+        }
+    }
+    let place = visit.place.with_file_name("restored");
+    directories::prepare(&place, 1, "clientPort=2181\nextendedTypesEnabled=true\n");
+    let new = servers::load(&place)?;
+    let beyond = restore(&new, &backup, Target::Time(wall_ms() + 1000));
+    ensure(beyond.is_err(), "a time after the last backup is restored")?;
+    // The backup of a member may end just before the last moment.
+    let (moment, count) = *visit.rng.pick(&moments[..moments.len() - 1]);
+    restore(&new, &backup, moment)?;
+    let mut restoring = Restoring::new(true, true);
+    storage::open(&StorageConfig::new(&new.data_dir), &mut restoring)?;
+    let tree = restoring.finish();
+    let restored = tree.get(PATH).and_then(|node| node.data()?.first());
+    ensure(
+        restored == Some(&count),
+        "the restored tree is of another moment",
+    )
+}
+
+/// It fetches a snapshot from the AdminServer, and gives it back later.
+pub fn restores(mut visit: Visit) -> Outcome {
+    threads::sleep(visit.rng.below(2000) * MS);
+    let snapshot = http(&visit, "GET /commands/snapshot", &[])?;
+    threads::sleep(visit.rng.between(1000, 5000) * MS);
+    await_removals(&visit)?;
+    http(&visit, "POST /commands/restore", &snapshot)?;
+    let mut session = Session::open(&visit, "the operator")?;
+    let later = session.try_ask(OpCode::EXISTS, requests::exists("/old", false))?;
+    ensure(
+        later.err == ErrorCode::NO_NODE,
+        "the tree has not gone back",
+    )
+}
+
+/// It freezes the leader for so long that the others may elect another one.
+pub fn freezes_at_work(mut visit: Visit) -> Outcome {
+    await_removals(&visit)?;
+    threads::freeze(
+        visit.server,
+        threads::now() + visit.rng.between(1200, 2500) * MS,
+    );
+    Ok(())
+}
+
+/// Creates many nodes that are outdated at once, and waits until the server begins to remove them.
+fn await_removals(visit: &Visit) -> Outcome {
+    let mut session = Session::open(visit, "the client with outdated nodes")?;
+    session.try_ask(OpCode::CREATE, requests::create("/old", b"", PERSISTENT))?;
+    let create = (OpCode::CREATE_TTL, requests::create_ttl("/old/", 1));
+    for _ in 0..2 {
+        session.ask(OpCode::MULTI, requests::multi_of(vec![create.clone(); 60]))?;
+    }
+    let mut before = 1;
+    for _ in 0..200 {
+        session.ask(OpCode::GET_ALL_CHILDREN_NUMBER, requests::bytes(&"/old"))?;
+        let count: i32 = jute::from_slice(&session.body)?;
+        if count < before {
+            return Ok(());
+        }
+        before = count;
+        threads::sleep(20 * MS);
+    }
+    Err("outdated nodes stay".into())
+}
+
+pub fn moves_the_quorum_port(visit: Visit) -> Outcome {
+    let mut session = Session::open(&visit, "the operator")?;
+    session.send(&[Request::Auth(SUPER.to_owned())])?;
+    let joining = operator::line(visit.server, false, 1);
+    session.ask(
+        OpCode::RECONFIG,
+        requests::reconfig(Some(&joining), None, None),
+    )?;
+    threads::sleep(1000 * MS);
+    let listens = TcpStream::connect(sockets::address(visit.server, QUORUM_PORT + 1)).is_ok();
+    ensure(listens, "the leader does not listen on its new port")
+}
+
+/// Returns the body of the answer.
+fn http(visit: &Visit, request: &str, body: &[u8]) -> Outcome<Vec<u8>> {
+    let address = sockets::address(visit.server, ADMIN_PORT);
+    let mut stream = TcpStream::connect(address)?;
+    let head = format!(
+        "{request} HTTP/1.1\r\nHost: {address}\r\nAuthorization: digest {SUPER}\r\nConnection: close\r\n\
+         Content-Length: {}\r\n\r\n",
+        body.len()
+    );
+    stream.write_all(&[head.as_bytes(), body].concat())?;
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer)?;
+    match answer.windows(4).position(|four| four == b"\r\n\r\n") {
+        Some(end) if answer.starts_with(b"HTTP/1.1 200") => Ok(answer.split_off(end + 4)),
+        _ => Err(format!("{request}: {}", String::from_utf8_lossy(&answer)).into()),
+    }
+}
+
+/// It writes until the server refuses. Then a new session must be able to delete. At last the disk has no byte left, and
+/// the server must start all the same.
+pub fn fills_the_disk(mut visit: Visit) -> Outcome {
+    let mut session = Session::open(&visit, "the client that fills the disk")?;
+    let data: Vec<u8> = (0..200_000).map(|_| visit.rng.next() as u8).collect();
+    let mut count = 0;
+    let mut create = || {
+        count += 1;
+        let create = requests::create(&format!("/large{count}"), &data, PERSISTENT);
+        session.try_ask(OpCode::CREATE, create)
+    };
+    while create()?.err == ErrorCode::OK {}
+    ensure(
+        count > 20,
+        "writes are refused while the disk is nearly empty",
+    )?;
+    let mut session = Session::open(&visit, "the client that deletes")?;
+    session.ask(OpCode::DELETE, requests::delete("/large1", -1))?;
+    hooks::kill(visit.server);
+    disks::of(visit.server).fill(0);
+    // The world starts it again, and notices if it fails.
+    threads::sleep(5000 * MS);
+    Ok(())
+}

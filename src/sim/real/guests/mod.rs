@@ -1,0 +1,170 @@
+//! Guests: short scripts that visit one server, each on a thread of its own and with sockets that block. In a calm plot
+//! every script has to succeed. Among faults they only add to the trouble.
+
+pub mod administrator;
+pub mod strangers;
+
+use std::error::Error;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::thread::JoinHandle;
+
+use super::clients::{Passwords, encode};
+use super::scenario::Plot;
+use super::system::sockets::{self, Stream};
+use super::system::threads::{self, Owner};
+use super::{CLIENT_PORT, ELECTION_PORT, MS, World};
+use crate::ids::{SessionId, Zxid};
+use crate::proto::client::{ConnectResponse, ReplyHeader};
+use crate::proto::{ErrorCode, OpCode};
+use crate::sim::checkers::{Verdict, violated};
+use crate::sim::rng::Rng;
+use crate::sim::workload::Request;
+
+type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+type Script = fn(Visit) -> Outcome;
+pub type Guest = JoinHandle<Outcome>;
+
+pub struct Visit {
+    server: usize,
+    /// The server's directory.
+    place: PathBuf,
+    rng: Rng,
+}
+
+impl Visit {
+    fn connect(&self) -> std::io::Result<TcpStream> {
+        TcpStream::connect(sockets::address(self.server, CLIENT_PORT))
+    }
+}
+
+impl World {
+    pub(super) fn invite(&mut self, server: usize, script: Script) {
+        let (place, rng) = (self.nodes[server].place.clone(), self.rng.fork());
+        let visit = Visit { server, place, rng };
+        self.guests
+            .push(threads::spawn(Owner::Guest, move || script(visit)));
+    }
+
+    pub(super) fn see_guests_off(&mut self) -> Verdict {
+        for guest in self.guests.extract_if(.., |guest| guest.is_finished()) {
+            if let Ok(Err(why)) = guest.join()
+                && self.scenario.plot != Plot::Faults
+            {
+                return violated("guest", why.to_string());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Keeps more silent connections open to the server's election port than it has places.
+pub fn besiege(server: usize) {
+    const CONNECTIONS: usize = 130;
+    let address = sockets::address(server, ELECTION_PORT);
+    threads::spawn(Owner::Guest, move || {
+        let mut silent: Vec<Stream> = Vec::new();
+        loop {
+            silent.retain(|stream| stream.read(&mut Vec::new(), 1));
+            let missing = silent.len()..CONNECTIONS;
+            silent.extend(missing.map_while(|_| Stream::connect(address).ok()));
+            threads::sleep(50 * MS);
+        }
+    });
+}
+
+fn ensure(holds: bool, otherwise: &str) -> Outcome {
+    if holds { Ok(()) } else { Err(otherwise.into()) }
+}
+
+struct Session {
+    /// Errors begin with it.
+    name: &'static str,
+    stream: TcpStream,
+    xid: i32,
+    id: SessionId,
+    passwords: Passwords,
+    /// The body of the last answer.
+    body: Vec<u8>,
+}
+
+impl Session {
+    const TIMEOUT_MS: i32 = 2400;
+
+    fn open(visit: &Visit, name: &'static str) -> Outcome<Session> {
+        let mut session = Session {
+            name,
+            stream: visit.connect()?,
+            xid: 0,
+            id: SessionId::NONE,
+            passwords: Passwords::new(),
+            body: Vec::new(),
+        };
+        session.send(&[session.greeting()])?;
+        let frame = session.frame()?;
+        let welcome: ConnectResponse<'_> = jute::from_slice(&frame)?;
+        session.id = SessionId(welcome.session_id);
+        session
+            .passwords
+            .insert(session.id, welcome.passwd.or_empty().to_vec());
+        Ok(session)
+    }
+
+    fn greeting(&self) -> Request {
+        Request::Connect {
+            session: self.id,
+            timeout_ms: Session::TIMEOUT_MS,
+            last_zxid: Zxid::ZERO,
+            read_only: false,
+        }
+    }
+
+    fn request(&mut self, op: OpCode, body: Vec<u8>) -> Request {
+        self.xid += 1;
+        let xid = self.xid;
+        Request::Do { xid, op, body }
+    }
+
+    /// Sends all of them with one write.
+    fn send(&mut self, requests: &[Request]) -> Outcome {
+        let frames = requests.iter().map(|r| encode(r, &self.passwords));
+        let sent = self.stream.write_all(&frames.collect::<Vec<_>>().concat());
+        Ok(sent.map_err(|e| format!("{} cannot send: {e}", self.name))?)
+    }
+
+    fn frame(&mut self) -> Outcome<Vec<u8>> {
+        let lost = |e| format!("{} gets no answer: {e}", self.name);
+        let mut length = [0; 4];
+        self.stream.read_exact(&mut length).map_err(lost)?;
+        let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+        self.stream.read_exact(&mut frame).map_err(lost)?;
+        Ok(frame)
+    }
+
+    /// The next answer that is not for a ping or an identity.
+    fn answer(&mut self) -> Outcome<ReplyHeader> {
+        loop {
+            let mut frame = &self.frame()?[..];
+            let header: ReplyHeader = jute::read(&mut frame)?;
+            if header.xid >= 0 {
+                self.body = frame.to_vec();
+                return Ok(header);
+            }
+        }
+    }
+
+    fn try_ask(&mut self, op: OpCode, body: Vec<u8>) -> Outcome<ReplyHeader> {
+        let request = self.request(op, body);
+        self.send(&[request])?;
+        self.answer()
+    }
+
+    fn ask(&mut self, op: OpCode, body: Vec<u8>) -> Outcome<Zxid> {
+        let answer = self.try_ask(op, body)?;
+        match answer.err {
+            ErrorCode::OK => Ok(Zxid(answer.zxid)),
+            error => Err(format!("{} gets {error} for {op}", self.name).into()),
+        }
+    }
+}

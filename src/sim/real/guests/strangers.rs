@@ -1,0 +1,155 @@
+//! Clients that are slow, greedy or hostile. None of them may harm others, and the honest ones must be served.
+
+use super::{MS, Outcome, Script, Session, Visit, ensure, threads};
+use crate::proto::{ErrorCode, OpCode};
+use crate::sim::real::system::disks;
+use crate::sim::requests::{self, EPHEMERAL};
+use crate::sim::workload::{LARGE_BYTES, Request};
+
+pub const ALL: &[Script] = &[
+    floods,
+    reads_behind_a_write,
+    reads_slowly,
+    leaves_its_answers,
+    swells_a_multi,
+    adds_identities,
+    writes_behind_syncs,
+    closes_behind_a_create,
+    comes_back_at_once,
+];
+
+/// Opens a session that owns a large node, and makes so many requests to read it.
+fn reader(visit: &Visit, path: &'static str, reads: usize) -> Outcome<(Session, Vec<Request>)> {
+    let mut session = Session::open(visit, path)?;
+    let create = requests::create(path, &[0; LARGE_BYTES], EPHEMERAL);
+    session.ask(OpCode::CREATE, create)?;
+    let read = |_| session.request(OpCode::GET_DATA, requests::get(path, false));
+    let reads = (0..reads).map(read).collect();
+    Ok((session, reads))
+}
+
+/// It asks until the server takes nothing any more, and never reads.
+fn floods(visit: Visit) -> Outcome {
+    let (mut session, reads) = reader(&visit, "/flood", 100)?;
+    let is_stopped = (0..1000).any(|_| session.send(&reads).is_err());
+    ensure(is_stopped, "a flood is taken without end")
+}
+
+fn reads_behind_a_write(visit: Visit) -> Outcome {
+    let (mut session, mut all) = reader(&visit, "/greedy", 120)?;
+    let write = requests::set("/greedy", &[1; LARGE_BYTES], -1);
+    all.insert(0, session.request(OpCode::SET_DATA, write));
+    session.send(&all)?;
+    all.iter().try_for_each(|_| session.answer().map(drop))
+}
+
+/// It pings, and takes no answer for longer than its session lasts.
+fn reads_slowly(visit: Visit) -> Outcome {
+    let (mut session, reads) = reader(&visit, "/slow", 30)?;
+    session.send(&reads)?;
+    ping(&mut session)?;
+    reads.iter().try_for_each(|_| session.answer().map(drop))?;
+    let write = requests::set("/slow", b"", -1);
+    session.ask(OpCode::SET_DATA, write).map(drop)
+}
+
+/// Only pings, for more than twice the session's timeout.
+fn ping(session: &mut Session) -> Outcome {
+    for _ in 0..10 {
+        threads::sleep(600 * MS);
+        session.send(&[Request::Ping])?;
+    }
+    Ok(())
+}
+
+/// It closes its session, but neither reads nor closes its connection.
+fn leaves_its_answers(mut visit: Visit) -> Outcome {
+    let reads = visit.rng.between(2, 6) as usize;
+    let (mut session, mut all) = reader(&visit, "/careless", reads)?;
+    all.push(session.request(OpCode::CLOSE_SESSION, Vec::new()));
+    session.send(&all)?;
+    threads::sleep(8000 * MS);
+    let is_closed = session.send(&[Request::Ping]).is_err();
+    ensure(is_closed, "a connection outlives its session")
+}
+
+fn identities(count: usize) -> Vec<Request> {
+    (0..count)
+        .map(|n| Request::Auth(format!("u{n}:")))
+        .collect()
+}
+
+/// Each node of the multi gets an access list with all its identities.
+fn swells_a_multi(visit: Visit) -> Outcome {
+    let mut session = Session::open(&visit, "a client with a swollen multi")?;
+    session.send(&identities(20))?;
+    let create = |n| requests::create_own(&format!("/swollen{n}"), EPHEMERAL);
+    let multi = requests::multi_of((0..20).map(|n| (OpCode::CREATE, create(n))));
+    session.try_ask(OpCode::MULTI, multi).map(drop)
+}
+
+fn adds_identities(visit: Visit) -> Outcome {
+    let mut session = Session::open(&visit, "a client with many identities")?;
+    // The server may close the connection at any point.
+    let _ = session.send(&identities(1030));
+    let _ = session.ask(OpCode::DELETE, requests::delete("/none", -1));
+    Ok(())
+}
+
+pub fn writes_behind_syncs(visit: Visit) -> Outcome {
+    let mut session = Session::open(&visit, "a client that writes behind a sync")?;
+    for _ in 0..30 {
+        let sync = session.request(OpCode::SYNC, requests::sync("/"));
+        let write = session.request(OpCode::DELETE, requests::delete("/none", -1));
+        session.send(&[sync, write])?;
+        let in_order = session.answer()?.xid < session.answer()?.xid;
+        ensure(in_order, "a write overtakes a sync")?;
+    }
+    Ok(())
+}
+
+/// The create makes a local session known to all servers.
+fn closes_behind_a_create(visit: Visit) -> Outcome {
+    let mut session = Session::open(&visit, "a client that closes at once")?;
+    let create = session.request(OpCode::CREATE, requests::create("/brief", b"", EPHEMERAL));
+    let close = session.request(OpCode::CLOSE_SESSION, Vec::new());
+    session.send(&[create, close])?;
+    session.answer()?;
+    session.answer()?;
+    let mut next = Session::open(&visit, "the next client")?;
+    let exists = next.try_ask(OpCode::EXISTS, requests::exists("/brief", false))?;
+    ensure(
+        exists.err == ErrorCode::NO_NODE,
+        "an ephemeral node outlives its session",
+    )
+}
+
+/// It leaves a write behind, and sends one that must fail under the same number on its next connection.
+fn comes_back_at_once(visit: Visit) -> Outcome {
+    let (mut session, _) = reader(&visit, "/restless", 0)?;
+    let write = |path| Request::Do {
+        xid: 1,
+        op: OpCode::SET_DATA,
+        body: requests::set(path, b"", -1),
+    };
+    for _ in 0..10 {
+        session.send(&[write("/restless")])?;
+        session.stream = visit.connect()?;
+        session.send(&[session.greeting(), write("/none")])?;
+        session.frame()?;
+        ensure(
+            session.answer()?.err != ErrorCode::OK,
+            "a refused write is acknowledged",
+        )?;
+    }
+    Ok(())
+}
+
+/// It holds a lock while the disk of its server hangs.
+pub fn outlasts_a_stalled_disk(visit: Visit) -> Outcome {
+    let (mut session, _) = reader(&visit, "/held", 0)?;
+    disks::of(visit.server).hangs_until = threads::now() + 5500 * MS;
+    ping(&mut session)?;
+    let write = requests::set("/held", b"", -1);
+    session.ask(OpCode::SET_DATA, write).map(drop)
+}

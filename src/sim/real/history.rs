@@ -1,0 +1,78 @@
+//! The committed history: what the servers apply. All of them must apply the same transactions, leave none out, and get the
+//! same tree.
+
+use bytes::Bytes;
+
+use super::scenario::Plot;
+use super::{MS, Phase, Time, World};
+use crate::ids::{SessionId, Zxid};
+use crate::proto::txn::TxnHeader;
+use crate::sim::checkers::{Verdict, ephemerals, violated};
+use crate::sim::image;
+
+const NAME: &str = "history";
+/// How long it may take until the leader learns that a client was heard.
+const EXPIRY_SLACK_MS: u64 = 1500;
+const COMPARES_EVERY: Time = 100 * MS;
+
+impl World {
+    /// A server applies a transaction. The first one to do so extends the history.
+    pub(super) fn applies(&mut self, at: usize, after: Zxid, txn: &Bytes) -> Verdict {
+        let header: TxnHeader = jute::from_slice(txn).expect("a server applies transactions");
+        let zxid = Zxid(header.zxid);
+        let wrong = |why: String| {
+            let what = format!("server {} applies {zxid} after {after}: {why}", at + 1);
+            violated(NAME, what)
+        };
+        match self.truth.committed.get(self.truth.position(after)) {
+            Some(known) if known.bytes == txn => return Ok(()),
+            Some(_) if self.scenario.plot == Plot::Restore && zxid.epoch() > after.epoch() => {
+                self.truth.go_back(after, zxid);
+            }
+            Some(known) => return wrong(format!("others applied {} there", known.zxid)),
+            None if !zxid.follows(after) => return wrong("there is a gap".to_owned()),
+            None => {}
+        }
+        self.truth.commit(zxid, txn).or_else(wrong)?;
+        ephemerals::committed(&self.truth)?;
+        match self.truth.expired() {
+            Some(session) if self.scenario.plot != Plot::Restore => self.expired(session),
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes how far each server is. From time to time compares the trees that have all transactions with the committed one.
+    pub(super) fn compare_trees(&mut self) -> Verdict {
+        let is_large = self.scenario.plot == Plot::SmallDisk && self.phase == Phase::Faults;
+        let compares = self.now.is_multiple_of(COMPARES_EVERY) && !is_large;
+        let mut committed = None;
+        for (at, node) in self.nodes.iter_mut().enumerate() {
+            let Some(tree) = node.pipeline.and_then(|pipeline| pipeline.try_tree()) else {
+                continue;
+            };
+            (node.applied, node.epoch) = (tree.applied_zxid(), tree.last_zxid().epoch());
+            self.newest = self.newest.max(node.epoch);
+            if compares && node.applied >= self.truth.last() && node.compared != node.applied {
+                node.compared = node.applied;
+                let truth = &self.truth.tree;
+                if image::digest(&tree) != *committed.get_or_insert_with(|| image::digest(truth)) {
+                    let (zxid, how) = (node.applied, image::difference(&tree, truth));
+                    return violated(NAME, format!("at {zxid} server {} has {how}", at + 1));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A session expired. Its client must have been silent for long enough, unless faults kept that from the leader.
+    fn expired(&self, session: SessionId) -> Verdict {
+        let mut clients = self.customers.iter().map(|customer| &customer.client);
+        let client = clients.find(|client| client.session == session && client.is_connected());
+        let Some(client) = client.filter(|_| self.must_serve) else {
+            return Ok(());
+        };
+        let (now_ms, heard_ms) = (self.now / MS, client.heard_at / MS);
+        let timeout_ms = client.timeout_ms as u64;
+        ephemerals::expires(session, now_ms, heard_ms, timeout_ms, EXPIRY_SLACK_MS)
+    }
+}

@@ -1,0 +1,203 @@
+//! The faults: chooses the next one and its victim, and ends them all.
+
+use std::collections::BTreeSet;
+
+use super::guests::{self, administrator, strangers};
+use super::scenario::{Fault, Plot};
+use super::system::disks::{self, Accident};
+use super::system::{clocks, threads};
+use super::{MS, Node, Phase, Time, World, directories};
+use crate::ids::Zxid;
+
+/// A nearly full disk has enough for clients that delete something.
+const NEARLY_FULL_BYTES: u64 = 3 << 20;
+
+impl World {
+    pub(super) fn nemesis(&mut self) {
+        if self.heal_at.take_if(|at| *at <= self.now).is_some() {
+            self.wires.block(BTreeSet::new());
+            trace!("the network is whole");
+        }
+        if self.phase != Phase::Faults || self.now < self.nemesis_at {
+            return;
+        }
+        if self.scenario.plot == Plot::Faults {
+            let (low, high) = self.scenario.pause;
+            self.nemesis_at = self.now + self.rng.between(low, high);
+            let fault = self
+                .planned
+                .take()
+                .unwrap_or(*self.rng.weighted(self.scenario.faults));
+            let victim = self.victim(fault);
+            trace!("{fault:?} at server {}", victim + 1);
+            self.cause(fault, victim);
+        } else if self.nodes.iter().all(Node::serves) {
+            self.nemesis_at = threads::NEVER;
+            self.begin_calm_plot();
+        }
+    }
+
+    /// A time between so many milliseconds from now.
+    fn within(&mut self, low_ms: u64, high_ms: u64) -> Time {
+        let until = self.now + self.rng.between(low_ms, high_ms) * MS;
+        trace!("until {:.3} s", until as f64 / 1e6);
+        until
+    }
+
+    fn cause(&mut self, fault: Fault, victim: usize) {
+        let all = 0..self.nodes.len();
+        match fault {
+            Fault::Kill => self.kill(victim),
+            Fault::KillAll => all.for_each(|node| self.kill(node)),
+            Fault::KillAtSync => {
+                let accidents = [Accident::KilledBeforeSync, Accident::KilledAfterSync];
+                let accident = (self.rng.below(30), *self.rng.pick(&accidents));
+                // Sometimes all servers are killed. Then only the data on their disks counts.
+                let hits_all = self.rng.chance(300);
+                for at in all.filter(|at| hits_all || *at == victim) {
+                    disks::of(at).accident = Some(accident);
+                }
+            }
+            Fault::Stop => self.nodes[victim].stop = None,
+            Fault::Freeze => threads::freeze(victim, self.within(100, 6000)),
+            Fault::FreezeAtWork => self.invite(victim, administrator::freezes_at_work),
+            Fault::Rejoin => {
+                self.kill(victim);
+                self.wires.narrow = Some((victim, self.rng.between(100_000, 200_000)));
+            }
+            Fault::LagThenWipe => {
+                self.kill(victim);
+                (self.planned, self.nemesis_at) =
+                    (Some(Fault::KillAllAndWipe), self.within(100, 500));
+            }
+            Fault::KillAllAndWipe => {
+                // The servers that have all data come back last.
+                self.nemesis_at = self.now + 1500 * MS;
+                for at in all {
+                    let is_late = at != victim && self.nodes[at].serves();
+                    self.kill(at);
+                    self.nodes[at].starts_at =
+                        Some(if is_late { self.nemesis_at } else { self.now });
+                }
+                self.wipe(victim);
+            }
+            Fault::Partition => self.partition(victim),
+            Fault::Cut => self.wires.cut(victim, || self.rng.chance(700)),
+            Fault::SlowNetwork => self.wires.slow_until = self.within(100, 2000),
+            Fault::NarrowLine => {
+                self.wires.narrow = Some((victim, self.rng.between(10_000, 100_000)))
+            }
+            Fault::SlowDisk => disks::of(victim).slow_until = self.within(100, 4000),
+            Fault::HangingDisk => disks::of(victim).hangs_until = self.within(500, 10_000),
+            Fault::FailingDisk => {
+                disks::of(victim).accident = Some((self.rng.below(60), Accident::SyncFails))
+            }
+            Fault::FullDisk => {
+                let mut disk = disks::of(victim);
+                match disk.others_bytes {
+                    0 => disk.fill(NEARLY_FULL_BYTES),
+                    _ => disk.others_bytes = 0,
+                }
+                disk.has_failed = true;
+            }
+            Fault::Wipe => self.wipe(victim),
+            Fault::Clock => clocks::set_wrong(victim, self.rng.between(0, 7200) as i64 - 3600),
+            Fault::Stranger => {
+                let stranger = *self.rng.pick(strangers::ALL);
+                self.invite(victim, stranger);
+            }
+            Fault::Siege => all.for_each(guests::besiege),
+        }
+    }
+
+    fn begin_calm_plot(&mut self) {
+        self.must_serve = self.scenario.plot != Plot::Restore;
+        let follower = self
+            .nodes
+            .iter()
+            .position(|node| !node.leads())
+            .unwrap_or(0);
+        match self.scenario.plot {
+            Plot::Faults => {}
+            Plot::Strangers => {
+                for stranger in strangers::ALL {
+                    let server = self.rng.index(self.nodes.len());
+                    self.invite(server, *stranger);
+                }
+                // Each role answers a sync in another way.
+                for server in 0..self.nodes.len() {
+                    self.invite(server, strangers::writes_behind_syncs);
+                }
+            }
+            Plot::NarrowLine => self.wires.narrow = Some((follower, 4000)),
+            Plot::StalledDisk => self.invite(follower, strangers::outlasts_a_stalled_disk),
+            Plot::Backups => self.invite(follower, administrator::backs_up),
+            Plot::NewPort => self.invite(0, administrator::moves_the_quorum_port),
+            Plot::Restore => self.invite(0, administrator::restores),
+            Plot::SmallDisk => self.invite(0, administrator::fills_the_disk),
+        }
+    }
+
+    /// Whether a server that starts now is killed before it serves.
+    pub(super) fn kills_at_start(&mut self) -> bool {
+        self.phase == Phase::Faults && self.scenario.has(Fault::KillAtSync) && self.rng.chance(80)
+    }
+
+    fn partition(&mut self, victim: usize) {
+        let mut blocked = self.wires.blocked().clone();
+        let one_way = self.rng.chance(400);
+        for other in (0..self.nodes.len()).filter(|other| *other != victim && self.rng.chance(800))
+        {
+            blocked.insert((victim, other));
+            if !one_way {
+                blocked.insert((other, victim));
+            }
+        }
+        trace!("blocked, counted from 0: {blocked:?}");
+        self.wires.block(blocked);
+        self.heal_at = Some(self.within(100, 5000));
+    }
+
+    /// ZAB survives a lost disk only if that server has no vote until it has data again, and all others have theirs.
+    fn wipe(&mut self, victim: usize) {
+        self.kill(victim);
+        let mut nodes = self.nodes.iter().enumerate();
+        let others_have_data = nodes.all(|(at, node)| at == victim || node.has_data);
+        if !self.scenario.marks_new_servers || self.scenario.reconfigures || !others_have_data {
+            return;
+        }
+        trace!("server {} loses its disk", victim + 1);
+        let place = directories::next(&self.nodes[victim].place);
+        directories::prepare(&place, victim + 1, &self.zoo_cfg(victim));
+        let node = &mut self.nodes[victim];
+        if directories::is_marked_new(&node.place) {
+            directories::mark_new(&place);
+        }
+        (node.place, node.applied, node.has_data) = (place, Zxid::ZERO, false);
+    }
+
+    /// Leaders are hit more often than others.
+    fn victim(&mut self, fault: Fault) -> usize {
+        let count = self.nodes.len();
+        let Some(leader) = self.nodes.iter().position(Node::leads) else {
+            return self.rng.index(count);
+        };
+        match fault {
+            Fault::FreezeAtWork | Fault::KillAllAndWipe => leader,
+            Fault::Rejoin | Fault::LagThenWipe => (leader + 1 + self.rng.index(count - 1)) % count,
+            _ if self.rng.chance(400) => leader,
+            _ => self.rng.index(count),
+        }
+    }
+
+    pub(super) fn end_faults(&mut self) {
+        self.heal_at = Some(self.now);
+        (self.wires.slow_until, self.wires.narrow) = (0, None);
+        for at in 0..self.nodes.len() {
+            threads::freeze(at, 0);
+            let mut disk = disks::of(at);
+            (disk.slow_until, disk.hangs_until) = (0, 0);
+            (disk.accident, disk.others_bytes, disk.counted) = (None, 0, None);
+        }
+    }
+}

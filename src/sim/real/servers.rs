@@ -1,0 +1,200 @@
+//! The processes of simulated servers: their configuration, their start and their end.
+
+use std::path::{Path, PathBuf};
+
+use tokio::sync::oneshot;
+
+use super::hooks::{self, End, Event};
+use super::scenario::Plot;
+use super::system::disks::{self, Accident};
+use super::system::sockets;
+use super::system::threads::{self, Owner};
+use super::{ADMIN_PORT, CLIENT_PORT, MS, SUPER, Time, World, directories};
+use crate::auth::digest::{self, Algorithm};
+use crate::config::{Config, SystemProperties};
+use crate::ids::{Epoch, Zxid};
+use crate::pipeline::Pipeline;
+use crate::pipeline::journal::Role;
+use crate::sim::checkers::{Verdict, violated};
+use crate::tree::Tree;
+use crate::{server, storage, tools};
+
+/// A machine with one server.
+#[derive(Default)]
+pub struct Node {
+    pub place: PathBuf,
+    /// `None` while its process runs.
+    pub starts_at: Option<Time>,
+    /// It is never dropped: its destructors could wait for threads that were killed.
+    pub pipeline: Option<&'static Pipeline>,
+    /// Dropping it stops the server, as SIGTERM does.
+    pub stop: Option<oneshot::Sender<()>>,
+    /// How often it was started.
+    starts: usize,
+    /// It has served since its disk was lost or new.
+    pub has_data: bool,
+    /// The last transaction in its tree, and its epoch.
+    pub applied: Zxid,
+    pub epoch: Epoch,
+    /// Its tree was compared with the committed one at this zxid.
+    pub compared: Zxid,
+    /// The snapshots of its process that the world has counted.
+    snapshots: u64,
+}
+
+impl Node {
+    fn role(&self) -> Role {
+        self.pipeline.map_or(Role::Idle, Pipeline::role)
+    }
+
+    pub fn serves(&self) -> bool {
+        matches!(self.role(), Role::Alone | Role::Leading | Role::Learning)
+    }
+
+    pub fn leads(&self) -> bool {
+        self.role() == Role::Leading
+    }
+}
+
+pub fn load(place: &Path) -> Result<Config, String> {
+    let loaded = Config::load(&place.join("zoo.cfg"), &SystemProperties::default());
+    loaded.map(|(config, _)| config).map_err(|e| e.to_string())
+}
+
+impl World {
+    pub(super) fn add_server(&mut self) {
+        let at = self.nodes.len();
+        let place = directories::of_world(std::process::id()).join(format!("{}/0", at + 1));
+        directories::prepare(&place, at + 1, &self.zoo_cfg(at));
+        if self.scenario.marks_new_servers {
+            directories::mark_new(&place);
+        }
+        if self.scenario.first_zxid > Zxid::ZERO {
+            import_empty_tree(&place, self.scenario.first_zxid);
+        }
+        disks::of(at).delay = self.scenario.disk_delay;
+        self.nodes.push(Node {
+            place,
+            starts_at: Some(self.rng.below(100) * MS),
+            ..Node::default()
+        });
+    }
+
+    pub(super) fn zoo_cfg(&self, at: usize) -> String {
+        let scenario = &self.scenario;
+        let host = *sockets::address(at, 0).ip();
+        let super_digest = digest::id_of(Algorithm::Sha1, SUPER);
+        let mut text = format!(
+            "clientPort={CLIENT_PORT}\nclientPortAddress={host}\nadmin.serverPort={ADMIN_PORT}\n\
+             admin.serverAddress={host}\nDigestAuthenticationProvider.superDigest={super_digest}\n{}",
+            scenario.settings()
+        );
+        if !scenario.is_standalone {
+            text += "standaloneEnabled=false\n";
+            text.extend((0..scenario.servers()).map(|other| self.operator.line(other) + "\n"));
+        }
+        text
+    }
+
+    /// Takes what the servers report, and starts those whose time has come.
+    pub(super) fn look_after_servers(&mut self) -> Verdict {
+        for (at, event) in hooks::take_events() {
+            match event {
+                Event::Started(own) => self.nodes[at].pipeline = Some(&**Box::leak(Box::new(own))),
+                Event::Applies { after, txn } => self.applies(at, after, &txn)?,
+                Event::Ended(End::Failed(why)) if !disks::of(at).has_failed => {
+                    return violated("process", format!("server {} ended: {why}", at + 1));
+                }
+                Event::Ended(end) => {
+                    trace!("server {} ends: {end:?}", at + 1);
+                    self.kill(at);
+                }
+            }
+        }
+        for at in 0..self.nodes.len() {
+            let node = &mut self.nodes[at];
+            node.has_data |= node.serves();
+            if self.must_serve && !node.serves() {
+                return violated("calm", format!("server {} has stopped serving", at + 1));
+            }
+            let snapshots = node.pipeline.map_or(0, |own| own.checkpoints.installs());
+            self.snapshots += snapshots.saturating_sub(node.snapshots);
+            node.snapshots = snapshots;
+            if let Some(pipeline) = node
+                .pipeline
+                .filter(|_| self.rng.chance(self.scenario.checkpoints))
+            {
+                pipeline.checkpoints.ask_for_one();
+            }
+            if node.starts_at.take_if(|due| *due <= self.now).is_some() {
+                self.start(at);
+            }
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, at: usize) {
+        trace!("server {} starts", at + 1);
+        // A machine that was gone resets the connections that others still have to it.
+        sockets::close_all(at).expect("a process can list its descriptors");
+        self.nodes[at].starts += 1;
+        // A background thread of RocksDB may wait for ever for a process that was killed.
+        storage::set_background_threads(self.nodes.iter().map(|node| node.starts).sum());
+        let place = self.nodes[at].place.clone();
+        let is_killed = self.kills_at_start();
+        let mut disk = disks::of(at);
+        let is_small = self.scenario.plot == Plot::SmallDisk;
+        disk.counted = is_small.then(|| place.clone());
+        disk.has_failed = disk.others_bytes > 0 && !is_small;
+        if is_killed {
+            disk.accident = Some((self.rng.below(80), Accident::KilledBeforeSync));
+        }
+        let (stop, stopped) = oneshot::channel();
+        self.nodes[at].stop = Some(stop);
+        let stopped = async {
+            let _ = stopped.await;
+            Ok(())
+        };
+        threads::spawn(Owner::Server(at), move || {
+            let run = |config| server::run_until(&config, stopped).map_err(|e| e.to_string());
+            let ran = load(&place).and_then(run);
+            hooks::end_process(ran.map_or_else(End::Failed, |()| End::Stopped));
+        });
+    }
+
+    /// Ends the server's process where it stands. Sometimes the power fails for the whole machine.
+    pub(super) fn kill(&mut self, at: usize) {
+        if self.nodes[at].starts_at.is_some() {
+            return;
+        }
+        threads::kill(at);
+        self.must_serve = false;
+        let power_fails = self.rng.chance(300);
+        trace!("server {} is dead; its power failed: {power_fails}", at + 1);
+        if !power_fails {
+            sockets::close_all(at).expect("a process can list its descriptors");
+        }
+        disks::of(at).accident = None;
+        let node = &mut self.nodes[at];
+        // Dropping it would wake a task of the dead process.
+        std::mem::forget(node.stop.take());
+        (node.pipeline, node.compared) = (None, Zxid::ZERO);
+        node.place = directories::copy(&node.place, power_fails);
+        node.starts_at = Some(self.now + self.rng.between(10, 3000) * MS);
+        if self.scenario.is_standalone && self.scenario.plot == Plot::Faults && self.rng.chance(200)
+        {
+            trace!("the server becomes an ensemble of one");
+            self.scenario.is_standalone = false;
+            directories::prepare(&self.nodes[at].place, at + 1, &self.zoo_cfg(at));
+        }
+    }
+}
+
+/// Takes over the data of a Java server that has had many transactions.
+fn import_empty_tree(place: &Path, zxid: Zxid) {
+    let config = load(place).expect("the configuration is valid");
+    let mut tree = Tree::new(true);
+    tree.set_last_zxid(zxid);
+    storage::java::write_snapshot(&config.data_dir, &tree).expect("there is space for it");
+    tools::migrate::import(&config).expect("an empty tree can be imported");
+}

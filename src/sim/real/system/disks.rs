@@ -1,0 +1,147 @@
+//! Disks. Files are real. This module decides how long a sync takes, whether it fails, what it has made safe from a power
+//! failure, and how much space is left.
+
+use std::collections::BTreeMap;
+use std::ffi::{c_char, c_int};
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::LazyLock;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::{Inode, SERVERS_MAX, fail, inode_of, threads};
+use crate::sim::real::hooks::{self, End};
+use crate::sim::workload::{MS, Time};
+
+const DISK_BYTES: u64 = 48 << 20;
+/// The most that a sync takes longer on a slow disk.
+const SLOW: Time = 400 * MS;
+
+#[derive(Default)]
+pub struct Disk {
+    /// The shortest and the longest time of a sync.
+    pub delay: (Time, Time),
+    pub slow_until: Time,
+    /// No sync ends before this time.
+    pub hangs_until: Time,
+    /// The accident happens after this many more syncs.
+    pub accident: Option<(u64, Accident)>,
+    /// The disk failed or was full since the server started, so the server may end.
+    pub has_failed: bool,
+    /// What other programs have on the disk.
+    pub others_bytes: u64,
+    /// The server's files take space only if their directory is named here: counting them takes time.
+    pub counted: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Accident {
+    SyncFails,
+    KilledBeforeSync,
+    KilledAfterSync,
+}
+
+/// The guard must be dropped before the thread waits.
+pub fn of(server: usize) -> MutexGuard<'static, Disk> {
+    static DISKS: LazyLock<[Mutex<Disk>; SERVERS_MAX]> = LazyLock::new(Default::default);
+    DISKS[server].lock()
+}
+
+impl Disk {
+    /// Other programs take all space but this.
+    pub fn fill(&mut self, left_bytes: u64) {
+        self.others_bytes += self.free_bytes().unwrap_or(0).saturating_sub(left_bytes);
+    }
+
+    /// `None` if more was written than fits.
+    fn free_bytes(&self) -> Option<u64> {
+        DISK_BYTES.checked_sub(self.others_bytes + self.counted.clone().map_or(0, bytes_below))
+    }
+
+    /// Returns the time that the next sync takes, and the accident that happens to it.
+    fn next_sync(&mut self) -> (Time, Option<Accident>) {
+        let now = threads::now();
+        let slow = if now < self.slow_until { SLOW } else { 0 };
+        let time = threads::with_rng(|rng| rng.between(self.delay.0, self.delay.1 + slow));
+        let accident = self.accident.take_if(|(syncs, _)| *syncs == 0);
+        if let Some((syncs, _)) = &mut self.accident {
+            *syncs -= 1;
+        }
+        let hangs = self.hangs_until.saturating_sub(now);
+        (hangs + time, accident.map(|(_, accident)| accident))
+    }
+}
+
+fn bytes_below(path: PathBuf) -> u64 {
+    match path.read_dir() {
+        Ok(entries) => entries.flatten().map(|e| bytes_below(e.path())).sum(),
+        Err(_) => path.metadata().map_or(0, |file| file.len()),
+    }
+}
+
+/// For each file, the length that is safe from a power failure.
+static SYNCED: Mutex<BTreeMap<Inode, u64>> = Mutex::new(BTreeMap::new());
+
+pub fn synced_bytes(file: &Metadata) -> u64 {
+    let synced = SYNCED.lock();
+    synced.get(&(file.dev(), file.ino())).map_or(0, |b| *b)
+}
+
+pub fn set_synced_bytes(file: &Metadata, bytes: u64) {
+    SYNCED.lock().insert((file.dev(), file.ino()), bytes);
+}
+
+fn sync(fd: c_int) -> c_int {
+    let Some((inode, bytes)) = inode_of(fd) else {
+        return -1;
+    };
+    let mut accident = None;
+    if let Some(server) = threads::server() {
+        let time;
+        (time, accident) = of(server).next_sync();
+        threads::sleep(time);
+        match accident {
+            Some(Accident::KilledBeforeSync) => hooks::end_process(End::Killed),
+            Some(Accident::SyncFails) => {
+                of(server).has_failed = true;
+                return fail(libc::EIO);
+            }
+            _ if of(server).free_bytes().is_none() => return fail(libc::ENOSPC),
+            _ => {}
+        }
+    }
+    SYNCED.lock().insert(inode, bytes);
+    if let Some(Accident::KilledAfterSync) = accident {
+        hooks::end_process(End::Killed);
+    }
+    0
+}
+
+replace! {
+    fn fsync(fd: c_int) -> c_int {
+        sync(fd)
+    }
+
+    fn fdatasync(fd: c_int) -> c_int {
+        sync(fd)
+    }
+
+    /// The file gets its length, and takes no memory for it.
+    fn fallocate(fd: c_int, mode: c_int, from: libc::off_t, length: libc::off_t) -> c_int {
+        if mode == 0 { libc::ftruncate(fd, from + length) } else { 0 }
+    }
+
+    fn posix_fallocate(fd: c_int, from: libc::off_t, length: libc::off_t) -> c_int {
+        if fallocate(fd, 0, from, length) == 0 { 0 } else { libc::EIO }
+    }
+
+    fn statvfs(_path: *const c_char, about: *mut libc::statvfs) -> c_int {
+        let free = threads::server().map_or(DISK_BYTES, |server| of(server).free_bytes().unwrap_or(0));
+        about.write_bytes(0, 1);
+        let about = &mut *about;
+        (about.f_bsize, about.f_frsize) = (1, 1);
+        (about.f_blocks, about.f_bfree, about.f_bavail) = (DISK_BYTES, free, free);
+        0
+    }
+}

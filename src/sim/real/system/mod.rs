@@ -1,0 +1,100 @@
+//! The simulated operating system. A server reaches clocks, random bytes, threads, sockets and disks through the C library,
+//! and so do tokio and RocksDB. This module defines those functions itself, and the linker prefers them. On a thread of
+//! the world they are simulated; on every other thread they call the C library.
+//!
+//! Each of them has the contract of its manual page, and relies on its caller to keep it.
+
+/// Replaces functions of the C library for the threads of a world. `real::NAME` calls the original.
+macro_rules! replace {
+    ($($(#[$doc:meta])* fn $name:ident($($argument:ident: $kind:ty),* $(,)?) -> $result:ty $body:block)+) => {
+        $(
+            $(#[$doc])*
+            #[unsafe(no_mangle)]
+            unsafe extern "C" fn $name($($argument: $kind),*) -> $result {
+                // SAFETY: the caller keeps the contract of the original.
+                unsafe {
+                    if super::threads::owner().is_none() {
+                        return real::$name($($argument),*);
+                    }
+                    $body
+                }
+            }
+        )+
+
+        pub(super) mod real {
+            use super::*;
+            $(
+                pub unsafe fn $name($($argument: $kind),*) -> $result {
+                    use $crate::sim::real::system::Original;
+                    type Function = unsafe extern "C" fn($($kind),*) -> $result;
+                    static ORIGINAL: Original = Original::named(concat!(stringify!($name), "\0"));
+                    // SAFETY: the original has this signature.
+                    unsafe { std::mem::transmute::<*mut libc::c_void, Function>(ORIGINAL.address())($($argument),*) }
+                }
+            )+
+        }
+    };
+}
+
+pub mod clocks;
+pub mod disks;
+pub mod sockets;
+pub mod threads;
+mod waits;
+
+use std::ffi::{c_int, c_void};
+use std::sync::atomic::{AtomicPtr, Ordering};
+
+pub const SERVERS_MAX: usize = 8;
+
+/// A function of the C library. It is looked up without a lock, because locks are among the functions.
+struct Original {
+    name: &'static str,
+    address: AtomicPtr<c_void>,
+}
+
+impl Original {
+    /// The name ends with a NUL.
+    const fn named(name: &'static str) -> Original {
+        let address = AtomicPtr::new(std::ptr::null_mut());
+        Original { name, address }
+    }
+
+    fn address(&self) -> *mut c_void {
+        let mut address = self.address.load(Ordering::Relaxed);
+        if address.is_null() {
+            let name = self.name.as_ptr().cast();
+            // SAFETY: both strings end with a NUL.
+            unsafe {
+                // Condition variables exist in two versions, and an old `dlsym` finds the obsolete one.
+                if self.name.starts_with("pthread_cond_") {
+                    address = libc::dlvsym(libc::RTLD_NEXT, name, c"GLIBC_2.3.2".as_ptr());
+                }
+                if address.is_null() {
+                    address = libc::dlsym(libc::RTLD_NEXT, name);
+                }
+            }
+            assert!(!address.is_null(), "the C library has no {}", self.name);
+            self.address.store(address, Ordering::Relaxed);
+        }
+        address
+    }
+}
+
+/// Sets `errno`, and returns what a failed call returns.
+fn fail(errno: c_int) -> c_int {
+    // SAFETY: each thread has its own `errno`.
+    unsafe { *libc::__errno_location() = errno };
+    -1
+}
+
+/// Device and inode.
+type Inode = (u64, u64);
+
+/// The inode of an open file or socket, and its length.
+fn inode_of(fd: c_int) -> Option<(Inode, u64)> {
+    let mut about = std::mem::MaybeUninit::<libc::stat>::uninit();
+    // SAFETY: the struct is read only if the call has filled it.
+    let about = unsafe { (libc::fstat(fd, about.as_mut_ptr()) == 0).then(|| about.assume_init()) }?;
+    Some(((about.st_dev, about.st_ino), about.st_size as u64))
+}

@@ -1,0 +1,346 @@
+//! The scheduler. The threads of a world are real ones, but only one of them runs at a time. When it waits, the seed
+//! chooses the next one. When all wait, the clock jumps to the first deadline: so work takes no time, and waiting costs none.
+
+use std::cell::Cell;
+use std::ffi::{c_int, c_long};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{LazyLock, Mutex, MutexGuard};
+
+use super::SERVERS_MAX;
+use super::waits::real;
+use crate::sim::rng::Rng;
+use crate::sim::workload::{MS, Time};
+
+/// Whose code a thread runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owner {
+    World,
+    Guest,
+    Server(usize),
+    /// RocksDB's background threads work for all servers.
+    RocksDb,
+}
+
+/// What a thread waits for, besides its deadline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Key {
+    /// A futex, mutex or condition variable.
+    Address(usize),
+    Readable(c_int),
+    /// The end of another thread.
+    End(libc::pthread_t),
+}
+
+pub const NEVER: Time = Time::MAX;
+/// The longest time for which a thread loses its processor.
+const PREEMPTED_MAX: Time = 8 * MS;
+const DESCRIPTORS_MAX: usize = 8192;
+
+struct Thread {
+    handle: libc::pthread_t,
+    owner: Owner,
+    baton: &'static Baton,
+    key: Option<Key>,
+    /// It may run from this time on.
+    until: Time,
+}
+
+struct Scheduler {
+    threads: Vec<Thread>,
+    frozen_until: [Time; SERVERS_MAX],
+    rng: Rng,
+    /// How often, in a thousand, a thread loses its processor before a lock.
+    preemptions: u64,
+    /// Watches the descriptors that threads wait for.
+    epoll: c_int,
+    /// By descriptor: something came since [`drained`].
+    readable: Vec<bool>,
+}
+
+static NOW: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    static ME: Cell<Option<(Owner, &'static Baton)>> = const { Cell::new(None) };
+}
+
+/// Only the thread that runs takes this lock, so it never waits for it.
+fn scheduler() -> MutexGuard<'static, Scheduler> {
+    static SCHEDULER: LazyLock<Mutex<Scheduler>> = LazyLock::new(|| {
+        Mutex::new(Scheduler {
+            threads: Vec::new(),
+            frozen_until: [0; SERVERS_MAX],
+            rng: Rng::new(0),
+            preemptions: 0,
+            // SAFETY: the call takes no pointer.
+            epoll: unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) },
+            readable: vec![false; DESCRIPTORS_MAX],
+        })
+    });
+    SCHEDULER.try_lock().expect("one thread runs at a time")
+}
+
+/// Makes the calling thread the first one of a world. All threads that it starts belong to the world, too.
+pub fn begin(rng: Rng, preemptions: u64) {
+    prepare_process();
+    let baton = Baton::new();
+    // SAFETY: the call has no precondition.
+    add(unsafe { libc::pthread_self() }, Owner::World, baton);
+    let mut scheduler = scheduler();
+    (scheduler.rng, scheduler.preemptions) = (rng, preemptions);
+    ME.set(Some((Owner::World, baton)));
+}
+
+/// Threads hand over fastest on one processor, and if the next one does not interrupt the one that is about to wait.
+fn prepare_process() {
+    // SAFETY: zero is a value of each struct, and the calls only use the structs that they get.
+    unsafe {
+        let mut one: libc::cpu_set_t = std::mem::zeroed();
+        libc::CPU_SET(libc::sched_getcpu().max(0) as usize, &mut one);
+        libc::sched_setaffinity(0, size_of_val(&one), &one);
+        libc::sched_setscheduler(0, libc::SCHED_BATCH, &std::mem::zeroed());
+        // How many arenas the heap has would depend on the machine.
+        libc::mallopt(libc::M_ARENA_MAX, 2);
+        let mut limit: libc::rlimit = std::mem::zeroed();
+        libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit);
+        limit.rlim_max = limit.rlim_max.min(DESCRIPTORS_MAX as u64);
+        limit.rlim_cur = limit.rlim_max;
+        libc::setrlimit(libc::RLIMIT_NOFILE, &limit);
+        // The kernel pauses each time the table of descriptors grows, so it grows once.
+        libc::close(libc::fcntl(1, libc::F_DUPFD, limit.rlim_max / 3));
+    }
+}
+
+/// `None` outside of a world.
+pub fn owner() -> Option<Owner> {
+    ME.get().map(|(owner, _)| owner)
+}
+
+pub fn server() -> Option<usize> {
+    match owner()? {
+        Owner::Server(server) => Some(server),
+        _ => None,
+    }
+}
+
+pub fn now() -> Time {
+    NOW.load(Ordering::Relaxed)
+}
+
+pub(super) fn with_rng<T>(draw: impl FnOnce(&mut Rng) -> T) -> T {
+    draw(&mut scheduler().rng)
+}
+
+/// Starts the first thread of another owner.
+pub fn spawn<T: Send + 'static>(
+    owner: Owner,
+    run: impl FnOnce() -> T + Send + 'static,
+) -> std::thread::JoinHandle<T> {
+    let me = ME.replace(ME.get().map(|(_, baton)| (owner, baton)));
+    let thread = std::thread::spawn(run);
+    ME.set(me);
+    thread
+}
+
+pub(super) fn add(handle: libc::pthread_t, owner: Owner, baton: &'static Baton) {
+    scheduler().threads.push(Thread {
+        handle,
+        owner,
+        baton,
+        key: None,
+        until: 0,
+    });
+}
+
+/// The first thing that a new thread does.
+pub(super) fn enter(owner: Owner, baton: &'static Baton) {
+    baton.wait();
+    ME.set(Some((owner, baton)));
+}
+
+/// The last thing that a thread does. It never returns: its destructors would run beside the next thread.
+pub(super) fn leave() {
+    let handle = scheduler().me().handle;
+    wake(Key::End(handle), usize::MAX);
+    remove(|thread| thread.handle == handle);
+}
+
+pub(super) fn is_alive(handle: libc::pthread_t) -> bool {
+    scheduler().threads.iter().any(|t| t.handle == handle)
+}
+
+/// The server's threads never run again, wherever they stand. Does not return if the caller is one of them.
+pub fn kill(server: usize) {
+    freeze(server, 0);
+    remove(|thread| thread.owner == Owner::Server(server));
+}
+
+fn remove(goes: impl Fn(&Thread) -> bool) {
+    let mut scheduler = scheduler();
+    let is_me = goes(scheduler.me());
+    scheduler.threads.retain(|thread| !goes(thread));
+    if is_me {
+        hand_over(scheduler);
+    }
+}
+
+/// The server's threads do not run before this time.
+pub fn freeze(server: usize, until: Time) {
+    scheduler().frozen_until[server] = until;
+}
+
+/// Lets other threads run until one wakes this key, or until the deadline. Returns whether it was woken.
+pub(super) fn wait(key: Option<Key>, until: Time) -> bool {
+    let mut before = scheduler();
+    let me = before.me();
+    (me.key, me.until) = (key, until);
+    hand_over(before);
+    scheduler().me().key.take() != key
+}
+
+pub fn sleep(time: Time) {
+    wait(None, now().saturating_add(time));
+}
+
+/// Returns how many threads were woken.
+pub(super) fn wake(key: Key, count_max: usize) -> usize {
+    scheduler().wake(key, count_max)
+}
+
+/// Sometimes a server's thread loses its processor here: for a moment, or for some milliseconds.
+pub fn may_preempt() {
+    if server().is_none() {
+        return;
+    }
+    let mut scheduler = scheduler();
+    let share = scheduler.preemptions;
+    if scheduler.rng.chance(share) {
+        let time = scheduler.rng.below(PREEMPTED_MAX) >> scheduler.rng.below(12);
+        drop(scheduler);
+        sleep(time);
+    }
+}
+
+/// From now on input on this descriptor wakes its [`Key::Readable`], and shows in [`is_readable`].
+pub(super) fn watch(fd: c_int) {
+    let mut event = libc::epoll_event {
+        events: (libc::EPOLLIN | libc::EPOLLET) as u32,
+        u64: fd as u64,
+    };
+    // SAFETY: the call only reads the struct. It does no harm if the descriptor is watched already.
+    unsafe { libc::epoll_ctl(scheduler().epoll, libc::EPOLL_CTL_ADD, fd, &mut event) };
+}
+
+pub(super) fn is_readable(fd: c_int) -> bool {
+    scheduler().readable[fd as usize]
+}
+
+/// A read of this descriptor found nothing.
+pub(super) fn drained(fd: c_int) {
+    scheduler().readable[fd as usize] = false;
+}
+
+fn own_baton() -> &'static Baton {
+    ME.get().expect("the thread belongs to a world").1
+}
+
+fn hand_over(mut scheduler: MutexGuard<'_, Scheduler>) {
+    let (own, next) = (own_baton(), scheduler.next());
+    drop(scheduler);
+    if !std::ptr::eq(own, next) {
+        next.give();
+        own.wait();
+    }
+}
+
+impl Scheduler {
+    fn me(&mut self) -> &mut Thread {
+        let baton = own_baton();
+        let mut threads = self.threads.iter_mut();
+        let me = threads.find(|thread| std::ptr::eq(thread.baton, baton));
+        me.expect("a thread that runs is alive")
+    }
+
+    fn wake(&mut self, key: Key, count_max: usize) -> usize {
+        let waiting = self.threads.iter_mut().filter(|t| t.key == Some(key));
+        let mut count = 0;
+        for thread in waiting.take(count_max) {
+            (thread.key, thread.until) = (None, 0);
+            count += 1;
+        }
+        count
+    }
+
+    /// Chooses the next thread, and moves the clock if none can run now.
+    fn next(&mut self) -> &'static Baton {
+        let (mut at, mut baton) = self.first();
+        if at > now() && self.poll() {
+            (at, baton) = self.first();
+        }
+        assert!(at < NEVER, "all threads wait for ever");
+        NOW.store(at, Ordering::Relaxed);
+        baton
+    }
+
+    /// The first time at which threads can run, and one of those.
+    fn first(&mut self) -> (Time, &'static Baton) {
+        let now = now();
+        let (mut first, mut baton, mut candidates) = (NEVER, self.threads[0].baton, 0);
+        for thread in self.threads.iter().filter(|thread| thread.until < NEVER) {
+            let frozen_until = match thread.owner {
+                Owner::Server(server) => self.frozen_until[server],
+                _ => 0,
+            };
+            let at = thread.until.max(frozen_until).max(now);
+            if at < first {
+                (first, baton, candidates) = (at, thread.baton, 1);
+            } else if at == first {
+                candidates += 1;
+                if self.rng.below(candidates) == 0 {
+                    baton = thread.baton;
+                }
+            }
+        }
+        (first, baton)
+    }
+
+    /// Returns whether input woke a thread.
+    fn poll(&mut self) -> bool {
+        const EVENTS_MAX: usize = 128;
+        let mut events = [libc::epoll_event { events: 0, u64: 0 }; EVENTS_MAX];
+        // SAFETY: the pointer and the length are those of the array.
+        let count =
+            unsafe { real::epoll_wait(self.epoll, events.as_mut_ptr(), EVENTS_MAX as c_int, 0) };
+        let mut woken = 0;
+        for event in &events[..count.max(0) as usize] {
+            self.readable[event.u64 as usize] = true;
+            woken += self.wake(Key::Readable(event.u64 as c_int), usize::MAX);
+        }
+        woken > 0
+    }
+}
+
+/// A thread's permission to run, on a real futex.
+pub(super) struct Baton(AtomicU32);
+
+impl Baton {
+    pub(super) fn new() -> &'static Baton {
+        Box::leak(Box::new(Baton(AtomicU32::new(0))))
+    }
+
+    fn give(&self) {
+        self.0.store(1, Ordering::Release);
+        self.futex(libc::FUTEX_WAKE, 1);
+    }
+
+    fn wait(&self) {
+        while self.0.swap(0, Ordering::Acquire) == 0 {
+            self.futex(libc::FUTEX_WAIT, 0);
+        }
+    }
+
+    fn futex(&self, op: c_int, value: c_long) {
+        let (word, op) = (self.0.as_ptr() as c_long, op | libc::FUTEX_PRIVATE_FLAG);
+        // SAFETY: the word lives for ever, and there is no timeout.
+        unsafe { real::syscall(libc::SYS_futex, word, op.into(), value, 0, 0, 0) };
+    }
+}

@@ -1,0 +1,161 @@
+//! Purging the log: which part of it neither a restart nor another member needs, and how it is deleted.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use rocksdb::ReadOptions;
+
+use super::{KEY_MAX, LogHandle, Store, checked, failed, key};
+use crate::ids::Zxid;
+use crate::proto::txn::TxnHeader;
+use crate::storage::group::Txns;
+use crate::storage::{StorageError, mark, room};
+
+/// Size limit for old parts of the log that are kept because of their age; half of the space that the disk has left for
+/// the log is another limit. A member reads all of the log when it starts.
+const OLD_BYTES_MAX: u64 = 4 << 30;
+
+impl LogHandle {
+    /// Deletes whole files of the log whose transactions are all at or below `durable_zxid` (the state's durable
+    /// marker), except the last `retain_txns` transactions before it. Returns whether anything was deleted. For a
+    /// background thread.
+    ///
+    /// `release` is asked before anything is deleted, and can forbid it.
+    ///
+    /// Only whole files go, without range deletes: a tombstone would overlap everything and make RocksDB rewrite tables
+    /// that it otherwise moves. The lower part of a file that stays does no harm.
+    pub fn purge(
+        &self,
+        durable_zxid: i64,
+        retain_txns: u64,
+        release: impl FnOnce(Purge) -> bool,
+    ) -> Result<bool, StorageError> {
+        let shared = &*self.shared;
+        shared.check_poison()?;
+        if shared.room.is_used_up() {
+            // A purge writes a little before it frees space, and a failed write is final.
+            return Ok(false);
+        }
+        let store = shared.store();
+        let Some(up_to) = store.purge_end(durable_zxid, retain_txns)? else {
+            return Ok(false);
+        };
+        let range = [rocksdb::Range::new(&[], &up_to)];
+        // A purge costs two syncs of a small file, so it has to be worth that.
+        let bytes = store.db.get_approximate_sizes(&range).iter().sum::<u64>();
+        let zxid = i64::from_be_bytes(up_to);
+        let purge = Purge {
+            up_to: Zxid(zxid),
+            is_pressing: room::is_scarce(&store.dir, bytes),
+        };
+        if bytes < shared.file_bytes / 2 || !release(purge) {
+            return Ok(false);
+        }
+        match store.purge(zxid) {
+            // Another log has replaced this one, whose directory is removed.
+            Err(_) if !Arc::ptr_eq(&store, &shared.store()) => Ok(false),
+            purged => purged.map(|()| true),
+        }
+    }
+
+    /// Up to here the log is too large to be kept for its age.
+    pub fn surplus(&self) -> i64 {
+        let store = self.shared.store();
+        let bytes = store.bytes_behind(0);
+        let free = room::free_bytes(&store.dir).unwrap_or(u64::MAX - bytes);
+        self.last_beyond(OLD_BYTES_MAX.min((bytes + free) / 2))
+    }
+
+    /// Bytes from `zxid` on, roughly: the last few files of the log are not counted.
+    pub fn bytes_from(&self, zxid: i64) -> u64 {
+        self.shared.store().bytes_behind(zxid.max(0))
+    }
+
+    /// The first zxid behind which the log's tables have at most `bytes_max` bytes.
+    pub(in crate::storage) fn last_beyond(&self, bytes_max: u64) -> i64 {
+        let store = self.shared.store();
+        if store.bytes_behind(0) <= bytes_max {
+            return 0;
+        }
+        let (mut too_many, mut behind) = (0, i64::MAX);
+        while behind - too_many > 1 {
+            let middle = too_many + (behind - too_many) / 2;
+            match store.bytes_behind(middle) > bytes_max {
+                true => too_many = middle,
+                false => behind = middle,
+            }
+        }
+        behind
+    }
+
+    /// The zxid of the last group that was logged before that time, by the clock of the leader of that time. Clocks of
+    /// different leaders may differ a little.
+    pub fn last_before(&self, time_ms: i64) -> Result<i64, StorageError> {
+        let store = self.shared.store();
+        let mut read = ReadOptions::default();
+        read.fill_cache(false);
+        let mut iter = store.db.raw_iterator_opt(read);
+        let (mut before, mut behind) = (0, i64::MAX);
+        while behind - before > 1 {
+            let middle = before + (behind - before) / 2;
+            iter.seek(key(middle));
+            let found = iter.item().and_then(|(found, group)| {
+                let zxid = i64::from_be_bytes(found.try_into().ok()?);
+                let (_, first) = Txns::new(group).next().ok()??;
+                (zxid < behind).then_some((zxid, TxnHeader::time_of(first)?))
+            });
+            match found {
+                Some((zxid, time)) if time < time_ms => before = zxid,
+                _ => behind = middle,
+            }
+        }
+        checked(&iter, &store.dir)?;
+        Ok(before)
+    }
+}
+
+/// What [`LogHandle::purge`] is about to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Purge {
+    /// Everything up to here is deleted.
+    pub up_to: Zxid,
+    /// The files to delete are larger than the space that is left.
+    pub is_pressing: bool,
+}
+
+impl Store {
+    /// Bytes in the tables from `zxid` on, roughly.
+    fn bytes_behind(&self, zxid: i64) -> u64 {
+        let first = key(zxid);
+        let range = [rocksdb::Range::new(&first[..], &KEY_MAX[..])];
+        self.db.get_approximate_sizes(&range).iter().sum()
+    }
+
+    /// The key of the newest group that a purge may take.
+    fn purge_end(&self, durable: i64, retain: u64) -> Result<Option<[u8; 8]>, StorageError> {
+        let mut read = ReadOptions::default();
+        read.fill_cache(false);
+        let mut iter = self.db.raw_iterator_opt(read);
+        iter.seek_for_prev(key(durable));
+        let mut kept = 0;
+        while let Some((found, group)) = iter.item() {
+            if kept >= retain {
+                return Ok(<[u8; 8]>::try_from(found).ok());
+            }
+            let mut txns = Txns::new(group);
+            while let Some((zxid, _)) = txns.next().map_err(|_| self.malformed(durable))? {
+                kept += u64::from(zxid <= durable);
+            }
+            iter.prev();
+        }
+        checked(&iter, &self.dir)?;
+        Ok(None)
+    }
+
+    fn purge(&self, up_to: i64) -> Result<(), StorageError> {
+        mark::write_purged(&self.dir, up_to)?;
+        self.purged.store(up_to, Ordering::Release);
+        let deleted = self.db.delete_file_in_range(&[][..], &key(up_to)[..]);
+        deleted.map_err(|e| failed("purging the log", &self.dir, &e))
+    }
+}

@@ -1,0 +1,186 @@
+//! Reading the log: transaction by transaction, from any zxid on. Readers keep what they see, whatever is appended or
+//! purged meanwhile.
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use rocksdb::{DBRawIterator, ReadOptions};
+
+use super::{LogHandle, Shared, Store, checked, damaged, key};
+use crate::ids::Zxid;
+use crate::storage::StorageError;
+use crate::storage::group::Txns;
+
+impl LogHandle {
+    /// Walks over the transactions from `zxid` on, as of now.
+    pub fn read_from(&self, zxid: i64) -> LogReader<'_> {
+        LogReader {
+            from: zxid,
+            position: 0,
+            groups: self.shared.groups(zxid),
+        }
+    }
+
+    /// Walks over all transactions after `zxid`, as of now; `None` if some of them may be purged.
+    pub fn read_after(&self, zxid: i64) -> Option<LogReader<'_>> {
+        // The reader keeps what it sees, and a purge notes how far it goes before it begins.
+        let reader = self.read_from(zxid + 1);
+        let purged = reader.groups.store.purged.load(Ordering::Acquire);
+        (purged <= zxid).then_some(reader)
+    }
+
+    /// The zxids on both sides of the first hole after `zxid`, if there is one. Reads all of that log.
+    ///
+    /// No append leaves a hole. But RocksDB skips a block of a WAL that begins with zeros, and a view lacks a WAL that
+    /// the server recycled while the view was opened.
+    pub fn hole_after(&self, zxid: i64) -> Result<Option<(i64, i64)>, StorageError> {
+        let (mut reader, mut last) = (self.read_from(zxid + 1), zxid);
+        while let Some((next, _)) = reader.next()? {
+            if !Zxid(next).follows(Zxid(last)) {
+                return Ok(Some((last, next)));
+            }
+            last = next;
+        }
+        Ok(None)
+    }
+
+    /// The log's content as runs of contiguous zxids, and the zxid that the log continues from. An epoch begins with
+    /// its first zxid and has no gap; if there is a gap, everything before it is left out. Reads the whole log: for the
+    /// start and for tests.
+    pub fn runs(&self) -> Result<Runs, StorageError> {
+        let base = self.purged_zxid();
+        let mut runs = Runs {
+            base,
+            runs: Vec::new(),
+        };
+        let mut reader = self.read_from(base + 1);
+        while let Some((zxid, _)) = reader.next()? {
+            runs.append(zxid);
+        }
+        Ok(runs)
+    }
+}
+
+/// See [`LogHandle::runs`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Runs {
+    /// The zxid that the log continues from.
+    pub base: i64,
+    /// First and last zxid of each run; at most one for an epoch.
+    pub runs: Vec<(i64, i64)>,
+}
+
+impl Runs {
+    fn append(&mut self, next: i64) {
+        let last = self.runs.last().map_or(self.base, |(_, last)| *last);
+        if !Zxid(next).follows(Zxid(last)) {
+            self.base = next - 1;
+            self.runs.clear();
+        }
+        match self.runs.last_mut() {
+            Some((_, last)) if Zxid(next).epoch() == Zxid(*last).epoch() => *last = next,
+            _ => self.runs.push((next, next)),
+        }
+    }
+}
+
+impl Shared {
+    pub(super) fn groups(&self, zxid: i64) -> Groups<'_> {
+        let mut read = ReadOptions::default();
+        read.fill_cache(false);
+        read.set_readahead_size(1 << 20);
+        let store = self.store();
+        let mut iter = store.db.raw_iterator_opt(read);
+        iter.seek(key(zxid.max(0)));
+        // SAFETY: the iterator borrows from the database, which `Groups` keeps: fields are dropped in their order, the
+        // iterator first, and the database does not move with its `Arc`.
+        let iter =
+            unsafe { std::mem::transmute::<DBRawIterator<'_>, DBRawIterator<'static>>(iter) };
+        Groups {
+            iter,
+            store,
+            _log: PhantomData,
+        }
+    }
+}
+
+/// Walks over the keys of the log.
+pub(super) struct Groups<'a> {
+    iter: DBRawIterator<'static>,
+    store: Arc<Store>,
+    _log: PhantomData<&'a Shared>,
+}
+
+impl Groups<'_> {
+    pub(super) fn current(&self) -> Result<Option<(i64, &[u8])>, StorageError> {
+        let Some((found, group)) = self.iter.item() else {
+            checked(&self.iter, &self.store.dir)?;
+            return Ok(None);
+        };
+        match found.try_into() {
+            Ok(bytes) => Ok(Some((i64::from_be_bytes(bytes), group))),
+            Err(_) => Err(damaged(&self.store.dir, "a key is not a zxid".to_owned())),
+        }
+    }
+}
+
+/// See `LogHandle::read_from`.
+pub struct LogReader<'a> {
+    from: i64,
+    position: usize,
+    groups: Groups<'a>,
+}
+
+impl LogReader<'_> {
+    /// The next transaction and its zxid; `None` at the end of the log.
+    #[expect(clippy::should_implement_trait, reason = "lends what it returns")]
+    pub fn next(&mut self) -> Result<Option<(i64, &[u8])>, StorageError> {
+        loop {
+            let Some((last, group)) = self.groups.current()? else {
+                return Ok(None);
+            };
+            let rest = &group[self.position..];
+            let mut txns = Txns::new(rest);
+            let malformed = |_| self.groups.store.malformed(last);
+            match txns.next().map_err(malformed)? {
+                None => {
+                    self.position = 0;
+                    self.groups.iter.next();
+                }
+                Some((zxid, _)) => {
+                    let len = rest.len() - txns.rest_len();
+                    let start = self.position + 4;
+                    self.position += len;
+                    if zxid >= self.from {
+                        let end = self.position;
+                        let (_, group) = self.groups.current()?.expect("did not move");
+                        return Ok(Some((zxid, &group[start..end])));
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// New logs have no gaps; those of earlier versions may have some.
+    #[test]
+    fn runs_leave_out_what_is_before_a_hole() {
+        let epoch = 1 << 32;
+        let mut found = Runs::default();
+        for (next, base, runs) in [
+            (1, 0, vec![(1, 1)]),
+            (2, 0, vec![(1, 2)]),
+            (27, 26, vec![(27, 27)]),
+            (epoch + 1, 26, vec![(27, 27), (epoch + 1, epoch + 1)]),
+            (epoch + 3, epoch + 2, vec![(epoch + 3, epoch + 3)]),
+        ] {
+            found.append(next);
+            assert_eq!(found, Runs { base, runs });
+        }
+    }
+}

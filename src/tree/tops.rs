@@ -1,0 +1,170 @@
+//! Paths with a quota or a recursive watch, which concern everything below them. One pass over a path finds all of them above
+//! it, however deep the path is.
+
+use std::hash::BuildHasher;
+
+use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
+
+use crate::hashing::QualityState;
+
+#[derive(Clone, Debug)]
+pub(super) struct Tops<T, S = QualityState> {
+    seed: S,
+    entries: HashTable<Top<T>>,
+}
+
+#[derive(Clone, Debug)]
+struct Top<T> {
+    hash: u64,
+    path: Box<str>,
+    value: T,
+}
+
+impl<T, S: Default> Default for Tops<T, S> {
+    fn default() -> Self {
+        Tops {
+            seed: S::default(),
+            entries: HashTable::new(),
+        }
+    }
+}
+
+/// The hash of the root.
+const ROOT: u64 = 0;
+
+impl<T, S: BuildHasher> Tops<T, S> {
+    pub fn insert(&mut self, path: &str, value: T) {
+        let hash = self.hash(path);
+        let is_it = |top: &Top<T>| *top.path == *path;
+        match self.entries.entry(hash, is_it, |top| top.hash) {
+            Entry::Occupied(mut entry) => entry.get_mut().value = value,
+            Entry::Vacant(entry) => {
+                let path = path.into();
+                entry.insert(Top { hash, path, value });
+            }
+        }
+    }
+
+    pub fn remove(&mut self, path: &str) {
+        let hash = self.hash(path);
+        if let Ok(entry) = self.entries.find_entry(hash, |top| *top.path == *path) {
+            entry.remove();
+        }
+    }
+
+    pub fn clear(&mut self) {
+        self.entries.clear();
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &str> {
+        self.entries.iter().map(|top| &*top.path)
+    }
+
+    /// Finds the paths of the table that are `path` or above it, from the top down.
+    pub fn over<'a>(&'a self, path: &'a str) -> impl Iterator<Item = (&'a str, &'a T)> {
+        self.prefixes(path).filter_map(move |(hash, end)| {
+            let prefix = path.get(..end)?;
+            let top = self.entries.find(hash, |top| *top.path == *prefix)?;
+            Some((prefix, &top.value))
+        })
+    }
+
+    /// The last one of [`Tops::over`]. The others are not compared by their names: there may be one at each level.
+    pub fn nearest<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let is_likely = |(hash, end): &(u64, usize)| {
+            let found = self.entries.find(*hash, |top| top.path.len() == *end);
+            found.is_some()
+        };
+        let (hash, end) = self.prefixes(path).filter(is_likely).last()?;
+        let prefix = path.get(..end)?;
+        match self.entries.find(hash, |top| *top.path == *prefix) {
+            Some(_) => Some(prefix),
+            None => path.get(..self.over(path).last()?.0.len()),
+        }
+    }
+
+    fn hash(&self, path: &str) -> u64 {
+        self.prefixes(path).last().map_or(ROOT, |(hash, _)| hash)
+    }
+
+    /// The root, and `path` up to the end of each name in it: the hash, which continues the one before, and the length.
+    fn prefixes(&self, path: &str) -> impl Iterator<Item = (u64, usize)> {
+        let (path, seed) = (path.as_bytes(), &self.seed);
+        let (mut hash, mut end) = (ROOT, 0);
+        let below = std::iter::from_fn(move || {
+            let rest = path.get(end + 1..).filter(|rest| !rest.is_empty())?;
+            let name = rest.split(|byte| *byte == b'/').next()?;
+            hash = seed.hash_one((hash, name));
+            end += 1 + name.len();
+            Some((hash, end))
+        });
+        std::iter::once((ROOT, 1)).chain(below)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::hash::{DefaultHasher, Hasher};
+
+    use super::*;
+
+    #[test]
+    fn all_above_a_path_are_found_and_no_others() {
+        let mut tops = Tops::<usize>::default();
+        for (value, path) in ["/", "/a", "/a/b/c", "/a/bc", "/b"].into_iter().enumerate() {
+            tops.insert(path, value);
+        }
+        let over = |tops: &Tops<usize>, path: &str| -> Vec<usize> {
+            tops.over(path).map(|(_, value)| *value).collect()
+        };
+        assert_eq!(over(&tops, "/a/b/c/d"), [0, 1, 2]);
+        assert_eq!(over(&tops, "/a/b/c"), [0, 1, 2]);
+        assert_eq!(over(&tops, "/a/b"), [0, 1]);
+        assert_eq!(over(&tops, "/"), [0]);
+        assert_eq!(over(&tops, ""), [0usize; 0]);
+        assert_eq!(tops.nearest("/a/b/cd"), Some("/a"));
+        tops.remove("/a");
+        tops.remove("/a/b");
+        tops.insert("/b", 7);
+        assert_eq!(over(&tops, "/a/bc/d"), [0, 3]);
+        assert_eq!(over(&tops, "/b/c"), [0, 7]);
+        assert_eq!(tops.nearest("/c"), Some("/"));
+        assert_eq!(tops.iter().count(), 4);
+    }
+
+    thread_local! {
+        static HASHED: Cell<usize> = const { Cell::new(0) };
+    }
+
+    /// Counts the bytes that it is given.
+    #[derive(Default)]
+    struct Counting(DefaultHasher);
+
+    impl Hasher for Counting {
+        fn write(&mut self, bytes: &[u8]) {
+            HASHED.set(HASHED.get() + bytes.len());
+            self.0.write(bytes);
+        }
+
+        fn finish(&self) -> u64 {
+            self.0.finish()
+        }
+    }
+
+    /// For each node above it the whole path was read before: a write a thousand levels deep took a millisecond.
+    #[test]
+    fn a_deep_path_is_read_once() {
+        let mut tops = Tops::<(), std::hash::BuildHasherDefault<Counting>>::default();
+        let path = "/abcdefgh".repeat(1000);
+        tops.insert("/abcdefgh", ());
+        HASHED.set(0);
+        assert_eq!(tops.nearest(&path), Some("/abcdefgh"));
+        assert!(HASHED.get() < 5 * path.len(), "{}", HASHED.get());
+    }
+}
