@@ -12,10 +12,17 @@ release=$work/release
 sums() { (cd "$release" && [ "$(wc -l < SHA256SUMS)" = 3 ] && sha256sum --check --quiet SHA256SUMS); }
 check sums sums
 
+# The linker of x86-64 finds libraries in any order. GNU's does not, and that is the one on aarch64.
+links_as_on_aarch64() {
+  (cd "$project_root" && cargo rustc --quiet --release --locked --bin ferrokeeper -- --emit link="$work/linked" -C link-arg=-fuse-ld=bfd) &&
+    "$work/linked" --version > /dev/null
+}
+check links_as_on_aarch64 links_as_on_aarch64
+
 # Directories that hold the C library of 2020, which the release was linked against, and nothing else.
 archive=$work/archive package=$work/package
 mkdir "$archive" "$package"
-for root in "$archive" "$package"; do cp -a "$CARGO_TARGET_DIR"/debian-11/lib* "$root"; done
+for root in "$archive" "$package"; do cp -a "$CARGO_TARGET_DIR/debian-11-$(uname -m)"/lib* "$root"; done
 tar --extract --file "$release"/ferrokeeper-*-linux-*.tar.gz --strip-components 1 --directory "$archive"
 dpkg-deb --extract "$release"/ferrokeeper_*.deb "$package"
 
