@@ -14,11 +14,14 @@ import traceback
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, "..", "lib"))
+import wire  # noqa: E402
 from ports import free_ports  # noqa: E402
 from servers import GIVE_UP_S, Server, client, trusting  # noqa: E402
+from cluster import ask, eventually  # noqa: E402
 
 DIR, ONLY = sys.argv[1], sys.argv[2:]
 SET_ACL = 7
+BAD_ARGUMENTS = -8
 # A session that outlives the tests.
 LONG_MS = 3_600_000
 ROOT = {"authorization": "digest root:secret"}
@@ -129,7 +132,7 @@ def environment_properties_and_monitor_have_javas_names(java, fk):
     assert [name for name in theirs if name not in ours] == []
     theirs, ours = java.command("sysp"), fk.command("sysp")
     mine = [name for name in theirs if name.startswith("zookeeper.") and name not in ours]
-    assert mine == [], mine
+    assert mine == ["zookeeper.admin.enableServer"], mine  # Only Java has to be told.
     theirs, ours = java.command("mntr"), fk.command("mntr")
     lacking = [name for name in theirs if name not in ours]
     # Summaries by namespace begin with the first that is recorded.
@@ -291,6 +294,8 @@ def snapshots_and_restores_are_limited_and_can_be_switched_off(java, fk):
         with Server(kind, directory("limits-" + kind), *lines) as server:
             session = server.session()
             session.ensure("/x")
+            if kind == "java":
+                time.sleep(3.7)  # Java's first interval begins at its start, and must not end between the next two requests.
             taken = server.get("/commands/snapshot", authorization="ip")
             # Java takes that number for microseconds when it comes to snapshots.
             assert server.get("/commands/snapshot", authorization="ip").status == 429, kind
@@ -474,6 +479,27 @@ def the_dashboard_tells_what_one_may_know(java, fk):
             assert server.request(method, "/dashboard/api/node?path=/open").status == 404, method
 
 
+@test
+def connections_are_shed_and_their_sessions_live(java, fk):
+    with Server("ferrokeeper", directory("shed")) as server:
+        def shed(body, headers=ROOT):
+            return server.request("POST", "/commands/shed", body, headers)
+
+        session = server.session()
+        session.ensure("/mine", flags=1)
+        set_acl(session, "/", digest_acl("root", "secret"))
+        assert shed('{"percentage": 100}', {}).status == 401
+        assert shed('{"percentage": 100}', {"authorization": "digest root:wrong"}).status == 403
+        for body in ("", "{}", '{"percentage": 101}', '{"percentage": -1}', '{"percentage": 100'):
+            assert shed(body).status == 400, body
+        for percentage, count in ((0, 0), (100, 1)):
+            before = session.reconnects
+            answer = shed(json.dumps({"percentage": percentage})).json()
+            assert answer == {"connections_shed": count, "percentage_requested": percentage,
+                              "command": "shed_connections", "error": None}, answer
+            assert session.exists("/mine") and session.reconnects >= before + count
+
+
 # -- starting --
 
 
@@ -559,7 +585,7 @@ def wanted_names():
 def metrics_have_the_names_of_dashboards_and_of_java(java, fk):
     [port] = free_ports(1)
     lines = [PROMETHEUS, "metricsProvider.httpHost=127.0.0.1", f"metricsProvider.httpPort={port}"]
-    with Server("ferrokeeper", directory("metrics"), *lines) as server:
+    with Server("ferrokeeper", directory("metrics"), *lines, "metricsProvider.totalSuffix=true") as server:
         session = fill(server)
         types, samples = scrape(port)
         lacking = wanted_names()[0] - names(samples)
@@ -578,6 +604,11 @@ def metrics_have_the_names_of_dashboards_and_of_java(java, fk):
             elif not re.match("(avg|min|max|sum|p95|p99|p999)_", name) or name in types:
                 assert types[name] in ("counter", "gauge"), name
         assert types["commit_count"] == "counter" and types["znode_count"] == "gauge"
+        # What 3.10 has renamed is there under both names.
+        for name in [name for name, kind in types.items() if kind == "counter" and not name.endswith("_total")]:
+            assert types[name + "_total"] == "counter" and samples[name + "_total"] == samples[name], name
+        assert "op_count_total_total" not in types
+        assert {"jvm_memory_used_bytes", "jvm_memory_pool_max_bytes", "jvm_classes_currently_loaded"} <= set(types)
         # They count what happens.
         before = samples["commit_count"]
         session.ensure("/counted")
@@ -611,6 +642,56 @@ def metrics_have_the_names_of_dashboards_and_of_java(java, fk):
         taken = Server("ferrokeeper", directory("metrics-taken"), *lines, wait=False)
         assert taken.process.wait(GIVE_UP_S) == 1
         assert "Cannot boot MetricsProvider" in taken.log()
+
+
+@test
+def what_is_too_long_for_clients_is_reported(java, fk):
+    [port] = free_ports(1)
+    lines = [PROMETHEUS, "metricsProvider.httpHost=127.0.0.1", f"metricsProvider.httpPort={port}"]
+    with Server("ferrokeeper", directory("long"), *lines) as server:
+        session = server.session()
+        for count, path in enumerate(("/long", "/later"), 1):
+            session.ensure(path, bytes(900_000))
+            end = time.monotonic() + GIVE_UP_S
+            while scrape(port)[1]["ferrokeeper_nodes_near_client_limit"] != count:
+                assert time.monotonic() < end
+                time.sleep(0.1)
+        assert session.write(client.SET, client.set_body("/long", bytes(2 << 20), -1))[0] == BAD_ARGUMENTS
+        assert server.get("/dashboard/api/overview").json()["long_nodes"] == 2
+        assert {node["path"] for node in server.get("/dashboard/api/hot").json()["long"]} == {"/long", "/later"}
+        status = subprocess.check_output([os.environ["FERROKEEPER"], "status", f"127.0.0.1:{server.port}"], text=True)
+        assert "Nodes nearly too long for clients: 2" in status, status
+    log = server.log()
+    # The second node has to wait for the next hour.
+    assert re.findall(r'nearly too long for clients: (\d+), "(.*?)"', log) == [("1", "/long")], log
+    assert re.search(r'request of 2097177 bytes is refused: jute.maxbuffer .* setData "/long" of 127.0.0.1:', log), log
+
+
+@test
+def requests_are_counted_as_by_java(java, fk):
+    def counters(server):
+        lines = (line.split("\t") for line in server.word("mntr").splitlines())
+        return {name: value for name, value in lines if name.startswith(("zk_op_count_", "zk_ttl_node_"))}
+
+    CREATE_TTL, CREATE_IF_NOT_EXISTS, TRY_REMOVE, FILTERED_LIST = 21, 502, 505, 500
+    counted = []
+    for kind, create, delete, children in (("java", client.CREATE2, client.DELETE, client.CHILDREN2),
+                                           ("ferrokeeper", CREATE_IF_NOT_EXISTS, TRY_REMOVE, FILTERED_LIST)):
+        with Server(kind, directory(f"counted-{kind}"), "extendedTypesEnabled=true", wait=False) as server:
+            # Java may neither answer nor close a connection that comes while it starts.
+            eventually(f"{kind} serves", lambda: "Mode:" in (ask(server.port, "srvr") or ""))
+            connection = wire.Connection(server.port, 40_000)
+            for path in ("/a", "/b"):
+                connection.call(CREATE_TTL, wire.create_body(path, b"", 5) + struct.pack(">q", LONG_MS))
+            connection.call(create, wire.create_body("/c", b"", 0))
+            connection.call(delete, wire.text("/a") + struct.pack(">i", -1))
+            connection.call(children, wire.text("/") + bytes(2))
+            ops = [wire.GET] * 3 + [wire.EXISTS, wire.PING, client.GET_ACL, client.SYNC, wire.GET]
+            for xid in [connection.send(op, wire.text("/b") + bytes(1)) for op in ops]:
+                connection.receive(xid)
+            connection.close()
+            counted.append(counters(server))
+    assert counted[0] == counted[1] and counted[0]["zk_op_count_total"] == "15", counted
 
 
 # -- who says nothing; rubbish is the suite `security`'s --
@@ -704,6 +785,9 @@ def members_tell_of_their_ensemble(java, fk):
         assert samples["synced_followers"] == 1 and samples["quorum_size"] == 2
         for n in range(30):
             leader.session().ensure(f"/measured{n}")
+        # The leader's answers do not wait until the learners have applied the writes.
+        for state in ("follower", "observer"):
+            states[state].session().sync()
         # Acknowledgements may come behind the commit.
         end = time.monotonic() + GIVE_UP_S
         follower = members.index(states["follower"]) + 1

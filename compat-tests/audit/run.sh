@@ -23,6 +23,8 @@ for shape in text json; do
   dir=$work/$shape
   port=$(free_port)
   FERROKEEPER_LOG_FORMAT=$shape start_server "$dir" "$port" audit.enable=true
+  # The port is open a moment before the start is recorded.
+  until grep -q 'serving as a standalone server' "$dir/server.log"; do kill -0 "$server_pid"; sleep 0.02; done
   "$FERROKEEPER" cli -server "127.0.0.1:$port" --quiet <<< "$commands" > "$dir/cli.out" 2>&1 || true
   stop_server
 done
@@ -69,6 +71,37 @@ PY
 }
 check json_lines json_lines
 check says_it_is_on grep -q 'ZooKeeper audit is enabled\.' "$work/text/server.log"
+
+port=$(free_port)
+start_server "$work/extended" "$port" audit.enable=true
+PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$here/../lib" python3 - "$port" <<'PY'
+import struct, sys
+from wire import CREATE, MULTI, Connection, create_body, text
+CHECK_NOT_EXISTS, CREATE_IF_NOT_EXISTS, REMOVE_RECURSIVE, CHECK_STAT, TRY_REMOVE = range(501, 506)
+ANY = struct.pack(">i", -1)
+connection = Connection(int(sys.argv[1]), 30_000)
+for path in ("/a", "/a", "/no/parent"):
+    connection.call(CREATE_IF_NOT_EXISTS, create_body(path, b"", 0))
+connection.call(CHECK_NOT_EXISTS, text("/a") + ANY)
+parts = [(CHECK_STAT, text("/a") + ANY + b"\xff" * 68), (CHECK_NOT_EXISTS, text("/b") + ANY), (TRY_REMOVE, text("/b") + ANY),
+         (CREATE, create_body("/a/s-", b"", 2)), (REMOVE_RECURSIVE, text("/a") + ANY),
+         (CREATE_IF_NOT_EXISTS, create_body("/b", b"", 1))]
+for _ in range(2):
+    connection.call(MULTI, b"".join(struct.pack(">ibi", op, 0, -1) + body for op, body in parts) + ANY + b"\1" + ANY)
+connection.call(TRY_REMOVE, text("/b") + ANY)
+connection.close()
+PY
+stop_server
+check extensions_of_clickhouse diff - <(grep 'ip=' "$work/extended/server.log" | sed 's/.*operation=//' | tr '\t' ' ') <<'END'
+create znode=/a znode_type=persistent result=success
+create znode=/no/parent znode_type=persistent result=failure
+create znode=/a/s-0000000000 znode_type=persistent_sequential result=success
+delete znode=/a/s-0000000000 result=success
+delete znode=/a result=success
+create znode=/b znode_type=ephemeral result=success
+multiOperation result=failure
+delete znode=/b result=success
+END
 
 port=$(free_port)
 start_server "$work/off" "$port"

@@ -15,7 +15,7 @@ import time
 import unittest
 
 from ports import free_port
-from wire import Connection, blob, text
+from wire import Connection, Lost, blob, text
 
 WORK = os.environ["WORK"]
 BINARY = os.environ["FERROKEEPER"]
@@ -95,6 +95,11 @@ class Writer(threading.Thread):
         except BaseException as error:
             self.error = error
 
+    def await_more(self, count):
+        wanted = len(self.acts) + count
+        while len(self.acts) < wanted and self.is_alive():
+            time.sleep(0.01)
+
     def end(self):
         self.done.set()
         self.join()
@@ -127,6 +132,7 @@ class Backups(unittest.TestCase):
         cls.writer.start()
         for i in range(6):
             time.sleep(0.4)
+            cls.writer.await_more(20)
             code, out, err = tool("backup", cls.server.cfg, cls.dir, *(["--full"] if i == 4 else []))
             assert code == 0, err
             cls.lines.append(out)
@@ -249,6 +255,10 @@ class Backups(unittest.TestCase):
 
     def test_of_a_server_that_is_stopped(self):
         server = Server("stopped").start()
+        # The port is open a moment before SIGTERM means a clean stop.
+        while "serving as a standalone server" not in open(f"{server.dir}/server.log").read():
+            self.assertIsNone(server.process.poll())
+            time.sleep(0.02)
         Connection(server.port, 10000).create("/n-here", b"1")
         server.stop()
         to = os.path.join(WORK, "backup-stopped")
@@ -264,22 +274,76 @@ class Backups(unittest.TestCase):
 class Members(unittest.TestCase):
     """Of members of an ensemble only what is committed is taken."""
 
-    def test_a_member_under_load(self):
+    def members(self, name):
         lines = [f"server.{i}=127.0.0.1:{free_port()}:{free_port()}" for i in (1, 2, 3)]
         members = []
         for i in (1, 2, 3):
-            member = Server(f"member{i}")
+            member = Server(f"{name}{i}")
             with open(member.cfg, "a") as f:
                 f.write("initLimit=10\nsyncLimit=5\n" + "\n".join(lines) + "\n")
             os.makedirs(f"{member.dir}/data")
             with open(f"{member.dir}/data/myid", "w") as f:
                 f.write(str(i))
             members.append(member)
+        return members
+
+    def start(self, members):
         starts = [threading.Thread(target=member.start) for member in members]
         for start in starts:
             start.start()
         for start in starts:
             start.join()
+
+    def test_a_restored_member_does_not_replace_newer_data(self):
+        """All are restored, two serve and acknowledge something, and the third starts later."""
+        members = self.members("restored")
+        self.start(members)
+        before = Connection(members[0].port, 600000)
+        before.create("/before", b"")
+        before.create("/lock", b"", flags=1)
+        backup = os.path.join(WORK, "backup-of-members")
+        # A member takes a moment to learn that its last transaction is committed.
+        deadline = time.monotonic() + 60
+        while True:
+            code, out, err = tool("backup", members[0].cfg, backup)
+            self.assertEqual(code, 0, err)
+            if int(re.search(r"up to 0x([0-9a-f]+)", out).group(1), 16) >= before.last_zxid:
+                break
+            self.assertLess(time.monotonic(), deadline, out)
+        seen = before.last_zxid
+        for member in members:
+            member.stop()
+        for member in members:
+            shutil.rmtree(f"{member.dir}/data/ferrokeeper")
+            code, out, err = tool("restore", backup, member.cfg)
+            self.assertEqual(code, 0, err)
+            # The epoch after a restore grows with the time.
+            time.sleep(1.1)
+        self.start(members[:2])
+        after = Connection(members[0].port, 600000)
+        after.create("/after", b"")
+        self.assertGreater(after.last_zxid >> 32, (seen >> 32) + 1000, "clients of before are let in")
+        self.start(members[2:])
+        for member in members:
+            deadline = time.monotonic() + 60
+            while True:
+                try:
+                    nodes = Connection(member.port, 10000).children("/")
+                    if "lock" not in nodes:
+                        break
+                except Lost:
+                    # Its leader gave up when the third member came.
+                    nodes = "no answer"
+                self.assertLess(time.monotonic(), deadline, f"{member.dir}: {nodes}")
+                time.sleep(0.1)
+            self.assertIn("before", nodes)
+            self.assertIn("after", nodes)
+        for member in members:
+            member.stop()
+
+    def test_a_member_under_load(self):
+        members = self.members("member")
+        self.start(members)
         writer = Writer(members[0].port)
         writer.start()
         found = {}

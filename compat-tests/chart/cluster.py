@@ -61,6 +61,14 @@ def start_cluster():
                       check=False).returncode == 0, "the controllers work")
 
 
+def replace(file, content):
+    """In one step, as a kubelet does: a container may read the file at any time."""
+    if not file.exists() or file.read_bytes() != content:
+        new = file.with_name(".new")
+        new.write_bytes(content)
+        new.replace(file)
+
+
 class Kubelet(threading.Thread):
     """Runs what pods there are, stops what was deleted, and says who is ready."""
 
@@ -121,10 +129,10 @@ class Kubelet(threading.Thread):
         # A pod may outlive what it was given.
         if "configMap" in volume:
             for name, text in self.data("ConfigMap", volume["configMap"]["name"]).items():
-                (directory / name).write_text(text)
+                replace(directory / name, text.encode())
         if "secret" in volume:
             for name, text in self.data("Secret", volume["secret"]["secretName"]).items():
-                (directory / name).write_bytes(base64.b64decode(text))
+                replace(directory / name, base64.b64decode(text))
 
     def data(self, kind, name):
         return self.objects.get((kind, name), {}).get("data", {})

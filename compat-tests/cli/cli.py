@@ -19,7 +19,7 @@ PORT = int(sys.argv.pop(1))
 SERVER = f"127.0.0.1:{PORT}"
 HERE = os.path.dirname(os.path.abspath(__file__))
 OURS = [os.environ["FERROKEEPER"], "cli"]
-JAVA = ["java", "-XX:TieredStopAtLevel=1", "-cp", os.environ["CLASSPATH_JAVA"], "org.apache.zookeeper.ZooKeeperMain"]
+JAVA = ["java", "-XX:TieredStopAtLevel=1", "-cp", os.environ["CLASSPATH_JAVA"], "Orderly"]
 ENV = dict(os.environ, TZ="Europe/Berlin", LC_ALL="C")
 
 
@@ -48,9 +48,9 @@ def split(text):
 
 
 def known(lines):
-    """Ours without the commands and options that 3.9 does not have and its list therefore does not name."""
+    """Ours without the commands and options that Java does not have and its list therefore does not name."""
     lines = [line.replace(" [--limit n] [--after name]", "") for line in lines]
-    return [line for line in lines if line not in ("\thelp [command]", "\texit")]
+    return [line for line in lines if line != "\thelp [command]"]
 
 
 class Cli(unittest.TestCase):
@@ -287,11 +287,19 @@ class Cli(unittest.TestCase):
                 server.kill()
                 server.wait()
 
+    def test_dns_srv(self):
+        apart = ["unshare", "--map-root-user"] if os.getuid() else ["unshare"]
+        apart += ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
+        if subprocess.run([*apart, "true"]).returncode:
+            self.skipTest("this user may not make namespaces")
+        with tempfile.TemporaryDirectory() as directory:
+            subprocess.run([*apart, sys.executable, os.path.join(HERE, "dns_srv.py"), directory], check=True, timeout=240)
+
     def test_bench(self):
         def bench(*arguments):
             return subprocess.run([OURS[0], "bench", *arguments], capture_output=True, text=True, timeout=60)
 
-        done = bench("mixed", "--server", SERVER, "--connections", "2", "--depth", "3", "--seconds", "0.3",
+        done = bench("mixed", "--server", SERVER, "--connections", "2", "--depth", "3", "--seconds", "3",
                      "--warmup", "0.1", "--json", "-")
         self.assertEqual(done.returncode, 0, done.stderr)
         figures = json.loads(done.stdout)

@@ -7,6 +7,8 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 check_server
 make_work
 CLASSPATH_JAVA=$(java_classpath "$ZK_VERSION")
+javac -proc:none -nowarn -cp "$CLASSPATH_JAVA" -d "$work/classes" "$here/Orderly.java"
+CLASSPATH_JAVA+=:$work/classes
 export FERROKEEPER CLASSPATH_JAVA PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$here/../lib"
 port=$(free_port) TLS_PORT=$(free_port)
 export TLS_PORT TLS_STORE="$work/trusted.pem"

@@ -6,7 +6,8 @@ import sys
 
 import chdb
 
-connection = chdb.connect(f"file:{sys.argv[1]}/data?config-file={sys.argv[1]}/config.xml&log-level=trace&logger.console=1&logger.async=0")
+log = "log-level=trace&logger.console=1" + ("" if chdb.engine_version.startswith("25.") else "&logger.async=0")
+connection = chdb.connect(f"file:{sys.argv[1]}/data?config-file={sys.argv[1]}/config.xml&{log}")
 for line in sys.stdin:
     try:
         answer = {"rows": [json.loads(row) for row in str(connection.query(json.loads(line), "JSONCompactEachRow")).splitlines()]}

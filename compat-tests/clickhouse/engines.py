@@ -15,18 +15,23 @@ class Engine:
 
     count = 0
 
-    def __init__(self, *ports):
+    def __init__(self, *ports, library=None):
+        """`library` is a directory with another release of the engine."""
         Engine.count += 1
-        self.directory = os.path.join(WORK, f"engine{Engine.count}")
+        self.name = f"engine{Engine.count}"
+        self.directory = os.path.join(WORK, self.name)
         os.makedirs(self.directory)
         with open(os.path.join(self.directory, "config.xml"), "w") as out:
             nodes = "".join(f"<node><host>127.0.0.1</host><port>{port}</port></node>" for port in ports)
-            out.write(f"<clickhouse><zookeeper>{nodes}</zookeeper>"
+            # Engines may all have the same UUID. With one path for their sessions, each would end those of the others.
+            out.write(f"<clickhouse><zookeeper>{nodes}<sessions_path>/clickhouse/{self.name}</sessions_path></zookeeper>"
+                      f"<macros><shard>s</shard><replica>{self.name}</replica></macros>"
                       "<keeper_map_path_prefix>/keeper_map</keeper_map_path_prefix></clickhouse>")
         self.log_path = os.path.join(self.directory, "log")
         with open(self.log_path, "w") as log:
             command = [sys.executable, os.path.join(HERE, "engine.py"), self.directory]
-            self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
+            env = dict(os.environ, PYTHONPATH=library) if library else None
+            self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True, env=env)
         self.ask("create database d engine=Atomic")
         self.ask("set keeper_map_strict_mode=1")
 

@@ -47,12 +47,12 @@ class Relay:
         unread, is_first = b"", True
         try:
             while data := source.recv(1 << 16):
-                target.sendall(data)
                 unread += data
                 while len(unread) >= 4 and len(unread) >= (end := 4 + struct.unpack_from(">i", unread)[0]):
                     if not is_first:
                         note(unread[4:end])
                     unread, is_first = unread[end:], False
+                target.sendall(data)
         except OSError:
             pass
         shut(source)

@@ -71,7 +71,8 @@ def mode(name):
 
 
 def client(hosts):
-    zk = KazooClient(hosts=hosts, timeout=10)
+    # Kazoo doubles its pauses: after a long outage the next one would be longer than the session.
+    zk = KazooClient(hosts=hosts, timeout=10, connection_retry={"max_tries": -1, "max_delay": 0.5})
     zk.start(timeout=PATIENCE)
     return zk
 

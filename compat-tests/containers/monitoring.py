@@ -59,10 +59,11 @@ ZERO = {
     "not measured": "write_per_namespace_sum read_per_namespace_sum",
     "in whole milliseconds, of which there may be none": """
         election_time election_time_sum follower_sync_time_sum dbinittime dbinittime_sum fsynctime fsynctime_sum
-        snapshottime_count snapshottime_sum readlatency_sum updatelatency_sum max_latency avg_latency
+        snapshottime_count snapshottime_sum readlatency_sum updatelatency_sum min_latency max_latency avg_latency
         leader_unavailable_time_sum commit_process_time_sum write_batch_time_in_commit_processor_sum proposal_latency_sum
         quorum_ack_latency_sum propagation_latency_sum commit_propagation_latency_sum proposal_ack_creation_latency""",
-    "a moment's": "learner_handler_qp_size_sum outstanding_requests num_alive_connections watch_count",
+    "a moment's": "learner_handler_qp_size_sum outstanding_requests num_alive_connections watch_count pending_syncs",
+    "a connection that was lost by chance": "revalidate_count stale_sessions_expired sessionless_connections_expired",
     "how each server came by its tree": "snap_count diff_count looking_count startup_txns_loaded startup_txns_loaded_sum",
 }
 
@@ -349,7 +350,8 @@ def alarms(existing, prometheus):
         connection.close()
     one.stop()
     one.close()
-    leader = next(name for name, mode in existing.modes().items() if mode == "leader")
+    # A member refuses `srvr` until it has noticed that those connections are closed.
+    [leader] = until(lambda: [name for name, mode in existing.modes().items() if mode == "leader"], "the leader answers")
     docker("stop", existing.container(leader))
     fire(BY_A_DEAD_LEADER)
     docker("stop", existing.container(next(name for name in MEMBERS if name != leader)))

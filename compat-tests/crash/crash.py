@@ -140,7 +140,7 @@ class Visitors:
         try:
             for number in range(40):
                 kind = ("sleep", "abandon", "close")[number] if number < 3 else self.rng.choice(["abandon", "close"])
-                connection = Connection(self.server.port, LONG_MS if kind == "sleep" else SHORT_MS)
+                connection = Connection(self.server.port, SHORT_MS if kind == "abandon" else LONG_MS)
                 path = connection.create(f"{self.directory}/v-", flags=3)
                 if kind == "close":
                     connection.close()

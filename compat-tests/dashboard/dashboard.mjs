@@ -189,6 +189,7 @@ const tests = {
     },
     async "one gets from the dashboard of a member to that of another"() {
       await page.locator("#members a").first().click();
+      await page.waitForURL((address) => address.href !== url);
       await page.waitForFunction(() => document.querySelector("#quorum").textContent.startsWith("Quorum: 3 of 3"));
       const there = page.url();
       assert.notEqual(there, url);

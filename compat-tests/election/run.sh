@@ -51,7 +51,7 @@ java_server() {
     printf '%s\n' "dataDir=$dir/$id/data" tickTime=1000 initLimit=10 syncLimit=5 admin.enableServer=false "$@"
     cat "$dir/members"
   } > "$dir/$id/zoo.cfg"
-  java "-Dlogback.configurationFile=$work/logback.xml" -cp "$CLASSPATH_JAVA_3_9" \
+  java "-Dlogback.configurationFile=$work/logback.xml" -cp "$CLASSPATH_JAVA" \
     org.apache.zookeeper.server.quorum.QuorumPeerMain "$dir/$id/zoo.cfg" > "$dir/$id/log" 2>&1 &
   pids+=($!)
 }
@@ -64,11 +64,11 @@ our_peer() {
   pids+=($!)
 }
 
-# says ID TEXT: waits until it said a line with this text.
+# says ID TEXT [FILE]: waits until it said a line with this text. A Java server's file is `log`.
 says() {
   local tries
   for ((tries = 0; tries < 600; tries++)); do
-    grep -q -- "$2" "$dir/$1/said" 2> /dev/null && return 0
+    grep -q -- "$2" "$dir/$1/${3:-said}" 2> /dev/null && return 0
     all_run || break
     sleep 0.1
   done
@@ -121,6 +121,7 @@ a_vote_elects() {
   our_peer 1 0 0
   java_server 3
   says 1 "decided Following(ServerId(3))"
+  says 3 "LEADING - LEADER ELECTION TOOK" log
   # Who has a leader speaks only when it is asked.
   end "$peer_pid"
   our_peer 1 0 0

@@ -1,7 +1,7 @@
 """Servers of an ensemble as processes of their own: start, stop, kill, pause, replace, ask.
 
-The implementations can be mixed: every server has a kind, `java-3.9`, `java-3.9.5`, `java-3.8`, `debian` or
-`ferrokeeper`. Nothing here speaks the client protocol beyond four-letter words."""
+The implementations can be mixed: every server has a kind, `java` (the reference), `java-3.9`, `java-3.9.5`, `java-3.8`,
+`debian` or `ferrokeeper`. Nothing here speaks the client protocol beyond four-letter words."""
 
 import atexit
 import os
@@ -18,7 +18,7 @@ import wire
 from ports import free_port
 
 PATIENCE = 90  # seconds; only something broken lets a test wait that long
-KINDS = ("java-3.9", "java-3.9.5", "java-3.8", "debian", "ferrokeeper")
+KINDS = ("java", "java-3.9", "java-3.9.5", "java-3.8", "debian", "ferrokeeper")
 DEBIAN_JAR = "/usr/share/java/zookeeper.jar"
 SUPER_PASSWORD = "super:test"
 SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
@@ -188,8 +188,11 @@ class Server:
     def thread_states(self):
         states, tasks = set(), f"/proc/{self.process.pid}/task"
         for task in os.listdir(tasks):
-            with open(f"{tasks}/{task}/stat") as file:
-                states.add(file.read().rpartition(")")[2].split()[0])
+            try:
+                with open(f"{tasks}/{task}/stat") as file:
+                    states.add(file.read().rpartition(")")[2].split()[0])
+            except (FileNotFoundError, ProcessLookupError):
+                pass  # The thread has just ended.
         return states
 
     def resume(self):

@@ -1,6 +1,6 @@
 """How long an ensemble takes from the SIGKILL of its leader to the first acknowledged write, with default ticks.
 
-    failover.py --mix java-3.9,java-3.9,java-3.9 --mix ferrokeeper,ferrokeeper,ferrokeeper --rounds 30
+    failover.py --mix java,java,java --mix ferrokeeper,ferrokeeper,ferrokeeper --rounds 30
 
 The mixes take turns, each with an ensemble of its own that lives through all rounds. A client writes all the time, one
 write at a time, to the servers that are left; the dead leader is started again after each round."""
@@ -83,7 +83,7 @@ def main():
     # A client tries again at once; this is no measurement of its patience.
     client.random.random = lambda: 0.0
     clusters, times = {}, {}
-    for number, mix in enumerate(options.mix or ["java-3.9,java-3.9,java-3.9"]):
+    for number, mix in enumerate(options.mix or ["java,java,java"]):
         # Java as it is delivered: no options for its virtual machine.
         cluster = Cluster(os.path.join(os.environ["WORK"], f"failover{number}"), mix.split(","), settings=SETTINGS, jvm="")
         cluster.start()

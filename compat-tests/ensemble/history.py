@@ -15,7 +15,7 @@ from client import (BAD_VERSION, CHECK, CREATED, DATA_CHANGED, DELETED, EPHEMERA
 from cluster import Failed, PATIENCE, eventually
 from wire import CREATE, text
 
-PACE_S = 0.02  # a client's pause between its steps, so that trees stay small enough to be compared often
+PACE_S = 0.05  # a client's pause between its steps, so that trees stay small enough to be compared often
 DIRECTORIES = ("/counters", "/seq", "/lock", "/events", "/accounts", "/transfers", "/live", "/visitors", "/sleepers")
 
 

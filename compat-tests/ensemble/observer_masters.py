@@ -14,8 +14,8 @@ from cluster import Cluster, Failed, conclude, eventually, trial
 MIXES = [
     # Participants, leader first; observers.
     (["ferrokeeper", "ferrokeeper", "ferrokeeper"], ["ferrokeeper", "ferrokeeper"]),
-    (["java-3.9", "ferrokeeper", "ferrokeeper"], ["java-3.9", "java-3.8"]),
-    (["ferrokeeper", "java-3.9", "java-3.8"], ["ferrokeeper", "java-3.9"]),
+    (["java", "ferrokeeper", "ferrokeeper"], ["java", "java-3.8"]),
+    (["ferrokeeper", "java", "java-3.8"], ["ferrokeeper", "java"]),
     (["java-3.8", "ferrokeeper", "java-3.9"], ["ferrokeeper", "java-3.9"]),
 ]
 
@@ -91,6 +91,28 @@ def serve(it):
     it.wait_serving()
     write_everywhere(it, "new-leader")
     trees.compare(it)
+    if all(server.kind == "ferrokeeper" for server in it):
+        extensions_follow_the_observers(it)
+
+
+def has_flags(server):
+    session = Session(lambda: [server.client_port])
+    session.connect()
+    flags = session.get("/keeper/feature_flags")
+    session.close()
+    return flags is not None
+
+
+def extensions_follow_the_observers(it):
+    """No member tells of ClickHouse Keeper's extensions while a follower serves a Java observer."""
+    observer = it.observers()[0]
+    for kind, expected in (("java-3.9", False), ("ferrokeeper", True)):
+        observer.stop()
+        observer.replace(kind)
+        observer.start()
+        it.wait_serving()
+        eventually(f"flags are {expected} everywhere beside {observer}",
+                   lambda: all(has_flags(server) == expected for server in it.running()))
 
 
 def main():

@@ -292,7 +292,7 @@ def reconfig_files(it):
     # Another implementation takes over with these files.
     for server in followers(it):
         before = server.kind
-        other = "java-3.9" if before == "ferrokeeper" else "ferrokeeper"
+        other = "java" if before == "ferrokeeper" else "ferrokeeper"
         for kind in (other, before):
             server.stop()
             server.take_over(kind)
@@ -316,7 +316,7 @@ def reconfig_files(it):
 def java_client(port, *commands):
     """What the original's own client prints when it is given these commands, one after the other."""
     done = subprocess.run(
-        ["java", "-cp", os.environ["CLASSPATH_JAVA_3_9"], "org.apache.zookeeper.ZooKeeperMain", "-server", f"127.0.0.1:{port}"],
+        ["java", "-cp", os.environ["CLASSPATH_JAVA"], "org.apache.zookeeper.ZooKeeperMain", "-server", f"127.0.0.1:{port}"],
         input="".join(command + "\n" for command in ("addauth digest " + SUPER_PASSWORD, *commands, "quit")),
         stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120)
     return done.stdout
@@ -340,7 +340,8 @@ def reconfig_java_client(it):
     eventually("the configuration everywhere", our.everywhere)
     version = our.config().rpartition("version=")[2]
     watching = java_client(
-        port, "config -w", f"reconfig -remove {guest.sid} -v 1", "reconfig -add nonsense", f"reconfig -remove {guest.sid} -v {version}")
+        port, "config -w", f"reconfig -remove {guest.sid} -v 1", "reconfig -add nonsense", f"reconfig -remove {guest.sid} -v {version}",
+        "sync /")  # The thread that prints events also brings this answer.
     it.members.remove(guest)
     says(watching, "WatchedEvent state:SyncConnected type:NodeDataChanged path:/zookeeper/config", "Committed new configuration:",
          *(member.line for member in it.members))
@@ -556,7 +557,7 @@ REFUSED = [
     ("super", {"joining": "server.9=127.0.0.1:10:99999999999;12"}, -8),
     ("super", {"joining": "server.x=127.0.0.1:10:11;12"}, -5),
     ("super", {"joining": "server.9=127.0.0.1:10:11|127.0.0.2:10:11;12"}, -8),
-    ("super", {"joining": "server.9=127.0.0.1:10:11;12;13"}, -8),
+    ("super", {"joining": "server.9=127.0.0.1:10:11;12;x"}, -8),
     ("super", {"joining": "server.9=[::1:10:11;12"}, -8),
     ("super", {"joining": "server.9=10.9.9.9:10:11;12,server.8=10.9.9.9:11:13;14"}, -8),
     ("super", {"members": ""}, -5),

@@ -28,7 +28,7 @@ if [ -f "$ZK_SERVER_SH" ]; then
   ZK_SCRIPTS="$work/bin"
   mkdir "$ZK_SCRIPTS"
   cp "$ZK_SERVER_SH" "$ZK_SCRIPTS/zkServer.sh"
-  echo 'cygwin=false JAVA=java ZOOCFGDIR=/ CLASSPATH=$CLASSPATH_JAVA_3_9' > "$ZK_SCRIPTS/zkEnv.sh"
+  echo 'cygwin=false JAVA=java ZOOCFGDIR=/ CLASSPATH=$CLASSPATH_JAVA' > "$ZK_SCRIPTS/zkEnv.sh"
 fi
 export WORK="$work" PYTHONPATH="$here/../lib" CLASSPATH_CURATOR ZK_SCRIPTS
 program=scenarios.py

@@ -8,6 +8,7 @@ Java's own client programs speak for clients."""
 
 import argparse
 import os
+import pathlib
 import re
 import subprocess
 
@@ -24,8 +25,8 @@ LEARNERS = {**ENABLED, "quorum.auth.learnerRequireSasl": "true"}
 REQUIRED = {**LEARNERS, "quorum.auth.serverRequireSasl": "true"}
 CLIENTS = {"authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
 MIXES = [
-    (["ferrokeeper", "java-3.9", "java-3.8"], ["java-3.9"]),
-    (["java-3.9", "ferrokeeper", "java-3.8"], ["ferrokeeper"]),
+    (["ferrokeeper", "java", "java-3.8"], ["java-3.9"]),
+    (["java", "ferrokeeper", "java-3.8"], ["ferrokeeper"]),
     (["java-3.8", "ferrokeeper", "ferrokeeper"], ["ferrokeeper"]),
 ]
 
@@ -179,15 +180,23 @@ def rollout(it):
     trees.compare(it)
 
 
-def java_client(it, server, flags, *commands):
-    """What Java's command-line client prints for these commands."""
-    classpath = os.environ["CLASSPATH_JAVA_3_9"]
-    done = subprocess.run(
-        ["java", *processes.TEST_JVM.split(), *flags, f"-Dlogback.configurationFile={it.logback}", "-cp", classpath,
-         "org.apache.zookeeper.ZooKeeperMain", "-waitforconnection", "-timeout", "10000",
-         "-server", f"127.0.0.1:{server.client_port}"],
-        input="".join(f"{command}\n" for command in commands), capture_output=True, text=True, timeout=PATIENCE)
-    return done.stdout + done.stderr
+def java_client(it, server, flags, *commands, after=None):
+    """What Java's command-line client prints for these commands. It gets them when it has printed the pattern `after`."""
+    classpath = os.environ["CLASSPATH_JAVA"]
+    output = pathlib.Path(server.directory, "client.out")
+    with open(output, "w") as out:
+        process = subprocess.Popen(
+            ["java", *processes.TEST_JVM.split(), *flags, f"-Dlogback.configurationFile={it.logback}", "-cp", classpath,
+             "org.apache.zookeeper.ZooKeeperMain", "-waitforconnection", "-timeout", "10000",
+             "-server", f"127.0.0.1:{server.client_port}"],
+            stdin=subprocess.PIPE, stdout=out, stderr=subprocess.PIPE, text=True)
+    try:
+        if after:
+            eventually(lambda: f"{after} in {output.read_text()[-3000:]}", lambda: re.search(after, output.read_text()))
+        _, errors = process.communicate("".join(f"{command}\n" for command in commands), PATIENCE)
+    finally:
+        process.kill()
+    return output.read_text() + errors
 
 
 def clients(it):
@@ -213,7 +222,8 @@ def clients(it):
             raise Failed(f"{server}: super may not do everything: {told[-3000:]}")
         with open(file, "w") as target:
             target.write(text.replace(f'password="{BOB_PASSWORD}"', f'password="{WRONG_PASSWORD}"'))
-        told = java_client(it, server, flags, "whoami", "quit")
+        # Another thread prints events, and `quit` does not wait for it.
+        told = java_client(it, server, flags, "quit", after="state:(AuthFailed|SaslAuthenticated)")
         if "AUTH_FAILED" not in told and "AuthFailed" not in told:
             raise Failed(f"{server}: a wrong password is let in: {told[-3000:]}")
         if server.kind == "ferrokeeper":
@@ -223,11 +233,11 @@ def clients(it):
 CHECKS = {
     "required": (required, REQUIRED, MIXES),
     "wrong_password": (wrong_password, REQUIRED, [
-        (["ferrokeeper", "java-3.9", "ferrokeeper"], []), (["java-3.9", "ferrokeeper", "java-3.8"], [])]),
+        (["ferrokeeper", "java", "ferrokeeper"], []), (["java", "ferrokeeper", "java-3.8"], [])]),
     "silent_member": (silent_member, REQUIRED, [
-        (["ferrokeeper", "java-3.9", "java-3.9"], []), (["java-3.9", "ferrokeeper", "ferrokeeper"], [])]),
-    "rollout": (rollout, {}, [(["ferrokeeper", "java-3.9", "java-3.8"], [])]),
-    "clients": (clients, CLIENTS, [(["ferrokeeper"], []), (["java-3.9", "ferrokeeper", "ferrokeeper"], [])]),
+        (["ferrokeeper", "java", "java"], []), (["java", "ferrokeeper", "ferrokeeper"], [])]),
+    "rollout": (rollout, {}, [(["ferrokeeper", "java", "java-3.8"], [])]),
+    "clients": (clients, CLIENTS, [(["ferrokeeper"], []), (["java", "ferrokeeper", "ferrokeeper"], [])]),
 }
 
 

@@ -1,7 +1,7 @@
 """Ensembles through everything that happens to them, for any mix of implementations.
 
     scenarios.py basic                                    one scenario, on Java servers
-    scenarios.py --servers ferrokeeper,java-3.9,java-3.8 --observer java-3.9 basic
+    scenarios.py --servers ferrokeeper,java,java-3.8 --observer java basic
     scenarios.py --table FILE                             lines of: scenario, servers, observer, [next kind]
 
 The first of the servers leads at the beginning. See SCENARIOS at the end; each is a function with the ensemble as its
@@ -188,7 +188,7 @@ ONLY_HERE = {"zk_followers", "zk_synced_observers"}
 def words(it):
     """Each role answers the four-letter words of operators as the same role of a Java server does: line by line, but for
     the figures."""
-    reference = Cluster(it.cluster.directory + "-java", ["java-3.9"] * 3, ["java-3.9"], it.cluster.settings)
+    reference = Cluster(it.cluster.directory + "-java", ["java"] * 3, ["java"], it.cluster.settings)
     try:
         answers = [answers_by_role(cluster) for cluster in (it.cluster, reference)]
     finally:
@@ -875,9 +875,9 @@ def missing_here(name, kinds):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--servers", default="java-3.9,java-3.9,java-3.9", help="kinds; the first one leads")
-    parser.add_argument("--observer", default="java-3.9")
-    parser.add_argument("--next", default="java-3.9", help="kind that takes over or joins")
+    parser.add_argument("--servers", default="java,java,java", help="kinds; the first one leads")
+    parser.add_argument("--observer", default="java")
+    parser.add_argument("--next", default="java", help="kind that takes over or joins")
     parser.add_argument("--table", help="a file of scenarios to run")
     parser.add_argument("--repeat", type=int, default=1)
     parser.add_argument("--keep", help="directory for the logs of failed scenarios")

@@ -1,7 +1,7 @@
 """Local sessions and read-only mode, for any mix of implementations.
 
     sessions.py                                              every scenario, on Java servers
-    sessions.py --mix ferrokeeper,java-3.9,ferrokeeper --observer ferrokeeper local_sessions
+    sessions.py --mix ferrokeeper,java,ferrokeeper --observer ferrokeeper local_sessions
 
 The first of the servers leads. Each scenario says what a Java ensemble does, to the error code and to the words that
 servers answer; the servers are asked one by one, so every role is looked at."""
@@ -434,7 +434,7 @@ def read_only_clients(cluster):
     writer.create("/kept", b"data")
     cluster.wait_equal_zxid()
     alone(cluster)
-    java = JavaClient("ReadOnlyClient.java", os.environ["CLASSPATH_JAVA_3_9"], ["got", "created", "session", "error"], cluster)
+    java = JavaClient("ReadOnlyClient.java", os.environ["CLASSPATH_JAVA"], ["got", "created", "session", "error"], cluster)
     try:
         must("the Java client", java.hear("state"), "state ConnectedReadOnly")
         must("its read", java.ask("get /kept"), "got data")
@@ -502,12 +502,12 @@ def run(name, kinds, observer, options, work):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--mix", action="append", help="kinds of the participants; the first one leads")
-    parser.add_argument("--observer", default="java-3.9")
+    parser.add_argument("--observer", default="java")
     parser.add_argument("--keep", action="store_true", help="leave the directories of the servers")
     parser.add_argument("names", nargs="*", help=f"of {', '.join(SCENARIOS)}")
     options = parser.parse_args()
     results = [run(name, mix.split(","), options.observer, options, os.environ["WORK"])
-               for mix in options.mix or ["java-3.9,java-3.9,java-3.9"] for name in options.names or SCENARIOS]
+               for mix in options.mix or ["java,java,java"] for name in options.names or SCENARIOS]
     print(f"{sum(results)} passed, {len(results) - sum(results)} failed")
     sys.exit(0 if all(results) else 1)
 

@@ -1,7 +1,7 @@
 """An ensemble broken for real, with clients that write down what they see, and checkers that judge it.
 
     faults.py --servers ferrokeeper,ferrokeeper,ferrokeeper --seconds 150
-    faults.py --servers java-3.9,ferrokeeper,ferrokeeper --rounds 10 --seed 4711
+    faults.py --servers java,ferrokeeper,ferrokeeper --rounds 10 --seed 4711
 
 Each round is an ensemble of its own with a seed of its own, that repeats its plan of faults. A round that fails leaves
 histories, logs and what was done in the directory that it names. Started by run.sh, which makes the namespaces."""

@@ -4,7 +4,7 @@
 #
 #   faults/run.sh                                 a few minutes: what the test command runs
 #   faults/run.sh --seed 4711                     the same plan of faults again
-#   faults/run.sh --rounds 20 --servers java-3.9,ferrokeeper,ferrokeeper
+#   faults/run.sh --rounds 20 --servers java,ferrokeeper,ferrokeeper
 #
 # Needs root, or user namespaces. What a failed round leaves is in FAULTS_KEPT (default: faults of the cache).
 set -euo pipefail

@@ -281,9 +281,11 @@ def envi():
     keys = (
         "zookeeper.version host.name java.version java.vendor java.home java.class.path java.library.path "
         "java.io.tmpdir java.compiler os.name os.arch os.version user.name user.home user.dir "
-        "os.memory.free os.memory.max os.memory.total"
+        "jvm.memory.free jvm.memory.max jvm.memory.total"
     ).split()
     if SERVER == "ferrokeeper":
+        # The names of 3.9 keep their place.
+        keys[-3:-3] = ["os.memory.free", "os.memory.max", "os.memory.total"]
         keys.append("server.implementation")
     values = {"zookeeper.version": VERSION, "server.implementation": "ferrokeeper"}
     memory = r"\d+MB"
@@ -428,6 +430,7 @@ def watches():
     assert summary == "2 connections watching 2 paths\nTotal watches:3\n", summary
     assert by_session == {one.hex(): {"/w-1", "/w-2"}, two.hex(): {"/w-1"}}, by_session
     assert by_path == {"/w-1": {one.hex(), two.hex()}, "/w-2": {one.hex()}}, by_path
+    no_connections_but(0)
     for word, empty in [("wchs", "0 connections watching 0 paths\nTotal watches:0\n"), ("wchc", "\n"), ("wchp", "\n")]:
         text = ask(word)
         assert text == empty, f"{word} without watches: {text!r}"

@@ -172,10 +172,11 @@ public class Golden {
             InetSocketAddress address = new InetSocketAddress("127.0.0.1", 3888);
             List<InetSocketAddress> addresses = multiple ? List.of(address, new InetSocketAddress("::1", 3889)) : List.of(address);
             MultipleAddresses election = new MultipleAddresses(addresses);
-            Method setAddresses = QuorumPeer.class.getDeclaredMethod(
-                "setAddrs", MultipleAddresses.class, MultipleAddresses.class, InetSocketAddress.class);
+            Method setAddresses = java.util.Arrays.stream(QuorumPeer.class.getDeclaredMethods())
+                .filter(method -> method.getName().equals("setAddrs")).findFirst().orElseThrow();
             setAddresses.setAccessible(true);
-            setAddresses.invoke(peer, election, election, null);
+            // The addresses for clients are null: one in 3.9, two in 3.10.
+            setAddresses.invoke(peer, java.util.Arrays.copyOf(new Object[] {election, election}, setAddresses.getParameterCount()));
             peer.setQuorumVerifier(new QuorumMaj(new java.util.Properties()), false);
             QuorumCnxManager manager = new QuorumCnxManager(
                 peer, peer.getMyId(), java.util.Map.of(), new NullQuorumAuthServer(), new NullQuorumAuthLearner(), 5000, false, 20, false);

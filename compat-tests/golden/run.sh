@@ -12,7 +12,7 @@ failed=0
 
 # compare KIND FILE LINES [PROGRAM]: there have to be that many lines at least
 compare() {
-  java -cp "$cp" "$compat_root/golden/${4:-Golden}.java" "$1" > "$out/$1.txt" 2> "$out/messages" || die "$(cat "$out/messages")"
+  java $SHORT_JVM -cp "$cp" "$compat_root/golden/${4:-Golden}.java" "$1" > "$out/$1.txt" 2> "$out/messages" || die "$(cat "$out/messages")"
   [ "$(wc -l < "$out/$1.txt")" -ge "$3" ] || die "only $(wc -l < "$out/$1.txt") lines of $1"
   if [ "${mode:-}" = --update ]; then
     cp "$out/$1.txt" "$project_root/$2"

@@ -74,7 +74,7 @@ public class Files {
         } catch (KeeperException.NoNodeException expected) {
             // As above.
         }
-        ZooKeeper brief = connect(address, 4000);
+        ZooKeeper brief = connect(address, 60_000);
         for (int i = 0; i < 5; i++) {
             brief.create(root + "/brief" + i, null, open, CreateMode.EPHEMERAL);
         }
@@ -98,7 +98,8 @@ public class Files {
     }
 
     public static void main(String[] args) throws Exception {
-        ZooKeeper zk = connect(args[1], 60_000);
+        // No session may expire between two dumps that are compared.
+        ZooKeeper zk = connect(args[1], 3_600_000);
         if (args[0].equals("fill")) {
             fill(zk, args[1], "/" + args[2]);
         } else {

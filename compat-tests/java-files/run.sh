@@ -12,16 +12,18 @@ passed=0
 mkdir -p "$work/classes"
 javac -nowarn -cp "$cp" -d "$work/classes" "$here/Files.java"
 
-client() { java -Dslf4j.internal.verbosity=ERROR -cp "$work/classes:$cp" Files "$@"; }
+client() { java $SHORT_JVM -Dslf4j.internal.verbosity=ERROR -cp "$work/classes:$cp" Files "$@"; }
 # with SERVER DIR COMMAND...: runs the server on DIR, and the command with its address in $address; kills it.
 with() {
   local SERVER=$1 dir=$2 port; shift 2
   port=$(free_port)
   # Snapshots are taken under load: they show some of what came later.
-  start_server "$dir" "$port" "snapCount=200"
+  start_server "$dir" "$port" "snapCount=200" "maxSessionTimeout=3600000"
   address=127.0.0.1:$port
   "$@"
   mismatches
+  # The client's last transaction may have begun a snapshot of Java's, and the import would tell of half a one.
+  while grep -qs 'Snapshot Thread' /proc/"$server_pid"/task/*/comm; do sleep 0.05; done
   # The hard way: nothing is written at the end.
   kill -KILL "$server_pid"; wait "$server_pid" 2>/dev/null || true
 }
@@ -40,7 +42,7 @@ PY
 }
 fill() { client fill "$address" "$1"; }
 dump() { client dump "$address" > "$work/$1"; [ "$(wc -l < "$work/$1")" -ge 200 ] || die "only $(wc -l < "$work/$1") nodes"; }
-same() { diff -u "$work/$1" "$work/$2" | head -20 && cmp -s "$work/$1" "$work/$2" || die "$1 and $2 differ"; ok "$3"; }
+same() { diff --text -u "$work/$1" "$work/$2" | head -20 && cmp -s "$work/$1" "$work/$2" || die "$1 and $2 differ"; ok "$3"; }
 ok() { passed=$((passed + 1)); echo "ok   $1"; }
 both() { fill "$1"; dump "$2"; }
 

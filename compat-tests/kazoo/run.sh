@@ -16,14 +16,16 @@ mkdir "$work/bin" "$work/tmp"
 cp "$here/java-shim" "$work/bin/java"
 export SERVER FERROKEEPER REAL_JAVA TMPDIR="$work/tmp" PATH="$work/bin:$PATH"
 ZOOKEEPER_CLASSPATH=unused
+# The release that the server says it is.
+[ "$SERVER" = java ] || ZK_VERSION=$ZK_VERSION_39
 [ "$SERVER" = ferrokeeper ] || ZOOKEEPER_CLASSPATH=$(java_classpath "$ZK_VERSION")
 
 # The harness takes five consecutive ports for each server from an offset; below the range the kernel hands out itself,
-# so that no outgoing connection sits on one of them.
+# so that no outgoing connection sits on one of them. Other suites leave these ports alone (lib/ports.py).
 ZOOKEEPER_PORT_OFFSET=$(python3 - "$KAZOO_SERVERS" <<'PY'
 import random, socket, sys
 for _ in range(1000):
-    base = random.randrange(10000, 32000, 10)
+    base = random.randrange(31000, 32000, 10)
     try:
         for port in range(base, base + 10 * int(sys.argv[1])):
             with socket.socket() as s:

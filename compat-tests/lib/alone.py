@@ -12,7 +12,7 @@ from cluster import LOGBACK, TEST_JVM, Failed
 
 WORK = os.environ["WORK"]
 IS_JAVA = os.environ["SERVER"] == "java"
-CLASSPATH = os.environ["CLASSPATH_JAVA_3_9"]
+CLASSPATH = os.environ["CLASSPATH_JAVA"]
 
 
 def check(wanted, got, what=""):

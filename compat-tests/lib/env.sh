@@ -11,9 +11,12 @@ project_root=$(dirname "$compat_root")
 : "${SERVER:=ferrokeeper}"
 : "${CARGO_TARGET_DIR:=$project_root/target}"
 : "${FERROKEEPER:=$CARGO_TARGET_DIR/release/ferrokeeper}"
-: "${ZK_VERSION:=3.9.7}"
+: "${ZK_VERSION:=3.10.0}" "${ZK_VERSION_39:=3.9.7}" "${ZK_VERSION_38:=3.8.6}"
 : "${COMPAT_CACHE:=$CARGO_TARGET_DIR/compat}"
 mkdir -p "$COMPAT_CACHE"
+# The JVMs of tests live for seconds: the optimising compiler would cost them more than it saves.
+export SHORT_JVM="-XX:+UseSerialGC -XX:TieredStopAtLevel=1"
+export MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}"
 
 die() { echo "error: $*" >&2; exit 1; }
 
@@ -28,7 +31,7 @@ maven_classpath() { one_at_a_time find_classpath "$@"; }
 find_classpath() {
   local name=$1 dir="$COMPAT_CACHE/$1" group artifact version
   shift
-  if [ ! -s "$dir/classpath" ]; then
+  if [ ! -s "$dir/classpath" ] || [ "$(cat "$dir/artifacts" 2> /dev/null)" != "$*" ]; then
     mkdir -p "$dir"
     {
       echo '<project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0</modelVersion>'
@@ -39,43 +42,50 @@ find_classpath() {
       done
       echo '</dependencies></project>'
     } > "$dir/pom.xml"
-    (cd "$dir" && mvn -q -B dependency:build-classpath -Dmdep.outputFile=classpath.tmp >&2 && mv classpath.tmp classpath)
+    (cd "$dir" && mvn -q -B dependency:build-classpath -Dmdep.outputFile=classpath.tmp >&2 && mv classpath.tmp classpath) || return
+    echo "$*" > "$dir/artifacts"
   fi
   cat "$dir/classpath"
 }
 
+# release_classpath NAME VERSION [GROUP:ARTIFACT:VERSION ...]: a ZooKeeper release, what it leaves to its packagers, and these.
+release_classpath() {
+  maven_classpath "$1-$2" "org.apache.zookeeper:zookeeper:$2" io.dropwizard.metrics:metrics-core:4.1.12.1 \
+    org.xerial.snappy:snappy-java:1.1.10.5 commons-cli:commons-cli:1.5.0 "${@:3}"
+}
+
 # java_classpath VERSION: the class path of that ZooKeeper release (server and client).
 java_classpath() {
-  maven_classpath "zookeeper-$1" "org.apache.zookeeper:zookeeper:$1" io.dropwizard.metrics:metrics-core:4.1.12.1 \
-    org.xerial.snappy:snappy-java:1.1.10.5 commons-cli:commons-cli:1.5.0
+  case $1 in
+    3.[0-9].*) release_classpath zookeeper "$1" ;;
+    # TLS needs Netty, which is optional from 3.10 on.
+    *) release_classpath zookeeper "$1" io.netty:netty-{handler,transport-native-epoll}:4.1.138.Final ;;
+  esac
 }
 
-# java_admin_classpath: that of the release with what it leaves to its packagers: the AdminServer's libraries.
+# java_admin_classpath: that of the reference with the AdminServer's libraries.
 java_admin_classpath() {
-  maven_classpath "zookeeper-admin-$ZK_VERSION" "org.apache.zookeeper:zookeeper:$ZK_VERSION" \
-    io.dropwizard.metrics:metrics-core:4.1.12.1 org.xerial.snappy:snappy-java:1.1.10.5 commons-cli:commons-cli:1.5.0 \
-    org.eclipse.jetty:jetty-server:9.4.58.v20250814 org.eclipse.jetty:jetty-servlet:9.4.58.v20250814 \
-    com.fasterxml.jackson.core:jackson-databind:2.18.1
+  release_classpath zookeeper-admin "$ZK_VERSION" \
+    org.eclipse.jetty:jetty-server:12.1.12 org.eclipse.jetty.ee10:jetty-ee10-servlet:12.1.12 \
+    com.fasterxml.jackson.core:jackson-databind:2.22.3 io.netty:netty-{handler,transport-native-epoll}:4.1.138.Final
 }
 
-# java_monitored_classpath: that of the release with an exporter for Prometheus, which not every release has there.
+# java_monitored_classpath: 3.9, whose metrics existing dashboards name, with an exporter, which not every release has there.
 java_monitored_classpath() {
-  maven_classpath "zookeeper-monitored-$ZK_VERSION" "org.apache.zookeeper:zookeeper:$ZK_VERSION" \
-    org.apache.zookeeper:zookeeper-prometheus-metrics:3.9.4 io.dropwizard.metrics:metrics-core:4.1.12.1 \
-    org.xerial.snappy:snappy-java:1.1.10.5 commons-cli:commons-cli:1.5.0 \
-    org.eclipse.jetty:jetty-server:9.4.58.v20250814 org.eclipse.jetty:jetty-servlet:9.4.58.v20250814 \
-    com.fasterxml.jackson.core:jackson-databind:2.18.1
+  release_classpath zookeeper-monitored "$ZK_VERSION_39" org.apache.zookeeper:zookeeper-prometheus-metrics:3.9.4 \
+    org.eclipse.jetty:jetty-{server,servlet}:9.4.58.v20250814 com.fasterxml.jackson.core:jackson-databind:2.18.1
 }
 
-# ensemble_classpaths: CLASSPATH_JAVA_3_9, and those of older releases, for ensemble/cluster.py.
-: "${ZK_VERSION_38:=3.8.6}"
+# ensemble_classpaths: CLASSPATH_JAVA of the reference, and those of older releases, for ensemble/cluster.py.
 ensemble_classpaths() {
-  CLASSPATH_JAVA_3_9=$(java_classpath "$ZK_VERSION")
+  CLASSPATH_JAVA=$(java_classpath "$ZK_VERSION")
+  CLASSPATH_JAVA_3_9=$(java_classpath "$ZK_VERSION_39")
   CLASSPATH_JAVA_3_9_5=$(java_classpath 3.9.5)
   CLASSPATH_JAVA_3_8=$(java_classpath "$ZK_VERSION_38")
+  CLASSPATH_JAVA+=:$(logback)
   CLASSPATH_JAVA_3_9+=:$(logback)
   CLASSPATH_JAVA_3_9_5+=:$(logback)
-  export CLASSPATH_JAVA_3_9 CLASSPATH_JAVA_3_9_5 CLASSPATH_JAVA_3_8 FERROKEEPER PYTHONDONTWRITEBYTECODE=1
+  export CLASSPATH_JAVA CLASSPATH_JAVA_3_9 CLASSPATH_JAVA_3_9_5 CLASSPATH_JAVA_3_8 FERROKEEPER PYTHONDONTWRITEBYTECODE=1
 }
 
 # Releases leave the logging library to their packagers from 3.9.4 on; the older one's serves both.
@@ -146,7 +156,7 @@ exec_server() {
       exec "$FERROKEEPER" server "$dir/zoo.cfg" ;;
     java)
       # shellcheck disable=SC2086
-      exec java ${JVMFLAGS:-} -cp "$(java_classpath "$ZK_VERSION")" \
+      exec java $SHORT_JVM ${JVMFLAGS:-} -cp "$(java_classpath "$ZK_VERSION")" \
         org.apache.zookeeper.server.quorum.QuorumPeerMain "$dir/zoo.cfg" ;;
   esac
 }

@@ -52,8 +52,9 @@ class Server:
 
     def start(self, wait=True):
         if self.kind == "java":
-            command = ["java", *self.flags, "-cp", os.environ["CLASSPATH_JAVA"]]
-            command += ["org.apache.zookeeper.server.quorum.QuorumPeerMain", self.config]
+            # Java's AdminServer is off by default, ours is on.
+            command = ["java", *os.environ["SHORT_JVM"].split(), "-Dzookeeper.admin.enableServer=true", *self.flags]
+            command += ["-cp", os.environ["CLASSPATH_JAVA"], "org.apache.zookeeper.server.quorum.QuorumPeerMain", self.config]
         else:
             command = [os.environ["FERROKEEPER"], *self.flags, "server", self.config]
         log = open(os.path.join(self.directory, "server.log"), "a")

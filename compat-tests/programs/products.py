@@ -43,8 +43,8 @@ class Product:
     product send a request that is longer than ZooKeeper takes, and gives what it says of the answer; None where it has no way
     to send one."""
 
-    def __init__(self):
-        self.name = type(self).__name__
+    def __init__(self, name=None):
+        self.name = name or type(self).__name__
         self.directory = os.path.join(WORK, self.name)
         os.makedirs(self.directory)
         self.done, self.failure = 0, None
@@ -160,13 +160,14 @@ class Solr(Product):
 <field name="id" type="string"/><field name="_version_" type="long"/></schema>""",
     }
 
-    def __init__(self, members):
-        super().__init__()
+    def __init__(self, members, name=None, session_ms=60000, flags=()):
+        super().__init__(name)
         self.port, = free_ports(1)
         self.write("solr.xml", f"""<solr><solrcloud><str name="host">127.0.0.1</str><int name="hostPort">{self.port}</int>
-<str name="hostContext">solr</str><int name="zkClientTimeout">60000</int></solrcloud></solr>""")
-        self.start("java", *TEST_JVM.split(), f"-Dsolr.solr.home={self.directory}", f"-DzkHost={members}", "-Dsolr.http1=true",
-                   "-Dlog4j2.level=INFO", "-cp", os.environ["CLASSPATH_SOLR"], os.path.join(HERE, "SolrNode.java"), str(self.port))
+<str name="hostContext">solr</str><int name="zkClientTimeout">{session_ms}</int></solrcloud></solr>""")
+        self.process = self.start(
+            "java", *TEST_JVM.split(), *flags, f"-Dsolr.solr.home={self.directory}", f"-DzkHost={members}", "-Dsolr.http1=true",
+            "-Dlog4j2.level=INFO", "-cp", os.environ["CLASSPATH_SOLR"], os.path.join(HERE, "SolrNode.java"), str(self.port))
         self.has_config = False
 
     def ask(self, path, body=None, **parameters):

@@ -22,7 +22,7 @@ MULTI = 14
 
 class Ensemble(Cluster):
     def __init__(self):
-        super().__init__(os.path.join(WORK, "ensemble"), ["java-3.9", "ferrokeeper", "ferrokeeper"])
+        super().__init__(os.path.join(WORK, "ensemble"), ["java", "ferrokeeper", "ferrokeeper"])
         self.start()
         members = ",".join(f"127.0.0.1:{server.client_port}" for server in self)
         self.products = [product(members) for product in (Kafka, Solr, HBase, ClickHouse, KeeperMap)]
@@ -86,7 +86,7 @@ class Ensemble(Cluster):
                    lambda: "rows" in self.engine.try_ask(f"insert into d.seen values ('{key}', 1)"))
         found = self.engine.ask(f"select v from d.seen where k in ('{key}', 'none')")
         is_told = "enabled" in self.engine.flags().values()
-        asks = any(op > MULTI for op in self.relay.asked if isinstance(op, int))
+        asks = any(op > MULTI for op in list(self.relay.asked) if isinstance(op, int))
         if found != [[1]] or self.relay.broken or is_told != asks:
             raise Failed(f"{server}: {found}, told: {is_told}, asked: {self.relay.asked}, refused: {self.relay.broken}")
         return is_told
@@ -127,7 +127,7 @@ def what_is_too_long_is_answered(it):
 
 
 def java_takes_a_place(it):
-    it.replace(it[3], "java-3.9")
+    it.replace(it[3], "java")
     it.await_extensions(False)
 
 

@@ -13,6 +13,7 @@ import digest_md5
 import peers
 from calls import ALL, NOBODY, OPEN, READ, Caller, acl, digest_of, superuser
 from client import CREATED, DATA_CHANGED, DELETED
+from cluster import eventually
 from digest_md5 import dial, exactly
 from stores import STORES, certificate
 from ports import free_ports
@@ -150,7 +151,8 @@ def cve_2017_5637():
         for sock in askers:
             sock.close()
         assert grown < 512 << 10, f"{grown} KiB for {len(askers)} words that nobody reads"
-        assert server.word("wchp").count("\n") == 2 * len(paths) + 1
+        # The server refuses long lists until it has noticed that those connections are closed.
+        eventually("the whole list", lambda: server.word("wchp").count("\n") == 2 * len(paths) + 1)
 
 
 def learner_is_heard(port, *who):

@@ -22,6 +22,7 @@ from cluster import Cluster, eventually
 from ports import free_ports
 from stores import STORES, certificate
 from trials import WORK, Tally, start
+from wire import Lost
 
 GROWTH_KIB_MAX = 96 << 10
 # A server keeps what it used once; the first of the inputs show how much that is.
@@ -318,10 +319,17 @@ def ensemble(options, tally):
     servers = list(cluster)
 
     def watch(server):
-        def answers():
-            # It may have lost its leader for a moment: members believe one another.
+        def serves():
+            # It may lose its leader for a moment, also just after the last input: members believe one another.
             cluster.wait_serving()
-            write_and_read(server.client_port)
+            try:
+                write_and_read(server.client_port)
+                return True
+            except Lost:
+                return False
+
+        def answers():
+            eventually(f"{server} answers a write", serves)
         return Watched(str(server), server.process, server.log, answers)
 
     watched = [watch(server) for server in servers]

@@ -7,6 +7,7 @@ import time
 
 import calls
 from calls import ALL, NOBODY, OPEN, READ, acl, digest_of, superuser
+from cluster import eventually
 from ports import free_ports
 from servers import GIVE_UP_S
 from trials import JAVA, Tally, start, start_member, start_members
@@ -20,7 +21,7 @@ COMMANDS = dict.fromkeys(
     """configuration connection_stat_reset connections dirs dump environment get_trace_mask hash initial_configuration
     is_read_only last_snapshot leader monitor observer_connection_stat_reset observers ruok server_stats set_trace_mask
     stat_reset stats system_properties voting_view watch_summary watches watches_by_path zabstate""".split(), NOTHING)
-COMMANDS |= {"snapshot": EVERY_RIGHT_ON_ROOT, "restore": EVERY_RIGHT_ON_ROOT}
+COMMANDS |= dict.fromkeys(["snapshot", "restore", "shed_connections"], EVERY_RIGHT_ON_ROOT)
 # What only this server has, and whether it takes GET without any right.
 OWN = {
     "/": True, "/dashboard": True, "/dashboard/": True, "/live": True, "/ready": True,
@@ -60,6 +61,8 @@ class Stage:
         headers = {} if authorization is None else {"Authorization": authorization}
         if command == "restore":
             return self.server.request("POST", "/commands/restore", self.copy, headers)
+        if command == "shed_connections":
+            return self.server.request("POST", "/commands/shed_connections", b'{"percentage": 0}', headers)
         return self.server.request("GET", "/commands/" + command, None, headers)
 
     def expect(self, command, authorization, status, who):
@@ -257,7 +260,7 @@ def edits_go_the_way_of_every_request(stage):
         assert edit(stage, "acl", "/way", list_) == status, list_
     assert edit(stage, "data", "/way", b"z" * 1_100_000) == 413
     # The sessions that did it are gone.
-    assert stage.server.command("connections")["connections"][1:] == []
+    eventually("one connection is left", lambda: stage.server.command("connections")["connections"][1:] == [])
     root.close()
 
 

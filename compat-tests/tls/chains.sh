@@ -61,6 +61,8 @@ issue limited /CN=limited authority $ca $signs "nameConstraints=permitted;dirNam
 issue in-team "/O=team/CN=client" limited $leaf subjectAltName=DNS:a.team.example
 issue no-team /CN=admin limited $leaf
 issue other-host /O=Team/CN=server limited $leaf subjectAltName=DNS:ateam.example
+issue named-in-team /O=Team/CN=a.team.example limited $leaf
+issue named-elsewhere /O=Team/CN=zk1.example limited $leaf
 
 # For one purpose.
 issue for-servers /CN=for-servers authority $leaf extendedKeyUsage=serverAuth

@@ -7,16 +7,14 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 check_server
 command -v java > /dev/null || die "needs a java command"
 command -v openssl > /dev/null || die "needs an openssl command"
-CLASSPATH_JAVA_3_9=$(java_classpath "$ZK_VERSION")
-# Releases leave the logging library to their packagers from 3.9.4 on; the older one's serves both.
-CLASSPATH_JAVA_3_9+=:$(java_classpath 3.8.6 | tr : '\n' | grep '/logback-[^/]*\.jar$' | paste -sd :)
+ensemble_classpaths
 python=python3
 if ! python3 -c 'import kazoo' 2> /dev/null; then
   python="$COMPAT_CACHE/tls-venv/bin/python3"
   [ -x "$python" ] || { python3 -m venv "$COMPAT_CACHE/tls-venv"; "$python" -m pip install -q kazoo==2.11.0 >&2; }
 fi
 make_work
-export CLASSPATH_JAVA_3_9 SERVER FERROKEEPER WORK="$work" PYTHONDONTWRITEBYTECODE=1
+export SERVER FERROKEEPER WORK="$work" PYTHONDONTWRITEBYTECODE=1
 export PYTHONPATH="$here/../ensemble:$here/../lib"
 LIST_PORT=$(free_port)
 export LIST_PORT

@@ -1,5 +1,6 @@
 """Tests of TLS with real clients. Each function whose name begins with test_ is one; arguments choose some of them."""
 
+import http.client
 import http.server
 import os
 import shutil
@@ -9,6 +10,7 @@ import subprocess
 import sys
 import threading
 import time
+import types
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException, NoAuthError
@@ -16,7 +18,8 @@ from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.security import ACL, Id, Permissions
 
 from alone import CLASSPATH, IS_JAVA, WORK, Alone, check, run_tests
-from cluster import LOGBACK, TEST_JVM, Cluster, Failed, eventually
+from client import Session
+from cluster import LOGBACK, SUPER_PASSWORD, TEST_JVM, Cluster, Failed, ask, eventually
 from ports import free_port
 
 STORES = os.path.join(WORK, "stores")
@@ -198,8 +201,9 @@ def test_words():
         check(True, f"secureClientPort={server.secure_port}" in said, said)
         check(True, f"clientPort={server.port}" in said, said)
         client = kazoo(server.secure_port)
-        check(True, "Connections: 2" in words(server.port, "srvr"), "srvr")
-        check(2, words(server.port, "cons").count("/127.0.0.1:"), "cons")
+        # The connection of the word before may still be counted.
+        eventually("two connections in srvr", lambda: "Connections: 2" in words(server.port, "srvr"))
+        eventually("two connections in cons", lambda: words(server.port, "cons").count("/127.0.0.1:") == 2)
         done(client)
 
 
@@ -424,6 +428,38 @@ def test_handshakes_do_not_hold_up_others():
         done(client)
 
 
+def scrape(port, name=None, secure=True):
+    """The status of /metrics for a client with that certificate; None where it is refused."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(store("ca.pem"))
+    if name:
+        context.load_cert_chain(store(f"{name}.pem"))
+    connection = (http.client.HTTPSConnection("127.0.0.1", port, context=context) if secure
+                  else http.client.HTTPConnection("127.0.0.1", port))
+    try:
+        connection.request("GET", "/metrics")
+        return connection.getresponse().status
+    except (OSError, http.client.HTTPException):
+        return None
+    finally:
+        connection.close()
+
+
+def test_metrics_by_https():
+    if IS_JAVA:
+        return  # Its class path has no exporter.
+    for is_open, expected in ((False, [200, None, None, None]), (True, [200, None, 200, 200])):
+        port = free_port()
+        settings = {
+            "className": "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider",
+            "httpHost": "127.0.0.1", "httpsPort": port, "ssl.trustStore.location": store("ca.pem"),
+            "ssl.keyStore.location": store("server.jks"), "ssl.keyStore.password": "secret",
+            **({"httpPort": port, "ssl.need.client.auth": "false"} if is_open else {}),
+        }
+        with Server(secure=False, **{f"metricsProvider.{key}": value for key, value in settings.items()}):
+            check(expected, [scrape(port, "bob"), scrape(port, "mallory"), scrape(port), scrape(port, secure=False)])
+
+
 # -- between servers --
 
 def quorum_settings(name="server", dials=True, unified=False, **more):
@@ -505,16 +541,16 @@ def test_quorum_ferrokeeper():
 
 
 def test_quorum_java_leads():
-    check_mixed(["java-3.9", "ferrokeeper", "ferrokeeper"], "quorum-java-leads")
+    check_mixed(["java", "ferrokeeper", "ferrokeeper"], "quorum-java-leads")
 
 
 def test_quorum_java_follows():
-    check_mixed(["ferrokeeper", "java-3.9", "java-3.9"], "quorum-java-follows")
+    check_mixed(["ferrokeeper", "java", "java-3.9"], "quorum-java-follows")
 
 
 def test_quorum_rolling():
     """From plaintext to TLS, one server after the other, always with a quorum."""
-    cluster = Cluster(os.path.join(WORK, "rolling"), ["ferrokeeper", "java-3.9", "ferrokeeper"],
+    cluster = Cluster(os.path.join(WORK, "rolling"), ["ferrokeeper", "java", "ferrokeeper"],
                       settings=quorum_settings(dials=False, unified=False))
     cluster.start()
     try:
@@ -557,6 +593,79 @@ def test_quorum_strangers():
             raise
         finally:
             cluster.end()
+
+
+def test_quorum_secure_ports_in_lines():
+    """Reconfigurations open, move and close ports: of a follower of each kind alike."""
+    cluster = Cluster(os.path.join(WORK, "lines"), ["ferrokeeper", "ferrokeeper", "java"], settings={
+        "reconfigEnabled": "true", "syncLimit": 120,
+        "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
+        "ssl.keyStore.location": store("server.pem"), "ssl.trustStore.location": store("ca.pem")})
+    java, ours, leader = cluster
+    leader_line = f"{leader.line};127.0.0.1:{free_port()}"
+    for server in cluster:
+        server.configure([java, ours, types.SimpleNamespace(line=leader_line)])
+
+    def reconfig(*lines):
+        session = Session(lambda: [leader.client_port], 60_000, auth=SUPER_PASSWORD)
+        session.connect()
+        answer = session.reconfig(joining=",".join(lines))
+        session.close()
+        return answer
+
+    def members_on_disk(server):
+        with open(server.config) as file:
+            name = dict(line.strip().split("=", 1) for line in file)["dynamicConfigFile"]
+        with open(name) as file:
+            return file.read()
+
+    def answers(port):
+        try:
+            return shakes_hands(port) == "imok"
+        except TimeoutError:
+            return False
+
+    def change(plain, secure):
+        """Gives each follower the ports that these have for it, and waits for them."""
+        part = lambda ports, server: f"127.0.0.1:{ports[server]}" if server in ports else ""
+        lines = [f"{s.line.split(';')[0]};{part(plain, s)};{part(secure, s)}".rstrip(";") for s in (java, ours)]
+        wanted = "\n".join([*lines, leader_line])
+        text, _ = reconfig(*lines)
+        check(wanted, text.partition("\nversion=")[0])
+        eventually("the same files", lambda: all(members_on_disk(server) == wanted for server in cluster))
+        eventually("the secure ports", lambda: all(map(answers, secure.values())))
+        eventually("the plain ports", lambda: all(ask(port, "ruok") == "imok" for port in plain.values()))
+
+    def closed(*ports):
+        eventually(f"{ports} close", lambda: not any(map(listens, ports)))
+
+    try:
+        cluster.start()
+        plain = {server: server.client_port for server in (java, ours)}
+        first, second = ({server: free_port() for server in plain} for _ in range(2))
+        change(plain, first)
+        check(True, f"secureClientPort={first[ours]}\n" in ours.word("conf"), "conf")
+        client = Session(lambda: [ours.client_port], 60_000)
+        client.connect()
+        change({}, second)
+        closed(*plain.values(), *first.values())
+        client.connection.socket.settimeout(CONNECT_SECONDS)
+        check(b"", client.connection.socket.recv(1), "the connection ends with its port")
+        ours.stop()
+        ours.start()
+        status = [os.environ["FERROKEEPER"], "status", ours.config]
+        eventually("a follower", lambda: b"Mode: follower" in subprocess.run(status, capture_output=True).stdout)
+        closed(plain[ours])
+        # Java does not close a secure port that it did not have at its start.
+        change(plain, {})
+        closed(second[ours])
+        reconfig(leader.line)
+        check(-8, reconfig(leader_line), "the first secure port beside a Java server of unknown release")
+    except BaseException:
+        tell(cluster)
+        raise
+    finally:
+        cluster.end()
 
 
 def test_quorum_plain_is_blocked():

@@ -210,7 +210,7 @@ static void session_moves_to_another_handle(void) {
 }
 
 static void timeouts_are_negotiated(void) {
-  struct session *low = session_connect(shared_server()->port, 10), *high = session_connect(shared_server()->port, 1000000);
+  struct session *low = session_connect(shared_server()->port, 900), *high = session_connect(shared_server()->port, 1000000);
   EQ(zoo_recv_timeout(low->zh), 1000);
   EQ(zoo_recv_timeout(high->zh), 40000);
   session_close(low);

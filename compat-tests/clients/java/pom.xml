@@ -19,7 +19,7 @@
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <zookeeper.version>3.9.7</zookeeper.version>
+    <zookeeper.version>3.10.0</zookeeper.version>
     <curator.version>5.9.0</curator.version>
     <slf4j.version>2.0.17</slf4j.version>
     <!-- Outside of the source tree when run.sh drives the build. -->

@@ -11,7 +11,7 @@ from members import Member
 def member(directory, log):
     """A Java server without disk and network; `log` is what its last process has said."""
     found = object.__new__(Member)
-    found.kind, found.data, found.directory, found.runs = "java-3.9", directory, directory, 1
+    found.kind, found.data, found.directory, found.runs = "java", directory, directory, 1
     found.cluster = types.SimpleNamespace(epochs_mended=0)
     os.mkdir(os.path.join(directory, "version-2"))
     with open(found.log_path, "w") as file:

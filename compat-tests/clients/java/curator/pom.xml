@@ -16,7 +16,8 @@
     <dependency>
       <groupId>org.apache.zookeeper</groupId>
       <artifactId>zookeeper</artifactId>
-      <version>${zookeeper.version}</version>
+      <!-- The release line that Curator is built for. The suite ensemble runs it with the newest client. -->
+      <version>3.9.7</version>
       <exclusions>
         <exclusion>
           <groupId>ch.qos.logback</groupId>

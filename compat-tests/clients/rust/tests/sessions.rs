@@ -132,7 +132,7 @@ async fn locks_exclude_each_other() {
 #[tokio::test]
 async fn lock_passes_on_when_its_holder_expires() {
     let relay = Relay::to(shared()).await;
-    let holder = connect_for(relay.port, Duration::from_secs(2)).await;
+    let holder = connect_for(relay.port, Duration::from_secs(10)).await;
     let waiter = connect(shared()).await;
     let root = home(&waiter).await;
     let mut states = holder.state_watcher();

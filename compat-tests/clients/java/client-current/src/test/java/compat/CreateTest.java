@@ -10,11 +10,13 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import org.apache.zookeeper.AddWatchMode;
 import org.apache.zookeeper.AsyncCallback.Create2Callback;
 import org.apache.zookeeper.AsyncCallback.StringCallback;
 import org.apache.zookeeper.CreateMode;
 import org.apache.zookeeper.KeeperException;
 import org.apache.zookeeper.KeeperException.Code;
+import org.apache.zookeeper.Op;
 import org.apache.zookeeper.Watcher.Event.EventType;
 import org.apache.zookeeper.ZooDefs.Ids;
 import org.apache.zookeeper.data.ACL;
@@ -145,13 +147,15 @@ class CreateTest extends ClientTest {
 
     @Test
     void aNodeGoesAfterItsTimeToLive() throws Exception {
-        String parent = zk.create(root + "/parent", EMPTY, Ids.OPEN_ACL_UNSAFE,
-                CreateMode.PERSISTENT_WITH_TTL, new Stat(), 300);
-        create("/parent/child");
+        String parent = root + "/parent";
+        // Together, or the parent could expire before it has its child.
+        zk.multi(List.of(Op.create(parent, EMPTY, Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT_WITH_TTL, 300),
+                Op.create(parent + "/child", EMPTY, Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT)));
+        Events leafEvents = new Events();
+        zk.addWatch(root + "/leaf0000000001", leafEvents, AddWatchMode.PERSISTENT);
         String leaf = zk.create(root + "/leaf", EMPTY, Ids.OPEN_ACL_UNSAFE,
                 CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL, new Stat(), 300);
-        Events leafEvents = new Events();
-        zk.exists(leaf, leafEvents);
+        leafEvents.expect(EventType.NodeCreated, leaf);
         leafEvents.expect(EventType.NodeDeleted, leaf);
         // Older than the leaf, but not empty.
         Events parentEvents = new Events();

@@ -29,9 +29,12 @@ import org.junit.jupiter.api.Test;
 class SessionTest extends ClientTest {
     @Test
     void timeoutsAreBroughtIntoTheServersRange() throws Exception {
-        for (int[] pair : new int[][] {{200, 400}, {5_000, 5_000}, {3_000_000, 60_000}}) {
-            try (Session own = Session.open(Server.shared().address(), pair[0])) {
-                assertEquals(pair[1], own.zk.getSessionTimeout());
+        // The client gives its handshake no more time than it asks for, so even the lower bound is long.
+        try (Server server = Server.with().set("minSessionTimeout", "30000").start()) {
+            for (int[] pair : new int[][] {{20_000, 30_000}, {45_000, 45_000}, {3_000_000, 60_000}}) {
+                try (Session own = Session.open(server.address(), pair[0])) {
+                    assertEquals(pair[1], own.zk.getSessionTimeout());
+                }
             }
         }
     }

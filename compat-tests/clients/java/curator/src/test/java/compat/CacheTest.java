@@ -130,6 +130,8 @@ class CacheTest extends CuratorTest {
 
     @Test
     void nodeCache() throws Exception {
+        // The cache also reports a changed stat, if a late read of it comes between the deletes of a child and of the node.
+        client.delete().forPath("/root/a/deep");
         NodeCache cache = closing(new NodeCache(client, "/root/a"));
         cache.getListenable().addListener(() -> events.add(
                 cache.getCurrentData() == null ? "gone" : name(cache.getCurrentData())));

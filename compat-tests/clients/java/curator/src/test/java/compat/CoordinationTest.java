@@ -10,6 +10,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
@@ -48,10 +49,12 @@ class CoordinationTest extends CuratorTest {
 
     @Test
     void doubleBarrier() throws Exception {
+        // As a container it could be gone before it is listed.
+        client.create().forPath("/barrier");
         int members = 4;
+        CountDownLatch inside = new CountDownLatch(members);
         AtomicInteger entered = new AtomicInteger();
-        AtomicInteger leaving = new AtomicInteger();
-        List<Future<int[]>> all = new ArrayList<>();
+        List<Future<Integer>> all = new ArrayList<>();
         for (int i = 0; i < members; i++) {
             DistributedDoubleBarrier barrier =
                     new DistributedDoubleBarrier(i % 2 == 0 ? client : other, "/barrier", members);
@@ -59,14 +62,19 @@ class CoordinationTest extends CuratorTest {
                 entered.incrementAndGet();
                 assertTrue(barrier.enter(Await.SECONDS_MAX, TimeUnit.SECONDS));
                 int in = entered.get();
-                leaving.incrementAndGet();
+                // A slow member counts the nodes late. If another has left by then, Curator waits for it in vain.
+                inside.countDown();
+                inside.await();
+                // Curator may return from here before the last member has come: the event for the node that said "ready"
+                // can arrive late, and wake this member while one other node is left.
                 assertTrue(barrier.leave(Await.SECONDS_MAX, TimeUnit.SECONDS));
-                return new int[] {in, leaving.get()};
+                return in;
             }));
         }
-        for (Future<int[]> one : all) {
-            assertArrayEquals(new int[] {members, members}, get(one));
+        for (Future<Integer> one : all) {
+            assertEquals(members, get(one));
         }
+        assertEquals(List.of(), client.getChildren().forPath("/barrier"));
     }
 
     @Test
@@ -171,11 +179,11 @@ class CoordinationTest extends CuratorTest {
 
     @Test
     void aTtlNodeLivesAsLongAsItsKeeper() throws Exception {
-        try (PersistentTtlNode node = new PersistentTtlNode(client, "/ttl", 600, "x".getBytes())) {
+        try (PersistentTtlNode node = new PersistentTtlNode(client, "/ttl", 4000, "x".getBytes())) {
             node.start();
             assertTrue(node.waitForInitialCreate(Await.SECONDS_MAX, TimeUnit.SECONDS));
             // A node of the same time to live that nobody touches is the clock.
-            client.create().withTtl(600).withMode(CreateMode.PERSISTENT_WITH_TTL).forPath("/clock");
+            client.create().withTtl(4000).withMode(CreateMode.PERSISTENT_WITH_TTL).forPath("/clock");
             Await.until("the clock runs out", () -> !exists(other, "/clock"));
             assertTrue(exists(other, "/ttl"));
         }

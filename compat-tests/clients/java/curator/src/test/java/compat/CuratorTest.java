@@ -4,6 +4,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -35,6 +36,8 @@ abstract class CuratorTest {
         threads = Executors.newCachedThreadPool();
         client = connect();
         other = connect();
+        // Curator would create it as a container, which the server deletes whenever a test has emptied it.
+        client.usingNamespace(null).create().forPath("/" + namespace);
     }
 
     @AfterEach
@@ -72,8 +75,15 @@ abstract class CuratorTest {
                 .connectionTimeoutMs(Session.LONG_MS)
                 .retryPolicy(RETRY)
                 .build());
+        // blockUntilConnected returns before the listeners are told, and a recipe that is told starts over.
+        CountDownLatch connected = new CountDownLatch(1);
+        framework.getConnectionStateListenable().addListener((c, state) -> {
+            if (state.isConnected()) {
+                connected.countDown();
+            }
+        });
         framework.start();
-        if (!framework.blockUntilConnected(Await.SECONDS_MAX, TimeUnit.SECONDS)) {
+        if (!connected.await(Await.SECONDS_MAX, TimeUnit.SECONDS)) {
             throw new AssertionError("Curator did not connect");
         }
         return framework;

@@ -80,6 +80,8 @@ class DiscoveryTest extends CuratorTest {
 
     @Test
     void aServiceIsAnnouncedAgainByItsNextSession() throws Exception {
+        // As a container it could go while Curator creates the path again, which it tries only once.
+        client.create().forPath("/discovery");
         Proxy proxy = closing(new Proxy(server()));
         CuratorFramework shaky = connect(proxy.address(), Session.SHORT_MS);
         discovery(shaky).registerService(instance("one", 1001));

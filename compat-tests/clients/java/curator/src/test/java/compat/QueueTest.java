@@ -120,6 +120,7 @@ class QueueTest extends CuratorTest {
         long now = System.currentTimeMillis();
         in.put("later", now + 1200);
         in.put("sooner", now + 600);
+        assertTrue(in.flushPuts(Await.SECONDS_MAX, TimeUnit.SECONDS));
         DistributedDelayQueue<String> out = closing(consuming("/q").buildDelayQueue());
         out.start();
         assertEquals("sooner", take(consumed));

@@ -27,6 +27,7 @@ public final class Server implements AutoCloseable {
     private static final String SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
     private static final int READY_SECONDS_MAX = 60;
     private static final AtomicInteger COUNTER = new AtomicInteger();
+    private static final AtomicInteger NEXT_PORT = new AtomicInteger(ThreadLocalRandom.current().nextInt(1000));
 
     private final Path directory;
     private final int port;
@@ -240,10 +241,10 @@ public final class Server implements AutoCloseable {
     }
 
     // Below the range that the system hands to outgoing connections: the port has to stay ours while
-    // a test has its server down.
+    // a test has its server down. Other suites leave these ports alone (lib/ports.py).
     private static int freePort() throws IOException {
         for (int i = 0; i < 1000; i++) {
-            int port = ThreadLocalRandom.current().nextInt(12_000, 32_000);
+            int port = 30_000 + NEXT_PORT.getAndIncrement() % 1000;
             try (ServerSocket socket = new ServerSocket()) {
                 socket.bind(new InetSocketAddress(InetAddress.getByName("127.0.0.1"), port));
                 return port;

@@ -57,8 +57,10 @@ class SmokeTest {
         assertTrue(zk.getSessionId() != 0);
         assertEquals(16, zk.getSessionPasswd().length);
         assertEquals(Session.LONG_MS, zk.getSessionTimeout());
-        try (Session low = Session.open(Server.shared().address(), 200)) {
-            assertEquals(400, low.zk.getSessionTimeout());
+        // The client gives its handshake no more time than it asks for, so even the lower bound is long.
+        try (Server server = Server.with().set("minSessionTimeout", "30000").start();
+                Session low = Session.open(server.address(), 20_000)) {
+            assertEquals(30_000, low.zk.getSessionTimeout());
         }
     }
 
