@@ -33,18 +33,21 @@ pub fn apply<'a>(
 }
 
 /// The path of a transaction on one node. "" for other transactions, and for bytes that are not understood.
-pub fn path_of(txn: &[u8]) -> &str {
-    leading_path(txn.get(TxnHeader::LEN..).unwrap_or_default())
+pub fn path_of(txn: &[u8]) -> &[u8] {
+    leading_bytes(txn.get(TxnHeader::LEN..).unwrap_or_default())
 }
 
 /// The string at the front of a record, if it is a path.
 pub fn leading_path(record: &[u8]) -> &str {
+    std::str::from_utf8(leading_bytes(record)).unwrap_or_default()
+}
+
+/// The same, without checking that it is UTF-8.
+pub fn leading_bytes(record: &[u8]) -> &[u8] {
     let path = || {
         let (length, rest) = record.split_first_chunk::<4>()?;
         let path = rest.get(..u32::from_be_bytes(*length) as usize)?;
-        std::str::from_utf8(path)
-            .ok()
-            .filter(|path| path.starts_with('/'))
+        path.starts_with(b"/").then_some(path)
     };
     path().unwrap_or_default()
 }

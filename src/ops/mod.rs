@@ -36,7 +36,7 @@ mod validate;
 pub mod watches;
 mod write;
 
-pub use apply::{apply, leading_path, path_of, recount_quotas, retally_quotas};
+pub use apply::{apply, leading_bytes, leading_path, path_of, recount_quotas, retally_quotas};
 pub use applying::{Applied, Change, Observer, Unwatched};
 pub use early::refusal as early_refusal;
 pub use forwarding::Forwarding;

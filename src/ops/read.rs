@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::reading::ReadContext;
 use super::{
-    ENTRY_BYTES, Read, TOO_MUCH, ephemerals, keeper, leading_path, multi, put, required, watches,
+    ENTRY_BYTES, Read, TOO_MUCH, ephemerals, keeper, leading_bytes, multi, put, required, watches,
 };
 use crate::auth::{self, AclEntry, Id, perm};
 use crate::proto::client::{
@@ -131,7 +131,7 @@ pub fn answer_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -> usize {
     const IDENTITIES: usize = 16 << 10;
     const HEADER_AND_STAT: usize = 96;
     let found = || {
-        let id = tree.find(leading_path(body))?;
+        let id = tree.guess(leading_bytes(body))?;
         let node = tree.node(id);
         let checked = auth::weight(tree.acl(node)) + ids.len();
         Some((id, node, checked * ENTRY_BYTES))

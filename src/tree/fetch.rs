@@ -18,7 +18,7 @@ impl Tree {
     }
 
     /// Loads what finding the nodes of the first of these paths will need. Returns how many paths that were.
-    pub fn fetch<'p>(&self, paths: impl Iterator<Item = &'p str>) -> usize {
+    pub fn fetch(&self, paths: impl Iterator<Item = impl AsRef<[u8]>>) -> usize {
         let mut hashes = [PathHash::default(); AT_ONCE];
         let mut count = 0;
         for (place, path) in hashes.iter_mut().zip(paths) {

@@ -182,16 +182,24 @@ impl Tree {
 
     /// The node of a stored path: "/" and "" are both the root. All other paths have to be exact.
     pub fn find(&self, path: &str) -> Option<NodeId> {
-        let Some((parent, name)) = path::split(path) else {
-            return path.is_empty().then_some(NodeId::ROOT);
-        };
-        if name.is_empty() {
-            return parent.is_empty().then_some(NodeId::ROOT);
+        let path = path.as_bytes();
+        if matches!(path, b"" | b"/") {
+            return Some(NodeId::ROOT);
         }
         self.index.find(self.index.hash(path), |id| {
             let node = self.slab.get(id);
-            node.name() == name && self.dir(node.parent).is_some_and(|d| &*d.path == parent)
+            let dir = self.dir(node.parent);
+            dir.is_some_and(|dir| path::is_joined(path, &dir.path, node.name()))
         })
+    }
+
+    /// The node that [`Tree::find`] finds, unless two paths have the same hash. It compares no names, so it is quicker, and
+    /// good enough for an estimate.
+    pub fn guess(&self, path: &[u8]) -> Option<NodeId> {
+        match path {
+            b"" | b"/" => Some(NodeId::ROOT),
+            _ => self.index.propose(self.index.hash(path)),
+        }
     }
 
     pub fn get(&self, path: &str) -> Option<&Node> {

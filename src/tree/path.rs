@@ -51,6 +51,33 @@ pub fn split(path: &str) -> Option<(&str, &str)> {
     Some((&path[..at], &path[at + 1..]))
 }
 
+/// Whether `path` is `parent`, a slash and `name`.
+#[inline]
+pub(super) fn is_joined(path: &[u8], parent: &str, name: &str) -> bool {
+    match path.split_at_checked(parent.len()) {
+        Some((front, [b'/', back @ ..])) => {
+            is_same(back, name.as_bytes()) && is_same(front, parent.as_bytes())
+        }
+        _ => false,
+    }
+}
+
+/// `==` without its call of `memcmp`, which takes longer than comparing a short name.
+#[inline]
+fn is_same(one: &[u8], other: &[u8]) -> bool {
+    fn ends<const N: usize>(bytes: &[u8]) -> Option<(&[u8; N], &[u8; N])> {
+        Some((bytes.first_chunk()?, bytes.last_chunk()?))
+    }
+    one.len() == other.len()
+        && match one.len() {
+            0..4 => one.iter().zip(other).all(|(a, b)| a == b),
+            4..8 => ends::<4>(one) == ends::<4>(other),
+            8..16 => ends::<8>(one) == ends::<8>(other),
+            16..32 => ends::<16>(one) == ends::<16>(other),
+            _ => one == other,
+        }
+}
+
 /// The parent's path as clients see it: the root is "/", not "".
 pub fn shown(parent: &str) -> &str {
     if parent.is_empty() { "/" } else { parent }
@@ -59,6 +86,22 @@ pub fn shown(parent: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_path_that_differs_in_any_byte_or_in_length_is_another() {
+        for (parent_len, name_len) in (0..40).flat_map(|p| (1..40).map(move |n| (p, n))) {
+            let (parent, name) = ("p".repeat(parent_len), "n".repeat(name_len));
+            let path = format!("{parent}/{name}").into_bytes();
+            assert!(is_joined(&path, &parent, &name));
+            assert!(!is_joined(&[&path[..], b"n"].concat(), &parent, &name));
+            for at in 0..path.len() {
+                let mut other = path.clone();
+                other[at] = b'x';
+                assert!(!is_joined(&other, &parent, &name));
+                assert!(!is_joined(&path[..at], &parent, &name));
+            }
+        }
+    }
 
     #[test]
     fn valid_paths() {

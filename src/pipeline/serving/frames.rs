@@ -61,8 +61,8 @@ pub(in crate::pipeline) struct Batch<'a> {
     pub waited: Option<&'a mut Waited>,
     /// The current request waited for too long.
     pub too_late: bool,
-    /// The operation of the last requests, and how many of them the metrics do not have yet.
-    pub uncounted: (OpCode, u64),
+    /// For the last reads and for the last other requests: the operation, and how many the metrics do not have yet.
+    pub uncounted: [(OpCode, u64); 2],
 }
 
 impl<'a> Batch<'a> {
@@ -84,7 +84,7 @@ impl<'a> Batch<'a> {
             takes_long: false,
             waited,
             too_late: false,
-            uncounted: (OpCode::ERROR, 0),
+            uncounted: [(OpCode::ERROR, 0); 2],
         }
     }
 }
@@ -124,8 +124,7 @@ impl Pipeline {
         received
     }
 
-    pub(super) fn count_requests(&self, batch: &mut Batch<'_>) {
-        let (op, count) = &mut batch.uncounted;
+    pub(super) fn count_requests(&self, (op, count): &mut (OpCode, u64)) {
         self.stats
             .metrics
             .count_requests(*op, std::mem::take(count));
@@ -283,7 +282,9 @@ impl Pipeline {
             }
         }
         if frames > 0 {
-            self.count_requests(batch);
+            for uncounted in &mut batch.uncounted {
+                self.count_requests(uncounted);
+            }
             self.stats
                 .metrics
                 .bytes_received_count
@@ -354,12 +355,12 @@ impl Pipeline {
 }
 
 /// For each complete frame at the front, the path that its request begins with, or "".
-fn paths_of(mut input: &[u8], bytes_max: usize) -> impl Iterator<Item = &str> {
+fn paths_of(mut input: &[u8], bytes_max: usize) -> impl Iterator<Item = &[u8]> {
     const HEADER_BYTES: usize = 8;
     std::iter::from_fn(move || {
         let (frame, rest) = jute::frame::split(input, bytes_max).ok()??;
         input = rest;
-        Some(ops::leading_path(
+        Some(ops::leading_bytes(
             frame.get(HEADER_BYTES..).unwrap_or_default(),
         ))
     })

@@ -71,11 +71,12 @@ impl Pipeline {
         if batch.too_late && matches!(route, Route::Read(_) | Route::Write(_)) {
             return self.refuse_late(state, batch, header.xid);
         }
-        if batch.uncounted.0 != header.op {
-            self.count_requests(batch);
-            batch.uncounted.0 = header.op;
+        let uncounted = &mut batch.uncounted[usize::from(matches!(route, Route::Read(_)))];
+        if uncounted.0 != header.op {
+            self.count_requests(uncounted);
+            uncounted.0 = header.op;
         }
-        batch.uncounted.1 += u64::from(route != Route::Refused);
+        uncounted.1 += u64::from(route != Route::Refused);
         match route {
             // Java's leader looks for the owner with reads as with writes.
             Route::Read(_) if self.role() == Role::Leading && has_moved(state) => {
@@ -104,7 +105,7 @@ impl Pipeline {
                 {
                     // The thread that applies transactions has no time for it: that may be the one of a link.
                     state.has_long_read = true;
-                    batch.uncounted.1 -= 1;
+                    uncounted.1 -= 1;
                     return;
                 }
                 let ids = state.ids.clone();
