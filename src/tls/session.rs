@@ -20,6 +20,9 @@ const READ_BYTES: usize = 32 << 10;
 /// After so many bytes of records that are not data, other connections of the thread have their turn. The other side
 /// may send key updates, padding and empty records without end.
 const OVERHEAD_BYTES_MAX: usize = 24 << 10;
+/// The most that the other side may send in a handshake: enough for a hello and the longest chain of certificates. It may
+/// send megabytes of empty records as early data, while other connections of the thread wait.
+const HANDSHAKE_BYTES_MAX: usize = 128 << 10;
 
 thread_local! {
     static RECORDS: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into_boxed_slice());
@@ -38,6 +41,8 @@ struct State {
     ahead: Vec<u8>,
     /// Received bytes that gave no data, since other connections had their turn.
     overhead: usize,
+    /// Bytes that were received in the handshake.
+    handshake_bytes: usize,
 }
 
 /// The state of a handshake, or what it waits for.
@@ -68,6 +73,7 @@ impl Session {
                 unreported: 0,
                 ahead: Vec::new(),
                 overhead: 0,
+                handshake_bytes: 0,
             }),
         }
     }
@@ -75,7 +81,11 @@ impl Session {
     /// Continues the handshake as far as the socket allows.
     pub fn handshake(&self, raw: &mut (impl Read + Write)) -> io::Result<Handshake> {
         let mut state = self.state.lock();
-        let connection = &mut state.connection;
+        let State {
+            connection,
+            handshake_bytes,
+            ..
+        } = &mut *state;
         loop {
             if !send_records(connection, raw)? {
                 return Ok(Handshake::Room);
@@ -83,9 +93,16 @@ impl Session {
             if !connection.is_handshaking() {
                 return Ok(Handshake::Done);
             }
+            if *handshake_bytes > HANDSHAKE_BYTES_MAX {
+                let why = "the handshake of TLS is too long";
+                return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+            }
             match connection.read_tls(raw) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(_) => process(connection, raw)?,
+                Ok(n) => {
+                    *handshake_bytes += n;
+                    process(connection, raw)?;
+                }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(Handshake::Input),
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) => return Err(e),

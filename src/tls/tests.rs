@@ -16,7 +16,7 @@ use super::session::{Handshake, Session};
 use super::{names, pem, store};
 use crate::config::{ClientAuth, Secret, StoreFormat, Tls, TlsProtocols, TlsStore};
 
-fn data(name: &str) -> PathBuf {
+pub(super) fn data(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tls/testdata")
         .join(name)
@@ -529,6 +529,34 @@ fn records_with_little_data_leave_other_connections_their_turn() {
         }
         assert_eq!(turns > 0, is_interrupted);
     }
+}
+
+#[test]
+fn a_handshake_does_not_read_early_data_without_end() {
+    let sized = |bytes: &[u8]| [&(bytes.len() as u16).to_be_bytes(), bytes].concat();
+    let extensions = [
+        &[0, 43, 0, 3, 2, 3, 4][..],      // TLS 1.3
+        &[0, 10, 0, 4, 0, 2, 0, 29],      // X25519
+        &[0, 13, 0, 6, 0, 4, 4, 3, 8, 4], // signatures by ECDSA and RSA
+        &[0, 51, 0, 2, 0, 0],             // no key, so the server asks for another hello
+        &[0, 42, 0, 0],                   // early data follows
+    ];
+    let suites = [0, 0, 2, 0x13, 1, 1, 0];
+    let hello = [&[3, 3][..], &[7; 32], &suites, &sized(&extensions.concat())].concat();
+    let hello = [&[1, 0][..], &sized(&hello)].concat();
+    // Only the contents of records count as early data.
+    let early = [[23, 3, 3, 0, 0].repeat(32), vec![23, 3, 3, 0, 1, 7]].concat();
+    let mut wire = Wire::new(10_000);
+    wire.up.bytes = [vec![22, 3, 1], sized(&hello), early.repeat(10_000)]
+        .concat()
+        .into();
+    let sent = wire.up.bytes.len();
+
+    let context = Context::new(settings("server.pem", "ca.pem")).unwrap();
+    let server = Session::server(context.current().server.clone()).unwrap();
+    let error = server.handshake(&mut wire.server()).unwrap_err();
+    assert!(error.to_string().contains("too long"), "{error}");
+    assert!(sent - wire.up.bytes.len() < 200_000);
 }
 
 #[test]
