@@ -72,3 +72,20 @@ issue strange /CN=strange authority $leaf 1.2.3.4=critical,ASN1:NULL
 
 CURVE=P-521 issue p521-authority /CN=p521-authority - $ca $signs
 CURVE=P-521 issue p521 /CN=p521 p521-authority $leaf
+
+# A revoked authority, and certificates that it issued. The list before.crl is older than the revocation.
+ca_command() { # NAME ARGUMENT...
+  touch "$1.index"
+  [ -e "$1.number" ] || echo 01 > "$1.number"
+  printf '%s\n' '[own]' "database=$1.index" "crlnumber=$1.number" default_md=sha256 default_crl_days=36500 > ca.cnf
+  openssl ca -config ca.cnf -name own -cert "$1.crt" -keyfile "$1.key" "${@:2}"
+} 2> /dev/null
+list() { ca_command "$2" -gencrl | openssl crl -outform DER -out "$to/$1.crl"; } # NAME ISSUER
+
+issue revoking /CN=revoking - $ca $signs
+issue stolen /CN=stolen revoking $ca $signs crlDistributionPoints=URI:test:revoking
+issue by-stolen /CN=admin stolen $leaf crlDistributionPoints=URI:test:stolen,URI:test:before
+list stolen stolen
+list before revoking
+ca_command revoking -revoke stolen.crt
+list revoking revoking

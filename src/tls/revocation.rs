@@ -59,33 +59,37 @@ impl Lists {
             return Ok(());
         };
         let until = Instant::now() + TIMEOUT;
+        // The first list of an issuer counts, and a revoked authority could name an older one in the certificates that it
+        // issues. So the lists of authorities come first, and each certificate needs one that it names itself.
         let mut found = Vec::new();
         let mut why = Vec::new();
-        for certificate in &chain.certificates {
+        for certificate in chain.certificates.iter().rev() {
+            let (found_above, why_above) = (found.len(), why.len());
             for place in places(certificate).into_iter().take(PLACES_MAX) {
-                match self.get(place, until) {
-                    Ok(list) => found.push((place, list)),
+                let list = self.get(place, until).and_then(|list| {
+                    BorrowedCertRevocationList::from_der(&list).map_err(|e| e.to_string())?;
+                    Ok(list)
+                });
+                match list {
+                    Ok(list) => found.push(list),
                     Err(e) => why.push(format!("{place}: {e}")),
                 }
             }
-        }
-        let mut lists = Vec::new();
-        for (place, list) in &found {
-            match BorrowedCertRevocationList::from_der(list) {
-                Ok(list) => lists.push(CertRevocationList::from(list)),
-                Err(e) => why.push(format!("{place}: {e}")),
+            if found.len() == found_above {
+                let why = match &why[why_above..] {
+                    [] => "it names no list of revoked certificates".to_owned(),
+                    why => why.join("; "),
+                };
+                return Err(format!(
+                    "whether the certificate is revoked is not known: {why}"
+                ));
             }
         }
         let why = why.join("; ");
-        if lists.is_empty() {
-            let why = match why.is_empty() {
-                true => "it names no list of revoked certificates",
-                false => &why,
-            };
-            return Err(format!(
-                "whether the certificate is revoked is not known: {why}"
-            ));
-        }
+        let lists: Vec<CertRevocationList<'_>> = found
+            .iter()
+            .filter_map(|list| Some(BorrowedCertRevocationList::from_der(list).ok()?.into()))
+            .collect();
         let lists: Vec<&CertRevocationList<'_>> = lists.iter().collect();
         trust
             .check_revocation(&chain, &lists)
@@ -261,7 +265,7 @@ mod tests {
 
     use super::*;
     use crate::tls::p521;
-    use crate::tls::tests::certificates;
+    use crate::tls::tests::{certificates, data};
 
     fn certificate(name: &str) -> CertificateDer<'static> {
         certificates(&format!("{name}.pem")).remove(0)
@@ -281,6 +285,25 @@ mod tests {
             "{told}"
         );
         assert!(lists.kept.lock().is_empty());
+    }
+
+    #[test]
+    fn a_revoked_authority_cannot_name_the_list_that_judges_it() {
+        let trust = Trust::new(vec![certificate("chains/revoking")], *p521::ALGORITHMS).unwrap();
+        // `root`: the list at the place that the authority's certificate names.
+        let judge = |root: Option<&str>| {
+            let lists = Lists::default();
+            let below = [("stolen", "stolen"), ("before", "before")];
+            for (place, file) in below.into_iter().chain(root.map(|file| ("revoking", file))) {
+                let list = std::fs::read(data(&format!("chains/{file}.crl"))).unwrap();
+                let kept = lists.place(&format!("test:{place}"), Instant::now());
+                kept.lock().list = Some(list.into());
+            }
+            lists.check(&certificates("chains/by-stolen.pem"), &trust)
+        };
+        assert_eq!(judge(Some("before")), Ok(()));
+        assert!(judge(Some("revoking")).unwrap_err().ends_with("is revoked"));
+        assert!(judge(None).unwrap_err().contains("is not known"));
     }
 
     #[test]
