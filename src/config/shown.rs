@@ -2,12 +2,31 @@
 //! anybody.
 
 use super::keys::{self, Property};
+use super::properties;
 use super::settings::Settings;
 
 const HIDDEN: &str = "<hidden>";
 
-/// The text of a file with the values of secret keys hidden, also if they have several lines.
+/// The text of a file with the values of secret keys hidden.
+///
+/// A key may be escaped, or broken into several lines. If a secret is still there when the text is read as a server reads
+/// it, only the entries are shown.
 pub(super) fn text(text: &str) -> String {
+    let shown = line_by_line(text);
+    let entries = |text: &str| properties::parse(text.as_bytes()).unwrap_or_default();
+    let has_secret = |entry: &properties::Entry| is_secret(&entry.key) && !entry.value.is_empty();
+    let is_hidden = |entry: &properties::Entry| !has_secret(entry) || entry.value == HIDDEN;
+    if entries(&shown).iter().all(is_hidden) {
+        return shown;
+    }
+    properties::write(entries(text).iter().map(|entry| match has_secret(entry) {
+        true => (&*entry.key, HIDDEN),
+        false => (&*entry.key, &*entry.value),
+    }))
+}
+
+/// Keeps comments and layout. Values may have several lines.
+fn line_by_line(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut hides = false;
     for line in text.split_inclusive('\n') {
@@ -25,10 +44,7 @@ pub(super) fn text(text: &str) -> String {
             .unwrap_or(key.len());
         let (key, value) = key.split_at(key_end);
         // Backslashes in a key are ignored, so that they cannot prevent hiding.
-        let plain = key.replace('\\', "");
-        let is_secret =
-            keys::find(&plain).is_some_and(|found| found.key.secret) || sounds_secret(&plain);
-        if is_secret && !value.is_empty() {
+        if is_secret(&key.replace('\\', "")) && !value.is_empty() {
             let before = &content[..content.len() - key.len() - value.len()];
             out.push_str(&format!("{before}{key}={HIDDEN}\n"));
             hides = continues;
@@ -37,6 +53,10 @@ pub(super) fn text(text: &str) -> String {
         }
     }
     out
+}
+
+fn is_secret(key: &str) -> bool {
+    keys::find(key).is_some_and(|found| found.key.secret) || sounds_secret(key)
 }
 
 /// Unknown keys are judged by their names.
@@ -70,6 +90,18 @@ pub(super) fn properties(settings: &Settings) -> Vec<(String, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_spelling_of_a_key_shows_its_password() {
+        for file in [
+            "dataDir=/d\rssl.keyStore.password=hush\r",
+            "dataDir=/d\nssl.keyStore.p\\u0061ssword=hush\n",
+            "dataDir=/d\nssl.keyStore.pass\\\n  word=hush\n",
+        ] {
+            let expected = "dataDir=/d\nssl.keyStore.password=<hidden>\n";
+            assert_eq!(text(file), expected, "{file:?}");
+        }
+    }
 
     #[test]
     fn passwords_do_not_show() {
