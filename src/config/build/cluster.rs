@@ -43,9 +43,9 @@ pub(super) fn ensemble(
     tick_ms: u32,
     r: &mut Reader<'_>,
 ) -> Ensemble {
-    let init_limit_ticks = count_of("initLimit", r);
-    let sync_limit_ticks = count_of("syncLimit", r);
-    let connect_limit = count_of("connectToLearnerMasterLimit", r);
+    let init_limit_ticks = count_of("initLimit", is_distributed, r);
+    let sync_limit_ticks = count_of("syncLimit", is_distributed, r);
+    let connect_limit = count_of("connectToLearnerMasterLimit", is_distributed, r);
     if is_distributed {
         let missing = [
             (init_limit_ticks == 0, "initLimit is not set"),
@@ -138,8 +138,11 @@ fn milliseconds(name: &str, default: i64, r: &mut Reader<'_>) -> u32 {
     r.int(name, default, 0..=i64::from(i32::MAX), MILLISECONDS) as u32
 }
 
-fn count_of(name: &str, r: &mut Reader<'_>) -> u32 {
-    r.int(name, 0, 0..=i64::from(i32::MAX), TICKS) as u32
+/// A server alone does not use these limits, so it takes any number that Java takes.
+fn count_of(name: &str, is_distributed: bool, r: &mut Reader<'_>) -> u32 {
+    let least = if is_distributed { 0 } else { i32::MIN };
+    let ticks = r.int(name, 0, least.into()..=i32::MAX.into(), TICKS);
+    ticks.max(0) as u32
 }
 
 fn role(server_id: Option<i64>, membership: &Membership, r: &mut Reader<'_>) -> Role {

@@ -162,9 +162,15 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
         },
     };
     let host = r.nonempty("metricsProvider.httpHost");
-    let [http, https] = [HTTP_PORT, HTTPS_PORT]
-        .map(|key| u16::try_from(r.int(key, -1, -1..=65535, "a port number, -1 for none,")).ok());
     let is_served = provider == MetricsProvider::Prometheus;
+    let [http, https] = [HTTP_PORT, HTTPS_PORT].map(|key| {
+        let port = match is_served {
+            true => r.int(key, -1, -1..=65535, "a port number, -1 for none,"),
+            // Java does not read it then. Templates leave it empty.
+            false => values::integer(&r.text(key)?)?,
+        };
+        u16::try_from(port).ok()
+    });
     let takes_plaintext = https.is_none() || https == http;
     if let Some(setting) = r.setting(HTTP_PORT).filter(|_| is_served) {
         if https.is_none() && values::integer(&setting.value) == Some(-1) {

@@ -51,6 +51,16 @@ fn classes_that_only_a_jvm_could_load_are_missed() {
 }
 
 #[test]
+fn values_that_nothing_uses_do_not_stop_the_start() {
+    for text in [
+        "initLimit=-1\nsyncLimit=-1",
+        "metricsProvider.httpPort=\nmetricsProvider.httpsPort=none",
+    ] {
+        assert!(try_read(&format!("{BASE}{text}"), "").is_ok(), "{text}");
+    }
+}
+
+#[test]
 fn a_server_without_a_port_for_clients_starts() {
     let loaded = try_read("dataDir=/d", "").unwrap();
     assert!(loaded.0.client_listeners().is_empty());
