@@ -200,7 +200,7 @@ fn exists(
     }
     let stat = match found {
         Some(node) => ctx.tree.stat(node),
-        None => keeper::stat(ctx, path).ok_or(ErrorCode::NO_NODE)?,
+        None => keeper::exists(ctx, path).ok_or(ErrorCode::NO_NODE)?,
     };
     put_stat(out, &stat);
     Ok(())

@@ -11,7 +11,7 @@ pub use answers::{answer, is_extended};
 pub(super) use lists::{filtered, looks_at_children, recursive, with_stats_and_data};
 pub(super) use multi_read::{multi_read, multi_read_bytes};
 pub use nodes::Flag;
-pub(super) use nodes::{children, data, stat};
+pub(super) use nodes::{children, data, exists, stat};
 pub(super) use writes::{Request, check};
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};

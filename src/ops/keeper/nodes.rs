@@ -112,6 +112,12 @@ pub fn stat(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
     })
 }
 
+/// The answer to `exists`. A client creates a node only if it does not exist, and `/keeper` can have no children before
+/// somebody has created it.
+pub fn exists(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
+    stat(ctx, path).filter(|_| path != TOP)
+}
+
 pub fn children(ctx: &ReadContext<'_>, path: &str) -> Option<&'static [&'static str]> {
     content(ctx, path)?;
     Some(if path == TOP { &NAMES } else { &[] })

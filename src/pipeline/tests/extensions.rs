@@ -160,6 +160,19 @@ fn the_nodes_that_are_in_no_tree_are_neither_removed_nor_missing() {
     );
 }
 
+/// Curator and Kazoo make a path by creating those of its nodes that do not exist.
+#[test]
+fn an_application_can_make_its_path_below_a_node_keeper() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    for path in ["/keeper", "/keeper/locks"] {
+        rig.send(&peer, &request(1, OpCode::EXISTS, &read(path, false)));
+        rig.send(&peer, &create(2, path, 0));
+        rig.disk();
+        assert_eq!(rig.answers(&peer), [(1, NO_NODE), (2, OK)], "{path}");
+    }
+}
+
 #[test]
 fn who_cannot_rely_on_them_is_told_nothing() {
     let rig = Rig::new();
