@@ -210,7 +210,7 @@ fn exists(
 pub(super) const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 /// A child that is looked at for a list takes as long as so many comparisons.
-const LISTED_TIMES: usize = 8;
+pub(super) const LISTED_TIMES: usize = 8;
 
 pub(super) fn children(
     ctx: &mut ReadContext<'_>,

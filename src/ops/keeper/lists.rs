@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::super::read::{ANSWER_BYTES_MAX, children};
+use super::super::read::{ANSWER_BYTES_MAX, LISTED_TIMES, children};
 use super::super::reading::ReadContext;
 use super::super::{TOO_MUCH, put, put_stat, required};
 use super::nodes;
@@ -216,5 +216,6 @@ pub fn recursive(
         }
     }
     out[began..began + 4].copy_from_slice(&count.to_be_bytes());
-    Ok(())
+    // A multiRead may repeat the request many times.
+    ctx.compared.count_many(count as usize * LISTED_TIMES)
 }

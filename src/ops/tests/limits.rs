@@ -228,6 +228,39 @@ fn children_are_not_gone_through_for_each_part_of_a_multi_read() {
     assert_eq!(read(10_000), Err(ErrorCode::MARSHALLING_ERROR));
 }
 
+#[test]
+fn a_tree_is_not_gone_through_for_each_part_of_a_multi_read() {
+    let mut server = Server::new(Tree::new(false));
+    for child in 0..1000 {
+        server.submit(1, OpCode::CREATE, &create(&format!("/{child}"), b"", 0));
+    }
+    server.apply(usize::MAX);
+    let part = (OpCode::LIST_RECURSIVE, jute::to_vec(&("/", -1)).unwrap());
+    assert_eq!(read_for_clickhouse(&server, &part, 100), Ok(()));
+    assert_eq!(read_for_clickhouse(&server, &part, 2000), Err(TOO_MUCH));
+}
+
+/// A multiRead that has the same part so many times.
+fn read_for_clickhouse(
+    server: &Server,
+    part: &(OpCode, Vec<u8>),
+    times: usize,
+) -> Result<(), ErrorCode> {
+    let mut ctx = ReadContext {
+        tree: &server.tree,
+        watches: &mut Watches::default(),
+        rules: &server.rules,
+        conn: crate::ids::ConnId(1),
+        session: SessionId(1),
+        ids: &[],
+        compared: Default::default(),
+        is_extended: &AtomicBool::new(true),
+    };
+    let body = multi(&vec![part.clone(); times], false);
+    let (out, events) = (&mut Vec::new(), &mut Vec::new());
+    read(&mut ctx, Read::MultiRead, &body, out, events)
+}
+
 /// Long lists are not cached, and each is made from all the children.
 #[test]
 fn long_lists_are_not_made_for_each_part_of_a_multi_read() {
