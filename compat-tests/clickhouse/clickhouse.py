@@ -128,6 +128,17 @@ def test_a_table_lives_and_the_engine_uses_what_it_was_told():
         assert not relay.broken, relay.broken
 
 
+def test_a_table_has_more_rows_than_a_block():
+    """The engine reads a block of 65,409 rows with one multiRead, which is longer than jute.maxbuffer."""
+    for name, library in (("large", None), ("large-older", OLDER_ENGINE)):
+        with Server(name) as server, Engine(server.port, library=library) as engine:
+            engine.table("t")
+            for first in range(0, 70_000, 5000):
+                engine.ask(f"insert into d.t select toString(number + {first}), 1 from numbers(5000)")
+            engine.ask("alter table d.t update v = 2 where k like '1234%'")
+            check(engine, "select sum(v) from d.t", [[70_011]])
+
+
 def test_engines_write_the_same_table_at_the_same_time():
     with Server("shared") as server, Engine(server.port) as one, Engine(server.port) as other:
         engines = (one, other)

@@ -14,8 +14,8 @@ from products import GIVE_UP_S, ClickHouse, HBase, Kafka, KeeperMap, Solr
 from relay import Relay
 
 WORK = os.environ["WORK"]
-# What they say of a request that is too long; ClickHouse of today asks for the limit beforehand.
-REFUSED = re.compile("Bad ?[Aa]rguments|exceeds limit")
+# What they say of a request that is too long.
+REFUSED = re.compile("Bad ?[Aa]rguments")
 # Operations above have come with ClickHouse Keeper, or ClickHouse uses them with it alone.
 MULTI = 14
 

@@ -324,13 +324,20 @@ impl MultiReadLimits {
         self.ops_max == 0 || ops <= self.ops_max
     }
 
-    /// Clients of ClickHouse send up to 10,000 reads at once.
+    /// ClickHouse reads a block of 65,409 rows at once.
     pub(super) fn allow_extended_ops(&self, ops: usize) -> bool {
-        const TIMES: usize = 10;
+        const TIMES: usize = 100;
         self.allow_ops(ops.div_ceil(TIMES))
     }
 
-    pub(super) fn allow_bytes(&self, bytes: usize) -> bool {
+    /// The limit grows with the data of the tree, so that a small tree is not made into a longer answer.
+    pub(super) fn allow_extended_bytes(&self, bytes: usize, tree_bytes: usize) -> bool {
+        const TIMES: usize = 4;
+        let more = tree_bytes.min(self.bytes_max.saturating_mul(TIMES - 1));
+        bytes <= ANSWER_BYTES_MAX && self.allow_bytes(bytes.saturating_sub(more))
+    }
+
+    fn allow_bytes(&self, bytes: usize) -> bool {
         bytes <= ANSWER_BYTES_MAX && (self.bytes_max == 0 || bytes <= self.bytes_max)
     }
 }

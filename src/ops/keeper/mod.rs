@@ -19,10 +19,13 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use super::Rules;
 use crate::proto::OpCode;
 
+/// ClickHouse reads a whole block of rows or a whole queue with one multiRead, and cannot split it. So that may be longer
+/// than `jute.maxbuffer`. It goes to no other member and into no log.
+const MULTI_READ_BYTES_MAX: usize = 16 << 20;
+
 /// Whether clients can use the extensions.
 pub struct Extensions {
     is_enabled: bool,
-    /// `jute.maxbuffer`.
     request_bytes_max: usize,
     reach: AtomicU8,
     /// The other members have `extendedTypesEnabled`.
@@ -51,11 +54,11 @@ impl Reach {
 }
 
 impl Extensions {
-    /// For a server alone.
-    pub fn new(is_enabled: bool, request_bytes_max: usize) -> Extensions {
+    /// For a server alone. `frame_bytes_max` is `jute.maxbuffer`.
+    pub fn new(is_enabled: bool, frame_bytes_max: usize) -> Extensions {
         Extensions {
             is_enabled,
-            request_bytes_max,
+            request_bytes_max: frame_bytes_max.max(MULTI_READ_BYTES_MAX),
             reach: AtomicU8::new(Reach::Everywhere as u8),
             others_have_ttl: AtomicBool::new(true),
         }
@@ -63,6 +66,11 @@ impl Extensions {
 
     pub fn is_enabled(&self) -> bool {
         self.is_enabled
+    }
+
+    /// The longest multiRead of a client that knows the extensions. Clients are told of it, and send nothing longer.
+    pub fn request_bytes_max(&self) -> usize {
+        self.request_bytes_max
     }
 
     pub fn reach(&self) -> Reach {

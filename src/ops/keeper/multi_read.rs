@@ -1,4 +1,4 @@
-//! A multiRead for clients of ClickHouse: it accepts all reads, with their watches, and as many as fit into a request.
+//! A multiRead for clients of ClickHouse: it accepts all reads, with their watches, and far more of them than Java.
 
 use super::super::reading::ReadContext;
 use super::super::{Read, TOO_MUCH, answer_bytes, put, read};
@@ -8,7 +8,7 @@ use crate::proto::client::{
     FilteredListRequest, GetDataRequest, ListRecursiveRequest, ListWithStatsAndDataRequest,
     MultiHeader,
 };
-use crate::tree::Tree;
+use crate::tree::{NodeId, Tree};
 
 pub fn multi_read(
     ctx: &mut ReadContext<'_>,
@@ -18,6 +18,8 @@ pub fn multi_read(
     let undecodable = |_| ErrorCode::MARSHALLING_ERROR;
     let (mut rest, began) = (body, out.len());
     let (mut ops, mut dropped_bytes) = (0, 0);
+    let limits = &ctx.rules.multi_read;
+    let tree_bytes = ctx.tree.below(NodeId::ROOT).bytes as usize;
     loop {
         let header: MultiHeader = jute::read(&mut rest).map_err(undecodable)?;
         if header.done {
@@ -25,8 +27,8 @@ pub fn multi_read(
             return Ok(());
         }
         ops += 1;
-        if !ctx.rules.multi_read.allow_extended_ops(ops) {
-            return Err(ErrorCode::BAD_ARGUMENTS);
+        if !limits.allow_extended_ops(ops) {
+            return Err(refuse(ctx, "multiRead.maxOps"));
         }
         let op = Read::of(header.op).ok_or(ErrorCode::MARSHALLING_ERROR)?;
         let request = rest;
@@ -48,14 +50,20 @@ pub fn multi_read(
             };
             put(out, &failed);
         }
-        if !ctx
-            .rules
-            .multi_read
-            .allow_bytes(out.len() - began + dropped_bytes)
-        {
-            return Err(ErrorCode::BAD_ARGUMENTS);
+        if !limits.allow_extended_bytes(out.len() - began + dropped_bytes, tree_bytes) {
+            return Err(refuse(ctx, "multiRead.maxResponseBytes"));
         }
     }
+}
+
+/// ClickHouse tells its user no more than "Bad arguments".
+#[cold]
+fn refuse(ctx: &ReadContext<'_>, key: &str) -> ErrorCode {
+    let session = ctx.session;
+    tracing::warn!(
+        "a multiRead of session {session} asks for too much, and is refused. Raise {key}"
+    );
+    ErrorCode::BAD_ARGUMENTS
 }
 
 /// The sum of [`answer_bytes`] for the parts of a multiRead, if they are few. ZooKeeper's own has the same records.

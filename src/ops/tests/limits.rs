@@ -184,9 +184,26 @@ fn a_multi_read_has_an_end() {
     assert_eq!((outcome, bytes), (Err(ErrorCode::BAD_ARGUMENTS), 0));
     // Clients of ClickHouse may send more.
     is_extended.store(true, Ordering::Relaxed);
-    assert_eq!(read(OpCode::MULTI_READ, &times(10_000)).0, Ok(()));
-    let (outcome, _) = read(OpCode::MULTI_READ, &times(10_001));
+    assert_eq!(read(OpCode::MULTI_READ, &times(100_000)).0, Ok(()));
+    let (outcome, _) = read(OpCode::MULTI_READ, &times(100_001));
     assert_eq!(outcome, Err(ErrorCode::BAD_ARGUMENTS));
+}
+
+#[test]
+fn clickhouse_gets_a_longer_answer_from_a_tree_that_has_as_much() {
+    let mut server = Server::new(Tree::new(false));
+    server.rules.multi_read.bytes_max = 100_000;
+    let part = (OpCode::GET_DATA, jute::to_vec(&("/0", false)).unwrap());
+    let mut outcomes = |nodes: std::ops::Range<usize>| {
+        for node in nodes {
+            let create = create(&format!("/{node}"), &[1; 10_000], 0);
+            server.submit(1, OpCode::CREATE, &create);
+        }
+        server.apply(usize::MAX);
+        [9, 39, 41].map(|times| read_for_clickhouse(&server, &part, times).is_ok())
+    };
+    assert_eq!(outcomes(0..1), [true, false, false]);
+    assert_eq!(outcomes(1..100), [true, true, false]);
 }
 
 #[test]

@@ -205,7 +205,9 @@ impl Pipeline {
                 continue;
             }
             let bytes_max = self.settings.frame_bytes_max;
-            let (frame, after) = match jute::frame::split(rest, bytes_max) {
+            let split = jute::frame::split(rest, bytes_max)
+                .or_else(|_| jute::frame::split(rest, self.long_bytes_max(client, rest)));
+            let (frame, after) = match split {
                 Ok(Some(split)) if self.large.has_room(split.0.len()) => split,
                 Ok(None) if !self.announces_too_much(rest) => break,
                 Ok(_) => {
@@ -302,7 +304,7 @@ impl Pipeline {
         let consumed = input.len() - rest.len();
         Received {
             consumed,
-            wanted: self.wanted(state, rest),
+            wanted: self.wanted(client, state, rest),
             stalled,
             needs_turn,
             took_long,
@@ -310,7 +312,7 @@ impl Pipeline {
     }
 
     /// How many bytes `rest` needs before it is worth reading again.
-    fn wanted(&self, state: &State, rest: &[u8]) -> usize {
+    fn wanted(&self, client: &Client, state: &State, rest: &[u8]) -> usize {
         if state.too_long.is_some() {
             // The rest is the middle of a frame, so its first bytes are no length.
             return 0;
@@ -319,8 +321,10 @@ impl Pipeline {
             return HEADER_LEN;
         };
         let length = u32::from_be_bytes(*length) as usize;
+        let is_too_long =
+            length > self.settings.frame_bytes_max && length > self.long_bytes_max(client, rest);
         HEADER_LEN
-            + match length > self.settings.frame_bytes_max {
+            + match is_too_long {
                 true => length.min(SEEN_BYTES),
                 false => length,
             }

@@ -1,6 +1,10 @@
 //! Requests that are longer than `jute.maxbuffer`. They are read past, and none of them is kept: a client whose connection
 //! closed would send the same again on its next one, for ever. There is nothing of the kind in Java.
 
+use std::sync::atomic::Ordering;
+
+use jute::frame::HEADER_LEN;
+
 use super::client::{Client, State};
 use super::frames::Batch;
 use crate::ops::{self, Read, Route};
@@ -20,6 +24,18 @@ pub(in crate::pipeline) struct TooLong {
 }
 
 impl Pipeline {
+    /// The limit for the frame at the front of `input`: only a multiRead of ClickHouse has more than `jute.maxbuffer`.
+    #[cold]
+    pub(super) fn long_bytes_max(&self, client: &Client, input: &[u8]) -> usize {
+        let mut frame = input.get(HEADER_LEN..).unwrap_or_default();
+        let header = jute::read::<RequestHeader>(&mut frame);
+        let is_multi_read = header.is_ok_and(|header| header.op == OpCode::MULTI_READ);
+        match is_multi_read && client.is_extended.load(Ordering::Relaxed) {
+            true => self.rules.extensions.request_bytes_max(),
+            false => self.settings.frame_bytes_max,
+        }
+    }
+
     /// `beginning` is what came of it: [`SEEN_BYTES`] or more, or all.
     #[cold]
     pub(super) fn begin_too_long(

@@ -57,7 +57,7 @@ fn a_client_finds_out_by_nodes_that_are_in_no_tree() {
         "/keeper/max_request_size",
     ]);
     let told: Vec<_> = rig.bodies(&peer).iter().map(|body| data_of(body)).collect();
-    assert_eq!(told, [&[0xff, 0xfe][..], b"3", b"1048576"]);
+    assert_eq!(told, [&[0xff, 0xfe][..], b"3", b"16777216"]);
     let list = |path| request(2, OpCode::GET_CHILDREN, &read(path, false));
     rig.send(&peer, &[list("/"), list("/keeper")].concat());
     let lists: Vec<_> = rig.bodies(&peer).iter().map(|body| names(body)).collect();

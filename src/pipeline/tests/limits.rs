@@ -155,6 +155,38 @@ fn a_request_that_is_too_long_is_refused_and_its_session_lives() {
     assert_eq!(rig.pipeline.tree().get("/a").unwrap().data_len(), 1);
 }
 
+/// It reads a whole block of rows, or a whole queue, with one request.
+#[test]
+fn a_multi_read_of_clickhouse_may_be_longer_than_other_requests() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    let path = format!("/{}", "a".repeat(10_000));
+    let outcome = |op, part, parts| {
+        let frame = framed(|out| {
+            put(out, &RequestHeader { xid: 1, op });
+            for _ in 0..parts {
+                put(out, &MultiHeader::request(part));
+                put(out, &path);
+                match part {
+                    OpCode::CHECK => put(out, &-1i32),
+                    _ => put(out, &false),
+                }
+            }
+            put(out, &MultiHeader::END);
+        });
+        let kept = send_in_pieces(&rig, &peer, &frame);
+        (rig.answers(&peer)[0].1, kept > 6000)
+    };
+    let read_past = (ErrorCode::BAD_ARGUMENTS.0, false);
+    let reads = |parts| outcome(OpCode::MULTI_READ, OpCode::GET_DATA, parts);
+    assert_eq!(reads(200), read_past);
+    rig.send(&peer, &get(1, "/keeper/feature_flags"));
+    rig.answers(&peer);
+    assert_eq!(reads(200), (OK, true));
+    assert_eq!(reads(1700), read_past);
+    assert_eq!(outcome(OpCode::MULTI, OpCode::CHECK, 200), read_past);
+}
+
 /// Its end may come in pieces of any length, and none of them is the beginning of a frame.
 #[test]
 fn what_is_read_past_is_not_waited_for() {
