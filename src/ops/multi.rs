@@ -190,7 +190,7 @@ pub(super) fn check(
         let part_at = out.len();
         let outcome = match failed {
             true => Err(ErrorCode::RUNTIME_INCONSISTENCY),
-            false => check_one(ctx, request, out),
+            false => check_one(ctx, request, part_at - began, out),
         };
         parts += match outcome {
             Ok(parts) => parts,
@@ -225,7 +225,7 @@ pub(super) fn check_alone(
 ) -> Result<OpCode, ErrorCode> {
     let count_at = out.len();
     put(out, &0i32);
-    let parts = keeper::check(ctx, request, out)?;
+    let parts = keeper::check(ctx, request, 0, out)?;
     out[count_at..count_at + 4].copy_from_slice(&parts.to_be_bytes());
     Ok(OpCode::MULTI)
 }
@@ -249,10 +249,11 @@ pub(super) fn put_part(
 fn check_one(
     ctx: &mut WriteContext<'_>,
     request: &Request<'_>,
+    bytes_before: usize,
     out: &mut Vec<u8>,
 ) -> Result<i32, ErrorCode> {
     if let Request::Extended(request) = request {
-        return keeper::check(ctx, request, out);
+        return keeper::check(ctx, request, bytes_before, out);
     }
     put_part(out, |out| match request {
         Request::Create(op, r) => create::check(ctx, *op, &create::Request::from(r), out),

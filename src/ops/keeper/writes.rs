@@ -56,9 +56,11 @@ impl<'a> Request<'a> {
 
 /// Appends parts of a multi, and returns how many. Only the last one has the path of the request, so `answers` can tell
 /// which parts belong to the request. If there is nothing to do, the part is a check, which changes nothing.
+/// `bytes_before` is the length of the parts that the multi has already.
 pub fn check(
     ctx: &mut WriteContext<'_>,
     request: &Request<'_>,
+    bytes_before: usize,
     out: &mut Vec<u8>,
 ) -> Result<i32, ErrorCode> {
     ctx.check_session()?;
@@ -101,7 +103,7 @@ pub fn check(
             Err(ErrorCode::NO_NODE | ErrorCode::BAD_VERSION | ErrorCode::NOT_EMPTY) => 0,
             removed => removed.map(|()| 1)?,
         },
-        Request::RemoveRecursive(r) => remove(ctx, path, r.limit as u32, out)?,
+        Request::RemoveRecursive(r) => remove(ctx, path, r.limit as u32, bytes_before, out)?,
     };
     if done > 0 {
         return Ok(done);
@@ -142,11 +144,12 @@ const REST_BYTES: usize = 64;
 const REMOVED_MAX: usize = 10_000;
 
 /// Deletes a node and everything below it, children before their parents. If there are more than `limit` or [`REMOVED_MAX`]
-/// nodes, or more than fit into a transaction, none is deleted.
+/// nodes, or more than fit into the transaction, none is deleted.
 fn remove(
     ctx: &mut WriteContext<'_>,
     top: &str,
     limit: u32,
+    bytes_before: usize,
     out: &mut Vec<u8>,
 ) -> Result<i32, ErrorCode> {
     let Ok(parent) = ctx.node(delete::deletable(top)?) else {
@@ -157,7 +160,10 @@ fn remove(
         return Ok(0);
     }
     ctx.compared.count_many(ctx.pending.len())?;
-    let bytes_max = ctx.rules.txn_bytes_max.saturating_sub(REST_BYTES);
+    let bytes_max = ctx
+        .rules
+        .txn_bytes_max
+        .saturating_sub(REST_BYTES + bytes_before);
     let paths = ctx
         .pending
         .from_top(ctx.tree, top, REMOVED_MAX.min(limit as usize), bytes_max)

@@ -255,6 +255,23 @@ fn what_does_not_fit_into_a_transaction_stays() {
     assert_eq!(server.tree.get("/a").unwrap().child_count(), 100);
 }
 
+/// ClickHouse removes node by node after NotEmpty, and ends its session after a MarshallingError.
+#[test]
+fn what_does_not_fit_behind_the_other_parts_of_a_multi_stays() {
+    let mut server = Server::of(&["/a", "/b"]);
+    server.rules.txn_bytes_max = 1000;
+    for n in 0..35 {
+        for top in ["/a", "/b"] {
+            server.submit(1, OpCode::CREATE, &create(&format!("{top}/{n}"), b"", 0));
+        }
+    }
+    let parts = ["/a", "/b"].map(|top| (OpCode::REMOVE_RECURSIVE, remove(top, ALL)));
+    let (heard, _) = server.told(OpCode::MULTI, &multi(&parts, false));
+    assert_eq!(heard, Ok(vec![ErrorCode::OK, ErrorCode::NOT_EMPTY]));
+    let (heard, _) = server.told(OpCode::MULTI, &multi(&parts[1..], false));
+    assert_eq!(heard, Ok(vec![ErrorCode::OK]));
+}
+
 /// Others would wait for that.
 #[test]
 fn a_small_request_does_not_delete_a_large_tree() {
