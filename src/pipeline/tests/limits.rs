@@ -262,6 +262,29 @@ fn who_cannot_watch_again_what_it_watched_is_sent_away() {
 }
 
 #[test]
+fn a_quota_that_is_malformed_or_has_no_path_is_refused() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    let outcome = |path: &str, data: &str| {
+        let open = vec![(31, "world", "anyone")];
+        rig.send(&peer, &request(1, OpCode::CREATE, &(path, data, open, 0)));
+        rig.disk();
+        rig.answers(&peer)[0].1
+    };
+    let (limits, refused) = (
+        "/zookeeper/quota/a/zookeeper_limits",
+        ErrorCode::BAD_ARGUMENTS.0,
+    );
+    assert_eq!(outcome("/zookeeper/quota/a", ""), OK);
+    assert_eq!(
+        outcome("/zookeeper/quota/zookeeper_limits", "count=1"),
+        refused
+    );
+    assert_eq!(outcome(limits, "count=x"), refused);
+    assert_eq!(outcome(limits, "count=1"), OK);
+}
+
+#[test]
 fn nodes_that_clients_can_hardly_take_are_known() {
     let rig = Rig::new();
     let peer = rig.connected();

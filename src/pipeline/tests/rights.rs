@@ -153,6 +153,21 @@ fn only_servers_delete_containers() {
 }
 
 #[test]
+fn a_set_acl_counts_for_the_requests_behind_it_before_it_is_applied() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    let asked = [
+        create(1, "/a", 0),
+        closed_to_all(2, "/a"),
+        create(3, "/a/b", 0),
+    ];
+    rig.send(&peer, &asked.concat());
+    rig.disk();
+    let refused = (3, ErrorCode::NO_AUTH.0);
+    assert_eq!(rig.answers(&peer), [(1, OK), (2, OK), refused]);
+}
+
+#[test]
 fn lists_come_in_pages_to_who_may_read_them() {
     let rig = Rig::new();
     let peer = rig.connected();
