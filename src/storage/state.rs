@@ -33,6 +33,13 @@ use super::{Restore, memory, room};
 const BYTES_PER_SECOND: i64 = 40 << 20;
 /// How many tables are merged at once.
 const MERGED_TABLES: i32 = 12;
+/// All tables are merged once the later ones have so many percent of the bytes of the first.
+const ADDED_PERCENT_MAX: i32 = 100;
+/// Fewer bytes of overwritten and deleted nodes are not worth an early merge; neither is less than this part of the tree.
+const WASTED_BYTES_MIN: u64 = 1 << 20;
+const WASTED_PART: u64 = 4;
+/// A disk is tight if it has less space than so many trees: a checkpoint, the log before it, and a merge need one each.
+const TIGHT_TREES: u64 = 3;
 /// If more tables wait to be merged, checkpoints wait, too.
 const WAITING_TABLES_MAX: u64 = 96;
 
@@ -73,10 +80,38 @@ struct Progress {
     /// The marker of the store.
     marker: i64,
     log_bytes_at_tick: u64,
-    /// Whether tables are merged automatically.
-    merges: bool,
+    merges: Merges,
+    /// The rough size of the tree at the marker. The tables have its nodes, even if they were deleted since.
+    stored_bytes: u64,
     /// How many merges failed because of a full disk.
     excused_errors: u64,
+}
+
+/// When RocksDB merges tables.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Merges {
+    /// There is no space for a merge.
+    Never,
+    /// When [`MERGED_TABLES`] have gathered.
+    Rarely,
+    /// All of them, now: by the time that more have gathered, the merge would have no space.
+    AtOnce,
+}
+
+impl Merges {
+    fn tell(self, db: &DB) -> Result<(), rocksdb::Error> {
+        let (tables, percent) = match self {
+            Merges::AtOnce => (2, 0),
+            Merges::Never | Merges::Rarely => (MERGED_TABLES, ADDED_PERCENT_MAX),
+        };
+        let (never, tables) = ((self == Merges::Never).to_string(), tables.to_string());
+        let added = format!("{{max_size_amplification_percent={percent};}}");
+        db.set_options(&[
+            ("disable_auto_compactions", &never),
+            ("level0_file_num_compaction_trigger", &tables),
+            ("compaction_options_universal", &added),
+        ])
+    }
 }
 
 impl State {
@@ -110,7 +145,11 @@ impl State {
         let progress = Progress {
             marker,
             log_bytes_at_tick: 0,
-            merges,
+            merges: match merges {
+                true => Merges::Rarely,
+                false => Merges::Never,
+            },
+            stored_bytes: 0,
             excused_errors: 0,
         };
         let store = Store {
@@ -153,7 +192,7 @@ impl State {
 
     /// Whether tables come faster than they are merged. Then the next checkpoint should wait.
     pub fn is_behind(&self) -> bool {
-        self.waiting_tables() > WAITING_TABLES_MAX && self.progress.lock().merges
+        self.waiting_tables() > WAITING_TABLES_MAX && self.progress.lock().merges != Merges::Never
     }
 
     /// Allows merges while there is space for them; `tree_bytes` is the rough size of the tree. That space is set
@@ -181,35 +220,60 @@ impl State {
 
     /// Sets space aside for the merge that is running, or that is due once there are `more` tables.
     fn prepare_merge(&self, store: &Store, more: usize) {
-        let tree_bytes = self.tree_bytes.load(Ordering::Relaxed);
+        let tree_bytes = self.tree_bytes().max(self.progress.lock().stored_bytes);
+        let files_bytes = store.int_property(properties::TOTAL_SST_FILES_SIZE);
         if store.int_property(properties::NUM_RUNNING_COMPACTIONS) > 0 {
             // Files that a merge is writing, or that are about to be deleted.
-            let there = room::bytes_of(&store.dir, ".sst");
-            let written =
-                there.saturating_sub(store.int_property(properties::TOTAL_SST_FILES_SIZE));
+            let written = room::bytes_of(&store.dir, ".sst").saturating_sub(files_bytes);
             return self.log.set_aside(tree_bytes.saturating_sub(written));
         }
+        let wasted = files_bytes.saturating_sub(tree_bytes);
+        let is_urgent = wasted > WASTED_BYTES_MIN.max(tree_bytes / WASTED_PART)
+            && !self.room.has_place_for(wasted + TIGHT_TREES * tree_bytes);
         let mut progress = self.progress.lock();
         let needed = tree_bytes + self.log.bytes_behind();
+        let was_off = progress.merges == Merges::Never;
         // A margin, so that merges are not switched on and off around the limit.
-        let margin = if progress.merges { 0 } else { needed / 4 };
-        let may = self.room.has_place_for(needed + margin);
-        if may != progress.merges {
-            let no = if may { "false" } else { "true" };
-            match store.db.set_options(&[("disable_auto_compactions", no)]) {
-                Ok(()) if may => tracing::info!("tables of the state are merged again"),
-                Ok(()) => tracing::warn!(
+        let wanted = needed + if was_off { needed / 4 } else { 0 };
+        let merges = match (self.room.has_place_for(wanted), is_urgent) {
+            (false, _) => Merges::Never,
+            (true, false) => Merges::Rarely,
+            (true, true) => Merges::AtOnce,
+        };
+        if merges != progress.merges {
+            match merges.tell(&store.db) {
+                Ok(()) if was_off => tracing::info!("tables of the state are merged again"),
+                Ok(()) if merges == Merges::Never => tracing::warn!(
                     "tables of the state are not merged, which would need {} MiB free in {}",
                     needed >> 20,
                     store.dir.display()
                 ),
+                Ok(()) => {}
                 Err(e) => return tracing::warn!("cannot change how the state is merged: {e}"),
             }
-            progress.merges = may;
+            progress.merges = merges;
         }
-        let waiting = store.int_property(&properties::num_files_at_level(0)) + more as u64;
-        let is_due = progress.merges && waiting >= MERGED_TABLES as u64;
+        let is_due = match merges {
+            // Space that is set aside has the log purged, and that may be enough.
+            Merges::Never => {
+                let lacking = wanted.saturating_sub(self.log.bytes_from(0));
+                is_urgent && self.room.has_place_for(lacking)
+            }
+            Merges::Rarely => {
+                let waiting = store.int_property(&properties::num_files_at_level(0));
+                waiting + more as u64 >= MERGED_TABLES as u64
+            }
+            Merges::AtOnce => true,
+        };
         self.log.set_aside(if is_due { tree_bytes } else { 0 });
+    }
+
+    /// Waits until no merge runs or is due.
+    #[cfg(test)]
+    pub(super) fn settle(&self) {
+        let wait = rocksdb::WaitForCompactOptions::default();
+        let store = self.store.read();
+        store.db.wait_for_compact(&wait).expect("a healthy store");
     }
 
     /// How many tables overlap others and have to be merged.
@@ -268,6 +332,7 @@ impl State {
         store.installs = installs;
         let mut progress = self.progress.lock();
         *progress = other.progress.into_inner();
+        progress.stored_bytes = store.int_property(properties::TOTAL_SST_FILES_SIZE);
         progress.log_bytes_at_tick = self.log.appended_bytes();
         self.log.in_state(progress.log_bytes_at_tick as i64);
     }
@@ -291,7 +356,9 @@ impl State {
     /// Hands everything to `into`: ACLs, sessions, nodes (parents first), then the marker.
     pub(super) fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
         let store = self.store.read();
-        restore((&store.db, &store.dir), self.durable_zxid(), into)
+        let bytes = restore((&store.db, &store.dir), self.durable_zxid(), into)?;
+        self.progress.lock().stored_bytes = bytes;
+        Ok(())
     }
 
     /// An error if a merge failed for good: its tables would never be merged.
@@ -361,7 +428,7 @@ impl StateView {
     }
 
     pub(super) fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
-        restore((&self.db, &self.dir), self.marker, into)
+        restore((&self.db, &self.dir), self.marker, into).map(drop)
     }
 }
 
@@ -376,18 +443,21 @@ fn read_marker(db: &DB, dir: &Path) -> Result<i64, StorageError> {
     }
 }
 
+/// Returns how many bytes it has read.
 fn restore(
     (db, dir): (&DB, &Path),
     marker: i64,
     into: &mut dyn Restore,
-) -> Result<(), StorageError> {
+) -> Result<u64, StorageError> {
     let mut read = ReadOptions::default();
     read.fill_cache(false);
     // This much for each of the tables that overlap.
     read.set_readahead_size(1 << 20);
     let mut iter = db.raw_iterator_opt(read);
     iter.seek([ACL]);
+    let mut bytes = 0;
     while let Some((key, value)) = iter.item() {
+        bytes += (key.len() + value.len()) as u64;
         restore_one(dir, key, value, into)?;
         iter.next();
     }
@@ -395,7 +465,7 @@ fn restore(
     iter.status()
         .map_err(|e| failed("reading the state", dir, &e))?;
     into.marker(marker);
-    Ok(())
+    Ok(bytes)
 }
 
 fn restore_one(
@@ -503,7 +573,9 @@ impl Checkpoint<'_> {
         let tables = std::mem::take(&mut self.tables);
         let taken = store.db.ingest_external_file_opts(&ingest, tables);
         state.guard(taken.map_err(|e| failed("adding to the state", &store.dir, &e)))?;
-        state.progress.lock().marker = self.zxid;
+        let mut progress = state.progress.lock();
+        (progress.marker, progress.stored_bytes) = (self.zxid, state.tree_bytes());
+        drop(progress);
         state.log.in_state(self.log_bytes as i64);
         Ok(true)
     }
@@ -582,7 +654,10 @@ fn options(dir: &Path, pace: Pace) -> Options {
 
     // Merges are rare and take many tables, and all of them once as much was added as there was.
     let mut merge = UniversalCompactOptions::default();
-    merge.set_max_size_amplification_percent(100);
+    merge.set_max_size_amplification_percent(ADDED_PERCENT_MAX);
+    // Unless its limit for tables is far beyond the width of a merge, RocksDB leaves the newest tables out. Then a merge
+    // would write nodes again that those tables delete.
+    merge.set_max_merge_width(1 << 10);
 
     let mut options = Options::default();
     options.create_if_missing(super::is_new_store(dir));
@@ -594,6 +669,7 @@ fn options(dir: &Path, pace: Pace) -> Options {
     options.set_compaction_style(DBCompactionStyle::Universal);
     options.set_universal_compaction_options(&merge);
     options.set_level_zero_file_num_compaction_trigger(MERGED_TABLES);
+    options.set_level_zero_stop_writes_trigger(1 << 20);
     options.set_target_file_size_base(16 << 20);
     options.set_max_background_jobs(2);
     options.set_bytes_per_sync(1 << 20);

@@ -222,6 +222,72 @@ fn the_state_waits_for_space_and_the_log_has_the_rest() {
     assert_eq!(restored.twin.nodes.len() as i64, zxid);
 }
 
+const NODE_BYTES: u64 = 1 << 19;
+
+/// Makes a checkpoint that overwrites these nodes with data that cannot be compressed, or deletes them.
+fn checkpoint_of(storage: &mut Storage, nodes: std::ops::Range<u64>, is_deleted: bool) {
+    let zxid = storage.log.last_zxid() + 1;
+    append(&mut storage.log, zxid..=zxid, 10);
+    let (mut batch, mut data) = (CheckpointBatch::new(zxid), vec![0; NODE_BYTES as usize]);
+    getrandom::fill(&mut data).unwrap();
+    let node = NodeRecord {
+        data: Some(&data),
+        ..NodeRecord::default()
+    };
+    for path in nodes.map(|n| format!("/n{n}")) {
+        match is_deleted {
+            true => batch.delete_node(&path),
+            false => batch.put_node(&path, &node),
+        }
+    }
+    assert!(storage.state.write(batch).unwrap());
+}
+
+fn merge(storage: &Storage, nodes: u64) {
+    storage.state.see_to_merges(nodes * NODE_BYTES);
+    storage.state.settle();
+}
+
+#[test]
+fn a_tree_that_is_overwritten_does_not_fill_a_disk_of_five_times_its_size() {
+    let Some(disk) = SmallDisk::mount(30) else {
+        return;
+    };
+    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+    for _ in 0..8 {
+        merge(&storage, 12);
+        checkpoint_of(&mut storage, 0..12, false);
+    }
+}
+
+/// Until the next checkpoint the tables have the nodes that were deleted, and a merge would write them again.
+#[test]
+fn deleted_nodes_give_their_space_back_after_a_checkpoint() {
+    for is_restarted in [false, true] {
+        let Some(disk) = SmallDisk::mount(40) else {
+            return;
+        };
+        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+        checkpoint_of(&mut storage, 0..16, false);
+        checkpoint_of(&mut storage, 0..16, false);
+        disk.leave(6 << 20);
+        for _ in 0..14 {
+            merge(&storage, 16);
+            checkpoint_of(&mut storage, 99..100, true);
+        }
+        if is_restarted {
+            drop(storage);
+            (storage, _) = open_at(disk.dir.path()).unwrap();
+        }
+        let tables = storage.state.waiting_tables();
+        merge(&storage, 0);
+        assert_eq!(storage.state.waiting_tables(), tables, "a merge began");
+        checkpoint_of(&mut storage, 0..16, true);
+        merge(&storage, 0);
+        assert!(storage.state.figures().files_bytes < NODE_BYTES);
+    }
+}
+
 #[test]
 fn the_log_behind_a_snapshot_is_not_warmed_when_space_is_short() {
     let Some(disk) = SmallDisk::mount(64) else {
