@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::proto::txn::*;
 use crate::proto::{Acl, OpCode};
 use crate::server::ServerError;
-use crate::storage::java;
+use crate::storage::java::{self, JavaError};
 use crate::storage::snapshot::Limits;
 use crate::storage::view::View;
 
@@ -86,11 +86,20 @@ pub fn of_files(
     wanted: &Wanted,
     tell: &mut dyn FnMut(&TxnHeader, &Change),
 ) -> Result<i64, ServerError> {
-    let (first, mut log) = java::all_logs(dir, Limits { field_bytes_max }).map_err(refused)?;
-    while let Some((_, txn)) = log.next().map_err(refused)? {
-        tell_of(&txn, wanted, tell)?;
+    let limits = Limits { field_bytes_max };
+    let (first, mut log) = java::all_logs(dir, limits).map_err(refused)?;
+    loop {
+        match log.next() {
+            Ok(Some((_, txn))) => tell_of(&txn, wanted, tell)?,
+            Ok(None) => return Ok(first),
+            // The server purged its log between two backups, or got a snapshot from its leader.
+            Err(gap @ JavaError::Gap { next, .. }) => {
+                tracing::warn!("{gap}");
+                log = java::logs_after(dir, next - 1, limits).map_err(refused)?;
+            }
+            Err(error) => return Err(refused(error)),
+        }
     }
-    Ok(first)
 }
 
 fn tell_of(
@@ -261,6 +270,28 @@ mod tests {
             below: below.map(str::to_owned),
             ..Wanted::default()
         }
+    }
+
+    /// The server had purged its log between two backups.
+    #[test]
+    fn what_follows_a_gap_in_the_files_is_told() {
+        let (dir, aside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let txns = java::golden_txns();
+        let parts = [&txns[..2], &txns[4..6], &txns[8..9]];
+        std::fs::create_dir(dir.path().join("version-2")).unwrap();
+        for part in parts {
+            let mut log = java::LogWriter::create(aside.path(), part[0].0).unwrap();
+            part.iter().for_each(|(_, txn)| log.append(txn).unwrap());
+            log.finish().unwrap();
+            let name = format!("version-2/log.{:x}", part[0].0);
+            std::fs::rename(aside.path().join(&name), dir.path().join(&name)).unwrap();
+        }
+        let mut told = Vec::new();
+        let mut tell = |header: &TxnHeader, _: &Change| told.push(header.zxid);
+        of_files(dir.path(), 1 << 20, &Wanted::default(), &mut tell).unwrap();
+        told.dedup();
+        let kept: Vec<i64> = parts.concat().iter().map(|(zxid, _)| *zxid).collect();
+        assert_eq!(told, kept);
     }
 
     #[test]

@@ -17,7 +17,7 @@ mod write;
 
 pub use beside::{TakenOver, files, writer};
 pub use log::{LogEnd, LogFiles};
-pub use read::{JavaData, all_logs, read};
+pub use read::{JavaData, all_logs, logs_after, read};
 #[cfg(test)]
 pub(crate) use tests::golden_txns;
 pub use write::{LogWriter, check_unused, write_epochs, write_snapshot};

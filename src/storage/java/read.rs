@@ -99,10 +99,12 @@ pub fn all_logs(log_dir: &Path, limits: Limits) -> Result<(i64, LogFiles), JavaE
     let first = numbered(&logs, "log")?.first().map(|(zxid, _)| *zxid);
     let first = first.ok_or(JavaError::Nothing { dir: logs.clone() })?;
     let before = first - 1;
-    Ok((
-        before,
-        LogFiles::after(&logs, before, limits.field_bytes_max)?,
-    ))
+    Ok((before, logs_after(log_dir, before, limits)?))
+}
+
+/// The transactions after `zxid` in the logs of a directory.
+pub fn logs_after(log_dir: &Path, zxid: i64, limits: Limits) -> Result<LogFiles, JavaError> {
+    LogFiles::after(&log_dir.join(VERSION_DIR), zxid, limits.field_bytes_max)
 }
 
 /// With two directories, files in the wrong one would be ignored silently: a log there means lost writes.
