@@ -22,6 +22,7 @@ use crate::config::{Config, Invalid, SystemProperties};
 use crate::ids::Zxid;
 use crate::json::Json;
 use crate::logging;
+use crate::net::descriptors;
 use crate::proto::txn::TxnHeader;
 use crate::server::ServerError;
 use crate::server::visitors::{self, Visitor};
@@ -136,6 +137,10 @@ fn zxids(text: &str) -> Result<(i64, i64), String> {
 }
 
 pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> ExitCode {
+    // `backup` and `log` keep all tables of a server open, which may be thousands.
+    if let Err(e) = descriptors::raise_limit() {
+        tracing::warn!("cannot raise the limit of file descriptors: {e}");
+    }
     let done = match tool {
         Tool::Status(arguments) => status::run(
             &arguments.server,
