@@ -74,6 +74,7 @@ pub struct Image {
     pub sessions: Vec<(SessionId, Option<i32>)>,
     nodes: NodeList,
     taken: usize,
+    returned: usize,
     turn: usize,
 }
 
@@ -91,7 +92,7 @@ impl Tree {
     }
 
     /// Begins the image of everything that changed since the last one. [`Tree::take_nodes`] has to take all of it
-    /// before the next one begins.
+    /// before the next one begins, or [`Tree::give_up`] has to return all of it.
     pub fn begin_image(&mut self) -> Image {
         let changes = &mut self.changes;
         let was_under_way = std::mem::replace(changes.under_way.get_mut(), true);
@@ -113,6 +114,7 @@ impl Tree {
                 .collect(),
             nodes: std::mem::take(&mut changes.nodes),
             taken: 0,
+            returned: 0,
             turn,
         }
     }
@@ -148,6 +150,32 @@ impl Tree {
         let more = end < image.nodes.len();
         self.changes.under_way.store(more, Ordering::Release);
         more
+    }
+
+    /// Leaves up to `count` nodes of an image that will not be stored to the next image. With the last node, all else of
+    /// the image is left to it as well, and this returns `false`.
+    pub fn give_up(&mut self, image: &mut Image, count: usize) -> bool {
+        let next = image.nodes.piece(image.returned, count);
+        for &id in next {
+            let node = self.slab.get(id);
+            if node.is_live() {
+                node.set_taken(image.turn);
+                self.mark(id);
+            }
+        }
+        image.returned += next.len();
+        if image.returned < image.nodes.len() {
+            return true;
+        }
+        let changes = &mut self.changes;
+        changes.saved.get_mut().clear();
+        changes.removed.append(&mut image.removed);
+        let sessions = image.sessions.drain(..).map(|(id, _)| id);
+        changes.sessions.extend(sessions);
+        let acls = image.acls.drain(..).map(|(id, _)| id);
+        self.acls.dirty.extend(acls);
+        *changes.under_way.get_mut() = false;
+        false
     }
 
     /// To be called before a node changes.
@@ -217,6 +245,7 @@ mod tests {
         image: Image,
         nodes: Vec<(String, Content)>,
         expected: Store,
+        is_given_up: bool,
     }
 
     impl UnderWay {
@@ -225,6 +254,7 @@ mod tests {
                 expected: live(tree),
                 image: tree.begin_image(),
                 nodes: Vec::new(),
+                is_given_up: false,
             }
         }
 
@@ -236,10 +266,14 @@ mod tests {
             })
         }
 
-        fn end(mut self, tree: &Tree, store: &mut Store) {
+        fn end(mut self, tree: &mut Tree, store: &mut Store) {
+            if self.is_given_up {
+                while tree.give_up(&mut self.image, 3) {}
+                return;
+            }
             while self.take(tree, 3) {}
             for path in &self.image.removed {
-                assert!(store.remove(&**path).is_some(), "{path} was never stored");
+                store.remove(&**path);
             }
             let count = self.nodes.len();
             let nodes: BTreeMap<_, _> = self.nodes.into_iter().collect();
@@ -267,7 +301,7 @@ mod tests {
     fn what_comes_and_goes_between_two_images_is_never_stored() {
         let mut tree = Tree::new(true);
         let mut store = Store::new();
-        UnderWay::begin(&mut tree).end(&tree, &mut store);
+        UnderWay::begin(&mut tree).end(&mut tree, &mut store);
         create(&mut tree, "/a", 1);
         let id = tree.find("/a").unwrap();
         tree.delete(id, 2);
@@ -309,6 +343,7 @@ mod tests {
         Delete(u8),
         Begin,
         Take(usize),
+        GiveUp(usize),
     }
 
     fn step() -> impl Strategy<Value = Step> {
@@ -318,6 +353,7 @@ mod tests {
             3 => (0..30u8).prop_map(Step::Delete),
             1 => Just(Step::Begin),
             2 => (0..5usize).prop_map(Step::Take),
+            1 => (1..5usize).prop_map(Step::GiveUp),
         ]
     }
 
@@ -349,23 +385,27 @@ mod tests {
                     },
                     Step::Begin => {
                         if let Some(last) = under_way.take() {
-                            last.end(&tree, &mut store);
+                            last.end(&mut tree, &mut store);
                         }
                         under_way = Some(UnderWay::begin(&mut tree));
                     }
                     Step::Take(count) => if let Some(mut image) = under_way.take() {
-                        if image.take(&tree, count) {
+                        if image.is_given_up || image.take(&tree, count) {
                             under_way = Some(image);
                         } else {
-                            image.end(&tree, &mut store);
+                            image.end(&mut tree, &mut store);
                         }
+                    },
+                    Step::GiveUp(count) => if let Some(mut image) = under_way.take() {
+                        image.is_given_up = true;
+                        under_way = tree.give_up(&mut image.image, count).then_some(image);
                     },
                 }
             }
             if let Some(last) = under_way.take() {
-                last.end(&tree, &mut store);
+                last.end(&mut tree, &mut store);
             }
-            UnderWay::begin(&mut tree).end(&tree, &mut store);
+            UnderWay::begin(&mut tree).end(&mut tree, &mut store);
         }
     }
 }

@@ -29,6 +29,7 @@ use crate::storage::{
 };
 use crate::tree::Tree;
 use crate::tree::acl::{self, AclList};
+use crate::tree::changes::Image;
 use crate::tree::stored::StoredNode;
 use ages::Ages;
 pub use whole::write_aside;
@@ -56,6 +57,8 @@ const NODES_AT_ONCE: usize = 64;
 const TABLE_BYTES: (u64, u64) = (8 << 20, 32 << 20);
 /// Of all bytes of the tree.
 const TABLE_PART: u64 = 16;
+/// A checkpoint that waits for space begins anew when this part of the tree was deleted meanwhile.
+const SHRUNK_PART: u64 = 16;
 
 /// A checkpoint works so long and rests as long, unless it takes too long altogether.
 const WORK_AT_ONCE: Duration = Duration::from_millis(1);
@@ -241,8 +244,7 @@ impl Checkpointer<'_> {
     }
 
     fn tree_bytes(&self) -> u64 {
-        let tree = self.tree.read();
-        tree.data_bytes() + tree.node_count() as u64 * RECORD_BYTES
+        stored_bytes(&self.tree.read())
     }
 
     /// Returns `false` if there is no space for it and the server stops.
@@ -252,35 +254,62 @@ impl Checkpointer<'_> {
         mut pace: Pace<'_>,
     ) -> Result<bool, StorageError> {
         let began = Instant::now();
-        let (mut image, installs, data_bytes) = {
+        let (mut image, installs, tree_bytes) = {
             let mut tree = self.tree.write();
             let installs = self.checkpoints.installs();
-            (tree.begin_image(), installs, tree.data_bytes())
+            (tree.begin_image(), installs, stored_bytes(&tree))
         };
+        match self.write(&mut image, installs, tree_bytes, batch, &mut pace) {
+            Ok(()) => {
+                let took = began.elapsed().as_millis() as i64;
+                self.checkpoints.stats.metrics.snapshottime.record(took);
+                *self.checkpoints.last.lock() = Some(LastCheckpoint {
+                    zxid: image.zxid,
+                    unix_ms: wall_ms(),
+                });
+            }
+            Err(Unwritten::Replaced) => {}
+            Err(Unwritten::Shrunk) => {
+                self.give_up(&mut image, installs);
+                self.checkpoints.ask_for_one();
+            }
+            Err(Unwritten::Stopped) => return Ok(false),
+            Err(Unwritten::Failed(error)) => return Err(error),
+        }
+        Ok(true)
+    }
+
+    fn write(
+        &self,
+        image: &mut Image,
+        installs: u64,
+        tree_bytes: u64,
+        batch: &mut CheckpointBatch,
+        pace: &mut Pace<'_>,
+    ) -> Result<(), Unwritten> {
         let zxid = image.zxid.0;
         await_log(self.log, zxid);
         batch.renew(zxid);
-        let free_space = || self.free_space();
+        let table_bytes = table_bytes(self.tree.read().data_bytes());
         let mut writer = Writer {
+            checkpointer: self,
             checkpoint: self.state.begin(zxid, installs)?,
-            free_space: &free_space,
             batch,
-            table_bytes: table_bytes(data_bytes),
+            table_bytes,
+            tree_bytes,
             is_begun: false,
         };
-        for path in std::mem::take(&mut image.removed) {
-            writer.batch.delete_node(&path);
-            if !writer.write_if_full(&pace)? {
-                return Ok(false);
-            }
+        for path in &image.removed {
+            writer.batch.delete_node(path);
+            writer.write_if_full(pace)?;
         }
-        for (id, list) in std::mem::take(&mut image.acls) {
+        for (id, list) in &image.acls {
             match list {
-                Some(list) => writer.batch.put_acl(id, &acl_bytes(&list)),
-                None => writer.batch.delete_acl(id),
+                Some(list) => writer.batch.put_acl(*id, &acl_bytes(list)),
+                None => writer.batch.delete_acl(*id),
             }
         }
-        for (id, timeout_ms) in std::mem::take(&mut image.sessions) {
+        for &(id, timeout_ms) in &image.sessions {
             match timeout_ms {
                 Some(timeout_ms) => writer.batch.put_session(id.0, timeout_ms),
                 None => writer.batch.delete_session(id.0),
@@ -292,32 +321,51 @@ impl Checkpointer<'_> {
             let more = {
                 let tree = self.tree.read();
                 if self.checkpoints.installs() != installs {
-                    // Another tree took its place, so this image is of no use.
-                    return Ok(true);
+                    return Err(Unwritten::Replaced);
                 }
-                tree.take_nodes(&mut image, hooks::scaled(NODES_AT_ONCE), |path, node| {
+                tree.take_nodes(image, hooks::scaled(NODES_AT_ONCE), |path, node| {
                     writer.batch.put_node(path, &record(node));
                 })
             };
-            if !writer.write_if_full(&pace)? {
-                return Ok(false);
-            }
+            writer.write_if_full(pace)?;
             if !more {
-                break;
+                return writer.finish(pace);
             }
             pace.rest(began.elapsed());
         }
-        if !writer.finish(&pace)? {
-            return Ok(false);
-        }
-        let took = began.elapsed().as_millis() as i64;
-        self.checkpoints.stats.metrics.snapshottime.record(took);
-        *self.checkpoints.last.lock() = Some(LastCheckpoint {
-            zxid: Zxid(zxid),
-            unix_ms: wall_ms(),
-        });
-        Ok(true)
     }
+
+    /// Leaves what the image has to the next checkpoint.
+    fn give_up(&self, image: &mut Image, installs: u64) {
+        loop {
+            let mut tree = self.tree.write();
+            if self.checkpoints.installs() != installs || !tree.give_up(image, NODES_AT_ONCE) {
+                return;
+            }
+        }
+    }
+}
+
+/// Why a checkpoint did not come to its end.
+enum Unwritten {
+    /// Another tree took the place of the one that it was of.
+    Replaced,
+    /// The disk has no space for it, and nodes were deleted since it began: a new one may fit.
+    Shrunk,
+    /// The disk has no space for it, and the server stops.
+    Stopped,
+    Failed(StorageError),
+}
+
+impl From<StorageError> for Unwritten {
+    fn from(error: StorageError) -> Unwritten {
+        Unwritten::Failed(error)
+    }
+}
+
+/// The rough size of a tree on disk.
+fn stored_bytes(tree: &Tree) -> u64 {
+    tree.data_bytes() + tree.node_count() as u64 * RECORD_BYTES
 }
 
 /// In an ensemble others may have made durable, and so committed, what the own disk still writes.
@@ -404,11 +452,12 @@ impl Pace<'_> {
 }
 
 struct Writer<'a> {
+    checkpointer: &'a Checkpointer<'a>,
     checkpoint: Checkpoint<'a>,
-    /// Called when the disk has no space for the checkpoint.
-    free_space: &'a dyn Fn() -> Result<(), StorageError>,
     batch: &'a mut CheckpointBatch,
     table_bytes: usize,
+    /// The size of the tree when the image began.
+    tree_bytes: u64,
     /// Something was put.
     is_begun: bool,
 }
@@ -422,40 +471,46 @@ impl Writer<'_> {
         self.batch.make_room(NODES_AT_ONCE, self.table_bytes);
     }
 
-    fn write_if_full(&mut self, pace: &Pace<'_>) -> Result<bool, StorageError> {
+    fn write_if_full(&mut self, pace: &Pace<'_>) -> Result<(), Unwritten> {
         if self.batch.size_bytes() >= self.table_bytes {
             return self.put(pace);
         }
-        Ok(true)
+        Ok(())
     }
 
     /// The log has all of it, so a disk without space is no reason to end: deletes go on, and somebody may make room.
-    fn put(&mut self, pace: &Pace<'_>) -> Result<bool, StorageError> {
+    fn put(&mut self, pace: &Pace<'_>) -> Result<(), Unwritten> {
         let mut failures = 0;
         while let Err(error) = self.checkpoint.put(self.batch) {
             let StorageError::NoSpace { place, why } = error else {
-                return Err(error);
+                return Err(error.into());
             };
             failures += 1;
-            (self.free_space)()?;
+            self.checkpointer.free_space()?;
             if failures == 2 {
                 let place = place.display();
                 tracing::error!("the tree is not written, the log keeps growing: {why} ({place})");
             }
             if failures > 1 && !pace.waits_for_space() {
-                return Ok(false);
+                return Err(Unwritten::Stopped);
+            }
+            let deleted = self
+                .tree_bytes
+                .saturating_sub(self.checkpointer.tree_bytes());
+            if failures > 1 && deleted > self.tree_bytes / SHRUNK_PART {
+                return Err(Unwritten::Shrunk);
             }
         }
         self.is_begun = true;
-        Ok(true)
+        Ok(())
     }
 
-    fn finish(mut self, pace: &Pace<'_>) -> Result<bool, StorageError> {
-        if (!self.batch.is_empty() || !self.is_begun) && !self.put(pace)? {
-            return Ok(false);
+    fn finish(mut self, pace: &Pace<'_>) -> Result<(), Unwritten> {
+        if !self.batch.is_empty() || !self.is_begun {
+            self.put(pace)?;
         }
         self.checkpoint.finish()?;
-        Ok(true)
+        Ok(())
     }
 }
 
@@ -603,9 +658,76 @@ mod tests {
         }
     }
 
+    const MIB: usize = 1 << 20;
+
+    fn create(pipeline: &Pipeline, path: &str, bytes: usize) {
+        let data = vec![1; bytes];
+        let id = Id {
+            scheme: Text::from("world"),
+            id: Text::from("anyone"),
+        };
+        let record = CreateRequest {
+            path: Text::from(path),
+            data: Buffer::from(&data[..]),
+            acl: Some(vec![Acl { perms: 31, id }]),
+            flags: 0,
+        };
+        let mut body = Vec::new();
+        put(&mut body, &record);
+        pipeline.submit_own(SessionId::NONE, Write::Create, &body);
+    }
+
+    #[test]
+    fn a_checkpoint_without_space_begins_anew_when_nodes_are_deleted() {
+        let Some(disk) = SmallDisk::mount(40) else {
+            return;
+        };
+        let config = StorageConfig {
+            warm_log: false,
+            ..StorageConfig::new(disk.dir.path())
+        };
+        let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
+        let (log, state) = store.split();
+        let (handle, mut log) = (log.handle(), Some(log));
+        let (pipeline, pending) = pipeline_of(Tree::new(true));
+        let long = ["/a", "/b", "/c", "/d"];
+        long.iter().for_each(|path| create(&pipeline, path, MIB));
+        create(&pipeline, "/kept", 10);
+        pipeline.journal.write_all(&mut log, &*pipeline);
+        handle.flush();
+        handle.settle();
+        disk.leave(4 * MIB as u64);
+
+        let mut batch = CheckpointBatch::new(0);
+        let checkpointer = pipeline.checkpointer(&state, &handle);
+        std::thread::scope(|scope| {
+            let (pipeline, log) = (&pipeline, &mut log);
+            scope.spawn(move || {
+                while pipeline.tree().change_count() > 0 {
+                    std::thread::yield_now();
+                }
+                for path in long.map(Text::from) {
+                    let mut body = Vec::new();
+                    put(&mut body, &DeleteRequest { path, version: -1 });
+                    pipeline.submit_own(SessionId::NONE, Write::Delete, &body);
+                }
+                pipeline.journal.write_all(log, &**pipeline);
+            });
+            let goes_on = checkpointer.checkpoint(&mut batch, Pace::beside(&pending));
+            assert!(goes_on.unwrap());
+        });
+        assert_eq!(state.durable_zxid(), 0, "there was space");
+        assert!(checkpointer.checkpoint(&mut batch, Pace::Quick).unwrap());
+        assert_eq!(state.durable_zxid(), 9);
+
+        drop((log, handle, state));
+        let mut restoring = Restoring::new(true, true);
+        storage::open(&config, &mut restoring).unwrap();
+        assert_eq!(content(&restoring.finish()), content(&pipeline.tree()));
+    }
+
     #[test]
     fn a_checkpoint_gets_the_space_of_the_log_that_no_restart_needs() {
-        const MIB: usize = 1 << 20;
         let Some(disk) = SmallDisk::mount(40) else {
             return;
         };
@@ -629,20 +751,7 @@ mod tests {
         tree.set_last_zxid(Zxid(old));
         let (pipeline, _pending) = pipeline_of(tree);
         for path in ["/a", "/b"] {
-            let data = vec![1; MIB + MIB / 2];
-            let id = Id {
-                scheme: Text::from("world"),
-                id: Text::from("anyone"),
-            };
-            let record = CreateRequest {
-                path: Text::from(path),
-                data: Buffer::from(&data[..]),
-                acl: Some(vec![Acl { perms: 31, id }]),
-                flags: 0,
-            };
-            let mut body = Vec::new();
-            put(&mut body, &record);
-            pipeline.submit_own(SessionId::NONE, Write::Create, &body);
+            create(&pipeline, path, MIB + MIB / 2);
         }
         pipeline.journal.write_all(&mut Some(log), &*pipeline);
         disk.leave(5 * MIB as u64 / 2);
