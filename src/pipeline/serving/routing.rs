@@ -91,7 +91,8 @@ impl Pipeline {
             Route::Read(Read::Sync) if self.role() == Role::Learning => {
                 self.sync_at_leader(client, state, batch, header.xid, body, large);
             }
-            Route::Read(Read::Sync) if self.role() == Role::Leading => {
+            // A member without a leader must not answer it either.
+            Route::Read(Read::Sync) if self.role() != Role::Alone => {
                 self.sync_here(client, state, batch, header.xid, body, large);
             }
             Route::Read(op) if state.queue.is_empty() || makes(Mistake::ReadOvertakesWrite) => {

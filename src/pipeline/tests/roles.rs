@@ -281,6 +281,19 @@ fn a_sync_is_answered_to_whoever_asked() {
     assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
 }
 
+/// Connections are closed one after the other, when the role has ended already.
+#[test]
+fn a_sync_is_not_answered_while_connections_outlast_their_leader() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    let pipeline = learner.pipeline();
+    pipeline.journal.rest(&mut pipeline.tree.write());
+    let asked = [member::sync(1), get(2, "/")].concat();
+    learner.rig.send(&peer, &asked);
+    assert_eq!(learner.rig.answers(&peer), []);
+    assert!(member::has_ended(&peer));
+}
+
 /// The thread of the one who writes may be the one that was to hear of sockets: without another the leader would learn
 /// nothing of this server's clients, and end their sessions.
 #[test]
