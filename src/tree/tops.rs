@@ -34,6 +34,7 @@ impl<T, S: Default> Default for Tops<T, S> {
 const ROOT: u64 = 0;
 
 impl<T, S: BuildHasher> Tops<T, S> {
+    /// `path` has to begin with a slash: its first character is not hashed.
     pub fn insert(&mut self, path: &str, value: T) {
         let hash = self.hash(path);
         let is_it = |top: &Top<T>| *top.path == *path;
@@ -46,11 +47,10 @@ impl<T, S: BuildHasher> Tops<T, S> {
         }
     }
 
-    pub fn remove(&mut self, path: &str) {
+    pub fn remove(&mut self, path: &str) -> Option<T> {
         let hash = self.hash(path);
-        if let Ok(entry) = self.entries.find_entry(hash, |top| *top.path == *path) {
-            entry.remove();
-        }
+        let entry = self.entries.find_entry(hash, |top| *top.path == *path);
+        Some(entry.ok()?.remove().0.value)
     }
 
     pub fn clear(&mut self) {

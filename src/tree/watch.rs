@@ -3,7 +3,7 @@
 //!
 //! Knows connections by number only. The caller sends the events.
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 
 use super::index::{PathHash, PathIndex};
 use super::node::NodeId;
@@ -61,9 +61,9 @@ struct Watched {
     path: Box<str>,
     /// The first watch of the path; `NONE`: this entry is free.
     first: u32,
-    /// How many of its watches are recursive.
-    recursive: u32,
-    /// How many of its watches events of the child table reach.
+    /// How many of its watches events of the data table reach.
+    data: u32,
+    /// The same for the child table.
     child: u32,
 }
 
@@ -119,8 +119,8 @@ pub struct Watches {
     /// Finds a watch by connection and path.
     by_both: PathIndex,
     by_conn: HashMap<ConnId, Held, RandomState>,
-    /// Paths with recursive watches.
-    recursive: Tops<u32>,
+    /// Paths with recursive watches, and the connections that have them there, sorted.
+    recursive: Tops<Vec<ConnId>>,
     above: Above,
     total: usize,
     /// The memory for the watches of all connections.
@@ -134,6 +134,8 @@ pub struct Watches {
 struct Above {
     path: String,
     conns: Vec<ConnId>,
+    /// The same connections. Each may watch at hundreds of levels.
+    seen: HashSet<ConnId, RandomState>,
     is_known: bool,
 }
 
@@ -216,16 +218,28 @@ impl Watches {
             Table::Data => (Modes::DATA_TABLE, Modes::DATA),
             Table::Child => (Modes::CHILD_TABLE, Modes::CHILD),
         };
-        let watched = self.find(path).map(|at| self.paths.get(at));
-        let reached = watched.filter(|watched| table == Table::Data || watched.child > 0);
-        let mut next = reached.map_or(NONE, |watched| watched.first);
-        while next != NONE {
+        let Some(watched) = self.find(path).map(|at| self.paths.get(at)) else {
+            return;
+        };
+        let reached = match table {
+            Table::Data => watched.data,
+            Table::Child => watched.child,
+        };
+        let (mut next, mut has_passed) = (watched.first, false);
+        while here.len() < reached as usize {
             let (id, watch) = (next, self.watches.get(next));
+            let modes = watch.modes;
             next = watch.links[HERE].next;
-            if watch.modes.intersects(reach) {
-                here.push(watch.conn);
+            if !modes.intersects(reach) {
+                has_passed = true;
+                continue;
             }
-            if watch.modes.intersects(once) {
+            here.push(watch.conn);
+            if has_passed {
+                // Thousands of events may follow, and thousands of watches may be of the other table.
+                self.move_to_front(id);
+            }
+            if modes.intersects(once) {
                 self.strip(id, once);
             }
         }
@@ -245,19 +259,32 @@ impl Watches {
         if self.above.is_known && self.above.path == parent {
             return;
         }
-        let mut conns = std::mem::take(&mut self.above.conns);
+        let Above { conns, seen, .. } = &mut self.above;
         conns.clear();
-        for (_, at) in self.recursive.over(parent) {
-            let there = self.watches_at(*at);
-            let recursive = there.filter(|watch| watch.modes.intersects(Modes::RECURSIVE));
-            conns.extend(recursive.map(|watch| watch.conn));
+        seen.clear();
+        let mut last = &[][..];
+        for (_, there) in self.recursive.over(parent) {
+            if there != last {
+                conns.extend(there.iter().filter(|conn| seen.insert(**conn)));
+            }
+            last = there;
         }
         conns.sort_unstable();
-        conns.dedup();
-        self.above.conns = conns;
         self.above.path.clear();
         self.above.path.push_str(parent);
         self.above.is_known = true;
+    }
+
+    /// Makes a watch the first of its path.
+    fn move_to_front(&mut self, id: u32) {
+        if self.watches.get(id).links[HERE].prev == NONE {
+            return;
+        }
+        self.cut(HERE, id);
+        let watch = self.watches.get_mut(id);
+        let next = std::mem::replace(&mut self.paths.get_mut(watch.path).first, id);
+        watch.links[HERE] = Links { next, prev: NONE };
+        self.watches.get_mut(next).links[HERE].prev = id;
     }
 
     fn find(&self, path: &str) -> Option<u32> {
@@ -310,7 +337,7 @@ impl Watches {
             let at = self.paths.insert(Watched {
                 path: path.into(),
                 first: NONE,
-                recursive: 0,
+                data: 0,
                 child: 0,
             });
             self.by_path.insert(self.by_path.hash(path), NodeId(at));
@@ -358,17 +385,21 @@ impl Watches {
         let watch = self.watches.get_mut(id);
         let before = watch.modes;
         change(&mut watch.modes);
-        let (now, at) = (watch.modes, watch.path);
+        let (now, at, conn) = (watch.modes, watch.path, watch.conn);
         self.total = self.total + now.count() - before.count();
         let more = |kinds| i32::from(now.intersects(kinds)) - i32::from(before.intersects(kinds));
         let watched = self.paths.get_mut(at);
         watched.child = watched.child.wrapping_add_signed(more(Modes::CHILD_TABLE));
-        let recursive = more(Modes::RECURSIVE);
-        if recursive != 0 {
-            watched.recursive = watched.recursive.wrapping_add_signed(recursive);
-            match watched.recursive {
-                0 => self.recursive.remove(&watched.path),
-                _ => self.recursive.insert(&watched.path, at),
+        watched.data = watched.data.wrapping_add_signed(more(Modes::DATA_TABLE));
+        // Clients may watch any text, but only a path is above a node.
+        if more(Modes::RECURSIVE) != 0 && watched.path.starts_with('/') {
+            let mut conns = self.recursive.remove(&watched.path).unwrap_or_default();
+            match conns.binary_search(&conn) {
+                Ok(place) => _ = conns.remove(place),
+                Err(place) => conns.insert(place, conn),
+            }
+            if !conns.is_empty() {
+                self.recursive.insert(&watched.path, conns);
             }
             self.above.is_known = false;
         }
@@ -546,6 +577,45 @@ mod tests {
         assert!(w.remove(A, "/", Modes::RECURSIVE));
         assert_eq!(fired(&mut w, "/x", Table::Data), [0u32; 0]);
         assert_eq!(fired(&mut w, "/a/b", Table::Data), [1]);
+    }
+
+    /// They have the hash of "/a", so every change below that would be compared with each of them.
+    #[test]
+    fn what_is_no_path_is_above_nothing() {
+        let mut w = Watches::default();
+        for path in ["", "x", "xa", "ya"] {
+            add(&mut w, A, path, Modes::RECURSIVE);
+        }
+        assert!(w.recursive.is_empty());
+        assert!(w.remove(A, "xa", Modes::RECURSIVE));
+    }
+
+    #[test]
+    fn who_watches_at_every_level_is_listed_once() {
+        let mut w = Watches::default();
+        for depth in 1..=200 {
+            add(&mut w, B, &"/a".repeat(depth), Modes::RECURSIVE);
+            add(&mut w, A, &"/a".repeat(depth), Modes::RECURSIVE);
+        }
+        assert_eq!(fired(&mut w, &"/a".repeat(201), Table::Data), [1, 2]);
+        assert!(w.above.conns.capacity() < 200);
+    }
+
+    #[test]
+    fn watches_of_the_other_table_are_passed_only_once() {
+        for (table, other) in [(Table::Child, Modes::DATA), (Table::Data, Modes::CHILD)] {
+            let mut w = Watches::default();
+            add(&mut w, A, "/a", Modes::PERSISTENT);
+            for conn in 2..100 {
+                add(&mut w, ConnId(conn), "/a", other);
+            }
+            for _ in 0..2 {
+                assert_eq!(fired(&mut w, "/a", table), [1]);
+                let there = w.watches_at(w.find("/a").expect("it is watched"));
+                let there: Vec<_> = there.map(|watch| watch.conn).collect();
+                assert_eq!((there[0], there.len()), (A, 99));
+            }
+        }
     }
 
     #[test]
