@@ -84,6 +84,10 @@ impl Session {
         self.owner.store(owner.code(), Ordering::Release);
     }
 
+    pub fn has_other_owner(&self, owner: Owner) -> bool {
+        ![0, owner.code()].contains(&self.owner.load(Ordering::Acquire))
+    }
+
     /// Returns false if it has another owner.
     pub fn claim(&self, owner: Owner) -> bool {
         let mine = owner.code();

@@ -120,6 +120,14 @@ impl Pipeline {
         }
     }
 
+    /// An observer grants a session this timeout. The leader is told the same with each touch from now on.
+    pub fn resumes_at_observer(&self, id: SessionId, timeout_ms: i32) {
+        if let Some(session) = self.sessions.get(id) {
+            self.sessions
+                .touch_with(&session, timeout_ms, self.now_ms());
+        }
+    }
+
     /// An observer heard of a session.
     pub fn touched_at_observer(&self, id: SessionId) {
         if let Some(session) = self.sessions.get(id) {

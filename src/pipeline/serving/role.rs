@@ -1,12 +1,13 @@
 //! What the server does when its role changes: who is served, whose sessions it looks after, and what its tree says of the
 //! members. Answers to the subclasses of `ZooKeeperServer`.
 
-use crate::ids::{Epoch, SessionId, Zxid};
+use crate::ids::{Epoch, LinkId, SessionId, Zxid};
 use crate::membership::Membership;
 use crate::mistake::{Mistake, makes};
 use crate::ops::keeper::Reach;
 use crate::pipeline::journal::Role;
 use crate::pipeline::{Pipeline, wall_ms};
+use crate::session::Owner;
 use crate::tree::{Tree, path};
 
 /// The data version of `/zookeeper/config`, for ever.
@@ -106,9 +107,12 @@ impl Pipeline {
         }
     }
 
-    /// A learner heard of a session.
-    pub fn touch_remote(&self, id: SessionId, timeout_ms: i32) {
+    /// A learner heard of a session. If its client has moved since, the timeout of its new connection counts.
+    pub fn touch_remote(&self, link: LinkId, id: SessionId, timeout_ms: i32) {
         if let Some(session) = self.sessions.get(id) {
+            if session.has_other_owner(Owner::Link(link)) {
+                return self.sessions.touch(&session, self.now_ms());
+            }
             self.sessions
                 .touch_with(&session, timeout_ms, self.now_ms());
         }

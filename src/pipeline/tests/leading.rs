@@ -111,6 +111,17 @@ fn a_session_that_moved_is_refused_at_its_old_place() {
     assert!(has_ended(&peer));
 }
 
+#[test]
+fn a_late_report_from_its_old_place_leaves_a_session_its_new_timeout() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let before = client_of(&mut learner, &mut leader);
+    let id = before.client.session().unwrap().id;
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &greeting(id, 20_000, false));
+    leader.pipeline().touch_remote(LINK, id, 4000);
+    assert_eq!(peer.client.session().unwrap().timeout_ms(), 20_000);
+}
+
 /// As Java's leader refuses reads: whoever reads there could miss what the session did elsewhere.
 #[test]
 fn a_session_that_moved_reads_nothing_at_its_old_place() {

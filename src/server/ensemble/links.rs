@@ -515,7 +515,8 @@ impl Member {
             PacketKind::PING => {
                 for touch in Touch::decode_all(packet)? {
                     let session = SessionId(touch.session_id);
-                    self.pipeline.touch_remote(session, touch.timeout_ms);
+                    self.pipeline
+                        .touch_remote(link.id, session, touch.timeout_ms);
                 }
             }
             PacketKind::REVALIDATE if !is_learning => {
@@ -607,7 +608,9 @@ impl Member {
             }
             PacketKind::REVALIDATE => {
                 self.pipeline.stats.metrics.revalidate_count.increment();
-                let session = SessionId(Touch::decode_one(packet)?.session_id);
+                let touch = Touch::decode_one(packet)?;
+                let session = SessionId(touch.session_id);
+                self.pipeline.resumes_at_observer(session, touch.timeout_ms);
                 self.pipeline
                     .upstream
                     .revalidate_for_observer(observer.id, session, up);

@@ -151,6 +151,27 @@ async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
 }
 
 #[tokio::test]
+async fn a_follower_reports_the_timeout_that_its_observer_granted() {
+    let mut follower = Follower::serving_with("observerMasterPort=23891\n").await;
+    let member = follower.member.clone();
+    let mut observer = Learner::join(&member, 23891, PacketKind::OBSERVERINFO, 9).await;
+    member.pipeline.sessions().track(SESSION, 4000, 0);
+    let question = Touch::encode_all(&[Touch {
+        session_id: SESSION.0,
+        timeout_ms: 30_000,
+    }]);
+    let question = QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, question);
+    observer.say(question).await;
+    assert_eq!(follower.hears().await.kind, PacketKind::REVALIDATE);
+    member.pipeline.touched_at_observer(SESSION);
+    let reported = member.pipeline.upstream.take_touched();
+    member.leave();
+    member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+    assert_eq!(reported, [(SESSION, 30_000)]);
+}
+
+#[tokio::test]
 async fn a_leader_hears_a_follower_whose_requests_wait() {
     let dir = tempfile::tempdir().unwrap();
     let zoo_cfg = format!(
