@@ -4,6 +4,7 @@
 //! requests that it refuses have another code than those that make it fail. Answers to the middle of
 //! `PrepRequestProcessor`'s reconfiguration and to `QuorumPeerConfig.parseDynamicConfig`.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::server_line::{self, ServerLineError};
@@ -31,8 +32,23 @@ pub enum ChangeError {
 
 use ChangeError::{BadArguments, Unreadable};
 
+/// The longest list in a request, which is enough for several hundred members. All writes wait while it is read, and its
+/// sender needs no permission for that.
+const LIST_BYTES_MAX: usize = 64 << 10;
+
+fn check_length(list: &str) -> Result<(), ChangeError> {
+    match list.len() > LIST_BYTES_MAX {
+        true => Err(BadArguments(format!(
+            "a list of members has {} bytes, at most {LIST_BYTES_MAX} are allowed",
+            list.len()
+        ))),
+        false => Ok(()),
+    }
+}
+
 /// Replaces all members. `text` has a line for each, separated by commas or line ends.
 pub fn replace(text: &str, limits: Limits) -> Result<Membership, ChangeError> {
+    check_length(text)?;
     let text = text.replace(',', "\n");
     let mut next = Membership::default();
     for (key, value) in entries(&text) {
@@ -68,16 +84,20 @@ pub fn adjust(
         let why = "the members are in groups: only all of them together can be replaced";
         return Err(BadArguments(why.to_owned()));
     }
+    let (joining, leaving) = (joining.unwrap_or_default(), leaving.unwrap_or_default());
+    check_length(joining)?;
+    check_length(leaving)?;
     let mut next = last.clone();
-    for leaving in parts(leaving.unwrap_or_default(), ',') {
+    for leaving in parts(leaving, ',') {
         next.servers.remove(&number(leaving)?);
     }
-    for joining in parts(joining.unwrap_or_default(), ',') {
+    let mut taken: Taken = next.servers.values().flat_map(addresses).collect();
+    for joining in parts(joining, ',') {
         let line = joiner(joining, limits)?;
-        let others = next.servers.values().filter(|other| other.id != line.id);
-        for other in others {
-            check_addresses(&line, other)?;
+        for before in next.servers.get(&line.id).into_iter().flat_map(addresses) {
+            taken.remove(&before);
         }
+        take_addresses(&line, &mut taken)?;
         next.servers.insert(line.id, line);
     }
     enough(next, limits)
@@ -142,23 +162,26 @@ fn of_server(error: ServerLineError) -> ChangeError {
     }
 }
 
+/// Addresses and the servers that have them.
+type Taken = BTreeSet<(String, ServerId)>;
+
 /// No two servers may share an address. Names are not resolved, so they are only compared as text. Loopback and
 /// wildcard addresses are not compared.
-fn check_addresses(line: &ServerLine, other: &ServerLine) -> Result<(), ChangeError> {
-    let others = addresses(other);
-    match addresses(line)
-        .into_iter()
-        .find(|address| others.contains(address))
-    {
-        Some(shared) => Err(BadArguments(format!(
-            "{shared} of server.{} conflicts {shared} of server.{}",
-            line.id, other.id
-        ))),
-        None => Ok(()),
+fn take_addresses(line: &ServerLine, taken: &mut Taken) -> Result<(), ChangeError> {
+    let own = addresses(line);
+    for (address, id) in &own {
+        let of = |id| (address.clone(), ServerId(id));
+        if let Some((_, other)) = taken.range(of(i64::MIN)..=of(i64::MAX)).next() {
+            return Err(BadArguments(format!(
+                "{address} of server.{id} conflicts {address} of server.{other}"
+            )));
+        }
     }
+    taken.extend(own);
+    Ok(())
 }
 
-fn addresses(line: &ServerLine) -> Vec<String> {
+fn addresses(line: &ServerLine) -> Vec<(String, ServerId)> {
     let of_peers = line.addresses.iter();
     let of_peers = of_peers.flat_map(
         |PeerAddress {
@@ -178,6 +201,7 @@ fn addresses(line: &ServerLine) -> Vec<String> {
     let compared = all.filter(|(host, _)| !is_special(host));
     compared
         .map(|(host, port)| format!("{}:{port}", HostText(&host.to_lowercase())))
+        .map(|address| (address, line.id))
         .collect()
 }
 
@@ -329,6 +353,23 @@ mod tests {
         );
         assert_eq!(code("server.4=127.0.0.1:1:2;3"), 0);
         assert_eq!(code("server.1=10.0.0.1:1:2;10.0.0.1:3"), 0, "its own");
+        assert_eq!(code("server.4=d:1:2;3,server.5=D:2:5;3"), -8);
+        assert_eq!(code("server.1=d:1:2;3,server.4=10.0.0.1:1:2;3"), 0);
+        assert_eq!(code("server.4=10.0.0.1:1:2;3,server.1=d:1:2;3"), -8);
+    }
+
+    #[test]
+    fn a_list_that_is_too_long_is_not_read() {
+        for (blanks, expected) in [(60 << 10, 0), (64 << 10, -8)] {
+            let long = |list: &str| format!("{list}{}", " ".repeat(blanks));
+            let (joining, leaving) = (long("server.4=d:1:2;3"), long("3"));
+            let codes = [
+                code(adjust(&three(), Some(&joining), None, USUAL)),
+                code(adjust(&three(), None, Some(&leaving), USUAL)),
+                code(replace(&long("server.1=a:1:2,server.2=b:1:2"), USUAL)),
+            ];
+            assert_eq!(codes, [expected; 3]);
+        }
     }
 
     #[test]
