@@ -477,6 +477,40 @@ def tail_kept(it):
     it.end()
 
 
+@scenario(servers=3)
+def tail_of_idle_epoch(it):
+    """A leader dies with the first write of its epoch, and the next leader writes nothing. It comes back while a third one
+    looks for a quorum. The write stays away, also when it reads its own log again."""
+    cluster = it.cluster
+    cluster.start()
+    leader, followers = cluster.leader(), cluster.followers()
+    session = super_session(leader)
+    session.ensure("/tail")
+    cluster.wait_equal_zxid()
+    cluster.end()
+    session.lose()
+    cluster.start()
+    session.connect()
+    for follower in followers:
+        follower.pause()
+    path = "/tail/uncommitted"
+    session.connection.send(CREATE2, create_body(path, b"a tail that nobody has seen", 0))
+    eventually(f"the write in the log of {leader}", lambda: leader.on_disk(path.encode()))
+    session.lose()
+    for pair in (followers, [followers[0], leader]):
+        cluster.end()
+        for server in pair:
+            server.start()
+        cluster.wait_serving()
+    followers[1].start()
+    cluster.wait_serving()
+    super_session(leader).close()
+    leader.stop()
+    leader.start()
+    cluster.wait_serving()
+    gone_everywhere(it, [path], session)
+
+
 def gone_everywhere(it, paths, session):
     for server in it.cluster:
         reader = super_session(server)

@@ -38,6 +38,17 @@ impl Ctx<'_> {
         }
     }
 
+    /// The same for a leader that does not serve yet. Its snapshot has no zxid of the new epoch, so it may be below the
+    /// learner's log. Java's learners keep that log, and apply its tail when they restart. So the tail is cut instead. A
+    /// learner with a transaction of a later epoch has `end`, because that epoch began with all of this leader's history.
+    pub(super) fn plan_first_sync(&self, learner: Zxid, end: Zxid) -> SyncPlan {
+        let has_tail = learner > end && learner.counter() != 0 && end.counter() != 0;
+        match has_tail && !self.config.always_snapshot && !self.disk.is_from_backup(end) {
+            true => SyncPlan::Trunc { to: end },
+            false => self.plan_sync(learner, end),
+        }
+    }
+
     /// Sends DIFF, TRUNC or the snapshot. Returns the zxid from which the learner needs the transactions. `None` for a
     /// snapshot: its zxid is known when it was sent.
     pub(super) fn open_sync(&mut self, link: LinkId, plan: SyncPlan, end: Zxid) -> Option<Zxid> {

@@ -167,7 +167,10 @@ impl Leader {
         ctx: &mut Ctx<'_>,
     ) -> Result<(), Cut> {
         let end = self.proposals.committed();
-        let plan = ctx.plan_sync(zxid, end);
+        let plan = match self.phase {
+            Phase::Serving => ctx.plan_sync(zxid, end),
+            _ => ctx.plan_first_sync(zxid, end),
+        };
         if let Some(learner) = self.links.get(&link) {
             may_sync(learner, plan, self.links.values(), ctx.config)?;
             tracing::info!("{learner} joins, and {}", plan.told(end));

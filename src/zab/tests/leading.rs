@@ -96,6 +96,36 @@ fn zookeeper_3104_newleader_comes_behind_all_that_completes_a_snapshot() {
     assert_eq!(out, expected, "the tree has what is delivered");
 }
 
+/// Java's learners keep their log beside a snapshot, and at a restart apply the entries above the snapshot's zxid. That
+/// is above all of an earlier epoch only if the leader serves.
+#[test]
+fn a_leader_that_does_not_serve_yet_has_a_tail_of_a_later_epoch_cut() {
+    let entered = || Durable {
+        accepted_epoch: Epoch(3),
+        current_epoch: Epoch(3),
+        ..used(3, 3)
+    };
+    let answer = |durable, last| {
+        let mut script = Script::leading(durable);
+        script.greet(1, 2);
+        script.persist_all();
+        script.ack_epoch(1, 2, last);
+        script.persist()
+    };
+    let cut = ["1 <- TRUNC 1.3", "1 <- NEWLEADER 4.0"];
+    assert_eq!(answer(entered(), z(2, 1)), cut);
+    assert_eq!(answer(entered(), z(2, 0)), ["1 <- snapshot"], "no tail");
+    let restored = Durable {
+        is_restored: true,
+        ..entered()
+    };
+    assert_eq!(answer(restored, z(2, 1)), ["1 <- snapshot"]);
+
+    let mut script = Script::leading_two(entered());
+    script.greet(4, 2);
+    assert_eq!(script.ack_epoch(4, 2, z(2, 1)), ["4 <- snapshot"]);
+}
+
 /// A snapshot has parts of the transactions that change the tree while it is sent. A learner that served without the
 /// rest would show half a transaction.
 #[test]
