@@ -76,12 +76,12 @@ pub fn with_zone(host: &str) -> Option<(Ipv6Addr, Option<&str>)> {
     Some((address.parse().ok()?, zone))
 }
 
-/// A host as it is written before a colon: IPv6 in brackets.
+/// A host as it is written before a colon: IPv6 in brackets, and whatever else can only be read in them.
 pub struct HostText<'a>(pub &'a str);
 
 impl fmt::Display for HostText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.contains(':') {
+        match self.0.contains([':', '%']) {
             true => write!(f, "[{}]", self.0),
             false => f.write_str(self.0),
         }
@@ -126,6 +126,7 @@ mod tests {
             ("2181", "0.0.0.0:2181"),
             ("0.0.0.0:2181", "0.0.0.0:2181"),
             ("zoo-1.example:2181", "zoo-1.example:2181"),
+            ("[a%b]:2181", "[a%b]:2181"),
             ("[::1]:2181", "[0:0:0:0:0:0:0:1]:2181"),
             ("[::ffff:10.0.0.1]:2181", "10.0.0.1:2181"),
             ("[fe80::1%eth0.7]:2181", "[fe80:0:0:0:0:0:0:1%eth0.7]:2181"),
