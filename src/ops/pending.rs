@@ -371,6 +371,29 @@ impl Pending {
         paths
     }
 
+    /// What [`Pending::from_top`] gives, without going through all promises. `None` as well if one of them is about these
+    /// nodes. That covers new nodes, because each comes with a promise about its parent.
+    pub fn unchanged_from_top(
+        &self,
+        tree: &Tree,
+        top: &str,
+        max: usize,
+        bytes_max: usize,
+    ) -> Option<Vec<String>> {
+        let is_few = |id: &_| (tree.below(*id).nodes as usize) < max;
+        let (mut paths, mut bytes) = (Vec::new(), 0);
+        for id in tree.from(tree.find(top).filter(is_few)?) {
+            let path = tree.path_of(id);
+            bytes += path.len();
+            if bytes > bytes_max || self.last_word(self.hash(&path), &path).is_some() {
+                return None;
+            }
+            paths.push(path);
+        }
+        paths.sort_unstable();
+        Some(paths)
+    }
+
     /// The node and everything below it, with all promises applied, parents first. `None` if there are more than `max`
     /// nodes, or if their paths take more bytes.
     pub fn from_top(

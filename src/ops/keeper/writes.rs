@@ -159,14 +159,17 @@ fn remove(
     if ctx.node(top).is_err() {
         return Ok(0);
     }
-    ctx.compared.count_many(ctx.pending.len())?;
     let bytes_max = ctx
         .rules
         .txn_bytes_max
         .saturating_sub(REST_BYTES + bytes_before);
-    let paths = ctx
-        .pending
-        .from_top(ctx.tree, top, REMOVED_MAX.min(limit as usize), bytes_max)
+    let (pending, max) = (&ctx.pending, REMOVED_MAX.min(limit as usize));
+    let mut paths = pending.unchanged_from_top(ctx.tree, top, max, bytes_max);
+    if paths.is_none() {
+        ctx.compared.count_many(pending.len())?;
+        paths = pending.from_top(ctx.tree, top, max, bytes_max);
+    }
+    let paths = paths
         .filter(|paths| {
             let bytes = paths.iter().map(|path| PART_BYTES + path.len());
             bytes.sum::<usize>() <= bytes_max

@@ -272,6 +272,19 @@ fn what_does_not_fit_behind_the_other_parts_of_a_multi_stays() {
     assert_eq!(heard, Ok(vec![ErrorCode::OK]));
 }
 
+/// Each part has the promises of those before it in front of it, as it may have those of other clients.
+#[test]
+fn removals_are_not_refused_for_what_is_promised_elsewhere() {
+    let paths: Vec<_> = (0..3000).map(|n| format!("/{n}")).collect();
+    let paths: Vec<_> = paths.iter().map(String::as_str).collect();
+    let mut server = Server::of(&paths);
+    let part = |path: &&str| (OpCode::REMOVE_RECURSIVE, remove(path, ALL));
+    let parts: Vec<_> = paths.iter().map(part).collect();
+    let (heard, _) = server.told(OpCode::MULTI, &multi(&parts, false));
+    assert_eq!(heard, Ok(vec![ErrorCode::OK; paths.len()]));
+    assert!(paths.iter().all(|path| server.tree.get(path).is_none()));
+}
+
 /// Others would wait for that.
 #[test]
 fn a_small_request_does_not_delete_a_large_tree() {
