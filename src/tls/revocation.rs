@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
-use webpki::{BorrowedCertRevocationList, CertRevocationList};
+use webpki::{BorrowedCertRevocationList, CertRevocationList, EndEntityCert};
 
-use super::trust::Trust;
+use super::trust::{REVOKED, Trust};
 use super::x509::Certificate;
 
 /// A list is loaded again after this time, because it may have changed.
@@ -52,6 +52,17 @@ fn places(certificate: &[u8]) -> Vec<&str> {
     parsed.map_or(Vec::new(), |parsed| parsed.extensions.revocation_lists)
 }
 
+/// Whether a list has this certificate. The signature of the list is not checked, so only a yes may be believed.
+fn is_listed(certificate: &CertificateDer<'_>, list: &[u8]) -> bool {
+    let listed = || {
+        let certificate = EndEntityCert::try_from(certificate).ok()?;
+        let list = CertRevocationList::from(BorrowedCertRevocationList::from_der(list).ok()?);
+        let entry = list.find_serial(certificate.serial()).ok()?;
+        Some(entry.is_some() && list.issuer() == certificate.issuer())
+    };
+    listed().unwrap_or(false)
+}
+
 impl Lists {
     /// An error if a certificate of the chain is revoked, or if no list covers it.
     pub fn check(&self, shown: &[CertificateDer<'static>], trust: &Trust) -> Result<(), String> {
@@ -71,6 +82,8 @@ impl Lists {
                     Ok(list)
                 });
                 match list {
+                    // What a revoked authority names is not loaded: it could be any host or file.
+                    Ok(list) if is_listed(certificate, &list) => return Err(REVOKED.to_owned()),
                     Ok(list) => found.push(list),
                     Err(e) => why.push(format!("{place}: {e}")),
                 }
@@ -304,6 +317,17 @@ mod tests {
         assert_eq!(judge(Some("before")), Ok(()));
         assert!(judge(Some("revoking")).unwrap_err().ends_with("is revoked"));
         assert!(judge(None).unwrap_err().contains("is not known"));
+    }
+
+    #[test]
+    fn nothing_is_loaded_that_a_revoked_authority_names() {
+        let trust = Trust::new(vec![certificate("chains/revoking")], *p521::ALGORITHMS).unwrap();
+        let lists = Lists::default();
+        let list = std::fs::read(data("chains/revoking.crl")).unwrap();
+        lists.place("test:revoking", Instant::now()).lock().list = Some(list.into());
+        let told = lists.check(&certificates("chains/by-stolen.pem"), &trust);
+        assert_eq!(told, Err(REVOKED.to_owned()));
+        assert_eq!(lists.kept.lock().len(), 1);
     }
 
     #[test]

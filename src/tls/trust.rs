@@ -21,6 +21,8 @@ use crate::config::ClientAuth;
 /// certificate without them.
 const HINT_BYTES_MAX: usize = 32 << 10;
 
+pub(super) const REVOKED: &str = "the certificate, or one above it, is revoked";
+
 #[derive(Debug)]
 pub struct Trust {
     store: Vec<Trusted>,
@@ -96,7 +98,7 @@ impl Trust {
         lists: &[&CertRevocationList<'_>],
     ) -> Result<(), String> {
         let in_words = |e: webpki::Error| match e {
-            webpki::Error::CertRevoked => "the certificate, or one above it, is revoked".to_owned(),
+            webpki::Error::CertRevoked => REVOKED.to_owned(),
             e => e.to_string(),
         };
         let (own, above) = chain.certificates.split_first().ok_or("it is empty")?;
