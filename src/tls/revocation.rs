@@ -69,7 +69,7 @@ impl Lists {
         let Some(chain) = trust.chain(shown).map_err(|e| e.to_string())? else {
             return Ok(());
         };
-        let until = Instant::now() + TIMEOUT;
+        let began = Instant::now();
         // The first list of an issuer counts, and a revoked authority could name an older one in the certificates that it
         // issues. So the lists of authorities come first, and each certificate needs one that it names itself.
         let mut found = Vec::new();
@@ -77,7 +77,7 @@ impl Lists {
         for certificate in chain.certificates.iter().rev() {
             let (found_above, why_above) = (found.len(), why.len());
             for place in places(certificate).into_iter().take(PLACES_MAX) {
-                let list = self.get(place, until).and_then(|list| {
+                let list = self.get(place, began).and_then(|list| {
                     BorrowedCertRevocationList::from_der(&list).map_err(|e| e.to_string())?;
                     Ok(list)
                 });
@@ -112,16 +112,18 @@ impl Lists {
             })
     }
 
-    fn get(&self, place: &str, until: Instant) -> Result<Arc<[u8]>, String> {
-        let began = Instant::now();
+    /// `began`: when the check of the chain began. The age of a list counts until then. Otherwise a chain could name a list
+    /// again when no time is left to load it, and the old one would stay in use.
+    fn get(&self, place: &str, began: Instant) -> Result<Arc<[u8]>, String> {
+        let until = began + TIMEOUT;
         let list = self.place(place, began);
         let mut kept = list
             .try_lock_until(until)
             .ok_or("it takes too long to come")?;
         // Another thread may have loaded the list meanwhile.
-        let is_answered = kept.asked.is_some_and(|asked| {
-            asked >= began || (kept.list.is_some() && asked.elapsed() < FRESH)
-        });
+        let is_answered = kept
+            .asked
+            .is_some_and(|asked| asked >= began || (kept.list.is_some() && began - asked < FRESH));
         if !is_answered {
             match fetch(place, until) {
                 Ok(list) => kept.list = Some(list.into()),
@@ -328,6 +330,19 @@ mod tests {
         let told = lists.check(&certificates("chains/by-stolen.pem"), &trust);
         assert_eq!(told, Err(REVOKED.to_owned()));
         assert_eq!(lists.kept.lock().len(), 1);
+    }
+
+    #[test]
+    fn a_chain_that_has_no_time_left_does_not_renew_an_old_list() {
+        let lists = Lists::default();
+        let began = Instant::now() - TIMEOUT;
+        // The list was fresh when the check began, and is due now.
+        let asked = Some(began - FRESH + TIMEOUT / 2);
+        let kept = lists.place("test:root", began);
+        kept.lock().asked = asked;
+        kept.lock().list = Some([0x30].into());
+        assert!(lists.get("test:root", began).is_ok());
+        assert_eq!(kept.lock().asked, asked);
     }
 
     #[test]
