@@ -154,6 +154,10 @@ impl Lists {
 
 fn fetch(place: &str, until: Instant) -> Result<Vec<u8>, String> {
     let bytes = if let Some(path) = place.strip_prefix("file://") {
+        // A device or a pipe could hold the thread for ever.
+        if std::fs::metadata(path).is_ok_and(|about| !about.is_file()) {
+            return Err("it is no regular file".to_owned());
+        }
         let file = std::fs::File::open(path).map_err(|e| e.to_string())?;
         bounded(file)?
     } else if let Some(rest) = place.strip_prefix("http://") {
@@ -343,6 +347,12 @@ mod tests {
         kept.lock().list = Some([0x30].into());
         assert!(lists.get("test:root", began).is_ok());
         assert_eq!(kept.lock().asked, asked);
+    }
+
+    #[test]
+    fn a_device_is_not_read() {
+        let told = fetch("file:///dev/null", Instant::now());
+        assert_eq!(told, Err("it is no regular file".to_owned()));
     }
 
     #[test]
