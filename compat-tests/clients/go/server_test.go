@@ -239,9 +239,10 @@ func wantErr(t *testing.T, what string, got, wanted error) {
 	}
 }
 
-func equal[T comparable](t *testing.T, what string, got, wanted T) {
+// Before Go 1.20, an error does not count as comparable.
+func equal[T any](t *testing.T, what string, got, wanted T) {
 	t.Helper()
-	if got != wanted {
+	if any(got) != any(wanted) {
 		t.Fatalf("%s: got %v, wanted %v", what, got, wanted)
 	}
 }
