@@ -37,7 +37,8 @@ mkdir -p "$work/layer/upper" "$work/layer/work" "$root"
 trap 'unmount; kill_servers_below "$work"; rm -rf "$work"' EXIT
 mount -t overlay overlay -o "lowerdir=/,upperdir=$work/layer/upper,workdir=$work/layer/work" "$root"
 mount -t proc proc "$root/proc"
-mount --rbind /dev "$root/dev"
+# With systemd, mounts are shared: without --make-rslave, unmounting these would unmount this machine's /dev/pts as well.
+mount --rbind --make-rslave /dev "$root/dev"
 cp "$package" "$root/ferrokeeper.deb"
 inside() { chroot "$root" env DEBIAN_FRONTEND=noninteractive PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"; }
 
