@@ -166,6 +166,8 @@ pub enum Phase {
 pub(in crate::pipeline) struct State {
     pub phase: Phase,
     pub session: Option<Arc<Session>>,
+    /// The session's connection before this one, until this one has ended it.
+    pub replaces: Option<ConnId>,
     pub ids: Arc<[Id]>,
     /// A request that is being read past.
     pub too_long: Option<TooLong>,
@@ -349,6 +351,7 @@ impl Client {
             heavy_reader: None,
             overrun: Overrun::default(),
             abandoned: None,
+            replaces: None,
             waiting_bytes: 0,
             writes_bytes: 0,
             longest_write_bytes: 0,

@@ -169,6 +169,7 @@ impl Pipeline {
     ) -> Resumed {
         self.sessions.touch_with(session, timeout_ms, self.now_ms());
         let before = session.attach(client.id);
+        state.replaces = before;
         state.session = Some(session.clone());
         state.phase = Phase::Connecting;
         self.welcome(client, state, session.id, timeout_ms, legacy);
@@ -178,11 +179,15 @@ impl Pipeline {
 
     /// Ends the session's old connection, and serves the new one. To be called without a lock.
     pub(super) fn take_over(&self, client: &Arc<Client>, resumed: Resumed) {
-        if let Some(old) = resumed.before.and_then(|id| self.connections.get(id)) {
+        let mut before = resumed.before;
+        while let Some(old) = before.and_then(|id| self.connections.get(id)) {
             old.give_up();
+            // Its thread may not have ended the connection before it yet, whose writes count as well.
+            before = old.state().replaces;
         }
         let mut batch = Batch::new(self.tree.read(), Instant::now(), None);
         let mut state = client.state();
+        state.replaces = None;
         state.phase = Phase::Established;
         if state.is_open()
             && let Some(session) = &state.session

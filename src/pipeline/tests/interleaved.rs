@@ -93,3 +93,31 @@ fn a_local_session_expires_or_becomes_known() {
         "{expired} expired, {known} became known"
     );
 }
+
+/// The last connection may be served before the second one has ended the first.
+#[test]
+fn a_read_waits_for_earlier_writes_if_two_connections_resume_at_once() {
+    let mut answered = 0;
+    for seed in 0..SEEDS {
+        let rig = Arc::new(Rig::new());
+        let first = rig.connected();
+        let session = first.client.session().unwrap().id;
+        rig.send(&first, &create(1, "/lock", EPHEMERAL));
+        let peers = [rig.peer(), rig.peer()].map(Arc::new);
+        let resume = |peer: &Arc<Peer>| -> Box<dyn FnOnce() + Send> {
+            let (rig, peer) = (rig.clone(), peer.clone());
+            Box::new(move || {
+                rig.send(&peer, &greeting(session, 4000, false));
+                rig.answers_to_connect(&peer);
+                rig.pipeline.receive(&peer.client, &get(2, "/lock"), None);
+            })
+        };
+        interleave(seed, peers.iter().map(resume).collect());
+        rig.disk();
+        for answer in peers.iter().flat_map(|peer| rig.answers(peer)) {
+            assert_eq!(answer, (2, OK), "seed {seed}");
+            answered += 1;
+        }
+    }
+    assert_eq!(answered, SEEDS, "one connection is left each time");
+}
