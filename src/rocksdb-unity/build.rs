@@ -13,6 +13,9 @@ const GCC_PARTS_MIN: u64 = 6;
 /// with other settings: compare the two, then write down the new sum.
 const SETTINGS_READ: u64 = 0xfbf2_3744_2378_1372;
 
+/// The checksum of its list of sources, which [`NOT_CORE`] and [`HOT`] divide.
+const SOURCES_READ: u64 = 0xdbc4_a715_a440_b063;
+
 /// The feature `core-only` leaves out the sources whose paths begin like this: a sixth of the library.
 const NOT_CORE: &[&str] = &[
     "db/db_impl/db_impl_follower.cc",
@@ -211,7 +214,8 @@ fn compile(
 /// - Each object has its own copy of the functions in headers. The linker keeps the first, which must be the optimised one.
 /// - The linker meets this library after all crates, `lz4-sys` among them. GNU's linker does not go back to those.
 fn write_library(hot: &[PathBuf], cold: &[PathBuf]) -> Result<(), String> {
-    // Without their directories, which the linker searches anyway: so the target directory may be moved.
+    // Without their directories, which the linker searches anyway: so the target directory may be moved. With quotes: a
+    // name may begin with a digit, which GNU's linker would drop.
     let objects = hot.iter().chain(cold).filter_map(|file| file.file_name());
     let script: String = objects
         .chain(["liblz4.a".as_ref()])
@@ -239,10 +243,12 @@ fn bytes(sources: &[Source]) -> u64 {
 /// The sources of the library, in the order of the list that the package brings.
 fn sources(package: &Path) -> Result<Vec<Source>, String> {
     let list = read(&package.join("rocksdb_lib_sources.txt"))?;
-    let is_listed = |start: &&&str| list.lines().any(|name| name.starts_with(**start));
-    if let Some(start) = HOT.iter().find(|start| !is_listed(start)) {
+    let sum = checksum(&list);
+    if sum != SOURCES_READ {
         return Err(format!(
-            "this version of RocksDB has no source {start}: correct HOT in {}",
+            "this version of librocksdb-sys has other sources: compare rocksdb_lib_sources.txt in {} with NOT_CORE and \
+             HOT in {}, then set SOURCES_READ to {sum:#x}",
+            package.display(),
             file!()
         ));
     }
