@@ -83,8 +83,6 @@ struct Progress {
     merges: Merges,
     /// The rough size of the tree at the marker. The tables have its nodes, even if they were deleted since.
     stored_bytes: u64,
-    /// How many merges failed because of a full disk.
-    excused_errors: u64,
 }
 
 /// When RocksDB merges tables.
@@ -150,7 +148,6 @@ impl State {
                 false => Merges::Never,
             },
             stored_bytes: 0,
-            excused_errors: 0,
         };
         let store = Store {
             db,
@@ -199,10 +196,7 @@ impl State {
     /// aside, so that writes do not use it. To be called before a checkpoint and a few times a second.
     pub fn see_to_merges(&self, tree_bytes: u64) {
         self.tree_bytes.store(tree_bytes, Ordering::Relaxed);
-        let store = self.store.read();
-        // Notes failed merges now: when the next checkpoint asks, there may be space again.
-        self.excuses_merges(&store);
-        self.prepare_merge(&store, 0);
+        self.prepare_merge(&self.store.read(), 0);
     }
 
     /// The rough size of the tree, as [`State::see_to_merges`] was told last.
@@ -276,6 +270,15 @@ impl State {
         store.db.wait_for_compact(&wait).expect("a healthy store");
     }
 
+    /// Waits until a merge has failed.
+    #[cfg(test)]
+    pub(super) fn await_failed_merge(&self) {
+        let store = self.store.read();
+        while store.int_property(properties::BACKGROUND_ERRORS) == 0 {
+            std::thread::yield_now();
+        }
+    }
+
     /// How many tables overlap others and have to be merged.
     pub fn waiting_tables(&self) -> u64 {
         let tables = properties::num_files_at_level(0);
@@ -289,7 +292,6 @@ impl State {
         self.check_poison()?;
         let store = self.store.read();
         if store.installs == installs {
-            self.guard(self.check_merges(&store))?;
             let marker = self.durable_zxid();
             assert!(
                 zxid >= marker && zxid <= self.log.last_zxid(),
@@ -359,32 +361,6 @@ impl State {
         let bytes = restore((&store.db, &store.dir), self.durable_zxid(), into)?;
         self.progress.lock().stored_bytes = bytes;
         Ok(())
-    }
-
-    /// An error if a merge failed for good: its tables would never be merged.
-    fn check_merges(&self, store: &Store) -> Result<(), StorageError> {
-        match self.excuses_merges(store) {
-            true => Ok(()),
-            false => Err(StorageError::Io {
-                doing: "writing the state",
-                place: store.dir.clone(),
-                why: "its tables are not merged".to_owned(),
-            }),
-        }
-    }
-
-    /// Whether merges failed only because the disk was full: RocksDB tries those again when there is space.
-    fn excuses_merges(&self, store: &Store) -> bool {
-        let errors = store.int_property(properties::BACKGROUND_ERRORS);
-        let mut progress = self.progress.lock();
-        if errors != progress.excused_errors {
-            let merged_bytes = store.int_property(properties::TOTAL_SST_FILES_SIZE);
-            if self.room.has_place_for(merged_bytes) {
-                return false;
-            }
-            progress.excused_errors = errors;
-        }
-        true
     }
 
     fn guard<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
@@ -553,6 +529,8 @@ impl Checkpoint<'_> {
     }
 
     /// Brings the state to the checkpoint, at once and durably. Returns `false` if the tree was replaced meanwhile.
+    ///
+    /// This fails after a merge has failed, unless the merge only lacked space: RocksDB tries that one again.
     pub fn finish(mut self) -> Result<bool, StorageError> {
         if self.tables.is_empty() {
             self.put(&mut CheckpointBatch::new(self.zxid))?;

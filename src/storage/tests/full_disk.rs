@@ -289,6 +289,42 @@ fn deleted_nodes_give_their_space_back_after_a_checkpoint() {
 }
 
 #[test]
+fn a_merge_that_had_no_space_does_not_stop_later_checkpoints() {
+    let Some(disk) = SmallDisk::mount(60) else {
+        return;
+    };
+    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+    checkpoint_of(&mut storage, 0..16, false);
+    checkpoint_of(&mut storage, 0..16, false);
+    disk.leave(4 << 20);
+    // The merge is expected to need no space, so it begins.
+    storage.state.see_to_merges(0);
+    storage.state.await_failed_merge();
+    disk.leave_all();
+    checkpoint_of(&mut storage, 0..1, false);
+}
+
+#[test]
+fn a_merge_that_meets_damage_stops_checkpoints() {
+    let Some(disk) = SmallDisk::mount(40) else {
+        return;
+    };
+    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+    checkpoint_of(&mut storage, 0..16, false);
+    let files = fs::read_dir(disk.dir.path().join("ferrokeeper/state/db")).unwrap();
+    let mut files = files.map(|file| file.unwrap().path());
+    let table = files.find(|file| file.extension().is_some_and(|end| end == "sst"));
+    let table = fs::File::options().write(true).open(table.unwrap());
+    std::os::unix::fs::FileExt::write_all_at(&table.unwrap(), &[0; 64], 4 << 20).unwrap();
+    checkpoint_of(&mut storage, 0..16, false);
+    disk.leave(12 << 20);
+    storage.state.see_to_merges(0);
+    storage.state.await_failed_merge();
+    let zxid = storage.log.last_zxid();
+    assert!(storage.state.write(CheckpointBatch::new(zxid)).is_err());
+}
+
+#[test]
 fn the_log_behind_a_snapshot_is_not_warmed_when_space_is_short() {
     let Some(disk) = SmallDisk::mount(64) else {
         return;
