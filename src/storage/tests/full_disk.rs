@@ -189,6 +189,7 @@ fn the_state_waits_for_space_and_the_log_has_the_rest() {
     let error = loop {
         zxid += 1;
         append(&mut storage.log, zxid..=zxid, 10);
+        storage.state.see_to_merges((zxid as u64) << 20);
         if let Err(error) = storage.state.write(batch_of(zxid)) {
             break error;
         }
