@@ -269,7 +269,7 @@ impl Checkpointer<'_> {
                 });
             }
             Err(Unwritten::Replaced) => {}
-            Err(Unwritten::Shrunk) => {
+            Err(Unwritten::GivenUp) => {
                 self.give_up(&mut image, installs);
                 self.checkpoints.ask_for_one();
             }
@@ -350,8 +350,9 @@ impl Checkpointer<'_> {
 enum Unwritten {
     /// Another tree took the place of the one that it was of.
     Replaced,
-    /// The disk has no space for it, and nodes were deleted since it began: a new one may fit.
-    Shrunk,
+    /// The disk has no space for it. Either nodes were deleted since it began, so a new one may fit, or deletes need the
+    /// space of its tables.
+    GivenUp,
     /// The disk has no space for it, and the server stops.
     Stopped,
     Failed(StorageError),
@@ -497,8 +498,9 @@ impl Writer<'_> {
             let deleted = self
                 .tree_bytes
                 .saturating_sub(self.checkpointer.tree_bytes());
-            if failures > 1 && deleted > self.tree_bytes / SHRUNK_PART {
-                return Err(Unwritten::Shrunk);
+            let is_in_the_way = self.is_begun && self.checkpointer.journal.refuses_deletes();
+            if failures > 1 && (is_in_the_way || deleted > self.tree_bytes / SHRUNK_PART) {
+                return Err(Unwritten::GivenUp);
             }
         }
         self.is_begun = true;
@@ -661,7 +663,8 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     fn create(pipeline: &Pipeline, path: &str, bytes: usize) {
-        let data = vec![1; bytes];
+        let mut data = vec![0; bytes];
+        getrandom::fill(&mut data).unwrap();
         let id = Id {
             scheme: Text::from("world"),
             id: Text::from("anyone"),
@@ -724,6 +727,37 @@ mod tests {
         let mut restoring = Restoring::new(true, true);
         storage::open(&config, &mut restoring).unwrap();
         assert_eq!(content(&restoring.finish()), content(&pipeline.tree()));
+    }
+
+    #[test]
+    fn a_checkpoint_without_space_gives_its_tables_up_when_deletes_are_refused() {
+        let Some(disk) = SmallDisk::mount(100) else {
+            return;
+        };
+        let config = StorageConfig {
+            warm_log: false,
+            ..StorageConfig::new(disk.dir.path())
+        };
+        let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
+        let (log, state) = store.split();
+        let (handle, mut log) = (log.handle(), Some(log));
+        let (pipeline, pending) = pipeline_of(Tree::new(true));
+        for n in 0..2 * NODES_AT_ONCE {
+            create(&pipeline, &format!("/{n}"), 10 * MIB / NODES_AT_ONCE);
+            pipeline.journal.write_all(&mut log, &*pipeline);
+        }
+        handle.flush();
+        handle.settle();
+        disk.leave(16 * MIB as u64);
+        let before = handle.left();
+        let (bytes, reserved) = (-1, 1);
+        pipeline.journal.has_space(Left { bytes, reserved });
+
+        let checkpointer = pipeline.checkpointer(&state, &handle);
+        let goes_on = checkpointer.checkpoint(&mut CheckpointBatch::new(0), Pace::beside(&pending));
+        assert!(goes_on.unwrap());
+        assert_eq!(state.durable_zxid(), 0, "there was space");
+        assert!(handle.left().bytes > before.bytes / 2);
     }
 
     #[test]

@@ -137,6 +137,11 @@ impl Journal {
         self.space.is_low()
     }
 
+    /// Whether the reserve is used up as well.
+    pub fn refuses_deletes(&self) -> bool {
+        self.space.left() < 0
+    }
+
     /// Writes are refused long before the log cannot be written, so that what is acknowledged can still be put away;
     /// who comes to delete something is let in, and may. `waiting` bytes gather for the log.
     pub fn refuses(&self, op: Write, body: &[u8], waiting: usize) -> bool {
