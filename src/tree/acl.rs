@@ -27,6 +27,12 @@ pub fn from_wire(acl: &Acl<'_>) -> AclEntry {
     AclEntry::new(acl.perms, acl.id.scheme.or_empty(), acl.id.id.or_empty())
 }
 
+/// An entry is its permissions and two texts with their lengths.
+fn encoded_bytes(list: &AclList) -> u64 {
+    let bytes = |entry: &AclEntry| 3 * size_of::<i32>() + entry.scheme.len() + entry.id.len();
+    list.iter().map(bytes).sum::<usize>() as u64
+}
+
 struct Slot {
     list: AclList,
     nodes: u64,
@@ -44,6 +50,8 @@ pub struct AclTable {
     free: Vec<u32>,
     by_list: HashTable<Known>,
     seed: RandomState,
+    /// Of all lists, as they are encoded.
+    bytes: u64,
     /// Ids whose list changed since the last checkpoint.
     pub(super) dirty: Vec<u32>,
 }
@@ -58,6 +66,7 @@ impl Default for AclTable {
             free: Vec::new(),
             by_list: HashTable::new(),
             seed: RandomState::default(),
+            bytes: 0,
             dirty: Vec::new(),
         };
         table.put(OPEN, open, 1);
@@ -107,12 +116,14 @@ impl AclTable {
         let hash = self.seed.hash_one(&list);
         let known = Known { hash, id };
         self.by_list.insert_unique(hash, known, |known| known.hash);
+        self.bytes += encoded_bytes(&list);
         self.slots[id as usize] = Some(Slot { list, nodes });
     }
 
     /// Removes a list that no node has any more.
     fn drop_list(&mut self, id: u32) {
         if let Some(slot) = self.slots[id as usize].take() {
+            self.bytes -= encoded_bytes(&slot.list);
             let hash = self.seed.hash_one(&slot.list);
             if let Ok(known) = self.by_list.find_entry(hash, |known| known.id == id) {
                 known.remove();
@@ -174,6 +185,10 @@ impl AclTable {
     pub(super) fn lists(&self) -> impl Iterator<Item = (u32, &AclList)> {
         let slots = self.slots.iter().enumerate().skip(1);
         slots.filter_map(|(id, slot)| slot.as_ref().map(|slot| (id as u32, &slot.list)))
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     pub fn len(&self) -> usize {

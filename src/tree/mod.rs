@@ -391,6 +391,11 @@ impl Tree {
         self.bytes
     }
 
+    /// Bytes of the access lists. A list that many nodes have counts once.
+    pub fn acl_bytes(&self) -> u64 {
+        self.acls.bytes()
+    }
+
     /// The zxid that clients are told: that of the last transaction, or the beginning of an epoch without any.
     pub fn last_zxid(&self) -> Zxid {
         self.last.max(self.epoch_began)

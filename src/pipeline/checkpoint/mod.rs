@@ -366,7 +366,7 @@ impl From<StorageError> for Unwritten {
 
 /// The rough size of a tree on disk.
 fn stored_bytes(tree: &Tree) -> u64 {
-    tree.data_bytes() + tree.node_count() as u64 * RECORD_BYTES
+    tree.data_bytes() + tree.acl_bytes() + tree.node_count() as u64 * RECORD_BYTES
 }
 
 /// In an ensemble others may have made durable, and so committed, what the own disk still writes.
@@ -758,6 +758,25 @@ mod tests {
         assert!(goes_on.unwrap());
         assert_eq!(state.durable_zxid(), 0, "there was space");
         assert!(handle.left().bytes > before.bytes / 2);
+    }
+
+    #[test]
+    fn the_size_of_a_tree_on_disk_includes_its_access_lists() {
+        let mut tree = Tree::new(true);
+        let empty = stored_bytes(&tree);
+        let entry = crate::auth::AclEntry::new(31, "digest", "x".repeat(MIB));
+        let id = tree.create(crate::tree::NewNode {
+            path: "/a",
+            data: None,
+            acl: AclList::from([entry]),
+            kind: crate::tree::Kind::Persistent,
+            parent_cversion: -1,
+            zxid: 1,
+            time: 0,
+        });
+        assert!(stored_bytes(&tree) > MIB as u64);
+        tree.delete(id.unwrap(), 2);
+        assert_eq!(stored_bytes(&tree), empty);
     }
 
     #[test]
