@@ -81,6 +81,8 @@ struct Progress {
     marker: i64,
     log_bytes_at_tick: u64,
     merges: Merges,
+    /// A merge has begun that needs the space of a checkpoint.
+    holds_checkpoints: bool,
     /// The rough size of the tree at the marker. The tables have its nodes, even if they were deleted since.
     stored_bytes: u64,
 }
@@ -147,6 +149,7 @@ impl State {
                 true => Merges::Rarely,
                 false => Merges::Never,
             },
+            holds_checkpoints: false,
             stored_bytes: 0,
         };
         let store = Store {
@@ -187,9 +190,11 @@ impl State {
         self.log.in_state(-(bytes as i64));
     }
 
-    /// Whether tables come faster than they are merged. Then the next checkpoint should wait.
+    /// Whether the next checkpoint should wait: tables come faster than they are merged, or a merge needs the space.
     pub fn is_behind(&self) -> bool {
-        self.waiting_tables() > WAITING_TABLES_MAX && self.progress.lock().merges != Merges::Never
+        let are_many = self.waiting_tables() > WAITING_TABLES_MAX;
+        let progress = self.progress.lock();
+        progress.holds_checkpoints || are_many && progress.merges != Merges::Never
     }
 
     /// Allows merges while there is space for them; `tree_bytes` is the rough size of the tree. That space is set
@@ -219,16 +224,23 @@ impl State {
         if store.int_property(properties::NUM_RUNNING_COMPACTIONS) > 0 {
             // Files that a merge is writing, or that are about to be deleted.
             let written = room::bytes_of(&store.dir, ".sst").saturating_sub(files_bytes);
+            let mut progress = self.progress.lock();
+            progress.holds_checkpoints = progress.merges == Merges::AtOnce;
             return self.log.set_aside(tree_bytes.saturating_sub(written));
         }
         let wasted = files_bytes.saturating_sub(tree_bytes);
         let is_urgent = wasted > WASTED_BYTES_MIN.max(tree_bytes / WASTED_PART)
             && !self.room.has_place_for(wasted + TIGHT_TREES * tree_bytes);
         let mut progress = self.progress.lock();
-        let needed = tree_bytes + self.log.bytes_behind();
+        progress.holds_checkpoints = false;
+        // An urgent merge comes before the next checkpoint, so it leaves no space for that.
+        let needed = match is_urgent {
+            true => tree_bytes + self.log.unwritten(),
+            false => tree_bytes + self.log.bytes_behind(),
+        };
         let was_off = progress.merges == Merges::Never;
         // A margin, so that merges are not switched on and off around the limit.
-        let wanted = needed + if was_off { needed / 4 } else { 0 };
+        let wanted = needed + if was_off && !is_urgent { needed / 4 } else { 0 };
         let merges = match (self.room.has_place_for(wanted), is_urgent) {
             (false, _) => Merges::Never,
             (true, false) => Merges::Rarely,
@@ -246,6 +258,7 @@ impl State {
                 Err(e) => return tracing::warn!("cannot change how the state is merged: {e}"),
             }
             progress.merges = merges;
+            progress.holds_checkpoints = merges == Merges::AtOnce;
         }
         let is_due = match merges {
             // Space that is set aside has the log purged, and that may be enough.

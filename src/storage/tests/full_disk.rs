@@ -261,6 +261,26 @@ fn a_tree_that_is_overwritten_does_not_fill_a_disk_of_five_times_its_size() {
     }
 }
 
+/// Another checkpoint may add a whole tree, and then no merge would ever fit.
+#[test]
+fn a_merge_comes_before_a_checkpoint_if_only_one_of_them_fits() {
+    let Some(disk) = SmallDisk::mount(60) else {
+        return;
+    };
+    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+    checkpoint_of(&mut storage, 0..16, false);
+    checkpoint_of(&mut storage, 0..16, false);
+    append(&mut storage.log, 3..=18, NODE_BYTES as usize);
+    storage.log.handle().flush();
+    storage.log.handle().settle();
+    disk.leave(24 * NODE_BYTES);
+    merge(&storage, 16);
+    assert!(storage.state.figures().files_bytes < 17 * NODE_BYTES);
+    assert!(storage.state.is_behind(), "until the next look");
+    merge(&storage, 16);
+    assert!(!storage.state.is_behind());
+}
+
 /// Until the next checkpoint the tables have the nodes that were deleted, and a merge would write them again.
 #[test]
 fn deleted_nodes_give_their_space_back_after_a_checkpoint() {
