@@ -34,7 +34,7 @@ unmount() {
 }
 root=$work/root
 mkdir -p "$work/layer/upper" "$work/layer/work" "$root"
-trap 'unmount; kill_servers_below "$work"; rm -rf "$work"' EXIT
+at_exit 'unmount; kill_servers_below "$work"; rm -rf --one-file-system "$work"'
 mount -t overlay overlay -o "lowerdir=/,upperdir=$work/layer/upper,workdir=$work/layer/work" "$root"
 mount -t proc proc "$root/proc"
 # With systemd, mounts are shared: without --make-rslave, unmounting these would unmount this machine's /dev/pts as well.
@@ -94,7 +94,11 @@ leaves_others_alone() {
   local other=$!
   echo "$other" > "$root/var/lib/ferrokeeper/zookeeper_server.pid"
   quietly inside /usr/share/ferrokeeper/bin/zkServer.sh stop /etc/ferrokeeper/zoo.cfg
-  kill "$other"
+  # Its exit code tells which signal came first: the script's TERM or this one.
+  local code=0
+  kill -KILL "$other"
+  wait "$other" 2> /dev/null || code=$?
+  [ "$code" = 137 ]
 }
 check leaves_others_alone leaves_others_alone
 # As ZooKeeper's script: it makes what directories it needs, and reads settings beside the configuration.

@@ -24,7 +24,7 @@ case "$LEFT$RIGHT" in *java*) java_classpath "$ZK_VERSION" > /dev/null ;; esac
 case "$LEFT$RIGHT" in *,*) ensemble_classpaths ;; esac
 export FERROKEEPER ZK_VERSION COMPAT_CACHE CARGO_TARGET_DIR
 work=$(mktemp -d "${TMPDIR:-/tmp}/differential.XXXXXX")
-trap 'rm -rf "$work"' EXIT
+at_exit 'rm -rf "$work"'
 program=${DIFFERENTIAL:-$CARGO_TARGET_DIR/release/differential}
 common=(--starter "$here/start-server.sh" --directory "$work" --left "$LEFT" --right "$RIGHT")
 "$program" "${common[@]}" "$@"

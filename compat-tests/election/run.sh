@@ -17,7 +17,7 @@ cat > "$work/logback.xml" <<'XML'
 </configuration>
 XML
 pids=()
-trap 'end_all; rm -rf "$work"' EXIT
+at_exit 'end_all; rm -rf "$work"'
 # end PID: ends a process that this suite started.
 end() {
   local pid left=()
@@ -183,7 +183,7 @@ for test in "${tests[@]}"; do
   mkdir -p "$dir"
   # Not in a condition, where `set -e` would not hold.
   set +e
-  (set -e; pids=(); trap end_all EXIT; "$test")
+  (set -e; pids=(); at_exit end_all; "$test")
   status=$?
   set -e
   if [ "$status" = 0 ]; then

@@ -9,7 +9,7 @@ export TZ=UTC
 
 work=$(mktemp -d)
 server_pid=
-trap '[ -z "$server_pid" ] || stop_server; rm -rf "$work"' EXIT
+at_exit '[ -z "$server_pid" ] || stop_server; rm -rf "$work"'
 
 # with_server CHECKS [zoo.cfg line ...]
 with_server() {

@@ -7,7 +7,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/../lib/env.sh"
 
 cp=$(java_classpath "$ZK_VERSION")
 out=$(mktemp -d)
-trap 'rm -rf "$out"' EXIT
+at_exit 'rm -rf "$out"'
 failed=0
 
 # compare KIND FILE LINES [PROGRAM]: there have to be that many lines at least

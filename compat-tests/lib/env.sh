@@ -20,6 +20,14 @@ export MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}"
 
 die() { echo "error: $*" >&2; exit 1; }
 
+# at_exit COMMANDS: they run when this shell ends, and in this shell only. A background job that is killed right after its
+# start still has the shell's trap, and would clean up while the suite goes on. In such a job bash loses the exit code of
+# `[`, so `case` decides.
+at_exit() {
+  # shellcheck disable=SC2064
+  trap "case \$BASHPID in $BASHPID) $1 ;; esac" EXIT
+}
+
 # free_port: a TCP port of 127.0.0.1 that nobody listens on.
 free_port() { python3 "$compat_root/lib/ports.py"; }
 
@@ -207,7 +215,7 @@ make_disk_library() {
 # are killed and it is removed.
 make_work() {
   work=$(mktemp -d)
-  trap 'kill_servers_below "$work"; rm -rf "$work"' EXIT
+  at_exit 'kill_servers_below "$work"; rm -rf "$work"'
 }
 kill_servers_below() {
   local file pid
@@ -234,7 +242,7 @@ start_engine() {
   dockerd --data-root "$work/engine" --exec-root "$work/exec" --pidfile "$work/docker.pid" --host "$DOCKER_HOST" \
     > "$work/dockerd.log" 2>&1 8>&- &
   dockerd=$!
-  trap 'end_engine; kill_servers_below "$work"; rm -rf "$work"' EXIT
+  at_exit 'end_engine; kill_servers_below "$work"; rm -rf "$work"'
   for _ in $(seq 300); do
     docker info > /dev/null 2>&1 && return
     kill -0 "$dockerd" 2>/dev/null || { tail -n 20 "$work/dockerd.log" >&2; die "cannot start a Docker engine"; }
