@@ -396,7 +396,7 @@ impl Tree {
         self.acls.bytes()
     }
 
-    /// The zxid that clients are told: that of the last transaction, or the beginning of an epoch without any.
+    /// The highest zxid that a client may have seen: that of the last transaction, or the beginning of an epoch without any.
     pub fn last_zxid(&self) -> Zxid {
         self.last.max(self.epoch_began)
     }

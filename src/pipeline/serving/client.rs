@@ -28,11 +28,12 @@ use super::outbox::Outbox;
 use super::sasl::Exchange;
 use super::too_long::TooLong;
 use crate::auth::Id;
-use crate::ids::ConnId;
+use crate::ids::{ConnId, Zxid};
 use crate::ops::{Read, Write, put};
 use crate::proto::ErrorCode;
 use crate::proto::client::ReplyHeader;
 use crate::session::Session;
+use crate::tree::Tree;
 
 /// A way to send that may be used from any thread and never blocks.
 pub trait Sink: Send + Sync {
@@ -169,6 +170,8 @@ pub(in crate::pipeline) struct State {
     /// The session's connection before this one, until this one has ended it.
     pub replaces: Option<ConnId>,
     pub ids: Arc<[Id]>,
+    /// The last zxid that the client had seen when it connected.
+    pub zxid_seen: Zxid,
     /// A request that is being read past.
     pub too_long: Option<TooLong>,
     /// Its SASL exchange, while the next token is awaited.
@@ -343,6 +346,7 @@ impl Client {
             phase: Phase::New,
             session: None,
             ids,
+            zxid_seen: Zxid::ZERO,
             too_long: None,
             sasl: None,
             queue: VecDeque::new(),
@@ -676,6 +680,12 @@ thread_local! {
 }
 
 impl State {
+    /// The zxid of an answer that has no transaction. Java's learners refuse a client that has seen the beginning of an
+    /// epoch without transactions. So only a client that has seen it elsewhere is told it.
+    pub(super) fn zxid_to_tell(&self, tree: &Tree) -> i64 {
+        tree.applied_zxid().max(self.zxid_seen).0
+    }
+
     /// The oldest sync has what it waited for. False if none waits.
     pub(super) fn sync_done(&mut self) -> bool {
         let oldest = self.queue.iter_mut().find_map(|waiting| match waiting {

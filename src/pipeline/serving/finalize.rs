@@ -317,7 +317,7 @@ impl Pipeline {
                     drop(held);
                     answered += 1;
                     slowest.get_or_insert(since);
-                    let zxid = tree.last_zxid().0;
+                    let zxid = state.zxid_to_tell(tree);
                     put_reply(state.out(), xid, zxid, |_| Err(err));
                 }
                 Waiting::Sync {
@@ -336,7 +336,8 @@ impl Pipeline {
                 Waiting::CloseLocal { xid, since } => {
                     answered += 1;
                     slowest.get_or_insert(since);
-                    put_reply(state.out(), xid, tree.last_zxid().0, |_| Ok(()));
+                    let zxid = state.zxid_to_tell(tree);
+                    put_reply(state.out(), xid, zxid, |_| Ok(()));
                     state.finish();
                     if let Some(session) = &state.session {
                         self.sessions.remove(session.id);

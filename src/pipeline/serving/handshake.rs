@@ -10,7 +10,7 @@ use std::time::Instant;
 use super::admission::held;
 use super::client::{Client, Phase, State, Waiting};
 use super::frames::Batch;
-use crate::ids::{ConnId, SessionId};
+use crate::ids::{ConnId, SessionId, Zxid};
 use crate::mistake::{Mistake, makes};
 use crate::ops::{Write, put};
 use crate::pipeline::journal::{Request, Role};
@@ -65,6 +65,7 @@ impl Pipeline {
             );
             return state.finish();
         }
+        state.zxid_seen = Zxid(request.last_zxid_seen).min(batch.tree.last_zxid());
         let timeout_ms = request.time_out.clamp(
             self.settings.session_timeout_ms_min,
             self.settings.session_timeout_ms_max,

@@ -173,7 +173,7 @@ impl Pipeline {
         err: ErrorCode,
     ) {
         if state.queue.is_empty() {
-            let zxid = batch.tree.last_zxid().0;
+            let zxid = state.zxid_to_tell(&batch.tree);
             state.answer_in_turn(&header_frame(xid, zxid, err));
             batch.answered += 1;
         } else {
@@ -353,12 +353,13 @@ impl Pipeline {
             compared: Default::default(),
             is_extended: &client.is_extended,
         };
+        let zxid = state.zxid_to_tell(tree);
         let out = state.out();
         let start = out.len();
         let mut events = Vec::new();
         let forgets = makes(Mistake::WatchesLeftBehind) && op == Read::SetWatches;
         let xid = if op == Read::Ping { Xid::PING.0 } else { xid };
-        put_reply(out, xid, tree.last_zxid().0, |out| {
+        put_reply(out, xid, zxid, |out| {
             if forgets {
                 return Ok(());
             }

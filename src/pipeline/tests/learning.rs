@@ -2,7 +2,7 @@
 
 use super::member::*;
 use super::*;
-use crate::ids::Epoch;
+use crate::ids::{Epoch, Zxid};
 
 #[test]
 fn without_a_leader_nobody_is_served() {
@@ -223,4 +223,38 @@ fn a_learner_takes_on_no_more_than_fits_on_the_way_to_its_leader() {
     assert!(pipeline.is_busy());
     pipeline.rest();
     assert!(!pipeline.is_busy());
+}
+
+/// The zxid in the answer to a read, for a client that comes back and has seen `seen`.
+fn told_to(server: &Server, session: SessionId, seen: Zxid) -> Zxid {
+    let mut hello = greeting(session, 4000, false);
+    // Behind the length of the frame and the version of the protocol.
+    hello[8..16].copy_from_slice(&seen.0.to_be_bytes());
+    let peer = server.rig.peer();
+    server.rig.send(&peer, &hello);
+    server.pipeline().revalidated(session, true);
+    assert_eq!(peer.client.phase(), Phase::Established);
+    server.rig.answers_to_connect(&peer);
+    server.rig.send(&peer, &get(1, "/"));
+    peer.client.flush();
+    let header: ReplyHeader = jute::from_slice(&peer.wire.0.lock()[4..20]).unwrap();
+    Zxid(header.zxid)
+}
+
+/// Java's learners refuse a client that has seen it. Java's leader tells it.
+#[test]
+fn the_beginning_of_an_epoch_is_told_only_to_who_has_seen_it() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    let session = peer.client.session().unwrap().id;
+    let (applied, begin) = (Zxid::new(Epoch(1), 1), Zxid::new(Epoch(2), 0));
+    leader.pipeline().rest();
+    leader.pipeline().lead(Epoch(2));
+    learner.pipeline().rest();
+    learner.pipeline().learn(Epoch(2));
+    for server in [&learner, &leader] {
+        assert_eq!(told_to(server, session, Zxid::ZERO), applied);
+        assert_eq!(told_to(server, session, applied), applied);
+        assert_eq!(told_to(server, session, begin), begin);
+    }
 }
