@@ -4,9 +4,9 @@
 //! It only passes on what the leader has committed, so it needs no quorum. Must not know who the leader is or how its
 //! link works. Requests go to the driver, which passes them on. Answers to `ObserverMaster`.
 //!
-//! Two differences from the original: it sends everything that is committed, not only what was proposed since it began,
-//! so no observer misses anything. And it keeps no queue of packets: what is not in memory any more is read from the
-//! log.
+//! Three differences from the original: it sends everything that is committed, not only what was proposed since it began,
+//! so no observer misses anything. NEWLEADER has the committed configuration, not a proposed one.
+//! And it keeps no queue of packets: what is not in memory any more is read from the log.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -354,7 +354,8 @@ impl ObserverMaster {
             );
             ctx.send(link, simple(PacketKind::COMMIT, txn.zxid));
         }
-        let config = ctx.configs.last_seen().to_string().into_bytes();
+        // Java's observers put it in force. One that is only proposed follows when it is committed.
+        let config = ctx.configs.committed().to_string().into_bytes();
         let zxid = Zxid::new(self.epoch, 0);
         ctx.send(
             link,

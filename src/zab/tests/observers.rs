@@ -280,3 +280,26 @@ fn an_observer_that_joins_while_the_members_change_comes_again() {
     let out = activate(&mut script);
     assert!(out.contains(&"4 close".to_owned()), "{out:?}");
 }
+
+/// Java's observers put the configuration of NEWLEADER in force, and tell voters of it in the next election.
+#[test]
+fn an_observer_that_joins_is_not_told_members_that_are_only_proposed() {
+    let mut script = master();
+    let mut config = members(2, 1);
+    config.version = z(2, 1).0;
+    let txn = reconfig_txn(z(2, 1), &config);
+    let proposal = QuorumPacket::with_data(PacketKind::PROPOSAL, z(2, 1).0, txn.bytes);
+    script.step(Input::Packet(UP, proposal));
+    assert_eq!(script.peer.last_seen_config().version, config.version);
+    script.greet(4, 1);
+    let promise = QuorumPacket::with_number(PacketKind::ACKEPOCH, z(1, 3).0, 1);
+    let mut out = Vec::new();
+    let input = Input::Packet(LinkId(4), promise);
+    script.peer.step(script.now, input, &mut out);
+    let told = out.iter().find_map(|output| match output {
+        Output::Send(_, packet) if packet.kind == PacketKind::NEWLEADER => packet.data.as_deref(),
+        _ => None,
+    });
+    let committed = script.peer.committed_config().to_string();
+    assert_eq!(told, Some(committed.as_bytes()));
+}
