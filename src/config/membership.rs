@@ -9,7 +9,7 @@ use super::diagnostics::{Level, Origin};
 use super::settings::{Diagnostics, Setting};
 use super::values;
 use crate::ids::ServerId;
-use crate::membership::{Membership, server_line};
+use crate::membership::{Membership, group_parts, server_line};
 
 /// Reads the three kinds of lines. Wrong lines are reported and left out.
 pub(super) fn read<'a>(
@@ -38,9 +38,8 @@ pub(super) fn read<'a>(
                 Err(error) => diagnostics.error(origin, key, error.to_string()),
             },
             "group" => {
-                let parts = value
-                    .split(':')
-                    .map(|part| values::integer(part.trim()).map(ServerId).ok_or(part));
+                let parts =
+                    group_parts(value).map(|part| values::integer(part).map(ServerId).ok_or(part));
                 match parts.collect::<Result<Vec<ServerId>, &str>>() {
                     Ok(servers) => {
                         membership.groups.insert(id, servers);

@@ -6,10 +6,11 @@ use std::fmt;
 use std::net::Ipv6Addr;
 
 use nom::branch::alt;
-use nom::bytes::complete::{tag, take_while1};
+use nom::bytes::complete::{tag, take_while};
 use nom::character::complete::{char, digit1, space0};
 use nom::combinator::{all_consuming, map_opt, opt, recognize};
-use nom::sequence::{delimited, preceded};
+use nom::multi::many0_count;
+use nom::sequence::{delimited, preceded, terminated};
 use nom::{IResult, Parser};
 
 /// `port` or `host:port`.
@@ -96,22 +97,24 @@ pub(super) fn port(input: &str) -> IResult<&str, u16> {
     .parse(input)
 }
 
-/// A name, an IPv4 address, or an IPv6 address in brackets (returned without them).
+/// A name, an IPv4 address, or an IPv6 address in brackets (returned without them). Java takes any text as a name, and its
+/// leader commits it. So only what could not be read back from a file is refused. No text is `localhost`.
 pub(super) fn host(input: &str) -> IResult<&str, &str> {
-    let bracketed = delimited(
-        char('['),
-        take_while1(|c: char| c.is_ascii_alphanumeric() || ":.%_-".contains(c)),
-        char(']'),
-    );
-    let name = take_while1(|c: char| c.is_alphanumeric() || "._-".contains(c));
-    preceded(space0, alt((bracketed, name))).parse(input)
+    let is_of_host = |c: char| !c.is_control() && !"[];|\\".contains(c);
+    let bracketed = delimited(char('['), take_while(is_of_host), char(']'));
+    let name = take_while(|c| is_of_host(c) && c != ':');
+    let (rest, host) = preceded(space0, alt((bracketed, name))).parse(input)?;
+    match host.trim() {
+        "" => Ok((rest, "localhost")),
+        host => Ok((rest, host)),
+    }
 }
 
 pub(super) fn listen(input: &str) -> IResult<&str, ListenAddress> {
     let with_host =
         (host, preceded(tag(":"), port)).map(|(host, port)| ListenAddress::new(Some(host), port));
     let port_only = port.map(|port| ListenAddress::new(None, port));
-    alt((with_host, port_only)).parse(input)
+    terminated(alt((with_host, port_only)), many0_count(char(':'))).parse(input)
 }
 
 #[cfg(test)]
@@ -138,7 +141,6 @@ mod tests {
         assert!(listen_address("[::]:2181").unwrap().is_wildcard());
         for text in [
             "",
-            ":2181",
             "h:",
             "::1:2181",
             "[::1:2181",

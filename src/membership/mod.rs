@@ -191,6 +191,13 @@ impl std::str::FromStr for Membership {
     }
 }
 
+/// The servers in the text after `group.<id>=`. Java drops empty parts at the end.
+pub fn group_parts(text: &str) -> impl Iterator<Item = &str> {
+    let listed = text.trim_end_matches(':');
+    let has_parts = !listed.is_empty() || text.is_empty();
+    listed.split(':').map(str::trim).filter(move |_| has_parts)
+}
+
 /// The keys and values of the lines, as in a properties file.
 fn entries(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let lines = text.lines().map(str::trim);
@@ -238,7 +245,7 @@ impl Membership {
                 self.servers.insert(id, server);
             }
             Some(("group", group)) => {
-                let servers = value.split(':').map(|id| number(id.trim()).map(ServerId));
+                let servers = group_parts(value).map(|id| number(id).map(ServerId));
                 let servers = servers.collect::<Result<_, _>>()?;
                 self.groups.insert(number(group)?, servers);
             }

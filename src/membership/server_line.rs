@@ -10,7 +10,7 @@ use nom::bytes::complete::tag_no_case;
 use nom::character::complete::{char, space0};
 use nom::combinator::{all_consuming, opt, value};
 use nom::multi::{many0_count, separated_list1};
-use nom::sequence::{delimited, preceded};
+use nom::sequence::{delimited, preceded, terminated};
 use nom::{IResult, Parser};
 
 use super::address::{self, HostText, ListenAddress};
@@ -181,10 +181,12 @@ type Parts = (
 
 fn grammar(input: &str) -> IResult<&str, Parts> {
     let client_part = || opt(preceded(semicolon, opt(address::listen)));
+    let pipe = || delimited(space0, char('|'), space0);
+    // Java's split drops empty parts at the end, whatever separates them.
     (
-        separated_list1(delimited(space0, char('|'), space0), member),
+        terminated(separated_list1(pipe(), member), many0_count(pipe())),
         client_part(),
-        client_part(),
+        terminated(client_part(), many0_count(semicolon)),
     )
         .map(|(members, client, secure)| (members, client.flatten(), secure.flatten()))
         .parse(input)
@@ -205,7 +207,6 @@ fn member(input: &str) -> IResult<&str, (PeerAddress, Option<Role>)> {
         port(),
         port(),
         opt(preceded((char(':'), space0), role)),
-        // Java's split drops empty parts at the end.
         many0_count(char(':')),
     )
         .map(|(host, quorum_port, election_port, role, _)| {
@@ -330,6 +331,26 @@ mod tests {
         }
     }
 
+    /// The results are Java's.
+    #[test]
+    fn odd_lines_that_java_takes() {
+        let cases = [
+            (":1:2", "localhost:1:2:participant"),
+            ("[]:1:2;:3", "localhost:1:2:participant;localhost:3"),
+            ("h:1:2|", "h:1:2:participant"),
+            ("h:1:2:observer||;3", "h:1:2:observer;0.0.0.0:3"),
+            ("h:1:2;3:", "h:1:2:participant;0.0.0.0:3"),
+            ("h:1:2;h:3::;;;", "h:1:2:participant;h:3"),
+            ("h:1:2;;;", "h:1:2:participant"),
+            ("${H}:1:2", "${H}:1:2:participant"),
+            ("a b:1:2;*:3", "a b:1:2:participant;*:3"),
+        ];
+        for (text, expected) in cases {
+            let line = parse(ServerId(1), text, false).map(|line| line.to_string());
+            assert_eq!(line, Ok(format!("server.1={expected}")), "{text}");
+        }
+    }
+
     #[test]
     fn messages() {
         let form = "does not have the form server_config or server_config;client_config where server_config is the pipe separated list of host:port:port or host:port:port:type and client_config is";
@@ -340,7 +361,7 @@ mod tests {
             ("zoo1:2888:3888:observer:x", form),
             ("zoo1::3888", form),
             ("h:1:2;1;2;3", form),
-            ("h:1:2|", form),
+            ("|h:1:2", form),
             (
                 "[::1:2888:3888",
                 "[::1:2888:3888 starts with '[' but has no matching ']:'",
@@ -401,6 +422,14 @@ mod tests {
         #[test]
         fn text_of_the_grammar_never_panics(text in r"[a1:;|\[\] ]{0,30}", multiple: bool) {
             let _ = parse(ServerId(1), &text, multiple);
+        }
+
+        #[test]
+        fn odd_hosts_round_trip(host in r"\[?[a1:%$=\[\] ]{0,4}\]?") {
+            if let Ok(line) = parse(ServerId(1), &format!("{host}:1:2;{host}:3"), false) {
+                let members: crate::membership::Membership = line.to_string().parse().unwrap();
+                prop_assert_eq!(&members.servers[&line.id], &line);
+            }
         }
 
         #[test]

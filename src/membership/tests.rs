@@ -38,6 +38,17 @@ fn order_and_blanks_do_not_matter() {
 }
 
 #[test]
+fn a_group_may_end_with_colons() {
+    let odd = parse("server.1=a:1:2\ngroup.1=1::\ngroup.2=:");
+    assert!(odd.has_same_members(&parse("server.1=a:1:2\ngroup.1=1")));
+    assert!(
+        "server.1=a:1:2\ngroup.1=1\ngroup.2="
+            .parse::<Membership>()
+            .is_err()
+    );
+}
+
+#[test]
 fn what_is_wrong_is_named() {
     let cases = [
         ("peerType=observer", "Unrecognised parameter: peerType."),

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::ids::ServerId;
+use crate::membership::Membership;
 
 #[test]
 fn a_missing_ensemble_setting_is_told_beside_the_refusal() {
@@ -330,4 +331,18 @@ fn a_member_has_to_be_listed() {
         .unwrap_err()
         .to_string();
     assert!(error.contains("My id 4 not in the peer list"), "{error}");
+}
+
+/// The members of a zoo.cfg with these lines.
+fn members_with(lines: &str) -> Membership {
+    let mut sources = sources(&format!("{BASE}initLimit=5\nsyncLimit=2\n{lines}"));
+    sources.my_id = file("myid", "1");
+    let loaded = Config::from_sources(&sources, &SystemProperties::default());
+    loaded.unwrap().0.membership
+}
+
+#[test]
+fn a_group_may_end_with_a_colon() {
+    let members = members_with("server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2:");
+    assert_eq!(members.groups[&1], [1, 2].map(ServerId));
 }
