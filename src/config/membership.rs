@@ -55,13 +55,16 @@ pub(super) fn read<'a>(
                     }
                 }
             }
-            _ => match values::integer(value).filter(|weight| *weight >= 0) {
+            _ => match values::integer(value) {
                 Some(weight) => {
+                    // A reconfiguration may have written it.
+                    if weight < 0 {
+                        diagnostics.warn(origin, format!("{key}: {weight} counts as 0"));
+                    }
                     membership.weights.insert(ServerId(id), weight);
                 }
                 None => {
-                    let message =
-                        format!("For input string: \"{value}\": expected a weight of at least 0");
+                    let message = format!("For input string: \"{value}\": expected a number");
                     diagnostics.error(origin, key, message);
                 }
             },

@@ -346,3 +346,11 @@ fn a_group_may_end_with_a_colon() {
     let members = members_with("server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2:");
     assert_eq!(members.groups[&1], [1, 2].map(ServerId));
 }
+
+#[test]
+fn a_weight_that_a_reconfiguration_wrote_does_not_stop_the_start() {
+    let text = "server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2\nweight.2=-1";
+    let members: Membership = text.parse().unwrap();
+    let written = crate::config::dynamic::committed_text(&members);
+    assert!(members_with(&written).has_same_members(&members));
+}
