@@ -43,8 +43,8 @@ pub fn asked(properties: &Properties) -> Result<Asked, String> {
         _ => return Ok(Asked::default()),
     };
     let unusable = |why: String| format!("{path}: {why}");
-    let text = std::fs::read_to_string(path).map_err(|e| unusable(e.to_string()))?;
-    let jaas = Jaas::parse(&text).map_err(|e| unusable(e.to_string()))?;
+    let bytes = std::fs::read(path).map_err(|e| unusable(e.to_string()))?;
+    let jaas = Jaas::from_bytes(&bytes).map_err(|e| unusable(e.to_string()))?;
     let name = named.map_or(SECTION, String::as_str);
     let Some(section) = jaas.section(name) else {
         let missing = unusable(format!("there is no section {name}"));

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Answers to the JDK's `ConfigFile`. It knows ZooKeeper's own login module, and the options of the JDK's
-//! `Krb5LoginModule` that a service needs for a keytab. `${...}` is not expanded but refused.
+//! `Krb5LoginModule` that a service needs for a keytab. `${...}` is not expanded: a section that has it cannot be used.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +18,7 @@ use nom::bytes::complete::{is_not, tag, take_until, take_while1};
 use nom::character::complete::{anychar, char, multispace1, not_line_ending, satisfy};
 use nom::combinator::{cut, map, value, verify};
 use nom::error::ErrorKind;
-use nom::multi::{fold_many_m_n, fold_many0, many0, many0_count, many1};
+use nom::multi::{fold_many_m_n, fold_many0, many0, many0_count};
 use nom::sequence::{delimited, preceded, separated_pair, terminated};
 use nom::{IResult, Parser};
 
@@ -60,8 +60,6 @@ pub enum JaasError {
     Syntax { line: usize, what: &'static str },
     #[error("the section {0} stands there twice")]
     Repeated(String),
-    #[error("line {line}: ${{...}} is not expanded by this server; write the value itself")]
-    Expansion { line: usize },
 }
 
 /// Why a section cannot be used.
@@ -84,9 +82,16 @@ pub enum SectionError {
     NoPrincipal,
     #[error("it has no username and password")]
     NoLogin,
+    #[error("{0}: ${{...}} is not expanded by this server; write the value itself")]
+    Expansion(String),
 }
 
 impl Jaas {
+    /// Bytes that are not UTF-8 are replaced, as in the JDK.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Jaas, JaasError> {
+        Jaas::parse(&String::from_utf8_lossy(bytes))
+    }
+
     pub fn parse(text: &str) -> Result<Jaas, JaasError> {
         let line_at = |rest: &str| 1 + text[..text.len() - rest.len()].matches('\n').count();
         let sections = match terminated(many0(section), filler).parse(text) {
@@ -100,13 +105,9 @@ impl Jaas {
             }
             Err(nom::Err::Error(e) | nom::Err::Failure(e)) => {
                 let line = line_at(e.input);
-                return Err(match e.code {
-                    // Only the check for `${...}` gives this error.
-                    ErrorKind::Verify => JaasError::Expansion { line },
-                    _ => JaasError::Syntax {
-                        line,
-                        what: "not of the form Name { module.Class required option=\"value\"; };",
-                    },
+                return Err(JaasError::Syntax {
+                    line,
+                    what: "not of the form Name { module.Class required option=\"value\"; };",
                 });
             }
             Err(nom::Err::Incomplete(_)) => {
@@ -124,8 +125,10 @@ impl Jaas {
         Ok(jaas)
     }
 
+    /// An empty section counts as none, as in the JDK.
     pub fn section(&self, name: &str) -> Option<&Section> {
-        self.sections.get(name)
+        let section = self.sections.get(name);
+        section.filter(|section| !section.modules.is_empty())
     }
 }
 
@@ -147,6 +150,15 @@ pub struct KeytabLogin {
 }
 
 impl Section {
+    /// An error if the JDK would put a property into the value of an option.
+    pub fn check_values(&self) -> Result<(), SectionError> {
+        let mut options = self.modules.iter().flat_map(|module| &module.options);
+        match options.find(|(_, value)| value.contains("${")) {
+            Some((name, _)) => Err(SectionError::Expansion(name.clone())),
+            None => Ok(()),
+        }
+    }
+
     /// The mechanism for clients: Kerberos if the section has its login module.
     pub fn offer(&self) -> Result<Offer, SectionError> {
         let Some(kerberos) = self.modules.iter().find(|module| module.name == KERBEROS) else {
@@ -156,6 +168,7 @@ impl Section {
         if let Some(other) = self.modules.iter().find(is_unknown) {
             return Err(SectionError::UnknownModule(other.name.clone()));
         }
+        self.check_values()?;
         let option = |name: &str| kerberos.options.get(name).map(String::as_str);
         let uses_keytab = option("useKeyTab").is_some_and(|word| word.eq_ignore_ascii_case("true"));
         let keytab = option("keyTab").filter(|file| uses_keytab && !file.is_empty());
@@ -196,13 +209,16 @@ impl Section {
         match self.modules.iter().find(|module| module.name != DIGEST) {
             Some(other) if other.name == KERBEROS => Err(SectionError::KerberosOfMembers),
             Some(other) => Err(SectionError::UnknownModule(other.name.clone())),
-            None => Ok(self.modules.iter().flat_map(|module| &module.options)),
+            None => {
+                self.check_values()?;
+                Ok(self.modules.iter().flat_map(|module| &module.options))
+            }
         }
     }
 }
 
 fn section(text: &str) -> IResult<&str, (String, Section)> {
-    let body = delimited(sign('{'), cut(many1(module)), cut((sign('}'), sign(';'))));
+    let body = delimited(sign('{'), many0(module), cut((sign('}'), sign(';'))));
     map((text_value, body), |(name, modules)| {
         (name, Section { modules })
     })
@@ -235,12 +251,7 @@ fn flag(text: &str) -> IResult<&str, ()> {
 }
 
 fn option(text: &str) -> IResult<&str, (String, String)> {
-    separated_pair(text_value, sign('='), cut(option_value)).parse(text)
-}
-
-fn option_value(text: &str) -> IResult<&str, String> {
-    let (rest, _) = filler(text)?;
-    verify(text_value, |value: &String| !value.contains("${")).parse(rest)
+    separated_pair(text_value, sign('='), cut(text_value)).parse(text)
 }
 
 /// A word or a quoted string, after spaces and comments.
@@ -435,7 +446,7 @@ Other { a.B optional; };
             other => panic!("{other}"),
         };
         assert_eq!(line("a"), 1);
-        assert_eq!(line("A {\n};"), 2);
+        assert_eq!(line("A {\n= };"), 2);
         assert_eq!(line("A {\n b.C required\n x=1\n}"), 4);
         assert_eq!(line("A {\n b.C needed;\n};"), 2);
         assert_eq!(line("A {\n b.C required\n x=\"1\n;\n};"), 3);
@@ -446,10 +457,11 @@ Other { a.B optional; };
 
     #[test]
     fn what_would_be_misunderstood_is_refused() {
-        assert_eq!(
-            Jaas::parse("A { b.C required\n x=\"${user.home}/y\"; };"),
-            Err(JaasError::Expansion { line: 2 })
-        );
+        for module in [DIGEST, KERBEROS] {
+            let text = format!("A {{ {module} required x=\"${{user.home}}/y\"; }};");
+            let offer = Jaas::parse(&text).unwrap().section("A").unwrap().offer();
+            assert_eq!(offer, Err(SectionError::Expansion("x".to_owned())));
+        }
         assert_eq!(
             Jaas::parse("A { b.C required; };\nA { b.C required; };"),
             Err(JaasError::Repeated("A".to_owned()))

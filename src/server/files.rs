@@ -6,8 +6,8 @@ use std::io;
 use std::path::Path;
 
 use crate::config::report::Doubt;
-use crate::config::{Config, Tls, TlsStore};
-use crate::sasl::jaas::Jaas;
+use crate::config::{Config, Sasl, Tls, TlsStore};
+use crate::sasl::jaas::{Jaas, Section};
 use crate::tls::context::Context;
 use crate::tls::store;
 
@@ -20,7 +20,7 @@ pub fn check(config: &Config) -> Vec<Doubt> {
         .into_iter()
         .flatten();
     let mut doubts: Vec<Doubt> = sets.flat_map(tls).collect();
-    doubts.extend(config.sasl.jaas_file.as_deref().and_then(jaas));
+    doubts.extend(jaas(&config.sasl));
     doubts
 }
 
@@ -43,14 +43,22 @@ fn cannot_be_opened(store: &TlsStore) -> Option<Doubt> {
         .or_else(|| missing(&format!("{}.passwordPath", store.key), password?))
 }
 
-fn jaas(file: &Path) -> Option<Doubt> {
+fn jaas(config: &Sasl) -> Option<Doubt> {
+    let file = config.jaas_file.as_deref()?;
     let key = "java.security.auth.login.config";
     if let Some(doubt) = missing(key, file) {
         return Some(doubt);
     }
-    let text = std::fs::read_to_string(file).map_err(|e| e.to_string());
-    let parsed = text.and_then(|text| Jaas::parse(&text).map_err(|e| e.to_string()));
-    let why = parsed.err()?;
+    let check = || -> Result<(), Box<dyn std::error::Error>> {
+        let jaas = Jaas::from_bytes(&std::fs::read(file)?)?;
+        let members = config.members.iter();
+        let members = members.flat_map(|own| [&own.learner_section, &own.server_section]);
+        let mut used = members
+            .chain([&config.clients_section])
+            .filter_map(|name| jaas.section(name));
+        Ok(used.try_for_each(Section::check_values)?)
+    };
+    let why = check().err()?;
     Some(Doubt::Error(format!("{key}: {}: {why}", file.display())))
 }
 

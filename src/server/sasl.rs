@@ -44,9 +44,8 @@ pub fn accounts(config: &Sasl) -> Result<SaslAccounts, ServerError> {
         return Ok(SaslAccounts::default());
     };
     let unusable = |why: String| ServerError::Config(format!("{}: {why}", path.display()));
-    let text =
-        std::fs::read_to_string(path).map_err(|e| unusable(format!("cannot be read: {e}")))?;
-    let jaas = Jaas::parse(&text).map_err(|e| unusable(e.to_string()))?;
+    let bytes = std::fs::read(path).map_err(|e| unusable(format!("cannot be read: {e}")))?;
+    let jaas = Jaas::from_bytes(&bytes).map_err(|e| unusable(e.to_string()))?;
     let found = accounts_of(&jaas, path, config)?;
     let uses_md5 =
         found.members.is_some() || matches!(found.clients, Some(Mechanism::DigestMd5(_)));
@@ -250,6 +249,26 @@ mod tests {
              QuorumServer {{ {MODULE} user_test=\"t\"; }};\n\
              QuorumLearner {{ {MODULE} username=\"test\" password=\"t\"; }};\n"
         )
+    }
+
+    #[test]
+    fn sections_that_are_not_used_may_be_empty_or_have_properties() {
+        let elsewhere = "Client { a.B required keyTab=\"${user.home}/k\"; };";
+        for more in ["Client { };", elsewhere] {
+            assert_eq!(read(&(full() + more), |_| {}).err(), None);
+        }
+        for secret in ["user_bob=\"", "user_test=\"", "password=\""] {
+            let text = full().replace(secret, &format!("{secret}${{a}}"));
+            let told = read(&text, |_| {}).unwrap_err();
+            assert!(told.contains("is not expanded"), "{told}");
+        }
+    }
+
+    #[test]
+    fn a_comment_need_not_be_in_utf_8() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, [b"// f\xfcr Bob\n", full().as_bytes()].concat()).unwrap();
+        assert!(accounts(&config(file.path())).unwrap().clients.is_some());
     }
 
     #[test]
