@@ -89,3 +89,31 @@ list stolen stolen
 list before revoking
 ca_command revoking -revoke stolen.crt
 list revoking revoking
+
+# Certificates that name two places, and lists of all kinds. All but none.crl have the certificate `listed`.
+mirrors=crlDistributionPoints=URI:test:first,URI:test:mirror
+issue listing /CN=listing - $ca $signs
+issue unlisted /CN=unlisted listing $leaf $mirrors
+issue listed /CN=listed listing $leaf $mirrors
+issue no-lists /CN=no-lists listing $ca keyUsage=keyCertSign $mirrors
+issue by-no-lists /CN=by-no-lists no-lists $leaf crlDistributionPoints=URI:test:below
+issue false-listing /CN=listing - $ca $signs
+list none listing
+list no-lists no-lists
+ca_command listing -revoke listed.crt
+# kind NAME ISSUER SECONDS [EXTENSION...]: without extensions the list is of version 1.
+kind() {
+  printf '%s\n' '[own]' database=listing.index default_md=sha256 ${4:+crl_extensions=more} '[more]' "${@:4}" > kind.cnf
+  openssl ca -config kind.cnf -name own -cert "$2.crt" -keyfile "$2.key" -gencrl -crlsec "$3" |
+    openssl crl -outform DER -out "$to/$1.crl"
+} 2> /dev/null
+long=2000000000
+scope=('issuingDistributionPoint=critical,@scope' '[scope]')
+kind version-1 listing $long
+kind expired listing 1 2.5.29.20=ASN1:INTEGER:2
+kind forged false-listing $long 2.5.29.20=ASN1:INTEGER:2
+kind delta listing $long 2.5.29.27=critical,ASN1:INTEGER:1
+kind of-this-place listing $long "${scope[@]}" fullname=URI:test:first onlyuser=TRUE
+kind of-other-place listing $long "${scope[@]}" fullname=URI:test:other
+kind of-authorities listing $long "${scope[@]}" fullname=URI:test:first onlyCA=TRUE
+kind of-one-reason listing $long "${scope[@]}" fullname=URI:test:first onlysomereasons=keyCompromise

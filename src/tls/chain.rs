@@ -179,7 +179,7 @@ fn has_issued(
 ) -> bool {
     let authority = &authorities[issuer].certificate;
     if certificate.issuer != authority.subject
-        || !signatures::is_signed_by(certificate, authority.key, known)
+        || !signatures::is_signed_by(&certificate.signed, authority.key, known)
     {
         return false;
     }

@@ -9,6 +9,7 @@ mod chain;
 mod ciphers;
 mod constraints;
 pub mod context;
+mod crl;
 mod der;
 mod jks;
 pub mod names;

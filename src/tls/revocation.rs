@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
-use rustls::pki_types::CertificateDer;
-use webpki::{BorrowedCertRevocationList, CertRevocationList, EndEntityCert};
+use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::trust::{REVOKED, Trust};
+use super::crl::List;
+use super::trust::Trust;
 use super::x509::Certificate;
 
 /// A list is loaded again after this time, because it may have changed.
@@ -25,6 +25,9 @@ const LIST_BYTES_MAX: u64 = 16 << 20;
 const PLACES_MAX: usize = 4;
 /// How many lists are kept. A new one replaces the one that was not used for longest.
 const LISTS_MAX: usize = 32;
+
+const REVOKED: &str = "the certificate, or one above it, is revoked";
+const NO_LIST: &str = "it is no list";
 
 #[derive(Default)]
 pub struct Lists {
@@ -46,23 +49,6 @@ struct Kept {
     why: String,
 }
 
-/// The places of the revocation lists for this certificate.
-fn places(certificate: &[u8]) -> Vec<&str> {
-    let parsed = Certificate::parse(certificate);
-    parsed.map_or(Vec::new(), |parsed| parsed.extensions.revocation_lists)
-}
-
-/// Whether a list has this certificate. The signature of the list is not checked, so only a yes may be believed.
-fn is_listed(certificate: &CertificateDer<'_>, list: &[u8]) -> bool {
-    let listed = || {
-        let certificate = EndEntityCert::try_from(certificate).ok()?;
-        let list = CertRevocationList::from(BorrowedCertRevocationList::from_der(list).ok()?);
-        let entry = list.find_serial(certificate.serial()).ok()?;
-        Some(entry.is_some() && list.issuer() == certificate.issuer())
-    };
-    listed().unwrap_or(false)
-}
-
 impl Lists {
     /// An error if a certificate of the chain is revoked, or if no list covers it.
     pub fn check(&self, shown: &[CertificateDer<'static>], trust: &Trust) -> Result<(), String> {
@@ -70,46 +56,52 @@ impl Lists {
             return Ok(());
         };
         let began = Instant::now();
-        // The first list of an issuer counts, and a revoked authority could name an older one in the certificates that it
-        // issues. So the lists of authorities come first, and each certificate needs one that it names itself.
-        let mut found = Vec::new();
-        let mut why = Vec::new();
+        let now = UnixTime::now().as_secs().cast_signed();
+        let parse = |der| Certificate::parse(der).ok_or("a certificate cannot be read");
+        let mut key = parse(&chain.trusted.der)?.key;
+        let mut signs_lists = true;
+        // Authorities come first. So nothing is loaded that a revoked one names: it could be any host or file.
         for certificate in chain.certificates.iter().rev() {
-            let (found_above, why_above) = (found.len(), why.len());
-            for place in places(certificate).into_iter().take(PLACES_MAX) {
-                let list = self.get(place, began).and_then(|list| {
-                    BorrowedCertRevocationList::from_der(&list).map_err(|e| e.to_string())?;
-                    Ok(list)
-                });
-                match list {
-                    // What a revoked authority names is not loaded: it could be any host or file.
-                    Ok(list) if is_listed(certificate, &list) => return Err(REVOKED.to_owned()),
-                    Ok(list) => found.push(list),
-                    Err(e) => why.push(format!("{place}: {e}")),
-                }
+            let certificate = parse(certificate)?;
+            if !signs_lists {
+                return Err(unknown("its issuer may not sign lists"));
             }
-            if found.len() == found_above {
-                let why = match &why[why_above..] {
-                    [] => "it names no list of revoked certificates".to_owned(),
-                    why => why.join("; "),
-                };
-                return Err(format!(
-                    "whether the certificate is revoked is not known: {why}"
-                ));
+            let is_listed = |list: &[u8]| {
+                let list = List::parse(list).ok_or(NO_LIST)?;
+                list.has(&certificate, key, now, &trust.known)
+            };
+            let own = &certificate.extensions;
+            self.judge(&own.revocation_lists, began, is_listed)?;
+            key = certificate.key;
+            signs_lists = own.usage.is_none_or(|usage| usage.signs_lists);
+        }
+        Ok(())
+    }
+
+    /// An error if a list at these places has the certificate, or if none can tell.
+    fn judge(
+        &self,
+        places: &[&str],
+        began: Instant,
+        is_listed: impl Fn(&[u8]) -> Result<bool, &'static str>,
+    ) -> Result<(), String> {
+        let places = &places[..places.len().min(PLACES_MAX)];
+        if places.is_empty() {
+            return Err(unknown("it names no list of revoked certificates"));
+        }
+        let mut why = Vec::new();
+        for place in places {
+            let list = self.get(place, began);
+            match list.and_then(|list| is_listed(&list).map_err(str::to_owned)) {
+                Ok(true) => return Err(REVOKED.to_owned()),
+                Ok(false) => {}
+                Err(e) => why.push(format!("{place}: {e}")),
             }
         }
-        let why = why.join("; ");
-        let lists: Vec<CertRevocationList<'_>> = found
-            .iter()
-            .filter_map(|list| Some(BorrowedCertRevocationList::from_der(list).ok()?.into()))
-            .collect();
-        let lists: Vec<&CertRevocationList<'_>> = lists.iter().collect();
-        trust
-            .check_revocation(&chain, &lists)
-            .map_err(|e| match why.is_empty() {
-                true => e,
-                false => format!("{e} ({why})"),
-            })
+        match why.len() < places.len() {
+            true => Ok(()),
+            false => Err(unknown(&why.join("; "))),
+        }
     }
 
     /// `began`: when the check of the chain began. The age of a list counts until then. Otherwise a chain could name a list
@@ -152,6 +144,10 @@ impl Lists {
     }
 }
 
+fn unknown(why: &str) -> String {
+    format!("whether the certificate is revoked is not known: {why}")
+}
+
 fn fetch(place: &str, until: Instant) -> Result<Vec<u8>, String> {
     let bytes = if let Some(path) = place.strip_prefix("file://") {
         // A device or a pipe could hold the thread for ever.
@@ -165,16 +161,18 @@ fn fetch(place: &str, until: Instant) -> Result<Vec<u8>, String> {
     } else {
         return Err("only http and file are known".to_owned());
     };
-    match bytes.first() {
-        Some(0x30) => Ok(bytes),
+    let list = match bytes.first() {
+        Some(0x30) => bytes,
         _ => {
-            let text = std::str::from_utf8(&bytes).map_err(|_| "it is no list")?;
+            let text = std::str::from_utf8(&bytes).map_err(|_| NO_LIST)?;
             let sections = super::pem::sections(text)?;
             let list = sections.into_iter().find(|(label, _)| *label == "X509 CRL");
-            list.map(|(_, der)| der)
-                .ok_or_else(|| "it is no list".to_owned())
+            list.ok_or(NO_LIST)?.1
         }
-    }
+    };
+    // An answer that broke off must not replace the list that is kept.
+    List::parse(&list).ok_or(NO_LIST)?;
+    Ok(list)
 }
 
 fn bounded(from: impl Read) -> Result<Vec<u8>, String> {
@@ -296,7 +294,8 @@ mod tests {
         let trust = Trust::new(trusted, *p521::ALGORITHMS).unwrap();
         // The second certificate names a list, but does not belong to the chain of the first.
         let shown = [certificate("chains/direct"), certificate("bob")];
-        assert_eq!(places(&shown[1]).len(), 1);
+        let named = Certificate::parse(&shown[1]).unwrap().extensions;
+        assert_eq!(named.revocation_lists.len(), 1);
         let lists = Lists::default();
         let told = lists.check(&shown, &trust).unwrap_err();
         assert!(
@@ -347,6 +346,59 @@ mod tests {
         kept.lock().list = Some([0x30].into());
         assert!(lists.get("test:root", began).is_ok());
         assert_eq!(kept.lock().asked, asked);
+    }
+
+    /// Judges a certificate by the lists at its places: `first`, `mirror` and `below`.
+    fn judged(name: &str, files: &[&str]) -> Result<(), String> {
+        let trust = Trust::new(vec![certificate("chains/listing")], *p521::ALGORITHMS).unwrap();
+        let lists = Lists::default();
+        for (place, file) in ["first", "mirror", "below"].into_iter().zip(files) {
+            let list = std::fs::read(data(&format!("chains/{file}.crl"))).unwrap();
+            let kept = lists.place(&format!("test:{place}"), Instant::now());
+            kept.lock().list = Some(list.into());
+        }
+        lists.check(&certificates(&format!("chains/{name}.pem")), &trust)
+    }
+
+    #[test]
+    fn lists_of_version_1_and_lists_of_one_place_count() {
+        for list in ["version-1", "of-this-place"] {
+            assert_eq!(judged("unlisted", &[list]), Ok(()), "{list}");
+            assert_eq!(judged("listed", &[list]), Err(REVOKED.to_owned()));
+            assert_eq!(judged("listed", &["none", list]), Err(REVOKED.to_owned()));
+        }
+    }
+
+    #[test]
+    fn a_list_that_does_not_count_leaves_the_word_to_its_mirror() {
+        for list in [
+            "expired",
+            "forged",
+            "stolen",
+            "delta",
+            "of-other-place",
+            "of-authorities",
+            "of-one-reason",
+        ] {
+            assert!(judged("unlisted", &[list]).is_err(), "{list}");
+            assert_eq!(judged("unlisted", &[list, "none"]), Ok(()), "{list}");
+        }
+    }
+
+    #[test]
+    fn an_authority_needs_the_right_to_sign_lists() {
+        assert!(judged("by-no-lists", &["none", "none", "no-lists"]).is_err());
+    }
+
+    #[test]
+    fn half_a_list_does_not_replace_a_whole_one() {
+        let whole = std::fs::read(data("chains/none.crl")).unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, &whole[..whole.len() / 2]).unwrap();
+        let place = format!("file://{}", file.path().display());
+        let (lists, began) = (Lists::default(), Instant::now());
+        lists.place(&place, began).lock().list = Some(whole[..].into());
+        assert_eq!(*lists.get(&place, began).unwrap(), *whole);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Checks signatures of certificates and of handshakes.
+//! Checks signatures of certificates, of revocation lists and of handshakes.
 //!
 //! Uses keys instead of certificates, because `webpki` only reads certificates of version 3.
 
@@ -8,7 +8,7 @@ use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer}
 use rustls::{CertificateError, DigitallySignedStruct, Error, PeerMisbehaved};
 
 use super::der::{BIT_STRING, Reader, SEQUENCE};
-use super::x509::Certificate;
+use super::x509::Signed;
 
 /// The parts of a public key.
 struct Key<'a> {
@@ -38,17 +38,13 @@ impl<'a> Key<'a> {
     }
 }
 
-/// Whether the certificate is signed with this key, a SubjectPublicKeyInfo.
-pub fn is_signed_by(
-    certificate: &Certificate<'_>,
-    key: &[u8],
-    known: &WebPkiSupportedAlgorithms,
-) -> bool {
+/// Whether it is signed with this key, a SubjectPublicKeyInfo.
+pub fn is_signed_by(signed: &Signed<'_>, key: &[u8], known: &WebPkiSupportedAlgorithms) -> bool {
     let mut algorithms = known.all.iter();
     Key::parse(key).is_some_and(|key| {
         algorithms.any(|algorithm| {
-            algorithm.signature_alg_id().as_ref() == certificate.algorithm
-                && key.signed(certificate.signed, certificate.signature, *algorithm)
+            algorithm.signature_alg_id().as_ref() == signed.algorithm
+                && key.signed(signed.body.whole, signed.signature, *algorithm)
         })
     })
 }

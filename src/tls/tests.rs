@@ -12,7 +12,9 @@ use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::context::{Context, Current};
+use super::crl::List;
 use super::session::{Handshake, Session};
+use super::x509::Certificate;
 use super::{names, pem, store};
 use crate::config::{ClientAuth, Secret, StoreFormat, Tls, TlsProtocols, TlsStore};
 
@@ -600,11 +602,14 @@ fn revoked_certificates_are_found_in_their_list() {
         let trust = current.trust_for_tests();
         let shown = chain(name);
         let chain = trust.chain(&shown).unwrap().unwrap();
-        let list = webpki::BorrowedCertRevocationList::from_der(&list).unwrap();
-        trust.check_revocation(&chain, &[&list.into()])
+        let [own, issuer] =
+            [&shown[0], &chain.trusted.der].map(|der| Certificate::parse(der).unwrap());
+        let now = UnixTime::now().as_secs().cast_signed();
+        let list = List::parse(&list).unwrap();
+        list.has(&own, issuer.key, now, &trust.known)
     };
-    assert!(judge("revoked.pem").unwrap_err().ends_with("is revoked"));
-    assert_eq!(judge("bob.pem"), Ok(()));
+    assert_eq!(judge("revoked.pem"), Ok(true));
+    assert_eq!(judge("bob.pem"), Ok(false));
 }
 
 #[test]

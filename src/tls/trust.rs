@@ -9,7 +9,6 @@ use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use webpki::{CertRevocationList, EndEntityCert, ExpirationPolicy, RevocationOptionsBuilder};
 
 use super::chain::{self, Chain, Purpose, Trusted};
 use super::der::{self, SEQUENCE};
@@ -21,13 +20,11 @@ use crate::config::ClientAuth;
 /// certificate without them.
 const HINT_BYTES_MAX: usize = 32 << 10;
 
-pub(super) const REVOKED: &str = "the certificate, or one above it, is revoked";
-
 #[derive(Debug)]
 pub struct Trust {
     store: Vec<Trusted>,
     hints: Vec<DistinguishedName>,
-    known: WebPkiSupportedAlgorithms,
+    pub(super) known: WebPkiSupportedAlgorithms,
 }
 
 impl Trust {
@@ -88,47 +85,6 @@ impl Trust {
         }
         chain::check_purpose(&certificate, purpose)?;
         chain::find(own, others, &self.store, now, &self.known)?;
-        Ok(())
-    }
-
-    /// An error if one of these lists contains a certificate of the chain, or if the lists do not cover one.
-    pub fn check_revocation(
-        &self,
-        chain: &Chain<'_>,
-        lists: &[&CertRevocationList<'_>],
-    ) -> Result<(), String> {
-        let in_words = |e: webpki::Error| match e {
-            webpki::Error::CertRevoked => REVOKED.to_owned(),
-            e => e.to_string(),
-        };
-        let (own, above) = chain.certificates.split_first().ok_or("it is empty")?;
-        let above: Vec<CertificateDer<'_>> = above.iter().map(|one| (*one).clone()).collect();
-        let anchor = webpki::anchor_from_trusted_cert(&chain.trusted.der).map_err(in_words)?;
-        let revocation = RevocationOptionsBuilder::new(lists)
-            .map_err(|_| "there is no list")?
-            .with_expiration_policy(ExpirationPolicy::Enforce)
-            .build();
-        EndEntityCert::try_from(*own)
-            .map_err(in_words)?
-            .verify_for_usage(
-                self.known.all,
-                &[anchor],
-                &above,
-                UnixTime::now(),
-                AnyPurpose,
-                Some(revocation),
-                None,
-            )
-            .map(drop)
-            .map_err(in_words)
-    }
-}
-
-/// Allows any purpose, because the handshake has checked that.
-struct AnyPurpose;
-
-impl webpki::ExtendedKeyUsageValidator for AnyPurpose {
-    fn validate(&self, _: webpki::KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
         Ok(())
     }
 }

@@ -17,10 +17,8 @@ const GENERALIZED_TIME: u8 = 0x18;
 pub struct Certificate<'a> {
     /// From 1 to 3.
     pub version: u32,
-    /// The bytes that the issuer signed. The algorithm and the signature follow.
-    pub signed: &'a [u8],
-    pub algorithm: &'a [u8],
-    pub signature: &'a [u8],
+    pub serial: &'a [u8],
+    pub signed: Signed<'a>,
     pub issuer: Name<'a>,
     pub subject: Name<'a>,
     /// In seconds since 1970.
@@ -28,6 +26,15 @@ pub struct Certificate<'a> {
     /// A SubjectPublicKeyInfo.
     pub key: &'a [u8],
     pub extensions: Extensions<'a>,
+}
+
+/// The frame of a certificate, or of a revocation list.
+#[derive(Clone, Copy, Debug)]
+pub struct Signed<'a> {
+    /// What the issuer signed.
+    pub body: Element<'a>,
+    pub algorithm: &'a [u8],
+    pub signature: &'a [u8],
 }
 
 /// The fields that only version 3 has.
@@ -51,6 +58,7 @@ pub struct Extensions<'a> {
 pub struct Usage {
     pub signs: bool,
     pub signs_certificates: bool,
+    pub signs_lists: bool,
 }
 
 /// The names in certificates that an authority may issue: if `permitted` has any, names must be within one of them, and
@@ -81,21 +89,29 @@ pub struct Attribute<'a> {
     pub value: Element<'a>,
 }
 
+impl<'a> Signed<'a> {
+    pub fn parse(der: &'a [u8]) -> Option<Signed<'a>> {
+        let mut outer = Reader::new(only(der, SEQUENCE)?.contents);
+        let signed = Signed {
+            body: outer.take(SEQUENCE)?,
+            algorithm: outer.take(SEQUENCE)?.contents,
+            signature: bits(&mut outer)?,
+        };
+        outer.is_empty().then_some(signed)
+    }
+}
+
 impl<'a> Certificate<'a> {
     pub fn parse(der: &'a [u8]) -> Option<Certificate<'a>> {
-        let mut outer = Reader::new(only(der, SEQUENCE)?.contents);
-        let signed = outer.take(SEQUENCE)?;
-        let algorithm = outer.take(SEQUENCE)?;
-        let signature = bits(&mut outer)?;
-
-        let mut inner = Reader::new(signed.contents);
+        let signed = Signed::parse(der)?;
+        let mut inner = Reader::new(signed.body.contents);
         let version = match inner.enter_if(field(0))? {
             Some(mut version) => version.number()? + 1,
             None => 1,
         };
-        inner.take(INTEGER)?;
+        let serial = inner.take(INTEGER)?.contents;
         // The certificate contains the algorithm twice, and only this one is signed.
-        if inner.take(SEQUENCE)?.whole != algorithm.whole {
+        if inner.take(SEQUENCE)?.contents != signed.algorithm {
             return None;
         }
         let issuer = Name::parse(inner.take(SEQUENCE)?)?;
@@ -114,12 +130,11 @@ impl<'a> Certificate<'a> {
             Some(_) => return None,
             None => Extensions::default(),
         };
-        let is_whole = (1..=3).contains(&version) && inner.is_empty() && outer.is_empty();
+        let is_whole = (1..=3).contains(&version) && inner.is_empty();
         is_whole.then_some(Certificate {
             version,
-            signed: signed.whole,
-            algorithm: algorithm.contents,
-            signature,
+            serial,
+            signed,
             issuer,
             subject,
             validity,
@@ -134,7 +149,7 @@ fn bits<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     reader.take(BIT_STRING)?.contents.strip_prefix(&[0])
 }
 
-fn time(element: Element<'_>) -> Option<i64> {
+pub fn time(element: Element<'_>) -> Option<i64> {
     match element.tag {
         // The year has two digits and is from 1950 to 2049.
         UTC_TIME => {
@@ -154,13 +169,7 @@ impl<'a> Extensions<'a> {
         let mut found = Extensions::default();
         let mut seen: BTreeSet<&[u8]> = BTreeSet::new();
         for extension in list.all()? {
-            let mut extension = Reader::new(extension.contents);
-            let kind = extension.take(OBJECT_IDENTIFIER)?.contents;
-            let is_critical = match extension.next_is(BOOLEAN) {
-                true => extension.any()?.contents != [0],
-                false => false,
-            };
-            let value = Reader::new(extension.take(OCTET_STRING)?.contents);
+            let (kind, is_critical, value) = extension_of(extension)?;
             if !seen.insert(kind) {
                 return None;
             }
@@ -179,6 +188,7 @@ impl<'a> Extensions<'a> {
                 self.usage = Some(Usage {
                     signs: bits & 0x80 != 0,
                     signs_certificates: bits & 0x04 != 0,
+                    signs_lists: bits & 0x02 != 0,
                 });
             }
             [0x55, 0x1d, 17] => self.alternative_names = value.enter(SEQUENCE)?.all()?,
@@ -209,6 +219,18 @@ impl<'a> Extensions<'a> {
         }
         Some(())
     }
+}
+
+/// The kind of an extension, whether it must not be ignored, and its value.
+pub fn extension_of(element: Element<'_>) -> Option<(&[u8], bool, Reader<'_>)> {
+    let mut extension = Reader::new(element.contents);
+    let kind = extension.take(OBJECT_IDENTIFIER)?.contents;
+    let is_critical = match extension.next_is(BOOLEAN) {
+        true => extension.any()?.contents != [0],
+        false => false,
+    };
+    let value = Reader::new(extension.take(OCTET_STRING)?.contents);
+    Some((kind, is_critical, value))
 }
 
 fn subtrees(list: Option<Reader<'_>>) -> Option<Vec<GeneralName<'_>>> {

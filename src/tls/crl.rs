@@ -1,0 +1,112 @@
+//! Reads revocation lists (RFC 5280, 5) of versions 1 and 2, and decides whether a list speaks for a certificate.
+//!
+//! Only complete lists of the certificate's own issuer count: no deltas, and none for some reasons only. Answers to
+//! `X509CRLImpl` and `DistributionPointFetcher.verifyCRL`.
+
+use rustls::crypto::WebPkiSupportedAlgorithms;
+
+use super::der::{Element, INTEGER, Reader, SEQUENCE, field, plain_field};
+use super::signatures;
+use super::x509::{self, Certificate, Signed, URI};
+
+/// The extension that limits a list to some certificates (issuingDistributionPoint), and two of its fields.
+const SCOPE: &[u8] = &[0x55, 0x1d, 28];
+const OF_USERS: u8 = plain_field(1);
+const OF_AUTHORITIES: u8 = plain_field(2);
+
+pub struct List<'a> {
+    signed: Signed<'a>,
+    issuer: &'a [u8],
+    /// In seconds since 1970.
+    ends: i64,
+    entries: Reader<'a>,
+    extensions: Vec<Element<'a>>,
+}
+
+impl<'a> List<'a> {
+    /// `None` also if the list does not tell when it expires.
+    pub fn parse(der: &'a [u8]) -> Option<List<'a>> {
+        let signed = Signed::parse(der)?;
+        let mut inner = Reader::new(signed.body.contents);
+        // Version 1 has no number, and version 2 has the number 1.
+        if inner.next_is(INTEGER) && inner.number()? != 1 {
+            return None;
+        }
+        if inner.take(SEQUENCE)?.contents != signed.algorithm {
+            return None;
+        }
+        let issuer = inner.take(SEQUENCE)?.whole;
+        x509::time(inner.any()?)?;
+        let ends = x509::time(inner.any()?)?;
+        let entries = inner.enter_if(SEQUENCE)?.unwrap_or(Reader::new(&[]));
+        let extensions = match inner.enter_if(field(0))? {
+            Some(mut extensions) => extensions.enter(SEQUENCE)?.all()?,
+            None => Vec::new(),
+        };
+        inner.is_empty().then_some(List {
+            signed,
+            issuer,
+            ends,
+            entries,
+            extensions,
+        })
+    }
+
+    /// Whether the certificate is revoked. An error if this list cannot tell. `key` is that of the certificate's issuer.
+    pub fn has(
+        &self,
+        certificate: &Certificate<'_>,
+        key: &[u8],
+        now: i64,
+        known: &WebPkiSupportedAlgorithms,
+    ) -> Result<bool, &'static str> {
+        if self.issuer != certificate.issuer.der()
+            || !signatures::is_signed_by(&self.signed, key, known)
+        {
+            return Err("it is not signed by the issuer of the certificate");
+        }
+        if now >= self.ends {
+            return Err("it has expired");
+        }
+        let allows = |extension: &Element<'_>| match x509::extension_of(*extension) {
+            Some((SCOPE, _, scope)) => is_in_scope(certificate, scope) == Some(true),
+            Some((_, is_critical, _)) => !is_critical,
+            None => false,
+        };
+        if !self.extensions.iter().all(allows) {
+            return Err("it is no complete list for this certificate");
+        }
+        let mut entries = self.entries;
+        while !entries.is_empty() {
+            let entry = entries.enter(SEQUENCE);
+            let serial = entry.and_then(|mut entry| entry.take(INTEGER));
+            if serial.ok_or("it is damaged")?.contents == certificate.serial {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// `None` if the scope is not understood.
+fn is_in_scope(certificate: &Certificate<'_>, mut scope: Reader<'_>) -> Option<bool> {
+    let mut scope = scope.enter(SEQUENCE)?;
+    let own = &certificate.extensions;
+    if let Some(mut place) = scope.enter_if(field(0))? {
+        let names = place.enter(field(0))?.all()?;
+        let addresses = names.iter().filter(|name| name.tag == URI);
+        let mut addresses = addresses.filter_map(|name| str::from_utf8(name.contents).ok());
+        if !addresses.any(|address| own.revocation_lists.contains(&address)) {
+            return Some(false);
+        }
+    }
+    let fits = |limit: &Element<'_>| match limit.tag {
+        OF_USERS => own.authority.is_none(),
+        OF_AUTHORITIES => own.authority.is_some(),
+        _ => false,
+    };
+    let limits = scope.all()?;
+    // A limit that is written as false is none.
+    let mut limits = limits.iter().filter(|limit| limit.contents != [0]);
+    Some(limits.all(fits))
+}
