@@ -18,8 +18,10 @@ use super::x509::Certificate;
 
 /// A list is loaded again after this time, because it may have changed.
 const FRESH: Duration = Duration::from_secs(30);
-/// Limit for loading all lists of one chain, including every host and address that is tried.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// Limit for loading one list, including every address that is tried. A handshake has time for two of these.
+const TIMEOUT: Duration = Duration::from_secs(4);
+/// After this time a chain is refused, and no more of its lists are loaded. Nobody waits for its handshake any more.
+const CHAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const LIST_BYTES_MAX: u64 = 16 << 20;
 /// How many places are tried for one certificate. The rest is ignored.
 const PLACES_MAX: usize = 4;
@@ -28,6 +30,9 @@ const LISTS_MAX: usize = 32;
 
 const REVOKED: &str = "the certificate, or one above it, is revoked";
 const NO_LIST: &str = "it is no list";
+
+/// A list, or why there is none.
+type Loaded = Result<Arc<[u8]>, String>;
 
 #[derive(Default)]
 pub struct Lists {
@@ -90,34 +95,58 @@ impl Lists {
             return Err(unknown("it names no list of revoked certificates"));
         }
         let mut why = Vec::new();
-        for place in places {
-            let list = self.get(place, began);
-            match list.and_then(|list| is_listed(&list).map_err(str::to_owned)) {
-                Ok(true) => return Err(REVOKED.to_owned()),
-                Ok(false) => {}
-                Err(e) => why.push(format!("{place}: {e}")),
+        // A host that has failed lately is asked again only if no other one can tell.
+        for retries in [false, true] {
+            why.clear();
+            for (place, list) in places.iter().zip(self.get_all(places, began, retries)) {
+                match list.and_then(|list| is_listed(&list).map_err(str::to_owned)) {
+                    Ok(true) => return Err(REVOKED.to_owned()),
+                    Ok(false) => {}
+                    Err(e) => why.push(format!("{place}: {e}")),
+                }
+            }
+            if why.len() < places.len() {
+                return Ok(());
             }
         }
-        match why.len() < places.len() {
-            true => Ok(()),
-            false => Err(unknown(&why.join("; "))),
-        }
+        Err(unknown(&why.join("; ")))
     }
 
-    /// `began`: when the check of the chain began. The age of a list counts until then. Otherwise a chain could name a list
-    /// again when no time is left to load it, and the old one would stay in use.
-    fn get(&self, place: &str, began: Instant) -> Result<Arc<[u8]>, String> {
-        let until = began + TIMEOUT;
+    /// Asks all places at the same time, so a host that hangs takes no time from its mirrors.
+    fn get_all(&self, places: &[&str], began: Instant, retries: bool) -> Vec<Loaded> {
+        let Some((first, others)) = places.split_first() else {
+            return Vec::new();
+        };
+        std::thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for place in others {
+                let thread = std::thread::Builder::new().name("crl-load".to_owned());
+                threads.push(thread.spawn_scoped(scope, move || self.get(place, began, retries)));
+            }
+            let mut all = vec![self.get(first, began, retries)];
+            all.extend(threads.into_iter().map(|thread| {
+                let thread = thread.map_err(|e| e.to_string())?;
+                thread.join().map_err(|_| "its thread failed")?
+            }));
+            all
+        })
+    }
+
+    /// `began`: when the check of the chain began. Each attempt has all of `TIMEOUT`, because its result counts for other
+    /// chains too: one that had no time would keep an old list in use.
+    fn get(&self, place: &str, began: Instant, retries: bool) -> Loaded {
+        let until = began + CHAIN_TIMEOUT;
         let list = self.place(place, began);
-        let mut kept = list
-            .try_lock_until(until)
-            .ok_or("it takes too long to come")?;
+        let kept = list.try_lock_until(until);
+        let kept = kept.filter(|_| Instant::now() < until);
+        let mut kept = kept.ok_or("it takes too long to come")?;
+        let counts_a_while = kept.list.is_some() || !retries;
         // Another thread may have loaded the list meanwhile.
         let is_answered = kept
             .asked
-            .is_some_and(|asked| asked >= began || (kept.list.is_some() && began - asked < FRESH));
+            .is_some_and(|asked| asked >= began || (counts_a_while && began - asked < FRESH));
         if !is_answered {
-            match fetch(place, until) {
+            match fetch(place, Instant::now() + TIMEOUT) {
                 Ok(list) => kept.list = Some(list.into()),
                 // The old list stays in use until it expires.
                 Err(e) => kept.why = e,
@@ -338,13 +367,12 @@ mod tests {
     #[test]
     fn a_chain_that_has_no_time_left_does_not_renew_an_old_list() {
         let lists = Lists::default();
-        let began = Instant::now() - TIMEOUT;
-        // The list was fresh when the check began, and is due now.
-        let asked = Some(began - FRESH + TIMEOUT / 2);
+        let began = Instant::now() - CHAIN_TIMEOUT;
+        let asked = Some(began - FRESH);
         let kept = lists.place("test:root", began);
         kept.lock().asked = asked;
         kept.lock().list = Some([0x30].into());
-        assert!(lists.get("test:root", began).is_ok());
+        assert!(lists.get("test:root", began, true).is_err());
         assert_eq!(kept.lock().asked, asked);
     }
 
@@ -398,7 +426,33 @@ mod tests {
         let place = format!("file://{}", file.path().display());
         let (lists, began) = (Lists::default(), Instant::now());
         lists.place(&place, began).lock().list = Some(whole[..].into());
-        assert_eq!(*lists.get(&place, began).unwrap(), *whole);
+        assert_eq!(*lists.get(&place, began, true).unwrap(), *whole);
+    }
+
+    #[test]
+    fn a_host_is_asked_though_the_one_before_it_took_its_time() {
+        let host = TcpListener::bind("127.0.0.1:0").unwrap();
+        let place = format!("http://{}/", host.local_addr().unwrap());
+        let began = Instant::now() - TIMEOUT;
+        assert!(Lists::default().get(&place, began, true).is_err());
+        host.set_nonblocking(true).unwrap();
+        assert!(host.accept().is_ok());
+    }
+
+    #[test]
+    fn a_host_that_failed_is_asked_again_only_if_no_other_can_tell() {
+        let is_asked_again = |places: &[&str]| {
+            let lists = Lists::default();
+            let (began, asked) = (Instant::now(), Some(Instant::now() - FRESH / 2));
+            let failed = lists.place("test:failed", began);
+            failed.lock().asked = asked;
+            lists.place("test:mirror", began).lock().list = Some([0x30].into());
+            let judged = lists.judge(places, began, |_| Ok(false));
+            assert_eq!(judged.is_ok(), places.contains(&"test:mirror"));
+            failed.lock().asked != asked
+        };
+        assert!(!is_asked_again(&["test:failed", "test:mirror"]));
+        assert!(is_asked_again(&["test:failed"]));
     }
 
     #[test]
