@@ -67,10 +67,16 @@ impl<T, S: BuildHasher> Tops<T, S> {
 
     /// Finds the paths of the table that are `path` or above it, from the top down.
     pub fn over<'a>(&'a self, path: &'a str) -> impl Iterator<Item = (&'a str, &'a T)> {
-        self.prefixes(path).filter_map(move |(hash, end)| {
-            let prefix = path.get(..end)?;
-            let top = self.entries.find(hash, |top| *top.path == *prefix)?;
-            Some((prefix, &top.value))
+        self.likely_over(path)
+            .filter(move |(top, _)| path.starts_with(top))
+    }
+
+    /// The same without comparing names, so there may be others among them: `path` does not start with those.
+    pub fn likely_over<'a>(&'a self, path: &'a str) -> impl Iterator<Item = (&'a str, &'a T)> {
+        self.prefixes(path).flat_map(|(hash, end)| {
+            let found = self.entries.iter_hash(hash);
+            let likely = found.filter(move |top| top.hash == hash && top.path.len() == end);
+            likely.map(|top| (&*top.path, &top.value))
         })
     }
 

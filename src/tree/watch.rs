@@ -3,7 +3,7 @@
 //!
 //! Knows connections by number only. The caller sends the events.
 
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashMap;
 
 use super::index::{PathHash, PathIndex};
 use super::node::NodeId;
@@ -93,9 +93,25 @@ const NONE: u32 = u32::MAX;
 /// The watches of a connection.
 #[derive(Debug)]
 struct Held {
+    /// Its place in [`Watches::conns`].
+    number: u32,
     first: u32,
     count: u32,
     bytes: usize,
+}
+
+/// Some connections, by their numbers: for each 64 numbers of which it has any, which 64 they are and a bit for each.
+/// Sorted. Each connection may have a recursive watch at hundreds of levels, and a change looks at all of these.
+type Conns = Vec<(u32, u64)>;
+
+/// Adds a connection, or removes it if it is there.
+fn toggle(conns: &mut Conns, number: u32) {
+    let (word, bit) = (number / u64::BITS, 1 << (number % u64::BITS));
+    match conns.binary_search_by_key(&word, |(word, _)| *word) {
+        Ok(place) if conns[place].1 == bit => _ = conns.remove(place),
+        Ok(place) => conns[place].1 ^= bit,
+        Err(place) => conns.insert(place, (word, bit)),
+    }
 }
 
 /// The most memory that the watches of one connection may take: enough for millions of paths.
@@ -119,8 +135,10 @@ pub struct Watches {
     /// Finds a watch by connection and path.
     by_both: PathIndex,
     by_conn: HashMap<ConnId, Held, RandomState>,
-    /// Paths with recursive watches, and the connections that have them there, sorted.
-    recursive: Tops<Vec<ConnId>>,
+    /// The connections that watch. Their numbers here are used again, so they are close together.
+    conns: Slots<ConnId>,
+    /// Paths with recursive watches, and the connections that have them there.
+    recursive: Tops<Conns>,
     above: Above,
     total: usize,
     /// The memory for the watches of all connections.
@@ -134,8 +152,8 @@ pub struct Watches {
 struct Above {
     path: String,
     conns: Vec<ConnId>,
-    /// The same connections. Each may watch at hundreds of levels.
-    seen: HashSet<ConnId, RandomState>,
+    /// The same connections: a bit for each number.
+    seen: Vec<u64>,
     is_known: bool,
 }
 
@@ -155,6 +173,7 @@ impl Watches {
             by_path: PathIndex::default(),
             by_both: PathIndex::default(),
             by_conn: HashMap::default(),
+            conns: Slots::default(),
             recursive: Tops::default(),
             above: Above::default(),
             total: 0,
@@ -262,12 +281,22 @@ impl Watches {
         let Above { conns, seen, .. } = &mut self.above;
         conns.clear();
         seen.clear();
-        let mut last = &[][..];
-        for (_, there) in self.recursive.over(parent) {
-            if there != last {
-                conns.extend(there.iter().filter(|conn| seen.insert(**conn)));
+        seen.resize(self.conns.places().div_ceil(u64::BITS as usize), 0);
+        for (top, there) in self.recursive.likely_over(parent) {
+            let has_more = there
+                .iter()
+                .any(|(word, bits)| bits & !seen[*word as usize] != 0);
+            if !has_more || !parent.starts_with(top) {
+                continue;
             }
-            last = there;
+            for &(word, bits) in there {
+                let mut more = bits & !seen[word as usize];
+                seen[word as usize] |= bits;
+                while more != 0 {
+                    conns.push(*self.conns.get(word * u64::BITS + more.trailing_zeros()));
+                    more &= more - 1;
+                }
+            }
         }
         conns.sort_unstable();
         self.above.path.clear();
@@ -319,15 +348,16 @@ impl Watches {
     /// `known`: the entry of the path, if it has watches already.
     fn insert(&mut self, conn: ConnId, path: &str, known: Option<u32>) -> Result<u32, Full> {
         let bytes = WATCH_BYTES + path.len();
-        let (before, count, own) = match self.by_conn.get(&conn) {
-            Some(held) => (held.bytes, held.count, held.first),
-            None => (0, 0, NONE),
+        let (number, before, count, own) = match self.by_conn.get(&conn) {
+            Some(held) => (Some(held.number), held.bytes, held.count, held.first),
+            None => (None, 0, 0, NONE),
         };
         if before + bytes > self.conn_bytes_max(bytes) {
             return Err(Full);
         }
         self.bytes += bytes;
         let held = Held {
+            number: number.unwrap_or_else(|| self.conns.insert(conn)),
             first: own,
             count: count + 1,
             bytes: before + bytes,
@@ -392,12 +422,12 @@ impl Watches {
         watched.child = watched.child.wrapping_add_signed(more(Modes::CHILD_TABLE));
         watched.data = watched.data.wrapping_add_signed(more(Modes::DATA_TABLE));
         // Clients may watch any text, but only a path is above a node.
-        if more(Modes::RECURSIVE) != 0 && watched.path.starts_with('/') {
+        if more(Modes::RECURSIVE) != 0
+            && watched.path.starts_with('/')
+            && let Some(held) = self.by_conn.get(&conn)
+        {
             let mut conns = self.recursive.remove(&watched.path).unwrap_or_default();
-            match conns.binary_search(&conn) {
-                Ok(place) => _ = conns.remove(place),
-                Err(place) => conns.insert(place, conn),
-            }
+            toggle(&mut conns, held.number);
             if !conns.is_empty() {
                 self.recursive.insert(&watched.path, conns);
             }
@@ -426,6 +456,7 @@ impl Watches {
             held.count -= 1;
             held.first = first.unwrap_or(held.first);
             if held.first == NONE {
+                self.conns.free.push(held.number);
                 self.by_conn.remove(&conn);
             }
         }
@@ -451,7 +482,7 @@ impl Watches {
 
     /// Paths with watches of any kind.
     pub fn path_count(&self) -> usize {
-        self.paths.chunks.iter().map(Vec::len).sum::<usize>() - self.paths.free.len()
+        self.paths.places() - self.paths.free.len()
     }
 
     /// How many paths a connection watches.
@@ -509,6 +540,11 @@ impl<T> Slots<T> {
         let chunk = &mut self.chunks[before / CHUNK];
         chunk.push(entry);
         (before + chunk.len() - 1) as u32
+    }
+
+    /// How many entries there are, with the free ones.
+    fn places(&self) -> usize {
+        self.chunks.iter().map(Vec::len).sum()
     }
 
     fn get(&self, at: u32) -> &T {
@@ -599,6 +635,29 @@ mod tests {
         }
         assert_eq!(fired(&mut w, &"/a".repeat(201), Table::Data), [1, 2]);
         assert!(w.above.conns.capacity() < 200);
+    }
+
+    #[test]
+    fn a_change_does_not_look_at_each_connection_at_each_level() {
+        const LEVELS: u32 = 100;
+        let mut w = Watches::default();
+        let conns = || (0..640).map(|n| n * 1000);
+        for (number, conn) in (0..).zip(conns()) {
+            for depth in (1..=LEVELS).filter(|depth| (number + depth) % 3 == 0) {
+                let path = "/a".repeat(depth as usize);
+                add(&mut w, ConnId(conn), &path, Modes::RECURSIVE);
+            }
+        }
+        let path = "/a".repeat(LEVELS as usize + 1);
+        let looked_at = w.recursive.over(&path).map(|(_, there)| there.len());
+        assert!(looked_at.sum::<usize>() <= 10 * LEVELS as usize);
+        assert_eq!(fired(&mut w, &path, Table::Data), Vec::from_iter(conns()));
+
+        assert!(!w.remove_some(ConnId(70_000)));
+        add(&mut w, A, "/b", Modes::RECURSIVE);
+        let others = conns().filter(|conn| *conn != 70_000);
+        assert_eq!(fired(&mut w, &path, Table::Data), Vec::from_iter(others));
+        assert_eq!(fired(&mut w, "/b/c", Table::Data), [1]);
     }
 
     #[test]
