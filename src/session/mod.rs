@@ -272,18 +272,38 @@ impl Sessions {
         session
     }
 
+    /// The same for a session whose createSession is applied. It may have been resumed since, and keeps that timeout.
+    pub fn track_created(&self, id: SessionId, timeout_ms: i32, now_ms: i64) {
+        let (session, _) = self.find_or_add(Reach::Global, id, timeout_ms, now_ms);
+        self.touch(&session, now_ms);
+        session.upgrade();
+    }
+
     /// Tracks a session that only this server knows.
     pub fn track_local(&self, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
         self.track_as(Reach::Local, id, timeout_ms, now_ms)
     }
 
     fn track_as(&self, reach: Reach, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
+        let (session, is_new) = self.find_or_add(reach, id, timeout_ms, now_ms);
+        if !is_new {
+            self.touch_with(&session, timeout_ms, now_ms);
+        }
+        session
+    }
+
+    /// Returns the session, and whether it was added.
+    fn find_or_add(
+        &self,
+        reach: Reach,
+        id: SessionId,
+        timeout_ms: i32,
+        now_ms: i64,
+    ) -> (Arc<Session>, bool) {
         let expires = self.bucket(now_ms + i64::from(timeout_ms));
         let mut table = self.table.lock();
-        if let Some(session) = table.by_id.get(&id).cloned() {
-            drop(table);
-            self.touch_with(&session, timeout_ms, now_ms);
-            return session;
+        if let Some(session) = table.by_id.get(&id) {
+            return (session.clone(), false);
         }
         let session = Arc::new(Session {
             id,
@@ -300,7 +320,7 @@ impl Sessions {
         });
         table.by_id.insert(id, session.clone());
         table.look_at(expires, session.clone());
-        session
+        (session, true)
     }
 
     pub fn get(&self, id: SessionId) -> Option<Arc<Session>> {

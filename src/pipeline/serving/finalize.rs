@@ -88,7 +88,7 @@ impl Final for Pipeline {
                     // Its client may be gone already. Then it expires like any other session.
                     let id = SessionId(header.client_id);
                     let timeout_ms = tree.session_timeout(id).unwrap_or(0);
-                    self.sessions.track(id, timeout_ms, now_ms);
+                    self.sessions.track_created(id, timeout_ms, now_ms);
                 }
                 if txn.origin.is_none() {
                     txn.origin = self.waits_here(&header, firing.watchers);

@@ -36,14 +36,21 @@ impl Pipeline {
 
     /// The leader's answer about a session. Gives back the observer that it is for, if it is for one.
     pub fn revalidated(&self, id: SessionId, is_valid: bool) -> Option<LinkId> {
-        match self.upstream.revalidated(id)? {
-            Asker::Client(client) => self.resumed(&client, id, is_valid),
+        let (asker, timeout_ms) = self.upstream.revalidated(id)?;
+        // Its createSession may not be applied here yet.
+        let session = is_valid.then(|| self.sessions.track(id, timeout_ms, self.now_ms()));
+        if let Some(session) = &session {
+            // A report with the old timeout may have followed the question.
+            self.touched(session);
+        }
+        match asker {
+            Asker::Client(client) => self.resumed(&client, session.as_ref()),
             Asker::Observer(link) => return Some(link),
         }
         None
     }
 
-    fn resumed(&self, client: &Arc<Client>, id: SessionId, is_valid: bool) {
+    fn resumed(&self, client: &Arc<Client>, session: Option<&Arc<Session>>) {
         let mut resumed = None;
         {
             let mut state = client.state();
@@ -51,11 +58,9 @@ impl Pipeline {
             if let Some(Waiting::Connect { timeout_ms, legacy }) = head
                 && state.is_open()
             {
-                if is_valid {
-                    let session = self.sessions.track(id, timeout_ms, self.now_ms());
-                    resumed = Some(
-                        self.session_resumed(client, &mut state, &session, timeout_ms, legacy),
-                    );
+                if let Some(session) = session {
+                    resumed =
+                        Some(self.session_resumed(client, &mut state, session, timeout_ms, legacy));
                 } else {
                     self.refuse_session(&mut state, legacy);
                 }
@@ -117,14 +122,6 @@ impl Pipeline {
     pub fn synced(&self) {
         if let Some(client) = self.upstream.next_synced() {
             self.answer_synced(&client);
-        }
-    }
-
-    /// An observer grants a session this timeout. The leader is told the same with each touch from now on.
-    pub fn resumes_at_observer(&self, id: SessionId, timeout_ms: i32) {
-        if let Some(session) = self.sessions.get(id) {
-            self.sessions
-                .touch_with(&session, timeout_ms, self.now_ms());
         }
     }
 

@@ -53,8 +53,8 @@ struct Numbers {
 struct Waiting {
     /// Handshakes whose new session the leader does not have yet.
     opening: HashMap<SessionId, Arc<Client>, RandomState>,
-    /// Handshakes whose old session the leader is asked about, in the order of asking.
-    resuming: HashMap<SessionId, VecDeque<Asker>, RandomState>,
+    /// Handshakes whose old session the leader is asked about, in the order of asking, and their timeouts.
+    resuming: HashMap<SessionId, VecDeque<(Asker, i32)>, RandomState>,
     /// Syncs that the leader has not answered, oldest first.
     /// Those of a learner's clients count as under way, even if their connection ends.
     syncing: VecDeque<(Asker, Option<Forwarded>)>,
@@ -229,7 +229,7 @@ impl Upstream {
     }
 
     pub(super) fn resume_session(&self, client: &Arc<Client>, session: SessionId, timeout_ms: i32) {
-        self.revalidate(Asker::Client(client.clone()), session, || {
+        self.revalidate(Asker::Client(client.clone()), session, timeout_ms, || {
             if let Some(forward) = self.forward.get() {
                 forward.revalidate(session, timeout_ms);
             }
@@ -237,19 +237,29 @@ impl Upstream {
     }
 
     /// Asks the leader about the session of an observer's client.
-    pub fn revalidate_for_observer(&self, link: LinkId, id: SessionId, pass_on: impl FnOnce()) {
-        self.revalidate(Asker::Observer(link), id, pass_on);
+    pub fn revalidate_for_observer(
+        &self,
+        link: LinkId,
+        id: SessionId,
+        timeout_ms: i32,
+        pass_on: impl FnOnce(),
+    ) {
+        self.revalidate(Asker::Observer(link), id, timeout_ms, pass_on);
     }
 
     /// The lock keeps the order here that of the way to the leader.
-    fn revalidate(&self, asker: Asker, id: SessionId, ask: impl FnOnce()) {
+    fn revalidate(&self, asker: Asker, id: SessionId, timeout_ms: i32, ask: impl FnOnce()) {
         let mut waiting = self.waiting.lock();
-        waiting.resuming.entry(id).or_default().push_back(asker);
+        waiting
+            .resuming
+            .entry(id)
+            .or_default()
+            .push_back((asker, timeout_ms));
         ask();
     }
 
-    /// The oldest question about this session.
-    pub(super) fn revalidated(&self, id: SessionId) -> Option<Asker> {
+    /// The oldest question about this session: who asked, and for which timeout.
+    pub(super) fn revalidated(&self, id: SessionId) -> Option<(Asker, i32)> {
         let mut waiting = self.waiting.lock();
         let asked = waiting.resuming.get_mut(&id)?;
         let asker = asked.pop_front();

@@ -146,6 +146,35 @@ fn touched_sessions_are_told_once() {
 }
 
 #[test]
+fn a_session_keeps_its_new_timeout_when_its_beginning_is_applied_late() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let first = leader.rig.peer();
+    leader.rig.send(&first, &connect());
+    let beginning = leader.commit();
+    let id = first.client.session().unwrap().id;
+    let peer = learner.rig.peer();
+    learner.rig.send(&peer, &greeting(id, 20_000, false));
+    learner.pipeline().revalidated(id, true);
+    learner.follow(&beginning);
+    learner.rig.send(&peer, &ping());
+    assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 20_000)]);
+}
+
+/// The leader takes the timeout of the last report, and the client may be silent for longer than the old one.
+#[test]
+fn a_report_with_the_old_timeout_is_corrected_when_the_session_is_resumed() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let old = client_of(&mut learner, &mut leader);
+    let id = old.client.session().unwrap().id;
+    learner.rig.send(&old, &ping());
+    let peer = learner.rig.peer();
+    learner.rig.send(&peer, &greeting(id, 20_000, false));
+    assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 4000)]);
+    learner.pipeline().revalidated(id, true);
+    assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 20_000)]);
+}
+
+#[test]
 fn a_learner_forgets_sessions_that_ended() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);

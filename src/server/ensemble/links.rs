@@ -610,10 +610,12 @@ impl Member {
                 self.pipeline.stats.metrics.revalidate_count.increment();
                 let touch = Touch::decode_one(packet)?;
                 let session = SessionId(touch.session_id);
-                self.pipeline.resumes_at_observer(session, touch.timeout_ms);
-                self.pipeline
-                    .upstream
-                    .revalidate_for_observer(observer.id, session, up);
+                self.pipeline.upstream.revalidate_for_observer(
+                    observer.id,
+                    session,
+                    touch.timeout_ms,
+                    up,
+                );
             }
             PacketKind::REQUEST => match ForwardedRequest::decode(packet)?.op {
                 OpCode::SYNC => self.pipeline.upstream.sync_for_observer(observer.id, up),

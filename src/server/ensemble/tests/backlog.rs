@@ -156,19 +156,30 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
     let member = follower.member.clone();
     let mut observer = Learner::join(&member, 23891, PacketKind::OBSERVERINFO, 9).await;
     member.pipeline.sessions().track(SESSION, 4000, 0);
-    let question = Touch::encode_all(&[Touch {
-        session_id: SESSION.0,
-        timeout_ms: 30_000,
-    }]);
-    let question = QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, question);
-    observer.say(question).await;
-    assert_eq!(follower.hears().await.kind, PacketKind::REVALIDATE);
-    member.pipeline.touched_at_observer(SESSION);
+    let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
+    let (not_applied_yet, expired) = (SessionId(8), SessionId(9));
+    for session in [SESSION, not_applied_yet, expired] {
+        let session_id = session.0;
+        let question = Touch {
+            session_id,
+            timeout_ms: 30_000,
+        };
+        let question = revalidate(Touch::encode_all(&[question]));
+        observer.say(question).await;
+        assert_eq!(follower.hears().await.kind, PacketKind::REVALIDATE);
+        let answer = Revalidated {
+            session_id,
+            is_valid: session != expired,
+        };
+        follower.say(&[revalidate(answer.encode())]).await;
+        observer.hears(PacketKind::REVALIDATE).await;
+        member.pipeline.touched_at_observer(session);
+    }
     let reported = member.pipeline.upstream.take_touched();
     member.leave();
     member.pipeline.journal.stop();
     follower.disk.join().unwrap().unwrap();
-    assert_eq!(reported, [(SESSION, 30_000)]);
+    assert_eq!(reported, [(SESSION, 30_000), (not_applied_yet, 30_000)]);
 }
 
 #[tokio::test]
