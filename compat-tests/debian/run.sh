@@ -111,6 +111,19 @@ starts_from_nothing() {
     quietly inside "$script" --config /new stop && [ -n "$(ls "$root"/new/logs)" ] && [ ! -e "$root/new/run/pid" ]
 }
 check starts_from_nothing starts_from_nothing
+# The first process of a container may never wait for orphans. Here `sleep` is such a parent.
+stops_what_nobody_waits_for() {
+  local parent code=0
+  chroot "$root" sh -c '/usr/bin/ferrokeeper server /new/own.cfg 2> /dev/null & echo $! > /new/run/pid; exec sleep 1000' &
+  parent=$!
+  wait_ready "$port" "$parent" && until [ -s "$root/new/run/pid" ]; do sleep 0.02; done &&
+    quietly inside timeout 60 /usr/share/ferrokeeper/bin/zkServer.sh --config /new stop &&
+    ! quietly inside ferrokeeper status /new/own.cfg || code=1
+  kill -KILL "$parent"
+  wait "$parent" 2> /dev/null || true
+  return "$code"
+}
+check stops_what_nobody_waits_for stops_what_nobody_waits_for
 # Tools are run by root.
 restored_by_root_it_starts() {
   inside sh -c 'cd /var/lib/ferrokeeper && ferrokeeper backup /etc/ferrokeeper/zoo.cfg /backup && mv ferrokeeper /before &&

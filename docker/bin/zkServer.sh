@@ -52,6 +52,12 @@ running() {
     tr '\0' ' ' 2> /dev/null < "/proc/$pid/cmdline" | grep -qF "${FERROKEEPER##*/} server "
 }
 
+# An ended process keeps its number until its parent waits for it, and the first process of a container may never do so.
+# Its last thread closes its files.
+has_ended() {
+  ! kill -0 "$pid" 2> /dev/null || [ "$(grep -cE '^(State:.Z|Threads:.1$)' "/proc/$pid/status" 2> /dev/null)" = 2 ]
+}
+
 start() {
   if running; then
     echo "already running as process $pid."
@@ -83,7 +89,7 @@ stop() {
   fi
   if running; then
     kill "$pid"
-    while kill -0 "$pid" 2> /dev/null; do sleep 0.2; done
+    until has_ended; do sleep 0.2; done
   fi
   rm -f "$(pid_file)"
   echo STOPPED
