@@ -42,7 +42,8 @@ struct Follower {
     _dir: tempfile::TempDir,
 }
 
-/// A loopback address of its own for each member, so its ports are free.
+/// A loopback address of its own for each member, so its ports are free. They lie below 10,000: servers of other suites
+/// take those above, some on all addresses.
 fn own_host() -> String {
     static GIVEN: AtomicU8 = AtomicU8::new(1);
     let [.., high, low] = std::process::id().to_be_bytes();
@@ -62,7 +63,7 @@ async fn member(
 ) {
     let text = format!(
         "dataDir={}\nclientPort=2181\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\n\
-         server.1={}:23888:23889:{role}\nserver.2=127.0.0.1:{quorum_port}:9\nserver.3=127.0.0.1:10:11\n\
+         server.1={}:9888:9889:{role}\nserver.2=127.0.0.1:{quorum_port}:9\nserver.3=127.0.0.1:10:11\n\
          server.4=127.0.0.1:12:13\n{lines}",
         dir.display(),
         own_host(),
@@ -346,12 +347,12 @@ async fn a_member_that_is_told_to_stop_finishes_what_it_took() {
 async fn a_leader_listens_where_the_configuration_in_force_says() {
     let dir = tempfile::tempdir().unwrap();
     let host = own_host();
-    let line = |quorum_port: u16| format!("server.1={host}:{quorum_port}:23889:participant;2181");
+    let line = |quorum_port: u16| format!("server.1={host}:{quorum_port}:9889:participant;2181");
     let zoo_cfg = format!(
         "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nreconfigEnabled=true\n\
          standaloneEnabled=false\n{}\n",
         dir.path().display(),
-        line(23888),
+        line(9888),
     );
     let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
     member.begin(inbox, Doors::default());
@@ -364,13 +365,13 @@ async fn a_leader_listens_where_the_configuration_in_force_says() {
         while member.pipeline.role() != Role::Leading {
             tokio::task::yield_now().await;
         }
-        listens(23888, true).await;
+        listens(9888, true).await;
         let epoch = member.core.lock().peer.serving().unwrap();
         let zxid = Zxid::new(epoch, 1);
-        let text = format!("{}\nversion={:x}", line(23890), zxid.0);
+        let text = format!("{}\nversion={:x}", line(9890), zxid.0);
         member.input(Input::Propose(vec![reconfiguration(zxid, &text)]));
-        listens(23890, true).await;
-        listens(23888, false).await;
+        listens(9890, true).await;
+        listens(9888, false).await;
     };
     let moved = tokio::time::timeout(PATIENCE, moved).await;
     moved.expect("it listens on its new port and not on the old one");
@@ -423,7 +424,7 @@ async fn a_learner_that_lacks_few_but_long_transactions_gets_a_snapshot() {
     let host = own_host();
     let zoo_cfg = format!(
         "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nstandaloneEnabled=false\n\
-         server.1={host}:23888:23889:participant;2181\n",
+         server.1={host}:9888:9889:participant;2181\n",
         dir.path().display(),
     );
     let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
@@ -431,7 +432,7 @@ async fn a_learner_that_lacks_few_but_long_transactions_gets_a_snapshot() {
     for (last, expected) in [(1, PacketKind::SNAP), (txns - 1, PacketKind::DIFF)] {
         let leader = loop {
             if member.pipeline.role() == Role::Leading
-                && let Ok(leader) = TcpStream::connect((host.as_str(), 23888)).await
+                && let Ok(leader) = TcpStream::connect((host.as_str(), 9888)).await
             {
                 break leader;
             }
@@ -492,7 +493,7 @@ async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
     let host = own_host();
     let zoo_cfg = format!(
         "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nstandaloneEnabled=false\n\
-         server.1={host}:23888:23889:participant;2181\nserver.5=127.0.0.1:10:11:observer\n",
+         server.1={host}:9888:9889:participant;2181\nserver.5=127.0.0.1:10:11:observer\n",
         dir.path().display(),
     );
     let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
@@ -517,7 +518,7 @@ async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
             let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, 0, data);
             let mut bytes = BytesMut::new();
             greeting.encode(&mut bytes);
-            let mut observer = TcpStream::connect((host.as_str(), 23888)).await.unwrap();
+            let mut observer = TcpStream::connect((host.as_str(), 9888)).await.unwrap();
             observer.write_all(&bytes).await.unwrap();
             observer
         };
@@ -631,7 +632,7 @@ async fn a_snapshot_alone_is_not_served_read_only() {
 async fn an_epoch_that_counts_as_accepted_is_in_its_file() {
     let dir = tempfile::tempdir().unwrap();
     let members = dir.path().join("zoo.cfg.dynamic.200000005");
-    let line = format!("server.1={}:23888:23889:participant;2181", own_host());
+    let line = format!("server.1={}:9888:9889:participant;2181", own_host());
     std::fs::write(&members, line).unwrap();
     let zoo_cfg = format!(
         "dataDir={}\ninitLimit=10\nsyncLimit=5\nreconfigEnabled=true\nstandaloneEnabled=false\n\

@@ -96,9 +96,9 @@ fn long_write(cxid: i32) -> QuorumPacket {
 
 #[tokio::test]
 async fn a_follower_keeps_its_leader_whatever_an_observer_asks() {
-    let mut follower = Follower::serving_with("observerMasterPort=23891\n").await;
+    let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
     let member = follower.member.clone();
-    let mut observer = Learner::join(&member, 23891, PacketKind::OBSERVERINFO, 9).await;
+    let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
     let is_heard = || !member.pipeline.upstream.take_touched().is_empty();
     observer.flood(&member, 60, is_heard).await;
     let leader = member.upstream.read().clone().unwrap();
@@ -117,10 +117,10 @@ async fn a_follower_keeps_its_leader_whatever_an_observer_asks() {
 
 #[tokio::test]
 async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
-    let mut follower = Follower::serving_with("observerMasterPort=23891\n").await;
+    let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
     let member = follower.member.clone();
-    let mut old = Learner::join(&member, 23891, PacketKind::OBSERVERINFO, 8).await;
-    let mut new = Learner::join(&member, 23891, PacketKind::OBSERVERINFO, 9).await;
+    let mut old = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 8).await;
+    let mut new = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
     let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
     let session_id = SESSION.0;
     let question = Touch {
@@ -152,9 +152,9 @@ async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
 
 #[tokio::test]
 async fn a_follower_reports_the_timeout_that_its_observer_granted() {
-    let mut follower = Follower::serving_with("observerMasterPort=23891\n").await;
+    let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
     let member = follower.member.clone();
-    let mut observer = Learner::join(&member, 23891, PacketKind::OBSERVERINFO, 9).await;
+    let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
     member.pipeline.sessions().track(SESSION, 4000, 0);
     let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
     let (not_applied_yet, expired) = (SessionId(8), SessionId(9));
@@ -187,7 +187,7 @@ async fn a_leader_hears_a_follower_whose_requests_wait() {
     let dir = tempfile::tempdir().unwrap();
     let zoo_cfg = format!(
         "dataDir={}\nclientPort=2181\ninitLimit=1000\nsyncLimit=1000\n\
-         server.1={}:23888:23889\nserver.2=127.0.0.1:10:11\n",
+         server.1={}:9888:9889\nserver.2=127.0.0.1:10:11\n",
         dir.path().display(),
         own_host(),
     );
@@ -198,7 +198,7 @@ async fn a_leader_hears_a_follower_whose_requests_wait() {
         ..said(PeerState::Looking)
     };
     member.input(Input::Notification(ServerId(2), vote));
-    let mut follower = Learner::join(&member, 23888, PacketKind::FOLLOWERINFO, 2).await;
+    let mut follower = Learner::join(&member, 9888, PacketKind::FOLLOWERINFO, 2).await;
     let is_heard = || {
         member
             .pipeline
