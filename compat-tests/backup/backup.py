@@ -255,10 +255,6 @@ class Backups(unittest.TestCase):
 
     def test_of_a_server_that_is_stopped(self):
         server = Server("stopped").start()
-        # The port is open a moment before SIGTERM means a clean stop.
-        while "serving as a standalone server" not in open(f"{server.dir}/server.log").read():
-            self.assertIsNone(server.process.poll())
-            time.sleep(0.02)
         Connection(server.port, 10000).create("/n-here", b"1")
         server.stop()
         to = os.path.join(WORK, "backup-stopped")

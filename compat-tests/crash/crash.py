@@ -37,6 +37,10 @@ class Server:
                 raise AssertionError(f"the server does not serve; its log ends with\n{self.log_end()}")
             time.sleep(0.02)
 
+    def listens(self):
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", self.port)) == 0
+
     def serves(self):
         try:
             with socket.create_connection(("127.0.0.1", self.port), 5) as probe:
@@ -289,6 +293,20 @@ def clean_stop_under_load(options):
     server.end(signal.SIGKILL)
 
 
+def clean_stop_when_the_port_opens(options):
+    """Once the port is open, SIGTERM stops the server and does not kill it."""
+    server = Server("at-once")
+    for _ in range(20):
+        server.process = subprocess.Popen([os.environ["SERVER_COMMAND"], server.directory, str(server.port)])
+        # Without a pause, or the server would be far ahead.
+        while server.process.poll() is None and not server.listens():
+            pass
+        status = server.end(signal.SIGTERM)
+        if status != (143 if os.environ["SERVER"] == "java" else 0):
+            raise AssertionError(f"the server ended with status {status}; its log ends with\n{server.log_end()}")
+    yield "clean stop at once"
+
+
 def second_server_is_refused(options):
     """A data directory in use is left alone; the first server goes on, and after it the directory is free again."""
     if os.environ["SERVER"] == "java":
@@ -327,7 +345,8 @@ def main():
     options = parser.parse_args()
     print(f"seed {options.seed}")
     passed = failed = 0
-    for test in (sigkill_under_load, kill_while_starting, clean_stop_under_load, second_server_is_refused):
+    for test in (sigkill_under_load, kill_while_starting, clean_stop_under_load, clean_stop_when_the_port_opens,
+                 second_server_is_refused):
         if options.tests and test.__name__ not in options.tests:
             continue
         try:

@@ -130,13 +130,13 @@ const WITHOUT_ROOM_MAX: Duration = Duration::from_secs(3);
 
 /// Runs a server until a signal tells it to stop.
 pub fn run(config: &Config) -> Result<(), ServerError> {
-    run_until(config, wait_for_signal())
+    run_until(config, catch_signals)
 }
 
-/// Runs a server until `told_to_stop` is ready.
-pub(crate) fn run_until(
+/// Runs a server until the future of `listen_for_stop` is ready. That is called before any port answers.
+pub(crate) fn run_until<Stop: Future<Output = ()>>(
     config: &Config,
-    told_to_stop: impl Future<Output = Result<(), ServerError>>,
+    listen_for_stop: impl FnOnce() -> Result<Stop, ServerError>,
 ) -> Result<(), ServerError> {
     let began = Instant::now();
     match descriptors::raise_limit() {
@@ -215,6 +215,10 @@ pub(crate) fn run_until(
             securities.peers.clone(),
             sasl.members,
         ))?),
+    };
+    let told_to_stop = {
+        let _inside = runtime.enter();
+        listen_for_stop()?
     };
     hooks::started(&pipeline);
     let voice = member.as_ref().map(|(member, _)| member.clone());
@@ -309,7 +313,7 @@ pub(crate) fn run_until(
         Some((member, inbox)) => member.begin(inbox, doors),
         None => tracing::info!("serving as a standalone server: {doors}"),
     }
-    let served = runtime.block_on(told_to_stop);
+    runtime.block_on(told_to_stop);
     if config.audit_enabled {
         audit::of_server("serverStop", Outcome::Invoked);
     }
@@ -331,7 +335,6 @@ pub(crate) fn run_until(
         helper.thread().unpark();
         let _ = helper.join();
     }
-    served?;
     tracing::info!("Exiting normally");
     Ok(())
 }
@@ -377,16 +380,18 @@ fn open_store(config: &Config, storage: &StorageConfig) -> Result<(Storage, Tree
     Ok((store, tree))
 }
 
-async fn wait_for_signal() -> Result<(), ServerError> {
+/// SIGTERM and SIGINT do not end the process from here on. The future is ready when one has come.
+fn catch_signals() -> Result<impl Future<Output = ()>, ServerError> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let name = tokio::select! {
-        _ = terminate.recv() => "SIGTERM",
-        _ = interrupt.recv() => "SIGINT",
-    };
-    tracing::info!("{name}: stopping");
-    Ok(())
+    Ok(async move {
+        let name = tokio::select! {
+            _ = terminate.recv() => "SIGTERM",
+            _ = interrupt.recv() => "SIGINT",
+        };
+        tracing::info!("{name}: stopping");
+    })
 }
 
 /// Ends the process after an error of the disk: nothing may be acknowledged any more, and only a restart finds out what

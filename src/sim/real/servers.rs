@@ -151,10 +151,7 @@ impl World {
         }
         let (stop, stopped) = oneshot::channel();
         self.nodes[at].stop = Some(stop);
-        let stopped = async {
-            let _ = stopped.await;
-            Ok(())
-        };
+        let stopped = move || Ok(async { _ = stopped.await });
         threads::spawn(Owner::Server(at), move || {
             let run = |config| server::run_until(&config, stopped).map_err(|e| e.to_string());
             let ran = load(&place).and_then(run);
