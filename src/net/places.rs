@@ -121,6 +121,24 @@ impl Place {
         ended.map_err(io::Error::from)?
     }
 
+    /// Lets other tasks run. Meanwhile another connection may get the place, and then this fails: otherwise a connection
+    /// that always has more to say would keep it for ever.
+    pub async fn pause(&self) -> io::Result<()> {
+        self.waits(true);
+        tokio::task::yield_now().await;
+        self.waits(false);
+        let is_kept = self
+            .places
+            .taken
+            .lock()
+            .by_number
+            .contains_key(&self.number);
+        match is_kept {
+            true => Ok(()),
+            false => Err(io::ErrorKind::ConnectionAborted.into()),
+        }
+    }
+
     /// Waits until another connection gets the place.
     pub async fn lost(&self) {
         self.wanted.notified().await;

@@ -25,7 +25,7 @@ use super::places::{Place, Places};
 use crate::tls::context::Context;
 use head::{Framing, HEAD_BYTES_MAX, Head, Refused};
 
-/// One more replaces a silent one.
+/// One more replaces one that is silent, or between two requests or two pieces of a body.
 const CONNECTIONS_MAX: usize = 64;
 /// Requests that are answered at the same time. Quick answers do not count, so that checks whether the server is alive
 /// always get through.
@@ -213,7 +213,7 @@ impl HttpPort {
         };
         while connection.serve_one(self).await? {
             // The client may have sent more requests already. Other connections of this thread come first.
-            tokio::task::yield_now().await;
+            connection.place.pause().await?;
         }
         connection.end().await;
         Ok(())
@@ -319,7 +319,7 @@ impl Connection {
     /// Reads more input. Its end is an error.
     async fn read_more(&mut self) -> io::Result<()> {
         // A body may be long, and come as quickly as it is read.
-        tokio::task::yield_now().await;
+        self.place.pause().await?;
         self.input.reserve(PIECE_BYTES);
         let read = self.stream.read_buf(&mut self.input);
         match self.place.wait(self.idle, read).await? {

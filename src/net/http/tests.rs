@@ -296,3 +296,42 @@ async fn who_always_has_more_to_ask_lets_others_have_their_turn() {
     }
     server.abort();
 }
+
+/// All places are taken by connections that say `first`, and then `more` again and again.
+async fn is_answered_beside(first: &str, more: &str) -> bool {
+    let idle = Duration::from_secs(3600);
+    let address = SocketAddr::from(([127, 0, 0, 1], 0));
+    let port = HttpPort::bind(address, Transport::Plain, idle, Arc::new(Echo)).unwrap();
+    let address = port.local_addr().unwrap();
+    let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn(port.run());
+    let more = more.repeat(PIECE_BYTES / more.len());
+    for _ in 0..CONNECTIONS_MAX {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.set_send_buffer_size(4 * PIECE_BYTES as u32).unwrap();
+        let (mut input, mut output) = socket.connect(address).await.unwrap().into_split();
+        let (first, more) = (format!("{first}{more}"), more.clone());
+        tasks.spawn(async move {
+            output.write_all(first.as_bytes()).await.unwrap();
+            while output.write_all(more.as_bytes()).await.is_ok() {}
+        });
+        input.read_u8().await.unwrap();
+    }
+    let mut client = TcpStream::connect(address).await.unwrap();
+    let mut answer = String::new();
+    client.write_all(b"GET /a HTTP/1.0\r\n\r\n").await.is_ok()
+        && client.read_to_string(&mut answer).await.is_ok()
+        && answer.starts_with("HTTP/1.1 ")
+}
+
+#[tokio::test]
+async fn requests_without_end_keep_nobody_out() {
+    assert!(is_answered_beside("", "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await);
+}
+
+#[tokio::test]
+async fn bodies_without_end_keep_nobody_out() {
+    let head = "POST /ignored HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n";
+    let first = format!("GET / HTTP/1.1\r\nHost: h\r\n\r\n{head}");
+    assert!(is_answered_beside(&first, &format!("T: {}\r\n", "x".repeat(4000))).await);
+}
