@@ -336,6 +336,8 @@ pub struct Admin {
     pub takes_plaintext: bool,
     /// `None`: plaintext only.
     pub tls: Option<Tls>,
+    /// Decides whether a certificate names a user. `None`: nobody is asked for one.
+    pub users: Option<Tls>,
     pub snapshot_enabled: bool,
     pub restore_enabled: bool,
     /// Users of the dashboard can change nodes if they have the permission.

@@ -237,7 +237,7 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
         let _inside = runtime.enter();
         let context = securities.admin.clone();
         if let Some(port) = AdminServer::open(config, context, status.clone(), backup)? {
-            runtime.spawn(port.run());
+            runtime.spawn(port.with_users(securities.admin_users.clone()).run());
         }
         let (log, state) = (log_handle.clone(), state.clone());
         let context = securities.metrics.clone();

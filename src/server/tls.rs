@@ -27,6 +27,8 @@ pub struct Securities {
     pub peers: PeerSecurity,
     /// `None`: the AdminServer speaks plaintext, or has no usable certificate.
     pub admin: Option<Arc<Context>>,
+    /// Decides whether a certificate names a user of the AdminServer. `None`: none does.
+    pub admin_users: Option<Arc<Context>>,
     /// `None`: the port for Prometheus speaks plaintext.
     pub metrics: Option<Arc<Context>>,
     /// Contexts to renew when their files change, each with its name for the log.
@@ -94,12 +96,21 @@ impl Securities {
         let missed = |e: &ServerError| tracing::warn!("Problem starting AdminServer: {e}");
         let admin = config.admin.tls.as_ref();
         let admin = admin.and_then(|tls| context("the AdminServer", tls).inspect_err(missed).ok());
+        let missed =
+            |e: &ServerError| tracing::warn!("no certificate names a user of the AdminServer: {e}");
+        let users = config.admin.users.as_ref().filter(|_| admin.is_some());
+        let admin_users = users.and_then(|tls| {
+            context("users of the AdminServer", tls)
+                .inspect_err(missed)
+                .ok()
+        });
         let metrics = config.metrics.tls.as_ref();
         let metrics = metrics.map(|tls| context("metrics", tls)).transpose()?;
         Ok(Securities {
             clients,
             peers,
             admin,
+            admin_users,
             metrics,
             reloaded,
         })
@@ -241,8 +252,11 @@ const PEEK_AGAIN: Duration = Duration::from_millis(10);
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use std::io::{Read, Write};
+
     use super::*;
     use crate::config::{SourceFile, Sources, SystemProperties};
+    use crate::net::http::{Answering, Body, HttpPort, Request, Response, Site, Transport};
 
     fn securities(settings: &str) -> Result<Securities, ServerError> {
         let text = format!("dataDir=/d\nclientPort=2181\n{settings}");
@@ -271,5 +285,69 @@ mod tests {
         let clients =
             "secureClientPort=2281\nssl.clientAuth=none\nssl.keyStore.location=/nowhere/key.pem";
         assert!(securities(clients).is_err());
+    }
+
+    /// Answers 200 to a user, 401 to others.
+    struct ForUsers;
+
+    impl Site for ForUsers {
+        fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> Answering<'a> {
+            let status = if request.certificates.is_empty() {
+                401
+            } else {
+                200
+            };
+            Box::pin(async move { Response::of_status(status) })
+        }
+    }
+
+    /// Asks with the certificate of a member.
+    async fn status_with(settings: &str) -> String {
+        let settings = format!(
+            "admin.forceHttps=true\nadmin.needClientAuth=true\nssl.quorum.keyStore.location=DATA/server.pem\n\
+             ssl.quorum.trustStore.location=DATA/ca.pem\n{settings}"
+        );
+        let data = concat!(env!("CARGO_MANIFEST_DIR"), "/tls/testdata");
+        let securities = securities(&settings.replace("DATA", data)).unwrap();
+        let admin = securities.admin.unwrap();
+        let client = admin.current().client.clone().unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], 0));
+        let port = HttpPort::bind(
+            address,
+            Transport::Tls(admin),
+            Duration::MAX,
+            Arc::new(ForUsers),
+        );
+        let port = port.unwrap().with_users(securities.admin_users);
+        let address = port.local_addr().unwrap();
+        let server = tokio::spawn(port.run());
+        let ask = move || {
+            let tls = rustls::ClientConnection::new(client, address.ip().into()).unwrap();
+            let tcp = std::net::TcpStream::connect(address).unwrap();
+            let mut stream = rustls::StreamOwned::new(tls, tcp);
+            stream.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
+            let mut begin = [0; 12];
+            stream.read_exact(&mut begin).unwrap();
+            String::from_utf8_lossy(&begin[9..]).into_owned()
+        };
+        let status = tokio::task::spawn_blocking(ask).await.unwrap();
+        server.abort();
+        status
+    }
+
+    #[tokio::test]
+    async fn a_certificate_that_names_no_client_names_no_user_of_the_admin_server() {
+        for (settings, status) in [
+            ("", "200"),
+            ("ssl.trustStore.location=DATA/ca.pem", "200"),
+            ("ssl.trustStore.location=DATA/mallory.pem", "401"),
+            (
+                "ssl.trustStore.location=DATA/ca.pem\nssl.server.trustStore.location=DATA/mallory.pem",
+                "401",
+            ),
+            ("ssl.trustStore.location=/nowhere/ca.pem", "401"),
+        ] {
+            assert_eq!(status_with(settings).await, status, "{settings}");
+        }
     }
 }

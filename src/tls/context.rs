@@ -135,6 +135,19 @@ impl Context {
         }
     }
 
+    /// Checks a client's certificate that was accepted in a handshake with other settings. Blocks.
+    pub fn check_client(&self, chain: &[CertificateDer<'static>]) -> Result<(), String> {
+        let current = self.current();
+        let trust = current.trust.as_ref().ok_or("there is no trust store")?;
+        let (own, others) = chain.split_first().ok_or("there is no certificate")?;
+        let checked = trust.check(own, others, Purpose::Client, UnixTime::now());
+        checked.map_err(|why| why.to_string())?;
+        match self.settings.crl {
+            true => self.lists.check(chain, trust),
+            false => Ok(()),
+        }
+    }
+
     /// Whether [`Context::check_peer`] checks anything.
     pub fn checks_peers(&self) -> bool {
         let settings = &self.settings;

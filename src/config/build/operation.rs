@@ -104,6 +104,8 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
         let text = format!("the AdminServer is not started: {error}");
         r.diagnostics.general(Level::Warn, text);
     }
+    let asking = tls.as_ref().filter(|_| needs_certificates);
+    let users = asking.and_then(|tls| super::tls::admin_users(tls, r));
     if user.is_none()
         && enabled
         && needs_certificates
@@ -122,6 +124,7 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
         idle_ms: r.int("admin.idleTimeout", 30_000, POSITIVE, MILLISECONDS) as u32,
         takes_plaintext: !forced,
         tls,
+        users,
         snapshot_enabled: r.boolean("admin.snapshot.enabled", true),
         restore_enabled: r.boolean("admin.restore.enabled", true),
         dashboard_edits: r.boolean("admin.dashboard.edit", false),

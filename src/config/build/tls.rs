@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use super::super::diagnostics::{ConfigError, Level, Notice, Origin};
-use super::super::settings::Reader;
+use super::super::settings::{Diagnostics, Reader};
 use super::super::{
     CIPHER_SUITES, ClientAuth, ClientTls, QuorumTls, Secret, StoreFormat, Tls, TlsProtocols,
     TlsStore, values,
@@ -157,6 +157,28 @@ pub(super) fn admin(user: &str, needs_certificates: bool, r: &mut Reader<'_>) ->
         verify_client_host: false,
         resumes: true,
         ..tls
+    })
+}
+
+/// A certificate names a user of the AdminServer only if it would name a client: the rights are those of the ACLs. If no
+/// trust store for clients is set, that of the AdminServer counts.
+pub(super) fn admin_users(admin: &Tls, r: &mut Reader<'_>) -> Option<Tls> {
+    // `client` has reported what is wrong with these keys.
+    let mut reported = Diagnostics::default();
+    let r = &mut Reader::new(r.settings, &mut reported);
+    let mut stores = CLIENT
+        .server_trust_store
+        .into_iter()
+        .chain([CLIENT.trust_store]);
+    let Some(key) = stores.find(|key| r.nonempty(&format!("{key}.location")).is_some()) else {
+        return Some(admin.clone());
+    };
+    let crl_by_default = r.boolean("com.sun.net.ssl.checkRevocation", false);
+    Some(Tls {
+        trust_store: Some(store(key, true, r)?),
+        crl: r.boolean("ssl.crl", crl_by_default),
+        reload: r.boolean("client.certReload", false),
+        ..admin.clone()
     })
 }
 

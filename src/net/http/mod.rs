@@ -69,7 +69,7 @@ pub struct Request {
     pub head: Head,
     pub remote: SocketAddr,
     pub is_secure: bool,
-    /// The certificates of the client, its own one first.
+    /// The certificates of the client, its own one first. Empty unless they name a user: see [`HttpPort::with_users`].
     pub certificates: Vec<CertificateDer<'static>>,
 }
 
@@ -133,6 +133,7 @@ fn reason(status: u16) -> &'static str {
 pub struct HttpPort {
     listener: TcpListener,
     transport: Transport,
+    users: Option<Arc<Context>>,
     /// A connection that is silent for this long is closed.
     idle: Duration,
     site: Arc<dyn Site>,
@@ -158,10 +159,16 @@ impl HttpPort {
         Ok(HttpPort {
             listener: TcpListener::from_std(raw.into())?,
             transport,
+            users: None,
             idle,
             site,
             answering: Semaphore::new(ANSWERED_MAX),
         })
+    }
+
+    /// The site gets the certificates that `users` trusts. Who has another one is served as if it had none.
+    pub fn with_users(self, users: Option<Arc<Context>>) -> HttpPort {
+        HttpPort { users, ..self }
     }
 
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -202,8 +209,9 @@ impl HttpPort {
         let Some(stream) = place.wait(limit, self.begin(tcp, remote)).await? else {
             return Ok(());
         };
+        let chain = stream.peer_certificates().unwrap_or_default();
         let mut connection = Connection {
-            certificates: stream.peer_certificates().unwrap_or_default(),
+            certificates: place.wait(limit, self.of_user(chain, remote)).await?,
             is_secure: stream.tls().is_some(),
             stream,
             place,
@@ -217,6 +225,25 @@ impl HttpPort {
         }
         connection.end().await;
         Ok(())
+    }
+
+    /// The chain if it names a user, otherwise an empty one.
+    async fn of_user(
+        &self,
+        chain: Vec<CertificateDer<'static>>,
+        remote: SocketAddr,
+    ) -> io::Result<Vec<CertificateDer<'static>>> {
+        let Some(users) = self.users.clone().filter(|_| !chain.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let check = move || users.check_client(&chain).map(|()| chain);
+        let checked = tokio::task::spawn_blocking(check).await;
+        let untrusted =
+            |why: &String| tracing::info!(%remote, "a certificate names no user: {why}");
+        Ok(checked
+            .map_err(io::Error::other)?
+            .inspect_err(untrusted)
+            .unwrap_or_default())
     }
 
     /// `None` if the client left without sending anything.
