@@ -1,5 +1,6 @@
 //! Gathers what the server tells about itself.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -21,7 +22,7 @@ use crate::admin::metrics::{Metrics, Sink};
 use crate::admin::process;
 use crate::admin::stats::Sizes;
 use crate::config::ConfigSource;
-use crate::ids::{ConnId, SessionId};
+use crate::ids::ConnId;
 use crate::net::{Heard, Held, Words};
 use crate::pipeline::Pipeline;
 use crate::pipeline::journal::Role;
@@ -34,6 +35,8 @@ use crate::tree::Tree;
 const TRACE_MASK: i64 = 306;
 /// With up to this many connections, a word that goes through all of them takes about a millisecond.
 const FEW_CONNECTIONS_MAX: usize = 256;
+/// Limit for the paths in `dump`. The tree has a long name once, and the list has it for each ephemeral below.
+const EPHEMERAL_LIST_BYTES_MAX: usize = 64 << 20;
 
 pub struct Status {
     pub pipeline: Arc<Pipeline>,
@@ -174,21 +177,6 @@ impl Status {
 
     fn is_read_only(&self) -> bool {
         self.pipeline.role() == Role::ReadOnly
-    }
-
-    /// Read in pieces, so that no write waits for all of them.
-    fn paths_of_ephemerals(&self, owner: SessionId) -> Vec<String> {
-        const PIECE: usize = 4096;
-        let mut paths = Vec::new();
-        loop {
-            let tree = self.pipeline.tree();
-            let before = paths.len();
-            let piece = tree.ephemerals_of(owner).skip(before).take(PIECE);
-            paths.extend(piece.map(|id| tree.path_of(id)));
-            if paths.len() < before + PIECE {
-                return paths;
-            }
-        }
     }
 
     fn session_of(&self, conn: ConnId) -> i64 {
@@ -383,7 +371,7 @@ impl StatusSource for Status {
     }
 
     fn connection_buckets(&self) -> Vec<ConnectionBucket> {
-        let mut by_end: std::collections::BTreeMap<i64, Vec<_>> = std::collections::BTreeMap::new();
+        let mut by_end: BTreeMap<i64, Vec<_>> = BTreeMap::new();
         for client in self.pipeline.connections.all() {
             if let Some(session) = client.session() {
                 by_end
@@ -402,12 +390,7 @@ impl StatusSource for Status {
     }
 
     fn ephemerals(&self) -> Vec<(i64, Vec<String>)> {
-        let owners = |tree: &Tree| Vec::from_iter(tree.ephemeral_owners().map(|(owner, _)| owner));
-        let owners = owners(&self.pipeline.tree());
-        let paths = owners
-            .into_iter()
-            .map(|owner| (owner.0, self.paths_of_ephemerals(owner)));
-        paths.filter(|(_, paths)| !paths.is_empty()).collect()
+        ephemerals(&self.pipeline, EPHEMERAL_LIST_BYTES_MAX)
     }
 
     fn watch_summary(&self) -> WatchSummary {
@@ -431,21 +414,7 @@ impl StatusSource for Status {
     }
 
     fn watches_by_session(&self, line: &mut dyn FnMut(WatchLine<'_>) -> ControlFlow<()>) {
-        let mut by_conn: std::collections::BTreeMap<ConnId, Vec<String>> =
-            std::collections::BTreeMap::new();
-        // Stops at the greatest length of a list.
-        let mut bytes = 0;
-        self.pipeline.connections.each_data_watch(|path, conns| {
-            for conn in conns {
-                by_conn.entry(conn).or_default().push(path.to_owned());
-                bytes += path.len();
-            }
-            match bytes >= WATCH_LIST_BYTES_MAX {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
-            }
-        });
-        for (conn, paths) in by_conn {
+        for (conn, paths) in watched_paths(&self.pipeline, WATCH_LIST_BYTES_MAX) {
             if line(WatchLine::Session(self.session_of(conn))).is_break() {
                 return;
             }
@@ -566,6 +535,57 @@ impl AdminSource for Status {
     }
 }
 
+/// Sessions with the paths of their ephemerals, until these have `bytes_max`. Read in pieces, so that no write waits for all
+/// of them.
+fn ephemerals(pipeline: &Pipeline, bytes_max: usize) -> Vec<(i64, Vec<String>)> {
+    const PIECE: usize = 4096;
+    let owners = |tree: &Tree| Vec::from_iter(tree.ephemeral_owners().map(|(owner, _)| owner));
+    let owners = owners(&pipeline.tree());
+    let (mut all, mut bytes) = (Vec::new(), 0);
+    for owner in owners {
+        let mut paths = Vec::new();
+        loop {
+            let tree = pipeline.tree();
+            let before = paths.len();
+            for id in tree.ephemerals_of(owner).skip(before).take(PIECE) {
+                if bytes >= bytes_max {
+                    break;
+                }
+                let path = tree.path_of(id);
+                bytes += path.len();
+                paths.push(path);
+            }
+            if paths.len() < before + PIECE {
+                break;
+            }
+        }
+        if !paths.is_empty() {
+            all.push((owner.0, paths));
+        }
+    }
+    if bytes >= bytes_max {
+        tracing::warn!("the list of ephemerals ends after {bytes} bytes");
+    }
+    all
+}
+
+/// Connections with the paths whose data they watch, until these have `bytes_max`.
+fn watched_paths(pipeline: &Pipeline, bytes_max: usize) -> BTreeMap<ConnId, Vec<String>> {
+    let mut by_conn: BTreeMap<ConnId, Vec<String>> = BTreeMap::new();
+    let mut bytes = 0;
+    pipeline.connections.each_data_watch(|path, conns| {
+        for conn in conns {
+            by_conn.entry(conn).or_default().push(path.to_owned());
+            bytes += path.len();
+            if bytes >= bytes_max {
+                return ControlFlow::Break(());
+            }
+        }
+        ControlFlow::Continue(())
+    });
+    by_conn
+}
+
 fn connection(client: &Client) -> ConnectionView {
     let stats = &client.stats;
     let answered = stats.answered.load(Ordering::Relaxed).max(1) as i64;
@@ -608,4 +628,42 @@ fn size_of_dir(dir: &Path) -> u64 {
             _ => 0,
         })
         .sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pipeline::tests::{Rig, create, request};
+    use crate::proto::Text;
+    use crate::proto::client::ExistsRequest;
+
+    #[test]
+    fn a_list_of_ephemerals_has_an_end() {
+        let rig = Rig::new();
+        for paths in [["/a", "/b"], ["/c", "/d"], ["/e", "/f"]] {
+            let peer = rig.connected();
+            rig.send(&peer, &paths.map(|path| create(1, path, 1)).concat());
+            rig.disk();
+        }
+        let counts = |bytes_max| {
+            let listed = ephemerals(&rig.pipeline, bytes_max);
+            Vec::from_iter(listed.iter().map(|(_, paths)| paths.len()))
+        };
+        assert_eq!(counts(usize::MAX), [2, 2, 2]);
+        assert_eq!(counts(6), [2, 1]);
+    }
+
+    #[test]
+    fn a_list_of_watches_ends_also_among_those_of_one_path() {
+        let rig = Rig::new();
+        let record = ExistsRequest {
+            path: Text::from("/a"),
+            watch: true,
+        };
+        for _ in 0..5 {
+            rig.send(&rig.connected(), &request(1, OpCode::EXISTS, &record));
+        }
+        assert_eq!(watched_paths(&rig.pipeline, usize::MAX).len(), 5);
+        assert_eq!(watched_paths(&rig.pipeline, 6).len(), 3);
+    }
 }

@@ -49,7 +49,7 @@ pub trait StatusSource {
     fn connection_buckets(&self) -> Vec<ConnectionBucket> {
         Vec::new()
     }
-    /// Sessions with ephemerals, and the paths of these.
+    /// Sessions with ephemerals, and the paths of these. A very long list is cut.
     fn ephemerals(&self) -> Vec<(i64, Vec<String>)>;
 
     /// Data and exists watches; child watches are not shown.
