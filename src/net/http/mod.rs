@@ -18,7 +18,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::peer_stream::PeerStream;
 use super::places::{Place, Places};
@@ -28,7 +28,7 @@ use head::{Framing, HEAD_BYTES_MAX, Head, Refused};
 /// One more replaces one that is silent, or between two requests or two pieces of a body.
 const CONNECTIONS_MAX: usize = 64;
 /// Requests that are answered at the same time. Quick answers do not count, so that checks whether the server is alive
-/// always get through.
+/// always get through. Neither does a request while its body is waited for.
 const ANSWERED_MAX: usize = CONNECTIONS_MAX / 2;
 const PIECE_BYTES: usize = 64 << 10;
 /// How much of an unread body is skipped to keep the connection.
@@ -326,15 +326,17 @@ impl Connection {
             },
             owes_continue: head.expects_continue,
             connection: self,
+            turn: port.answering.try_acquire().ok(),
+            turns: &port.answering,
         };
-        let turn = port.answering.try_acquire();
         let mut response = match &*head.method {
             "TRACE" => Response::of_status(403),
-            _ if turn.is_err() && !port.site.is_quick(head) => Response::of_status(503),
+            _ if body.turn.is_none() && !port.site.is_quick(head) => Response::of_status(503),
             _ => port.site.answer(&request, &mut body).await,
         };
-        drop(turn);
+        body.turn = None;
         let keeps_alive = head.keeps_alive && body.skip().await;
+        drop(body);
         if head.method == "HEAD" && matches!(response.content, Content::File(..)) {
             response.content = Content::Bytes(Bytes::new());
         }
@@ -477,6 +479,9 @@ pub struct Body<'a> {
     left: Left,
     /// The client sends nothing before it gets `100 Continue`.
     owes_continue: bool,
+    /// The request counts among those that are answered.
+    turn: Option<SemaphorePermit<'a>>,
+    turns: &'a Semaphore,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -497,8 +502,20 @@ impl Body<'_> {
         matches!(self.left, Left::Bytes(0) | Left::Nothing)
     }
 
-    /// The next bytes. `None` at the end.
+    /// The next bytes. `None` at the end. Another request may have this one's turn until they have come.
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        let had_turn = self.turn.take().is_some();
+        let piece = self.read().await?;
+        if had_turn {
+            let turns = self.turns;
+            let turn = async move { turns.acquire().await.map_err(io::Error::other) };
+            let Connection { place, idle, .. } = &*self.connection;
+            self.turn = Some(place.wait(*idle, turn).await?);
+        }
+        Ok(piece)
+    }
+
+    async fn read(&mut self) -> io::Result<Option<Bytes>> {
         if self.owes_continue && !self.is_empty() {
             self.owes_continue = false;
             self.connection

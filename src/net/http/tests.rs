@@ -335,3 +335,23 @@ async fn bodies_without_end_keep_nobody_out() {
     let first = format!("GET / HTTP/1.1\r\nHost: h\r\n\r\n{head}");
     assert!(is_answered_beside(&first, &format!("T: {}\r\n", "x".repeat(4000))).await);
 }
+
+#[tokio::test]
+async fn bodies_that_do_not_come_keep_nobody_out() {
+    let idle = Duration::from_secs(3600);
+    let address = SocketAddr::from(([127, 0, 0, 1], 0));
+    let port = HttpPort::bind(address, Transport::Plain, idle, Arc::new(Echo)).unwrap();
+    let address = port.local_addr().unwrap();
+    let server = tokio::spawn(port.run());
+    let head = b"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n";
+    let mut silent = Vec::new();
+    for _ in 0..=ANSWERED_MAX {
+        let mut client = TcpStream::connect(address).await.unwrap();
+        client.write_all(head).await.unwrap();
+        let mut begin = [0; 12];
+        client.read_exact(&mut begin).await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&begin), "HTTP/1.1 100");
+        silent.push(client);
+    }
+    server.abort();
+}
