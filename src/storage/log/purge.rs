@@ -153,8 +153,11 @@ impl Store {
     }
 
     fn purge(&self, up_to: i64) -> Result<(), StorageError> {
-        mark::write_purged(&self.dir, up_to)?;
-        self.purged.store(up_to, Ordering::Release);
+        // Files that stayed at an earlier purge may have transactions below the mark.
+        if up_to > self.purged.load(Ordering::Acquire) {
+            mark::write_purged(&self.dir, up_to)?;
+            self.purged.store(up_to, Ordering::Release);
+        }
         let deleted = self.db.delete_file_in_range(&[][..], &key(up_to)[..]);
         deleted.map_err(|e| failed("purging the log", &self.dir, &e))
     }

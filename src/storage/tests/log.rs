@@ -234,6 +234,25 @@ fn a_purge_frees_files_and_keeps_what_was_asked_for() {
     assert!(error.contains("the log begins after 0xd48"), "{error}");
 }
 
+/// The newest table stays after a purge, so the next purge finds older transactions than the mark.
+#[test]
+fn a_purge_that_keeps_more_than_the_last_one_does_not_lower_the_mark() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut storage, _) = open_at(dir.path()).unwrap();
+    for zxid in 1..=20 {
+        append(&mut storage.log, zxid..=zxid, 10_000);
+    }
+    storage.state.write(CheckpointBatch::new(20)).unwrap();
+    let handle = storage.log.handle();
+    handle.flush();
+    assert!(handle.purge(20, 0, |_| true).unwrap());
+    handle.purge(20, 1, |_| true).unwrap();
+    assert_eq!(handle.purged_zxid(), 20);
+    drop((storage, handle));
+    let (storage, _) = open_at(dir.path()).unwrap();
+    assert_eq!(storage.log.handle().purged_zxid(), 20);
+}
+
 #[test]
 fn of_a_log_that_is_too_large_the_newest_part_stays() {
     let dir = tempfile::tempdir().unwrap();
