@@ -35,6 +35,8 @@ const RESERVED_FILES: u64 = 4;
 const BALLAST_FILES: u64 = 4;
 /// An empty file that tells the next start that the log ran out of space.
 const OUTGROWN: &str = "outgrown";
+/// A purge writes its mark and a record of RocksDB's manifest before it frees space.
+const PURGE_BYTES: u64 = 256 << 10;
 /// A transaction is written to the log, to a table of the log and to the state.
 const TIMES_WRITTEN: i64 = 3;
 
@@ -148,9 +150,9 @@ impl Room {
         free_bytes(&self.dir).is_none_or(|free| free >= in_log + 2 * more + self.file_bytes / 2)
     }
 
-    /// Whether the disk may be too full for the next file of the log.
+    /// Whether the disk may be too full even for a purge.
     pub(super) fn is_used_up(&self) -> bool {
-        free_bytes(&self.dir).is_some_and(|free| free < self.file_bytes)
+        free_bytes(&self.dir).is_some_and(|free| free < PURGE_BYTES)
     }
 
     /// Whether there is space for files that are useful but not needed.

@@ -159,6 +159,24 @@ fn who_cannot_refuse_what_comes_starts_again_as_often_as_it_likes() {
 }
 
 #[test]
+fn the_log_is_purged_when_no_file_of_it_fits_any_more() {
+    let Some(disk) = SmallDisk::mount(40) else {
+        return;
+    };
+    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+    for zxid in 1..=50 {
+        append(&mut storage.log, zxid..=zxid, 100_000);
+    }
+    storage.state.write(CheckpointBatch::new(50)).unwrap();
+    let handle = storage.log.handle();
+    handle.flush();
+    handle.settle();
+    disk.leave(512 << 10);
+    assert!(handle.purge(50, 0, |_| true).unwrap());
+    assert!(handle.left().bytes > 0);
+}
+
+#[test]
 fn the_state_waits_for_space_and_the_log_has_the_rest() {
     let Some(disk) = SmallDisk::mount(12) else {
         return;
@@ -225,10 +243,15 @@ fn the_state_waits_for_space_and_the_log_has_the_rest() {
 
 const NODE_BYTES: u64 = 1 << 19;
 
-/// Makes a checkpoint that overwrites these nodes with data that cannot be compressed, or deletes them.
 fn checkpoint_of(storage: &mut Storage, nodes: std::ops::Range<u64>, is_deleted: bool) {
     let zxid = storage.log.last_zxid() + 1;
     append(&mut storage.log, zxid..=zxid, 10);
+    let batch = batch_of(zxid, nodes, is_deleted);
+    assert!(storage.state.write(batch).unwrap());
+}
+
+/// Overwrites these nodes with data that cannot be compressed, or deletes them.
+fn batch_of(zxid: i64, nodes: std::ops::Range<u64>, is_deleted: bool) -> CheckpointBatch {
     let (mut batch, mut data) = (CheckpointBatch::new(zxid), vec![0; NODE_BYTES as usize]);
     getrandom::fill(&mut data).unwrap();
     let node = NodeRecord {
@@ -241,7 +264,7 @@ fn checkpoint_of(storage: &mut Storage, nodes: std::ops::Range<u64>, is_deleted:
             false => batch.put_node(&path, &node),
         }
     }
-    assert!(storage.state.write(batch).unwrap());
+    batch
 }
 
 fn merge(storage: &Storage, nodes: u64) {
