@@ -59,7 +59,7 @@ pub struct State {
     log: LogHandle,
     /// Space on the state's disk, which may be the log's disk as well.
     room: Room,
-    /// The size of all tables after they are merged, roughly.
+    /// The rough size of the tree, before compression.
     tree_bytes: AtomicU64,
     poisoned: AtomicBool,
     progress: Mutex<Progress>,
@@ -85,6 +85,9 @@ struct Progress {
     holds_checkpoints: bool,
     /// The rough size of the tree at the marker. The tables have its nodes, even if they were deleted since.
     stored_bytes: u64,
+    /// Bytes that were overwritten or deleted since all tables were merged, before compression. A start does not know them,
+    /// and counts all tables.
+    wasted_bytes: u64,
 }
 
 /// When RocksDB merges tables.
@@ -151,6 +154,7 @@ impl State {
             },
             holds_checkpoints: false,
             stored_bytes: 0,
+            wasted_bytes: room::bytes_of(&db_dir, ".sst"),
         };
         let store = Store {
             db,
@@ -201,7 +205,7 @@ impl State {
     /// aside, so that writes do not use it. To be called before a checkpoint and a few times a second.
     pub fn see_to_merges(&self, tree_bytes: u64) {
         self.tree_bytes.store(tree_bytes, Ordering::Relaxed);
-        self.prepare_merge(&self.store.read(), 0);
+        self.prepare_merge(&self.store.read(), 0, 0);
     }
 
     /// The rough size of the tree, as [`State::see_to_merges`] was told last.
@@ -217,10 +221,14 @@ impl State {
         }
     }
 
-    /// Sets space aside for the merge that is running, or that is due once there are `more` tables.
-    fn prepare_merge(&self, store: &Store, more: usize) {
-        let tree_bytes = self.tree_bytes().max(self.progress.lock().stored_bytes);
+    /// Sets space aside for the merge that is running, or that is due once there are `more` tables with `added` bytes.
+    fn prepare_merge(&self, store: &Store, more: usize, added: u64) {
         let files_bytes = store.int_property(properties::TOTAL_SST_FILES_SIZE);
+        // A merge writes no more than it reads, however large the tree is before compression.
+        let tree_bytes = self.tree_bytes().max(self.progress.lock().stored_bytes);
+        let tree_bytes = tree_bytes.min(files_bytes + added);
+        // This is asked first, because a merge that begins meanwhile is no longer pending.
+        let is_pending = store.int_property(properties::COMPACTION_PENDING) > 0;
         if store.int_property(properties::NUM_RUNNING_COMPACTIONS) > 0 {
             // Files that a merge is writing, or that are about to be deleted.
             let written = room::bytes_of(&store.dir, ".sst").saturating_sub(files_bytes);
@@ -228,10 +236,13 @@ impl State {
             progress.holds_checkpoints = progress.merges == Merges::AtOnce;
             return self.log.set_aside(tree_bytes.saturating_sub(written));
         }
-        let wasted = files_bytes.saturating_sub(tree_bytes);
+        let mut progress = self.progress.lock();
+        if progress.merges == Merges::AtOnce && !is_pending {
+            progress.wasted_bytes = 0;
+        }
+        let wasted = progress.wasted_bytes.min(files_bytes);
         let is_urgent = wasted > WASTED_BYTES_MIN.max(tree_bytes / WASTED_PART)
             && !self.room.has_place_for(wasted + TIGHT_TREES * tree_bytes);
-        let mut progress = self.progress.lock();
         progress.holds_checkpoints = false;
         // An urgent merge comes before the next checkpoint, so it leaves no space for that.
         let needed = match is_urgent {
@@ -319,6 +330,7 @@ impl State {
             installs,
             log_bytes: self.log.appended_bytes(),
             tables: Vec::new(),
+            put_bytes: 0,
         })
     }
 
@@ -504,6 +516,8 @@ pub struct Checkpoint<'a> {
     installs: u64,
     log_bytes: u64,
     tables: Vec<PathBuf>,
+    /// The size of the tables before compression.
+    put_bytes: u64,
 }
 
 impl Checkpoint<'_> {
@@ -536,6 +550,7 @@ impl Checkpoint<'_> {
             }
             state.guard(written)?;
             self.tables.push(table);
+            self.put_bytes += batch.size_bytes() as u64;
         }
         batch.clear();
         Ok(())
@@ -557,7 +572,8 @@ impl Checkpoint<'_> {
             // Otherwise a power failure could leave the state ahead of the log.
             state.log.sync()?;
         }
-        state.prepare_merge(&store, self.tables.len());
+        let added = room::bytes_of(&store.tables_dir, "");
+        state.prepare_merge(&store, self.tables.len(), added);
         let mut ingest = IngestExternalFileOptions::default();
         ingest.set_move_files(true);
         // After an error the tables stay there, see `open_without_last`.
@@ -565,7 +581,10 @@ impl Checkpoint<'_> {
         let taken = store.db.ingest_external_file_opts(&ingest, tables);
         state.guard(taken.map_err(|e| failed("adding to the state", &store.dir, &e)))?;
         let mut progress = state.progress.lock();
-        (progress.marker, progress.stored_bytes) = (self.zxid, state.tree_bytes());
+        let tree_bytes = state.tree_bytes();
+        progress.wasted_bytes +=
+            (progress.stored_bytes + self.put_bytes).saturating_sub(tree_bytes);
+        (progress.marker, progress.stored_bytes) = (self.zxid, tree_bytes);
         drop(progress);
         state.log.in_state(self.log_bytes as i64);
         Ok(true)

@@ -284,6 +284,18 @@ fn a_tree_that_is_overwritten_does_not_fill_a_disk_of_five_times_its_size() {
     }
 }
 
+#[test]
+fn a_tree_that_compresses_well_is_merged_although_it_is_larger_than_its_disk() {
+    let Some(disk) = SmallDisk::mount(30) else {
+        return;
+    };
+    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+    for _ in 0..20 {
+        merge(&storage, 200);
+        checkpoint_of(&mut storage, 0..4, false);
+    }
+}
+
 /// Another checkpoint may add a whole tree, and then no merge would ever fit.
 #[test]
 fn a_merge_comes_before_a_checkpoint_if_only_one_of_them_fits() {
