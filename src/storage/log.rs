@@ -15,7 +15,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rocksdb::{DB, DBRawIterator, ErrorKind, WriteBatch, WriteOptions};
 
 use super::StorageConfig;
@@ -42,6 +42,7 @@ mod space;
 
 pub use purge::Purge;
 pub use reader::{LogReader, Runs};
+pub(super) use space::Merge;
 
 /// The writing end of the log. There is only one.
 pub struct Log {
@@ -82,8 +83,7 @@ struct Shared {
     appended_bytes: AtomicU64,
     /// How many of the appended bytes the state holds. Below zero if it lacks some from before the log was opened.
     bytes_in_state: AtomicI64,
-    /// Space that a merge of the state may need for a while.
-    merging_bytes: AtomicU64,
+    merge: Mutex<Merge>,
     /// Whether the state is on the same disk.
     has_state_beside: AtomicBool,
     room: Room,
@@ -479,7 +479,7 @@ impl Shared {
             stopping: AtomicBool::new(false),
             appended_bytes: AtomicU64::new(0),
             bytes_in_state: AtomicI64::new(0),
-            merging_bytes: AtomicU64::new(0),
+            merge: Mutex::new(Merge::Needs(0)),
             has_state_beside: AtomicBool::new(false),
             room,
             slow_syncs: AtomicU64::new(0),

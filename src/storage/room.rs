@@ -48,11 +48,13 @@ pub(super) struct Room {
 }
 
 /// How many bytes of transactions may still come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Left {
     pub bytes: i64,
     /// The last of `bytes`, which only requests may use that free space.
     pub reserved: i64,
+    /// The part of `reserved` that is kept for the next merge of the state.
+    pub for_merge: i64,
 }
 
 impl Left {
@@ -129,14 +131,15 @@ impl Room {
         }
     }
 
-    /// How much may still be appended, if `in_log` bytes are still to be written to tables of the log, and `in_state`
-    /// bytes to the state. Takes about a microsecond.
-    pub(super) fn left(&self, in_log: u64, in_state: u64) -> Left {
+    /// How much may still be appended, if nobody may use `taken` bytes, `in_state` bytes are still to be written to the
+    /// state, and its next merge needs `in_merge` bytes. Takes about a microsecond.
+    pub(super) fn left(&self, taken: u64, in_state: u64, in_merge: u64) -> Left {
         let free = free_bytes(&self.dir).unwrap_or(i64::MAX as u64) as i64;
-        let reserved = RESERVED_FILES * self.file_bytes + in_state;
+        let reserved = RESERVED_FILES * self.file_bytes + in_state + in_merge;
         Left {
-            bytes: free.saturating_sub_unsigned(self.kept() + in_log) / TIMES_WRITTEN,
+            bytes: free.saturating_sub_unsigned(self.kept() + taken) / TIMES_WRITTEN,
             reserved: reserved as i64 / TIMES_WRITTEN,
+            for_merge: in_merge as i64 / TIMES_WRITTEN,
         }
     }
 
@@ -269,6 +272,7 @@ mod tests {
         let left = Left {
             bytes: 100,
             reserved: 40,
+            for_merge: 0,
         };
         assert!(left.has_place_beside(179) && !left.has_place_beside(180));
         let bytes = 40;
@@ -279,7 +283,7 @@ mod tests {
     #[test]
     fn a_disk_that_does_not_know_its_size_is_not_full() {
         let room = Room::of(Path::new("/proc"));
-        assert!(room.left(1 << 30, 1 << 30).has_place_beside(1 << 40));
+        assert!(room.left(1 << 30, 1 << 30, 0).has_place_beside(1 << 40));
         assert!(!room.is_used_up() && room.has_place_for(1 << 40));
         assert_eq!(room.file_bytes(), 16 << 20);
     }

@@ -24,7 +24,7 @@ use super::batch::{ACL, CheckpointBatch, MARKER, NODE, SESSION};
 use super::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
 use super::figures::Figures;
 use super::layout::Locks;
-use super::log::LogHandle;
+use super::log::{LogHandle, Merge};
 use super::record::NodeRecord;
 use super::room::Room;
 use super::{Restore, memory, room};
@@ -205,7 +205,7 @@ impl State {
     /// aside, so that writes do not use it. To be called before a checkpoint and a few times a second.
     pub fn see_to_merges(&self, tree_bytes: u64) {
         self.tree_bytes.store(tree_bytes, Ordering::Relaxed);
-        self.prepare_merge(&self.store.read(), 0, 0);
+        self.prepare_merge(&self.store.read(), 0);
     }
 
     /// The rough size of the tree, as [`State::see_to_merges`] was told last.
@@ -221,20 +221,32 @@ impl State {
         }
     }
 
-    /// Sets space aside for the merge that is running, or that is due once there are `more` tables with `added` bytes.
-    fn prepare_merge(&self, store: &Store, more: usize, added: u64) {
+    /// Decides when tables are merged, and sets the space for that aside. `added` bytes of tables are about to be added.
+    ///
+    /// Only a merge gives the space of deleted nodes back, and it writes all other nodes first. So its space is set aside
+    /// even if none is due.
+    fn prepare_merge(&self, store: &Store, added: u64) {
         let files_bytes = store.int_property(properties::TOTAL_SST_FILES_SIZE);
         // A merge writes no more than it reads, however large the tree is before compression.
         let tree_bytes = self.tree_bytes().max(self.progress.lock().stored_bytes);
         let tree_bytes = tree_bytes.min(files_bytes + added);
+        let set_aside = |has_begun| {
+            let end_bytes = files_bytes + added + tree_bytes;
+            let is_tight = !self.room.has_place_for(TIGHT_TREES * end_bytes);
+            self.log.set_aside(match has_begun && is_tight {
+                true => Merge::Begun {
+                    dir: store.dir.clone(),
+                    end_bytes,
+                },
+                false => Merge::Needs(tree_bytes),
+            });
+        };
         // This is asked first, because a merge that begins meanwhile is no longer pending.
         let is_pending = store.int_property(properties::COMPACTION_PENDING) > 0;
         if store.int_property(properties::NUM_RUNNING_COMPACTIONS) > 0 {
-            // Files that a merge is writing, or that are about to be deleted.
-            let written = room::bytes_of(&store.dir, ".sst").saturating_sub(files_bytes);
             let mut progress = self.progress.lock();
             progress.holds_checkpoints = progress.merges == Merges::AtOnce;
-            return self.log.set_aside(tree_bytes.saturating_sub(written));
+            return set_aside(true);
         }
         let mut progress = self.progress.lock();
         if progress.merges == Merges::AtOnce && !is_pending {
@@ -271,19 +283,7 @@ impl State {
             progress.merges = merges;
             progress.holds_checkpoints = merges == Merges::AtOnce;
         }
-        let is_due = match merges {
-            // Space that is set aside has the log purged, and that may be enough.
-            Merges::Never => {
-                let lacking = wanted.saturating_sub(self.log.bytes_from(0));
-                is_urgent && self.room.has_place_for(lacking)
-            }
-            Merges::Rarely => {
-                let waiting = store.int_property(&properties::num_files_at_level(0));
-                waiting + more as u64 >= MERGED_TABLES as u64
-            }
-            Merges::AtOnce => true,
-        };
-        self.log.set_aside(if is_due { tree_bytes } else { 0 });
+        set_aside(merges == Merges::AtOnce);
     }
 
     /// Waits until no merge runs or is due.
@@ -297,10 +297,15 @@ impl State {
     /// Waits until a merge has failed.
     #[cfg(test)]
     pub(super) fn await_failed_merge(&self) {
-        let store = self.store.read();
-        while store.int_property(properties::BACKGROUND_ERRORS) == 0 {
+        while self.failed_merges() == 0 {
             std::thread::yield_now();
         }
+    }
+
+    #[cfg(test)]
+    pub(super) fn failed_merges(&self) -> u64 {
+        let store = self.store.read();
+        store.int_property(properties::BACKGROUND_ERRORS)
     }
 
     /// How many tables overlap others and have to be merged.
@@ -522,8 +527,8 @@ pub struct Checkpoint<'a> {
 
 impl Checkpoint<'_> {
     /// Writes a part and empties the batch. If parts have the same key, the later one counts. Parts that do not overlap
-    /// are never merged. If the disk lacks space that the log may need, this returns an error, and the same batch can
-    /// be put again.
+    /// are never merged. If the disk lacks space that the log or a merge under way may need, this returns an error, and
+    /// the same batch can be put again.
     pub fn put(&mut self, batch: &mut CheckpointBatch) -> Result<(), StorageError> {
         let state = self.state;
         state.check_poison()?;
@@ -536,8 +541,11 @@ impl Checkpoint<'_> {
                 true => state.log.unwritten(),
                 false => 0,
             };
-            if !state.room.has_place_for(batch.size_bytes() as u64 + in_log) {
-                let why = "writing a table would take what the log needs".to_owned();
+            state.prepare_merge(&store, 0);
+            let (in_merge, _) = state.log.merge_bytes();
+            let needed = batch.size_bytes() as u64 + in_log + in_merge;
+            if !state.room.has_place_for(needed) {
+                let why = "writing a table would take what the log or a merge needs".to_owned();
                 return Err(StorageError::NoSpace { place: table, why });
             }
             let is_first = self.tables.is_empty();
@@ -573,7 +581,7 @@ impl Checkpoint<'_> {
             state.log.sync()?;
         }
         let added = room::bytes_of(&store.tables_dir, "");
-        state.prepare_merge(&store, self.tables.len(), added);
+        state.prepare_merge(&store, added);
         let mut ingest = IngestExternalFileOptions::default();
         ingest.set_move_files(true);
         // After an error the tables stay there, see `open_without_last`.

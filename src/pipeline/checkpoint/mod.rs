@@ -751,7 +751,11 @@ mod tests {
         disk.leave(16 * MIB as u64);
         let before = handle.left();
         let (bytes, reserved) = (-1, 1);
-        pipeline.journal.has_space(Left { bytes, reserved });
+        pipeline.journal.has_space(Left {
+            bytes,
+            reserved,
+            ..Left::default()
+        });
 
         let checkpointer = pipeline.checkpointer(&state, &handle);
         let goes_on = checkpointer.checkpoint(&mut CheckpointBatch::new(0), Pace::beside(&pending));
@@ -809,7 +813,11 @@ mod tests {
         pipeline.journal.write_all(&mut Some(log), &*pipeline);
         disk.leave(5 * MIB as u64 / 2);
         let (bytes, reserved) = (0, 1);
-        pipeline.journal.has_space(Left { bytes, reserved });
+        pipeline.journal.has_space(Left {
+            bytes,
+            reserved,
+            ..Left::default()
+        });
         let mut batch = CheckpointBatch::new(0);
         let checkpointer = pipeline.checkpointer(&state, &handle);
         let written = checkpointer.checkpoint(&mut batch, Pace::Quick);

@@ -70,11 +70,13 @@ impl Space {
             || self.left() < self.look_below.load(Ordering::Relaxed)
     }
 
-    pub fn note(&self, now_us: u64, Left { bytes, reserved }: Left) {
-        self.reserved.store(reserved, Ordering::Relaxed);
-        self.left.store(bytes, Ordering::Relaxed);
+    pub fn note(&self, now_us: u64, left: Left) {
+        self.reserved.store(left.reserved, Ordering::Relaxed);
+        self.left.store(left.bytes, Ordering::Relaxed);
+        // Margins are multiples of the reserve, and do not grow with the tree.
+        let (bytes, reserved) = (left.bytes - left.for_merge, left.reserved - left.for_merge);
         let step = bytes.max(reserved) / LOOK_PART;
-        self.look_below.store(bytes - step, Ordering::Relaxed);
+        self.look_below.store(left.bytes - step, Ordering::Relaxed);
         self.look_at_us.store(now_us + LOOK_US, Ordering::Relaxed);
         self.tell_in_time(bytes, reserved);
         // Not low again for every byte that comes and goes.
@@ -168,7 +170,28 @@ mod tests {
     const LEFT: Left = Left {
         bytes: 1 << 20,
         reserved: 1 << 16,
+        for_merge: 0,
     };
+
+    #[test]
+    fn space_for_a_large_merge_does_not_delay_the_end_of_a_shortage() {
+        let space = Space::default();
+        let for_merge = 1 << 30;
+        let reserved = LEFT.reserved + for_merge;
+        let is_low = |bytes| {
+            space.note(
+                0,
+                Left {
+                    bytes,
+                    reserved,
+                    for_merge,
+                },
+            );
+            space.is_low()
+        };
+        let lows = [reserved - 1, reserved + 1, reserved + LEFT.reserved].map(is_low);
+        assert_eq!(lows, [true, true, false]);
+    }
 
     #[test]
     fn a_disk_that_fills_up_is_told_once() {

@@ -200,7 +200,11 @@ const REFUSED: i32 = ErrorCode::SYSTEM_ERROR.0;
 
 fn leave(rig: &Rig, bytes: i64) {
     let reserved = 1000;
-    rig.pipeline.journal.has_space(Left { bytes, reserved });
+    rig.pipeline.journal.has_space(Left {
+        bytes,
+        reserved,
+        ..Left::default()
+    });
 }
 
 #[test]

@@ -63,7 +63,12 @@ impl LogHandle {
         let store = self.shared.store();
         let bytes = store.bytes_behind(0);
         let free = room::free_bytes(&store.dir).unwrap_or(u64::MAX - bytes);
-        self.last_beyond(OLD_BYTES_MAX.min((bytes + free) / 2))
+        let (begun, next) = match self.has_state_beside() {
+            true => self.merge_bytes(),
+            false => (0, 0),
+        };
+        let space = (bytes + free).saturating_sub(begun + next);
+        self.last_beyond(OLD_BYTES_MAX.min(space / 2))
     }
 
     /// Bytes from `zxid` on, roughly: the last few files of the log are not counted.

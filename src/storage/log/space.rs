@@ -1,25 +1,42 @@
 //! The space that the log needs on its disk, and the state beside it: how much may still be appended, so that the next start
 //! has enough.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use super::LogHandle;
 use crate::storage::StorageError;
 use crate::storage::room::{self, Left};
 
+/// The space that a merge of the state needs for a while.
+#[derive(Clone)]
+pub(in crate::storage) enum Merge {
+    /// Deletes and checkpoints may use these bytes: they make the merge smaller.
+    Needs(u64),
+    /// A merge is under way, and space is short. The tables in `dir` grow to `end_bytes`, and nobody else gets that space.
+    Begun { dir: PathBuf, end_bytes: u64 },
+}
+
 impl LogHandle {
     /// How much may still be appended before the disk is full.
     pub fn left(&self) -> Left {
         let shared = &*self.shared;
-        match self.has_state_beside() {
-            true => {
-                let merging = shared.merging_bytes.load(Ordering::Relaxed);
-                shared
-                    .room
-                    .left(self.unwritten(), self.bytes_behind() + merging)
+        if !self.has_state_beside() {
+            return shared.room.left(self.unwritten(), 0, 0);
+        }
+        let (begun, next) = self.merge_bytes();
+        let (taken, behind) = (self.unwritten() + begun, self.bytes_behind());
+        shared.room.left(taken, behind, next)
+    }
+
+    /// The bytes that a merge under way still has to write, and those that the next merge needs.
+    pub(in crate::storage) fn merge_bytes(&self) -> (u64, u64) {
+        let merge = self.shared.merge.lock().clone();
+        match merge {
+            Merge::Needs(bytes) => (0, bytes),
+            Merge::Begun { dir, end_bytes } => {
+                (end_bytes.saturating_sub(room::bytes_of(&dir, ".sst")), 0)
             }
-            false => shared.room.left(self.unwritten(), 0),
         }
     }
 
@@ -79,8 +96,8 @@ impl LogHandle {
     }
 
     /// Notes how much space a merge of the state needs for a while.
-    pub(in crate::storage) fn set_aside(&self, bytes: u64) {
-        self.shared.merging_bytes.store(bytes, Ordering::Relaxed);
+    pub(in crate::storage) fn set_aside(&self, merge: Merge) {
+        *self.shared.merge.lock() = merge;
     }
 
     /// Bytes that the state does not hold: a restart would replay them.

@@ -296,6 +296,52 @@ fn a_tree_that_compresses_well_is_merged_although_it_is_larger_than_its_disk() {
     }
 }
 
+fn takes_writes(storage: &Storage) -> bool {
+    let left = storage.log.handle().left();
+    left.bytes >= left.reserved
+}
+
+#[test]
+fn clients_that_have_filled_the_disk_get_back_what_they_delete() {
+    let Some(disk) = SmallDisk::mount(40) else {
+        return;
+    };
+    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+    let mut nodes = 0;
+    while takes_writes(&storage) {
+        merge(&storage, nodes + 2);
+        checkpoint_of(&mut storage, nodes..nodes + 2, false);
+        nodes += 2;
+        merge(&storage, nodes);
+    }
+    assert!(nodes * NODE_BYTES > 12 << 20, "{nodes}");
+    merge(&storage, nodes / 2);
+    checkpoint_of(&mut storage, 0..nodes / 2, true);
+    merge(&storage, nodes / 2);
+    assert!(storage.state.figures().files_bytes < (nodes / 2 + 1) * NODE_BYTES);
+    merge(&storage, nodes / 2);
+    assert!(takes_writes(&storage));
+}
+
+#[test]
+fn a_checkpoint_does_not_take_the_space_of_a_merge_that_has_begun() {
+    let Some(disk) = SmallDisk::mount(60) else {
+        return;
+    };
+    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+    checkpoint_of(&mut storage, 0..16, false);
+    checkpoint_of(&mut storage, 0..16, false);
+    let batch = batch_of(2, 0..16, false);
+    disk.leave(24 * NODE_BYTES);
+    storage.state.see_to_merges(16 * NODE_BYTES);
+    // The checkpoint fits if the merge has ended by now.
+    if let Err(error) = storage.state.write(batch) {
+        assert!(error.to_string().contains("would take"), "{error}");
+    }
+    storage.state.settle();
+    assert_eq!(storage.state.failed_merges(), 0);
+}
+
 /// Another checkpoint may add a whole tree, and then no merge would ever fit.
 #[test]
 fn a_merge_comes_before_a_checkpoint_if_only_one_of_them_fits() {
