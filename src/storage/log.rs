@@ -83,6 +83,8 @@ struct Shared {
     appended_bytes: AtomicU64,
     /// How many of the appended bytes the state holds. Below zero if it lacks some from before the log was opened.
     bytes_in_state: AtomicI64,
+    /// How many bytes were appended when there was space for all writes last.
+    bytes_before_reserve: AtomicU64,
     merge: Mutex<Merge>,
     /// Whether the state is on the same disk.
     has_state_beside: AtomicBool,
@@ -479,6 +481,7 @@ impl Shared {
             stopping: AtomicBool::new(false),
             appended_bytes: AtomicU64::new(0),
             bytes_in_state: AtomicI64::new(0),
+            bytes_before_reserve: AtomicU64::new(0),
             merge: Mutex::new(Merge::Needs(0)),
             has_state_beside: AtomicBool::new(false),
             room,

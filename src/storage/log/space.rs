@@ -26,7 +26,14 @@ impl LogHandle {
         }
         let (begun, next) = self.merge_bytes();
         let (taken, behind) = (self.unwritten() + begun, self.bytes_behind());
-        shared.room.left(taken, behind, next)
+        // A checkpoint writes the path of each deleted node, and the log is not purged before. So deletes leave that space.
+        let (appended, before) = (self.appended_bytes(), &shared.bytes_before_reserve);
+        let deletes = behind.min(appended.saturating_sub(before.load(Ordering::Relaxed)));
+        let left = shared.room.left(taken + deletes, behind - deletes, next);
+        if left.bytes >= left.reserved {
+            before.store(appended, Ordering::Relaxed);
+        }
+        left
     }
 
     /// The bytes that a merge under way still has to write, and those that the next merge needs.

@@ -323,6 +323,26 @@ fn clients_that_have_filled_the_disk_get_back_what_they_delete() {
     assert!(takes_writes(&storage));
 }
 
+/// A checkpoint writes the path of each deleted node, and the log is not purged before.
+#[test]
+fn deletes_leave_the_space_that_their_checkpoint_needs() {
+    let Some(disk) = SmallDisk::mount(40) else {
+        return;
+    };
+    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+    let handle = storage.log.handle();
+    disk.leave(9 * NODE_BYTES);
+    while handle.left().bytes > 1 << 16 {
+        let zxid = handle.last_zxid() + 1;
+        append(&mut storage.log, zxid..=zxid, 1 << 16);
+        handle.flush();
+        handle.settle();
+    }
+    let nodes = handle.appended_bytes() * 7 / 8 / NODE_BYTES;
+    assert!(nodes > 0);
+    checkpoint_of(&mut storage, 0..nodes, false);
+}
+
 #[test]
 fn a_checkpoint_does_not_take_the_space_of_a_merge_that_has_begun() {
     let Some(disk) = SmallDisk::mount(60) else {
