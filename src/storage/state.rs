@@ -35,8 +35,9 @@ const BYTES_PER_SECOND: i64 = 40 << 20;
 const MERGED_TABLES: i32 = 12;
 /// All tables are merged once the later ones have so many percent of the bytes of the first.
 const ADDED_PERCENT_MAX: i32 = 100;
-/// Fewer bytes of overwritten and deleted nodes are not worth an early merge; neither is less than this part of the tree.
+/// Fewer bytes of overwritten and deleted nodes are not worth an early merge.
 const WASTED_BYTES_MIN: u64 = 1 << 20;
+/// On a tight disk a merge is due when this part of the tree is wasted.
 const WASTED_PART: u64 = 4;
 /// A disk is tight if it has less space than so many trees: a checkpoint, the log before it, and a merge need one each.
 const TIGHT_TREES: u64 = 3;
@@ -253,8 +254,13 @@ impl State {
             progress.wasted_bytes = 0;
         }
         let wasted = progress.wasted_bytes.min(files_bytes);
-        let is_urgent = wasted > WASTED_BYTES_MIN.max(tree_bytes / WASTED_PART)
-            && !self.room.has_place_for(wasted + TIGHT_TREES * tree_bytes);
+        let trees = match wasted > tree_bytes / WASTED_PART {
+            true => TIGHT_TREES,
+            // Little waste is merged only if as much again would leave no space for the merge.
+            false => 1,
+        };
+        let is_urgent =
+            wasted > WASTED_BYTES_MIN && !self.room.has_place_for(wasted + trees * tree_bytes);
         progress.holds_checkpoints = false;
         // An urgent merge comes before the next checkpoint, so it leaves no space for that.
         let needed = match is_urgent {

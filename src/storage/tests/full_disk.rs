@@ -323,6 +323,21 @@ fn clients_that_have_filled_the_disk_get_back_what_they_delete() {
     assert!(takes_writes(&storage));
 }
 
+#[test]
+fn a_merge_that_barely_fits_does_not_wait_for_more_deletes() {
+    let Some(disk) = SmallDisk::mount(60) else {
+        return;
+    };
+    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+    merge(&storage, 32);
+    checkpoint_of(&mut storage, 0..32, false);
+    merge(&storage, 28);
+    checkpoint_of(&mut storage, 0..4, true);
+    disk.leave(32 * NODE_BYTES);
+    merge(&storage, 28);
+    assert!(storage.state.figures().files_bytes < 29 * NODE_BYTES);
+}
+
 /// A checkpoint writes the path of each deleted node, and the log is not purged before.
 #[test]
 fn deletes_leave_the_space_that_their_checkpoint_needs() {
