@@ -30,6 +30,7 @@ use super::proposals::Proposals;
 use super::role::{Ctx, End};
 use super::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Txn, Write};
 use crate::mistake::{Mistake, makes};
+use reconfig::Overlap;
 use syncs::Syncs;
 
 #[derive(Debug)]
@@ -53,6 +54,7 @@ pub(super) struct Leader {
     proposals: Proposals,
     /// A configuration that is proposed and not committed yet.
     reconfig: Option<(Zxid, Membership)>,
+    overlap: Option<Overlap>,
     /// The next leader, if a committed configuration made another server lead. Then this server commits nothing more.
     successor: Option<ServerId>,
     syncs: Syncs,
@@ -99,6 +101,7 @@ impl Leader {
             links_changed: false,
             proposals: Proposals::after(history),
             reconfig: None,
+            overlap: None,
             successor: None,
             syncs: Syncs::default(),
             pinged: 0,
@@ -349,6 +352,7 @@ impl Leader {
             self.ping(|_| true, ctx);
             self.check_quorum(ctx)?;
             self.check_own_disk(ctx)?;
+            self.check_overlap(ctx)?;
         }
         self.advance(ctx);
         self.end(ctx)

@@ -79,14 +79,19 @@ impl Leader {
         links.find(|learner| learner.is_follower(server))?.acked()
     }
 
-    /// Commits what a quorum has in its logs. A reconfiguration needs quorums of the old and of the new configuration.
-    /// What comes after it needs only the new one.
+    /// The same for any voter, this server too.
+    pub(super) fn reached(&self, server: ServerId, ctx: &Ctx<'_>) -> Option<Zxid> {
+        match server == self.id {
+            true => Some(ctx.disk.durable()),
+            false => self.acked(server),
+        }
+    }
+
+    /// Commits what a quorum has in its logs. A reconfiguration needs quorums of the old and of the new configuration,
+    /// and so does what is proposed before it is committed.
     pub(super) fn advance_commit(&mut self, ctx: &mut Ctx<'_>) {
         while self.phase == Phase::Serving && self.successor.is_none() {
-            let reached = |id: ServerId| match id == self.id {
-                true => Some(ctx.disk.durable()),
-                false => self.acked(id),
-            };
+            let reached = |id: ServerId| self.reached(id, ctx);
             let mut of_committed = ctx.configs.quorum().horizon(reached).flatten();
             if makes(Mistake::CommitWithoutQuorum) {
                 of_committed = Some(ctx.disk.durable());
@@ -96,14 +101,15 @@ impl Leader {
             {
                 of_committed = newer.horizon(reached).flatten();
             }
-            let Some(mut to) = of_committed.map(|to| to.min(self.proposals.last())) else {
+            let Some(to) = of_committed.map(|to| to.min(self.proposals.last())) else {
                 return;
             };
+            let mut to = self.with_old_members(to, ctx);
             let reconfig = self.reconfig.as_ref().map(|(zxid, _)| *zxid);
             if let (Some(at), Some(newer)) = (reconfig, ctx.configs.newer_quorum())
                 && to >= at
             {
-                let of_newer = newer.horizon(reached).flatten();
+                let of_newer = newer.horizon(|id| self.reached(id, ctx)).flatten();
                 to = match of_newer {
                     _ if makes(Mistake::MembersByOldQuorum) => at,
                     Some(zxid) if zxid >= at => at,

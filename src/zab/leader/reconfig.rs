@@ -6,9 +6,22 @@ use crate::proto::quorum::{PacketKind, QuorumPacket};
 
 use super::super::configs::stays;
 use super::super::learner_link::LearnerLink;
-use super::super::role::{Ctx, reconfig_of};
-use super::super::{Output, Txn};
+use super::super::quorum::Quorum;
+use super::super::role::{Ctx, End, reconfig_of};
+use super::super::{Output, Timestamp, Txn};
 use super::Leader;
+
+/// Proposals that were sent behind a reconfiguration and ahead of its commit. They still need the old members: servers
+/// that have them may not know of the commit, and then they elect one of the old members, whatever its log lacks.
+#[derive(Debug)]
+pub(super) struct Overlap {
+    old: Quorum,
+    /// The last of these proposals.
+    last: Zxid,
+    /// A quorum of the old members has acknowledged up to here. Some of them may have left since.
+    acked: Zxid,
+    since: Timestamp,
+}
 
 impl Leader {
     /// Reports the synced followers if they changed.
@@ -51,6 +64,13 @@ impl Leader {
     /// Commits a configuration and puts it in force.
     pub(super) fn commit_config(&mut self, at: Zxid, config: Membership, ctx: &mut Ctx<'_>) {
         let designated = self.designated(at, &config, ctx);
+        let last = self.proposals.last();
+        self.overlap = (last > at).then(|| Overlap {
+            old: ctx.configs.quorum().clone(),
+            last,
+            acked: at,
+            since: ctx.now,
+        });
         ctx.configs.commit(config, ctx.disk, ctx.out);
         let txn = self.proposals.between(Zxid(at.0 - 1), at).next().cloned();
         let bytes = txn.map(|txn| txn.bytes).unwrap_or_default();
@@ -72,6 +92,31 @@ impl Leader {
         }
         self.committed(at, ctx);
         self.hand_over(designated, ctx);
+    }
+
+    /// How much can be committed when a quorum of the members in force has acknowledged `to`. If that is a proposal after
+    /// the [`Overlap`], they have stored the new configuration before it, and the old members are not needed any more.
+    pub(super) fn with_old_members(&mut self, to: Zxid, ctx: &Ctx<'_>) -> Zxid {
+        let Some(mut overlap) = self.overlap.take().filter(|overlap| to <= overlap.last) else {
+            return to;
+        };
+        let of_old = overlap.old.horizon(|id| self.reached(id, ctx)).flatten();
+        let acked = of_old.map_or(overlap.acked, |zxid| zxid.max(overlap.acked));
+        overlap.acked = acked;
+        self.overlap = (acked < overlap.last).then_some(overlap);
+        to.min(acked)
+    }
+
+    /// Gives up the lead if the old members are gone and no later proposal came (`syncLimit`). The next epoch commits
+    /// what waits for them.
+    pub(super) fn check_overlap(&self, ctx: &Ctx<'_>) -> Result<(), End> {
+        let is_late = |overlap: &Overlap| ctx.now > overlap.since.after(ctx.sync_ms());
+        match self.successor.is_none() && self.overlap.as_ref().is_some_and(is_late) {
+            true => {
+                End::look("too few have acknowledged what was proposed during the reconfiguration")
+            }
+            false => Ok(()),
+        }
     }
 
     pub(super) fn hand_over(&mut self, designated: ServerId, ctx: &Ctx<'_>) {

@@ -805,8 +805,8 @@ fn a_silent_learner_is_cut_but_not_while_a_history_is_on_its_way() {
     }
 }
 
-#[test]
-fn a_reconfiguration_needs_quorums_of_both_configurations() {
+/// A leader that has proposed to add the voters 4 and 5 as 2.1, and 2.2 behind that.
+fn growing() -> Script {
     let mut script = Script::leading_two(used(3, 3));
     for id in [4, 5] {
         script.step(Input::Accepted(LinkId(id)));
@@ -828,6 +828,12 @@ fn a_reconfiguration_needs_quorums_of_both_configurations() {
     ]));
     assert_eq!(out[8..], ["write seen 2.1", "write log 2.1 2.2"]);
     script.persist_all();
+    script
+}
+
+#[test]
+fn a_reconfiguration_needs_quorums_of_both_configurations() {
+    let mut script = growing();
     assert_eq!(
         script.from(1, PacketKind::ACK, z(2, 2)),
         NONE,
@@ -843,6 +849,54 @@ fn a_reconfiguration_needs_quorums_of_both_configurations() {
     assert_eq!(out[5..], ["deliver 2.1"], "of the new one, two have more");
     let out = script.from(5, PacketKind::ACK, z(2, 2));
     assert_eq!(out.last().map(String::as_str), Some("deliver 2.2"));
+}
+
+/// The same when the change is committed, and only the leader and the new voters have 2.2.
+fn grown() -> Script {
+    let mut script = growing();
+    script.from(1, PacketKind::ACK, z(2, 1));
+    let mut out = script.from(4, PacketKind::ACK, z(2, 2));
+    out.extend(script.from(5, PacketKind::ACK, z(2, 2)));
+    out.extend(script.persist_all());
+    assert!(out.contains(&"deliver 2.1".to_owned()), "{out:?}");
+    assert!(!out.contains(&"deliver 2.2".to_owned()), "{out:?}");
+    script
+}
+
+/// If the leader died before its commit arrives, one of the old members would be elected, and 2.2 would be cut.
+#[test]
+fn what_was_proposed_during_a_reconfiguration_needs_the_old_members_as_well() {
+    let out = grown().from(2, PacketKind::ACK, z(2, 2));
+    assert_eq!(out.last().map(String::as_str), Some("deliver 2.2"));
+}
+
+#[test]
+fn new_members_that_acknowledge_a_later_proposal_do_not_need_the_old_ones() {
+    let mut script = grown();
+    script.propose([z(2, 3)]);
+    script.persist_all();
+    assert_eq!(script.from(4, PacketKind::ACK, z(2, 3)), NONE);
+    let out = script.from(5, PacketKind::ACK, z(2, 3));
+    assert_eq!(out.last().map(String::as_str), Some("deliver 2.3"));
+}
+
+#[test]
+fn a_leader_does_not_wait_for_ever_for_old_members_that_are_gone() {
+    let looks = |mut script: Script| {
+        for link in [1, 2] {
+            script.step(Input::Down(LinkId(link)));
+        }
+        (0..1000).any(|_| {
+            for id in [4, 5] {
+                script.from(id, PacketKind::PING, z(2, 2));
+            }
+            script.pass(100).contains(&"became Looking".to_owned())
+        })
+    };
+    assert!(looks(grown()));
+    let mut script = grown();
+    script.from(1, PacketKind::ACK, z(2, 2));
+    assert!(!looks(script), "nothing waits for them");
 }
 
 /// The followers go to the next leader at once. But a client that removed this server here still waits for its answer.
