@@ -118,11 +118,12 @@ impl Configs {
     }
 
     /// Compares by the committed configuration. A server without weight never wins, and any candidate is better than
-    /// none: a server that only the newer configuration lets vote would otherwise wait for a candidate with a log as
-    /// long as its own. What only such a server has is not committed.
+    /// none, or than such a server: one whose vote counts only in the newer configuration would otherwise wait for a
+    /// candidate with a log as long as its own. What only such a server has is not committed.
     fn is_better(&self, vote: &Vote, than: &Vote) -> bool {
-        self.quorums[0].has_weight(vote.leader)
-            && (than.leader == Vote::NOBODY || vote.is_better_than(than))
+        let can_win = |vote: &Vote| self.quorums[0].has_weight(vote.leader);
+        can_win(vote)
+            && (than.leader == Vote::NOBODY || !can_win(than) || vote.is_better_than(than))
     }
 
     /// A server that is not listed takes part, but without a vote.

@@ -548,6 +548,25 @@ fn weightless_servers_never_win() {
     assert_eq!(server.said().len(), 2);
 }
 
+/// A proposed configuration may need its vote.
+#[test]
+fn a_weightless_server_votes_for_one_that_can_win() {
+    let weighted: Membership = format!("{}\ngroup.1=1:2:3\nweight.3=0", three())
+        .parse()
+        .unwrap();
+    let mut election = Election::new(settings(3), candidacy(1, 5), &weighted, None);
+    election.look(NOW, candidacy(1, 5), None, &mut Vec::new());
+    let mut server = Server {
+        election,
+        out: Vec::new(),
+    };
+    server.hears(2, told(Looking, 2, 5, 1, 1));
+    assert_eq!(
+        server.said(),
+        [(1, Looking, 2, 5, 1, 1), (2, Looking, 2, 5, 1, 1)]
+    );
+}
+
 #[test]
 fn a_newer_configuration_is_handed_up_while_looking() {
     let newer: Membership = three()
