@@ -188,7 +188,7 @@ fn lines_of(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<Given> {
         Ok(entries) => entries
             .into_iter()
             .map(|entry| Given {
-                key: entry.key,
+                key: of_group_or_weight(&entry.key).unwrap_or(entry.key),
                 value: entry.value,
                 origin: Origin::File {
                     name: name.clone(),
@@ -206,6 +206,15 @@ fn lines_of(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<Given> {
             Vec::new()
         }
     }
+}
+
+/// The usual spelling of a key such as `groups.1`. Java looks only at its beginning and at the number after the dot, and
+/// all members have to agree on what a quorum is.
+fn of_group_or_weight(key: &str) -> Option<String> {
+    let (name, number) = key.split_once('.')?;
+    let mut families = ["group", "weight"].into_iter();
+    let family = families.find(|family| name.starts_with(family))?;
+    super::values::integer(number).map(|_| format!("{family}.{number}"))
 }
 
 fn is_membership(key: &str) -> bool {

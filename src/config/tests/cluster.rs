@@ -347,6 +347,15 @@ fn a_group_may_end_with_a_colon() {
     assert_eq!(members.groups[&1], [1, 2].map(ServerId));
 }
 
+/// Java's members count these lines. Without them the others would be a quorum of their own.
+#[test]
+fn the_beginning_of_its_key_makes_a_group_or_a_weight() {
+    let with = |lines| members_with(&format!("server.1=a:1:2\nserver.2=b:1:2\n{lines}"));
+    let usual = with("group.1=1:2\nweight.2=5");
+    assert_eq!(with("groups.1=1:2\nweights.2=5"), usual);
+    assert_eq!(with("group.1=1:2\nweightOfServer.2=5"), usual);
+}
+
 #[test]
 fn a_weight_that_a_reconfiguration_wrote_does_not_stop_the_start() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2\nweight.2=-1";
