@@ -164,6 +164,7 @@ impl Pipeline {
     }
 
     fn session_closed(&self, firing: &mut Firing<'_>, id: SessionId, origin: Option<&Arc<Client>>) {
+        self.upstream.session_ended(id);
         let Some(session) = self.sessions.remove(id) else {
             return;
         };

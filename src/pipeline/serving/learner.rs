@@ -35,15 +35,17 @@ impl Pipeline {
     }
 
     /// The leader's answer about a session. Gives back the observer that it is for, if it is for one.
+    /// Not to be called while transactions are applied: the end of the session would not find its new connection.
     pub fn revalidated(&self, id: SessionId, is_valid: bool) -> Option<LinkId> {
-        let (asker, timeout_ms) = self.upstream.revalidated(id)?;
+        let question = self.upstream.revalidated(id)?;
+        let is_alive = is_valid && !question.has_ended;
         // Its createSession may not be applied here yet.
-        let session = is_valid.then(|| self.sessions.track(id, timeout_ms, self.now_ms()));
+        let session = is_alive.then(|| self.sessions.track(id, question.timeout_ms, self.now_ms()));
         if let Some(session) = &session {
             // A report with the old timeout may have followed the question.
             self.touched(session);
         }
-        match asker {
+        match question.asker {
             Asker::Client(client) => self.resumed(&client, session.as_ref()),
             Asker::Observer(link) => return Some(link),
         }

@@ -53,8 +53,8 @@ struct Numbers {
 struct Waiting {
     /// Handshakes whose new session the leader does not have yet.
     opening: HashMap<SessionId, Arc<Client>, RandomState>,
-    /// Handshakes whose old session the leader is asked about, in the order of asking, and their timeouts.
-    resuming: HashMap<SessionId, VecDeque<(Asker, i32)>, RandomState>,
+    /// Handshakes whose old session the leader is asked about, in the order of asking.
+    resuming: HashMap<SessionId, VecDeque<Question>, RandomState>,
     /// Syncs that the leader has not answered, oldest first.
     /// Those of a learner's clients count as under way, even if their connection ends.
     syncing: VecDeque<(Asker, Option<Forwarded>)>,
@@ -73,6 +73,14 @@ pub(super) enum Asker {
     Client(Arc<Client>),
     /// An observer that is served here, for a client of its own.
     Observer(LinkId),
+}
+
+/// The leader is asked whether a session is valid.
+pub(super) struct Question {
+    pub asker: Asker,
+    pub timeout_ms: i32,
+    /// The end of the session was applied here since, so it is over whatever the leader answers.
+    pub has_ended: bool,
 }
 
 impl Numbers {
@@ -249,24 +257,33 @@ impl Upstream {
 
     /// The lock keeps the order here that of the way to the leader.
     fn revalidate(&self, asker: Asker, id: SessionId, timeout_ms: i32, ask: impl FnOnce()) {
+        let question = Question {
+            asker,
+            timeout_ms,
+            has_ended: false,
+        };
         let mut waiting = self.waiting.lock();
-        waiting
-            .resuming
-            .entry(id)
-            .or_default()
-            .push_back((asker, timeout_ms));
+        waiting.resuming.entry(id).or_default().push_back(question);
         ask();
     }
 
-    /// The oldest question about this session: who asked, and for which timeout.
-    pub(super) fn revalidated(&self, id: SessionId) -> Option<(Asker, i32)> {
+    /// The end of this session is applied. That may overtake the leader's answer that it is valid.
+    pub(super) fn session_ended(&self, id: SessionId) {
+        let mut waiting = self.waiting.lock();
+        for question in waiting.resuming.get_mut(&id).into_iter().flatten() {
+            question.has_ended = true;
+        }
+    }
+
+    /// The oldest question about this session.
+    pub(super) fn revalidated(&self, id: SessionId) -> Option<Question> {
         let mut waiting = self.waiting.lock();
         let asked = waiting.resuming.get_mut(&id)?;
-        let asker = asked.pop_front();
+        let question = asked.pop_front();
         if asked.is_empty() {
             waiting.resuming.remove(&id);
         }
-        asker
+        question
     }
 
     pub(super) fn sync(&self, client: &Arc<Client>, session: SessionId, xid: i32, body: &[u8]) {

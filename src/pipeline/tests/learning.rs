@@ -174,6 +174,31 @@ fn a_report_with_the_old_timeout_is_corrected_when_the_session_is_resumed() {
     assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 20_000)]);
 }
 
+/// Transactions may overtake the leader's answer, above all at a follower that passes both on to an observer.
+#[test]
+fn a_session_that_ends_while_the_leader_is_asked_is_not_resumed() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let old = client_of(&mut learner, &mut leader);
+    let other = client_of(&mut learner, &mut leader);
+    let [id, other_id] = [&old, &other].map(|peer| peer.client.session().unwrap().id);
+    let (late, valid) = (learner.rig.peer(), learner.rig.peer());
+    learner.rig.send(&late, &greeting(id, 4000, false));
+    learner.rig.send(&valid, &greeting(other_id, 4000, false));
+    let upstream = &learner.pipeline().upstream;
+    upstream.revalidate_for_observer(LINK, id, 4000, || {});
+    learner.rig.send(&old, &close(1));
+    learner.pass_on(LINK, &leader);
+    learner.follow(&leader.commit());
+
+    assert_eq!(learner.pipeline().revalidated(id, true), None);
+    assert!(late.client.session().is_none());
+    assert!(has_ended(&late));
+    assert_eq!(learner.pipeline().revalidated(id, true), Some(LINK));
+    assert!(learner.pipeline().sessions().get(id).is_none());
+    learner.pipeline().revalidated(other_id, true);
+    assert_eq!(valid.client.phase(), Phase::Established);
+}
+
 #[test]
 fn a_learner_forgets_sessions_that_ended() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
