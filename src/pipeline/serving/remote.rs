@@ -1,6 +1,8 @@
 //! A leader's side of what learners pass on: their clients' requests and sessions. Answers to `LearnerHandler.run`
 //! and the owners of `SessionTrackerImpl`.
 
+use std::sync::Arc;
+
 use crate::auth::Id;
 use crate::ids::{LinkId, SessionId};
 use crate::ops::{self, Route, Write};
@@ -8,7 +10,7 @@ use crate::pipeline::journal::{BroughtBy, Prep, Request};
 use crate::pipeline::{Pipeline, wall_ms};
 use crate::proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
 use crate::proto::{self, ErrorCode, OpCode};
-use crate::session::Owner;
+use crate::session::{Owner, Session};
 use crate::tree::Tree;
 
 /// Requests that are judged under one hold of the locks.
@@ -111,12 +113,7 @@ impl Pipeline {
     /// Whether the session of a learner's request is refused.
     fn claim(&self, prep: &Prep, id: SessionId, owner: Owner, request: &ForwardedRequest) -> Claim {
         if request.op == OpCode::CREATE_SESSION {
-            let timeout_ms = request
-                .record
-                .first_chunk()
-                .map_or(0, |bytes| i32::from_be_bytes(*bytes));
-            let session = self.sessions.track(id, timeout_ms, self.now_ms());
-            session.set_owner(owner);
+            self.track_requested(request).set_owner(owner);
             return Claim::of_all(None);
         }
         let Some(session) = self.sessions.get(id) else {
@@ -131,6 +128,15 @@ impl Pipeline {
             return Claim::of_all(None);
         }
         Claim::of_all(prep.refusal(&session, owner))
+    }
+
+    /// Tracks the session of a learner's createSession. A follower does that for its observers as well: they may serve the
+    /// session, and report it, long before the follower's disk has its transaction.
+    pub fn track_requested(&self, request: &ForwardedRequest) -> Arc<Session> {
+        let record = request.record.first_chunk();
+        let timeout_ms = record.map_or(0, |bytes| i32::from_be_bytes(*bytes));
+        let id = SessionId(request.session_id);
+        self.sessions.track(id, timeout_ms, self.now_ms())
     }
 
     /// A client of that learner is back. False if its session is over.

@@ -617,10 +617,16 @@ impl Member {
                     up,
                 );
             }
-            PacketKind::REQUEST => match ForwardedRequest::decode(packet)?.op {
-                OpCode::SYNC => self.pipeline.upstream.sync_for_observer(observer.id, up),
-                _ => up(),
-            },
+            PacketKind::REQUEST => {
+                let request = ForwardedRequest::decode(packet)?;
+                if request.op == OpCode::CREATE_SESSION {
+                    self.pipeline.track_requested(&request);
+                }
+                match request.op {
+                    OpCode::SYNC => self.pipeline.upstream.sync_for_observer(observer.id, up),
+                    _ => up(),
+                }
+            }
             _ => {}
         }
         Ok(())

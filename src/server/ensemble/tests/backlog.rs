@@ -182,6 +182,29 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
     assert_eq!(reported, [(SESSION, 30_000), (not_applied_yet, 30_000)]);
 }
 
+/// The observer hears of the transaction before the follower's disk has it, and serves the client.
+#[tokio::test]
+async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied() {
+    let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
+    let member = follower.member.clone();
+    let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
+    let request = ForwardedRequest {
+        session_id: SESSION.0,
+        cxid: 0,
+        op: OpCode::CREATE_SESSION,
+        record: 30_000i32.to_be_bytes().to_vec().into(),
+    };
+    let request = QuorumPacket::with_data(PacketKind::REQUEST, NO_ZXID, request.encode());
+    observer.say(request).await;
+    assert_eq!(follower.hears().await.kind, PacketKind::REQUEST);
+    member.pipeline.touched_at_observer(SESSION);
+    let reported = member.pipeline.upstream.take_touched();
+    member.leave();
+    member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+    assert_eq!(reported, [(SESSION, 30_000)]);
+}
+
 #[tokio::test]
 async fn a_leader_hears_a_follower_whose_requests_wait() {
     let dir = tempfile::tempdir().unwrap();
