@@ -94,7 +94,7 @@ impl Taken {
 }
 
 /// An IPv6 host can use all addresses of its network, so the network counts as one source.
-fn network(source: IpAddr) -> IpAddr {
+pub(super) fn network(source: IpAddr) -> IpAddr {
     match source.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         v4 => v4,

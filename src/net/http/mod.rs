@@ -9,19 +9,20 @@ mod tests;
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::peer_stream::PeerStream;
-use super::places::{Place, Places};
+use super::places::{Place, Places, network};
 use crate::tls::context::Context;
 use head::{Framing, HEAD_BYTES_MAX, Head, Refused};
 
@@ -30,6 +31,8 @@ const CONNECTIONS_MAX: usize = 64;
 /// Requests that are answered at the same time. Quick answers do not count, so that checks whether the server is alive
 /// always get through. Neither does a request while its body is waited for.
 const ANSWERED_MAX: usize = CONNECTIONS_MAX / 2;
+/// When that many are answered, this many sources get one more turn each. So one that asks a lot keeps nobody out.
+const SPARE_TURNS_MAX: usize = CONNECTIONS_MAX / 4;
 const PIECE_BYTES: usize = 64 << 10;
 /// How much of an unread body is skipped to keep the connection.
 const UNREAD_BYTES_MAX: u64 = 64 << 10;
@@ -137,7 +140,46 @@ pub struct HttpPort {
     /// A connection that is silent for this long is closed.
     idle: Duration,
     site: Arc<dyn Site>,
-    answering: Semaphore,
+    turns: Turns,
+}
+
+/// Counts the requests that are answered.
+struct Turns {
+    shared: Semaphore,
+    /// The sources that have a spare turn.
+    spare: Mutex<Vec<IpAddr>>,
+}
+
+enum Turn<'a> {
+    Shared { _permit: SemaphorePermit<'a> },
+    Spare(&'a Turns, IpAddr),
+}
+
+impl Turns {
+    fn take(&self, remote: IpAddr) -> Option<Turn<'_>> {
+        if let Ok(_permit) = self.shared.try_acquire() {
+            return Some(Turn::Shared { _permit });
+        }
+        let (source, mut spare) = (network(remote), self.spare.lock());
+        if spare.len() >= SPARE_TURNS_MAX || spare.contains(&source) {
+            return None;
+        }
+        spare.push(source);
+        Some(Turn::Spare(self, source))
+    }
+
+    async fn wait(&self) -> io::Result<Turn<'_>> {
+        let _permit = self.shared.acquire().await.map_err(io::Error::other)?;
+        Ok(Turn::Shared { _permit })
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        if let Turn::Spare(turns, source) = self {
+            turns.spare.lock().retain(|other| other != source);
+        }
+    }
 }
 
 impl HttpPort {
@@ -162,7 +204,10 @@ impl HttpPort {
             users: None,
             idle,
             site,
-            answering: Semaphore::new(ANSWERED_MAX),
+            turns: Turns {
+                shared: Semaphore::new(ANSWERED_MAX),
+                spare: Mutex::default(),
+            },
         })
     }
 
@@ -326,8 +371,8 @@ impl Connection {
             },
             owes_continue: head.expects_continue,
             connection: self,
-            turn: port.answering.try_acquire().ok(),
-            turns: &port.answering,
+            turn: port.turns.take(request.remote.ip()),
+            turns: &port.turns,
         };
         let mut response = match &*head.method {
             "TRACE" => Response::of_status(403),
@@ -480,8 +525,8 @@ pub struct Body<'a> {
     /// The client sends nothing before it gets `100 Continue`.
     owes_continue: bool,
     /// The request counts among those that are answered.
-    turn: Option<SemaphorePermit<'a>>,
-    turns: &'a Semaphore,
+    turn: Option<Turn<'a>>,
+    turns: &'a Turns,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -508,9 +553,8 @@ impl Body<'_> {
         let piece = self.read().await?;
         if had_turn {
             let turns = self.turns;
-            let turn = async move { turns.acquire().await.map_err(io::Error::other) };
             let Connection { place, idle, .. } = &*self.connection;
-            self.turn = Some(place.wait(*idle, turn).await?);
+            self.turn = Some(place.wait(*idle, turns.wait()).await?);
         }
         Ok(piece)
     }

@@ -263,6 +263,35 @@ async fn however_much_work_is_asked_for_it_is_found_alive() {
     server.abort();
 }
 
+#[tokio::test]
+async fn who_asks_for_much_work_leaves_a_turn_to_others() {
+    let site = Arc::new(Worker::default());
+    let address = SocketAddr::from(([127, 0, 0, 1], 0));
+    let idle = Duration::from_secs(3600);
+    let port = HttpPort::bind(address, Transport::Plain, idle, site.clone()).unwrap();
+    let address = port.local_addr().unwrap();
+    let server = tokio::spawn(port.run());
+    let is_worked_for = async |source: u8| {
+        let begun = || site.0.load(Ordering::Relaxed);
+        let (socket, before) = (tokio::net::TcpSocket::new_v4().unwrap(), begun());
+        socket.bind(([127, 0, 0, source], 0).into()).unwrap();
+        let mut client = socket.connect(address).await.unwrap();
+        client.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
+        while begun() == before && client.try_read(&mut [0]).is_err() {
+            tokio::task::yield_now().await;
+        }
+        begun() > before
+    };
+    while is_worked_for(1).await {}
+    assert!(is_worked_for(2).await);
+    assert!(!is_worked_for(2).await);
+    for source in 3..=CONNECTIONS_MAX as u8 {
+        is_worked_for(source).await;
+    }
+    assert!(site.0.load(Ordering::Relaxed) < CONNECTIONS_MAX);
+    server.abort();
+}
+
 /// Counts what it is asked.
 #[derive(Default)]
 struct Counter(AtomicUsize);
