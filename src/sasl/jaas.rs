@@ -7,8 +7,9 @@
 //! };
 //! ```
 //!
-//! Answers to the JDK's `ConfigFile`. It knows ZooKeeper's own login module, and the options of the JDK's
-//! `Krb5LoginModule` that a service needs for a keytab. `${...}` is not expanded: a section that has it cannot be used.
+//! Answers to the JDK's `ConfigFile`. It knows ZooKeeper's own login module, Kafka's `PlainLoginModule`, and the options of
+//! the JDK's `Krb5LoginModule` that a service needs for a keytab. `${...}` is not expanded: a section that has it cannot
+//! be used.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,6 +26,8 @@ use nom::{IResult, Parser};
 use super::{Accounts, Login, Password};
 
 const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
+/// Kafka's guides name it in place of ZooKeeper's. It does the same, and the mechanism is still DIGEST-MD5.
+const OF_KAFKA: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule";
 const ACCOUNT: &str = "user_";
 
@@ -52,6 +55,12 @@ impl fmt::Debug for Section {
 struct Module {
     name: String,
     options: BTreeMap<String, String>,
+}
+
+impl Module {
+    fn is_for_passwords(&self) -> bool {
+        self.name == DIGEST || self.name == OF_KAFKA
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -164,7 +173,7 @@ impl Section {
         let Some(kerberos) = self.modules.iter().find(|module| module.name == KERBEROS) else {
             return self.accounts().map(Offer::DigestMd5);
         };
-        let is_unknown = |module: &&Module| module.name != KERBEROS && module.name != DIGEST;
+        let is_unknown = |module: &&Module| module.name != KERBEROS && !module.is_for_passwords();
         if let Some(other) = self.modules.iter().find(is_unknown) {
             return Err(SectionError::UnknownModule(other.name.clone()));
         }
@@ -177,7 +186,7 @@ impl Section {
         Ok(Offer::Gssapi(KeytabLogin {
             keytab: keytab.ok_or(SectionError::NoKeytab)?.to_owned(),
             principal: principal.ok_or(SectionError::NoPrincipal)?.to_owned(),
-            hides_accounts: self.modules.iter().any(|module| module.name == DIGEST),
+            hides_accounts: self.modules.iter().any(Module::is_for_passwords),
         }))
     }
 
@@ -206,7 +215,11 @@ impl Section {
     }
 
     fn options(&self) -> Result<impl Iterator<Item = (&String, &String)>, SectionError> {
-        match self.modules.iter().find(|module| module.name != DIGEST) {
+        match self
+            .modules
+            .iter()
+            .find(|module| !module.is_for_passwords())
+        {
             Some(other) if other.name == KERBEROS => Err(SectionError::KerberosOfMembers),
             Some(other) => Err(SectionError::UnknownModule(other.name.clone())),
             None => {
@@ -437,6 +450,20 @@ Other { a.B optional; };
             offer(&format!("{ibm} required;")),
             Err(SectionError::UnknownModule(ibm.to_owned()))
         );
+    }
+
+    #[test]
+    fn the_module_of_kafka_holds_accounts_too() {
+        let text = "A { org.apache.kafka.common.security.plain.PlainLoginModule required \
+                    username=a password=b user_c=d; };";
+        let jaas = Jaas::parse(text).unwrap();
+        let section = jaas.section("A").unwrap();
+        let Offer::DigestMd5(accounts) = section.offer().unwrap() else {
+            panic!("no accounts");
+        };
+        assert_eq!(accounts.password_of("c").unwrap().reveal(), "d");
+        assert!(accounts.password_of("a").is_none());
+        assert_eq!(section.login().unwrap().user, "a");
     }
 
     #[test]
