@@ -101,16 +101,17 @@ issue false-listing /CN=listing - $ca $signs
 list none listing
 list no-lists no-lists
 ca_command listing -revoke listed.crt
-# kind NAME ISSUER SECONDS [EXTENSION...]: without extensions the list is of version 1.
+# kind NAME ISSUER END [EXTENSION...]: without extensions the list is of version 1.
 kind() {
   printf '%s\n' '[own]' database=listing.index default_md=sha256 ${4:+crl_extensions=more} '[more]' "${@:4}" > kind.cnf
-  openssl ca -config kind.cnf -name own -cert "$2.crt" -keyfile "$2.key" -gencrl -crlsec "$3" |
+  openssl ca -config kind.cnf -name own -cert "$2.crt" -keyfile "$2.key" -gencrl \
+    -crl_lastupdate 20200101000000Z -crl_nextupdate "$3" |
     openssl crl -outform DER -out "$to/$1.crl"
 } 2> /dev/null
-long=2000000000
+long=20900101000000Z
 scope=('issuingDistributionPoint=critical,@scope' '[scope]')
 kind version-1 listing $long
-kind expired listing 1 2.5.29.20=ASN1:INTEGER:2
+kind expired listing 20200102000000Z 2.5.29.20=ASN1:INTEGER:2
 kind forged false-listing $long 2.5.29.20=ASN1:INTEGER:2
 kind delta listing $long 2.5.29.27=critical,ASN1:INTEGER:1
 kind of-this-place listing $long "${scope[@]}" fullname=URI:test:first onlyuser=TRUE

@@ -13,6 +13,8 @@ use super::x509::{self, Certificate, Signed, URI};
 const SCOPE: &[u8] = &[0x55, 0x1d, 28];
 const OF_USERS: u8 = plain_field(1);
 const OF_AUTHORITIES: u8 = plain_field(2);
+/// A list still counts for this long after its end, as in the JDK: clocks differ, and the next list has to be loaded.
+const GRACE_SECONDS: i64 = 15 * 60;
 
 pub struct List<'a> {
     signed: Signed<'a>,
@@ -65,7 +67,7 @@ impl<'a> List<'a> {
         {
             return Err("it is not signed by the issuer of the certificate");
         }
-        if now >= self.ends {
+        if now >= self.ends + GRACE_SECONDS {
             return Err("it has expired");
         }
         let allows = |extension: &Element<'_>| match x509::extension_of(*extension) {
@@ -109,4 +111,26 @@ fn is_in_scope(certificate: &Certificate<'_>, mut scope: Reader<'_>) -> Option<b
     // A limit that is written as false is none.
     let mut limits = limits.iter().filter(|limit| limit.contents != [0]);
     Some(limits.all(fits))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::tls::p521;
+    use crate::tls::tests::{certificates, data};
+
+    #[test]
+    fn a_list_counts_for_a_quarter_of_an_hour_after_its_end() {
+        let chain = certificates("chains/listed.pem");
+        let listed = Certificate::parse(&chain[0]).unwrap();
+        let issuer = certificates("chains/listing.pem");
+        let key = Certificate::parse(&issuer[0]).unwrap().key;
+        let list = std::fs::read(data("chains/version-1.crl")).unwrap();
+        let list = List::parse(&list).unwrap();
+        let after =
+            |minutes: i64| list.has(&listed, key, list.ends + minutes * 60, &p521::ALGORITHMS);
+        assert_eq!(after(14), Ok(true));
+        assert_eq!(after(16), Err("it has expired"));
+    }
 }
