@@ -25,7 +25,7 @@ const CHAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const LIST_BYTES_MAX: u64 = 16 << 20;
 /// How many places are tried for one certificate. The rest is ignored.
 const PLACES_MAX: usize = 4;
-/// How many lists are kept. A new one replaces the one that was not used for longest.
+/// For how many places lists are kept. A new one replaces the one that was not used for longest.
 const LISTS_MAX: usize = 32;
 
 const REVOKED: &str = "the certificate, or one above it, is revoked";
@@ -44,6 +44,8 @@ struct Place {
     needed: Instant,
     /// Locked while the list is loaded: others that need the same list wait for it.
     list: Arc<Mutex<Kept>>,
+    /// The last list of this place that could tell about a certificate.
+    believed: Option<Arc<[u8]>>,
 }
 
 #[derive(Default)]
@@ -99,7 +101,7 @@ impl Lists {
         for retries in [false, true] {
             why.clear();
             for (place, list) in places.iter().zip(self.get_all(places, began, retries)) {
-                match list.and_then(|list| is_listed(&list).map_err(str::to_owned)) {
+                match list.and_then(|list| self.ask(place, list, &is_listed)) {
                     Ok(true) => return Err(REVOKED.to_owned()),
                     Ok(false) => {}
                     Err(e) => why.push(format!("{place}: {e}")),
@@ -110,6 +112,32 @@ impl Lists {
             }
         }
         Err(unknown(&why.join("; ")))
+    }
+
+    /// If the newest list cannot tell, the one that was believed before does: anybody on the way can send a list.
+    fn ask(
+        &self,
+        place: &str,
+        newest: Arc<[u8]>,
+        is_listed: impl Fn(&[u8]) -> Result<bool, &'static str>,
+    ) -> Result<bool, String> {
+        match is_listed(&newest) {
+            Ok(told) => {
+                if let Some(place) = self.kept.lock().get_mut(place) {
+                    place.believed = Some(newest);
+                }
+                Ok(told)
+            }
+            Err(why) => {
+                let believed = self
+                    .kept
+                    .lock()
+                    .get(place)
+                    .and_then(|place| place.believed.clone());
+                let told = believed.and_then(|list| is_listed(&list).ok());
+                told.ok_or_else(|| why.to_owned())
+            }
+        }
     }
 
     /// Asks all places at the same time, so a host that hangs takes no time from its mirrors.
@@ -167,6 +195,7 @@ impl Lists {
         let place = all.entry_ref(name).or_insert_with(|| Place {
             needed: now,
             list: Arc::default(),
+            believed: None,
         });
         place.needed = now;
         place.list.clone()
@@ -427,6 +456,23 @@ mod tests {
         let (lists, began) = (Lists::default(), Instant::now());
         lists.place(&place, began).lock().list = Some(whole[..].into());
         assert_eq!(*lists.get(&place, began, true).unwrap(), *whole);
+    }
+
+    #[test]
+    fn a_list_that_does_not_count_leaves_the_word_to_the_one_before() {
+        let trust = Trust::new(vec![certificate("chains/listing")], *p521::ALGORITHMS).unwrap();
+        let lists = Lists::default();
+        let judged = |name: &str, file: &str| {
+            let list = std::fs::read(data(&format!("chains/{file}.crl"))).unwrap();
+            lists.place("test:first", Instant::now()).lock().list = Some(list.into());
+            lists.check(&certificates(&format!("chains/{name}.pem")), &trust)
+        };
+        assert_eq!(judged("listed", "none"), Ok(()));
+        assert_eq!(judged("listed", "version-1"), Err(REVOKED.to_owned()));
+        for list in ["forged", "expired", "delta"] {
+            assert_eq!(judged("unlisted", list), Ok(()), "{list}");
+            assert_eq!(judged("listed", list), Err(REVOKED.to_owned()));
+        }
     }
 
     #[test]
