@@ -18,13 +18,15 @@ use super::x509::Certificate;
 
 /// A list is loaded again after this time, because it may have changed.
 const FRESH: Duration = Duration::from_secs(30);
-/// Limit for loading one list, including every address that is tried. A handshake has time for two of these.
+/// Limit for loading one list, including every address and redirect. A handshake has time for two of these.
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// After this time a chain is refused, and no more of its lists are loaded. Nobody waits for its handshake any more.
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const LIST_BYTES_MAX: u64 = 16 << 20;
 /// How many places are tried for one certificate. The rest is ignored.
 const PLACES_MAX: usize = 4;
+/// How often a host may name another place for a list.
+const REDIRECTS_MAX: usize = 8;
 /// For how many places lists are kept. A new one replaces the one that was not used for longest.
 const LISTS_MAX: usize = 32;
 
@@ -207,7 +209,8 @@ fn unknown(why: &str) -> String {
 }
 
 fn fetch(place: &str, until: Instant) -> Result<Vec<u8>, String> {
-    let bytes = if let Some(path) = place.strip_prefix("file://") {
+    let bytes = if let Some(path) = place.strip_prefix("file:") {
+        let path = path.strip_prefix("//").unwrap_or(path);
         // A device or a pipe could hold the thread for ever.
         if std::fs::metadata(path).is_ok_and(|about| !about.is_file()) {
             return Err("it is no regular file".to_owned());
@@ -243,12 +246,47 @@ fn bounded(from: impl Read) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Loads `host[:port]/path` with the oldest version of HTTP: one answer, then the connection ends.
+/// Loads `host[:port]/path`. Follows redirects as Java does: only to places of HTTP.
 fn http(rest: &str, until: Instant) -> Result<Vec<u8>, String> {
-    let (authority, path) = match rest.find('/') {
-        Some(at) => rest.split_at(at),
-        None => (rest, "/"),
+    let mut rest = rest.to_owned();
+    for _ in 0..=REDIRECTS_MAX {
+        let (authority, path) = match rest.find('/') {
+            Some(at) => rest.split_at(at),
+            None => (&*rest, "/"),
+        };
+        let (head, body) = exchange(authority, path, until)?;
+        let mut headers = head.lines().filter_map(|line| line.split_once(':'));
+        let location = headers.find(|(name, _)| name.eq_ignore_ascii_case("location"));
+        rest = match (head.split_whitespace().nth(1).unwrap_or_default(), location) {
+            ("200", _) => return Ok(body),
+            ("301" | "302" | "303" | "307" | "308", Some((_, to))) => {
+                moved(authority, path, to.trim())
+                    .ok_or("it has moved to a place that is not of http")?
+            }
+            (status, _) => return Err(format!("it answers {status}")),
+        };
+    }
+    Err("it moves too often".to_owned())
+}
+
+/// The place that a redirect names, as `host[:port]/path`.
+fn moved(authority: &str, path: &str, to: &str) -> Option<String> {
+    if !to.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return None;
+    }
+    if let Some(rest) = to.strip_prefix("http://").or(to.strip_prefix("//")) {
+        return Some(rest.to_owned());
+    }
+    let directory = match to.split(['/', '?']).next()? {
+        scheme if scheme.contains(':') => return None,
+        _ if to.starts_with('/') => "",
+        _ => &path[..=path.split('?').next()?.rfind('/')?],
     };
+    Some(format!("{authority}{directory}{to}"))
+}
+
+/// The head and the body of the answer. Uses the oldest version of HTTP: one answer, then the connection ends.
+fn exchange(authority: &str, path: &str, until: Instant) -> Result<(String, Vec<u8>), String> {
     let with_port = match authority.rsplit_once(':') {
         Some((_, port)) if port.parse::<u16>().is_ok() => authority.to_owned(),
         _ => format!("{authority}:80"),
@@ -265,11 +303,7 @@ fn http(rest: &str, until: Instant) -> Result<Vec<u8>, String> {
         .position(|four| four == b"\r\n\r\n")
         .ok_or("it does not answer in HTTP")?;
     let head = String::from_utf8_lossy(&answer[..end]);
-    let status = head.split_whitespace().nth(1).unwrap_or_default();
-    if status != "200" {
-        return Err(format!("it answers {status}"));
-    }
-    Ok(answer[end + 4..].to_vec())
+    Ok((head.into_owned(), answer[end + 4..].to_vec()))
 }
 
 /// Resolves a name. The system may take longer than the limit, so this does not wait for it any more then.
@@ -473,6 +507,61 @@ mod tests {
             assert_eq!(judged("unlisted", list), Ok(()), "{list}");
             assert_eq!(judged("listed", list), Err(REVOKED.to_owned()));
         }
+    }
+
+    /// Loads `/a/b` from a host that names these places, one for each request, and then sends a list. Returns the paths
+    /// that the host was asked for.
+    fn redirected(places: &[&str]) -> Result<Vec<String>, String> {
+        let host = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = host.local_addr().unwrap().to_string();
+        let moved = places.iter().map(|place| {
+            let place = place.replace("HOST", &address);
+            format!("HTTP/1.1 302 Found\r\nlocation: {place}\r\n\r\n").into_bytes()
+        });
+        let list = std::fs::read(data("chains/none.crl")).unwrap();
+        let answers = Vec::from_iter(moved.chain([[b"HTTP/1.1 200 OK\r\n\r\n", &*list].concat()]));
+        let asked = std::thread::spawn(move || {
+            let mut paths = Vec::new();
+            for (stream, answer) in answers.iter().map(|answer| (host.accept(), answer)) {
+                let (mut stream, _) = stream.unwrap();
+                let lines = io::BufRead::lines(io::BufReader::new(&stream)).map(Result::unwrap);
+                let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+                let Some(first) = head.first() else { break };
+                paths.push(first.split(' ').nth(1).unwrap().to_owned());
+                stream.write_all(answer).unwrap();
+            }
+            paths
+        });
+        let until = Instant::now() + Duration::from_secs(3600);
+        if let Err(why) = fetch(&format!("http://{address}/a/b"), until) {
+            // Ends the host.
+            drop(TcpStream::connect(&address));
+            return Err(why);
+        }
+        Ok(asked.join().unwrap())
+    }
+
+    #[test]
+    fn a_list_is_followed_to_another_place() {
+        let asked = redirected(&["c?d=/", "e", "/f", "http://HOST/g", "//HOST/h"]);
+        assert_eq!(
+            asked.unwrap(),
+            ["/a/b", "/a/c?d=/", "/a/e", "/f", "/g", "/h"]
+        );
+    }
+
+    #[test]
+    fn a_list_is_not_followed_to_a_file_nor_for_ever() {
+        let file = format!("file://{}", data("chains/none.crl").display());
+        assert!(redirected(&[&file]).is_err());
+        assert!(redirected(&["/a b"]).is_err());
+        assert!(redirected(&["/a"; 100]).is_err());
+    }
+
+    #[test]
+    fn a_file_is_found_by_the_address_that_java_writes() {
+        let place = format!("file:{}", data("chains/none.crl").display());
+        assert_eq!(fetch(&place, Instant::now()).err(), None);
     }
 
     #[test]
