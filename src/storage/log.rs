@@ -24,7 +24,7 @@ use super::figures::Figures;
 use super::group::{self, Txns};
 use super::layout::Locks;
 use super::mark::{self, AckMark};
-use super::room::{self, Room};
+use super::room::{self, Left, Room};
 use crate::logging::Trouble;
 
 /// How long a write waits for flushes; the limit is for a disk that hangs.
@@ -88,6 +88,8 @@ struct Shared {
     merge: Mutex<Merge>,
     /// Whether the state is on the same disk.
     has_state_beside: AtomicBool,
+    /// If it is not: what was left on its disk when it looked last.
+    left_for_state: Mutex<Option<Left>>,
     room: Room,
     slow_syncs: AtomicU64,
     /// As `Log::is_eager`.
@@ -484,6 +486,7 @@ impl Shared {
             bytes_before_reserve: AtomicU64::new(0),
             merge: Mutex::new(Merge::Needs(0)),
             has_state_beside: AtomicBool::new(false),
+            left_for_state: Mutex::new(None),
             room,
             slow_syncs: AtomicU64::new(0),
             is_eager: AtomicBool::new(config.force_sync),

@@ -58,6 +58,16 @@ pub struct Left {
 }
 
 impl Left {
+    /// Sets `bytes` aside for a checkpoint, and as many for the merge of what it adds.
+    pub(super) fn before_checkpoint_of(self, bytes: u64) -> Left {
+        let bytes = bytes as i64 / TIMES_WRITTEN;
+        Left {
+            bytes: self.bytes,
+            reserved: self.reserved + 2 * bytes,
+            for_merge: self.for_merge + bytes,
+        }
+    }
+
     /// Whether `bytes` may be written to other files without writes being refused.
     pub(super) fn has_place_beside(self, bytes: u64) -> bool {
         let free = (self.bytes - self.reserved).saturating_mul(TIMES_WRITTEN);

@@ -216,9 +216,22 @@ impl State {
 
     /// Whether other files of `bytes` fit on this disk without writes being refused.
     pub fn has_place_beside(&self, bytes: u64) -> bool {
+        let left = match self.log.has_state_beside() {
+            true => self.log.left(),
+            false => {
+                let (begun, next) = self.log.merge_bytes();
+                let left = self.room.left(begun, 0, next);
+                left.before_checkpoint_of(self.log.bytes_behind())
+            }
+        };
+        left.has_place_beside(bytes)
+    }
+
+    /// Bytes that the log still has to write to this disk.
+    fn log_bytes_unwritten(&self) -> u64 {
         match self.log.has_state_beside() {
-            true => self.log.left().has_place_beside(bytes),
-            false => self.room.has_place_for(bytes),
+            true => self.log.unwritten(),
+            false => 0,
         }
     }
 
@@ -234,13 +247,14 @@ impl State {
         let set_aside = |has_begun| {
             let end_bytes = files_bytes + added + tree_bytes;
             let is_tight = !self.room.has_place_for(TIGHT_TREES * end_bytes);
-            self.log.set_aside(match has_begun && is_tight {
+            let merge = match has_begun && is_tight {
                 true => Merge::Begun {
                     dir: store.dir.clone(),
                     end_bytes,
                 },
                 false => Merge::Needs(tree_bytes),
-            });
+            };
+            self.log.set_aside(merge, &self.room);
         };
         // This is asked first, because a merge that begins meanwhile is no longer pending.
         let is_pending = store.int_property(properties::COMPACTION_PENDING) > 0;
@@ -264,7 +278,7 @@ impl State {
         progress.holds_checkpoints = false;
         // An urgent merge comes before the next checkpoint, so it leaves no space for that.
         let needed = match is_urgent {
-            true => tree_bytes + self.log.unwritten(),
+            true => tree_bytes + self.log_bytes_unwritten(),
             false => tree_bytes + self.log.bytes_behind(),
         };
         let was_off = progress.merges == Merges::Never;
@@ -543,10 +557,7 @@ impl Checkpoint<'_> {
         if store.installs == self.installs {
             batch.sort();
             let table = store.tables_dir.join(format!("{}", self.tables.len()));
-            let in_log = match state.log.has_state_beside() {
-                true => state.log.unwritten(),
-                false => 0,
-            };
+            let in_log = state.log_bytes_unwritten();
             state.prepare_merge(&store, 0);
             let (in_merge, _) = state.log.merge_bytes();
             let needed = batch.size_bytes() as u64 + in_log + in_merge;

@@ -218,9 +218,9 @@ impl Checkpointer<'_> {
         self.journal.purge_log(self.log, zxid, retained_txns)
     }
 
-    /// When the disk is nearly full, all of the log goes that a restart does not need.
+    /// When its disk is nearly full, all of the log goes that a restart does not need.
     pub(super) fn free_space(&self) -> Result<(), StorageError> {
-        match self.journal.is_out_of_space() {
+        match self.journal.is_log_out_of_space() {
             true => self.purge_up_to(self.state.durable_zxid(), 0),
             false => Ok(()),
         }

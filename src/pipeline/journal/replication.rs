@@ -289,7 +289,7 @@ impl Journal {
     ) -> Result<(), StorageError> {
         let may_purge = |mut purge: Purge| {
             // A learner that lacks this part joins again. The alternative is that nobody can write.
-            purge.is_pressing |= self.space.is_low();
+            purge.is_pressing |= self.is_log_out_of_space();
             let replication = self.replication.get();
             replication.is_none_or(|replication| replication.quorum.may_purge(purge))
         };

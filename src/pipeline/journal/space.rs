@@ -22,6 +22,14 @@ pub struct Space {
     reserved: AtomicI64,
     look_below: AtomicI64,
     look_at_us: AtomicU64,
+    on_log_disk: Shortage,
+    /// If that is another one.
+    on_state_disk: Shortage,
+}
+
+/// How short of space one disk is.
+#[derive(Default)]
+struct Shortage {
     is_low: AtomicBool,
     is_scarce: AtomicBool,
 }
@@ -34,8 +42,8 @@ impl Default for Space {
             reserved: AtomicI64::new(0),
             look_below: AtomicI64::new(i64::MAX),
             look_at_us: AtomicU64::new(0),
-            is_low: AtomicBool::new(false),
-            is_scarce: AtomicBool::new(false),
+            on_log_disk: Shortage::default(),
+            on_state_disk: Shortage::default(),
         }
     }
 }
@@ -59,7 +67,7 @@ impl Space {
 
     /// Whether clients are refused what does not make space.
     pub fn is_low(&self) -> bool {
-        self.is_low.load(Ordering::Relaxed)
+        self.on_log_disk.is_low() || self.on_state_disk.is_low()
     }
 
     pub fn wants_a_look(&self, now_us: u64) -> bool {
@@ -70,15 +78,45 @@ impl Space {
             || self.left() < self.look_below.load(Ordering::Relaxed)
     }
 
-    pub fn note(&self, now_us: u64, left: Left) {
-        self.reserved.store(left.reserved, Ordering::Relaxed);
+    /// `for_state` is what is left on the state's disk, if that is another one. It refuses no deletes: the log has them until
+    /// their checkpoint fits.
+    pub fn note(&self, now_us: u64, left: Left, for_state: Option<Left>) {
+        let (mut reserved, mut step) = (left.reserved, look_step(left));
+        if let Some(state) = for_state {
+            reserved = reserved.max(left.bytes - (state.bytes - state.reserved));
+            step = step.min(look_step(state));
+        }
+        self.reserved.store(reserved, Ordering::Relaxed);
         self.left.store(left.bytes, Ordering::Relaxed);
-        // Margins are multiples of the reserve, and do not grow with the tree.
-        let (bytes, reserved) = (left.bytes - left.for_merge, left.reserved - left.for_merge);
-        let step = bytes.max(reserved) / LOOK_PART;
         self.look_below.store(left.bytes - step, Ordering::Relaxed);
         self.look_at_us.store(now_us + LOOK_US, Ordering::Relaxed);
-        self.tell_in_time(bytes, reserved);
+        self.on_log_disk.note(left, "dataLogDir");
+        if let Some(state) = for_state {
+            self.on_state_disk.note(state, "dataDir");
+        }
+    }
+}
+
+/// The bytes that are left, and the reserve. Margins are multiples of this reserve, and do not grow with the tree.
+fn without_merge(left: Left) -> (i64, i64) {
+    (left.bytes - left.for_merge, left.reserved - left.for_merge)
+}
+
+/// How much may be written before the next look.
+fn look_step(left: Left) -> i64 {
+    let (bytes, reserved) = without_merge(left);
+    bytes.max(reserved) / LOOK_PART
+}
+
+impl Shortage {
+    fn is_low(&self) -> bool {
+        self.is_low.load(Ordering::Relaxed)
+    }
+
+    /// `dir` is the setting that names a directory on this disk.
+    fn note(&self, left: Left, dir: &str) {
+        let (bytes, reserved) = without_merge(left);
+        self.tell_in_time(bytes, reserved, dir);
         // Not low again for every byte that comes and goes.
         let was_low = self.is_low();
         let is_low = bytes < if was_low { 2 * reserved } else { reserved };
@@ -89,14 +127,14 @@ impl Space {
         if is_low {
             tracing::error!(
                 "the disk is nearly full: refusing writes other than deletes until there is room; free space where \
-                 dataLogDir is, or delete nodes"
+                 {dir} is, or delete nodes"
             );
         } else {
             tracing::warn!("there is room on the disk again: accepting writes");
         }
     }
 
-    fn tell_in_time(&self, bytes: i64, reserved: i64) {
+    fn tell_in_time(&self, bytes: i64, reserved: i64, dir: &str) {
         let was_scarce = self.is_scarce.load(Ordering::Relaxed);
         let times = if was_scarce { 2 } else { 1 } * SCARCE_TIMES;
         let is_scarce = bytes < times * reserved;
@@ -106,7 +144,7 @@ impl Space {
         self.is_scarce.store(is_scarce, Ordering::Relaxed);
         if is_scarce && bytes >= reserved {
             tracing::warn!(
-                "the disk fills up: after {} MiB more of transactions, writes are refused; free space where dataLogDir is",
+                "the disk fills up: after {} MiB more of transactions, writes are refused; free space where {dir} is",
                 (bytes - reserved) >> 20
             );
         }
@@ -117,7 +155,8 @@ impl Journal {
     /// To be called with the log held.
     pub fn look_at_space(&self, log: &Log) {
         let now_us = self.epoch.elapsed().as_micros() as u64;
-        self.space.note(now_us, log.handle().left());
+        let log = log.handle();
+        self.space.note(now_us, log.left(), log.left_for_state());
     }
 
     /// To be called every second or so, for the time when nothing is written.
@@ -137,6 +176,11 @@ impl Journal {
 
     pub fn is_out_of_space(&self) -> bool {
         self.space.is_low()
+    }
+
+    /// Whether a purge of the log helps against that.
+    pub fn is_log_out_of_space(&self) -> bool {
+        self.space.on_log_disk.is_low()
     }
 
     /// Whether the reserve is used up as well.
@@ -186,6 +230,7 @@ mod tests {
                     reserved,
                     for_merge,
                 },
+                None,
             );
             space.is_low()
         };
@@ -194,12 +239,23 @@ mod tests {
     }
 
     #[test]
+    fn a_full_disk_of_the_state_refuses_no_deletes_and_has_no_log_purged() {
+        let space = Space::default();
+        space.note(0, LEFT, Some(Left { bytes: -1, ..LEFT }));
+        assert!(space.left_to_all() < 0 && space.is_low());
+        assert!(space.left() == LEFT.bytes && !space.on_log_disk.is_low());
+        let bytes = 2 * LEFT.bytes;
+        space.note(0, LEFT, Some(Left { bytes, ..LEFT }));
+        assert!(space.left_to_all() == LEFT.bytes - LEFT.reserved && !space.is_low());
+    }
+
+    #[test]
     fn a_disk_that_fills_up_is_told_once() {
         let space = Space::default();
         let tells = |times| {
             let bytes = times * LEFT.reserved;
-            space.note(0, Left { bytes, ..LEFT });
-            space.is_scarce.load(Ordering::Relaxed)
+            space.note(0, Left { bytes, ..LEFT }, None);
+            space.on_log_disk.is_scarce.load(Ordering::Relaxed)
         };
         let told = [9, 7, 9, 15, 17, 9, 7].map(tells);
         assert_eq!(told, [false, true, true, true, false, false, true]);
@@ -210,13 +266,13 @@ mod tests {
     fn the_disk_is_looked_at_by_what_is_written_and_by_the_time() {
         let space = Space::default();
         assert!(space.wants_a_look(0), "never yet");
-        space.note(5, LEFT);
+        space.note(5, LEFT, None);
         assert!(!space.wants_a_look(6));
         space.take(1 << 15);
         assert!(!space.wants_a_look(6));
         space.take((1 << 15) + 1);
         assert!(space.wants_a_look(6));
-        space.note(6, LEFT);
+        space.note(6, LEFT, None);
         assert!(!space.wants_a_look(7) && space.wants_a_look(6 + LOOK_US));
     }
 }

@@ -51,6 +51,6 @@ impl Journal {
     }
 
     pub fn has_space(&self, left: Left) {
-        self.space.note(0, left);
+        self.space.note(0, left, None);
     }
 }

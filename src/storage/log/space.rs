@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::LogHandle;
 use crate::storage::StorageError;
-use crate::storage::room::{self, Left};
+use crate::storage::room::{self, Left, Room};
 
 /// The space that a merge of the state needs for a while.
 #[derive(Clone)]
@@ -34,6 +34,13 @@ impl LogHandle {
             before.store(appended, Ordering::Relaxed);
         }
         left
+    }
+
+    /// How much may still be appended before the state's disk is full, if that is another one. This does not ask that disk,
+    /// which may hang.
+    pub fn left_for_state(&self) -> Option<Left> {
+        let left = (*self.shared.left_for_state.lock())?;
+        Some(left.before_checkpoint_of(self.bytes_behind()))
     }
 
     /// The bytes that a merge under way still has to write, and those that the next merge needs.
@@ -102,9 +109,14 @@ impl LogHandle {
         self.shared.bytes_in_state.store(bytes, Ordering::Relaxed);
     }
 
-    /// Notes how much space a merge of the state needs for a while.
-    pub(in crate::storage) fn set_aside(&self, merge: Merge) {
+    /// Notes how much space a merge of the state needs for a while, and what that leaves of `room`, the state's disk.
+    pub(in crate::storage) fn set_aside(&self, merge: Merge, room: &Room) {
         *self.shared.merge.lock() = merge;
+        if !self.has_state_beside() {
+            let (begun, next) = self.merge_bytes();
+            let left = room.left(begun, 0, next);
+            *self.shared.left_for_state.lock() = Some(left);
+        }
     }
 
     /// Bytes that the state does not hold: a restart would replay them.

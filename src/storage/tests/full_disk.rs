@@ -297,8 +297,11 @@ fn a_tree_that_compresses_well_is_merged_although_it_is_larger_than_its_disk() {
 }
 
 fn takes_writes(storage: &Storage) -> bool {
-    let left = storage.log.handle().left();
-    left.bytes >= left.reserved
+    let log = storage.log.handle();
+    let mut disks = [Some(log.left()), log.left_for_state()]
+        .into_iter()
+        .flatten();
+    disks.all(|left| left.bytes >= left.reserved)
 }
 
 #[test]
@@ -306,7 +309,22 @@ fn clients_that_have_filled_the_disk_get_back_what_they_delete() {
     let Some(disk) = SmallDisk::mount(40) else {
         return;
     };
-    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+    fill_and_delete_half(open_at(disk.dir.path()).unwrap().0);
+}
+
+#[test]
+fn clients_that_have_filled_a_disk_with_the_state_alone_get_back_what_they_delete() {
+    let (Some(disk), Some(log_disk)) = (SmallDisk::mount(40), SmallDisk::mount(40)) else {
+        return;
+    };
+    let config = StorageConfig {
+        data_log_dir: log_disk.dir.path().to_owned(),
+        ..config(disk.dir.path())
+    };
+    fill_and_delete_half(open(&config, &mut Restored::default()).unwrap());
+}
+
+fn fill_and_delete_half(mut storage: Storage) {
     let mut nodes = 0;
     while takes_writes(&storage) {
         merge(&storage, nodes + 2);
