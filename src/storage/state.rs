@@ -410,6 +410,9 @@ impl State {
         let store = self.store.read();
         let bytes = restore((&store.db, &store.dir), self.durable_zxid(), into)?;
         self.progress.lock().stored_bytes = bytes;
+        // Clients come before the first call of `see_to_merges`.
+        let bytes = bytes.min(store.int_property(properties::TOTAL_SST_FILES_SIZE));
+        self.log.set_aside(Merge::Needs(bytes), &self.room);
         Ok(())
     }
 

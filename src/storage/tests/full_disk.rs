@@ -342,6 +342,21 @@ fn fill_and_delete_half(mut storage: Storage) {
 }
 
 #[test]
+fn a_restart_does_not_give_the_space_of_a_merge_to_writes() {
+    let Some(disk) = SmallDisk::mount(60) else {
+        return;
+    };
+    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+    checkpoint_of(&mut storage, 0..32, false);
+    disk.leave(32 * NODE_BYTES);
+    drop(storage);
+    let (storage, _) = open_at(disk.dir.path()).unwrap();
+    assert!(!takes_writes(&storage));
+    disk.leave_all();
+    assert!(takes_writes(&storage));
+}
+
+#[test]
 fn a_merge_that_barely_fits_does_not_wait_for_more_deletes() {
     let Some(disk) = SmallDisk::mount(60) else {
         return;
