@@ -198,6 +198,9 @@ pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, S
         Replay::All => replay(&log_dir, &log.handle(), &state, into)?,
         Replay::None => {
             check_whole(&log_dir, &log.handle(), marker)?;
+            if log.last_zxid() > marker {
+                state.found_behind(log.handle().bytes_from(marker + 1));
+            }
             0
         }
     };

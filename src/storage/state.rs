@@ -189,7 +189,7 @@ impl State {
         self.log.bytes_behind()
     }
 
-    /// Counts what this start had to replay. If starts are cut short repeatedly, the log to replay must not grow each
+    /// Counts what this start has to replay. If starts are cut short repeatedly, the log to replay must not grow each
     /// time.
     pub(super) fn found_behind(&self, bytes: u64) {
         self.log.in_state(-(bytes as i64));

@@ -357,6 +357,24 @@ fn a_restart_does_not_give_the_space_of_a_merge_to_writes() {
 }
 
 #[test]
+fn a_member_counts_the_log_from_before_its_start_as_still_to_be_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut storage, _) = open_at(dir.path()).unwrap();
+    for zxid in 1..=32 {
+        append(&mut storage.log, zxid..=zxid, 1 << 16);
+    }
+    storage.log.handle().flush();
+    storage.log.handle().settle();
+    drop(storage);
+    let config = StorageConfig {
+        replay: Replay::None,
+        ..config(dir.path())
+    };
+    let storage = open(&config, &mut Restored::default()).unwrap();
+    assert!(storage.state.log_bytes_behind() > 30 << 16);
+}
+
+#[test]
 fn a_merge_that_barely_fits_does_not_wait_for_more_deletes() {
     let Some(disk) = SmallDisk::mount(60) else {
         return;
