@@ -40,7 +40,16 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg(self.dir.path()).status();
+        // A process that another test starts holds all open files for a moment, and then the disk is busy.
+        let status = Command::new("umount")
+            .arg("-l")
+            .arg(self.dir.path())
+            .status();
+        let is_gone = status.is_ok_and(|status| status.success());
+        assert!(
+            is_gone || std::thread::panicking(),
+            "the disk stays mounted"
+        );
     }
 }
 
