@@ -5,12 +5,13 @@
 //! starts again. The view may contain transactions that the server appended but did not sync yet. For a server alone, a
 //! crash would leave the same. For a member, the caller has to leave out what is not committed.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::epochs::Epochs;
 use super::layout;
 use super::log::LogHandle;
+use super::room::{self, Room};
 use super::state::StateView;
 use super::{Restore, StorageConfig, StorageError, install};
 
@@ -22,6 +23,7 @@ pub struct View {
     pub log: LogHandle,
     pub epochs: Epochs,
     state: StateView,
+    state_dir: PathBuf,
 }
 
 impl View {
@@ -52,7 +54,13 @@ impl View {
 
     /// Whether `bytes` may be written to `dir` without the server having to refuse writes.
     pub fn has_place_beside(&self, dir: &Path, bytes: u64) -> bool {
-        self.log.has_place_at(dir, bytes)
+        if !room::is_same_disk(dir, &self.state_dir) {
+            return self.log.has_place_at(dir, bytes);
+        }
+        // The server keeps the space for a merge, which writes no more than it reads.
+        let bytes = bytes + room::bytes_of(&self.state_dir.join("db"), ".sst");
+        let left = Room::of(&self.state_dir).left(0, 0, 0);
+        left.has_place_beside(bytes) && self.log.has_place_at(dir, bytes)
     }
 
     /// The last zxid of a member's log that is known to be committed.
@@ -70,7 +78,12 @@ fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
     let log = LogHandle::view(&log_dir, config)?;
     super::check_pair(&log_dir, &log, state.marker())?;
     super::check_whole(&log_dir, &log, state.marker())?;
-    Ok(View { log, epochs, state })
+    Ok(View {
+        log,
+        epochs,
+        state,
+        state_dir,
+    })
 }
 
 /// Whether a directory has stores of this program.

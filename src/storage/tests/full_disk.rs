@@ -4,6 +4,7 @@
 //! fail half way, needs none.
 
 use super::*;
+use crate::storage::view::View;
 use std::process::Command;
 
 /// A file system of its own, if this user may mount one.
@@ -381,6 +382,26 @@ fn a_member_counts_the_log_from_before_its_start_as_still_to_be_written() {
     };
     let storage = open(&config, &mut Restored::default()).unwrap();
     assert!(storage.state.log_bytes_behind() > 30 << 16);
+}
+
+#[test]
+fn a_backup_does_not_get_the_space_of_a_merge() {
+    let other_disk = tempfile::tempdir().unwrap();
+    for is_apart in [false, true] {
+        let Some(disk) = SmallDisk::mount(60) else {
+            return;
+        };
+        let mut config = config(disk.dir.path());
+        if is_apart {
+            config.data_log_dir = other_disk.path().to_owned();
+        }
+        let mut storage = open(&config, &mut Restored::default()).unwrap();
+        checkpoint_of(&mut storage, 0..32, false);
+        disk.leave(60 * NODE_BYTES);
+        let view = View::open(&config).unwrap();
+        let fits = |nodes| view.has_place_beside(disk.dir.path(), nodes * NODE_BYTES);
+        assert_eq!([8, 32].map(fits), [true, false], "{is_apart}");
+    }
 }
 
 #[test]
