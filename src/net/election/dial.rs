@@ -21,6 +21,8 @@ use crate::proto::election::{Greeting, GreetingVersion};
 const PAUSE: Duration = Duration::from_secs(1);
 /// and for how long it is tried. By then an election has sent a new message.
 const TRIED_FOR: Duration = Duration::from_secs(60);
+/// So many of the addresses in a greeting are tried. Each attempt takes time, and a descriptor.
+const TOLD_ADDRESSES_MAX: usize = 4;
 
 /// Tries to reach a member until it succeeds. An election repeats its messages more and more rarely. Without these
 /// attempts, members would find each other long after they are back.
@@ -59,6 +61,7 @@ async fn try_configured(shared: &Arc<Shared>, peer: ServerId) -> bool {
 /// Tries the addresses of a greeting once, then those of the configuration: a server may be wrong about its own. Does
 /// nothing if there is a connection or another attempt.
 pub(super) fn at(shared: Arc<Shared>, peer: ServerId, mut addresses: Vec<String>) {
+    addresses.truncate(TOLD_ADDRESSES_MAX);
     let mut listed = shared.configs.lock().addresses(peer);
     let is_listed = !listed.is_empty();
     listed.retain(|address| !addresses.contains(address));
@@ -76,8 +79,10 @@ pub(super) fn at(shared: Arc<Shared>, peer: ServerId, mut addresses: Vec<String>
 async fn attempt(shared: &Arc<Shared>, peer: ServerId, addresses: &[String]) -> bool {
     let config = &shared.config;
     let mut failures = Vec::new();
-    let mut tries =
-        Tries::begin(addresses, config.reachability_check, config.connect_timeout).await;
+    // There may be many servers that are in no configuration, so each of them gets one socket at a time.
+    let is_listed = shared.configs.lock().is_listed(peer);
+    let check = config.reachability_check.filter(|_| is_listed);
+    let mut tries = Tries::begin(addresses, check, config.connect_timeout).await;
     while let Some((address, connected)) = tries.next().await {
         let greeted = async { greet(shared, peer, address, connected?).await };
         match greeted.await {

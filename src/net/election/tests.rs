@@ -339,3 +339,52 @@ async fn a_member_says_how_it_is_and_takes_part_all_the_same() {
     assert_eq!(inbox.recv().await, (ServerId(1), notification(7)));
     assert!(two.is_connected(ServerId(1)));
 }
+
+/// Greets with several addresses, and waits until the server has taken the greeting.
+async fn greet_with(port: u16, id: i64, addresses: &[std::net::SocketAddr]) {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let greeting = Greeting {
+        server_id: id,
+        addresses: addresses.iter().map(ToString::to_string).collect(),
+        version: GreetingVersion::V2,
+    };
+    let mut bytes = BytesMut::new();
+    greeting.encode(&mut bytes);
+    stream.write_all(&bytes).await.unwrap();
+    assert!(is_closed(stream).await);
+}
+
+#[tokio::test]
+async fn only_the_first_addresses_of_a_greeting_are_dialled() {
+    let listed = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let last = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let [own] = ports();
+    let committed = membership(&[listed.local_addr().unwrap().port(), own]);
+    let _server = start(2, &committed).await;
+    let mut addresses = vec!["127.0.0.1:1".parse().unwrap(); 100];
+    addresses.push(last.local_addr().unwrap());
+    greet_with(own, 1, &addresses).await;
+    tokio::select! {
+        _ = listed.accept() => {}
+        _ = last.accept() => panic!("all addresses are dialled"),
+    }
+}
+
+/// Each attempt takes a descriptor, and there may be many strangers.
+#[tokio::test]
+async fn the_addresses_of_a_stranger_are_dialled_one_after_the_other() {
+    let silent = crate::net::reach::tests::silent().await;
+    let second = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let [own] = ports();
+    let connect_timeout = Duration::from_millis(300);
+    let config = ElectionNetConfig {
+        connect_timeout,
+        reachability_check: Some(Duration::from_secs(600)),
+        ..config(1, &membership(&[own]))
+    };
+    let _server = ElectionNet::start(config).await.unwrap();
+    let began = std::time::Instant::now();
+    greet_with(own, 0, &[silent.address, second.local_addr().unwrap()]).await;
+    second.accept().await.unwrap();
+    assert!(began.elapsed() >= connect_timeout);
+}
