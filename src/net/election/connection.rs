@@ -16,6 +16,8 @@ use crate::proto::election::{FRAME_LEN_MAX, Notification};
 /// A server sends some ten messages in an election. After this many in a second, the connection is not read until the
 /// next second.
 const WORDS_MAX: u32 = 200;
+/// A longer message counts as several.
+const WORD_BYTES_MAX: usize = 4096;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Limits how much the other side can send.
@@ -89,7 +91,7 @@ async fn read(
             }
             bytes.advance(4);
             let payload = bytes.split_to(length);
-            pace.words += 1;
+            pace.words += length.div_ceil(WORD_BYTES_MAX) as u32;
             match Notification::decode(&payload) {
                 Ok(notification) => {
                     let is_listed = shared.configs.lock().is_listed(peer);
@@ -99,10 +101,10 @@ async fn read(
                     tracing::warn!("skipping a notification of server {peer}: {error}");
                 }
             }
-        }
-        let pause = pace.pause(Instant::now());
-        if !pause.is_zero() {
-            tokio::time::sleep(pause).await;
+            let pause = pace.pause(Instant::now());
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
         }
         if from.read_buf(&mut bytes).await? == 0 {
             return Ok(());

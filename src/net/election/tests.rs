@@ -388,3 +388,25 @@ async fn the_addresses_of_a_stranger_are_dialled_one_after_the_other() {
     second.accept().await.unwrap();
     assert!(began.elapsed() >= connect_timeout);
 }
+
+#[tokio::test]
+async fn what_one_read_brings_is_not_heard_at_once() {
+    for (count, config_bytes) in [(20_000, 1), (100, 200_000)] {
+        let [own] = ports();
+        let (net, mut inbox) = start(1, &membership(&[own, 1])).await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _other_end = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let (tcp, _) = listener.accept().await.unwrap();
+        let stream = net.shared.config.security.accepted(tcp).await.unwrap();
+        let mut read = BytesMut::new();
+        for round in 1..=count {
+            read.extend_from_slice(&frame(&Notification {
+                config: Some(vec![0; config_bytes].into()),
+                ..notification(round)
+            }));
+        }
+        net.shared.connected(ServerId(2), stream, read);
+        let (_, newest) = inbox.recv().await;
+        assert!(newest.election_epoch < count, "{count} at once");
+    }
+}
