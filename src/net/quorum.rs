@@ -168,10 +168,11 @@ impl Link {
         }
     }
 
-    fn packet_bytes_max(&self, limits: LinkLimits) -> usize {
+    /// The limit for a whole packet, with its identities.
+    fn whole_bytes_max(&self) -> usize {
         match self.place.is_some() && !self.is_served.load(Ordering::Relaxed) {
-            true => GREETING_BYTES_MAX.min(limits.packet_bytes_max),
-            false => limits.packet_bytes_max,
+            true => GREETING_BYTES_MAX,
+            false => usize::MAX,
         }
     }
 
@@ -518,8 +519,8 @@ async fn read(
             if in_snapshot && !events.snapshot(link, &mut buffer)? {
                 break;
             }
-            let bytes_max = link.packet_bytes_max(limits);
-            let last = decode_up_to_snapshot(&mut buffer, bytes_max, &mut packets)?;
+            let bytes_max = link.whole_bytes_max();
+            let last = decode_up_to_snapshot(&mut buffer, limits, bytes_max, &mut packets)?;
             if let Some(kind) = last {
                 limit = (kind == PacketKind::SNAP).then_some(limits.snapshot_silence);
             }
@@ -561,15 +562,20 @@ async fn read(
 /// Decodes all complete packets up to a SNAP. Returns the kind of the last one.
 fn decode_up_to_snapshot(
     buffer: &mut BytesMut,
-    packet_bytes_max: usize,
+    limits: LinkLimits,
+    whole_bytes_max: usize,
     packets: &mut Vec<QuorumPacket>,
 ) -> Result<Option<PacketKind>, String> {
     let mut last = None;
     while last != Some(PacketKind::SNAP) {
-        let decoded = QuorumPacket::decode(buffer, packet_bytes_max);
-        let Some(packet) = decoded.map_err(|e| e.to_string())? else {
-            break;
-        };
+        let before = buffer.len();
+        let decoded = QuorumPacket::decode(buffer, limits.packet_bytes_max.min(whole_bytes_max));
+        let decoded = decoded.map_err(|e| e.to_string())?;
+        let behind = decoded.as_ref().map_or(0, |_| buffer.len());
+        if before - behind > whole_bytes_max {
+            return Err(format!("a packet has more than {whole_bytes_max} bytes"));
+        }
+        let Some(packet) = decoded else { break };
         last = Some(packet.kind);
         packets.push(packet);
     }

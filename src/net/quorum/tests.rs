@@ -468,7 +468,21 @@ fn who_is_not_served_yet_has_little_to_say() {
             7,
             vec![0; 100_000],
         )]);
-        for is_served in [false, true] {
+        let mut many = QuorumPacket::new(PacketKind::REQUEST, 7);
+        let id = crate::proto::Id {
+            scheme: "digest".into(),
+            id: "user".into(),
+        };
+        many.authinfo = Some(vec![id; 1000]);
+        let many = bytes_of(&[many]);
+        let cases = [
+            (&long[..], false),
+            (&long[..], true),
+            (&many[..], false),
+            (&many[..], true),
+            (&many[..many.len() - 1], false),
+        ];
+        for (long, is_served) in cases {
             let place = room.enter(remote).unwrap();
             let mut pair = pair_in(Heard::default(), Some(place)).await;
             let heard = pair.heard.clone();
@@ -480,7 +494,7 @@ fn who_is_not_served_yet_has_little_to_say() {
                     heard.ups.lock()[0].keep_place();
                 }
                 // The link closes before all is sent, so the rest may fail.
-                let _ = pair.far.write_all(&long).await;
+                let _ = pair.far.write_all(long).await;
                 while heard.packets.lock().is_empty() {
                     tokio::task::yield_now().await;
                 }
