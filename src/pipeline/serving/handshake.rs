@@ -149,6 +149,10 @@ impl Pipeline {
             Some(session) => {
                 session.set_owner(Owner::Here);
                 *resumed = Some(self.session_resumed(client, state, &session, timeout_ms, legacy));
+                // A local session expires without the tree's lock, and its end may have missed this connection.
+                if self.sessions.get(id).is_none() {
+                    state.kill();
+                }
             }
             None if self.role() == Role::ReadOnly && !self.settings.local_sessions => {
                 // Without a leader nobody can say whether it is still valid.

@@ -121,3 +121,26 @@ fn a_read_waits_for_earlier_writes_if_two_connections_resume_at_once() {
     }
     assert_eq!(answered, SEEDS, "one connection is left each time");
 }
+
+/// The connection of a session that has ended would get no answers, and nothing would close it.
+#[test]
+fn a_local_session_that_expires_while_it_is_resumed_leaves_no_connection() {
+    for seed in 0..SEEDS {
+        let (_leader, learner) = super::local::leader_and_learner(true);
+        let (_old, session) = super::local::client_of(&learner);
+        let (peer, pipeline) = (Arc::new(learner.rig.peer()), learner.rig.pipeline.clone());
+        let (client, expiring) = (peer.clone(), pipeline.clone());
+        let shorter = greeting(session.id, session.timeout_ms() - 1, false);
+        interleave(
+            seed,
+            vec![
+                Box::new(move || {
+                    pipeline.receive(&client.client, &shorter, None);
+                }),
+                Box::new(move || expiring.look_at_sessions(i64::MAX / 2)),
+            ],
+        );
+        let is_served = peer.client.session().is_some() && peer.client.state().is_open();
+        assert!(!(is_served && session.has_ended_locally()), "seed {seed}");
+    }
+}
