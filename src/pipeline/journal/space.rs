@@ -90,10 +90,21 @@ impl Space {
         self.left.store(left.bytes, Ordering::Relaxed);
         self.look_below.store(left.bytes - step, Ordering::Relaxed);
         self.look_at_us.store(now_us + LOOK_US, Ordering::Relaxed);
-        self.on_log_disk.note(left, "dataLogDir");
-        if let Some(state) = for_state {
-            self.on_state_disk.note(state, "dataDir");
+        if let Some(relief) = self.note_shortages(left, for_state) {
+            tracing::warn!("{relief}");
         }
+    }
+
+    /// Returns what to tell, if a disk has room again.
+    fn note_shortages(&self, left: Left, for_state: Option<Left>) -> Option<&'static str> {
+        let for_log = self.on_log_disk.note(left, "dataLogDir");
+        let for_state = for_state.is_some_and(|left| self.on_state_disk.note(left, "dataDir"));
+        let lows = (self.on_log_disk.is_low(), self.on_state_disk.is_low());
+        (for_log || for_state).then_some(match lows {
+            (false, false) => "there is room on the disk again: accepting writes",
+            (true, _) => "dataDir has room again, but the disk of dataLogDir is still nearly full",
+            (_, true) => "dataLogDir has room again, but the disk of dataDir is still nearly full",
+        })
     }
 }
 
@@ -113,15 +124,15 @@ impl Shortage {
         self.is_low.load(Ordering::Relaxed)
     }
 
-    /// `dir` is the setting that names a directory on this disk.
-    fn note(&self, left: Left, dir: &str) {
+    /// `dir` is the setting that names a directory on this disk. Returns whether a shortage has just ended.
+    fn note(&self, left: Left, dir: &str) -> bool {
         let (bytes, reserved) = without_merge(left);
         self.tell_in_time(bytes, reserved, dir);
         // Not low again for every byte that comes and goes.
         let was_low = self.is_low();
         let is_low = bytes < if was_low { 2 * reserved } else { reserved };
         if is_low == was_low {
-            return;
+            return false;
         }
         self.is_low.store(is_low, Ordering::Relaxed);
         if is_low {
@@ -129,9 +140,8 @@ impl Shortage {
                 "the disk is nearly full: refusing writes other than deletes until there is room; free space where \
                  {dir} is, or delete nodes"
             );
-        } else {
-            tracing::warn!("there is room on the disk again: accepting writes");
         }
+        was_low
     }
 
     fn tell_in_time(&self, bytes: i64, reserved: i64, dir: &str) {
@@ -247,6 +257,19 @@ mod tests {
         let bytes = 2 * LEFT.bytes;
         space.note(0, LEFT, Some(Left { bytes, ..LEFT }));
         assert!(space.left_to_all() == LEFT.bytes - LEFT.reserved && !space.is_low());
+    }
+
+    #[test]
+    fn writes_are_said_to_be_accepted_only_when_both_disks_have_room() {
+        let space = Space::default();
+        let full = Left { bytes: 0, ..LEFT };
+        let told = |log, state| space.note_shortages(log, Some(state)).unwrap_or("nothing");
+        assert_eq!(told(full, full), "nothing");
+        assert!(told(LEFT, full).ends_with("dataDir is still nearly full"));
+        assert_eq!(told(LEFT, full), "nothing");
+        assert!(told(full, LEFT).ends_with("dataLogDir is still nearly full"));
+        assert!(told(LEFT, LEFT).ends_with("accepting writes"));
+        assert_eq!(told(LEFT, LEFT), "nothing");
     }
 
     #[test]
