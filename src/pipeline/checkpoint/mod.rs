@@ -364,8 +364,8 @@ impl From<StorageError> for Unwritten {
     }
 }
 
-/// The rough size of a tree on disk.
-fn stored_bytes(tree: &Tree) -> u64 {
+/// The rough size of a tree on disk, in the state or as a snapshot.
+pub fn stored_bytes(tree: &Tree) -> u64 {
     tree.data_bytes() + tree.acl_bytes() + tree.node_count() as u64 * RECORD_BYTES
 }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use crate::ids::Zxid;
 use crate::net::http::Body;
 use crate::pipeline::Pipeline;
+use crate::pipeline::checkpoint::stored_bytes;
 use crate::storage::snapshot::{Limits, SnapshotReader, StateWriter};
 use crate::storage::view::View;
 use crate::storage::{Places, State, StorageConfig};
@@ -76,10 +77,8 @@ impl Backup {
     /// Writes the snapshot from the stores on disk, which have the state of one moment, while the tree goes on
     /// changing.
     fn write_file(&self) -> io::Result<Taken> {
-        if !self
-            .state
-            .has_place_beside(self.pipeline.tree().data_bytes())
-        {
+        let bytes = stored_bytes(&self.pipeline.tree());
+        if !self.state.has_place_beside(bytes) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let path = self

@@ -22,6 +22,7 @@ use crate::client::word;
 use crate::config::Config;
 use crate::ids::Zxid;
 use crate::pipeline::checkpoint::recovery::Restoring;
+use crate::pipeline::checkpoint::stored_bytes;
 use crate::proto::txn::TxnHeader;
 use crate::server::ServerError;
 use crate::storage::java::{self, LogWriter};
@@ -250,7 +251,7 @@ fn write_base(
         // The file is not replaced: if this run were interrupted, the manifest would not match it any more.
         return Ok((zxid, tree.node_count()));
     }
-    check_space(view, dir, tree.data_bytes(), "another tree")?;
+    check_space(view, dir, stored_bytes(&tree), "another tree")?;
     let written = java::write_snapshot(&dir.join(STAGING), &tree).map_err(refused)?;
     let name = take_in(dir, &written)?;
     let file = SealedFile::of(dir, name).map_err(|e| refused(e.to_string()))?;
@@ -403,6 +404,7 @@ mod tests {
     use super::*;
     use crate::config::SystemProperties;
     use crate::storage::java::golden_txns;
+    use crate::storage::tests::full_disk::SmallDisk;
     use crate::storage::{self, CheckpointBatch, NodeRecord, group};
 
     /// The data of a stopped server with these transactions.
@@ -470,6 +472,29 @@ mod tests {
         assert_eq!(taken.last, Zxid(txns[7].0));
         let refused = take(&member(5, 7), to, false).unwrap_err().to_string();
         assert!(refused.contains("caught up"), "{refused}");
+    }
+
+    /// In a snapshot they take ten times the bytes of their paths.
+    #[test]
+    fn nodes_without_data_are_not_backed_up_to_the_space_of_the_server() {
+        let Some(disk) = SmallDisk::mount(40) else {
+            return;
+        };
+        let config = server(disk.dir.path(), &golden_txns()[..5]);
+        let mut nothing = Restoring::new(false, false);
+        let store = storage::open(&storage_config(&config), &mut nothing).unwrap();
+        let mut state = CheckpointBatch::new(store.log.last_zxid());
+        for n in 0..60_000 {
+            state.put_node(&format!("/{n}"), &NodeRecord::default());
+        }
+        store.state.write(state).unwrap();
+        drop(store);
+        disk.leave(8 << 20);
+        let to = disk.dir.path().join("backup");
+        let refused = take(&config, &to, false).unwrap_err().to_string();
+        assert!(refused.contains("no space for another tree"), "{refused}");
+        disk.leave_all();
+        take(&config, &to, false).unwrap();
     }
 
     /// A leader's snapshot may show half of a multi.
