@@ -57,10 +57,19 @@ impl View {
         if !room::is_same_disk(dir, &self.state_dir) {
             return self.log.has_place_at(dir, bytes);
         }
-        // The server keeps the space for a merge, which writes no more than it reads.
-        let bytes = bytes + room::bytes_of(&self.state_dir.join("db"), ".sst");
+        // The server keeps the space for a checkpoint, and for a merge after it, which writes no more than it reads.
+        let tables = room::bytes_of(&self.state_dir.join("db"), ".sst");
+        let bytes = bytes + tables + 2 * self.log_bytes_behind();
         let left = Room::of(&self.state_dir).left(0, 0, 0);
         left.has_place_beside(bytes) && self.log.has_place_at(dir, bytes)
+    }
+
+    /// Bytes of the log that the state does not hold, roughly.
+    fn log_bytes_behind(&self) -> u64 {
+        match self.log.last_zxid() > self.marker() {
+            true => self.log.bytes_from(self.marker() + 1) + self.log.unwritten(),
+            false => 0,
+        }
     }
 
     /// The last zxid of a member's log that is known to be committed.

@@ -405,6 +405,30 @@ fn a_backup_does_not_get_the_space_of_a_merge() {
 }
 
 #[test]
+fn a_backup_does_not_get_the_space_of_a_checkpoint() {
+    let other_disk = tempfile::tempdir().unwrap();
+    for is_apart in [false, true] {
+        let Some(disk) = SmallDisk::mount(60) else {
+            return;
+        };
+        let mut config = config(disk.dir.path());
+        if is_apart {
+            config.data_log_dir = other_disk.path().to_owned();
+        }
+        let mut storage = open(&config, &mut Restored::default()).unwrap();
+        for zxid in 1..=64 {
+            append(&mut storage.log, zxid..=zxid, 1 << 16);
+        }
+        storage.log.handle().flush();
+        storage.log.handle().settle();
+        disk.leave(16 << 20);
+        let view = View::open(&config).unwrap();
+        let fits = |mib: u64| view.has_place_beside(disk.dir.path(), mib << 20);
+        assert_eq!([1, 5].map(fits), [true, false], "{is_apart}");
+    }
+}
+
+#[test]
 fn a_merge_that_barely_fits_does_not_wait_for_more_deletes() {
     let Some(disk) = SmallDisk::mount(60) else {
         return;
