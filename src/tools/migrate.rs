@@ -317,6 +317,40 @@ fn differs(tree: &Tree, expected: Option<(Zxid, u64)>) -> bool {
     })
 }
 
+/// The snapshots and logs of an export. If it fails they are removed: they may fill the disk, and neither this server nor
+/// another export would start beside them.
+struct Unfinished<'a> {
+    /// Each directory, with the files that it had before.
+    dirs: Vec<(&'a Path, Vec<String>)>,
+}
+
+impl<'a> Unfinished<'a> {
+    fn begin(dirs: [&'a Path; 2]) -> Unfinished<'a> {
+        let dirs = dirs.map(|dir| (dir, java::files(dir))).into();
+        Unfinished { dirs }
+    }
+
+    fn keep(mut self) {
+        self.dirs.clear();
+    }
+}
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        for (dir, before) in &self.dirs {
+            for name in java::files(dir)
+                .iter()
+                .filter(|name| !before.contains(name))
+            {
+                let path = dir.join(name);
+                if let Err(e) = std::fs::remove_file(&path) {
+                    tracing::warn!("cannot remove {}: {e}", path.display());
+                }
+            }
+        }
+    }
+}
+
 /// Writes this server's data to `to/version-2`, from which a Java server starts.
 pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, ServerError> {
     if !storage::view::is_any_there(&storage_config(config)) {
@@ -352,6 +386,7 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     }
     let snapshot = tree.last_zxid();
     // The snapshot is written last. Java does not start from a log alone, so it cannot start from an incomplete export.
+    let unfinished = Unfinished::begin([to, log_to]);
     let mut log = None;
     let mut progress = Progress::new("transactions", 0);
     while let Some((zxid, txn)) = reader.next()? {
@@ -369,6 +404,7 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     let (accepted, current) = (store.epochs.accepted(), store.epochs.current());
     java::write_epochs(to, accepted, current).map_err(refused)?;
     java::write_snapshot(to, &tree).map_err(refused)?;
+    unfinished.keep();
     Ok(Migrated {
         snapshot,
         last: Zxid(last),
@@ -582,6 +618,24 @@ mod tests {
         export(&config, &back, &no_directory).unwrap_err();
         assert!(java::read(&back, &back, LIMITS, || Tree::bare(true)).is_err());
         export(&config, &back, &back).unwrap();
+    }
+
+    /// The server would not start beside such files, and Java would not start from them.
+    #[test]
+    fn an_export_that_fails_leaves_no_snapshot_and_no_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = config(dir.path());
+        java_directory(&config.data_dir, 3, 3);
+        import_files(&config).unwrap();
+        let back = dir.path().join("back");
+        let in_the_way = back.join("version-2/currentEpoch");
+        fs::create_dir_all(&in_the_way).unwrap();
+        fs::write(back.join("version-2/log.old"), "").unwrap();
+        export(&config, &back, &back).unwrap_err();
+        assert_eq!(java::files(&back), ["version-2/log.old"]);
+        fs::remove_dir(in_the_way).unwrap();
+        export(&config, &back, &back).unwrap();
+        assert_java_is_content(&back);
     }
 
     #[test]
