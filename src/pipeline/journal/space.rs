@@ -14,6 +14,8 @@ const LOOK_US: u64 = 100_000;
 const LOOK_PART: i64 = 16;
 /// With less than so many times the reserve, the log tells in time; with twice as much, it may tell again.
 const SCARCE_TIMES: i64 = 8;
+/// A shortage ends when a disk has twice its reserve, or has refused nothing for so long.
+const RECOVERY_US: u64 = 1_000_000;
 
 pub struct Space {
     /// Bytes of transactions that may still come, those included that gather now.
@@ -32,6 +34,8 @@ pub struct Space {
 struct Shortage {
     is_low: AtomicBool,
     is_scarce: AtomicBool,
+    /// When it was last seen to refuse writes.
+    refused_at_us: AtomicU64,
 }
 
 impl Default for Space {
@@ -90,15 +94,21 @@ impl Space {
         self.left.store(left.bytes, Ordering::Relaxed);
         self.look_below.store(left.bytes - step, Ordering::Relaxed);
         self.look_at_us.store(now_us + LOOK_US, Ordering::Relaxed);
-        if let Some(relief) = self.note_shortages(left, for_state) {
+        if let Some(relief) = self.note_shortages(now_us, left, for_state) {
             tracing::warn!("{relief}");
         }
     }
 
     /// Returns what to tell, if a disk has room again.
-    fn note_shortages(&self, left: Left, for_state: Option<Left>) -> Option<&'static str> {
-        let for_log = self.on_log_disk.note(left, "dataLogDir");
-        let for_state = for_state.is_some_and(|left| self.on_state_disk.note(left, "dataDir"));
+    fn note_shortages(
+        &self,
+        now_us: u64,
+        left: Left,
+        for_state: Option<Left>,
+    ) -> Option<&'static str> {
+        let for_log = self.on_log_disk.note(now_us, left, "dataLogDir");
+        let for_state =
+            for_state.is_some_and(|left| self.on_state_disk.note(now_us, left, "dataDir"));
         let lows = (self.on_log_disk.is_low(), self.on_state_disk.is_low());
         (for_log || for_state).then_some(match lows {
             (false, false) => "there is room on the disk again: accepting writes",
@@ -125,12 +135,16 @@ impl Shortage {
     }
 
     /// `dir` is the setting that names a directory on this disk. Returns whether a shortage has just ended.
-    fn note(&self, left: Left, dir: &str) -> bool {
+    fn note(&self, now_us: u64, left: Left, dir: &str) -> bool {
         let (bytes, reserved) = without_merge(left);
         self.tell_in_time(bytes, reserved, dir);
+        if bytes < reserved {
+            self.refused_at_us.store(now_us, Ordering::Relaxed);
+        }
         // Not low again for every byte that comes and goes.
         let was_low = self.is_low();
-        let is_low = bytes < if was_low { 2 * reserved } else { reserved };
+        let lingers = was_low && now_us < self.refused_at_us.load(Ordering::Relaxed) + RECOVERY_US;
+        let is_low = bytes < if lingers { 2 * reserved } else { reserved };
         if is_low == was_low {
             return false;
         }
@@ -248,6 +262,19 @@ mod tests {
         assert_eq!(lows, [true, true, false]);
     }
 
+    /// Otherwise a leader that accepts every write would leave the lead again and again.
+    #[test]
+    fn a_shortage_ends_when_no_write_was_refused_for_a_second() {
+        let space = Space::default();
+        let is_low = |(ms, beyond): (u64, i64)| {
+            let bytes = LEFT.reserved + beyond;
+            space.note(ms * 1000, Left { bytes, ..LEFT }, None);
+            space.is_low()
+        };
+        let looks = [(5000, -1), (5900, 1), (5950, -1), (6900, 1), (7000, 1)];
+        assert_eq!(looks.map(is_low), [true, true, true, true, false]);
+    }
+
     #[test]
     fn a_full_disk_of_the_state_refuses_no_deletes_and_has_no_log_purged() {
         let space = Space::default();
@@ -263,7 +290,11 @@ mod tests {
     fn writes_are_said_to_be_accepted_only_when_both_disks_have_room() {
         let space = Space::default();
         let full = Left { bytes: 0, ..LEFT };
-        let told = |log, state| space.note_shortages(log, Some(state)).unwrap_or("nothing");
+        let told = |log, state| {
+            space
+                .note_shortages(0, log, Some(state))
+                .unwrap_or("nothing")
+        };
         assert_eq!(told(full, full), "nothing");
         assert!(told(LEFT, full).ends_with("dataDir is still nearly full"));
         assert_eq!(told(LEFT, full), "nothing");
