@@ -52,6 +52,8 @@ mistakes! {
         MembersByNewQuorum,
         /// A new configuration is acknowledged before its file is written, which tells that two quorums are needed.
         MembersForgotten,
+        /// The new members alone commit what was proposed behind a reconfiguration and ahead of its commit.
+        OverlapByNewQuorum,
     }
     // Only the simulator of whole servers notices these.
     OF_SERVERS {
@@ -136,10 +138,12 @@ mistakes! {
 impl Mistake {
     /// Only tests that change the members notice these.
     pub fn is_about_members(self) -> bool {
-        use Mistake::{MembersByNewQuorum, MembersByOldQuorum, MembersForgotten};
+        use Mistake::{
+            MembersByNewQuorum, MembersByOldQuorum, MembersForgotten, OverlapByNewQuorum,
+        };
         matches!(
             self,
-            MembersByOldQuorum | MembersByNewQuorum | MembersForgotten
+            MembersByOldQuorum | MembersByNewQuorum | MembersForgotten | OverlapByNewQuorum
         )
     }
 

@@ -73,6 +73,7 @@ impl World {
         let request = self.wanted_change(leader);
         self.trace(|| format!("server {leader} is asked for {request:?}"));
         self.ask_for(leader, &request);
+        self.overlap(leader);
         if self.operator.chance(500) {
             let victim = match self.operator.chance(500) {
                 true => leader,
@@ -80,6 +81,20 @@ impl World {
             };
             let things = self.operator.between(1, 30);
             self.servers[victim].crash_in.get_or_insert(things);
+        }
+    }
+
+    /// Writes follow while the change is not committed, and a slow disk may get them much later than the change.
+    fn overlap(&mut self, leader: NodeIx) {
+        let longest = 2 * self.scenario.disk_delay.1;
+        for _ in 0..self.operator.below(6) {
+            let at = self.now + self.operator.below(longest);
+            self.schedule(at, Event::WriteBehind(leader));
+        }
+        if self.operator.chance(500) {
+            let slow = self.operator.index(self.servers.len());
+            let until = &mut self.servers[slow].slow_disk_until;
+            *until = (*until).max(self.now + 200 * MS);
         }
     }
 

@@ -84,7 +84,9 @@ impl Oracle {
             Ok(false) => {}
             Ok(true) => {
                 let quorums = self.configs.of(zxid);
-                let verdict = Durability::committed(&self.truth, zxid, quorums, disks);
+                let verdict = Durability::committed(&self.truth, zxid, quorums, disks.clone());
+                self.note(verdict);
+                let verdict = self.configs.committed(&self.truth, zxid, disks);
                 self.note(verdict);
             }
             Err(violation) => self.note(Err(violation)),

@@ -129,13 +129,15 @@ impl World {
         }
         let serving = self.servers[node].process.as_ref();
         match serving.and_then(|process| process.serving.as_ref()) {
-            Some(serving) if serving.leader.is_some() => {
-                let (op, body) = something(&mut self.rng);
-                self.write(node, op, &body);
-            }
+            Some(serving) if serving.leader.is_some() => self.write_something(node),
             Some(_) => self.ask_for_sync(node),
             None => {}
         }
+    }
+
+    pub fn write_something(&mut self, node: NodeIx) {
+        let (op, body) = something(&mut self.rng);
+        self.write(node, op, &body);
     }
 
     /// Writes, if this server is a leader that serves. The transaction is proposed a little later, together with

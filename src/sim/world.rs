@@ -44,6 +44,8 @@ pub enum Event {
     Nemesis,
     /// The members may change.
     Operator,
+    /// A leader writes closely behind a change of the members.
+    WriteBehind(NodeIx),
     /// A partition ends.
     Heal,
 }
@@ -247,6 +249,7 @@ impl World {
             }
             Event::Nemesis => self.nemesis(),
             Event::Operator => self.operate(),
+            Event::WriteBehind(node) => self.write_something(node),
             Event::Heal => self.heal(),
         }
     }

@@ -1,8 +1,10 @@
 //! Configurations: a version is the same set of members on every server, and a server that acknowledges a change of the
-//! members has the new configuration on its disk already.
+//! members has the new configuration on its disk already. After a change, the old members cannot elect a leader that
+//! lacks a committed transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::durability::holds;
 use super::{Verdict, violated};
 use crate::ids::{ServerId, Zxid};
 use crate::membership::{Membership, Role};
@@ -76,10 +78,50 @@ impl Configs {
         let first = self.in_force.first_key_value();
         let up_to = up_to.or(first).map(|(_, config)| config);
         let before = before.map(|(_, config)| config).filter(|_| {
-            // Only a change itself needs the quorum of the old members as well.
+            // For what follows a change, see `outlasts_old_members`.
             self.in_force.contains_key(&zxid.0)
         });
         up_to.into_iter().chain(before).map(Quorum::new)
+    }
+
+    /// A server treats `zxid` as committed.
+    pub fn committed<'a>(
+        &self,
+        truth: &Truth,
+        zxid: Zxid,
+        disks: impl Iterator<Item = (ServerId, &'a Stable)>,
+    ) -> Verdict {
+        let disks: BTreeMap<ServerId, &Stable> = disks.collect();
+        let has = |id| disks.get(&id).is_some_and(|disk| holds(truth, disk, zxid));
+        let version = |id| Some(disks.get(&id)?.committed_config.as_ref()?.version);
+        self.outlasts_old_members(zxid, has, version)
+    }
+
+    /// Servers that do not know that the last change before `zxid` is committed elect one of the old members, with
+    /// quorums of both configurations. So a quorum of the new members must know of the commit. Or each server in a quorum
+    /// of the old members must know of it or have the transaction. `version` is that of the committed configuration on
+    /// a server's disk.
+    fn outlasts_old_members(
+        &self,
+        zxid: Zxid,
+        has: impl Fn(ServerId) -> bool,
+        version: impl Fn(ServerId) -> Option<i64>,
+    ) -> Verdict {
+        let mut before = self.in_force.range(..=zxid.0).map(|(_, config)| config);
+        let (Some(new), Some(old)) = (before.next_back(), before.next_back()) else {
+            return Ok(());
+        };
+        let knows = |id| version(id) >= Some(new.version);
+        match Quorum::new(new).met(knows) || Quorum::new(old).met(|id| knows(id) || has(id)) {
+            true => Ok(()),
+            false => violated(
+                NAME,
+                format!(
+                    "{zxid} was committed while the members before {} can elect a leader without it",
+                    Zxid(new.version)
+                ),
+            ),
+        }
     }
 
     /// A follower acknowledges `zxid`.
@@ -147,5 +189,22 @@ mod tests {
         assert!(met(4, &[1, 2]) && !met(4, &[4, 5]));
         assert!(!met(5, &[1, 2]) && !met(5, &[4, 5]) && met(5, &[1, 3, 4]));
         assert!(met(6, &[4, 5]) && !met(6, &[1, 2]));
+    }
+
+    #[test]
+    fn what_follows_a_change_needs_the_old_members_until_its_commit_is_known() {
+        let mut configs = Configs::new(config("server.1=a:1:2 server.2=b:1:2 server.3=c:1:2"));
+        let next = config("server.3=c:1:2 server.4=d:1:2 server.5=e:1:2 version=5");
+        configs.configured(0, &next).unwrap();
+        let is_safe = |have: &[i64], know: &[i64]| {
+            let version = |id: ServerId| know.contains(&id.0).then_some(5);
+            configs
+                .outlasts_old_members(Zxid(6), |id| have.contains(&id.0), version)
+                .is_ok()
+        };
+        assert!(!is_safe(&[3, 4, 5], &[3]));
+        assert!(is_safe(&[2, 3, 4], &[]));
+        assert!(is_safe(&[3, 4], &[2]));
+        assert!(is_safe(&[4, 5], &[4, 5]));
     }
 }

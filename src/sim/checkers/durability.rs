@@ -117,7 +117,7 @@ impl Durability {
 }
 
 /// Whether this disk holds the transaction that was proposed with this zxid.
-fn holds(truth: &Truth, stable: &Stable, zxid: Zxid) -> bool {
+pub(super) fn holds(truth: &Truth, stable: &Stable, zxid: Zxid) -> bool {
     if stable.checkpoint.zxid >= zxid || stable.log.base >= zxid {
         return true;
     }

@@ -2,6 +2,7 @@
 
 use crate::ids::{ServerId, Zxid};
 use crate::membership::Membership;
+use crate::mistake::{Mistake, makes};
 use crate::proto::quorum::{PacketKind, QuorumPacket};
 
 use super::super::configs::stays;
@@ -65,7 +66,8 @@ impl Leader {
     pub(super) fn commit_config(&mut self, at: Zxid, config: Membership, ctx: &mut Ctx<'_>) {
         let designated = self.designated(at, &config, ctx);
         let last = self.proposals.last();
-        self.overlap = (last > at).then(|| Overlap {
+        let overlaps = last > at && !makes(Mistake::OverlapByNewQuorum);
+        self.overlap = overlaps.then(|| Overlap {
             old: ctx.configs.quorum().clone(),
             last,
             acked: at,
