@@ -37,7 +37,7 @@ impl Leader {
         if accepted.0 >= i64::from(i32::MAX) {
             return Err("no epoch is left above the one it accepted".to_owned());
         }
-        if let Some(info) = info {
+        if let Some(info) = &info {
             if info.protocol_version < PROTOCOL_VERSION {
                 return Err(format!("protocol {:#x} is too old", info.protocol_version));
             }
@@ -71,6 +71,9 @@ impl Leader {
             }
         } else if self.phase != Phase::AcceptingEpoch {
             self.leader_info(link, ctx);
+        }
+        if info.is_some_and(|info| info.config_version == ctx.configs.committed().version) {
+            self.knows_config(server, ctx);
         }
         Ok(())
     }

@@ -1,5 +1,7 @@
 //! Brings a new configuration into force: it is proposed, needs two quorums, and may hand the lead to another server.
 
+use std::collections::BTreeSet;
+
 use crate::ids::{ServerId, Zxid};
 use crate::membership::Membership;
 use crate::mistake::{Mistake, makes};
@@ -21,6 +23,9 @@ pub(super) struct Overlap {
     last: Zxid,
     /// A quorum of the old members has acknowledged up to here. Some of them may have left since.
     acked: Zxid,
+    /// Old members that have stored the commit. They follow no leader that does not know of it, so they count as if they
+    /// had acknowledged everything.
+    informed: BTreeSet<ServerId>,
     since: Timestamp,
 }
 
@@ -71,6 +76,7 @@ impl Leader {
             old: ctx.configs.quorum().clone(),
             last,
             acked: at,
+            informed: BTreeSet::new(),
             since: ctx.now,
         });
         ctx.configs.commit(config, ctx.disk, ctx.out);
@@ -102,11 +108,26 @@ impl Leader {
         let Some(mut overlap) = self.overlap.take().filter(|overlap| to <= overlap.last) else {
             return to;
         };
-        let of_old = overlap.old.horizon(|id| self.reached(id, ctx)).flatten();
+        let reached = |id: ServerId| match overlap.informed.contains(&id) {
+            true => Some(overlap.last),
+            false => self.reached(id, ctx),
+        };
+        let of_old = overlap.old.horizon(reached).flatten();
         let acked = of_old.map_or(overlap.acked, |zxid| zxid.max(overlap.acked));
         overlap.acked = acked;
         self.overlap = (acked < overlap.last).then_some(overlap);
         to.min(acked)
+    }
+
+    /// A learner greeted with the configuration in force. A follower that becomes an observer leaves at the commit and
+    /// comes back like this. It acknowledges nothing more.
+    pub(super) fn knows_config(&mut self, server: ServerId, ctx: &mut Ctx<'_>) {
+        if let Some(overlap) = &mut self.overlap
+            && overlap.old.is_voter(server)
+        {
+            overlap.informed.insert(server);
+            self.advance_commit(ctx);
+        }
     }
 
     /// Gives up the lead if the old members are gone and no later proposal came (`syncLimit`). The next epoch commits

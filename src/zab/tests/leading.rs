@@ -880,6 +880,27 @@ fn new_members_that_acknowledge_a_later_proposal_do_not_need_the_old_ones() {
     assert_eq!(out.last().map(String::as_str), Some("deliver 2.3"));
 }
 
+/// A follower that becomes an observer leaves at the commit, and never acknowledges what was on its way to the disk.
+#[test]
+fn an_old_member_that_comes_back_with_the_new_configuration_is_not_waited_for() {
+    let delivers = |serverid, config_version| {
+        let mut script = grown();
+        script.step(Input::Down(LinkId(1)));
+        script.step(Input::Accepted(LinkId(7)));
+        let info = crate::proto::quorum::LearnerInfo {
+            serverid,
+            protocol_version: 0x10000,
+            config_version,
+        };
+        let info = QuorumPacket::with_data(PacketKind::OBSERVERINFO, z(2, 0).0, info.encode());
+        let out = script.step(Input::Packet(LinkId(7), info));
+        out.contains(&"deliver 2.2".to_owned())
+    };
+    assert!(delivers(1, z(2, 1).0));
+    assert!(!delivers(1, z(2, 0).0), "it does not know of the commit");
+    assert!(!delivers(6, z(2, 1).0), "it is no old member");
+}
+
 #[test]
 fn a_leader_does_not_wait_for_ever_for_old_members_that_are_gone() {
     let looks = |mut script: Script| {
