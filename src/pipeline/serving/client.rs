@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,7 @@ use crate::locks::{Mutex, MutexGuard};
 use crate::mistake::{Mistake, makes};
 
 use super::admission::Held;
+use super::client_stats::ClientStats;
 use super::events::Untaken;
 use super::kept::{Kept, Share};
 use super::line::InLine;
@@ -29,9 +30,8 @@ use super::sasl::Exchange;
 use super::too_long::TooLong;
 use crate::auth::Id;
 use crate::ids::{ConnId, Zxid};
-use crate::ops::{Read, Write, put};
+use crate::ops::{Read, Write};
 use crate::proto::ErrorCode;
-use crate::proto::client::ReplyHeader;
 use crate::session::Session;
 use crate::tree::Tree;
 
@@ -243,53 +243,6 @@ const SPARE_BYTES_MAX: usize = 256 << 10;
 const SENDS_MAX: usize = 4;
 /// For the other side to close after the last word.
 const LINGER: Duration = Duration::from_secs(1);
-
-#[derive(Debug, Default)]
-pub struct ClientStats {
-    pub received: AtomicU64,
-    pub sent: AtomicU64,
-    pub last_op: AtomicI32,
-    pub last_xid: AtomicI32,
-    pub last_zxid: AtomicI64,
-    pub last_response_ms: AtomicI64,
-    pub last_latency_ms: AtomicI64,
-    pub min_latency_ms: AtomicI64,
-    pub max_latency_ms: AtomicI64,
-    pub total_latency_ms: AtomicI64,
-    pub answered: AtomicU64,
-}
-
-impl ClientStats {
-    pub(super) fn answered(&self, count: u64, latency_ms: i64, zxid: i64, now_ms: i64) {
-        self.sent.fetch_add(count, Ordering::Relaxed);
-        self.answered.fetch_add(count, Ordering::Relaxed);
-        self.last_zxid.store(zxid, Ordering::Relaxed);
-        self.last_response_ms.store(now_ms, Ordering::Relaxed);
-        self.last_latency_ms.store(latency_ms, Ordering::Relaxed);
-        self.total_latency_ms
-            .fetch_add(latency_ms * count as i64, Ordering::Relaxed);
-        self.min_latency_ms.fetch_min(latency_ms, Ordering::Relaxed);
-        self.max_latency_ms.fetch_max(latency_ms, Ordering::Relaxed);
-    }
-
-    pub fn reset(&self) {
-        for counter in [&self.received, &self.sent, &self.answered] {
-            counter.store(0, Ordering::Relaxed);
-        }
-        for counter in [
-            &self.last_latency_ms,
-            &self.total_latency_ms,
-            &self.max_latency_ms,
-        ] {
-            counter.store(0, Ordering::Relaxed);
-        }
-        self.min_latency_ms.store(i64::MAX, Ordering::Relaxed);
-        self.last_op.store(0, Ordering::Relaxed);
-        self.last_xid.store(-1, Ordering::Relaxed);
-        self.last_zxid.store(-1, Ordering::Relaxed);
-        self.last_response_ms.store(0, Ordering::Relaxed);
-    }
-}
 
 pub struct Client {
     pub id: ConnId,
@@ -909,38 +862,4 @@ impl State {
             self.queue.push_back(Waiting::Close);
         }
     }
-}
-
-/// Appends a reply frame; `body` gives the code, and after an error what it wrote is cut off.
-pub(super) fn put_reply(
-    out: &mut Vec<u8>,
-    xid: i32,
-    zxid: i64,
-    body: impl FnOnce(&mut Vec<u8>) -> Result<(), ErrorCode>,
-) {
-    let start = out.len();
-    let xid = xid.to_be_bytes();
-    out.extend_from_slice(&[0, 0, 0, 0, xid[0], xid[1], xid[2], xid[3]]);
-    out.extend_from_slice(&zxid.to_be_bytes());
-    out.extend_from_slice(&[0; 4]);
-    if let Err(code) = body(out) {
-        out.truncate(start + 20);
-        out[start + 16..].copy_from_slice(&code.0.to_be_bytes());
-    }
-    let len = (out.len() - start - 4) as u32;
-    out[start..start + 4].copy_from_slice(&len.to_be_bytes());
-}
-
-/// The error of a reply frame.
-pub(super) fn error_of(mut reply: &[u8]) -> Option<ErrorCode> {
-    let _length: i32 = jute::read(&mut reply).ok()?;
-    let header: ReplyHeader = jute::read(&mut reply).ok()?;
-    (header.err != ErrorCode::OK).then_some(header.err)
-}
-
-/// A reply of nothing but its header.
-pub(super) fn header_frame(xid: i32, zxid: i64, err: ErrorCode) -> Vec<u8> {
-    let mut out = 16i32.to_be_bytes().to_vec();
-    put(&mut out, &ReplyHeader { xid, zxid, err });
-    out
 }

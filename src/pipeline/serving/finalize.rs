@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::audit;
-use super::client::{Client, State, Waiting, put_reply};
+use super::client::{Client, State, Waiting};
 use super::connections::Firing;
 use super::outbox::deliver;
+use super::reply::put_reply;
 use crate::ids::{SessionId, Zxid};
 use crate::ops::{self, Applied, Read, WatchTable, Write};
 use crate::pipeline::Pipeline;

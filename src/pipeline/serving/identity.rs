@@ -2,7 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use super::client::{Client, State, header_frame};
+use super::client::{Client, State};
+use super::reply::header_frame;
 use super::sasl::{Proved, Step};
 use crate::auth::{AuthOutcome, Id};
 use crate::ids::SessionId;

@@ -7,6 +7,7 @@
 pub mod admission;
 pub mod audit;
 pub mod client;
+pub mod client_stats;
 pub mod connection_throttle;
 pub mod connections;
 mod ear;
@@ -25,6 +26,7 @@ mod local;
 pub mod long_nodes;
 pub mod outbox;
 mod remote;
+mod reply;
 mod role;
 mod routing;
 pub mod sasl;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::admission::{Large, held, held_forwarded};
-use super::client::{Client, State, Waiting, error_of, header_frame, put_reply};
+use super::client::{Client, State, Waiting};
 use super::frames::Batch;
 use super::local::NoUpgrade;
+use super::reply::{error_of, header_frame, put_reply};
 use crate::auth::Id;
 use crate::ids::{SessionId, Xid};
 use crate::mistake::{Mistake, makes};
