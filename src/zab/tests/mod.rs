@@ -9,6 +9,7 @@ mod leading;
 mod learning;
 mod limits;
 mod observers;
+mod reconfiguring;
 mod script;
 
 use bytes::Bytes;

@@ -1,0 +1,204 @@
+//! Rules for a leader that changes the members, one per test. Learner N is at link N.
+
+use super::leading::NONE;
+use super::script::*;
+use super::*;
+use crate::proto::quorum::PacketKind;
+
+/// A leader that has proposed to add the voters 4 and 5 as 2.1, and 2.2 behind that.
+fn growing() -> Script {
+    let mut script = Script::leading_two(used(3, 3));
+    for id in [4, 5] {
+        script.step(Input::Accepted(LinkId(id)));
+        let info = crate::proto::quorum::LearnerInfo {
+            serverid: id as i64,
+            protocol_version: 0x10000,
+            config_version: 0,
+        };
+        let info = QuorumPacket::with_data(PacketKind::FOLLOWERINFO, 0, info.encode());
+        script.step(Input::Packet(LinkId(id), info));
+        script.ack_epoch(id as i64, 1, z(1, 3));
+        script.from(id as i64, PacketKind::ACK, z(2, 0));
+    }
+    let mut config = members(5, 0);
+    config.version = z(2, 1).0;
+    let out = script.step(Input::Propose(vec![
+        reconfig_txn(z(2, 1), &config),
+        txn(z(2, 2)),
+    ]));
+    assert_eq!(out[8..], ["write seen 2.1", "write log 2.1 2.2"]);
+    script.persist_all();
+    script
+}
+
+#[test]
+fn a_reconfiguration_needs_quorums_of_both_configurations() {
+    let mut script = growing();
+    assert_eq!(
+        script.from(1, PacketKind::ACK, z(2, 2)),
+        NONE,
+        "a quorum of the old one"
+    );
+    let out = script.from(4, PacketKind::ACK, z(2, 1));
+    let activate = |id| format!("{id} <- COMMITANDACTIVATE 2.1");
+    assert_eq!(out[0], "write config 2.1");
+    assert_eq!(
+        out[1..5],
+        [activate(1), activate(2), activate(4), activate(5)]
+    );
+    assert_eq!(out[5..], ["deliver 2.1"], "of the new one, two have more");
+    let out = script.from(5, PacketKind::ACK, z(2, 2));
+    assert_eq!(out.last().map(String::as_str), Some("deliver 2.2"));
+}
+
+/// The same when the change is committed, and only the leader and the new voters have 2.2.
+fn grown() -> Script {
+    let mut script = growing();
+    script.from(1, PacketKind::ACK, z(2, 1));
+    let mut out = script.from(4, PacketKind::ACK, z(2, 2));
+    out.extend(script.from(5, PacketKind::ACK, z(2, 2)));
+    out.extend(script.persist_all());
+    assert!(out.contains(&"deliver 2.1".to_owned()), "{out:?}");
+    assert!(!out.contains(&"deliver 2.2".to_owned()), "{out:?}");
+    script
+}
+
+/// If the leader died before its commit arrives, one of the old members would be elected, and 2.2 would be cut.
+#[test]
+fn what_was_proposed_during_a_reconfiguration_needs_the_old_members_as_well() {
+    let out = grown().from(2, PacketKind::ACK, z(2, 2));
+    assert_eq!(out.last().map(String::as_str), Some("deliver 2.2"));
+}
+
+#[test]
+fn new_members_that_acknowledge_a_later_proposal_do_not_need_the_old_ones() {
+    let mut script = grown();
+    script.propose([z(2, 3)]);
+    script.persist_all();
+    assert_eq!(script.from(4, PacketKind::ACK, z(2, 3)), NONE);
+    let out = script.from(5, PacketKind::ACK, z(2, 3));
+    assert_eq!(out.last().map(String::as_str), Some("deliver 2.3"));
+}
+
+/// A follower that becomes an observer leaves at the commit, and never acknowledges what was on its way to the disk.
+#[test]
+fn an_old_member_that_comes_back_with_the_new_configuration_is_not_waited_for() {
+    let delivers = |serverid, config_version| {
+        let mut script = grown();
+        script.step(Input::Down(LinkId(1)));
+        script.step(Input::Accepted(LinkId(7)));
+        let info = crate::proto::quorum::LearnerInfo {
+            serverid,
+            protocol_version: 0x10000,
+            config_version,
+        };
+        let info = QuorumPacket::with_data(PacketKind::OBSERVERINFO, z(2, 0).0, info.encode());
+        let out = script.step(Input::Packet(LinkId(7), info));
+        out.contains(&"deliver 2.2".to_owned())
+    };
+    assert!(delivers(1, z(2, 1).0));
+    assert!(!delivers(1, z(2, 0).0), "it does not know of the commit");
+    assert!(!delivers(6, z(2, 1).0), "it is no old member");
+}
+
+#[test]
+fn a_leader_does_not_wait_for_ever_for_old_members_that_are_gone() {
+    let looks = |mut script: Script| {
+        for link in [1, 2] {
+            script.step(Input::Down(LinkId(link)));
+        }
+        (0..1000).any(|_| {
+            for id in [4, 5] {
+                script.from(id, PacketKind::PING, z(2, 2));
+            }
+            script.pass(100).contains(&"became Looking".to_owned())
+        })
+    };
+    assert!(looks(grown()));
+    let mut script = grown();
+    script.from(1, PacketKind::ACK, z(2, 2));
+    assert!(!looks(script), "nothing waits for them");
+}
+
+/// The followers go to the next leader at once. But a client that removed this server here still waits for its answer.
+#[test]
+fn who_hands_over_leaves_when_it_has_applied_what_the_others_committed() {
+    let mut script = Script::leading_two(used(3, 3));
+    let mut config = members(2, 0);
+    config.version = z(2, 1).0;
+    script.step(Input::Propose(vec![reconfig_txn(z(2, 1), &config)]));
+    script.from(1, PacketKind::ACK, z(2, 1));
+    let out = script.from(2, PacketKind::ACK, z(2, 1));
+    assert!(out.contains(&"1 <- COMMITANDACTIVATE 2.1".to_owned()));
+    script.step(Input::Down(LinkId(1)));
+    assert_eq!(script.step(Input::Down(LinkId(2))), NONE);
+    let out = script.persist_all();
+    assert_eq!(out[0], "deliver 2.1");
+    assert!(out[1].starts_with("became "), "{out:?}");
+}
+
+#[test]
+fn who_is_synced_is_told_when_it_changes() {
+    let mut script = Script::leading_two(used(3, 3));
+    let mut synced = |input| {
+        let mut out = Vec::new();
+        script.peer.step(script.now, input, &mut out);
+        let told = out.into_iter().filter_map(|output| match output {
+            Output::Synced(servers) => Some(servers),
+            _ => None,
+        });
+        told.collect::<Vec<_>>()
+    };
+    assert_eq!(synced(Input::Tick), Vec::<Vec<ServerId>>::new());
+    let left = synced(Input::Down(LinkId(1)));
+    assert_eq!(left, [[ServerId(2)]]);
+}
+
+/// Seed 3079 of the simulated operator: UPTODATE made a joining server use a configuration that no quorum had yet.
+#[test]
+fn who_joins_during_a_reconfiguration_is_told_the_members_in_force() {
+    let mut script = Script::leading_two(used(3, 3));
+    let in_force = script.peer.committed_config().clone();
+    let mut config = members(2, 0);
+    config.version = z(2, 1).0;
+    script.step(Input::Propose(vec![reconfig_txn(z(2, 1), &config)]));
+    assert_eq!(script.peer.last_seen_config(), &config);
+    script.greet(4, 1);
+    let mut out = Vec::new();
+    let ack = QuorumPacket::with_number(PacketKind::ACKEPOCH, z(1, 3).0, 1);
+    script
+        .peer
+        .step(script.now, Input::Packet(LinkId(4), ack), &mut out);
+    let told = out.into_iter().find_map(|output| match output {
+        Output::Send(_, packet) if packet.kind == PacketKind::NEWLEADER => packet.data,
+        _ => None,
+    });
+    assert_eq!(told.unwrap(), in_force.to_string());
+}
+
+/// Seed 429 of the simulated operator: the proposed configuration needs the vote of a server that observes until it is
+/// in force.
+#[test]
+fn an_observer_that_is_to_vote_counts_when_the_new_members_are_needed() {
+    let mut config = config(3, members(3, 1));
+    let mut newer = members(3, 0);
+    newer.servers = members(5, 0).servers;
+    newer.servers.retain(|id, _| id.0 > 2 && id.0 < 5);
+    newer.version = z(1, 3).0;
+    config.last_seen = Some(newer);
+    let mut script = Script::elected_with(config, used(3, 2), &[1, 2, 4]);
+    for id in [1, 2, 4] {
+        script.greet(id, 1);
+    }
+    script.persist_all();
+    for id in [1, 2, 4] {
+        script.ack_epoch(id, 1, z(1, 3));
+    }
+    script.persist_all();
+    for id in [1, 2] {
+        script.from(id, PacketKind::ACK, z(2, 0));
+    }
+    assert_eq!(script.peer.serving(), None, "4 is missing");
+    script.from(4, PacketKind::ACK, z(2, 0));
+    assert_eq!(script.peer.serving(), Some(Epoch(2)));
+}
