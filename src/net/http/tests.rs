@@ -5,6 +5,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
 
+/// A port that closes no connection for its silence, and its address.
+fn patient_port(site: Arc<dyn Site>) -> (HttpPort, SocketAddr) {
+    let (any, idle) = (([127, 0, 0, 1], 0).into(), Duration::from_secs(3600));
+    let port = HttpPort::bind(any, Transport::Plain, idle, site).unwrap();
+    let address = port.local_addr().unwrap();
+    (port, address)
+}
+
 /// Answers with what it was asked.
 struct Echo;
 
@@ -125,10 +133,7 @@ async fn a_line_feed_alone_ends_no_line_between_chunks() {
 
 #[tokio::test]
 async fn the_silent_leave_when_others_have_something_to_say() {
-    let idle = Duration::from_secs(3600);
-    let address = SocketAddr::from(([127, 0, 0, 1], 0));
-    let port = HttpPort::bind(address, Transport::Plain, idle, Arc::new(Echo)).unwrap();
-    let address = port.local_addr().unwrap();
+    let (port, address) = patient_port(Arc::new(Echo));
     let server = tokio::spawn(port.run());
     let mut silent = Vec::new();
     for _ in 0..2 * CONNECTIONS_MAX {
@@ -233,10 +238,7 @@ impl Site for Worker {
 #[tokio::test]
 async fn however_much_work_is_asked_for_it_is_found_alive() {
     let site = Arc::new(Worker::default());
-    let address = SocketAddr::from(([127, 0, 0, 1], 0));
-    let idle = Duration::from_secs(3600);
-    let port = HttpPort::bind(address, Transport::Plain, idle, site.clone()).unwrap();
-    let address = port.local_addr().unwrap();
+    let (port, address) = patient_port(site.clone());
     let server = tokio::spawn(port.run());
     let ask = async move |path: &str| {
         let mut client = TcpStream::connect(address).await.unwrap();
@@ -266,10 +268,7 @@ async fn however_much_work_is_asked_for_it_is_found_alive() {
 #[tokio::test]
 async fn who_asks_for_much_work_leaves_a_turn_to_others() {
     let site = Arc::new(Worker::default());
-    let address = SocketAddr::from(([127, 0, 0, 1], 0));
-    let idle = Duration::from_secs(3600);
-    let port = HttpPort::bind(address, Transport::Plain, idle, site.clone()).unwrap();
-    let address = port.local_addr().unwrap();
+    let (port, address) = patient_port(site.clone());
     let server = tokio::spawn(port.run());
     let is_worked_for = async |source: u8| {
         let begun = || site.0.load(Ordering::Relaxed);
@@ -309,10 +308,7 @@ impl Site for Counter {
 async fn who_always_has_more_to_ask_lets_others_have_their_turn() {
     const REQUESTS: usize = 100;
     let site = Arc::new(Counter::default());
-    let address = SocketAddr::from(([127, 0, 0, 1], 0));
-    let idle = Duration::from_secs(3600);
-    let port = HttpPort::bind(address, Transport::Plain, idle, site.clone()).unwrap();
-    let address = port.local_addr().unwrap();
+    let (port, address) = patient_port(site.clone());
     let server = tokio::spawn(port.run());
     let mut client = TcpStream::connect(address).await.unwrap();
     let requests = "GET / HTTP/1.1\r\nHost: h\r\n\r\n".repeat(REQUESTS);
@@ -328,10 +324,7 @@ async fn who_always_has_more_to_ask_lets_others_have_their_turn() {
 
 /// All places are taken by connections that say `first`, and then `more` again and again.
 async fn is_answered_beside(first: &str, more: &str) -> bool {
-    let idle = Duration::from_secs(3600);
-    let address = SocketAddr::from(([127, 0, 0, 1], 0));
-    let port = HttpPort::bind(address, Transport::Plain, idle, Arc::new(Echo)).unwrap();
-    let address = port.local_addr().unwrap();
+    let (port, address) = patient_port(Arc::new(Echo));
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(port.run());
     let more = more.repeat(PIECE_BYTES / more.len());
@@ -367,10 +360,7 @@ async fn bodies_without_end_keep_nobody_out() {
 
 #[tokio::test]
 async fn bodies_that_do_not_come_keep_nobody_out() {
-    let idle = Duration::from_secs(3600);
-    let address = SocketAddr::from(([127, 0, 0, 1], 0));
-    let port = HttpPort::bind(address, Transport::Plain, idle, Arc::new(Echo)).unwrap();
-    let address = port.local_addr().unwrap();
+    let (port, address) = patient_port(Arc::new(Echo));
     let server = tokio::spawn(port.run());
     let head = b"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n";
     let mut silent = Vec::new();

@@ -384,8 +384,8 @@ fn a_member_counts_the_log_from_before_its_start_as_still_to_be_written() {
     assert!(storage.state.log_bytes_behind() > 30 << 16);
 }
 
-#[test]
-fn a_backup_does_not_get_the_space_of_a_merge() {
+/// Asks whether a backup of each size fits beside what `fill` has written: with the log on the state's disk, and apart.
+fn backups_fit(sizes: [u64; 2], expected: [bool; 2], fill: impl Fn(&mut Storage, &SmallDisk)) {
     let other_disk = tempfile::tempdir().unwrap();
     for is_apart in [false, true] {
         let Some(disk) = SmallDisk::mount(60) else {
@@ -396,36 +396,32 @@ fn a_backup_does_not_get_the_space_of_a_merge() {
             config.data_log_dir = other_disk.path().to_owned();
         }
         let mut storage = open(&config, &mut Restored::default()).unwrap();
-        checkpoint_of(&mut storage, 0..32, false);
-        disk.leave(60 * NODE_BYTES);
+        fill(&mut storage, &disk);
         let view = View::open(&config).unwrap();
-        let fits = |nodes| view.has_place_beside(disk.dir.path(), nodes * NODE_BYTES);
-        assert_eq!([8, 32].map(fits), [true, false], "{is_apart}");
+        let fits = |bytes| view.has_place_beside(disk.dir.path(), bytes);
+        assert_eq!(sizes.map(fits), expected, "{is_apart}");
     }
 }
 
 #[test]
+fn a_backup_does_not_get_the_space_of_a_merge() {
+    let sizes = [8 * NODE_BYTES, 32 * NODE_BYTES];
+    backups_fit(sizes, [true, false], |storage, disk| {
+        checkpoint_of(storage, 0..32, false);
+        disk.leave(60 * NODE_BYTES);
+    });
+}
+
+#[test]
 fn a_backup_does_not_get_the_space_of_a_checkpoint() {
-    let other_disk = tempfile::tempdir().unwrap();
-    for is_apart in [false, true] {
-        let Some(disk) = SmallDisk::mount(60) else {
-            return;
-        };
-        let mut config = config(disk.dir.path());
-        if is_apart {
-            config.data_log_dir = other_disk.path().to_owned();
-        }
-        let mut storage = open(&config, &mut Restored::default()).unwrap();
+    backups_fit([1 << 20, 5 << 20], [true, false], |storage, disk| {
         for zxid in 1..=64 {
             append(&mut storage.log, zxid..=zxid, 1 << 16);
         }
         storage.log.handle().flush();
         storage.log.handle().settle();
         disk.leave(16 << 20);
-        let view = View::open(&config).unwrap();
-        let fits = |mib: u64| view.has_place_beside(disk.dir.path(), mib << 20);
-        assert_eq!([1, 5].map(fits), [true, false], "{is_apart}");
-    }
+    });
 }
 
 #[test]

@@ -531,17 +531,21 @@ fn a_joiner_has_a_history_but_no_candidate() {
     );
 }
 
-#[test]
-fn weightless_servers_never_win() {
-    let weighted: Membership = format!("{}\ngroup.1=1:2:3\nweight.3=0", three())
-        .parse()
-        .unwrap();
-    let mut election = Election::new(settings(1), candidacy(1, 5), &weighted, None);
+/// This server of three, looking for a leader.
+fn where_3_has_no_weight(id: i64) -> Server {
+    let weighted = format!("{}\ngroup.1=1:2:3\nweight.3=0", three());
+    let weighted: Membership = weighted.parse().unwrap();
+    let mut election = Election::new(settings(id), candidacy(1, 5), &weighted, None);
     election.look(NOW, candidacy(1, 5), None, &mut Vec::new());
-    let mut server = Server {
+    Server {
         election,
         out: Vec::new(),
-    };
+    }
+}
+
+#[test]
+fn weightless_servers_never_win() {
+    let mut server = where_3_has_no_weight(1);
     server.hears(3, told(Looking, 3, 9, 1, 9));
     assert_eq!(server.said(), [(3, Looking, 1, 5, 1, 1)]);
     server.hears(2, told(Looking, 2, 5, 1, 1));
@@ -551,15 +555,7 @@ fn weightless_servers_never_win() {
 /// A proposed configuration may need its vote.
 #[test]
 fn a_weightless_server_votes_for_one_that_can_win() {
-    let weighted: Membership = format!("{}\ngroup.1=1:2:3\nweight.3=0", three())
-        .parse()
-        .unwrap();
-    let mut election = Election::new(settings(3), candidacy(1, 5), &weighted, None);
-    election.look(NOW, candidacy(1, 5), None, &mut Vec::new());
-    let mut server = Server {
-        election,
-        out: Vec::new(),
-    };
+    let mut server = where_3_has_no_weight(3);
     server.hears(2, told(Looking, 2, 5, 1, 1));
     assert_eq!(
         server.said(),
