@@ -153,6 +153,15 @@ def silent_member(it):
     it.wait_serving(stranger)
 
 
+def lacking(server, written):
+    """The numbers of the znodes below /rollout that this server does not have."""
+    session = Session(lambda: [server.client_port])
+    session.sync()
+    found = session.children("/rollout")
+    session.close()
+    return [number for number in range(written) if str(number) not in found]
+
+
 def rollout(it):
     """From no SASL to required SASL by rolling restarts; a session lives through it and its writes are kept."""
     base = dict(it.settings)
@@ -172,9 +181,10 @@ def rollout(it):
                 session.ensure(f"/rollout/{written}")
                 written += 1
     session.sync()
-    found = len(session.children("/rollout"))
-    if found != written:
-        raise Failed(f"{found} of {written} znodes are left")
+    found = session.children("/rollout")
+    if len(found) != written:
+        lacks = ", ".join(f"{server} lacks {lacking(server, written)}" for server in it)
+        raise Failed(f"{len(found)} of {written} znodes are left at port {session.port}: {found}; now {lacks}")
     session.close()
     it.wait_equal_zxid()
     trees.compare(it)
