@@ -2,7 +2,9 @@
 //! and the owners of `SessionTrackerImpl`.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use super::frames::LOOK_EVERY;
 use crate::auth::Id;
 use crate::ids::{LinkId, SessionId};
 use crate::ops::{self, Route, Write};
@@ -34,36 +36,57 @@ impl Claim {
 impl Pipeline {
     /// Packets with requests of a learner. Each becomes one transaction, be it an error: its learner waits for exactly
     /// one. Those before one that cannot be read count.
+    ///
+    /// Subtracts the time of the checks from `time_left`, and stops when none is left. Returns how many it took: at least one.
     pub fn remote_requests(
         &self,
         link: LinkId,
         packets: &[QuorumPacket],
-    ) -> Result<(), PacketError> {
+        time_left: &mut Duration,
+    ) -> Result<usize, PacketError> {
+        let mut taken = 0;
         for some in packets.chunks(REQUESTS_MAX) {
-            self.some_remote_requests(link, some)?;
+            taken += self.some_remote_requests(link, some, time_left)?;
+            if time_left.is_zero() {
+                break;
+            }
         }
-        Ok(())
+        Ok(taken)
     }
 
     fn some_remote_requests(
         &self,
         link: LinkId,
         packets: &[QuorumPacket],
-    ) -> Result<(), PacketError> {
+        time_left: &mut Duration,
+    ) -> Result<usize, PacketError> {
         let tree = self.tree.read();
         let time = wall_ms();
         let mut preparing = self.journal.prepare();
         let Some(prep) = preparing.prep() else {
-            return Ok(());
+            return Ok(packets.len());
         };
-        let mut submitted = 0;
-        let all = packets.iter().try_for_each(|packet| {
-            let request = ForwardedRequest::decode(packet)?;
+        // The wait for the locks does not count, because others caused it.
+        let (began, allowed) = (Instant::now(), *time_left);
+        let (mut submitted, mut decoded) = (0, Ok(()));
+        for packet in packets {
+            let request = match ForwardedRequest::decode(packet) {
+                Ok(request) => request,
+                Err(e) => {
+                    decoded = Err(e);
+                    break;
+                }
+            };
             let ids = packet.authinfo.as_deref().unwrap_or_default();
             self.remote_request(link, &request, ids, &tree, prep, time);
             submitted += 1;
-            Ok(())
-        });
+            if submitted % LOOK_EVERY == 0 || ops::route(request.op).may_take_long() {
+                *time_left = allowed.saturating_sub(began.elapsed());
+                if time_left.is_zero() {
+                    break;
+                }
+            }
+        }
         // Of one that sends many at a time there is more to read while the disk writes.
         let by = match packets {
             [_] => BroughtBy::Link(link),
@@ -72,7 +95,7 @@ impl Pipeline {
         let wake = preparing.submitted(submitted, by);
         drop(tree);
         self.see_to_soon(wake);
-        all
+        decoded.map(|()| submitted)
     }
 
     fn remote_request(

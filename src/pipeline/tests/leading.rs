@@ -173,7 +173,7 @@ fn whatever_is_wrong_with_a_remote_request_it_gets_one_transaction() {
     create_as(&leader, LINK, unknown, 1, "/a");
     let ask = |op, body: &[u8]| {
         let request = forwarded(unknown, 0, op, body);
-        leader.pipeline().remote_requests(LINK, &[request]).unwrap();
+        leader.hears(LINK, &[request]);
     };
     ask(OpCode::CREATE_SESSION, &4000i32.to_be_bytes());
     ask(OpCode::CREATE, &[1, 2, 3]);

@@ -189,7 +189,16 @@ impl Server {
             .into_iter()
             .map(|(session, cxid, op, body)| forwarded(session, cxid, op, &body));
         let packets: Vec<QuorumPacket> = packets.collect();
-        leader.pipeline().remote_requests(link, &packets).unwrap();
+        leader.hears(link, &packets);
+    }
+
+    /// The leader checks all of these requests of a learner.
+    pub(super) fn hears(&self, link: LinkId, packets: &[QuorumPacket]) {
+        let mut time_left = std::time::Duration::MAX;
+        let taken = self
+            .pipeline()
+            .remote_requests(link, packets, &mut time_left);
+        assert_eq!(taken.unwrap(), packets.len());
     }
 }
 
@@ -234,7 +243,7 @@ pub(super) fn create_as(
 ) {
     let frame = create(cxid, path, 0);
     let request = forwarded(session, cxid, OpCode::CREATE, &frame[12..]);
-    leader.pipeline().remote_requests(link, &[request]).unwrap();
+    leader.hears(link, &[request]);
 }
 
 pub(super) fn has_ended(peer: &Peer) -> bool {

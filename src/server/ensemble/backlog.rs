@@ -1,12 +1,12 @@
 //! Requests of learners that wait because this server is loaded: a leader with transactions that are not applied, or a
-//! follower with requests that its leader does not take.
+//! follower with requests that its leader does not take. They also wait if the leader took long to check the ones before.
 //!
 //! The link is read on, because acknowledgements and pings come behind the requests. Each learner has a share of its own
 //! under way, so none waits for the backlog of another. All of this runs as [`Later`] work, one piece at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::task::AbortHandle;
 
@@ -26,6 +26,9 @@ const PREPARED_BYTES_MAX: usize = 48 << 20;
 const PASSED_ON_BYTES_MAX: usize = 1 << 20;
 /// After so many bytes other work has its turn.
 const TURN_BYTES: usize = 4 << 20;
+/// After a leader has checked a learner's writes for so long, the next ones wait for [`LOOK_PAUSE`]. Meanwhile the leader
+/// applies what is committed, and checks the writes of others.
+pub(super) const TURN_TIME: Duration = Duration::from_millis(20);
 /// A backlog is looked at this often, so making room has to wake nobody.
 const LOOK_PAUSE: Duration = Duration::from_millis(5);
 
@@ -35,10 +38,16 @@ pub(super) struct Backlog {
     /// Bytes that were taken, and the position at which they are done. See [`Member::positions`].
     under_way: VecDeque<(i64, usize)>,
     under_way_bytes: usize,
+    /// When the last turn ended that used up its time.
+    stopped_at: Option<Instant>,
     looking: AbortHandle,
 }
 
 impl Backlog {
+    fn rests(&self) -> bool {
+        self.stopped_at.is_some_and(|at| at.elapsed() < LOOK_PAUSE)
+    }
+
     /// The oldest requests, as far as the share has room for them.
     fn take(&mut self, done: i64, share: usize) -> Vec<QuorumPacket> {
         while let Some(&(position, bytes)) = self.under_way.front()
@@ -49,6 +58,9 @@ impl Backlog {
         }
         let limit = share.min(self.under_way_bytes + TURN_BYTES);
         let mut taken = Vec::new();
+        if self.rests() {
+            return taken;
+        }
         while self.under_way_bytes < limit
             && let Some(packet) = self.waiting.pop_front()
         {
@@ -58,6 +70,17 @@ impl Backlog {
             taken.push(packet);
         }
         taken
+    }
+
+    /// The time of a turn is used up, and these requests were taken but not handled.
+    fn stop(&mut self, left: Vec<QuorumPacket>) {
+        self.stopped_at = Some(Instant::now());
+        for packet in left.into_iter().rev() {
+            let bytes = bytes_of(&packet);
+            self.waiting_bytes += bytes;
+            self.under_way_bytes -= bytes;
+            self.waiting.push_front(packet);
+        }
     }
 }
 
@@ -107,22 +130,34 @@ impl Member {
     }
 
     /// Handles packets that are no part of ZAB, or keeps them for later.
-    pub(super) fn upward(self: &Arc<Self>, id: LinkId, packets: Vec<QuorumPacket>) {
+    pub(super) fn upward(self: &Arc<Self>, id: LinkId, mut packets: Vec<QuorumPacket>) {
         let backlog = self.backlogs.lock().remove(&id);
         let Some(link) = self.link(id) else { return };
         let upstream = self.upstream.read().clone();
         let upstream = upstream.as_deref();
         let (load, share) = match upstream {
             None => (self.pipeline.outstanding_bytes(), PREPARED_BYTES_MAX),
-            Some(leader) if leader.id == id => return self.upward_now(&link, &packets, upstream),
+            Some(leader) if leader.id == id => {
+                self.upward_now(&link, &packets, upstream);
+                return;
+            }
             Some(leader) => (leader.unsent_bytes(), PASSED_ON_BYTES_MAX),
         };
         let new: usize = packets.iter().map(|p| p.data_or_empty().len()).sum();
         let is_loaded = load + new > hooks::scaled(LOADED_BYTES);
-        if backlog.is_none() && !is_loaded {
-            return self.upward_now(&link, &packets, upstream);
-        }
-        let mut backlog = backlog.unwrap_or_else(|| self.new_backlog(id));
+        let mut backlog = match backlog {
+            Some(backlog) => backlog,
+            None if is_loaded => self.new_backlog(id),
+            None => {
+                let Some(handled) = self.upward_now(&link, &packets, upstream) else {
+                    return;
+                };
+                packets.drain(..handled);
+                let mut backlog = self.new_backlog(id);
+                backlog.stopped_at = Some(Instant::now());
+                backlog
+            }
+        };
         let is_ping = |packet: &QuorumPacket| packet.kind == PacketKind::PING;
         let (pings, requests): (Vec<_>, Vec<_>) = packets.into_iter().partition(is_ping);
         self.upward_now(&link, &pings, upstream);
@@ -130,14 +165,16 @@ impl Member {
         backlog.waiting.extend(requests);
 
         let (done, _) = self.positions(upstream);
-        let taken = backlog.take(done, hooks::scaled(share));
+        let mut taken = backlog.take(done, hooks::scaled(share));
         if !taken.is_empty() {
-            self.upward_now(&link, &taken, upstream);
+            if let Some(handled) = self.upward_now(&link, &taken, upstream) {
+                backlog.stop(taken.split_off(handled));
+            }
             let (_, last) = self.positions(upstream);
             let bytes = taken.iter().map(bytes_of).sum();
             backlog.under_way.push_back((last, bytes));
         }
-        if is_loaded || !backlog.waiting.is_empty() {
+        if is_loaded || backlog.rests() || !backlog.waiting.is_empty() {
             self.backlogs.lock().insert(id, backlog);
             self.limit_backlogs();
         }
@@ -171,6 +208,7 @@ impl Member {
             waiting_bytes: 0,
             under_way: VecDeque::new(),
             under_way_bytes: 0,
+            stopped_at: None,
             looking: looking.abort_handle(),
         }
     }

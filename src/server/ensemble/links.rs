@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
+use super::backlog::TURN_TIME;
 use super::figures::Heard;
 use super::{Core, Member, start};
 use crate::auth::Id;
@@ -470,20 +471,24 @@ pub(super) fn ping_answer(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPac
 
 /// What is not part of ZAB: requests, sessions and syncs, in both directions.
 impl Member {
+    /// If the learner's writes used up [`TURN_TIME`], returns how many packets were handled. Otherwise all were.
     pub(super) fn upward_now(
         self: &Arc<Self>,
         link: &Arc<Link>,
         packets: &[QuorumPacket],
         upstream: Option<&Link>,
-    ) {
+    ) -> Option<usize> {
         let taken = match upstream {
-            Some(upstream) if upstream.id != link.id => self.pass_all_on(link, packets, upstream),
+            Some(upstream) if upstream.id != link.id => {
+                self.pass_all_on(link, packets, upstream).map(|()| None)
+            }
             _ => self.take_all_upward(link, packets, upstream.is_some()),
         };
-        if let Err(e) = taken {
+        taken.unwrap_or_else(|e| {
             tracing::warn!("closing the connection to {link}: {e}");
             link.close();
-        }
+            None
+        })
     }
 
     fn take_all_upward(
@@ -491,19 +496,24 @@ impl Member {
         link: &Arc<Link>,
         packets: &[QuorumPacket],
         is_learning: bool,
-    ) -> Result<(), PacketError> {
-        let mut rest = packets;
-        while !rest.is_empty() {
+    ) -> Result<Option<usize>, PacketError> {
+        let (mut taken, mut time_left) = (0, TURN_TIME);
+        while let rest @ [first, ..] = &packets[taken..] {
             // Consecutive requests become transactions together.
-            let requests = rest.iter().take_while(|packet| is_write(packet)).count();
-            let (now, later) = rest.split_at(requests.max(1));
-            rest = later;
-            match (requests, now) {
-                (0, [packet]) => self.take_upward(link, packet, is_learning)?,
-                _ => self.pipeline.remote_requests(link.id, now)?,
+            let writes = &rest[..rest.iter().take_while(|packet| is_write(packet)).count()];
+            if writes.is_empty() {
+                self.take_upward(link, first, is_learning)?;
+                taken += 1;
+                continue;
+            }
+            taken += self
+                .pipeline
+                .remote_requests(link.id, writes, &mut time_left)?;
+            if time_left.is_zero() {
+                return Ok(Some(taken));
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     fn take_upward(

@@ -1,8 +1,11 @@
 //! Learners that ask for more than a member can take.
 
 use super::*;
-use crate::proto::client::SetDataRequest;
+use crate::auth::perm;
+use crate::ops;
+use crate::proto::client::{CreateRequest, MultiHeader, RemoveRecursiveRequest, SetDataRequest};
 use crate::proto::quorum::{ForwardedRequest, Revalidated};
+use crate::proto::{Acl, Id};
 
 const SESSION: SessionId = SessionId(7);
 
@@ -85,11 +88,15 @@ fn long_write(cxid: i32) -> QuorumPacket {
         data: Buffer::from(vec![0; 1_000_000]),
         version: -1,
     };
+    write(cxid, OpCode::SET_DATA, jute::to_vec(&record).unwrap())
+}
+
+fn write(cxid: i32, op: OpCode, record: Vec<u8>) -> QuorumPacket {
     let request = ForwardedRequest {
         session_id: SESSION.0,
         cxid,
-        op: OpCode::SET_DATA,
-        record: jute::to_vec(&record).unwrap().into(),
+        op,
+        record: record.into(),
     };
     QuorumPacket::with_data(PacketKind::REQUEST, NO_ZXID, request.encode())
 }
@@ -205,23 +212,31 @@ async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied()
     assert_eq!(reported, [(SESSION, 30_000)]);
 }
 
-#[tokio::test]
-async fn a_leader_hears_a_follower_whose_requests_wait() {
-    let dir = tempfile::tempdir().unwrap();
+/// Server 1 leads, and the test plays its only follower.
+async fn leader(
+    dir: &std::path::Path,
+) -> (Arc<Member>, Learner, JoinHandle<Result<Log, StorageError>>) {
     let zoo_cfg = format!(
         "dataDir={}\nclientPort=2181\ninitLimit=1000\nsyncLimit=1000\n\
          server.1={}:9888:9889\nserver.2=127.0.0.1:10:11\n",
-        dir.path().display(),
+        dir.display(),
         own_host(),
     );
-    let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
+    let (member, inbox, disk) = member_of(dir, &zoo_cfg).await;
     member.begin(inbox, Doors::default());
     let vote = Notification {
         leader: 1,
         ..said(PeerState::Looking)
     };
     member.input(Input::Notification(ServerId(2), vote));
-    let mut follower = Learner::join(&member, 9888, PacketKind::FOLLOWERINFO, 2).await;
+    let follower = Learner::join(&member, 9888, PacketKind::FOLLOWERINFO, 2).await;
+    (member, follower, disk)
+}
+
+#[tokio::test]
+async fn a_leader_hears_a_follower_whose_requests_wait() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, mut follower, disk) = leader(dir.path()).await;
     let is_heard = || {
         member
             .pipeline
@@ -240,6 +255,67 @@ async fn a_leader_hears_a_follower_whose_requests_wait() {
         follower
             .say(QuorumPacket::new(PacketKind::ACK, proposal.zxid))
             .await;
+    }
+    until(|| member.backlogs.lock().is_empty()).await;
+    member.leave();
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}
+
+/// Deliveries wait in the same queue as the ping does.
+#[tokio::test]
+async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
+    const REMOVALS: i32 = 40;
+    let dir = tempfile::tempdir().unwrap();
+    let (member, mut follower, disk) = leader(dir.path()).await;
+    let session = member.pipeline.sessions().track(SESSION, 4000, 0);
+    let anyone = Acl {
+        perms: perm::ALL,
+        id: Id {
+            scheme: Text::from("world"),
+            id: Text::from("anyone"),
+        },
+    };
+    let create = |path: String| CreateRequest {
+        path: Text::from(path),
+        data: Buffer::from(b""),
+        acl: Some(vec![anyone.clone()]),
+        flags: 0,
+    };
+    let mut multi = Vec::new();
+    for path in (0..9000)
+        .map(|i| format!("/t/{i}"))
+        .chain(["/t".into()])
+        .rev()
+    {
+        ops::put(
+            &mut multi,
+            &(MultiHeader::success(OpCode::CREATE), create(path)),
+        );
+    }
+    ops::put(&mut multi, &MultiHeader::END);
+    follower.say(write(0, OpCode::MULTI, multi)).await;
+    follower.hears(PacketKind::PROPOSAL).await;
+
+    // The leader goes through all nodes but one before it refuses.
+    let removal = RemoveRecursiveRequest {
+        path: Text::from("/t"),
+        limit: 9000,
+    };
+    let mut bytes = BytesMut::new();
+    for cxid in 1..=REMOVALS {
+        let record = jute::to_vec(&removal).unwrap();
+        write(cxid, OpCode::REMOVE_RECURSIVE, record).encode(&mut bytes);
+    }
+    links::ping_answer(Zxid(NO_ZXID), &[(SESSION, 5000)]).encode(&mut bytes);
+    follower.stream.write_all(&bytes).await.unwrap();
+    until(|| session.timeout_ms() == 5000).await;
+    let prepared = member.pipeline.journal.prepared().unwrap();
+    assert!(prepared.counter() < REMOVALS as u32);
+    for cxid in 1..=REMOVALS {
+        let proposal = follower.hears(PacketKind::PROPOSAL).await;
+        let header: TxnHeader = jute::from_slice(proposal.data_or_empty()).unwrap();
+        assert_eq!((header.cxid, header.op), (cxid, OpCode::ERROR));
     }
     until(|| member.backlogs.lock().is_empty()).await;
     member.leave();
