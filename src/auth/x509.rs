@@ -2,17 +2,12 @@
 //!
 //! Checks the syntax of the distinguished names that Java's `X500Principal` accepts (RFC 2253, with the semicolons and
 //! spaces of RFC 1779). Nothing is decoded: the text is stored as it was sent.
-
-use nom::branch::alt;
-use nom::bytes::complete::{tag, tag_no_case, take_while_m_n, take_while1};
-use nom::character::complete::{char, none_of, one_of};
-use nom::combinator::{all_consuming, map_opt, not, opt, value, verify};
-use nom::multi::{fold_many0, many0_count, separated_list1};
-use nom::sequence::{delimited, preceded};
-use nom::{IResult, Parser};
+//!
+//! A request may be full of names, and others wait while it is checked. So this goes through the bytes itself: with `nom` a
+//! megabyte took ten times as long. Each function takes something from the beginning of its input, and returns the rest.
 
 /// The attribute names that Java knows; all others have to be object identifiers.
-const KEYWORDS: [&str; 20] = [
+const KEYWORDS: [&str; 21] = [
     "CN",
     "C",
     "L",
@@ -33,139 +28,113 @@ const KEYWORDS: [&str; 20] = [
     "EMAIL",
     "EMAILADDRESS",
     "UID",
+    "SERIALNUMBER",
 ];
-const SERIAL_NUMBER: &str = "SERIALNUMBER";
 
 /// Whether `name` is a distinguished name. The empty name is one.
 pub fn is_valid_name(name: &str) -> bool {
-    name.is_empty() || all_consuming(distinguished_name).parse(name).is_ok()
+    let mut input = name.as_bytes();
+    loop {
+        match attribute(input) {
+            Some([]) => return true,
+            // A plus joins the parts of one RDN, and for the syntax it is a separator like a comma.
+            Some([b',' | b';' | b'+', rest @ ..]) => input = rest,
+            _ => return name.is_empty(),
+        }
+    }
 }
 
-fn distinguished_name(input: &str) -> IResult<&str, ()> {
-    // A plus joins the parts of one RDN, and for the syntax it is a separator like a comma. Attributes are counted, not
-    // collected, so a name of a megabyte allocates nothing.
-    let (input, ()) = attribute(input)?;
-    value((), many0_count(preceded(one_of(",;+"), attribute))).parse(input)
+fn attribute(input: &[u8]) -> Option<&[u8]> {
+    let (kind, rest) = run(blanks(input), |b| b.is_ascii_alphanumeric() || *b == b'.');
+    if !is_object_identifier(kind) && !is_keyword(kind) {
+        return None;
+    }
+    let rest = match blanks(blanks(rest).strip_prefix(b"=")?) {
+        [b'#', value @ ..] => encoded(value)?,
+        [b'"', value @ ..] => quoted(value)?,
+        value => plain(value)?,
+    };
+    Some(blanks(rest))
 }
 
-fn attribute(input: &str) -> IResult<&str, ()> {
-    value(
-        (),
-        (
-            blanks,
-            attribute_type,
-            blanks,
-            char('='),
-            blanks,
-            attribute_value,
-            blanks,
-        ),
-    )
-    .parse(input)
+/// The bytes up to the first that does not belong, and the rest.
+fn run(input: &[u8], belongs: impl Fn(&u8) -> bool) -> (&[u8], &[u8]) {
+    input.split_at(input.iter().take_while(|byte| belongs(byte)).count())
 }
 
-fn blanks(input: &str) -> IResult<&str, usize> {
-    many0_count(one_of(" \n\r")).parse(input)
+fn blanks(input: &[u8]) -> &[u8] {
+    run(input, |byte| matches!(byte, b' ' | b'\n' | b'\r')).1
 }
 
-fn attribute_type(input: &str) -> IResult<&str, ()> {
-    alt((
-        value((), preceded(opt(tag_no_case("OID.")), object_identifier)),
-        keyword,
-    ))
-    .parse(input)
+fn is_keyword(word: &[u8]) -> bool {
+    KEYWORDS
+        .iter()
+        .any(|known| known.as_bytes().eq_ignore_ascii_case(word))
 }
 
-fn keyword(input: &str) -> IResult<&str, ()> {
-    map_opt(
-        take_while1(|c: char| c.is_ascii_alphanumeric()),
-        |word: &str| {
-            KEYWORDS
-                .iter()
-                .chain([&SERIAL_NUMBER])
-                .any(|known| known.eq_ignore_ascii_case(word))
-                .then_some(())
-        },
-    )
-    .parse(input)
-}
-
-fn object_identifier(input: &str) -> IResult<&str, ()> {
-    map_opt(
-        separated_list1(char('.'), take_while1(|c: char| c.is_ascii_digit())),
-        |arcs: Vec<&str>| {
-            let number = |arc: &str| arc.trim_start_matches('0').parse::<u8>();
-            let first = arcs.first().map(|arc| {
-                if arc.bytes().all(|b| b == b'0') {
-                    Ok(0)
-                } else {
-                    number(arc)
-                }
-            })?;
-            let second = arcs.get(1)?;
-            let second_is_small =
-                second.bytes().all(|b| b == b'0') || number(second).is_ok_and(|second| second < 40);
-            match first {
-                Ok(0 | 1) => second_is_small.then_some(()),
-                Ok(2) => Some(()),
-                _ => None,
-            }
-        },
-    )
-    .parse(input)
-}
-
-fn attribute_value(input: &str) -> IResult<&str, ()> {
-    alt((
-        preceded(char('#'), encoded),
-        quoted,
-        // An unquoted value cannot begin with a hash sign, nor with a quotation mark without its end.
-        verify(plain, |()| !input.starts_with(['#', '"'])),
-    ))
-    .parse(input)
+fn is_object_identifier(word: &[u8]) -> bool {
+    let numbers = match word.split_at_checked(4) {
+        Some((prefix, rest)) if prefix.eq_ignore_ascii_case(b"OID.") => rest,
+        _ => word,
+    };
+    // Only small numbers have to be told apart.
+    let digit = |sum: u8, byte: &u8| {
+        let is_digit = byte.is_ascii_digit();
+        is_digit.then(|| sum.saturating_mul(10).saturating_add(byte - b'0'))
+    };
+    let number = |arc: &[u8]| arc.iter().try_fold(0, digit).filter(|_| !arc.is_empty());
+    let mut arcs = numbers.split(|byte| *byte == b'.').map(number);
+    let first_two = (arcs.next().flatten(), arcs.next().flatten());
+    matches!(first_two, (Some(0 | 1), Some(0..40)) | (Some(2), Some(_)))
+        && arcs.all(|arc| arc.is_some())
 }
 
 /// A value in hexadecimal BER: one element, whose length has to be right.
-fn encoded(input: &str) -> IResult<&str, ()> {
-    map_opt(take_while1(|c: char| c.is_ascii_hexdigit()), |hex: &str| {
-        let byte = |at: usize| {
-            hex.get(2 * at..2 * at + 2)
-                .and_then(|pair| usize::from_str_radix(pair, 16).ok())
+fn encoded(input: &[u8]) -> Option<&[u8]> {
+    let (hex, rest) = run(input, u8::is_ascii_hexdigit);
+    let digit = |at: usize| Some(char::from(*hex.get(at)?).to_digit(16)? as usize);
+    let byte = |at: usize| Some(digit(2 * at)? << 4 | digit(2 * at + 1)?);
+    let (header, length) = match byte(1)? {
+        short @ 0..=0x7f => (2, short),
+        0x81 => (3, byte(2)?),
+        0x82 => (4, byte(2)? << 8 | byte(3)?),
+        _ => return None,
+    };
+    (hex.len() == 2 * (header + length)).then_some(rest)
+}
+
+fn quoted(mut input: &[u8]) -> Option<&[u8]> {
+    loop {
+        input = match input {
+            [b'"', rest @ ..] => return Some(rest),
+            // Java does not accept an escaped space where a space needs no escape.
+            [] | [b'\\', b' ', ..] => return None,
+            [b'\\', rest @ ..] => escaped(rest)?,
+            [_, rest @ ..] => rest,
         };
-        let (header, length) = match byte(1)? {
-            short @ 0..=0x7f => (2, short),
-            0x81 => (3, byte(2)?),
-            0x82 => (4, byte(2)? << 8 | byte(3)?),
-            _ => return None,
+    }
+}
+
+fn plain(mut input: &[u8]) -> Option<&[u8]> {
+    loop {
+        input = match input {
+            [] | [b',' | b';' | b'+' | b'"' | b'<' | b'>', ..] => return Some(input),
+            [b'\\', rest @ ..] => escaped(rest)?,
+            [_, rest @ ..] => rest,
         };
-        (hex.len() == 2 * (header + length)).then_some(())
-    })
-    .parse(input)
+    }
 }
 
-fn quoted(input: &str) -> IResult<&str, ()> {
-    // Java does not accept an escaped space where a space needs no escape.
-    let character = alt((
-        preceded(not(tag("\\ ")), escape),
-        value((), none_of("\"\\")),
-    ));
-    delimited(
-        char('"'),
-        fold_many0(character, || (), |(), ()| ()),
-        char('"'),
-    )
-    .parse(input)
-}
-
-fn plain(input: &str) -> IResult<&str, ()> {
-    let character = alt((escape, value((), none_of(",;+\"<>\\"))));
-    fold_many0(character, || (), |(), ()| ()).parse(input)
-}
-
-fn escape(input: &str) -> IResult<&str, ()> {
-    let special = value((), one_of(" ,=+<>#;\"\\"));
-    let byte = value((), take_while_m_n(2, 2, |c: char| c.is_ascii_hexdigit()));
-    preceded(char('\\'), alt((special, byte))).parse(input)
+/// What follows a backslash.
+fn escaped(input: &[u8]) -> Option<&[u8]> {
+    match input {
+        [
+            b' ' | b',' | b'=' | b'+' | b'<' | b'>' | b'#' | b';' | b'"' | b'\\',
+            rest @ ..,
+        ] => Some(rest),
+        [high, low, rest @ ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => Some(rest),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
