@@ -4,6 +4,7 @@
 pub mod client;
 pub mod descriptors;
 pub mod election;
+mod handshakes;
 pub mod http;
 pub mod listener;
 pub mod loops;

@@ -16,6 +16,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::handshakes;
 use crate::tls::session::{Handshake, Session};
 
 #[derive(Clone)]
@@ -91,17 +92,21 @@ impl PeerStream {
     }
 
     async fn shake_hands(tcp: TcpStream, session: Session) -> io::Result<PeerStream> {
+        let remote = tcp.peer_addr()?.ip();
+        let tls = Some(session);
+        let stream = PeerStream(Arc::new(Inner { tcp, tls }));
         loop {
-            match session.handshake(&mut Raw(&tcp))? {
-                Handshake::Done => break,
-                Handshake::Input => tcp.readable().await?,
-                Handshake::Room => tcp.writable().await?,
+            let same = stream.clone();
+            let step = move || match same.tls() {
+                Some(session) => session.handshake(&mut Raw(same.tcp())),
+                None => Ok(Handshake::Done),
+            };
+            match handshakes::OF_OTHERS.step(remote, step).await? {
+                Handshake::Done => return Ok(stream),
+                Handshake::Input => stream.tcp().readable().await?,
+                Handshake::Room => stream.tcp().writable().await?,
             }
         }
-        Ok(PeerStream(Arc::new(Inner {
-            tcp,
-            tls: Some(session),
-        })))
     }
 
     pub fn tls(&self) -> Option<&Session> {

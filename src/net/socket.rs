@@ -14,7 +14,7 @@ use socket2::Socket as Raw;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use super::descriptors;
+use super::{descriptors, handshakes};
 use crate::pipeline::serving::client::Sink;
 use crate::tls::session::{Handshake, Session};
 
@@ -111,16 +111,21 @@ impl Socket {
 
     /// Does the handshake. Afterwards everything is encrypted.
     pub async fn secure(mut self, config: Arc<ServerConfig>) -> io::Result<Socket> {
-        let session = Session::server(config)?;
+        let session = Arc::new(Session::server(config)?);
         let raw = self.fd.get_ref().clone();
-        let step = || session.handshake(&mut &*raw);
-        let mut waits_for = step()?;
+        let remote = raw.peer_addr()?.as_socket();
+        let remote = remote.ok_or(io::ErrorKind::InvalidInput)?.ip();
+        let step = || {
+            let (session, raw) = (session.clone(), raw.clone());
+            handshakes::OF_CLIENTS.step(remote, move || session.handshake(&mut &*raw))
+        };
+        let mut waits_for = step().await?;
         loop {
             match waits_for {
                 Handshake::Done => break,
                 Handshake::Input => {
                     let mut ready = self.fd.readable().await?;
-                    waits_for = step()?;
+                    waits_for = step().await?;
                     if waits_for == Handshake::Input {
                         ready.clear_ready();
                     }
@@ -128,14 +133,14 @@ impl Socket {
                 Handshake::Room => {
                     let room = watch(descriptors::for_client(&raw)?, Interest::WRITABLE)?;
                     let mut ready = room.writable().await?;
-                    waits_for = step()?;
+                    waits_for = step().await?;
                     if waits_for == Handshake::Room {
                         ready.clear_ready();
                     }
                 }
             }
         }
-        self.tls = Some(Arc::new(session));
+        self.tls = Some(session);
         Ok(self)
     }
 

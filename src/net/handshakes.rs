@@ -1,0 +1,108 @@
+//! The threads for TLS handshakes. A stranger can send the same hello again and again, and each takes milliseconds for a
+//! signature. No thread that serves connections waits for that.
+//!
+//! Must not know what kind of socket it is.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::LazyLock;
+
+use super::loops::Loops;
+use crate::tls::session::Handshake;
+use crate::turns::Turns;
+
+/// Handshakes that are computed at the same time, unless the machine has more than twice as many cores.
+const STEPS_MAX: usize = 4;
+/// This many addresses get one more turn each.
+const SPARE_STEPS_MAX: usize = 8;
+
+pub(super) struct Handshakes(LazyLock<Turns>);
+
+pub(super) static OF_CLIENTS: Handshakes = Handshakes::new();
+/// Of members and of HTTP. They do not wait behind clients, which may be thousands.
+pub(super) static OF_OTHERS: Handshakes = Handshakes::new();
+
+impl Handshakes {
+    const fn new() -> Handshakes {
+        Handshakes(LazyLock::new(|| {
+            Turns::new(Loops::count(STEPS_MAX), SPARE_STEPS_MAX)
+        }))
+    }
+
+    /// `step` continues a handshake as far as its socket allows. It never waits for the other side.
+    pub async fn step(
+        &self,
+        remote: IpAddr,
+        step: impl FnOnce() -> io::Result<Handshake> + Send + 'static,
+    ) -> io::Result<Handshake> {
+        self.0.run(remote, step).await?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use std::net::{TcpListener, TcpStream};
+    use std::sync::Arc;
+    use std::thread::{self, ThreadId};
+
+    use parking_lot::Mutex;
+    use rustls::crypto::ring::default_provider;
+    use rustls::server::{ClientHello, ResolvesServerCert};
+    use rustls::sign::CertifiedKey;
+    use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig};
+
+    use crate::net::peer_stream::PeerStream;
+    use crate::net::socket::Socket;
+
+    /// Notes the threads that want to sign.
+    #[derive(Debug, Default)]
+    struct NoKeys(Mutex<Vec<ThreadId>>);
+
+    impl ResolvesServerCert for NoKeys {
+        fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+            self.0.lock().push(thread::current().id());
+            None
+        }
+    }
+
+    /// A connection on which a hello has come, and its other side.
+    fn greeted() -> (TcpStream, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut other = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let config = ClientConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(RootCertStore::empty())
+            .with_no_client_auth();
+        let name = "localhost".try_into().unwrap();
+        let mut client = ClientConnection::new(config.into(), name).unwrap();
+        client.write_tls(&mut other).unwrap();
+        let (own, _) = listener.accept().unwrap();
+        own.set_nonblocking(true).unwrap();
+        (own, other)
+    }
+
+    #[tokio::test]
+    async fn a_hello_is_not_answered_by_the_thread_that_serves_connections() {
+        let keys = Arc::<NoKeys>::default();
+        let config = ServerConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_cert_resolver(keys.clone());
+        let config = Arc::new(config);
+
+        let (own, _other) = greeted();
+        let socket = Socket::new(own.into()).unwrap();
+        assert!(socket.secure(config.clone()).await.is_err());
+        let (own, _other) = greeted();
+        let tcp = tokio::net::TcpStream::from_std(own).unwrap();
+        assert!(PeerStream::accept(tcp, config).await.is_err());
+
+        let threads = keys.0.lock().clone();
+        assert_eq!(threads.len(), 2);
+        assert!(!threads.contains(&thread::current().id()));
+    }
+}
