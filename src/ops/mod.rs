@@ -49,10 +49,13 @@ pub use reading::{ReadContext, WatchTable};
 pub use validate::{Invalid, validate};
 pub use write::{Written, write};
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use hashbrown::HashMap;
+
 use crate::auth::{self, AclEntry, Id, Providers};
+use crate::hashing::RandomState;
 use crate::proto::ErrorCode;
 use crate::tree::Kind;
 use crate::tree::quota::Exceeded;
@@ -124,7 +127,15 @@ pub struct Compared {
     times: Cell<usize>,
     /// The weight of the access lists that a read has checked, and the identities for each.
     entries: Cell<usize>,
+    /// Only in reads that have checked many entries.
+    checked: RefCell<Option<Checked>>,
 }
+
+/// For the address of a list in the tree and a permission: whether the list gives it, and its weight.
+type Checked = HashMap<(usize, i32), (bool, usize), RandomState>;
+
+/// A read that has checked so many entries checks each further list only once: many nodes have the same one.
+const REMEMBERED_FROM: usize = 1 << 10;
 
 const COMPARED_MAX: usize = 1 << 23;
 
@@ -141,6 +152,33 @@ impl Compared {
         let entries = auth::weight(acl);
         self.entries.set(self.entries.get() + entries + ids.len());
         self.count_many(entries * ids.len())
+    }
+
+    /// Counts the check of a list of the tree, and makes it unless this read knows the result. For
+    /// [`COMPARED_MAX`] it counts either way.
+    fn check(
+        &self,
+        providers: &Providers,
+        acl: &[AclEntry],
+        perm: i32,
+        ids: &[Id],
+    ) -> Result<bool, ErrorCode> {
+        let check = || {
+            self.count(acl, ids)
+                .map(|()| providers.check(acl, perm, ids))
+        };
+        if self.entries.get() < REMEMBERED_FROM {
+            return check();
+        }
+        let mut checked = self.checked.borrow_mut();
+        let (checked, key) = (checked.get_or_insert_default(), (acl.as_ptr().addr(), perm));
+        if let Some(&(may, weight)) = checked.get(&key) {
+            self.entries.set(self.entries.get() + 1);
+            return self.count_many(weight * ids.len()).map(|()| may);
+        }
+        let may = check()?;
+        checked.insert(key, (may, auth::weight(acl)));
+        Ok(may)
     }
 
     /// Counts more work. An error if the limit was exceeded before, so that the first part may be as large as it likes.

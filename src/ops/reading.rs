@@ -45,9 +45,8 @@ impl<'t> ReadContext<'t> {
         if self.tree.acl_is_open(node) {
             return Ok(());
         }
-        let acl = self.tree.acl(node);
-        self.compared.count(acl, self.ids)?;
-        if self.rules.providers.check(acl, perm, self.ids) {
+        let (providers, acl) = (&self.rules.providers, self.tree.acl(node));
+        if self.compared.check(providers, acl, perm, self.ids)? {
             Ok(())
         } else {
             Err(ErrorCode::NO_AUTH)

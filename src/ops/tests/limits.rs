@@ -273,6 +273,54 @@ fn nodes_that_a_recursive_list_leaves_out_count_like_the_others() {
     assert_eq!(read_for_clickhouse(&server, &part, 2000), Err(TOO_MUCH));
 }
 
+#[test]
+fn an_access_list_that_many_nodes_have_is_checked_once_for_a_read() {
+    let mut server = Server::new(Tree::new(false));
+    let ids = [auth::Id::new("ip", "10.0.0.1")];
+    let list = |network: u8| -> crate::tree::acl::AclList {
+        let entry =
+            |n: u32| auth::AclEntry::new(31, "ip", format!("{network}.0.{}.{}", n / 256, n % 256));
+        (0..1000).map(entry).collect()
+    };
+    let lists = [list(10), list(11)];
+    server.submit(1, OpCode::CREATE, &create("/many", b"", 0));
+    server.apply(1);
+    for child in 0..200 {
+        let path = format!("/many/{child}");
+        server.submit(1, OpCode::CREATE, &create(&path, b"", 0));
+        server.apply(1);
+        let id = server.tree.find(&path).unwrap();
+        server.tree.set_acl(id, lists[child % 2].clone(), 1);
+    }
+    let mut ctx = ReadContext {
+        tree: &server.tree,
+        watches: &mut Watches::default(),
+        rules: &server.rules,
+        conn: crate::ids::ConnId(1),
+        session: SessionId(1),
+        ids: &ids,
+        compared: Default::default(),
+        is_extended: &AtomicBool::new(true),
+    };
+    let (body, mut out) = (jute::to_vec(&("/many", -1)).unwrap(), Vec::new());
+    read(
+        &mut ctx,
+        Read::ListRecursive,
+        &body,
+        &mut out,
+        &mut Vec::new(),
+    )
+    .unwrap();
+    let paths: Vec<Text<'_>> = jute::from_slice(&out).unwrap();
+    assert_eq!(paths.len(), 100);
+    assert!(
+        paths
+            .iter()
+            .all(|path| path.or_empty().ends_with(['0', '2', '4', '6', '8']))
+    );
+    assert!(ctx.compared.acl_bytes() < 5000 * ENTRY_BYTES);
+}
+
 /// A multiRead that has the same part so many times.
 fn read_for_clickhouse(
     server: &Server,
