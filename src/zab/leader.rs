@@ -48,6 +48,8 @@ pub(super) struct Leader {
     epochs_from: BTreeSet<ServerId>,
     promises_from: BTreeSet<ServerId>,
     history_at: BTreeSet<ServerId>,
+    /// When the first of the voters that elected this server took its vote back.
+    deserted_at: Option<Timestamp>,
     links: BTreeMap<LinkId, LearnerLink>,
     /// Learners were synced or left since the last [`Output::Synced`].
     links_changed: bool,
@@ -97,6 +99,7 @@ impl Leader {
             epochs_from: own.clone(),
             promises_from: own,
             history_at: BTreeSet::new(),
+            deserted_at: None,
             links: BTreeMap::new(),
             links_changed: false,
             proposals: Proposals::after(history),
@@ -149,10 +152,12 @@ impl Leader {
     /// what it lacks: a new election would not make that faster.
     fn gives_up_at(&self, config: &PeerConfig) -> Option<Timestamp> {
         let receives = |learner: &LearnerLink| !learner.is_observer && learner.receiving > 0;
-        match self.phase {
-            Phase::Serving => None,
+        let limit = self.since.after(config.tick_ms * config.init_limit);
+        match (self.phase, self.deserted_at) {
+            (Phase::Serving, _) => None,
+            (Phase::CollectingEpochs, Some(at)) => Some(limit.min(at.after(config.tick_ms / 2))),
             _ if self.links.values().any(receives) => None,
-            _ => Some(self.since.after(config.tick_ms * config.init_limit)),
+            _ => Some(limit),
         }
     }
 
@@ -231,6 +236,12 @@ impl Leader {
         }
         self.advance(ctx);
         Ok(())
+    }
+
+    /// A voter that elected this server votes for another one now, or in another round. The others probably find a leader
+    /// without this server, and nobody would tell it. So it only waits for voters that are on their way already.
+    pub(super) fn vote_is_taken_back(&mut self, now: Timestamp) {
+        self.deserted_at.get_or_insert(now);
     }
 
     /// A voter that elected this server looks for a leader again, so it will not join. Gives up if a quorum has been

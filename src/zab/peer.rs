@@ -153,10 +153,15 @@ impl Peer {
             Input::Tick => return self.tick(now, out),
             Input::Notification(from, notification) => {
                 let looks = notification.state == PeerState::Looking;
+                let vote = Vote::of(&notification);
                 self.heard(now, from, notification, out);
                 if looks && self.election.was_decided_by(from) {
+                    let is_taken_back = vote != self.election.vote();
                     let (role, ctx) = self.role(now, out);
                     if let Role::Leading(leader) = role {
+                        if is_taken_back {
+                            leader.vote_is_taken_back(now);
+                        }
                         let goes_on = leader.voter_looks(from, &ctx);
                         self.deserted += u64::from(goes_on.is_err());
                         return goes_on;

@@ -139,6 +139,40 @@ fn a_leader_whose_voter_looks_again_gives_up_when_it_waited_for_long() {
     );
 }
 
+/// Server 1 elects server 3, and then sends this vote. Returns how long server 3 goes on leading.
+fn leads_on_ms(leader: i64, round: i64, is_joined: bool) -> u64 {
+    let mut script = Script::elected_with(config(3, members(3, 0)), used(3, 3), &[1]);
+    let vote = Notification {
+        election_epoch: round,
+        ..said(
+            crate::proto::election::PeerState::Looking,
+            leader,
+            z(1, 3),
+            1,
+        )
+    };
+    script.step(Input::Notification(ServerId(1), vote));
+    if is_joined {
+        script.greet(2, 1);
+        script.persist_all();
+    }
+    let began = script.now;
+    while script.peer.status() == Status::Leading {
+        script.pass(script.peer.deadline().unwrap().0 - script.now.0);
+    }
+    script.now.0 - began.0
+}
+
+#[test]
+fn a_leader_whose_voter_takes_its_vote_back_does_not_wait_for_long() {
+    let config = config(3, members(3, 0));
+    let (short, long) = (config.tick_ms / 2, config.tick_ms * config.init_limit);
+    assert_eq!(leads_on_ms(2, 1, false), short, "another candidate");
+    assert_eq!(leads_on_ms(3, 2, false), short, "another round");
+    assert_eq!(leads_on_ms(3, 1, false), long, "the vote is repeated");
+    assert_eq!(leads_on_ms(2, 1, true), long, "another voter has come");
+}
+
 #[test]
 fn a_leader_that_has_an_epoch_waits_whoever_looks() {
     let mut config = config(3, members(3, 0));
