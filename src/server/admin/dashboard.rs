@@ -132,7 +132,7 @@ impl Dashboard {
             asked.answers = self.members.look(&self.status).await;
         }
         let _turn = match rest {
-            "children" | "sessions" => Some(self.turn.lock().await),
+            "children" | "sessions" | "transactions" | "hot" => Some(self.turn.lock().await),
             _ => None,
         };
         let shown = tokio::task::spawn_blocking(move || json(200, &ask(&asked))).await;
@@ -251,15 +251,28 @@ impl Asked {
     }
 }
 
+/// Entries of access lists that are checked for one path, while the tree is held.
+const PATH_ENTRIES_MAX: usize = 4096;
+
 /// Whether these identities could find the path by listing nodes from the root on: a path reveals the names of all
-/// nodes above it. If one of those is gone, its ACL is unknown, and only the super user sees the path.
+/// nodes above it. If one of those is gone, its ACL is unknown, and only the super user sees the path. The same
+/// holds if their ACLs together are too long.
 fn may_find(tree: &Tree, providers: &Providers, path: &str, ids: &[Id]) -> bool {
-    let gone = [AclEntry::new(perm::READ, scheme::SUPER, "")];
+    let unknown = [AclEntry::new(perm::READ, scheme::SUPER, "")];
     let ends = path.match_indices('/').map(|(at, _)| at);
-    let mut above = ends.map(|at| tree.get(&path[..at]));
-    above.all(|node| match node {
-        Some(node) => providers.check(tree.acl(node), perm::READ, ids),
-        None => providers.check(&gone, perm::READ, ids),
+    let mut above = ends.map(|at| {
+        tree.get(&path[..at])
+            .map_or(&unknown[..], |node| tree.acl(node))
+    });
+    let mut entries = 0;
+    above.all(|acl| {
+        entries += acl.len();
+        let acl = if entries > PATH_ENTRIES_MAX {
+            &unknown
+        } else {
+            acl
+        };
+        providers.check(acl, perm::READ, ids)
     })
 }
 
@@ -510,6 +523,20 @@ mod tests {
                 "{path}"
             );
         }
+    }
+
+    #[test]
+    fn a_path_below_many_long_access_lists_is_for_the_super_user() {
+        let entry = |n| AclEntry::new(perm::READ, "digest", format!("user{n}:x"));
+        let acl: Vec<_> = (0..1000).map(entry).collect();
+        let paths: Vec<_> = (1..=6).map(|depth| "/a".repeat(depth)).collect();
+        let nodes: Vec<_> = paths.iter().map(|path| (&**path, acl.clone())).collect();
+        let tree = tree(&nodes);
+        let providers = Providers::new(AuthSettings::default()).expect("they are valid");
+        let may = |path: &str, id: &Id| may_find(&tree, &providers, path, std::slice::from_ref(id));
+        let (user, root) = (Id::new("digest", "user0:x"), Id::new(scheme::SUPER, ""));
+        assert!(may(&paths[4], &user));
+        assert!(!may(&paths[5], &user) && may(&paths[5], &root));
     }
 
     #[test]
