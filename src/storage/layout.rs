@@ -215,16 +215,18 @@ fn directory(
 ) -> Result<PathBuf, StorageError> {
     let own = base.join("ferrokeeper");
     let dir = own.join(name(kind));
-    if dir.is_dir() {
-        return Ok(dir);
-    }
-    if let Some(example) = java::files(base).into_iter().next()
-        && !config.beside_java
+    // An import that could not write anything leaves the directory without a store.
+    if !config.beside_java
+        && !dir.join("FORMAT").exists()
+        && let Some(example) = java::files(base).into_iter().next()
     {
         return Err(StorageError::JavaData {
             dir: base.to_path_buf(),
             example,
         });
+    }
+    if dir.is_dir() {
+        return Ok(dir);
     }
     // Without automatic creation, a script of Java's distribution makes the directories. It only knows `version-2`.
     if !config.autocreate && !own.is_dir() && !base.join("version-2").is_dir() {

@@ -65,6 +65,27 @@ fn a_java_directory_is_refused_and_not_changed() {
     }
 }
 
+/// It made the directories, and had no space for one of the two files that name the stores.
+#[test]
+fn an_import_that_failed_at_once_lets_no_empty_server_start() {
+    for store in ["log", "state"] {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("version-2")).unwrap();
+        fs::write(dir.path().join("version-2/snapshot.5"), b"ZKSN").unwrap();
+        let in_the_way = dir.path().join(format!("ferrokeeper/{store}/FORMAT.tmp"));
+        fs::create_dir_all(&in_the_way).unwrap();
+        let import = StorageConfig {
+            beside_java: true,
+            ..config(dir.path())
+        };
+        assert!(open(&import, &mut Restored::default()).is_err());
+        fs::remove_dir(in_the_way).unwrap();
+        let error = refusal(dir.path());
+        assert!(matches!(error, StorageError::JavaData { .. }), "{error}");
+        open(&import, &mut Restored::default()).unwrap();
+    }
+}
+
 #[test]
 fn a_store_beside_which_java_went_on_is_not_started_from() {
     let (dir, log_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
