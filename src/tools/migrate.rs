@@ -369,7 +369,9 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
         log.finish().map_err(refused)?;
     }
     java::write_snapshot(for_snapshot.dir(), &tree).map_err(refused)?;
-    let (accepted, current) = (store.epochs.accepted(), store.epochs.current());
+    // Java does not start with an epoch before that of its last transaction. Who has that one has all history of its leader.
+    let raised = |epoch: Option<i64>| epoch.map(|epoch| epoch.max(Zxid(last).epoch().0));
+    let [accepted, current] = [store.epochs.accepted(), store.epochs.current()].map(raised);
     java::write_epochs(for_snapshot.dir(), None, current).map_err(refused)?;
     java::write_epochs(to, accepted, None).map_err(refused)?;
     java::remove_current_epoch(to).map_err(refused)?;
@@ -626,6 +628,32 @@ mod tests {
         fs::remove_dir_all(in_the_way).unwrap();
         export(&config, &back, &log).unwrap();
         assert_eq!(fs::read(current).unwrap(), b"5");
+    }
+
+    /// A member that stops while it catches up has transactions of an epoch that it has not entered yet.
+    #[test]
+    fn no_exported_epoch_is_older_than_the_last_transaction() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = config(dir.path());
+        java_directory(&config.data_dir, 3, 3);
+        import_files(&config).unwrap();
+        {
+            let mut nothing = Restoring::new(true, false);
+            let mut store = storage::open(&storage_config(&config), &mut nothing).unwrap();
+            let zxid = Zxid::new(Epoch(6), 1).0;
+            let (mut bytes, mut txn) = (Vec::new(), golden_txns().remove(0).1);
+            txn[12..20].copy_from_slice(&zxid.to_be_bytes());
+            group::push(&mut bytes, &txn);
+            store.epochs.set_accepted(7).unwrap();
+            store.log.append(zxid, &bytes).unwrap();
+        }
+        let back = dir.path().join("back");
+        export(&config, &back, &back).unwrap();
+        let java = java::read(&back, &back, LIMITS, || Tree::bare(true)).unwrap();
+        assert_eq!(
+            (java.accepted_epoch, java.current_epoch),
+            (Some(7), Some(6))
+        );
     }
 
     /// A pipe in the place of its last small file holds the export. The directory is then as a kill would leave it.
