@@ -1,6 +1,6 @@
 //! What a member of an ensemble stores beside its log and its state. acceptedEpoch and currentEpoch are promises,
-//! durable before they are given. The third file is a hint, for a server that restarts without a quorum: how much of
-//! its log was committed when it last noted that.
+//! durable before they are given. The third file is a hint, for a server that restarts: how much of its log was
+//! committed when it last noted that.
 //!
 //! The epochs are two files of decimal text in the directory of the state, as in Java. They are apart from the stores
 //! because a member promises an epoch before it has any history of it. Answers to the epoch files of Java's

@@ -125,6 +125,10 @@ impl Peer {
         self.disk.outgrown();
     }
 
+    pub fn is_outgrown(&self) -> bool {
+        self.disk.is_outgrown()
+    }
+
     /// Takes what happened at `now`, and appends what to do to `out`. Time never goes back.
     pub fn step(&mut self, now: Timestamp, input: Input, out: &mut Vec<Output>) {
         let versions = self.config_versions();

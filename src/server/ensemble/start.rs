@@ -291,6 +291,7 @@ impl Member {
     pub(in crate::server) fn begin(self: &Arc<Self>, mut inbox: ElectionInbox, doors: Doors) {
         let first = self.doors.set(doors).is_ok();
         assert!(first, "a member begins once");
+        self.apply_committed();
         let member = self.clone();
         self.runtime.spawn(async move {
             loop {
@@ -301,6 +302,17 @@ impl Member {
         self.seclude(&mut self.core.lock(), Status::Looking);
         self.input(Input::Tick);
         self.runtime.spawn(self.clone().run_timer());
+    }
+
+    /// Applies what was known to be committed before the restart. A leader needs a quorum for the rest, and a follower with
+    /// a full disk can join it only by a snapshot that is newer than its own log.
+    fn apply_committed(self: &Arc<Self>) {
+        // A checkpoint might take the space that it needs for a snapshot.
+        if self.core.lock().peer.is_outgrown() {
+            return;
+        }
+        let committed = self.epochs.lock().committed();
+        self.inputs(committed.map(|zxid| Input::WasCommitted(Zxid(zxid))));
     }
 }
 

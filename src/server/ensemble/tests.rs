@@ -25,7 +25,7 @@ use crate::proto::txn::{SetDataTxn, TxnHeader};
 use crate::proto::{Buffer, OpCode, Text};
 use crate::server::client_port::Doors;
 use crate::server::{rules, settings};
-use crate::storage::{self, Log, Storage, StorageConfig, StorageError};
+use crate::storage::{self, Log, Replay, Storage, StorageConfig, StorageError};
 
 const LEADER: ServerId = ServerId(2);
 const EPOCH: Epoch = Epoch(2);
@@ -87,6 +87,7 @@ async fn member_of(
     let store = StorageConfig {
         warm_log: false,
         log_file_bytes: 1 << 20,
+        replay: Replay::None,
         ..StorageConfig::new(dir)
     };
     let mut restoring = Restoring::new(true, false);
@@ -95,7 +96,7 @@ async fn member_of(
         state,
         epochs,
         places,
-        ..
+        opened,
     } = storage::open(&store, &mut restoring).unwrap();
     let (pipeline, _) = Pipeline::new(
         restoring.finish(),
@@ -110,7 +111,7 @@ async fn member_of(
         state: Arc::new(state),
         places,
         epochs,
-        was_outgrown: false,
+        was_outgrown: opened.was_outgrown,
     };
     let security = PeerSecurity::default();
     let id = ServerId(1);
@@ -645,6 +646,38 @@ async fn the_peer_knows_what_a_read_only_server_has_applied() {
     member.leave();
     member.pipeline.journal.stop();
     follower.disk.join().unwrap().unwrap();
+}
+
+/// Otherwise its snapshot is that of the last checkpoint, and a follower with a full disk has to log all that came since.
+#[tokio::test]
+async fn a_member_applies_what_was_committed_before_it_looks_for_a_leader() {
+    let zxids = [1, 2].map(|counter| Zxid::new(EPOCH, counter));
+    for (is_outgrown, applied) in [(false, zxids[0]), (true, Zxid::ZERO)] {
+        let dir = tempfile::tempdir().unwrap();
+        {
+            let config = StorageConfig {
+                warm_log: false,
+                ..StorageConfig::new(dir.path())
+            };
+            let mut store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
+            for Zxid(zxid) in zxids {
+                let mut group = Vec::new();
+                storage::group::push(&mut group, &txn(zxid));
+                store.log.append(zxid, &group).unwrap();
+            }
+            store.epochs.note_committed(zxids[0].0);
+            if is_outgrown {
+                store.log.handle().check_room(usize::MAX / 4).unwrap_err();
+            }
+        }
+        let (member, inbox, disk) = member(dir.path(), 8, ("participant", "")).await;
+        member.begin(inbox, Doors::default());
+        assert_eq!(member.pipeline.tree().applied_zxid(), applied);
+        assert_eq!(member.core.lock().peer.delivered(), applied);
+        member.leave();
+        member.pipeline.journal.stop();
+        disk.join().unwrap().unwrap();
+    }
 }
 
 /// The restored member may lose the lead after it has sent its tree.
