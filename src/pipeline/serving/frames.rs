@@ -35,7 +35,7 @@ pub struct Received {
     pub took_long: bool,
     /// A request that may take long is left, and has to wait in the line of its thread.
     pub needs_thread: bool,
-    /// Such requests took long. No more of them begin until the thread has looked at its sockets.
+    /// Such requests of this thread took long together. No more of them begin until the thread has looked at its sockets.
     pub held_thread: bool,
 }
 
@@ -319,7 +319,7 @@ impl Pipeline {
             needs_turn,
             took_long,
             needs_thread,
-            held_thread: batch.takes_long && batch.now.elapsed() > HELD_MAX,
+            held_thread: batch.takes_long && client.outbox().spent.add(batch.now.elapsed()),
         }
     }
 

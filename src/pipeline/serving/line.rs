@@ -10,11 +10,13 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::client::{Phase, State};
+use super::frames::HELD_MAX;
 use crate::ops::{self, Read, Route};
 use crate::pipeline::Pipeline;
 use crate::pipeline::journal::{GROUP_BYTES_MAX, Role};
@@ -24,6 +26,8 @@ use crate::proto::client::RequestHeader;
 const SHORT_BYTES_MAX: usize = 16 << 10;
 /// The first in the line looks for room this often, so applying a transaction has to wake nobody.
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
+/// Requests that are done within this time do not count for the line of their thread. Most multis are.
+const QUICK_MAX: Duration = Duration::from_micros(200);
 
 /// The first in the line has the only permit.
 pub struct Line(Arc<Semaphore>);
@@ -47,6 +51,24 @@ impl Line {
 
     pub async fn join(&self) -> Turn {
         Turn(self.0.clone().acquire_owned().await.ok())
+    }
+}
+
+/// Microseconds that a thread has spent on requests that may take long. Only that thread counts them.
+#[derive(Default)]
+pub(super) struct Spent(AtomicU64);
+
+impl Spent {
+    /// True if the thread has to look at its sockets now. Then the count begins anew.
+    pub fn add(&self, time: Duration) -> bool {
+        if time <= QUICK_MAX {
+            return false;
+        }
+        let sum = time + Duration::from_micros(self.0.load(Ordering::Relaxed));
+        let is_enough = sum > HELD_MAX;
+        let kept = if is_enough { Duration::ZERO } else { sum };
+        self.0.store(kept.as_micros() as u64, Ordering::Relaxed);
+        is_enough
     }
 }
 

@@ -8,7 +8,7 @@ use crate::locks::Mutex;
 
 use super::client::Client;
 use super::ear::Ear;
-use super::line::Line;
+use super::line::{Line, Spent};
 
 /// Up to so many connections are sent their answers by the thread that applies: they wait for no other.
 const DIRECT_SENDS_MAX: usize = 64;
@@ -22,6 +22,7 @@ pub struct Outbox {
     pub ear: Ear,
     /// Of the same thread, for requests that may take long.
     pub line: Line,
+    pub(super) spent: Spent,
 }
 
 #[derive(Default)]

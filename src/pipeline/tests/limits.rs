@@ -81,6 +81,25 @@ fn who_asks_for_much_lets_others_have_their_turn() {
     assert_eq!(taken(&ephemerals, false), 1);
 }
 
+/// Whether the thread has to look at its sockets after this request, if it takes so long.
+fn holds_thread(rig: &Rig, peer: &Peer, frame: &[u8], time: std::time::Duration) -> bool {
+    let mut batch = Batch::new(rig.pipeline.tree.read(), Instant::now() - time, None);
+    let state = &mut peer.client.state();
+    let received = rig
+        .pipeline
+        .take_frames(&peer.client, state, &mut batch, frame, &mut None);
+    assert_eq!(received.consumed, frame.len());
+    received.held_thread
+}
+
+#[test]
+fn costly_requests_of_a_thread_count_together() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    let count = request(1, OpCode::GET_ALL_CHILDREN_NUMBER, &"/");
+    assert!((0..4).any(|_| holds_thread(&rig, &peer, &count, HELD_MAX / 3)));
+}
+
 /// All of it would be answered at once, while others wait.
 #[test]
 fn what_takes_long_is_not_piled_up_behind_a_write() {
