@@ -59,7 +59,7 @@ pub(in crate::pipeline) struct Batch<'a> {
     pub syncs_here: bool,
     /// The place that the throttle gave to the next request.
     pub place: Option<Place>,
-    /// One of the requests asked for many things at once.
+    /// One of the requests asked for many things at once, or had a long answer.
     pub takes_long: bool,
     /// The requests waited for the throttle before.
     pub waited: Option<&'a mut Waited>,
@@ -243,7 +243,7 @@ impl Pipeline {
                 needs_turn = true;
                 break;
             }
-            if is_behind && may_take_long(state, frame) {
+            if is_behind && may_take_long(&batch.tree, state, frame) {
                 needs_thread = true;
                 break;
             }

@@ -21,6 +21,7 @@ use crate::ops::{self, Read, Route};
 use crate::pipeline::Pipeline;
 use crate::pipeline::journal::{GROUP_BYTES_MAX, Role};
 use crate::proto::client::RequestHeader;
+use crate::tree::Tree;
 
 /// A write that weighs no more than this never waits in the line.
 const SHORT_BYTES_MAX: usize = 16 << 10;
@@ -74,10 +75,14 @@ impl Spent {
 
 /// Whether this request may not pass the line of its thread.
 #[cold]
-pub(super) fn may_take_long(state: &State, mut frame: &[u8]) -> bool {
+pub(super) fn may_take_long(tree: &Tree, state: &State, mut frame: &[u8]) -> bool {
     let header = jute::read::<RequestHeader>(&mut frame);
+    let is_long = |op| ops::answer_bytes(tree, op, frame, &state.ids) >= ops::LONG_READ_BYTES;
     state.phase == Phase::Established
-        && header.is_ok_and(|header| ops::route(header.op).may_take_long())
+        && header.is_ok_and(|header| {
+            let route = ops::route(header.op);
+            route.may_take_long() || matches!(route, Route::Read(op) if is_long(op))
+        })
 }
 
 /// Where a connection's next request stands.

@@ -145,7 +145,7 @@ impl Pipeline {
     ) {
         let ids = state.ids.clone();
         let mut watches = self.connections.watches();
-        self.answer(
+        let cost = self.answer(
             client,
             state,
             &batch.tree,
@@ -155,6 +155,7 @@ impl Pipeline {
             body,
             &ids,
         );
+        batch.takes_long |= cost >= ops::LONG_READ_BYTES;
         batch.answered += 1;
     }
 

@@ -100,6 +100,26 @@ fn costly_requests_of_a_thread_count_together() {
     assert!((0..4).any(|_| holds_thread(&rig, &peer, &count, HELD_MAX / 3)));
 }
 
+#[test]
+fn a_long_list_waits_in_the_line_of_its_thread() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    for node in 0..300 {
+        let anyone = vec![(31, "world", "anyone")];
+        let record = (format!("/{node:04000}"), "", anyone, 0);
+        rig.send(&peer, &request(1, OpCode::CREATE, &record));
+        rig.disk();
+        rig.answers(&peer);
+    }
+    let list = |path| request(1, OpCode::GET_CHILDREN, &(path, false));
+    let turn = peer.client.outbox().line.try_join().unwrap();
+    let waits = |frame: &[u8]| rig.pipeline.receive(&peer.client, frame, None).needs_thread;
+    assert!(!waits(&list("/zookeeper")));
+    assert!(waits(&list("/")));
+    drop(turn);
+    assert!(holds_thread(&rig, &peer, &list("/"), 2 * HELD_MAX));
+}
+
 /// All of it would be answered at once, while others wait.
 #[test]
 fn what_takes_long_is_not_piled_up_behind_a_write() {
