@@ -347,7 +347,10 @@ impl Connection {
         self.unread.extend_from_slice(&input[received.consumed..]);
         self.wanted = received.wanted;
         self.handled += received.consumed;
-        self.had_its_turn = received.took_long || self.handled >= TURN_BYTES;
+        // Requests are left because the answers were long. The socket may take those at once, again and again.
+        let has_more = self.unread.len() >= self.wanted.max(1);
+        let waits = received.stalled || received.needs_turn || received.needs_thread;
+        self.had_its_turn = received.took_long || self.handled >= TURN_BYTES || has_more && !waits;
         if self.had_its_turn {
             self.handled = 0;
         }
@@ -514,6 +517,35 @@ mod tests {
         }
         asking.join().unwrap();
         serving.abort();
+    }
+
+    #[tokio::test]
+    async fn who_takes_long_answers_at_once_lets_others_have_their_turn() {
+        let rig = Rig::new();
+        // Its answers do not go to the socket, so there is always room for them.
+        let peer = rig.connected();
+        let long = ("/", Buffer::from(vec![7; 600_000]), -1);
+        rig.send(&peer, &request(1, OpCode::SET_DATA, &long));
+        rig.disk();
+        let (near, _far) = std::os::unix::net::UnixStream::pair().unwrap();
+        near.set_nonblocking(true).unwrap();
+        let mut connection = Connection {
+            socket: Socket::new(near.into()).unwrap(),
+            client: peer.client.clone(),
+            pipeline: rig.pipeline.clone(),
+            words: Arc::new(ThreadWords),
+            unread: get(2, "/").repeat(20),
+            wanted: 0,
+            stall: None,
+            line: None,
+            asked: None,
+            long_answer: None,
+            handled: 0,
+            had_its_turn: false,
+        };
+        let polled = poll_fn(|cx| Poll::Ready(connection.poll(cx))).await;
+        assert!(polled.is_pending());
+        assert_eq!(connection.unread, get(2, "/").repeat(18));
     }
 
     #[tokio::test]
