@@ -1,5 +1,5 @@
 //! Turns for work that anybody can ask for. Some are shared by all. When these are taken, a few sources get one spare
-//! turn each. So the work has a bound, and a source that asks a lot keeps nobody out.
+//! turn each, and sources that wait take turns. So the work has a bound, and a source that asks a lot keeps nobody out.
 //!
 //! Knows sources. Must not know what the work is.
 
@@ -7,15 +7,30 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
+use hashbrown::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::hashing::RandomState;
 
 pub struct Turns {
     shared: Arc<Semaphore>,
     /// The sources that have a spare turn.
     spare: Arc<Mutex<Vec<IpAddr>>>,
     spare_max: usize,
+    /// Of the sources that have work waiting.
+    lines: Mutex<HashMap<IpAddr, Line, RandomState>>,
 }
+
+/// The work of one source that waits. Only the first piece asks for a shared turn.
+#[derive(Default)]
+struct Line {
+    length: usize,
+    first: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// Counts for the line of a source until it is dropped.
+struct InLine<'a>(&'a Turns, IpAddr);
 
 /// Counts until it is dropped.
 pub enum Turn {
@@ -29,6 +44,7 @@ impl Turns {
             shared: Arc::new(Semaphore::new(shared_max)),
             spare: Arc::default(),
             spare_max,
+            lines: Mutex::default(),
         }
     }
 
@@ -51,6 +67,19 @@ impl Turns {
         Ok(Turn::Shared { _permit })
     }
 
+    /// The same, behind all work of this source, but only behind one piece of each other source.
+    async fn wait_in_line(&self, source: IpAddr) -> io::Result<Turn> {
+        let first = {
+            let mut lines = self.lines.lock();
+            let line = lines.entry(source).or_default();
+            line.length += 1;
+            line.first.clone()
+        };
+        let _in_line = InLine(self, source);
+        let _first = first.lock().await;
+        self.wait().await
+    }
+
     /// Does work that blocks on another thread, once it has a turn. If the caller leaves before that, nothing is done.
     /// Otherwise the work keeps its turn until it ends.
     pub async fn run<T: Send + 'static>(
@@ -60,13 +89,26 @@ impl Turns {
     ) -> io::Result<T> {
         let turn = match self.take(remote) {
             Some(turn) => turn,
-            None => self.wait().await?,
+            None => self.wait_in_line(network(remote)).await?,
         };
         let done = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             work()
         });
         done.await.map_err(io::Error::other)
+    }
+}
+
+impl Drop for InLine<'_> {
+    fn drop(&mut self) {
+        let InLine(turns, source) = self;
+        let mut lines = turns.lines.lock();
+        if let Some(line) = lines.get_mut(source) {
+            line.length -= 1;
+            if line.length == 0 {
+                lines.remove(source);
+            }
+        }
     }
 }
 
@@ -124,6 +166,27 @@ mod tests {
         assert_eq!(turns.run(source(2), || 7).await.unwrap(), 7);
         drop(ends);
         assert_eq!(turns.run(source(1), || 7).await.unwrap(), 7);
+    }
+
+    #[tokio::test]
+    async fn sources_that_wait_take_turns() {
+        let turns = Arc::new(Turns::new(1, 0));
+        let (taken, order) = (turns.take(source(1)), Arc::new(Mutex::new(Vec::new())));
+        let tasks = [1, 1, 1, 1, 2, 2, 3].map(|n| {
+            let (turns, order) = (turns.clone(), order.clone());
+            tokio::spawn(async move { turns.run(source(n), move || order.lock().push(n)).await })
+        });
+        tokio::task::yield_now().await;
+        // The first of its source leaves.
+        tasks[0].abort();
+        drop(taken);
+        for task in tasks.into_iter().skip(1) {
+            task.await.unwrap().unwrap();
+        }
+        let mut first = order.lock()[..3].to_vec();
+        first.sort_unstable();
+        assert_eq!(first, [1, 2, 3]);
+        assert!(turns.lines.lock().is_empty());
     }
 
     #[test]
