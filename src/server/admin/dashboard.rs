@@ -30,6 +30,7 @@ use crate::net::http::{Body, Request, Response};
 use crate::proto::txn::TxnHeader;
 use crate::server::status::Status;
 use crate::tree::{Node, Tree, path};
+use crate::turns::Turns;
 use history::History;
 use jute::Text;
 use sessions::Lately;
@@ -70,8 +71,8 @@ pub(super) struct Dashboard {
     members: members::Watch,
     history: Arc<History>,
     lately: Arc<Lately>,
-    /// Only one request at a time goes through a long list.
-    turn: tokio::sync::Mutex<()>,
+    /// Only one request at a time goes through a long list. Addresses that wait take turns.
+    turns: Turns,
 }
 
 impl Dashboard {
@@ -87,7 +88,7 @@ impl Dashboard {
             members: Default::default(),
             history,
             lately,
-            turn: Default::default(),
+            turns: Turns::new(1, 0),
         }
     }
 
@@ -131,12 +132,14 @@ impl Dashboard {
         if rest == "overview" {
             asked.answers = self.members.look(&self.status).await;
         }
-        let _turn = match rest {
-            "children" | "sessions" | "transactions" | "hot" => Some(self.turn.lock().await),
-            _ => None,
+        let show = move || json(200, &ask(&asked));
+        let shown = match rest {
+            "children" | "sessions" | "transactions" | "hot" => {
+                self.turns.run(request.remote.ip(), show).await.ok()
+            }
+            _ => tokio::task::spawn_blocking(show).await.ok(),
         };
-        let shown = tokio::task::spawn_blocking(move || json(200, &ask(&asked))).await;
-        Some(shown.unwrap_or_else(|_| Response::of_status(500)))
+        Some(shown.unwrap_or_else(|| Response::of_status(500)))
     }
 
     /// Whether this user could connect at the ports for clients. Nobody else reads or changes data over HTTP.
@@ -168,8 +171,8 @@ impl Dashboard {
     /// The answer to the AdminServer's `children` command.
     pub async fn children(&self, request: &Request) -> Result<Object, auth::Denied> {
         let asked = self.asked(request)?;
-        let _turn = self.turn.lock().await;
-        let listed = tokio::task::spawn_blocking(move || children::children(&asked)).await;
+        let list = move || children::children(&asked);
+        let listed = self.turns.run(request.remote.ip(), list).await;
         Ok(listed.unwrap_or_else(|_| error("the list cannot be made")))
     }
 
