@@ -253,7 +253,8 @@ fn run(start: &Start, properties: &SystemProperties) -> ExitCode {
         Err(invalid) => return refuse(&invalid),
     };
     let error = match server::run(&config) {
-        Ok(()) => return ExitCode::SUCCESS,
+        // A member and its pipeline hold each other, so its stores are still open.
+        Ok(()) => server::end_process(0),
         Err(ServerError::Config(error)) => {
             return refuse(&config::ConfigError::general(error).into());
         }

@@ -408,7 +408,14 @@ fn stop_at_once(why: &str) -> ! {
 fn exit(code: i32, why: &dyn std::fmt::Display) -> ! {
     tracing::error!("Severe unrecoverable error, exiting: {why}");
     hooks::exits(why);
-    std::process::exit(code)
+    end_process(code)
+}
+
+/// Ends the process while stores may be open. An ordinary exit would wait for RocksDB's merge of the state, with the
+/// other threads still serving, and would destroy objects that they use.
+pub fn end_process(code: i32) -> ! {
+    // SAFETY: no code runs after this.
+    unsafe { libc::_exit(code) }
 }
 
 pub fn thread(
@@ -778,6 +785,30 @@ mod tests {
         assert!(matches!(open(&config), Err(ServerError::Config(_))));
         config.membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
         assert!(open(&config).is_ok());
+    }
+
+    const CHILD: &str = "FERROKEEPER_TEST_EXITS";
+
+    /// Not a test of its own: the process that ends after an error.
+    #[test]
+    fn child_exits() {
+        extern "C" fn clean_up() {
+            std::process::abort();
+        }
+        if std::env::var_os(CHILD).is_some() {
+            // SAFETY: the function may be called at any time.
+            unsafe { libc::atexit(clean_up) };
+            exit(10, &"the disk has failed");
+        }
+    }
+
+    #[test]
+    fn after_an_error_no_library_cleans_up() {
+        let child = std::process::Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "server::tests::child_exits"])
+            .env(CHILD, "1")
+            .output();
+        assert_eq!(child.unwrap().status.code(), Some(10));
     }
 
     #[test]
