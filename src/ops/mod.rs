@@ -44,7 +44,7 @@ pub use global::needs_global_session;
 pub use judging::WriteContext;
 pub use kinds::{Read, Route, Write, route};
 pub use multi::{only_deletes, parts};
-pub use read::{LONG_READ_BYTES, answer_bytes, put_stat, read};
+pub use read::{LONG_READ_BYTES, answer_bytes, new_list_bytes, put_stat, read};
 pub use reading::{ReadContext, WatchTable};
 pub use validate::{Invalid, validate};
 pub use write::{Written, write};

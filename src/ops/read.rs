@@ -161,6 +161,16 @@ pub fn answer_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -> usize {
     HEADER_AND_STAT + long
 }
 
+/// The length of the list of children that this read has to make because it is not cached.
+pub fn new_list_bytes(tree: &Tree, op: Read, body: &[u8]) -> usize {
+    if !matches!(op, Read::GetChildren | Read::GetChildren2) {
+        return 0;
+    }
+    tree.guess(leading_bytes(body))
+        .filter(|id| tree.kept_listing_bytes(*id).is_none())
+        .map_or(0, |id| tree.listing_bytes(id))
+}
+
 pub fn put_stat(out: &mut Vec<u8>, stat: &Stat) {
     out.extend_from_slice(&stat.to_bytes());
 }

@@ -11,7 +11,7 @@ use super::admission::{Place, Waited};
 use super::client::{Client, Phase, State};
 use super::entry::Entry;
 use super::handshake::Resumed;
-use super::line::{InLine, may_take_long};
+use super::line::{InLine, are_slow, may_take_long};
 use super::too_long::{READ_PAST_MAX, SEEN_BYTES};
 use crate::ops;
 use crate::pipeline::Pipeline;
@@ -33,7 +33,7 @@ pub struct Received {
     pub needs_turn: bool,
     /// Complete frames may be left, for when others had their turn.
     pub took_long: bool,
-    /// A request that may take long is left, and has to wait in the line of its thread.
+    /// A request that may take long, or that follows slow ones, is left, and has to wait in the line of its thread.
     pub needs_thread: bool,
     /// Such requests of this thread took long together. No more of them begin until the thread has looked at its sockets.
     pub held_thread: bool,
@@ -190,13 +190,17 @@ impl Pipeline {
         let (mut stalled, mut took_long) = (false, false);
         let (has_line, mut needs_turn) = (self.has_line(), false);
         let is_behind = state.in_line == InLine::No && client.outbox().line.is_taken();
-        let mut needs_thread = false;
+        let (mut needs_thread, mut is_slow) = (false, false);
         let is_counting = self.hot_paths.is_counting();
         while state.takes_requests() && !state.has_enough() && state.phase != Phase::Connecting {
             let looks = batch.takes_long || frames % LOOK_EVERY == LOOK_EVERY - 1;
-            if looks && batch.now.elapsed() > HELD_MAX {
-                took_long = true;
-                break;
+            if looks {
+                let time = batch.now.elapsed();
+                if time > HELD_MAX {
+                    took_long = true;
+                    break;
+                }
+                is_slow = are_slow(time, input.len() - rest.len());
             }
             if batch.forwarded && self.asks_too_much() {
                 break;
@@ -243,7 +247,7 @@ impl Pipeline {
                 needs_turn = true;
                 break;
             }
-            if is_behind && may_take_long(&batch.tree, state, frame) {
+            if is_behind && (is_slow || may_take_long(&batch.tree, state, frame)) {
                 needs_thread = true;
                 break;
             }
@@ -312,6 +316,8 @@ impl Pipeline {
             rest = &[];
         }
         let consumed = input.len() - rest.len();
+        let time = batch.now.elapsed();
+        let counts = batch.takes_long || are_slow(time, consumed);
         Received {
             consumed,
             wanted: self.wanted(client, state, rest),
@@ -319,7 +325,7 @@ impl Pipeline {
             needs_turn,
             took_long,
             needs_thread,
-            held_thread: batch.takes_long && client.outbox().spent.add(batch.now.elapsed()),
+            held_thread: counts && client.outbox().spent.add(time),
         }
     }
 

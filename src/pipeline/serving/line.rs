@@ -6,6 +6,9 @@
 //! Each thread has a line as well. After requests that took long it looks at its sockets, before it begins another request
 //! that may take long. So other requests wait for one of those, and not for one of each connection. A long write that
 //! has its turn passes the line of its thread. If it takes long, the next one waits for that look as well.
+//!
+//! Not all that takes long can be told beforehand. So requests of any kind count if they turn out to be slow, and those
+//! behind them join the line.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -29,6 +32,10 @@ const SHORT_BYTES_MAX: usize = 16 << 10;
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
 /// Requests that are done within this time do not count for the line of their thread. Most multis are.
 const QUICK_MAX: Duration = Duration::from_micros(200);
+/// Beyond that, requests of other kinds count if they take longer than this for each of their bytes.
+const BYTE_TIME_MAX: Duration = Duration::from_nanos(100);
+/// A list of children that is not cached takes about [`QUICK_MAX`] at this length.
+const NEW_LIST_BYTES_MAX: usize = 64 << 10;
 
 /// The first in the line has the only permit.
 pub struct Line(Arc<Semaphore>);
@@ -73,15 +80,27 @@ impl Spent {
     }
 }
 
+/// Whether requests of this length took much longer than ordinary ones.
+pub(super) fn are_slow(time: Duration, bytes: usize) -> bool {
+    time > QUICK_MAX && time - QUICK_MAX > BYTE_TIME_MAX * bytes as u32
+}
+
 /// Whether this request may not pass the line of its thread.
 #[cold]
 pub(super) fn may_take_long(tree: &Tree, state: &State, mut frame: &[u8]) -> bool {
     let header = jute::read::<RequestHeader>(&mut frame);
-    let is_long = |op| ops::answer_bytes(tree, op, frame, &state.ids) >= ops::LONG_READ_BYTES;
+    let is_long = |route| match route {
+        Route::Read(op) => {
+            ops::answer_bytes(tree, op, frame, &state.ids) >= ops::LONG_READ_BYTES
+                || ops::new_list_bytes(tree, op, frame) > NEW_LIST_BYTES_MAX
+        }
+        Route::Write(op) => ops::Forwarding::of(op, frame, &state.ids).weight > SHORT_BYTES_MAX,
+        Route::Identity | Route::Refused => false,
+    };
     state.phase == Phase::Established
         && header.is_ok_and(|header| {
             let route = ops::route(header.op);
-            route.may_take_long() || matches!(route, Route::Read(op) if is_long(op))
+            route.may_take_long() || is_long(route)
         })
 }
 

@@ -120,6 +120,65 @@ fn a_long_list_waits_in_the_line_of_its_thread() {
     assert!(holds_thread(&rig, &peer, &list("/"), 2 * HELD_MAX));
 }
 
+#[test]
+fn requests_of_any_kind_that_are_slow_form_the_line_and_join_it() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    assert!(holds_thread(&rig, &peer, &get(1, "/"), 2 * HELD_MAX));
+
+    let _turn = peer.client.outbox().line.try_join().unwrap();
+    let input = get(1, "/").repeat(20);
+    let began = Instant::now() - HELD_MAX / 5;
+    let mut batch = Batch::new(rig.pipeline.tree.read(), began, None);
+    let state = &mut peer.client.state();
+    let received = rig
+        .pipeline
+        .take_frames(&peer.client, state, &mut batch, &input, &mut None);
+    assert_eq!(received.consumed, get(1, "/").len() * (LOOK_EVERY - 1));
+    // On a busy machine the whole turn may be over by then.
+    assert!(received.needs_thread || received.took_long);
+}
+
+#[test]
+fn a_list_that_has_to_be_made_anew_waits_in_the_line_of_its_thread() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    for node in 0..20 {
+        let anyone = vec![(31, "world", "anyone")];
+        let record = (format!("/{node:04000}"), "", anyone, 0);
+        rig.send(&peer, &request(1, OpCode::CREATE, &record));
+        rig.disk();
+        rig.answers(&peer);
+    }
+    let list = request(1, OpCode::GET_CHILDREN, &("/", false));
+    let waits = || {
+        let _turn = peer.client.outbox().line.try_join().unwrap();
+        rig.pipeline.receive(&peer.client, &list, None).needs_thread
+    };
+    assert!(waits());
+    rig.send(&peer, &list);
+    assert!(!waits());
+}
+
+#[test]
+fn an_access_list_that_stands_for_a_long_one_waits_in_the_line_of_its_thread() {
+    let rig = Rig::new();
+    let peer = rig.connected();
+    for user in 0..20 {
+        rig.send(&peer, &identify(&format!("user-{user}")));
+    }
+    let _turn = peer.client.outbox().line.try_join().unwrap();
+    let waits = |entries| {
+        let acl: Vec<_> = (1..=entries).map(|perms| (perms, "auth", "")).collect();
+        let frame = request(1, OpCode::CREATE, &("/a", "", acl, 0));
+        rig.pipeline
+            .receive(&peer.client, &frame, None)
+            .needs_thread
+    };
+    assert!(waits(31));
+    assert!(!waits(1));
+}
+
 /// All of it would be answered at once, while others wait.
 #[test]
 fn what_takes_long_is_not_piled_up_behind_a_write() {
