@@ -50,6 +50,8 @@ pub(super) struct Leader {
     history_at: BTreeSet<ServerId>,
     /// When the first of the voters that elected this server took its vote back.
     deserted_at: Option<Timestamp>,
+    /// When the first voter told of a more recent history than this server has.
+    outdone_at: Option<Timestamp>,
     links: BTreeMap<LinkId, LearnerLink>,
     /// Learners were synced or left since the last [`Output::Synced`].
     links_changed: bool,
@@ -100,6 +102,7 @@ impl Leader {
             promises_from: own,
             history_at: BTreeSet::new(),
             deserted_at: None,
+            outdone_at: None,
             links: BTreeMap::new(),
             links_changed: false,
             proposals: Proposals::after(history),
@@ -153,9 +156,11 @@ impl Leader {
     fn gives_up_at(&self, config: &PeerConfig) -> Option<Timestamp> {
         let receives = |learner: &LearnerLink| !learner.is_observer && learner.receiving > 0;
         let limit = self.since.after(config.tick_ms * config.init_limit);
-        match (self.phase, self.deserted_at) {
-            (Phase::Serving, _) => None,
-            (Phase::CollectingEpochs, Some(at)) => Some(limit.min(at.after(config.tick_ms / 2))),
+        match (self.phase, self.deserted_at, self.outdone_at) {
+            (Phase::Serving, ..) => None,
+            (Phase::CollectingEpochs, Some(at), _) | (Phase::CollectingPromises, _, Some(at)) => {
+                Some(limit.min(at.after(config.tick_ms / 2)))
+            }
             _ if self.links.values().any(receives) => None,
             _ => Some(limit),
         }

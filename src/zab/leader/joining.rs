@@ -142,6 +142,11 @@ impl Leader {
         learner.phase = LinkPhase::Promised(zxid);
         if self.phase == Phase::CollectingPromises && current != -1 {
             if (Epoch(current.into()), zxid) > self.credentials {
+                // It will never count for this epoch, and it would win an election.
+                let (quorum, id) = (ctx.configs.quorum(), learner.server);
+                if zxid != Zxid(-1) && quorum.is_voter(id) && quorum.has_weight(id) {
+                    self.outdone_at.get_or_insert(ctx.now);
+                }
                 return Err(format!(
                     "its history, {current} {zxid}, is more recent than mine"
                 ));

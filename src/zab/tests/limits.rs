@@ -173,6 +173,33 @@ fn a_leader_whose_voter_takes_its_vote_back_does_not_wait_for_long() {
     assert_eq!(leads_on_ms(2, 1, true), long, "another voter has come");
 }
 
+/// A leader of Java goes on proposing after it has named its successor, so its log is the longer one.
+#[test]
+fn a_leader_whose_voter_is_ahead_does_not_wait_for_long() {
+    let leads_on_ms = |ahead: i64, is_joined: bool| {
+        let mut script = Script::elected(config(3, members(3, 1)), used(3, 3));
+        for id in [1, 2, 4] {
+            script.greet(id, 1);
+        }
+        script.persist_all();
+        script.ack_epoch(ahead, 1, z(1, 4));
+        if is_joined {
+            script.ack_epoch(2, 1, z(1, 3));
+            script.persist_all();
+        }
+        let began = script.now;
+        while script.peer.status() == Status::Leading {
+            script.pass(script.peer.deadline().unwrap().0 - script.now.0);
+        }
+        script.now.0 - began.0
+    };
+    let config = config(3, members(3, 1));
+    let (short, long) = (config.tick_ms / 2, config.tick_ms * config.init_limit);
+    assert_eq!(leads_on_ms(1, false), short);
+    assert_eq!(leads_on_ms(1, true), long, "another voter has promised");
+    assert_eq!(leads_on_ms(4, false), long, "an observer cannot lead");
+}
+
 #[test]
 fn a_leader_that_has_an_epoch_waits_whoever_looks() {
     let mut config = config(3, members(3, 0));
