@@ -138,6 +138,10 @@ pub(super) fn begin_sync(
         }
         PacketKind::DIFF => {}
         PacketKind::TRUNC if zxid == last || makes(Mistake::TruncIgnored) => {}
+        // A Java server before 3.9.4 takes 0 for the zxid of all that it got as an observer, and may send that by mistake.
+        PacketKind::TRUNC if zxid == Zxid::ZERO => {
+            return Err(End::Resync("the whole log would be cut".to_owned()));
+        }
         PacketKind::TRUNC if zxid >= ctx.disk.delivered() && ctx.disk.log().contains(zxid) => {
             ctx.disk.write(Write::Cut(zxid), ctx.out);
         }

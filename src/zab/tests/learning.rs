@@ -351,6 +351,19 @@ fn a_cut_that_is_not_possible_is_answered_by_asking_for_a_snapshot() {
     }
 }
 
+/// If the leader failed after the cut, this server would vote without what it has acknowledged.
+#[test]
+fn the_whole_log_is_not_cut_even_if_nothing_is_delivered() {
+    let durable = Durable {
+        delivered: Zxid::ZERO,
+        ..used(5, 3)
+    };
+    let mut script = Script::asking(durable, 2);
+    let out = script.up(PacketKind::TRUNC, Zxid::ZERO);
+    assert_eq!(out.last().map(String::as_str), Some("dial 2"));
+    assert_eq!(script.peer.log().last(), z(1, 5));
+}
+
 #[test]
 fn commits_come_in_order() {
     let mut script = Script::serving(used(3, 3));
