@@ -335,6 +335,8 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
         helper.thread().unpark();
         let _ = helper.join();
     }
+    // Commands of the AdminServer may wait for the log's thread or for a checkpoint, and neither comes any more.
+    runtime.shutdown_background();
     tracing::info!("Exiting normally");
     Ok(())
 }
@@ -809,6 +811,40 @@ mod tests {
             .env(CHILD, "1")
             .output();
         assert_eq!(child.unwrap().status.code(), Some(10));
+    }
+
+    /// Not a test of its own: the server that is stopped while a command waits.
+    #[test]
+    fn child_stops() {
+        let Ok(dir) = std::env::var(CHILD) else {
+            return;
+        };
+        let file = std::path::Path::new(&dir).join("zoo.cfg");
+        let text = format!("dataDir={dir}\nclientPort=0\nadmin.enableServer=false\n");
+        std::fs::write(&file, text).unwrap();
+        let config = Config::load(&file, &Default::default()).unwrap().0;
+        let stop = || {
+            let (begins, has_begun) = tokio::sync::oneshot::channel();
+            tokio::task::spawn_blocking(move || {
+                begins.send(()).unwrap();
+                std::thread::sleep(Duration::from_secs(30));
+                end_process(1);
+            });
+            Ok(async { has_begun.await.unwrap() })
+        };
+        run_until(&config, stop).unwrap();
+        end_process(10);
+    }
+
+    #[test]
+    fn a_stop_does_not_wait_for_commands() {
+        let dir = tempfile::tempdir().unwrap();
+        let child = std::process::Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "server::tests::child_stops"])
+            .env(CHILD, dir.path())
+            .output()
+            .unwrap();
+        assert_eq!(child.status.code(), Some(10), "{child:?}");
     }
 
     #[test]
