@@ -250,33 +250,33 @@ fn run(start: &Start, properties: &SystemProperties) -> ExitCode {
             notices.iter().for_each(log);
             config
         }
-        Err(invalid) => return refuse(&invalid),
+        Err(invalid) => return ExitCode::from(refuse(&invalid)),
     };
-    let error = match server::run(&config) {
-        // A member and its pipeline hold each other, so its stores are still open.
-        Ok(()) => server::end_process(0),
-        Err(ServerError::Config(error)) => {
-            return refuse(&config::ConfigError::general(error).into());
-        }
-        Err(error) => error,
-    };
+    server::run(&config, explain)
+}
+
+/// Prints why the server cannot start, and returns the exit code.
+fn explain(error: ServerError) -> u8 {
+    if let ServerError::Config(error) = error {
+        return refuse(&config::ConfigError::general(error).into());
+    }
     let (what, code) = match &error {
         ServerError::Storage(error) => ("Unable to access datadir", error.exit_code() as u8),
         ServerError::Admin { .. } => ("Unable to start AdminServer", ADMIN_SERVER),
         _ => ("Unexpected exception", UNEXPECTED),
     };
     last_words(what, &format!("{error}{}", error.advice()));
-    ExitCode::from(code)
+    code
 }
 
 /// Prints the errors, and the warnings about lines of the file, because one of them may be the cause.
-fn refuse(invalid: &Invalid) -> ExitCode {
+fn refuse(invalid: &Invalid) -> u8 {
     let notices = invalid.notices.iter();
     notices
         .filter(|notice| notice.level > Level::Info && notice.line.is_some())
         .for_each(log);
     last_words("Invalid config", &invalid.to_string());
-    ExitCode::from(INVALID)
+    INVALID
 }
 
 /// Prints why the server does not run: as plain text on a terminal, otherwise as log lines.

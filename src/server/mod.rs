@@ -128,9 +128,12 @@ const SWEEP: Duration = Duration::from_secs(1);
 /// free space in the meantime.
 const WITHOUT_ROOM_MAX: Duration = Duration::from_secs(3);
 
-/// Runs a server until a signal tells it to stop.
-pub fn run(config: &Config) -> Result<(), ServerError> {
-    run_until(config, catch_signals)
+/// Runs a server until a signal tells it to stop, and ends the process. If the server cannot start, `explain` tells why,
+/// and returns the exit code.
+pub fn run(config: &Config, explain: impl FnOnce(ServerError) -> u8) -> ! {
+    let code = run_until(config, catch_signals).map_or_else(explain, |()| 0);
+    // The stores may still be open: a member and its pipeline hold each other, and a start that fails leaves its threads.
+    end_process(code.into())
 }
 
 /// Runs a server until the future of `listen_for_stop` is ready. That is called before any port answers.
@@ -415,7 +418,7 @@ fn exit(code: i32, why: &dyn std::fmt::Display) -> ! {
 
 /// Ends the process while stores may be open. An ordinary exit would wait for RocksDB's merge of the state, with the
 /// other threads still serving, and would destroy objects that they use.
-pub fn end_process(code: i32) -> ! {
+fn end_process(code: i32) -> ! {
     // SAFETY: no code runs after this.
     unsafe { libc::_exit(code) }
 }
@@ -791,12 +794,33 @@ mod tests {
 
     const CHILD: &str = "FERROKEEPER_TEST_EXITS";
 
+    /// Runs a test in a process of its own, with a directory.
+    fn exit_code_of(child: &str) -> Option<i32> {
+        let dir = tempfile::tempdir().unwrap();
+        let child = std::process::Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", &format!("server::tests::{child}")])
+            .env(CHILD, dir.path())
+            .output();
+        child.unwrap().status.code()
+    }
+
+    /// `None` in any other process.
+    fn config_of_child(port: u16) -> Option<Config> {
+        let dir = std::env::var(CHILD).ok()?;
+        let file = std::path::Path::new(&dir).join("zoo.cfg");
+        let ports =
+            format!("clientPortAddress=127.0.0.1\nclientPort={port}\nadmin.enableServer=false");
+        std::fs::write(&file, format!("dataDir={dir}\n{ports}\n")).unwrap();
+        Some(Config::load(&file, &Default::default()).unwrap().0)
+    }
+
+    extern "C" fn clean_up() {
+        std::process::abort();
+    }
+
     /// Not a test of its own: the process that ends after an error.
     #[test]
     fn child_exits() {
-        extern "C" fn clean_up() {
-            std::process::abort();
-        }
         if std::env::var_os(CHILD).is_some() {
             // SAFETY: the function may be called at any time.
             unsafe { libc::atexit(clean_up) };
@@ -806,23 +830,34 @@ mod tests {
 
     #[test]
     fn after_an_error_no_library_cleans_up() {
-        let child = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "server::tests::child_exits"])
-            .env(CHILD, "1")
-            .output();
-        assert_eq!(child.unwrap().status.code(), Some(10));
+        assert_eq!(exit_code_of("child_exits"), Some(10));
+    }
+
+    /// Not a test of its own: the server whose port is taken.
+    #[test]
+    fn child_cannot_start() {
+        let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        if let Some(config) = config_of_child(other.local_addr().unwrap().port()) {
+            // SAFETY: the function may be called at any time.
+            unsafe { libc::atexit(clean_up) };
+            run(&config, |error| match error {
+                ServerError::Listen { .. } => 10,
+                _ => 1,
+            });
+        }
+    }
+
+    #[test]
+    fn after_a_failed_start_no_library_cleans_up() {
+        assert_eq!(exit_code_of("child_cannot_start"), Some(10));
     }
 
     /// Not a test of its own: the server that is stopped while a command waits.
     #[test]
     fn child_stops() {
-        let Ok(dir) = std::env::var(CHILD) else {
+        let Some(config) = config_of_child(0) else {
             return;
         };
-        let file = std::path::Path::new(&dir).join("zoo.cfg");
-        let text = format!("dataDir={dir}\nclientPort=0\nadmin.enableServer=false\n");
-        std::fs::write(&file, text).unwrap();
-        let config = Config::load(&file, &Default::default()).unwrap().0;
         let stop = || {
             let (begins, has_begun) = tokio::sync::oneshot::channel();
             tokio::task::spawn_blocking(move || {
@@ -838,13 +873,7 @@ mod tests {
 
     #[test]
     fn a_stop_does_not_wait_for_commands() {
-        let dir = tempfile::tempdir().unwrap();
-        let child = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "server::tests::child_stops"])
-            .env(CHILD, dir.path())
-            .output()
-            .unwrap();
-        assert_eq!(child.status.code(), Some(10), "{child:?}");
+        assert_eq!(exit_code_of("child_stops"), Some(10));
     }
 
     #[test]
