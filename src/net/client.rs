@@ -189,7 +189,8 @@ impl Connection {
                 return Poll::Pending;
             }
             if self.pipeline.is_busy() && self.client.pause_if_waiting() {
-                self.wait(cx);
+                self.give_up_turn();
+                self.listen(cx);
                 return Poll::Pending;
             }
             if self.stall.is_some() || self.line.is_some() {
@@ -246,14 +247,29 @@ impl Connection {
         })
     }
 
-    /// Reads on while nothing can be handled.
+    /// Reads on while nothing can be handled. It keeps its place in a line or at the throttle: otherwise a client with
+    /// frequent events would never get to the front.
     fn wait(&mut self, cx: &mut Context<'_>) {
+        let is_before_its_turn = match (&mut self.stall, self.line.as_deref_mut()) {
+            (Some(stall), _) => {
+                let turn = stall.turn.as_mut();
+                turn.is_some_and(|turn| turn.as_mut().poll(cx).is_pending())
+            }
+            (None, Some(Standing::Waits(_, turn))) => turn.as_mut().poll(cx).is_pending(),
+            (None, _) => false,
+        };
+        if !is_before_its_turn {
+            self.give_up_turn();
+        }
+        self.listen(cx);
+    }
+
+    /// Others get the turn that this connection cannot use.
+    fn give_up_turn(&mut self) {
         if let Some(stall) = &mut self.stall {
-            // Gives up its turn, so that others get the next free place while this connection cannot use it.
             stall.turn = None;
         }
         self.leave_line();
-        self.listen(cx);
     }
 
     fn leave_line(&mut self) {
@@ -628,6 +644,29 @@ mod tests {
         drop(place);
         settle().await;
         assert_eq!(client.stats.received.load(Ordering::Relaxed), before + 1);
+    }
+
+    /// Its socket is full for a moment, as with many events.
+    #[tokio::test]
+    async fn who_has_output_keeps_its_place_in_the_line_but_does_not_hold_it_up() {
+        let rig = Rig::new();
+        let (mut other, client, _) = established(&rig).await;
+        let line = &client.outbox().line;
+        let long = ("/", Buffer::from(vec![7; 900_000]), -1);
+        rig.send(&rig.connected(), &request(1, OpCode::SET_DATA, &long));
+        rig.disk();
+        let turn = line.join().await;
+        let multi = request(2, OpCode::MULTI, &MultiHeader::END);
+        other.write_all(&multi).unwrap();
+        until(|| client.is_kept_waiting()).await;
+        rig.pipeline.receive(&client, &get(1, "/"), None);
+        client.set_in_line(InLine::Waits);
+        client.wake();
+        settle().await;
+        assert!(client.is_kept_waiting());
+        drop(turn);
+        settle().await;
+        assert!(!line.is_taken() && !client.is_kept_waiting());
     }
 
     #[tokio::test]
