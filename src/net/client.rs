@@ -134,14 +134,20 @@ pub fn serve(
     async move {
         poll_fn(|cx| connection.poll(cx)).await;
         connection.pipeline.leave(&connection.client);
-        while connection
-            .pipeline
-            .connections
-            .forget_some(&connection.client)
-        {
-            tokio::task::yield_now().await;
-        }
+        Box::pin(forget(&connection.pipeline, &connection.client)).await;
     }
+}
+
+/// Removes the watches of a connection that has ended. Thousands may end at once. Of those that watch much, the thread
+/// removes one piece between two looks at its sockets.
+async fn forget(pipeline: &Pipeline, client: &Client) {
+    let connections = &pipeline.connections;
+    while connections.watches_much(client) {
+        let _turn = client.outbox().leaving.join().await;
+        connections.forget_some(client);
+        tokio::task::yield_now().await;
+    }
+    while connections.forget_some(client) {}
 }
 
 impl Connection {
@@ -600,6 +606,28 @@ mod tests {
             let before = handled();
             tokio::task::yield_now().await;
             let at_once = handled() - before;
+            assert!(at_once <= 2, "{at_once} at once");
+        }
+    }
+
+    #[tokio::test]
+    async fn sockets_are_read_between_the_ends_of_connections_that_watch_much() {
+        let (rig, outbox) = (Rig::new(), Arc::<Outbox>::default());
+        let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(100_000), 1));
+        let mut all = Vec::new();
+        for _ in 0..5 {
+            all.push(established_at(&rig, outbox.clone()).await);
+        }
+        for (_, client, _) in &all {
+            rig.pipeline.receive(client, &watch, None);
+            client.kill();
+        }
+        let watches = || rig.pipeline.connections.watch_count();
+        assert_eq!(watches(), 5);
+        while watches() > 0 {
+            let before = watches();
+            tokio::task::yield_now().await;
+            let at_once = before - watches();
             assert!(at_once <= 2, "{at_once} at once");
         }
     }

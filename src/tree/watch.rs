@@ -121,6 +121,8 @@ const WATCH_BYTES: usize = size_of::<Watch>() + size_of::<Watched>() + 2 * INDEX
 const INDEXED_BYTES: usize = 12;
 /// How many watches of a closed connection are removed at once. Events wait no longer than that takes.
 const PIECE_WATCHES: usize = 4096;
+/// They are fewer if their paths have this many bytes together.
+const PIECE_PATH_BYTES: usize = 256 << 10;
 
 /// The connection has as many watches as it may.
 #[derive(Debug, PartialEq, Eq)]
@@ -206,10 +208,15 @@ impl Watches {
     /// Removes watches of a closed connection. Returns true if there are more: then it has to be called again, after
     /// other requests had their turn.
     pub fn remove_some(&mut self, conn: ConnId) -> bool {
+        let mut path_bytes = 0;
         for _ in 0..PIECE_WATCHES {
             let Some(held) = self.by_conn.get(&conn) else {
                 return false;
             };
+            if path_bytes >= PIECE_PATH_BYTES {
+                return true;
+            }
+            path_bytes += self.paths.get(self.watches.get(held.first).path).path.len();
             self.strip(held.first, Modes::ANY);
         }
         self.by_conn.contains_key(&conn)
@@ -492,6 +499,11 @@ impl Watches {
             .map_or(0, |held| held.count as usize)
     }
 
+    /// The memory that counts for the watches of a connection.
+    pub fn bytes_of(&self, conn: ConnId) -> usize {
+        self.by_conn.get(&conn).map_or(0, |held| held.bytes)
+    }
+
     /// Paths with the connections that watch their data. They come in pieces that are counted from 0, so that events do
     /// not wait until all of them were read. `None`: there are no more pieces.
     pub fn data_watches(
@@ -705,6 +717,16 @@ mod tests {
         }
         assert_eq!((pieces, sizes(&w)), (3, (1, 1, 1)));
         assert_eq!(fired(&mut w, "/1", Table::Child), [2]);
+    }
+
+    #[test]
+    fn a_piece_has_few_long_paths() {
+        let mut w = Watches::default();
+        for i in 0..10 {
+            add(&mut w, A, &format!("/{i}").repeat(50_000), Modes::RECURSIVE);
+        }
+        assert!(w.remove_some(A));
+        assert_eq!(w.count_of(A), 7);
     }
 
     #[test]

@@ -44,6 +44,8 @@ pub struct Connections {
 const HEAVY_READERS_MAX: usize = 32;
 /// Limits the unforeseen work for all reads that wait at the same time. No transaction is applied while it is done.
 const OVERRUNS_BYTES_MAX: usize = 128 << 20;
+/// Watches that take no more memory than this are forgotten at once when their connection ends.
+const FEW_WATCHES_BYTES: usize = 16 << 10;
 
 impl Connections {
     pub(in crate::pipeline) fn new(memory_share_bytes: usize) -> Connections {
@@ -103,6 +105,11 @@ impl Connections {
         }
         MutexGuard::unlock_fair(watchers);
         more
+    }
+
+    /// Whether others would notice the time that it takes to forget the watches of many such connections.
+    pub fn watches_much(&self, client: &Client) -> bool {
+        self.watchers.lock().watches.bytes_of(client.id) > FEW_WATCHES_BYTES
     }
 
     pub fn get(&self, id: ConnId) -> Option<Arc<Client>> {

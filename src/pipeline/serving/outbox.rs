@@ -22,6 +22,8 @@ pub struct Outbox {
     pub ear: Ear,
     /// Of the same thread, for requests that may take long.
     pub line: Line,
+    /// Of the same thread, for connections that have ended and watch much.
+    pub leaving: Line,
     pub(super) spent: Spent,
 }
 
