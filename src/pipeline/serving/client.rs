@@ -178,6 +178,8 @@ pub(in crate::pipeline) struct State {
     pub sasl: Option<Exchange>,
     pub queue: VecDeque<Waiting>,
     pub in_line: InLine,
+    /// Its requests were slow in its last turn.
+    pub was_slow: bool,
     /// The next request is a read that is too long for the queue. It stays in the input until that is empty.
     pub has_long_read: bool,
     /// It is one of the few connections whose waiting reads may count more than `WAITING_BYTES_LOW`.
@@ -304,6 +306,7 @@ impl Client {
             sasl: None,
             queue: VecDeque::new(),
             in_line: InLine::No,
+            was_slow: false,
             has_long_read: false,
             heavy_reader: None,
             overrun: Overrun::default(),

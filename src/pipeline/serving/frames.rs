@@ -247,6 +247,11 @@ impl Pipeline {
                 needs_turn = true;
                 break;
             }
+            if is_behind && is_slow && !state.was_slow {
+                // Ordinary requests are slow now and then, because of a lock or of other processes.
+                took_long = true;
+                break;
+            }
             if is_behind && (is_slow || may_take_long(&batch.tree, state, frame)) {
                 needs_thread = true;
                 break;
@@ -298,6 +303,7 @@ impl Pipeline {
             }
         }
         if frames > 0 {
+            state.was_slow = is_slow;
             for uncounted in &mut batch.uncounted {
                 self.count_requests(uncounted);
             }

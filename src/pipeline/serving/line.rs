@@ -7,8 +7,8 @@
 //! that may take long. So other requests wait for one of those, and not for one of each connection. A long write that
 //! has its turn passes the line of its thread. If it takes long, the next one waits for that look as well.
 //!
-//! Not all that takes long can be told beforehand. So requests of any kind count if they turn out to be slow, and those
-//! behind them join the line.
+//! Not all that takes long can be told beforehand. So requests of any kind count if they turn out to be slow. If that
+//! happens to a connection twice in a row, those behind them join the line.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -128,12 +128,16 @@ fn requests_of_any_kind_that_are_slow_form_the_line_and_join_it() {
 
     let _turn = peer.client.outbox().line.try_join().unwrap();
     let input = get(1, "/").repeat(20);
-    let began = Instant::now() - HELD_MAX / 5;
-    let mut batch = Batch::new(rig.pipeline.tree.read(), began, None);
-    let state = &mut peer.client.state();
-    let received = rig
-        .pipeline
-        .take_frames(&peer.client, state, &mut batch, &input, &mut None);
+    let slowly = || {
+        let began = Instant::now() - HELD_MAX / 5;
+        let mut batch = Batch::new(rig.pipeline.tree.read(), began, None);
+        let state = &mut peer.client.state();
+        rig.pipeline
+            .take_frames(&peer.client, state, &mut batch, &input, &mut None)
+    };
+    let first = slowly();
+    assert!(first.took_long && !first.needs_thread);
+    let received = slowly();
     assert_eq!(received.consumed, get(1, "/").len() * (LOOK_EVERY - 1));
     // On a busy machine the whole turn may be over by then.
     assert!(received.needs_thread || received.took_long);
