@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::hashing::RandomState;
 
@@ -19,14 +19,18 @@ pub struct Turns {
     spare: Arc<Mutex<Vec<IpAddr>>>,
     spare_max: usize,
     /// Of the sources that have work waiting.
-    lines: Mutex<HashMap<IpAddr, Line, RandomState>>,
+    lines: Arc<Lines>,
 }
 
-/// The work of one source that waits. Only the first piece asks for a shared turn.
+type Lines = Mutex<HashMap<IpAddr, Line, RandomState>>;
+
+/// The work of one source that waits. Only the first piece asks for a turn.
 #[derive(Default)]
-struct Line {
+pub struct Line {
     length: usize,
     first: Arc<tokio::sync::Mutex<()>>,
+    /// The spare turn of this source has ended.
+    spare_ended: Arc<Notify>,
 }
 
 /// Counts for the line of a source until it is dropped.
@@ -35,7 +39,7 @@ struct InLine<'a>(&'a Turns, IpAddr);
 /// Counts until it is dropped.
 pub enum Turn {
     Shared { _permit: OwnedSemaphorePermit },
-    Spare(Arc<Mutex<Vec<IpAddr>>>, IpAddr),
+    Spare(Arc<Mutex<Vec<IpAddr>>>, Arc<Lines>, IpAddr),
 }
 
 impl Turns {
@@ -44,7 +48,7 @@ impl Turns {
             shared: Arc::new(Semaphore::new(shared_max)),
             spare: Arc::default(),
             spare_max,
-            lines: Mutex::default(),
+            lines: Arc::default(),
         }
     }
 
@@ -52,12 +56,16 @@ impl Turns {
         if let Ok(_permit) = self.shared.clone().try_acquire_owned() {
             return Some(Turn::Shared { _permit });
         }
-        let (source, mut spare) = (network(remote), self.spare.lock());
+        self.take_spare(network(remote))
+    }
+
+    fn take_spare(&self, source: IpAddr) -> Option<Turn> {
+        let mut spare = self.spare.lock();
         if spare.len() >= self.spare_max || spare.contains(&source) {
             return None;
         }
         spare.push(source);
-        Some(Turn::Spare(self.spare.clone(), source))
+        Some(Turn::Spare(self.spare.clone(), self.lines.clone(), source))
     }
 
     /// Waits for a shared turn.
@@ -67,17 +75,28 @@ impl Turns {
         Ok(Turn::Shared { _permit })
     }
 
-    /// The same, behind all work of this source, but only behind one piece of each other source.
+    /// The same, behind all work of this source, but only behind one piece of each other source. Those pieces may take
+    /// long, so the spare turn of this source counts too.
     async fn wait_in_line(&self, source: IpAddr) -> io::Result<Turn> {
-        let first = {
+        let (first, spare_ended) = {
             let mut lines = self.lines.lock();
             let line = lines.entry(source).or_default();
             line.length += 1;
-            line.first.clone()
+            (line.first.clone(), line.spare_ended.clone())
         };
         let _in_line = InLine(self, source);
         let _first = first.lock().await;
-        self.wait().await
+        let mut shared = std::pin::pin!(self.wait());
+        loop {
+            if let Some(turn) = self.take_spare(source) {
+                return Ok(turn);
+            }
+            tokio::select! {
+                biased;
+                turn = &mut shared => return turn,
+                () = spare_ended.notified() => {}
+            }
+        }
     }
 
     /// Does work that blocks on another thread, once it has a turn. If the caller leaves before that, nothing is done.
@@ -114,8 +133,11 @@ impl Drop for InLine<'_> {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        if let Turn::Spare(spare, source) = self {
+        if let Turn::Spare(spare, lines, source) = self {
             spare.lock().retain(|other| other != source);
+            if let Some(line) = lines.lock().get(source) {
+                line.spare_ended.notify_one();
+            }
         }
     }
 }
@@ -187,6 +209,24 @@ mod tests {
         first.sort_unstable();
         assert_eq!(first, [1, 2, 3]);
         assert!(turns.lines.lock().is_empty());
+    }
+
+    #[tokio::test]
+    async fn who_waits_gets_the_spare_turn_of_its_source() {
+        let turns = Turns::new(1, 1);
+        let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+        let (_shared, mut spare) = (turns.take(source(1)), turns.take(source(2)));
+        let mut line = [(); 3].map(|()| Box::pin(turns.wait_in_line(source(2))));
+        for next in 0..line.len() {
+            for waiting in &mut line[next..] {
+                assert!(waiting.as_mut().poll(&mut cx).is_pending());
+            }
+            drop(spare);
+            let std::task::Poll::Ready(turn) = line[next].as_mut().poll(&mut cx) else {
+                panic!("it waits for the turn that another source keeps");
+            };
+            spare = Some(turn.unwrap());
+        }
     }
 
     #[test]
