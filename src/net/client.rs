@@ -347,16 +347,15 @@ impl Connection {
                     self.pipeline.stats.received(1);
                     self.client.stats.received.fetch_add(1, Ordering::Relaxed);
                     let (words, remote) = (self.words.clone(), self.client.remote);
-                    let permits = words.permits(input);
-                    if permits.is_some() || words.takes_long(input) {
+                    let turns = words.turns(input);
+                    if turns.is_some() || words.takes_long(input) {
                         let word = input.to_vec();
                         let answer = move || words.answer(&word, remote);
                         self.asked = Some(tokio::spawn(async move {
-                            let _permit = match permits {
-                                Some(permits) => permits.acquire_owned().await.ok(),
-                                None => None,
-                            };
-                            tokio::task::spawn_blocking(answer).await.ok()
+                            match turns {
+                                Some(turns) => turns.run(remote.ip(), answer).await.ok(),
+                                None => tokio::task::spawn_blocking(answer).await.ok(),
+                            }
                         }));
                         return;
                     }
@@ -426,6 +425,7 @@ mod tests {
     use crate::pipeline::tests::{Rig, connect, get, ping, request};
     use crate::proto::client::{ExistsRequest, MultiHeader, SetDataRequest};
     use crate::proto::{Buffer, OpCode, Text};
+    use crate::turns::Turns;
 
     /// Words that are answered with the thread that does so.
     struct ThreadWords;
@@ -442,8 +442,8 @@ mod tests {
             first == b"long"
         }
 
-        fn permits(&self, first: &[u8]) -> Option<Arc<tokio::sync::Semaphore>> {
-            (first == b"much").then(|| Arc::new(tokio::sync::Semaphore::new(1)))
+        fn turns(&self, first: &[u8]) -> Option<Arc<Turns>> {
+            (first == b"much").then(|| Arc::new(Turns::new(1, 0)))
         }
 
         fn answer(&self, _: &[u8], _: SocketAddr) -> (String, Held) {
@@ -712,6 +712,57 @@ mod tests {
             assert!(answer.starts_with("ThreadId"), "{answer}");
             assert_eq!(answer == this_thread(), is_answered_here);
         }
+    }
+
+    /// Words that note who has asked.
+    struct NotedWords(Arc<Turns>, parking_lot::Mutex<Vec<SocketAddr>>);
+
+    impl Words for NotedWords {
+        fn hear(&self, _: &[u8]) -> Heard {
+            Heard::Word
+        }
+
+        fn takes_long(&self, _: &[u8]) -> bool {
+            false
+        }
+
+        fn turns(&self, _: &[u8]) -> Option<Arc<Turns>> {
+            Some(self.0.clone())
+        }
+
+        fn answer(&self, _: &[u8], asker: SocketAddr) -> (String, Held) {
+            self.1.lock().push(asker);
+            (String::new(), None)
+        }
+    }
+
+    #[tokio::test]
+    async fn addresses_whose_words_wait_take_turns() {
+        let rig = Rig::new();
+        let words = Arc::new(NotedWords(Arc::new(Turns::new(1, 0)), Default::default()));
+        let [many, one] = [1, 2].map(|n| SocketAddr::from(([10, 0, 0, n], 1)));
+        let taken = words.0.take(many.ip());
+        let mut others = Vec::new();
+        for remote in [many, many, many, one] {
+            let (near, mut far) = std::os::unix::net::UnixStream::pair().unwrap();
+            near.set_nonblocking(true).unwrap();
+            far.write_all(b"much").unwrap();
+            others.push(far);
+            let (socket, pipeline) = (Socket::new(near.into()).unwrap(), rig.pipeline.clone());
+            let words = words.clone();
+            tokio::spawn(serve(
+                socket,
+                remote,
+                Vec::new(),
+                Arc::default(),
+                pipeline,
+                words,
+            ));
+            settle().await;
+        }
+        drop(taken);
+        until(|| words.1.lock().len() == others.len()).await;
+        assert_eq!(*words.1.lock(), [many, one, many, many]);
     }
 
     #[tokio::test]

@@ -19,7 +19,7 @@ mod socket;
 
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
+use crate::turns::Turns;
 
 /// Whether the first bytes of a connection are a four-letter word.
 #[derive(Debug, PartialEq, Eq)]
@@ -42,8 +42,8 @@ pub trait Words: Send + Sync {
     fn takes_long(&self, first: &[u8]) -> bool;
 
     /// For a word that is never refused, but is too much work for a thread that serves clients: it is asked for on another
-    /// thread, with one of these permits.
-    fn permits(&self, _first: &[u8]) -> Option<Arc<Semaphore>> {
+    /// thread, in one of these turns.
+    fn turns(&self, _first: &[u8]) -> Option<Arc<Turns>> {
         None
     }
 

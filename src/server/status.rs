@@ -6,8 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use tokio::sync::Semaphore;
-
 use super::ensemble::Member;
 use crate::admin::commands::{
     AdminSource, LeaderView, LearnerView, SnapshotView, VoterView, ZabView,
@@ -30,6 +28,7 @@ use crate::pipeline::serving::client::Client;
 use crate::proto::OpCode;
 use crate::storage::{LogHandle, disk_space};
 use crate::tree::Tree;
+use crate::turns::Turns;
 
 /// Trace bits of a Java server after its start.
 const TRACE_MASK: i64 = 306;
@@ -44,8 +43,8 @@ pub struct Status {
     pub whitelist: Whitelist,
     lists: Lists,
     /// One word at a time goes through all connections, and one through the directories, whose disk may hang.
-    at_connections: Arc<Semaphore>,
-    at_directories: Arc<Semaphore>,
+    at_connections: Arc<Turns>,
+    at_directories: Arc<Turns>,
     pub metrics: Arc<Metrics>,
     /// The directories whose sizes `dirs` and `conf` show.
     pub data_dir: PathBuf,
@@ -110,8 +109,8 @@ impl Status {
             config,
             whitelist,
             lists: Lists::default(),
-            at_connections: Arc::new(Semaphore::new(1)),
-            at_directories: Arc::new(Semaphore::new(1)),
+            at_connections: Arc::new(Turns::new(1, 0)),
+            at_directories: Arc::new(Turns::new(1, 0)),
             metrics,
             data_dir,
             data_log_dir,
@@ -209,7 +208,7 @@ impl Words for Status {
         word.is_some_and(|word| four_letter::is_list(word) && self.whitelist.allows(word))
     }
 
-    fn permits(&self, first: &[u8]) -> Option<Arc<Semaphore>> {
+    fn turns(&self, first: &[u8]) -> Option<Arc<Turns>> {
         let word = Word::from_bytes(*first.first_chunk()?);
         match word.filter(|word| self.whitelist.allows(*word))? {
             Word::Conf | Word::Dirs => Some(self.at_directories.clone()),
