@@ -119,9 +119,10 @@ const CONN_BYTES_MAX: usize = 256 << 20;
 /// The memory for a watch, without its path.
 const WATCH_BYTES: usize = size_of::<Watch>() + size_of::<Watched>() + 2 * INDEXED_BYTES;
 const INDEXED_BYTES: usize = 12;
-/// How many watches of a closed connection are removed at once. Events wait no longer than that takes.
+/// How many watches of a closed connection are removed at once, and how many are listed, with the rest of the last path.
+/// Events wait no longer than that takes.
 const PIECE_WATCHES: usize = 4096;
-/// They are fewer if their paths have this many bytes together.
+/// Fewer are removed if their paths have this many bytes together.
 const PIECE_PATH_BYTES: usize = 256 << 10;
 
 /// The connection has as many watches as it may.
@@ -504,14 +505,22 @@ impl Watches {
         self.by_conn.get(&conn).map_or(0, |held| held.bytes)
     }
 
-    /// Paths with the connections that watch their data. They come in pieces that are counted from 0, so that events do
-    /// not wait until all of them were read. `None`: there are no more pieces.
+    /// Paths with the connections that watch their data. They come in pieces, so that events do not wait until all of
+    /// them were read. `next` is 0 at first, and is set to where the next piece begins. `None`: there are no more pieces.
     pub fn data_watches(
         &self,
-        piece: usize,
-    ) -> Option<impl Iterator<Item = (&str, impl Iterator<Item = ConnId> + '_)>> {
-        let places = self.paths.chunks.get(piece)?.iter();
-        let places = places.zip((piece * CHUNK) as u32..);
+        next: &mut usize,
+    ) -> Option<impl Iterator<Item = (&str, impl Iterator<Item = ConnId> + use<'_>)> + use<'_>>
+    {
+        let rest = self.paths.chunks.get(*next / CHUNK)?.get(*next % CHUNK..)?;
+        let mut watches = 0;
+        let last = rest.iter().position(|watched| {
+            watches += (watched.data + watched.child) as usize;
+            watches >= PIECE_WATCHES
+        });
+        let piece = &rest[..=last.or(rest.len().checked_sub(1))?];
+        let places = piece.iter().zip(*next as u32..);
+        *next += piece.len();
         let watched = places.filter(|(watched, _)| watched.first != NONE);
         Some(watched.map(|(watched, at)| {
             let here = self.watches_at(at);
@@ -590,6 +599,28 @@ mod tests {
 
     fn add(watches: &mut Watches, conn: ConnId, path: &str, modes: Modes) {
         assert_eq!(watches.add(conn, path, modes), Ok(()));
+    }
+
+    #[test]
+    fn a_piece_of_the_list_has_few_watches_however_many_watch_each_path() {
+        let (mut watches, conns, paths) = (Watches::default(), 7, CHUNK + 10);
+        for path in 0..paths {
+            for conn in 0..conns {
+                add(
+                    &mut watches,
+                    ConnId(conn as u32),
+                    &format!("/{path}"),
+                    Modes::DATA,
+                );
+            }
+        }
+        let (mut next, mut all) = (0, 0);
+        while let Some(piece) = watches.data_watches(&mut next) {
+            let listed: usize = piece.map(|(_, conns)| conns.count()).sum();
+            assert!(listed < PIECE_WATCHES + conns, "{listed} at once");
+            all += listed;
+        }
+        assert_eq!(all, paths * conns);
     }
 
     /// The number of kinds, of paths and of connections.

@@ -143,8 +143,9 @@ impl Connections {
         mut each: impl FnMut(&str, &mut dyn Iterator<Item = ConnId>) -> ControlFlow<()>,
     ) {
         let mut watchers = self.watchers.lock();
-        for piece in 0.. {
-            let Some(paths) = watchers.watches.data_watches(piece) else {
+        let mut next = 0;
+        loop {
+            let Some(paths) = watchers.watches.data_watches(&mut next) else {
                 return;
             };
             for (path, mut conns) in paths {
