@@ -119,9 +119,14 @@ impl Dashboard {
             "history" => history,
             "sessions" => sessions::sessions,
             "node" => node,
-            "children" => children::children,
             "transactions" => transactions,
             "hot" => hot,
+            "children" => {
+                return Some(match self.children(request).await {
+                    Ok(list) => json(200, &list),
+                    Err(denied) => json(denied.status(), &error(denied.text())),
+                });
+            }
             "data" | "acl" => return Some(not_allowed("POST")),
             _ => return None,
         };
@@ -134,7 +139,7 @@ impl Dashboard {
         }
         let show = move || json(200, &ask(&asked));
         let shown = match rest {
-            "children" | "sessions" | "transactions" | "hot" => {
+            "sessions" | "transactions" | "hot" => {
                 self.turns.run(request.remote.ip(), show).await.ok()
             }
             _ => tokio::task::spawn_blocking(show).await.ok(),
@@ -168,11 +173,10 @@ impl Dashboard {
         })
     }
 
-    /// The answer to the AdminServer's `children` command.
+    /// The answer to the AdminServer's `children` command, too.
     pub async fn children(&self, request: &Request) -> Result<Object, auth::Denied> {
         let asked = self.asked(request)?;
-        let list = move || children::children(&asked);
-        let listed = self.turns.run(request.remote.ip(), list).await;
+        let listed = children::children(asked, &self.turns, request.remote.ip()).await;
         Ok(listed.unwrap_or_else(|_| error("the list cannot be made")))
     }
 

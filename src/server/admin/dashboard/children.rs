@@ -1,10 +1,18 @@
 //! The children of a node, sorted by name. The tree does not store them sorted: all are looked at in pieces, and the
 //! first names are kept. A write waits for one piece at most.
 
+use std::io;
+use std::net::IpAddr;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
 use super::{Asked, error};
 use crate::json::{Json, Object};
+use crate::pipeline::Pipeline;
 use crate::tree::first_names::FirstNames;
-use crate::tree::{NodeId, Tree, path};
+use crate::tree::{Node, NodeId, Tree, path};
+use crate::turns::Turns;
 
 /// Children that are looked at while the tree is locked once, and the most that one answer has.
 const CHILDREN_SEEN_MAX: usize = 2000;
@@ -15,32 +23,75 @@ const CHILDREN_SHOWN: usize = 200;
 const NAMES_BYTES_MAX: usize = 128 << 10;
 /// When the child where the last piece ended is deleted, the search begins again: this often at most.
 const LOOKS_MAX: usize = 5;
+/// After this time a search lets other addresses have their turn.
+const TURN_TIME: Duration = Duration::from_millis(100);
 
-/// The first children after the name `after` whose names contain `find`.
-pub(super) fn children(asked: &Asked) -> Object {
-    match (0..LOOKS_MAX).find_map(|_| look(asked)) {
-        Some(answer) => answer,
-        None => error("the list changes too quickly: ask again"),
+/// What a search has found in the pieces that it has looked at.
+struct Search {
+    first: FirstNames,
+    found: i64,
+    /// The last name of the last piece.
+    seen: Option<String>,
+}
+
+impl Search {
+    fn new(limit: usize) -> Search {
+        Search {
+            first: FirstNames::new(limit.min(CHILDREN_MAX), NAMES_BYTES_MAX),
+            found: 0,
+            seen: None,
+        }
     }
 }
 
-fn look(asked: &Asked) -> Option<Object> {
-    let [wanted, after, find] = ["path", "after", "find"].map(|name| asked.argument(name));
-    let find = find.to_lowercase();
+/// The first children after the name `after` whose names contain `find`. A long search takes many turns.
+pub(super) async fn children(asked: Asked, turns: &Turns, remote: IpAddr) -> io::Result<Object> {
+    let asked = Arc::new(asked);
     let limit = asked.argument("limit").parse().unwrap_or(CHILDREN_SHOWN);
-    let mut first = FirstNames::new(limit.min(CHILDREN_MAX), NAMES_BYTES_MAX);
-    let mut found = 0;
-    let mut seen = None::<String>;
+    for _ in 0..LOOKS_MAX {
+        let mut search = Search::new(limit);
+        loop {
+            let asked = asked.clone();
+            let go_on = move || {
+                let arguments = ["path", "after", "find"].map(|name| asked.argument(name));
+                let may_read = |tree: &Tree, node: &Node| asked.may_read(tree, node);
+                look(
+                    &asked.status.pipeline,
+                    arguments,
+                    may_read,
+                    search,
+                    TURN_TIME,
+                )
+            };
+            match turns.run(remote, go_on).await? {
+                Some(Break(answer)) => return Ok(answer),
+                Some(Continue(further)) => search = further,
+                None => break,
+            }
+        }
+    }
+    Ok(error("the list changes too quickly: ask again"))
+}
+
+/// Goes on with a search for this `time`, or for one piece. `None` if it has to begin again.
+fn look(
+    pipeline: &Pipeline,
+    [wanted, after, find]: [&str; 3],
+    may_read: impl Fn(&Tree, &Node) -> bool,
+    mut search: Search,
+    time: Duration,
+) -> Option<ControlFlow<Object, Search>> {
+    let (began, find) = (Instant::now(), find.to_lowercase());
     loop {
-        let tree = asked.status.pipeline.tree();
+        let tree = pipeline.tree();
         let parent = Some(wanted).filter(|wanted| path::is_valid(wanted));
         let Some(parent) = parent.and_then(|wanted| tree.find(wanted)) else {
-            return Some(error("no such node"));
+            return Some(Break(error("no such node")));
         };
-        if !asked.may_read(&tree, tree.node(parent)) {
-            return Some(Object::default().with("denied", true));
+        if !may_read(&tree, tree.node(parent)) {
+            return Some(Break(Object::default().with("denied", true)));
         }
-        let mut rest = match &seen {
+        let mut rest = match &search.seen {
             None => tree.children(parent),
             Some(seen) => tree.children_behind(child_of(&tree, wanted, seen)?),
         };
@@ -53,25 +104,28 @@ fn look(asked: &Asked) -> Option<Object> {
             if !find.is_empty() && !name.to_lowercase().contains(&find) {
                 continue;
             }
-            found += 1;
+            search.found += 1;
             if name.as_str() > after {
-                first.see(name);
+                search.first.see(name);
             }
         }
         if !is_last {
-            seen = piece.pop();
+            search.seen = piece.pop();
+            if began.elapsed() >= time {
+                return Some(Continue(search));
+            }
             continue;
         }
         let FirstNames {
             names, has_more, ..
-        } = &first;
+        } = &search.first;
         let next = names.last().filter(|_| *has_more).cloned();
         let shown = names.iter().filter_map(|name| {
-            let tree = asked.status.pipeline.tree();
+            let tree = pipeline.tree();
             let child = tree.node(child_of(&tree, wanted, name)?);
             let one = Object::default().with("name", name.as_str());
             // Only users who may read a child see more than its name.
-            Some(match asked.may_read(&tree, child) {
+            Some(match may_read(&tree, child) {
                 true => one
                     .with("children", i64::from(child.child_count()))
                     .with("bytes", child.data_len())
@@ -79,13 +133,13 @@ fn look(asked: &Asked) -> Option<Object> {
                 false => one,
             })
         });
-        return Some(
+        return Some(Break(
             Object::default()
                 .with("count", count)
-                .with("found", found)
+                .with("found", search.found)
                 .with("children", shown.collect::<Vec<_>>())
                 .with("next", next.map_or(Json::Null, Json::from)),
-        );
+        ));
     }
 }
 
@@ -110,6 +164,36 @@ fn child_of(tree: &Tree, parent: &str, name: &str) -> Option<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pipeline::tests::{Rig, create};
+
+    #[test]
+    fn a_long_search_goes_on_in_its_next_turn() {
+        let rig = Rig::new();
+        let peer = rig.connected();
+        for n in 0..3 {
+            let path = format!("/{n}{}", "X".repeat(NAMES_BYTES_MAX));
+            rig.send(&peer, &create(1, path.leak(), 0));
+            rig.disk();
+        }
+        let turn = |search| {
+            look(
+                &rig.pipeline,
+                ["/", "", "x"],
+                |_, _| true,
+                search,
+                Duration::ZERO,
+            )
+        };
+        let (mut search, mut turns) = (Search::new(CHILDREN_SHOWN), 1);
+        let answer = loop {
+            match turn(search).expect("no child is deleted") {
+                Break(answer) => break crate::admin::json::print(&answer),
+                Continue(further) => (search, turns) = (further, turns + 1),
+            }
+        };
+        assert!(turns >= 3, "{turns} turns");
+        assert!(answer.replace(' ', "").contains("\"found\":3,"));
+    }
 
     #[test]
     fn a_piece_has_few_long_names_and_leaves_the_rest() {
