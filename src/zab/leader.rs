@@ -52,6 +52,8 @@ pub(super) struct Leader {
     deserted_at: Option<Timestamp>,
     /// When the first voter told of a more recent history than this server has.
     outdone_at: Option<Timestamp>,
+    /// How long to wait for a quorum after either of these.
+    grace_ms: u64,
     links: BTreeMap<LinkId, LearnerLink>,
     /// Learners were synced or left since the last [`Output::Synced`].
     links_changed: bool,
@@ -84,8 +86,9 @@ enum Phase {
 type Cut = String;
 
 impl Leader {
-    /// `floor` is the highest epoch that another server is known to have accepted.
-    pub(super) fn new(floor: Epoch, ctx: &mut Ctx<'_>) -> Leader {
+    /// `floor` is the highest epoch that another server is known to have accepted. `attempts` is how often this server
+    /// began to lead since it last served. It waits twice as long each time, so voters on a slow line come in time at last.
+    pub(super) fn new(floor: Epoch, attempts: u32, ctx: &mut Ctx<'_>) -> Leader {
         let id = ctx.config.id;
         let mut history = ctx.disk.log().last();
         if makes(Mistake::LeaderForgetsTail) {
@@ -103,6 +106,7 @@ impl Leader {
             history_at: BTreeSet::new(),
             deserted_at: None,
             outdone_at: None,
+            grace_ms: (ctx.config.tick_ms / 2) << attempts.min(16),
             links: BTreeMap::new(),
             links_changed: false,
             proposals: Proposals::after(history),
@@ -159,7 +163,7 @@ impl Leader {
         match (self.phase, self.deserted_at, self.outdone_at) {
             (Phase::Serving, ..) => None,
             (Phase::CollectingEpochs, Some(at), _) | (Phase::CollectingPromises, _, Some(at)) => {
-                Some(limit.min(at.after(config.tick_ms / 2)))
+                Some(limit.min(at.after(self.grace_ms)))
             }
             _ if self.links.values().any(receives) => None,
             _ => Some(limit),

@@ -39,6 +39,8 @@ pub struct Peer {
     gave_way: Option<(Timestamp, u64)>,
     /// How often this server gave up leading because a voter that had elected it looked for another leader.
     deserted: u64,
+    /// How often this server began to lead since it last served.
+    attempts: u32,
 }
 
 type Unheard = BTreeMap<ServerId, Notification>;
@@ -116,6 +118,7 @@ impl Peer {
             accepted_elsewhere: Epoch(0),
             gave_way: None,
             deserted: 0,
+            attempts: 0,
         }
     }
 
@@ -149,6 +152,7 @@ impl Peer {
         };
         if let Some(epoch) = serving {
             self.election.joined(epoch);
+            self.attempts = 0;
         }
     }
 
@@ -340,11 +344,12 @@ impl Peer {
     ) {
         self.status = status;
         out.push(Output::Became(status));
-        let floor = self.accepted_elsewhere;
+        let (floor, attempts) = (self.accepted_elsewhere, self.attempts);
+        self.attempts = attempts.saturating_add(u32::from(status == Status::Leading));
         let (_, mut ctx) = self.role(now, out);
         let role = match status {
             Status::Leading => {
-                let mut leader = Leader::new(floor, &mut ctx);
+                let mut leader = Leader::new(floor, attempts, &mut ctx);
                 leader.advance(&mut ctx);
                 Role::Leading(leader)
             }

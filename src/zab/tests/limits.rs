@@ -173,6 +173,32 @@ fn a_leader_whose_voter_takes_its_vote_back_does_not_wait_for_long() {
     assert_eq!(leads_on_ms(2, 1, true), long, "another voter has come");
 }
 
+/// Server 1 votes and cannot reach the quorum port, so it takes each vote back. Server 2 needs long to connect.
+#[test]
+fn a_leader_that_gave_up_early_waits_longer_the_next_time() {
+    let config = config(3, members(3, 0));
+    let (short, long) = (config.tick_ms / 2, config.tick_ms * config.init_limit);
+    let mut script = Script::elected_with(config, used(3, 3), &[1]);
+    let vote = |leader, round| {
+        let looking = crate::proto::election::PeerState::Looking;
+        let vote = Notification {
+            election_epoch: round,
+            ..said(looking, leader, z(1, 3), 1)
+        };
+        Input::Notification(ServerId(1), vote)
+    };
+    for round in 2..10 {
+        script.step(vote(1, round));
+        let began = script.now;
+        while script.peer.status() == Status::Leading {
+            script.pass(script.peer.deadline().unwrap().0 - script.now.0);
+        }
+        assert_eq!(script.now.0 - began.0, long.min(short << (round - 2)));
+        script.step(vote(3, round));
+        assert_eq!(script.pass(200), ["became Leading"]);
+    }
+}
+
 /// A leader of Java goes on proposing after it has named its successor, so its log is the longer one.
 #[test]
 fn a_leader_whose_voter_is_ahead_does_not_wait_for_long() {
