@@ -401,6 +401,7 @@ impl Connection {
 
     fn answer_word(&mut self, (text, held): (String, Held)) {
         self.pipeline.stats.sent(1);
+        self.pipeline.connections.make_room_for_answers();
         self.long_answer = held;
         self.client.finish_with(text.into_bytes());
     }
@@ -422,7 +423,8 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::pipeline::tests::{Rig, connect, get, ping, request};
+    use crate::pipeline::Settings;
+    use crate::pipeline::tests::{Rig, connect, get, ping, request, settings};
     use crate::proto::client::{ExistsRequest, MultiHeader, SetDataRequest};
     use crate::proto::{Buffer, OpCode, Text};
     use crate::turns::Turns;
@@ -712,6 +714,50 @@ mod tests {
             assert!(answer.starts_with("ThreadId"), "{answer}");
             assert_eq!(answer == this_thread(), is_answered_here);
         }
+    }
+
+    /// Words whose answers are longer than a socket takes.
+    struct LongWords;
+
+    impl Words for LongWords {
+        fn hear(&self, _: &[u8]) -> Heard {
+            Heard::Word
+        }
+
+        fn takes_long(&self, _: &[u8]) -> bool {
+            false
+        }
+
+        fn answer(&self, _: &[u8], _: SocketAddr) -> (String, Held) {
+            ("x".repeat(10 << 20), None)
+        }
+    }
+
+    #[tokio::test]
+    async fn answers_to_words_do_not_pile_up_on_a_server_without_sessions() {
+        let rig = Rig::of(Settings {
+            memory_share_bytes: 25 << 20,
+            ..settings()
+        });
+        let mut others = Vec::new();
+        for asked in 1..=10 {
+            let (near, mut far) = std::os::unix::net::UnixStream::pair().unwrap();
+            near.set_nonblocking(true).unwrap();
+            far.write_all(b"long").unwrap();
+            others.push(far);
+            tokio::spawn(serve(
+                Socket::new(near.into()).unwrap(),
+                SocketAddr::from(([10, 0, 0, 1], asked)),
+                Vec::new(),
+                Arc::default(),
+                rig.pipeline.clone(),
+                Arc::new(LongWords),
+            ));
+            let sent = || rig.pipeline.stats.sent.load(Ordering::Relaxed);
+            until(|| sent() == u64::from(asked)).await;
+            settle().await;
+        }
+        assert_eq!(rig.pipeline.connections.count(), 3);
     }
 
     /// Words that note who has asked.

@@ -180,7 +180,7 @@ impl Connections {
     }
 
     /// To be called before there are more answers.
-    pub(super) fn make_room_for_answers(&self) {
+    pub fn make_room_for_answers(&self) {
         self.make_room(&self.untaken, "it does not take its answers");
     }
 

@@ -103,7 +103,7 @@ fn pipeline_with(tree: Tree, settings: Settings) -> (Arc<Pipeline>, Pending) {
     Pipeline::new(tree, rules, settings)
 }
 
-fn settings() -> Settings {
+pub fn settings() -> Settings {
     Settings {
         session_id_byte: 0x5e,
         tick_ms: 1000,
@@ -153,7 +153,7 @@ impl Rig {
         })
     }
 
-    fn of(settings: Settings) -> Rig {
+    pub fn of(settings: Settings) -> Rig {
         let (pipeline, _checkpoints) = pipeline_with(Tree::new(true), settings);
         Rig { pipeline }
     }
