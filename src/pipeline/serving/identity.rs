@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::client::{Client, State};
 use super::reply::header_frame;
 use super::sasl::{Proved, Step};
-use crate::auth::{AuthOutcome, Id};
+use crate::auth::{AuthOutcome, Id, scheme};
 use crate::ids::SessionId;
 use crate::mistake::{Mistake, makes};
 use crate::ops;
@@ -34,11 +34,16 @@ impl Pipeline {
         let Ok(packet) = jute::from_slice::<AuthPacket<'_>>(body) else {
             return state.close_in_turn();
         };
-        let outcome = self.rules.providers.authenticate(
-            packet.scheme.as_str(),
-            packet.auth.as_bytes(),
-            client.remote.ip(),
-        );
+        let has_certificate = || state.ids.iter().any(|id| &*id.scheme == scheme::X509);
+        let outcome = match packet.scheme.as_str() {
+            // The handshake has given this identity already.
+            Some(scheme::X509) if has_certificate() => AuthOutcome::Accepted,
+            scheme => self.rules.providers.authenticate(
+                scheme,
+                packet.auth.as_bytes(),
+                client.remote.ip(),
+            ),
+        };
         match outcome {
             AuthOutcome::Added(new) if self.add_ids(client, state, &new) => {
                 state.answer_in_turn(&header_frame(header.xid, 0, ErrorCode::OK));

@@ -31,6 +31,19 @@ fn who_comes_back_hears_only_of_what_it_may_read() {
 }
 
 #[test]
+fn who_has_shown_a_certificate_may_ask_for_its_identity() {
+    let rig = Rig::new();
+    let (shown, other) = (rig.connected(), rig.connected());
+    shown.client.state().ids = rig.pipeline.rules().providers.x509_ids("CN=a").into();
+    for (peer, error) in [(shown, ErrorCode::OK), (other, ErrorCode::AUTH_FAILED)] {
+        let before = peer.client.ids();
+        rig.send(&peer, &request(-4, OpCode::AUTH, &(0, "x509", "CN=b")));
+        assert_eq!(rig.answers(&peer), [(-4, error.0)]);
+        assert_eq!(peer.client.ids(), before);
+    }
+}
+
+#[test]
 fn who_has_many_identities_hears_of_what_one_of_them_may_read() {
     let rig = Rig::new();
     let peers = [rig.connected(), rig.connected()];
