@@ -30,8 +30,8 @@ const TURN_TIME: Duration = Duration::from_millis(100);
 struct Search {
     first: FirstNames,
     found: i64,
-    /// The last name of the last piece.
-    seen: Option<String>,
+    /// The last name of the last piece, and its czxid: a child that is created again has another place.
+    seen: Option<(String, i64)>,
 }
 
 impl Search {
@@ -93,9 +93,16 @@ fn look(
         }
         let mut rest = match &search.seen {
             None => tree.children(parent),
-            Some(seen) => tree.children_behind(child_of(&tree, wanted, seen)?),
+            Some((name, czxid)) => {
+                let seen = child_of(&tree, wanted, name);
+                tree.children_behind(seen.filter(|seen| tree.node(*seen).czxid == *czxid)?)
+            }
         };
-        let mut piece = piece(rest.by_ref().map(|(_, child)| child.name()));
+        let mut czxid = 0;
+        let mut piece = piece(rest.by_ref().map(|(_, child)| {
+            czxid = child.czxid;
+            child.name()
+        }));
         let is_last = rest.next().is_none();
         let count = i64::from(tree.node(parent).child_count());
         // Searching a long name takes much longer than copying it.
@@ -110,7 +117,7 @@ fn look(
             }
         }
         if !is_last {
-            search.seen = piece.pop();
+            search.seen = piece.pop().map(|name| (name, czxid));
             if began.elapsed() >= time {
                 return Some(Continue(search));
             }
@@ -164,7 +171,8 @@ fn child_of(tree: &Tree, parent: &str, name: &str) -> Option<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pipeline::tests::{Rig, create};
+    use crate::pipeline::tests::{Rig, create, request};
+    use crate::proto::OpCode;
 
     #[test]
     fn a_long_search_goes_on_in_its_next_turn() {
@@ -193,6 +201,32 @@ mod tests {
         };
         assert!(turns >= 3, "{turns} turns");
         assert!(answer.replace(' ', "").contains("\"found\":3,"));
+    }
+
+    #[test]
+    fn a_search_does_not_go_on_behind_a_new_child_of_the_same_name() {
+        let rig = Rig::new();
+        let peer = rig.connected();
+        let path = &*format!("/{}", "x".repeat(NAMES_BYTES_MAX)).leak();
+        rig.send(&peer, &create(1, path, 0));
+        rig.disk();
+        let turn = |search| {
+            look(
+                &rig.pipeline,
+                ["/", "", ""],
+                |_, _| true,
+                search,
+                Duration::ZERO,
+            )
+        };
+        let Some(Continue(search)) = turn(Search::new(CHILDREN_SHOWN)) else {
+            panic!("the first piece is the last");
+        };
+        for again in [request(2, OpCode::DELETE, &(path, -1)), create(3, path, 0)] {
+            rig.send(&peer, &again);
+            rig.disk();
+        }
+        assert!(turn(search).is_none());
     }
 
     #[test]
