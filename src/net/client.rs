@@ -133,8 +133,7 @@ pub fn serve(
     };
     async move {
         poll_fn(|cx| connection.poll(cx)).await;
-        connection.pipeline.leave(&connection.client);
-        Box::pin(forget(&connection.pipeline, &connection.client)).await;
+        Box::pin(connection.end()).await;
     }
 }
 
@@ -151,6 +150,16 @@ async fn forget(pipeline: &Pipeline, client: &Client) {
 }
 
 impl Connection {
+    /// Its watches may take seconds to forget. So it first gives up its turns and buffers, and tells its client.
+    fn end(self) -> impl Future<Output = ()> + Send {
+        let (pipeline, client) = (self.pipeline, self.client);
+        pipeline.leave(&client);
+        if pipeline.connections.watches_much(&client) {
+            self.socket.end();
+        }
+        async move { forget(&pipeline, &client).await }
+    }
+
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             if let Some(asked) = &mut self.asked {
@@ -632,6 +641,27 @@ mod tests {
             let at_once = before - watches();
             assert!(at_once <= 2, "{at_once} at once");
         }
+    }
+
+    #[tokio::test]
+    async fn an_ended_connection_holds_nothing_while_its_watches_are_forgotten() {
+        let rig = Rig::new();
+        let (mut other, client, _) = established(&rig).await;
+        let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(100_000), 1));
+        rig.pipeline.receive(&client, &watch, None);
+        let Outbox { line, leaving, .. } = &**client.outbox();
+        let (turn, _others_leave) = (line.join().await, leaving.join().await);
+        let multi = request(2, OpCode::MULTI, &MultiHeader::END);
+        other.write_all(&multi).unwrap();
+        until(|| client.is_kept_waiting()).await;
+        client.kill();
+        settle().await;
+        drop(turn);
+        assert_eq!(rig.pipeline.connections.watch_count(), 1);
+        assert!(!line.is_taken());
+        let patience = std::time::Duration::from_secs(10);
+        other.set_read_timeout(Some(patience)).unwrap();
+        other.read_to_end(&mut Vec::new()).unwrap();
     }
 
     /// Lets all tasks do what they can without a socket or a clock.

@@ -210,6 +210,11 @@ impl Socket {
         }
     }
 
+    /// Tells the other side that nothing more comes. The socket itself is open as long as its output exists.
+    pub fn end(&self) {
+        let _ = self.fd.get_ref().shutdown(Shutdown::Write);
+    }
+
     /// Whether the other side has closed. What it sent before may still be unread.
     pub fn is_peer_gone(&self, cx: &mut Context<'_>) -> bool {
         match self.fd.poll_read_ready(cx) {
