@@ -194,7 +194,7 @@ impl Connection {
                 }
                 Next::AwaitEnd => {
                     self.long_answer = None;
-                    self.leave_line();
+                    self.give_up_turn();
                     return self.drain(cx);
                 }
                 Next::Read => {}
@@ -704,6 +704,23 @@ mod tests {
         drop(place);
         settle().await;
         assert_eq!(client.stats.received.load(Ordering::Relaxed), before + 1);
+    }
+
+    /// As when its session has moved. Its client may take seconds to close.
+    #[tokio::test]
+    async fn who_was_told_its_end_takes_no_place_at_the_throttle() {
+        let rig = Rig::throttled(1);
+        let (mut other, client, _) = established(&rig).await;
+        let throttle = rig.pipeline.request_throttle().unwrap();
+        let place = throttle.enter().await;
+        other.write_all(&get(1, "/")).unwrap();
+        let waits = &rig.pipeline.stats.metrics.request_throttle_wait_count;
+        until(|| waits.get() > 0).await;
+        client.finish_with(Vec::new());
+        client.wake();
+        settle().await;
+        drop(place);
+        assert!(throttle.try_enter().is_some());
     }
 
     /// Its socket is full for a moment, as with many events.
