@@ -138,11 +138,11 @@ pub fn serve(
 }
 
 /// Removes the watches of a connection that has ended. Thousands may end at once. Of those that watch much, the thread
-/// removes one piece between two looks at its sockets.
+/// removes about one piece between two looks at its sockets.
 async fn forget(pipeline: &Pipeline, client: &Client) {
     let connections = &pipeline.connections;
-    while connections.watches_much(client) {
-        let _turn = client.outbox().leaving.join().await;
+    while let Some(bytes) = connections.watches_much(client) {
+        let _turn = client.outbox().leaving.join(bytes).await;
         connections.forget_some(client);
         tokio::task::yield_now().await;
     }
@@ -154,7 +154,7 @@ impl Connection {
     fn end(self) -> impl Future<Output = ()> + Send {
         let (pipeline, client) = (self.pipeline, self.client);
         pipeline.leave(&client);
-        if pipeline.connections.watches_much(&client) {
+        if pipeline.connections.watches_much(&client).is_some() {
             self.socket.end();
         }
         async move { forget(&pipeline, &client).await }
@@ -621,12 +621,12 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn sockets_are_read_between_the_ends_of_connections_that_watch_much() {
+    /// Twenty connections with one watch each end. Returns the most watches that go between two looks at the sockets.
+    async fn most_forgotten_at_once(path_bytes: usize) -> usize {
         let (rig, outbox) = (Rig::new(), Arc::<Outbox>::default());
-        let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(100_000), 1));
+        let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(path_bytes), 1));
         let mut all = Vec::new();
-        for _ in 0..5 {
+        for _ in 0..20 {
             all.push(established_at(&rig, outbox.clone()).await);
         }
         for (_, client, _) in &all {
@@ -634,13 +634,26 @@ mod tests {
             client.kill();
         }
         let watches = || rig.pipeline.connections.watch_count();
-        assert_eq!(watches(), 5);
+        assert_eq!(watches(), 20);
+        let mut most = 0;
         while watches() > 0 {
             let before = watches();
             tokio::task::yield_now().await;
-            let at_once = before - watches();
-            assert!(at_once <= 2, "{at_once} at once");
+            most = most.max(before - watches());
         }
+        most
+    }
+
+    #[tokio::test]
+    async fn sockets_are_read_between_the_ends_of_connections_that_watch_much() {
+        let most = most_forgotten_at_once(900_000).await;
+        assert!(most <= 2, "{most} at once");
+    }
+
+    #[tokio::test]
+    async fn connections_that_watch_less_end_together() {
+        let most = most_forgotten_at_once(20_000).await;
+        assert!(most >= 10, "{most} at once");
     }
 
     #[tokio::test]
@@ -650,7 +663,7 @@ mod tests {
         let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(100_000), 1));
         rig.pipeline.receive(&client, &watch, None);
         let Outbox { line, leaving, .. } = &**client.outbox();
-        let (turn, _others_leave) = (line.join().await, leaving.join().await);
+        let (turn, _others_leave) = (line.join().await, leaving.join(usize::MAX).await);
         let multi = request(2, OpCode::MULTI, &MultiHeader::END);
         other.write_all(&multi).unwrap();
         until(|| client.is_kept_waiting()).await;

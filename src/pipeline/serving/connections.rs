@@ -107,9 +107,10 @@ impl Connections {
         more
     }
 
-    /// Whether others would notice the time that it takes to forget the watches of many such connections.
-    pub fn watches_much(&self, client: &Client) -> bool {
-        self.watchers.lock().watches.bytes_of(client.id) > FEW_WATCHES_BYTES
+    /// The memory for its watches, if others would notice the time that it takes to forget those of many such connections.
+    pub fn watches_much(&self, client: &Client) -> Option<usize> {
+        let bytes = self.watchers.lock().watches.bytes_of(client.id);
+        (bytes > FEW_WATCHES_BYTES).then_some(bytes)
     }
 
     pub fn get(&self, id: ConnId) -> Option<Arc<Client>> {

@@ -36,6 +36,8 @@ const QUICK_MAX: Duration = Duration::from_micros(200);
 const BYTE_TIME_MAX: Duration = Duration::from_nanos(100);
 /// A list of children that is not cached takes about [`QUICK_MAX`] at this length.
 const NEW_LIST_BYTES_MAX: usize = 64 << 10;
+/// The memory for the watches of all ended connections that have their turn together.
+const LEAVING_BYTES_MAX: usize = 1 << 20;
 
 /// The first in the line has the only permit.
 pub struct Line(Arc<Semaphore>);
@@ -59,6 +61,23 @@ impl Line {
 
     pub async fn join(&self) -> Turn {
         Turn(self.0.clone().acquire_owned().await.ok())
+    }
+}
+
+/// The line of a thread for ended connections that watch much. Each permit stands for a byte of their watches.
+pub struct Leaving(Arc<Semaphore>);
+
+impl Default for Leaving {
+    fn default() -> Leaving {
+        Leaving(Arc::new(Semaphore::new(LEAVING_BYTES_MAX)))
+    }
+}
+
+impl Leaving {
+    /// Connections have their turn together if their watches are few enough.
+    pub async fn join(&self, watch_bytes: usize) -> Turn {
+        let permits = watch_bytes.min(LEAVING_BYTES_MAX) as u32;
+        Turn(self.0.clone().acquire_many_owned(permits).await.ok())
     }
 }
 

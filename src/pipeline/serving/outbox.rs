@@ -8,7 +8,7 @@ use crate::locks::Mutex;
 
 use super::client::Client;
 use super::ear::Ear;
-use super::line::{Line, Spent};
+use super::line::{Leaving, Line, Spent};
 
 /// Up to so many connections are sent their answers by the thread that applies: they wait for no other.
 const DIRECT_SENDS_MAX: usize = 64;
@@ -23,7 +23,7 @@ pub struct Outbox {
     /// Of the same thread, for requests that may take long.
     pub line: Line,
     /// Of the same thread, for connections that have ended and watch much.
-    pub leaving: Line,
+    pub leaving: Leaving,
     pub(super) spent: Spent,
 }
 
