@@ -1,0 +1,496 @@
+//! Tests of a connection's task, with real sockets.
+
+#![allow(clippy::unwrap_used)]
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
+
+use super::*;
+use crate::pipeline::Settings;
+use crate::pipeline::tests::{Rig, connect, get, ping, request, settings};
+use crate::proto::client::{ExistsRequest, MultiHeader, SetDataRequest};
+use crate::proto::{Buffer, OpCode, Text};
+use crate::turns::Turns;
+
+/// Words that are answered with the thread that does so.
+struct ThreadWords;
+
+impl Words for ThreadWords {
+    fn hear(&self, first: &[u8]) -> Heard {
+        match first {
+            b"here" | b"long" | b"much" => Heard::Word,
+            _ => Heard::NoWord,
+        }
+    }
+
+    fn takes_long(&self, first: &[u8]) -> bool {
+        first == b"long"
+    }
+
+    fn turns(&self, first: &[u8]) -> Option<Arc<Turns>> {
+        (first == b"much").then(|| Arc::new(Turns::new(1, 0)))
+    }
+
+    fn answer(&self, _: &[u8], _: SocketAddr) -> (String, Held) {
+        (this_thread(), None)
+    }
+}
+
+fn this_thread() -> String {
+    format!("{:?}", std::thread::current().id())
+}
+
+/// The other side of a connection that is served, with small socket buffers in between.
+fn served(rig: &Rig, outbox: Arc<Outbox>) -> (TcpStream, impl Future<Output = ()> + Send + use<>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let other = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let (accepted, remote) = listener.accept().unwrap();
+    let raw = socket2::Socket::from(accepted);
+    raw.set_nonblocking(true).unwrap();
+    raw.set_send_buffer_size(4096).unwrap();
+    let pipeline = rig.pipeline.clone();
+    let serve = async move {
+        let socket = Socket::new(raw).unwrap();
+        let words = Arc::new(ThreadWords);
+        serve(socket, remote, Vec::new(), outbox, pipeline, words).await;
+    };
+    (other, serve)
+}
+
+/// A socket at which these bytes have come, and its other side.
+fn socket_with(input: &[u8]) -> (Socket, UnixStream) {
+    let (near, mut far) = UnixStream::pair().unwrap();
+    near.set_nonblocking(true).unwrap();
+    far.write_all(input).unwrap();
+    (Socket::new(near.into()).unwrap(), far)
+}
+
+/// Serves a new connection that says this word. Returns its other side.
+fn says(rig: &Rig, remote: SocketAddr, word: &[u8], words: Arc<dyn Words>) -> UnixStream {
+    let (socket, far) = socket_with(word);
+    let (outbox, pipeline) = (Arc::default(), rig.pipeline.clone());
+    tokio::spawn(serve(socket, remote, Vec::new(), outbox, pipeline, words));
+    far
+}
+
+async fn until(done: impl Fn() -> bool) {
+    while !done() {
+        tokio::task::yield_now().await;
+    }
+}
+
+/// The same, with a session.
+async fn established(rig: &Rig) -> (TcpStream, Arc<Client>, tokio::task::JoinHandle<()>) {
+    established_at(rig, Arc::default()).await
+}
+
+/// Connections with the same outbox count as those of one thread.
+async fn established_at(
+    rig: &Rig,
+    outbox: Arc<Outbox>,
+) -> (TcpStream, Arc<Client>, tokio::task::JoinHandle<()>) {
+    let (mut other, serve) = served(rig, outbox);
+    let own = other.local_addr().unwrap();
+    let serving = tokio::spawn(serve);
+    other.write_all(&connect()).unwrap();
+    until(|| rig.disk() > 0).await;
+    let mut clients = rig.pipeline.connections.all().into_iter();
+    let client = clients.find(|client| client.remote == own).unwrap();
+    until(|| client.phase() == Phase::Established).await;
+    (other, client, serving)
+}
+
+/// Sends two parts, and waits after each until the session is extended.
+async fn is_heard(rig: &Rig, client: &Client, other: &mut TcpStream, says: [&[u8]; 2]) {
+    let session = client.session().unwrap();
+    let (sessions, now) = (rig.pipeline.sessions(), rig.pipeline.now_ms());
+    for some in says {
+        sessions.touch_with(&session, 4000, now - 100_000);
+        let before = session.expires_at_ms();
+        other.write_all(some).unwrap();
+        until(|| session.expires_at_ms() > before).await;
+    }
+}
+
+#[tokio::test]
+async fn who_always_has_more_to_ask_lets_others_have_their_turn() {
+    let rig = Rig::new();
+    let (mut other, client, serving) = established(&rig).await;
+    // Long requests with short answers, which this client does not read.
+    let long = ExistsRequest {
+        path: Text::from(format!("/{}", "x".repeat(4000))),
+        watch: false,
+    };
+    let long = request(1, OpCode::EXISTS, &long);
+    let (length, requests) = (long.len(), 1000);
+    let asking = std::thread::spawn(move || {
+        other.write_all(&long.repeat(requests)).unwrap();
+        other
+    });
+    let handled = || client.stats.received.load(Ordering::Relaxed) as usize;
+    let first = handled();
+    while handled() < first + requests {
+        let before = handled();
+        tokio::task::yield_now().await;
+        let at_once = (handled() - before) * length;
+        assert!(at_once < 2 * TURN_BYTES, "{at_once} bytes at once");
+    }
+    asking.join().unwrap();
+    serving.abort();
+}
+
+#[tokio::test]
+async fn who_takes_long_answers_at_once_lets_others_have_their_turn() {
+    let rig = Rig::new();
+    // Its answers do not go to the socket, so there is always room for them.
+    let peer = rig.connected();
+    let long = ("/", Buffer::from(vec![7; 600_000]), -1);
+    rig.send(&peer, &request(1, OpCode::SET_DATA, &long));
+    rig.disk();
+    let (socket, _far) = socket_with(b"");
+    let (client, pipeline) = (peer.client.clone(), rig.pipeline.clone());
+    let mut connection = Connection::new(socket, client, pipeline, Arc::new(ThreadWords));
+    connection.unread = get(2, "/").repeat(20);
+    let polled = poll_fn(|cx| Poll::Ready(connection.poll(cx))).await;
+    assert!(polled.is_pending());
+    assert_eq!(connection.unread, get(2, "/").repeat(18));
+}
+
+#[tokio::test]
+async fn sockets_are_read_between_the_long_requests_of_many_connections() {
+    let (rig, outbox) = (Rig::new(), Arc::<Outbox>::default());
+    let maker = rig.connected();
+    for node in 0..1000 {
+        let anyone = vec![(31, "world", "anyone")];
+        let record = (format!("/{node}"), "", anyone, 0);
+        rig.send(&maker, &request(1, OpCode::CREATE, &record));
+        rig.disk();
+    }
+    // It takes far longer than a connection may hold the tree, on any machine.
+    let mut long = request(1, OpCode::MULTI_READ, &());
+    for _ in 0..500 {
+        let part = (MultiHeader::request(OpCode::LIST_RECURSIVE), "/", -1);
+        crate::ops::put(&mut long, &part);
+    }
+    crate::ops::put(&mut long, &MultiHeader::END);
+    let length = long.len() as u32 - 4;
+    long[..4].copy_from_slice(&length.to_be_bytes());
+    let mut all = Vec::new();
+    for _ in 0..5 {
+        all.push(established_at(&rig, outbox.clone()).await);
+    }
+    let mut clients = Vec::new();
+    for (other, client, _) in &mut all {
+        client.is_extended.store(true, Ordering::Relaxed);
+        other.write_all(&long).unwrap();
+        clients.push(client.clone());
+    }
+    let received = |client: &Arc<Client>| client.stats.received.load(Ordering::Relaxed);
+    let handled = || clients.iter().map(received).sum::<u64>();
+    let first = handled();
+    while handled() < first + 5 {
+        let before = handled();
+        tokio::task::yield_now().await;
+        let at_once = handled() - before;
+        assert!(at_once <= 2, "{at_once} at once");
+    }
+}
+
+/// Twenty connections with one watch each end. Returns the most watches that go between two looks at the sockets.
+async fn most_forgotten_at_once(path_bytes: usize) -> usize {
+    let (rig, outbox) = (Rig::new(), Arc::<Outbox>::default());
+    let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(path_bytes), 1));
+    let mut all = Vec::new();
+    for _ in 0..20 {
+        all.push(established_at(&rig, outbox.clone()).await);
+    }
+    for (_, client, _) in &all {
+        rig.pipeline.receive(client, &watch, None);
+        client.kill();
+    }
+    let watches = || rig.pipeline.connections.watch_count();
+    assert_eq!(watches(), 20);
+    let mut most = 0;
+    while watches() > 0 {
+        let before = watches();
+        tokio::task::yield_now().await;
+        most = most.max(before - watches());
+    }
+    most
+}
+
+#[tokio::test]
+async fn sockets_are_read_between_the_ends_of_connections_that_watch_much() {
+    let most = most_forgotten_at_once(900_000).await;
+    assert!(most <= 2, "{most} at once");
+}
+
+#[tokio::test]
+async fn connections_that_watch_less_end_together() {
+    let most = most_forgotten_at_once(20_000).await;
+    assert!(most >= 10, "{most} at once");
+}
+
+#[tokio::test]
+async fn an_ended_connection_holds_nothing_while_its_watches_are_forgotten() {
+    let rig = Rig::new();
+    let (mut other, client, _) = established(&rig).await;
+    let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(100_000), 1));
+    rig.pipeline.receive(&client, &watch, None);
+    let Outbox { line, leaving, .. } = &**client.outbox();
+    let (turn, _others_leave) = (line.join().await, leaving.join(usize::MAX).await);
+    let multi = request(2, OpCode::MULTI, &MultiHeader::END);
+    other.write_all(&multi).unwrap();
+    until(|| client.is_kept_waiting()).await;
+    client.kill();
+    settle().await;
+    drop(turn);
+    assert_eq!(rig.pipeline.connections.watch_count(), 1);
+    assert!(!line.is_taken());
+    let patience = std::time::Duration::from_secs(10);
+    other.set_read_timeout(Some(patience)).unwrap();
+    other.read_to_end(&mut Vec::new()).unwrap();
+}
+
+/// Lets all tasks do what they can without a socket or a clock.
+async fn settle() {
+    for _ in 0..100 {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[tokio::test]
+async fn the_line_of_long_writes_does_not_wait_for_that_of_a_thread() {
+    let rig = Rig::new();
+    let (mut other, client, _) = established(&rig).await;
+    let _of_thread = client.outbox().line.join().await;
+    let of_writes = rig.pipeline.clone().join_line().await;
+    let long = ("/", Buffer::from(vec![7; 17_000]), -1);
+    let long = request(1, OpCode::SET_DATA, &long);
+    other.write_all(&long).unwrap();
+    until(|| client.is_kept_waiting()).await;
+    drop(of_writes);
+    settle().await;
+    assert_eq!(rig.disk(), 1);
+}
+
+#[tokio::test]
+async fn a_request_that_waits_for_the_throttle_does_not_hold_the_line_of_its_thread() {
+    let rig = Rig::throttled(1);
+    let (mut other, client, _) = established(&rig).await;
+    let line = &client.outbox().line;
+    let place = rig.pipeline.request_throttle().unwrap().enter().await;
+    let turn = line.join().await;
+    let multi = request(1, OpCode::MULTI, &MultiHeader::END);
+    other.write_all(&multi).unwrap();
+    until(|| client.is_kept_waiting()).await;
+    drop(turn);
+    settle().await;
+    let _next = line.try_join().unwrap();
+    // It has had its turn, and does not join the line again.
+    let before = client.stats.received.load(Ordering::Relaxed);
+    drop(place);
+    settle().await;
+    assert_eq!(client.stats.received.load(Ordering::Relaxed), before + 1);
+}
+
+/// As when its session has moved. Its client may take seconds to close.
+#[tokio::test]
+async fn who_was_told_its_end_takes_no_place_at_the_throttle() {
+    let rig = Rig::throttled(1);
+    let (mut other, client, _) = established(&rig).await;
+    let throttle = rig.pipeline.request_throttle().unwrap();
+    let place = throttle.enter().await;
+    other.write_all(&get(1, "/")).unwrap();
+    let waits = &rig.pipeline.stats.metrics.request_throttle_wait_count;
+    until(|| waits.get() > 0).await;
+    client.finish_with(Vec::new());
+    client.wake();
+    settle().await;
+    drop(place);
+    assert!(throttle.try_enter().is_some());
+}
+
+/// Its socket is full for a moment, as with many events.
+#[tokio::test]
+async fn who_has_output_keeps_its_place_in_the_line_but_does_not_hold_it_up() {
+    let rig = Rig::new();
+    let (mut other, client, _) = established(&rig).await;
+    let line = &client.outbox().line;
+    let long = ("/", Buffer::from(vec![7; 900_000]), -1);
+    rig.send(&rig.connected(), &request(1, OpCode::SET_DATA, &long));
+    rig.disk();
+    let turn = line.join().await;
+    let multi = request(2, OpCode::MULTI, &MultiHeader::END);
+    other.write_all(&multi).unwrap();
+    until(|| client.is_kept_waiting()).await;
+    rig.pipeline.receive(&client, &get(1, "/"), None);
+    client.set_in_line(InLine::Waits);
+    client.wake();
+    settle().await;
+    assert!(client.is_kept_waiting());
+    drop(turn);
+    settle().await;
+    assert!(!line.is_taken() && !client.is_kept_waiting());
+}
+
+#[tokio::test]
+async fn a_word_that_takes_long_does_not_keep_the_thread() {
+    for (word, is_answered_here) in [(b"here", true), (b"long", false), (b"much", false)] {
+        let (mut other, serve) = served(&Rig::new(), Arc::default());
+        other.write_all(word).unwrap();
+        let reader = tokio::task::spawn_blocking(move || {
+            let mut answer = String::new();
+            other.read_to_string(&mut answer).unwrap();
+            answer
+        });
+        serve.await;
+        let answer = reader.await.unwrap();
+        assert!(answer.starts_with("ThreadId"), "{answer}");
+        assert_eq!(answer == this_thread(), is_answered_here);
+    }
+}
+
+/// Words whose answers are longer than a socket takes.
+struct LongWords;
+
+impl Words for LongWords {
+    fn hear(&self, _: &[u8]) -> Heard {
+        Heard::Word
+    }
+
+    fn takes_long(&self, _: &[u8]) -> bool {
+        false
+    }
+
+    fn answer(&self, _: &[u8], _: SocketAddr) -> (String, Held) {
+        ("x".repeat(10 << 20), None)
+    }
+}
+
+#[tokio::test]
+async fn answers_to_words_do_not_pile_up_on_a_server_without_sessions() {
+    let rig = Rig::of(Settings {
+        memory_share_bytes: 25 << 20,
+        ..settings()
+    });
+    let mut others = Vec::new();
+    for asked in 1..=10 {
+        let remote = SocketAddr::from(([10, 0, 0, 1], asked));
+        others.push(says(&rig, remote, b"long", Arc::new(LongWords)));
+        let sent = || rig.pipeline.stats.sent.load(Ordering::Relaxed);
+        until(|| sent() == u64::from(asked)).await;
+        settle().await;
+    }
+    assert_eq!(rig.pipeline.connections.count(), 3);
+}
+
+/// Words that note who has asked.
+struct NotedWords(Arc<Turns>, parking_lot::Mutex<Vec<SocketAddr>>);
+
+impl Words for NotedWords {
+    fn hear(&self, _: &[u8]) -> Heard {
+        Heard::Word
+    }
+
+    fn takes_long(&self, _: &[u8]) -> bool {
+        false
+    }
+
+    fn turns(&self, _: &[u8]) -> Option<Arc<Turns>> {
+        Some(self.0.clone())
+    }
+
+    fn answer(&self, _: &[u8], asker: SocketAddr) -> (String, Held) {
+        self.1.lock().push(asker);
+        (String::new(), None)
+    }
+}
+
+#[tokio::test]
+async fn addresses_whose_words_wait_take_turns() {
+    let rig = Rig::new();
+    let words = Arc::new(NotedWords(Arc::new(Turns::new(1, 0)), Default::default()));
+    let [many, one] = [1, 2].map(|n| SocketAddr::from(([10, 0, 0, n], 1)));
+    let taken = words.0.take(many.ip());
+    let mut others = Vec::new();
+    for remote in [many, many, many, one] {
+        others.push(says(&rig, remote, b"much", words.clone()));
+        settle().await;
+    }
+    drop(taken);
+    until(|| words.1.lock().len() == others.len()).await;
+    assert_eq!(*words.1.lock(), [many, one, many, many]);
+}
+
+#[tokio::test]
+async fn a_client_is_heard_while_its_request_comes() {
+    let rig = Rig::new();
+    let (mut other, client, serving) = established(&rig).await;
+    let long = vec![0; 10_000];
+    let (begin, rest) = ((1_000_000_u32).to_be_bytes(), &long[..]);
+    is_heard(&rig, &client, &mut other, [&begin, rest]).await;
+    serving.abort();
+}
+
+#[tokio::test]
+async fn a_client_is_heard_while_it_takes_a_long_answer() {
+    let rig = Rig::new();
+    let long = SetDataRequest {
+        path: Text::from("/"),
+        data: Buffer::from(vec![7; 1_000_000]),
+        version: -1,
+    };
+    rig.send(&rig.connected(), &request(1, OpCode::SET_DATA, &long));
+    rig.disk();
+    let (mut other, client, serving) = established(&rig).await;
+    // More than the socket buffers of both sides hold.
+    let reads: Vec<u8> = (2..22).flat_map(|xid| get(xid, "/")).collect();
+    other.write_all(&reads).unwrap();
+    is_heard(&rig, &client, &mut other, [&ping(), &ping()]).await;
+    let reader = tokio::task::spawn_blocking(move || {
+        let mut answers = vec![0; 20 * 1_000_000];
+        other.read_exact(&mut answers).unwrap();
+    });
+    reader.await.unwrap();
+    serving.abort();
+}
+
+#[tokio::test]
+async fn long_writes_wait_for_room_and_short_ones_pass_them() {
+    let write = |bytes| {
+        let record = SetDataRequest {
+            path: Text::from("/"),
+            data: Buffer::from(vec![7; bytes]),
+            version: -1,
+        };
+        request(1, OpCode::SET_DATA, &record)
+    };
+    let rig = Rig::new();
+    let flooding = rig.connected();
+    let mut writers = Vec::new();
+    for _ in 0..3 {
+        writers.push(established(&rig).await);
+    }
+    let (mut short, ..) = established(&rig).await;
+    while !rig.pipeline.is_busy() {
+        rig.send(&flooding, &write(1_000_000));
+    }
+    let before = rig.pipeline.outstanding();
+    for (other, client, _) in &mut writers {
+        other.write_all(&write(17_000)).unwrap();
+        // This keeps its session alive.
+        until(|| client.is_kept_waiting()).await;
+        assert_eq!(rig.pipeline.outstanding(), before);
+    }
+    short.write_all(&write(100)).unwrap();
+    until(|| rig.pipeline.outstanding() > before).await;
+    // The first in the line leaves.
+    writers[0].1.kill();
+    assert_eq!(rig.disk(), before + 1);
+    let late = rig.pipeline.receive(&flooding.client, &write(17_000), None);
+    assert!(late.needs_turn, "it overtakes the line");
+    until(|| rig.pipeline.outstanding() == 2).await;
+    assert!(!writers[2].1.is_kept_waiting());
+}
