@@ -1,5 +1,6 @@
-//! The line in which long writes wait while too many bytes are under way.
+//! The lines in which costly work waits, so that other requests pass it.
 //!
+//! Long writes wait in one line while too many bytes are under way.
 //! A busy server still takes one request of each connection, so that every client goes on. That is too much if many
 //! connections have a long write each. Such a write stays in its connection's input, and waits for its turn.
 //!
@@ -8,7 +9,9 @@
 //! has its turn passes the line of its thread. If it takes long, the next one waits for that look as well.
 //!
 //! Not all that takes long can be told beforehand. So requests of any kind count if they turn out to be slow. If that
-//! happens to a connection twice in a row, those behind them join the line.
+//! happens to a connection twice in a row, its next requests join the line.
+//!
+//! Ended connections with many watches have a third line, [`Leaving`].
 
 use std::future::Future;
 use std::pin::Pin;

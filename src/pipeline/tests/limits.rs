@@ -100,17 +100,22 @@ fn costly_requests_of_a_thread_count_together() {
     assert!((0..4).any(|_| holds_thread(&rig, &peer, &count, HELD_MAX / 3)));
 }
 
+/// Children of the root, with names of 4000 bytes.
+fn create_long_names(rig: &Rig, peer: &Peer, count: usize) {
+    for node in 0..count {
+        let anyone = vec![(31, "world", "anyone")];
+        let record = (format!("/{node:04000}"), "", anyone, 0);
+        rig.send(peer, &request(1, OpCode::CREATE, &record));
+        rig.disk();
+        rig.answers(peer);
+    }
+}
+
 #[test]
 fn a_long_list_waits_in_the_line_of_its_thread() {
     let rig = Rig::new();
     let peer = rig.connected();
-    for node in 0..300 {
-        let anyone = vec![(31, "world", "anyone")];
-        let record = (format!("/{node:04000}"), "", anyone, 0);
-        rig.send(&peer, &request(1, OpCode::CREATE, &record));
-        rig.disk();
-        rig.answers(&peer);
-    }
+    create_long_names(&rig, &peer, 300);
     let list = |path| request(1, OpCode::GET_CHILDREN, &(path, false));
     let turn = peer.client.outbox().line.try_join().unwrap();
     let waits = |frame: &[u8]| rig.pipeline.receive(&peer.client, frame, None).needs_thread;
@@ -147,13 +152,7 @@ fn requests_of_any_kind_that_are_slow_form_the_line_and_join_it() {
 fn a_list_that_has_to_be_made_anew_waits_in_the_line_of_its_thread() {
     let rig = Rig::new();
     let peer = rig.connected();
-    for node in 0..20 {
-        let anyone = vec![(31, "world", "anyone")];
-        let record = (format!("/{node:04000}"), "", anyone, 0);
-        rig.send(&peer, &request(1, OpCode::CREATE, &record));
-        rig.disk();
-        rig.answers(&peer);
-    }
+    create_long_names(&rig, &peer, 20);
     let list = request(1, OpCode::GET_CHILDREN, &("/", false));
     let waits = || {
         let _turn = peer.client.outbox().line.try_join().unwrap();

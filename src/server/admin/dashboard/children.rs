@@ -174,6 +174,18 @@ mod tests {
     use crate::pipeline::tests::{Rig, create, request};
     use crate::proto::OpCode;
 
+    /// A turn without time, among the children of the root.
+    fn one_piece(rig: &Rig, find: &str, search: Search) -> Option<ControlFlow<Object, Search>> {
+        let arguments = ["/", "", find];
+        look(
+            &rig.pipeline,
+            arguments,
+            |_, _| true,
+            search,
+            Duration::ZERO,
+        )
+    }
+
     #[test]
     fn a_long_search_goes_on_in_its_next_turn() {
         let rig = Rig::new();
@@ -183,15 +195,7 @@ mod tests {
             rig.send(&peer, &create(1, path.leak(), 0));
             rig.disk();
         }
-        let turn = |search| {
-            look(
-                &rig.pipeline,
-                ["/", "", "x"],
-                |_, _| true,
-                search,
-                Duration::ZERO,
-            )
-        };
+        let turn = |search| one_piece(&rig, "x", search);
         let (mut search, mut turns) = (Search::new(CHILDREN_SHOWN), 1);
         let answer = loop {
             match turn(search).expect("no child is deleted") {
@@ -210,15 +214,7 @@ mod tests {
         let path = &*format!("/{}", "x".repeat(NAMES_BYTES_MAX)).leak();
         rig.send(&peer, &create(1, path, 0));
         rig.disk();
-        let turn = |search| {
-            look(
-                &rig.pipeline,
-                ["/", "", ""],
-                |_, _| true,
-                search,
-                Duration::ZERO,
-            )
-        };
+        let turn = |search| one_piece(&rig, "", search);
         let Some(Continue(search)) = turn(Search::new(CHILDREN_SHOWN)) else {
             panic!("the first piece is the last");
         };
