@@ -33,9 +33,10 @@ pub struct Extensions {
 }
 
 /// Which members support the extensions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
     /// The server that makes transactions does not.
+    #[default]
     Nowhere,
     /// This server does, but other members may not. So clients are not told of the extensions.
     Here,

@@ -6,10 +6,11 @@
 //! `authinfo`, which no other member reads there.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use super::{Core, Member};
+use super::{Core, Later, Member};
 use crate::ids::{LinkId, ServerId};
 use crate::ops::keeper::Reach;
 use crate::proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
@@ -45,9 +46,18 @@ fn from_wire(entry: &Id<'_>) -> Option<Learner> {
     Some((ServerId(entry.id.or_empty().parse().ok()?), support))
 }
 
+/// What the ensemble serves.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Served {
+    reach: Reach,
+    others_have_ttl: bool,
+}
+
 /// What is known of the members.
 #[derive(Default)]
 pub(super) struct Extended {
+    /// Other members are told this at once. Clients see it later, in order with the changes of the role.
+    served: Served,
     /// Learners with the extensions, in the current role, and whether they serve nodes with a TTL.
     links: BTreeMap<LinkId, bool>,
     /// The observers that the follower on each link serves.
@@ -68,6 +78,16 @@ fn learners(core: &Core) -> impl Iterator<Item = Learner> {
     })
 }
 
+fn set_served(core: &mut Core, reach: Reach, others_have_ttl: bool) {
+    let served = Served {
+        reach,
+        others_have_ttl,
+    };
+    if std::mem::replace(&mut core.extended.served, served) != served {
+        core.later.push_back(Later::Extensions(served));
+    }
+}
+
 /// Reads the second byte.
 fn has_ttl(told: &[u8]) -> bool {
     told.get(1) == Some(&1)
@@ -78,17 +98,17 @@ impl Member {
         self.pipeline.rules().extensions.is_enabled()
     }
 
-    fn reach(&self, reach: Reach, others_have_ttl: bool) {
+    pub(super) fn serve_extensions(&self, served: Served) {
         let extensions = &self.pipeline.rules().extensions;
-        extensions.set_others_have_ttl(others_have_ttl);
-        extensions.set_reach(reach);
+        extensions.set_others_have_ttl(served.others_have_ttl);
+        extensions.set_reach(served.reach);
     }
 
-    /// Called when a role ends.
+    /// Called when a role ends. Its clients keep the extensions until they are disconnected.
     pub(super) fn forget_extensions(&self, core: &mut Core) {
         core.extended.links.clear();
         core.extended.observers.clear();
-        self.reach(Reach::Nowhere, false);
+        core.extended.served = Served::default();
     }
 
     /// A learner's greeting.
@@ -107,7 +127,7 @@ impl Member {
     /// Adds this follower's observers to its answer to a ping.
     pub(super) fn tell_of_observers(&self, core: &Core, answer: &mut QuorumPacket) {
         let serves_them = self.settings.observer_master_port.is_some() && !core.peer.is_observer();
-        if serves_them && self.pipeline.rules().extensions.are_served() {
+        if serves_them && self.has_extensions() && core.extended.served.reach != Reach::Nowhere {
             answer.authinfo = Some(learners(core).map(to_wire).collect());
         }
     }
@@ -140,9 +160,9 @@ impl Member {
             .map(|(_, support)| support)
             .chain(last_heard.values());
         match all.min() {
-            Some(Support::Plain) => self.reach(Reach::Here, false),
-            Some(Support::Extensions) => self.reach(Reach::Everywhere, false),
-            Some(Support::ExtensionsAndTtl) | None => self.reach(Reach::Everywhere, true),
+            Some(Support::Plain) => set_served(core, Reach::Here, false),
+            Some(Support::Extensions) => set_served(core, Reach::Everywhere, false),
+            Some(Support::ExtensionsAndTtl) | None => set_served(core, Reach::Everywhere, true),
         }
     }
 
@@ -154,7 +174,9 @@ impl Member {
                 [HAS_THEM, rules.extended_types.into()]
             }
             PacketKind::UPTODATE | PacketKind::PING if core.extended.links.contains_key(&link) => {
-                [rules.extensions.reach() as u8, rules.all_have_ttl().into()]
+                let served = core.extended.served;
+                let all_have_ttl = rules.extended_types && served.others_have_ttl;
+                [served.reach as u8, all_have_ttl.into()]
             }
             _ => return,
         };
@@ -166,7 +188,7 @@ impl Member {
     }
 
     /// Reads the bytes in packets from the leader.
-    pub(super) fn hear_of_extensions(&self, packets: &[QuorumPacket]) {
+    pub(super) fn hear_of_extensions(self: &Arc<Self>, packets: &[QuorumPacket]) {
         let told = packets
             .iter()
             .rev()
@@ -180,10 +202,11 @@ impl Member {
                 if reach == Reach::Nowhere {
                     core.extended.last_heard.insert(leader, Support::Plain);
                 }
-                self.reach(reach, ttl);
+                set_served(&mut core, reach, ttl);
             }
-            Status::Observing(_) => self.reach(reach, ttl),
+            Status::Observing(_) => set_served(&mut core, reach, ttl),
             Status::Looking | Status::Leading => {}
         }
+        self.finish(core);
     }
 }

@@ -52,7 +52,7 @@ use crate::storage::{Epochs, LogHandle, Places, Purge, State};
 use crate::zab::quorum::is_quorum;
 use crate::zab::{Input, Mark, Output, Peer, Status, Timestamp, Txn, Write};
 use acks::Acks;
-use extensions::Extended;
+use extensions::{Extended, Served};
 use figures::ForLearner;
 use later::InOrder;
 use masters::Masters;
@@ -175,6 +175,7 @@ enum Later {
     Serve(Epoch, Option<LinkId>),
     ServeReadOnly,
     Configure,
+    Extensions(Served),
 }
 
 impl Member {
@@ -344,7 +345,9 @@ impl Member {
                 *self.upstream.write() = None;
                 self.backlogs.lock().clear();
                 self.pipeline.rest();
+                self.serve_extensions(Served::default());
             }
+            Later::Extensions(served) => self.serve_extensions(served),
             Later::Serve(epoch, None) => {
                 self.tree_is_exact();
                 self.show_configuration();

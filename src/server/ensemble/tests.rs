@@ -573,6 +573,27 @@ async fn a_follower_has_the_extensions_that_its_leader_has() {
     follower.disk.join().unwrap().unwrap();
 }
 
+/// A client that was told of the extensions must lose its connection. It would not try again after UNIMPLEMENTED.
+#[tokio::test]
+async fn the_extensions_last_as_long_as_the_clients_of_a_role() {
+    let mut follower = Follower::serving().await;
+    let ping = QuorumPacket::with_data(PacketKind::PING, 0, vec![Reach::Everywhere as u8]);
+    follower.say(&[ping]).await;
+    assert_eq!(follower.hears().await.kind, PacketKind::PING);
+    let member = follower.member;
+    let pipeline = &member.pipeline;
+    let serves = || (pipeline.role(), pipeline.rules().extensions.reach());
+    let link = *member.links.lock().keys().next().unwrap();
+    let mut core = member.core.lock();
+    member.step(&mut core, Input::Down(link));
+    assert_eq!(serves(), (Role::Learning, Reach::Everywhere));
+    member.finish(core);
+    assert_eq!(serves(), (Role::Idle, Reach::Nowhere));
+    member.leave();
+    pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
 #[tokio::test]
 async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
     let dir = tempfile::tempdir().unwrap();
