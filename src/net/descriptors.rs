@@ -1,11 +1,11 @@
 //! Raises the limit of file descriptors, and reserves some for everything but clients. If connections could use up all
 //! of them, the log could not open its next file, and the server would end.
 //!
-//! The system gives out the lowest free number. So each connection of a client moves to a number above the reserve. The
-//! numbers below stay free for files, links of members, and the few connections of other ports.
+//! The system gives out the lowest free number. So the reserve is the highest numbers, and a client that gets one of
+//! those is refused. They stay free for files, links of members, and the few connections of other ports.
 
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::AsRawFd;
 
 use socket2::Socket;
 
@@ -13,6 +13,8 @@ use socket2::Socket;
 const RESERVE_MAX: u64 = 4096;
 /// If the limit is low, the reserve is this part of it: one in four.
 const RESERVE_PART: u64 = 4;
+/// The kernel's table of descriptors has room for this many from the start.
+const TABLE_MIN: u64 = 8192;
 
 /// Raises the limit as far as this process may. Returns the new limit.
 pub fn raise_limit() -> io::Result<u64> {
@@ -27,6 +29,17 @@ pub fn raise_limit() -> io::Result<u64> {
     Ok(limit.rlim_cur)
 }
 
+/// The kernel pauses a thread for milliseconds each time it doubles the table. Clients should not wait for that.
+pub fn grow_table(limit: u64) {
+    let last = limit.min(TABLE_MIN).saturating_sub(1) as libc::c_int;
+    // SAFETY: this closes only the descriptor that it has made.
+    unsafe {
+        if let made @ 0.. = libc::fcntl(libc::STDERR_FILENO, libc::F_DUPFD_CLOEXEC, last) {
+            libc::close(made);
+        }
+    }
+}
+
 fn limit() -> io::Result<libc::rlimit> {
     let mut limit = libc::rlimit {
         rlim_cur: 0,
@@ -39,41 +52,40 @@ fn limit() -> io::Result<libc::rlimit> {
     }
 }
 
-/// Moves a client's socket to a descriptor above the reserve. Fails if none is left.
-pub fn for_client(socket: &Socket) -> io::Result<Socket> {
-    let reserve = (limit()?.rlim_cur / RESERVE_PART).min(RESERVE_MAX);
-    let reserve = reserve as libc::c_int;
-    // SAFETY: the descriptor is open, and nothing else owns the new one.
-    unsafe {
-        match libc::fcntl(socket.as_raw_fd(), libc::F_DUPFD_CLOEXEC, reserve) {
-            -1 => Err(io::Error::last_os_error()),
-            moved => Ok(OwnedFd::from_raw_fd(moved).into()),
-        }
+/// Fails if the descriptor of this socket belongs to the reserve.
+pub fn check_for_client(socket: &Socket) -> io::Result<()> {
+    match is_reserved(socket.as_raw_fd() as u64, limit()?.rlim_cur) {
+        true => Err(io::Error::from_raw_os_error(libc::EMFILE)),
+        false => Ok(()),
     }
+}
+
+/// Makes a second descriptor of a client's socket. Fails if only the reserve is left.
+pub fn another_for_client(socket: &Socket) -> io::Result<Socket> {
+    let another = socket.try_clone()?;
+    check_for_client(&another).map(|()| another)
+}
+
+fn is_reserved(number: u64, limit: u64) -> bool {
+    number >= limit - (limit / RESERVE_PART).min(RESERVE_MAX)
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use socket2::{Domain, Type};
-
     use super::*;
 
     #[test]
-    fn clients_leave_the_low_numbers_to_others() {
+    fn the_reserve_is_a_quarter_of_a_low_limit_and_no_more_of_a_high_one() {
+        for (limit, first) in [(400, 300), (1 << 20, (1 << 20) - RESERVE_MAX)] {
+            assert!(!is_reserved(first - 1, limit), "{limit}");
+            assert!(is_reserved(first, limit), "{limit}");
+        }
+    }
+
+    #[test]
+    fn the_limit_is_raised() {
         assert_eq!(raise_limit().unwrap(), limit().unwrap().rlim_max);
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-        let moved = for_client(&socket).unwrap();
-        let all = limit().unwrap().rlim_cur;
-        let reserve = (all / RESERVE_PART).min(RESERVE_MAX) as i32;
-        assert!(reserve > 0 && moved.as_raw_fd() >= reserve);
-        drop(socket);
-        let file = std::fs::File::open("/dev/null").unwrap();
-        assert!(file.as_raw_fd() < reserve);
-        assert!(
-            moved.local_addr().is_ok(),
-            "it is the same socket, still open"
-        );
     }
 }

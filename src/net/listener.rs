@@ -169,13 +169,13 @@ pub async fn run(
             }
         };
         let admitted = counts.admit(&settings, remote.ip()).and_then(|place| {
-            match descriptors::for_client(&socket) {
-                Ok(socket) => Ok((place, socket)),
+            match descriptors::check_for_client(&socket) {
+                Ok(()) => Ok(place),
                 Err(e) => Err(format!("no file descriptor for a client at {remote}: {e}")),
             }
         });
         match admitted {
-            Ok((place, socket)) => {
+            Ok(place) => {
                 let (pipeline, words) = (pipeline.clone(), words.clone());
                 let security = security.clone();
                 loops.serve(|outbox| async move {

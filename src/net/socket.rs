@@ -131,7 +131,7 @@ impl Socket {
                     }
                 }
                 Handshake::Room => {
-                    let room = watch(descriptors::for_client(&raw)?, Interest::WRITABLE)?;
+                    let room = watch(descriptors::another_for_client(&raw)?, Interest::WRITABLE)?;
                     let mut ready = room.writable().await?;
                     waits_for = step().await?;
                     if waits_for == Handshake::Room {
@@ -234,7 +234,7 @@ impl Socket {
         let room = match &mut self.room {
             Some(room) => room,
             none => {
-                let again = descriptors::for_client(self.fd.get_ref())?;
+                let again = descriptors::another_for_client(self.fd.get_ref())?;
                 none.insert(watch(again, Interest::WRITABLE)?)
             }
         };

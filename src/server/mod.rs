@@ -143,7 +143,10 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
 ) -> Result<(), ServerError> {
     let began = Instant::now();
     match descriptors::raise_limit() {
-        Ok(limit) => tracing::debug!("{limit} file descriptors"),
+        Ok(limit) => {
+            tracing::debug!("{limit} file descriptors");
+            descriptors::grow_table(limit);
+        }
         Err(e) => tracing::warn!("cannot raise the limit of file descriptors: {e}"),
     }
     let rules = rules(config)?;
