@@ -223,7 +223,11 @@ impl Pipeline {
 
     /// Milliseconds on the clock that sessions live by.
     pub fn now_ms(&self) -> i64 {
-        self.epoch.elapsed().as_millis() as i64
+        self.ms_at(Instant::now())
+    }
+
+    fn ms_at(&self, instant: Instant) -> i64 {
+        (instant - self.epoch).as_millis() as i64
     }
 
     pub fn outstanding(&self) -> usize {

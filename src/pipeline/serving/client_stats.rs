@@ -24,10 +24,15 @@ impl ClientStats {
         self.last_zxid.store(zxid, Ordering::Relaxed);
         self.last_response_ms.store(now_ms, Ordering::Relaxed);
         self.last_latency_ms.store(latency_ms, Ordering::Relaxed);
-        self.total_latency_ms
-            .fetch_add(latency_ms * count as i64, Ordering::Relaxed);
-        self.min_latency_ms.fetch_min(latency_ms, Ordering::Relaxed);
-        self.max_latency_ms.fetch_max(latency_ms, Ordering::Relaxed);
+        // Most answers take less than a millisecond, and need none of these locked operations.
+        if latency_ms > 0 {
+            self.total_latency_ms
+                .fetch_add(latency_ms * count as i64, Ordering::Relaxed);
+            self.max_latency_ms.fetch_max(latency_ms, Ordering::Relaxed);
+        }
+        if latency_ms < self.min_latency_ms.load(Ordering::Relaxed) {
+            self.min_latency_ms.fetch_min(latency_ms, Ordering::Relaxed);
+        }
     }
 
     pub fn reset(&self) {

@@ -49,6 +49,8 @@ pub(in crate::pipeline) struct Batch<'a> {
     pub tree: RwLockReadGuard<'a, Tree>,
     pub preparing: Option<Preparing<'a>>,
     pub now: Instant,
+    /// How long its frames took, once they are handled.
+    took: Option<Duration>,
     /// Wall clock for the transactions, read with the first.
     pub wall_ms: Option<i64>,
     pub answered: u64,
@@ -79,6 +81,7 @@ impl<'a> Batch<'a> {
             tree,
             preparing: None,
             now,
+            took: None,
             wall_ms: None,
             answered: 0,
             submitted: 0,
@@ -139,6 +142,7 @@ impl Pipeline {
             tree,
             preparing,
             now,
+            took,
             answered,
             submitted,
             forwarded,
@@ -156,7 +160,7 @@ impl Pipeline {
             self.journal.asks_for_syncs();
         }
         if answered > 0 {
-            let took = now.elapsed();
+            let took = took.unwrap_or_else(|| now.elapsed());
             let latency_ms = took.as_millis() as i64;
             self.stats
                 .stages
@@ -169,7 +173,7 @@ impl Pipeline {
                 .record_many(latency_ms, answered);
             client
                 .stats
-                .answered(answered, latency_ms, last.0, self.now_ms());
+                .answered(answered, latency_ms, last.0, self.ms_at(now + took));
         }
         if let Some(wake) = wake {
             self.see_to(wake);
@@ -289,7 +293,7 @@ impl Pipeline {
                     rest = &[];
                     break;
                 }
-                let now_ms = self.now_ms();
+                let now_ms = self.ms_at(batch.now);
                 client.is_heard(now_ms);
                 self.heard_of(session, now_ms);
             }
@@ -322,7 +326,7 @@ impl Pipeline {
             rest = &[];
         }
         let consumed = input.len() - rest.len();
-        let time = batch.now.elapsed();
+        let time = *batch.took.insert(batch.now.elapsed());
         let counts = batch.takes_long || are_slow(time, consumed);
         Received {
             consumed,
