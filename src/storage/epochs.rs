@@ -104,6 +104,11 @@ impl Epochs {
 
     /// The tree is not fuzzy any more. Durable when it returns, because the state stays fuzzy until the next checkpoint.
     pub fn set_exact_from(&mut self, zxid: i64) -> Result<(), StorageError> {
+        // A later zxid is of the history that the snapshot replaced. The leader may give it to a proposal.
+        if self.committed > Some(zxid) {
+            mark::write_durably(&self.dir.join(COMMITTED), zxid)?;
+            self.committed = Some(zxid);
+        }
         mark::write_durably(&self.dir.join(EXACT), zxid)?;
         self.exact_from = Some(zxid);
         self.set_fuzzy(false)
@@ -214,6 +219,20 @@ mod tests {
         open().set_exact_from(7).unwrap();
         std::fs::write(dir.path().join(COMMITTED), b"torn").unwrap();
         assert_eq!((open().is_fuzzy(), open().committed()), (false, Some(7)));
+    }
+
+    /// A member that ran alone has used zxids that its leader has yet to propose.
+    #[test]
+    fn what_was_committed_before_a_snapshot_says_nothing_of_what_follows_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Epochs::open(dir.path()).unwrap();
+        let mut epochs = open();
+        epochs.note_committed(200);
+        epochs.set_fuzzy(true).unwrap();
+        epochs.set_exact_from(7).unwrap();
+        assert_eq!((epochs.committed(), open().committed()), (Some(7), Some(7)));
+        epochs.note_committed(8);
+        assert_eq!(open().committed(), Some(8));
     }
 
     #[test]
