@@ -435,6 +435,21 @@ mod reconfig {
         assert_eq!(leader.code(&leaving("3")), 0);
     }
 
+    /// Followers do not tell such a leader of their observers, and one of those may be a Java server.
+    #[test]
+    fn a_leader_without_the_extensions_refuses_the_first_secure_port() {
+        let request = ReconfigRequest {
+            joining_servers: "server.3=c:1:2;3;4".into(),
+            leaving_servers: None::<&str>.into(),
+            ..leaving("")
+        };
+        for (is_enabled, code) in [(true, ErrorCode::OK), (false, ErrorCode::BAD_ARGUMENTS)] {
+            let mut leader = Leader::new(true);
+            leader.server.rules.extensions = keeper::Extensions::new(is_enabled, 1 << 20);
+            assert_eq!(leader.code(&request), code.0);
+        }
+    }
+
     #[test]
     fn refusals_come_in_the_order_of_the_original() {
         let mut leader = Leader::new(false);

@@ -96,7 +96,7 @@ impl Extensions {
     }
 
     /// Whether clients are told that there are extensions.
-    fn are_told(&self) -> bool {
+    pub(super) fn are_told(&self) -> bool {
         self.reaches(Reach::Everywhere)
     }
 }
