@@ -82,7 +82,7 @@ fn next_members(
         }
     })?;
     // A Java server does not tell its release. Older ones could no longer follow, and the quorum might go with them.
-    let may_be_old = !ctx.rules.extensions.are_told() && !last.has_secure_ports();
+    let may_be_old = ctx.rules.extensions.may_have_java_members() && !last.has_secure_ports();
     if may_be_old && next.has_secure_ports() {
         tracing::warn!(
             "reconfig refused: a member may be ZooKeeper before 3.10, which cannot read a secure client port; \

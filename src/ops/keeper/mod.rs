@@ -30,6 +30,8 @@ pub struct Extensions {
     reach: AtomicU8,
     /// The other members have `extendedTypesEnabled`.
     others_have_ttl: AtomicBool,
+    /// This leader has never heard of a member. That does not limit the reach: it may be down for long.
+    has_unknown_members: AtomicBool,
 }
 
 /// Which members support the extensions.
@@ -62,6 +64,7 @@ impl Extensions {
             request_bytes_max: frame_bytes_max.max(MULTI_READ_BYTES_MAX),
             reach: AtomicU8::new(Reach::Everywhere as u8),
             others_have_ttl: AtomicBool::new(true),
+            has_unknown_members: AtomicBool::new(false),
         }
     }
 
@@ -86,6 +89,15 @@ impl Extensions {
         self.others_have_ttl.store(have_ttl, Ordering::Relaxed);
     }
 
+    pub fn set_has_unknown_members(&self, has_them: bool) {
+        self.has_unknown_members.store(has_them, Ordering::Relaxed);
+    }
+
+    /// Whether a member may be a Java server, as far as a leader can tell.
+    pub fn may_have_java_members(&self) -> bool {
+        !self.are_told() || self.has_unknown_members.load(Ordering::Relaxed)
+    }
+
     fn reaches(&self, reach: Reach) -> bool {
         self.is_enabled && self.reach() >= reach
     }
@@ -96,7 +108,7 @@ impl Extensions {
     }
 
     /// Whether clients are told that there are extensions.
-    pub(super) fn are_told(&self) -> bool {
+    fn are_told(&self) -> bool {
         self.reaches(Reach::Everywhere)
     }
 }

@@ -51,6 +51,8 @@ fn from_wire(entry: &Id<'_>) -> Option<Learner> {
 pub(super) struct Served {
     reach: Reach,
     others_have_ttl: bool,
+    /// Only a leader knows this.
+    has_unknown_members: bool,
 }
 
 /// What is known of the members.
@@ -78,11 +80,7 @@ fn learners(core: &Core) -> impl Iterator<Item = Learner> {
     })
 }
 
-fn set_served(core: &mut Core, reach: Reach, others_have_ttl: bool) {
-    let served = Served {
-        reach,
-        others_have_ttl,
-    };
+fn set_served(core: &mut Core, served: Served) {
     if std::mem::replace(&mut core.extended.served, served) != served {
         core.later.push_back(Later::Extensions(served));
     }
@@ -101,6 +99,7 @@ impl Member {
     pub(super) fn serve_extensions(&self, served: Served) {
         let extensions = &self.pipeline.rules().extensions;
         extensions.set_others_have_ttl(served.others_have_ttl);
+        extensions.set_has_unknown_members(served.has_unknown_members);
         extensions.set_reach(served.reach);
     }
 
@@ -159,11 +158,18 @@ impl Member {
             .iter()
             .map(|(_, support)| support)
             .chain(last_heard.values());
-        match all.min() {
-            Some(Support::Plain) => set_served(core, Reach::Here, false),
-            Some(Support::Extensions) => set_served(core, Reach::Everywhere, false),
-            Some(Support::ExtensionsAndTtl) | None => set_served(core, Reach::Everywhere, true),
-        }
+        let (reach, others_have_ttl) = match all.min() {
+            Some(Support::Plain) => (Reach::Here, false),
+            Some(Support::Extensions) => (Reach::Everywhere, false),
+            Some(Support::ExtensionsAndTtl) | None => (Reach::Everywhere, true),
+        };
+        let is_known = |id: &ServerId| *id == self.settings.id || last_heard.contains_key(id);
+        let served = Served {
+            reach,
+            others_have_ttl,
+            has_unknown_members: !members.keys().all(is_known),
+        };
+        set_served(core, served);
     }
 
     /// Adds the bytes about the extensions to a packet for another member.
@@ -195,16 +201,19 @@ impl Member {
             .find(|packet| matches!(packet.kind, PacketKind::UPTODATE | PacketKind::PING));
         let Some(told) = told else { return };
         let mut core = self.core.lock();
-        let reach = Reach::of(told.data_or_empty().first().copied());
-        let ttl = has_ttl(told.data_or_empty());
+        let served = Served {
+            reach: Reach::of(told.data_or_empty().first().copied()),
+            others_have_ttl: has_ttl(told.data_or_empty()),
+            has_unknown_members: false,
+        };
         match core.peer.status() {
             Status::Following(leader) => {
-                if reach == Reach::Nowhere {
+                if served.reach == Reach::Nowhere {
                     core.extended.last_heard.insert(leader, Support::Plain);
                 }
-                set_served(&mut core, reach, ttl);
+                set_served(&mut core, served);
             }
-            Status::Observing(_) => set_served(&mut core, reach, ttl),
+            Status::Observing(_) => set_served(&mut core, served),
             Status::Looking | Status::Leading => {}
         }
         self.finish(core);

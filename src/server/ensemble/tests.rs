@@ -615,6 +615,8 @@ async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
             tokio::task::yield_now().await;
         }
         reaches(Reach::Everywhere).await;
+        let extensions = &member.pipeline.rules().extensions;
+        assert!(extensions.may_have_java_members(), "server 5 is unknown");
         let join = async |serverid, has_them: &[u8]| {
             let info = LearnerInfo {
                 serverid,
@@ -634,6 +636,7 @@ async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
         drop(plain);
         let _replaced = join(5, &[1]).await;
         reaches(Reach::Everywhere).await;
+        assert!(!extensions.may_have_java_members());
         // A learner that is no member counts only while it is connected.
         let stranger = join(6, &[]).await;
         reaches(Reach::Here).await;
