@@ -23,6 +23,8 @@ const HISTORY_LINES: usize = 1000;
 const CHILDREN_MAX: usize = 1000;
 /// With more completions than this, the user is asked first.
 const CHILDREN_UNASKED_MAX: usize = 100;
+/// The characters of a name that a list of completions shows. `rustyline` counts its width in 16 bits.
+const OFFERED_CHARS_MAX: usize = 1000;
 const GREEN: &str = "32";
 const YELLOW: &str = "33";
 
@@ -189,7 +191,7 @@ impl Completer for Completions {
         _: &Context<'_>,
     ) -> rustyline::Result<(usize, Vec<Pair>)> {
         let before = &line[..position];
-        let start = before.rfind(char::is_whitespace).map_or(0, |at| at + 1);
+        let start = before.trim_end_matches(|c: char| !c.is_whitespace()).len();
         let word = &before[start..];
         let first = before[..start].split_whitespace().next();
         let found = match first {
@@ -245,10 +247,14 @@ impl Completions {
         children.sort_unstable();
         let pair = |name: String| Pair {
             replacement: path::child(parent, &name),
-            display: name,
+            display: offered(&name),
         };
         some_of(children).into_iter().map(pair).collect()
     }
+}
+
+fn offered(name: &str) -> String {
+    name.chars().take(OFFERED_CHARS_MAX).collect()
 }
 
 /// Drops some completions, but keeps the last one: whatever the first and the last begin with, all of them do, and that
@@ -292,5 +298,23 @@ mod tests {
             ("n0000", "n4999")
         );
         assert_eq!(some_of(some.clone()), some);
+    }
+
+    #[test]
+    fn a_word_begins_behind_any_kind_of_space() {
+        let completions = Completions {
+            client: Arc::default(),
+            edited: Arc::default(),
+        };
+        let (line, history) = ("help\u{a0}who", FileHistory::new());
+        let found = completions.complete(line, line.len(), &Context::new(&history));
+        let (start, found) = found.expect("it has no error");
+        assert_eq!((&line[start..], &*found[0].display), ("who", "whoami"));
+    }
+
+    #[test]
+    fn a_long_name_is_offered_by_its_beginning() {
+        assert_eq!(offered("ä"), "ä");
+        assert_eq!(offered(&"ä".repeat(65_534)), "ä".repeat(OFFERED_CHARS_MAX));
     }
 }

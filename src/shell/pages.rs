@@ -37,7 +37,7 @@ pub(super) fn size() -> Size {
 /// Lines with as many names as fit. Names are sorted along the lines, so the order continues on the next page.
 pub(super) fn columns(names: &[String], width: usize) -> String {
     let longest = names.iter().map(|name| name.chars().count()).max();
-    let cell = longest.unwrap_or(0) + GAP;
+    let cell = (longest.unwrap_or(0) + GAP).min(width);
     let mut text = String::new();
     for line in names.chunks((width / cell).max(1)) {
         let cells = line.iter().map(|name| format!("{name:<cell$}"));
@@ -87,5 +87,11 @@ mod tests {
         assert_eq!(columns(&names, 14), "a    bb\nccc  d\ne\n");
         assert_eq!(columns(&names, 1), "a\nbb\nccc\nd\ne\n");
         assert_eq!(columns(&[], 80), "");
+    }
+
+    #[test]
+    fn a_name_may_be_longer_than_any_line() {
+        let names = ["x".repeat(70_000), "y".to_owned()];
+        assert_eq!(columns(&names, 80), format!("{}\ny\n", names[0]));
     }
 }
