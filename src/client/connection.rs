@@ -39,6 +39,8 @@ pub(super) struct Connection {
     stream: PeerStream,
     codec: FrameCodec,
     input: BytesMut,
+    /// The time limit for a write: the session's timeout.
+    write_limit: Duration,
 }
 
 impl Connection {
@@ -57,6 +59,7 @@ impl Connection {
             stream,
             codec: FrameCodec::new(FRAME_BYTES_MAX),
             input: BytesMut::new(),
+            write_limit: identity.timeout,
         };
         let request = ConnectRequest {
             protocol_version: 0,
@@ -76,6 +79,7 @@ impl Connection {
             timeout: Duration::from_millis(u64::try_from(answer.time_out).unwrap_or(0)),
             read_only: answer.read_only.0.unwrap_or(false),
         };
+        connection.write_limit = greeting.timeout;
         Ok((connection, greeting))
     }
 
@@ -94,10 +98,46 @@ impl Connection {
     pub(super) async fn write(&mut self, packet: &[u8]) -> io::Result<()> {
         let mut out = BytesMut::new();
         self.codec.encode(packet, &mut out)?;
-        self.stream.write_all(&out).await
+        let limit = self.write_limit;
+        let written = tokio::time::timeout(limit, self.stream.write_all(&out)).await;
+        written
+            .map_err(|_| io::Error::other(format!("the server took no request for {limit:?}")))?
     }
 
     pub(super) fn hang_up(self) {
         self.stream.close();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[tokio::test]
+    async fn a_server_that_reads_nothing_is_given_up() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let server = ("127.0.0.1".to_owned(), port);
+        let identity = Identity {
+            id: 0,
+            password: vec![0; 16],
+            last_zxid: 0,
+            timeout: Duration::from_secs(30),
+            read_only: false,
+        };
+        let greet = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            // The length, the version, the timeout in ms, the session, and an empty password.
+            let greeting = jute::to_vec(&(20, 0, 100, 1_i64, 0)).unwrap();
+            stream.write_all(&greeting).await.unwrap();
+            stream
+        };
+        let (dialled, _stream) = tokio::join!(Connection::dial(&server, None, &identity), greet);
+        let (mut connection, _) = dialled.unwrap();
+        let packet = vec![0; 1 << 20];
+        let fill = async { while connection.write(&packet).await.is_ok() {} };
+        let ended = tokio::time::timeout(Duration::from_secs(10), fill).await;
+        assert!(ended.is_ok());
     }
 }
