@@ -187,9 +187,12 @@ pub fn run(arguments: Arguments, properties: &Properties) -> ExitCode {
         shell.help(&command[1..]);
         return ExitCode::SUCCESS;
     }
+    let printer = shell.printer.clone();
+    std::thread::spawn(move || printer.print_events_as_they_come());
     let server = shell.arguments.server.clone();
     shell.printer.remark(&format!("Connecting to {server}"));
     if let Err(failed) = shell.connect(&server) {
+        shell.printer.print_events();
         shell.report(&failed);
         return ExitCode::from(match shell.client {
             None => WRONG_OPTIONS,
@@ -205,6 +208,7 @@ pub fn run(arguments: Arguments, properties: &Properties) -> ExitCode {
         shell.printer.shows_events.store(false, Ordering::Relaxed);
         drop(client);
     }
+    shell.printer.print_events();
     ExitCode::from(shell.exit_code)
 }
 
@@ -265,7 +269,9 @@ impl Shell {
     }
 
     fn execute(&mut self, words: &[String]) {
-        match self.process(words) {
+        let result = self.process(words);
+        self.printer.print_events();
+        match result {
             Ok(Some(value)) => {
                 self.exit_code = 0;
                 self.printer.json(&value);

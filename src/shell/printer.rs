@@ -1,11 +1,11 @@
-//! The shell's output: results and events on stdout, errors on stderr, as text or as JSON. The session's thread prints
-//! events while another thread runs commands.
+//! The shell's output: results and events on stdout, errors on stderr, as text or as JSON. Events have a thread of
+//! their own: the session's thread has to ping, also while nobody reads the output.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 use super::pages;
 use crate::client::Event;
@@ -15,6 +15,9 @@ use crate::proto::{EventType, KeeperState};
 
 /// The exit code of a process that was ended by a closed pipe.
 const PIPE_CLOSED: i32 = 141;
+
+/// Events that wait to be printed. With more, the session's thread waits too.
+const EVENTS_WAITING_MAX: usize = 100_000;
 
 const RED: &str = "31";
 const CYAN: &str = "36";
@@ -27,7 +30,10 @@ pub struct Printer {
     /// Prints only results.
     pub is_quiet: bool,
     pub shows_events: AtomicBool,
+    /// Held while events are printed, which keeps them in order.
     above: Mutex<Option<Above>>,
+    events: Mutex<Vec<String>>,
+    event_came: Condvar,
 }
 
 impl Printer {
@@ -37,6 +43,8 @@ impl Printer {
             is_quiet,
             shows_events: AtomicBool::new(true),
             above: Mutex::new(None),
+            events: Mutex::default(),
+            event_came: Condvar::new(),
         }
     }
 
@@ -47,6 +55,7 @@ impl Printer {
 
     /// Prints a line of a result. Does nothing if results are JSON.
     pub fn line(&self, text: impl AsRef<str>) {
+        self.print_events();
         if !self.is_json {
             out(text.as_ref());
         }
@@ -69,6 +78,7 @@ impl Printer {
         };
         let names: Vec<String> = names.iter().map(shown).collect();
         let text = pages::columns(&names, size.columns);
+        self.print_events();
         let written = match text.lines().count() < size.rows {
             true => io::stdout().write_all(text.as_bytes()),
             false => pages::show(&text),
@@ -80,6 +90,7 @@ impl Printer {
 
     /// Prints on stderr, where the original does. Does nothing if results are JSON.
     pub fn aside(&self, text: impl AsRef<str>) {
+        self.print_events();
         if !self.is_json {
             let mut stderr = io::stderr();
             let text = for_terminal(text.as_ref(), stderr.is_terminal());
@@ -100,6 +111,7 @@ impl Printer {
 
     /// Prints a greeting or something else that is no result.
     pub fn remark(&self, text: &str) {
+        self.print_events();
         if !self.is_json && !self.is_quiet {
             out(text);
         }
@@ -115,9 +127,36 @@ impl Printer {
             (true, false) => event_json(event).to_string(),
             (false, _) => format!("\nWATCHER::\n\n{}", event_text(event)),
         };
-        match &mut *self.above.lock() {
-            Some(above) => above(painted(CYAN, &for_terminal(&text, true))),
-            None => out(&text),
+        let mut events = self.events.lock();
+        events.push(text);
+        let is_full = events.len() >= EVENTS_WAITING_MAX;
+        drop(events);
+        self.event_came.notify_one();
+        if is_full {
+            self.print_events();
+        }
+    }
+
+    /// Prints the events that wait. No result overtakes them.
+    pub fn print_events(&self) {
+        let mut above = self.above.lock();
+        let events = std::mem::take(&mut *self.events.lock());
+        for text in events {
+            match &mut *above {
+                Some(above) => above(painted(CYAN, &for_terminal(&text, true))),
+                None => out(&text),
+            }
+        }
+    }
+
+    /// Does not return.
+    pub fn print_events_as_they_come(&self) {
+        loop {
+            let mut events = self.events.lock();
+            self.event_came
+                .wait_while(&mut events, |all| all.is_empty());
+            drop(events);
+            self.print_events();
         }
     }
 }
@@ -224,5 +263,21 @@ mod tests {
         let data = "a\tb\r\nc\rd\u{1b}[2J";
         assert_eq!(for_terminal(data, true), "a\tb\nc\\rd\\u{1b}[2J");
         assert_eq!(for_terminal(data, false), data);
+    }
+
+    #[test]
+    fn who_tells_of_an_event_does_not_wait_for_the_reader() {
+        let printer = Printer::new(true, false);
+        let (print, printed) = std::sync::mpsc::channel();
+        printer.print_events_above(Box::new(move |text| drop(print.send(text))));
+        printer.event(&Event {
+            state: KeeperState::SYNC_CONNECTED,
+            kind: EventType::NODE_CREATED,
+            path: Some("/a".to_owned()),
+            zxid: 1,
+        });
+        assert_eq!(printed.try_iter().count(), 0);
+        printer.line("a later result");
+        assert_eq!(printed.try_iter().count(), 1);
     }
 }
