@@ -1,6 +1,7 @@
 //! Parses the command line of `ferrokeeper cli`, and the lines that a user types. Answers to
 //! `ZooKeeperMain.MyCommandOptions`.
 
+use std::io::BufRead;
 use std::path::PathBuf;
 
 use clap::error::{ContextKind, ContextValue};
@@ -111,6 +112,12 @@ pub fn similar(word: &str, commands: impl IntoIterator<Item = clap::Command>) ->
     }
 }
 
+/// The lines of a script. As in Java, bytes that are not UTF-8 are replaced.
+pub fn lines(script: impl BufRead) -> impl Iterator<Item = String> {
+    let lines = script.split(b'\n').map_while(Result::ok);
+    lines.map(|line| jute::decode_utf8(line.strip_suffix(b"\r").unwrap_or(&line)).into_owned())
+}
+
 /// Splits a line into words. A word may be in quotes if it begins with one. A quote that is never closed is ignored.
 pub fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
@@ -185,5 +192,11 @@ mod tests {
         ] {
             assert_eq!(words(line), expected, "{line}");
         }
+    }
+
+    #[test]
+    fn a_script_goes_on_behind_what_is_no_text() {
+        let found: Vec<String> = lines(&b"a\r\n\xe9\n\nb"[..]).collect();
+        assert_eq!(found, ["a", "\u{fffd}", "", "b"]);
     }
 }

@@ -11,7 +11,6 @@ mod pages;
 pub mod print;
 mod printer;
 
-use std::io::BufRead;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -250,9 +249,7 @@ impl Shell {
             return;
         }
         self.printer.remark("JLine support is disabled");
-        for line in std::io::stdin().lock().lines() {
-            // Input that is not valid text ends the script.
-            let Ok(line) = line else { break };
+        for line in arguments::lines(std::io::stdin().lock()) {
             self.execute_line(&line);
             if self.is_done {
                 break;
