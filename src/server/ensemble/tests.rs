@@ -731,6 +731,36 @@ async fn any_leader_ends_the_sessions_of_a_backup() {
     disk.join().unwrap().unwrap();
 }
 
+/// The end of a role waits until its transactions are applied, and a snapshot may be faster. A client that read from the
+/// new tree would have its zxid, and never hear of the changes that it watches.
+#[tokio::test]
+async fn clients_are_gone_before_a_snapshot_is_installed() {
+    let follower = Follower::serving().await;
+    let member = follower.member;
+    let pipeline = &member.pipeline;
+    while pipeline.role() != Role::Learning {
+        tokio::task::yield_now().await;
+    }
+    let link = *member.links.lock().keys().next().unwrap();
+    let (tree, mut bytes) = (crate::tree::Tree::new(true), Vec::new());
+    let mut writer = storage::snapshot::SnapshotWriter::packet(&tree);
+    while writer.fill(&tree, 1 << 20, &mut bytes) {}
+    assert!(member.snapshots.take(link, &mut bytes[..].into()).unwrap());
+    let mut core = member.core.lock();
+    member.step(&mut core, Input::Down(link));
+    let (same, snapshot) = (member.clone(), member.snapshots.remove(link).unwrap());
+    let install = move |log: &mut Log| same.install(log, snapshot, Zxid::new(EPOCH, 7));
+    pipeline.journal.log_job(Box::new(install));
+    while pipeline.checkpoints.installs() == 0 {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    assert_eq!(pipeline.role(), Role::Idle);
+    member.finish(core);
+    member.leave();
+    pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
 /// A snapshot may show half of a multi until the transactions after it are applied.
 #[tokio::test]
 async fn a_snapshot_alone_is_not_served_read_only() {
