@@ -102,16 +102,13 @@ impl Member {
     }
 
     /// Replaces tree, state and log with a leader's snapshot.
-    pub(super) fn install(
+    fn install(
         &self,
         log: &mut Log,
         snapshot: SnapshotReader,
         zxid: Zxid,
     ) -> Result<(), StorageError> {
         self.epochs.lock().set_fuzzy(true)?;
-        // The end of the last role may still wait behind its transactions. Its clients must not see the new tree: their
-        // watches would miss the changes in between.
-        self.pipeline.rest();
         let snapshot = snapshot.finish(zxid).map_err(|e| StorageError::Restore {
             place: "the snapshot that the leader sent".into(),
             why: e.to_string(),

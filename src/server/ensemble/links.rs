@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::backlog::TURN_TIME;
 use super::figures::Heard;
-use super::{Core, Member, start};
+use super::{Core, Later, Member, start};
 use crate::auth::Id;
 use crate::ids::{LinkId, ServerId, SessionId, Zxid};
 use crate::mistake::{Mistake, makes};
@@ -217,6 +217,10 @@ impl Member {
         let masters = self.masters(core);
         let member = self.clone();
         let is_observer = core.peer.is_observer();
+        // The last role may have much left to apply before it ends. A snapshot must not overtake that: the old clients
+        // would see the new tree, and their watches would miss the changes in between.
+        let (done, last_role_ends) = tokio::sync::oneshot::channel();
+        core.later.push_back(Later::Report(done));
         let task = self.runtime.spawn(async move {
             let settings = &member.settings;
             // There may be many observers, and all lost the same leader at once.
@@ -226,6 +230,7 @@ impl Member {
             };
             let pause = Duration::from_millis(pause);
             tokio::time::sleep(pause).await;
+            let _ = last_role_ends.await;
             member.disk_is_ready().await;
             // A follower that serves this observer instead of the leader is known by its address only.
             let server = masters.is_none().then_some(leader);

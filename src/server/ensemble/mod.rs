@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 
 use config_files::ConfigFiles;
 pub(in crate::server) use start::forget_initialize;
@@ -176,6 +176,8 @@ enum Later {
     ServeReadOnly,
     Configure,
     Extensions(Served),
+    /// Its end reports that the work before it is done.
+    Report(oneshot::Sender<()>),
 }
 
 impl Member {
@@ -377,6 +379,7 @@ impl Member {
             }
             Later::Configure => self.move_client_ports(),
             Later::ServeReadOnly => self.serve_read_only(),
+            Later::Report(done) => drop(done),
         }
     }
 

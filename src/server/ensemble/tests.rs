@@ -37,6 +37,7 @@ struct Follower {
     member: Arc<Member>,
     log: LogHandle,
     disk: JoinHandle<Result<Log, StorageError>>,
+    listener: TcpListener,
     leader: TcpStream,
     received: BytesMut,
     _dir: tempfile::TempDir,
@@ -134,6 +135,34 @@ fn said(state: PeerState) -> Notification {
     }
 }
 
+/// What the other members say to one that looks for a leader.
+fn notifications() -> [Input; 3] {
+    let (leads, follows) = (PeerState::Leading, PeerState::Following);
+    [
+        (LEADER, leads),
+        (ServerId(3), follows),
+        (ServerId(4), follows),
+    ]
+    .map(|(from, state)| Input::Notification(from, said(state)))
+}
+
+/// Tells the member of its leader whenever it looks for one, until it connects.
+async fn accept(listener: &TcpListener, member: &Arc<Member>) -> TcpStream {
+    let tell = async {
+        let began = Instant::now();
+        while began.elapsed() < PATIENCE {
+            if member.core.lock().peer.status() == Status::Looking {
+                member.inputs(notifications());
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        accepted = listener.accept() => accepted.unwrap().0,
+        () = tell => panic!("the member does not connect to its leader"),
+    }
+}
+
 fn proposal(counter: u32) -> QuorumPacket {
     let zxid = Zxid::new(EPOCH, counter).0;
     QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, txn(zxid))
@@ -147,18 +176,12 @@ impl Follower {
         let quorum_port = listener.local_addr().unwrap().port();
         let (member, inbox, disk) = member(dir.path(), quorum_port, (role, lines)).await;
         member.begin(inbox, Doors::default());
-        for (from, state) in [
-            (LEADER, PeerState::Leading),
-            (ServerId(3), PeerState::Following),
-            (ServerId(4), PeerState::Following),
-        ] {
-            member.input(Input::Notification(from, said(state)));
-        }
-        let (leader, _) = listener.accept().await.unwrap();
+        let leader = accept(&listener, &member).await;
         Follower {
             log: member.log.clone(),
             member,
             disk,
+            listener,
             leader,
             received: BytesMut::new(),
             _dir: dir,
@@ -172,20 +195,25 @@ impl Follower {
 
     async fn serving_with(lines: &str) -> Follower {
         let mut follower = Follower::connected("participant", lines).await;
-        let begin = Zxid::new(EPOCH, 0).0;
         assert_eq!(follower.hears().await.kind, PacketKind::FOLLOWERINFO);
-        let number = PROTOCOL_VERSION;
-        let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, number);
-        follower.say(&[info]).await;
-        assert_eq!(follower.hears().await.kind, PacketKind::ACKEPOCH);
-        let diff = QuorumPacket::new(PacketKind::DIFF, 0);
-        let new_leader = QuorumPacket::new(PacketKind::NEWLEADER, begin);
-        follower.say(&[diff, new_leader]).await;
-        follower.acknowledges(0).await;
-        let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
-        follower.say(&[up_to_date]).await;
+        follower.synchronise().await;
         follower.acknowledges(0).await;
         follower
+    }
+
+    /// Plays the leader from the greeting up to UPTODATE.
+    async fn synchronise(&mut self) {
+        let begin = Zxid::new(EPOCH, 0).0;
+        let number = PROTOCOL_VERSION;
+        let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, number);
+        self.say(&[info]).await;
+        assert_eq!(self.hears().await.kind, PacketKind::ACKEPOCH);
+        let diff = QuorumPacket::new(PacketKind::DIFF, 0);
+        let new_leader = QuorumPacket::new(PacketKind::NEWLEADER, begin);
+        self.say(&[diff, new_leader]).await;
+        self.acknowledges(0).await;
+        let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
+        self.say(&[up_to_date]).await;
     }
 
     async fn say(&mut self, packets: &[QuorumPacket]) {
@@ -731,33 +759,35 @@ async fn any_leader_ends_the_sessions_of_a_backup() {
     disk.join().unwrap().unwrap();
 }
 
-/// The end of a role waits until its transactions are applied, and a snapshot may be faster. A client that read from the
+/// The end of a role waits until its transactions are applied, and a snapshot could be faster. A client that read from the
 /// new tree would have its zxid, and never hear of the changes that it watches.
 #[tokio::test]
-async fn clients_are_gone_before_a_snapshot_is_installed() {
+async fn a_member_joins_a_leader_when_the_clients_of_its_last_role_are_gone() {
     let follower = Follower::serving().await;
     let member = follower.member;
-    let pipeline = &member.pipeline;
-    while pipeline.role() != Role::Learning {
-        tokio::task::yield_now().await;
-    }
+    let (begin, began) = std::sync::mpsc::channel();
+    let (end, ended) = std::sync::mpsc::channel::<()>();
+    let same = member.clone();
+    let applying = std::thread::spawn(move || {
+        let take_long = |_: &mut _| {
+            begin.send(()).unwrap();
+            ended.recv().unwrap_err();
+        };
+        same.later.run(take_long, || false, drop);
+        same.do_later();
+    });
+    began.recv().unwrap();
     let link = *member.links.lock().keys().next().unwrap();
-    let (tree, mut bytes) = (crate::tree::Tree::new(true), Vec::new());
-    let mut writer = storage::snapshot::SnapshotWriter::packet(&tree);
-    while writer.fill(&tree, 1 << 20, &mut bytes) {}
-    assert!(member.snapshots.take(link, &mut bytes[..].into()).unwrap());
-    let mut core = member.core.lock();
-    member.step(&mut core, Input::Down(link));
-    let (same, snapshot) = (member.clone(), member.snapshots.remove(link).unwrap());
-    let install = move |log: &mut Log| same.install(log, snapshot, Zxid::new(EPOCH, 7));
-    pipeline.journal.log_job(Box::new(install));
-    while pipeline.checkpoints.installs() == 0 {
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    assert_eq!(pipeline.role(), Role::Idle);
-    member.finish(core);
+    member.input(Input::Down(link));
+    let joins = || accept(&follower.listener, &member);
+    let early = tokio::time::timeout(Duration::from_millis(300), joins()).await;
+    assert!(early.is_err(), "it joins while it has its old clients");
+    drop(end);
+    joins().await;
+    assert_eq!(member.pipeline.role(), Role::Idle);
+    applying.join().unwrap();
     member.leave();
-    pipeline.journal.stop();
+    member.pipeline.journal.stop();
     follower.disk.join().unwrap().unwrap();
 }
 
