@@ -3,6 +3,9 @@
 //! An observer tries all voters in a random order, and begins with another one each time, even if the last one served
 //! well until it failed. So observers spread over the followers. The leader is among the voters, but does not listen at
 //! that port. Answers to `QuorumPeer.findLearnerMaster` and `Observer.waitForReconnectDelay`.
+//!
+//! If no follower serves it in time, an observer visits the leader once, unlike Java's. It may be a voter of a
+//! configuration that was proposed. Then the leader may need it for a quorum, and no follower serves before that.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,6 +26,10 @@ const ROUND_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Masters {
     /// The order of the current attempt.
     order: Vec<ServerId>,
+    /// No follower accepted this observer in the last attempt.
+    found_none: bool,
+    /// The current attempt goes to the leader.
+    visits_leader: bool,
 }
 
 /// The addresses of one voter.
@@ -55,13 +62,20 @@ impl Masters {
     pub(super) fn serving(&self) -> Option<ServerId> {
         self.order.first().copied()
     }
+
+    /// Such an observer leaves when it is up to date: its operator wants it at a follower.
+    pub(super) fn visits_leader(&self) -> bool {
+        self.visits_leader
+    }
 }
 
 impl Member {
     /// Addresses to try, best first. `None`: learn from the leader.
     pub(super) fn masters(&self, core: &mut Core) -> Option<Vec<Addresses>> {
         let port = self.settings.observer_master_port?;
-        if !core.peer.is_observer() {
+        let is_observer = core.peer.is_observer();
+        core.masters.visits_leader = std::mem::take(&mut core.masters.found_none) && is_observer;
+        if !is_observer || core.masters.visits_leader {
             return None;
         }
         let committed = core.peer.committed_config();
@@ -94,13 +108,12 @@ impl Member {
             }
         };
         let limit = self.settings.dialling.limit;
-        match tokio::time::timeout(limit, attempts).await {
-            Ok(connected) => connected,
-            Err(_) => Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                "no follower serves observers",
-            )),
+        if let Ok(connected) = tokio::time::timeout(limit, attempts).await {
+            return connected;
         }
+        self.core.lock().masters.found_none = true;
+        let why = "no follower serves observers";
+        Err(io::Error::new(io::ErrorKind::TimedOut, why))
     }
 
     async fn connect_once(&self, addresses: &Addresses) -> io::Result<(PeerStream, SocketAddr)> {

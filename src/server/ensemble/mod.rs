@@ -533,6 +533,13 @@ impl Member {
                 self.seclude(core, status);
                 core.later.push_back(Later::Became(status));
             }
+            Output::Serve {
+                upstream: Some(link),
+                ..
+            } if core.masters.visits_leader() && core.peer.is_observer() => {
+                tracing::info!("leaving the leader, to look for a follower that serves observers");
+                self.carry_out(core, Output::Close(link));
+            }
             Output::Serve { epoch, upstream } => {
                 let status = core.peer.status();
                 core.times.serves(status, &self.pipeline.stats.metrics);

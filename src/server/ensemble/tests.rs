@@ -791,6 +791,22 @@ async fn a_member_joins_a_leader_when_the_clients_of_its_last_role_are_gone() {
     follower.disk.join().unwrap().unwrap();
 }
 
+/// The observer may be a voter of a proposed configuration. Then no follower serves until it has joined the leader.
+#[tokio::test]
+async fn an_observer_that_no_follower_serves_joins_the_leader_and_does_not_stay() {
+    let lines = "peerType=observer\nobserverMasterPort=14\nconnectToLearnerMasterLimit=1\n";
+    let mut observer = Follower::connected("observer", lines).await;
+    assert_eq!(observer.hears().await.kind, PacketKind::OBSERVERINFO);
+    observer.synchronise().await;
+    let mut rest = Vec::new();
+    let leaves = observer.leader.read_to_end(&mut rest);
+    tokio::time::timeout(PATIENCE, leaves).await.unwrap().ok();
+    assert_eq!(observer.member.pipeline.role(), Role::Idle);
+    observer.member.leave();
+    observer.member.pipeline.journal.stop();
+    observer.disk.join().unwrap().unwrap();
+}
+
 /// A snapshot may show half of a multi until the transactions after it are applied.
 #[tokio::test]
 async fn a_snapshot_alone_is_not_served_read_only() {
