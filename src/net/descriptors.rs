@@ -71,10 +71,35 @@ fn is_reserved(number: u64, limit: u64) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     #![allow(clippy::unwrap_used)]
 
+    use std::fs::File;
+
     use super::*;
+
+    /// The limit is that of the whole process. So this runs the current test again in one of its own, with a limit of
+    /// 256, and returns true only there.
+    pub fn has_low_limit() -> bool {
+        if limit().unwrap().rlim_max == 256 {
+            return true;
+        }
+        let child = std::process::Command::new("sh")
+            .args(["-c", "ulimit -n 256 && exec \"$@\"", "sh"])
+            .arg(std::env::current_exe().unwrap())
+            .args(["--exact", std::thread::current().name().unwrap()])
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&child.stdout);
+        assert!(said.contains(" 1 passed"), "{said}");
+        false
+    }
+
+    /// Takes all free descriptors below this number.
+    pub fn use_up_to(number: i32) -> Vec<File> {
+        let files = std::iter::repeat_with(|| File::open("/dev/null").unwrap());
+        files.take_while(|file| file.as_raw_fd() < number).collect()
+    }
 
     #[test]
     fn the_reserve_is_a_quarter_of_a_low_limit_and_no_more_of_a_high_one() {

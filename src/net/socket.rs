@@ -5,14 +5,17 @@ use std::io::{self, Read, Write};
 use std::mem::MaybeUninit;
 use std::net::Shutdown;
 use std::os::fd::AsRawFd;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use socket2::Socket as Raw;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use tokio::time::Sleep;
 
 use super::{descriptors, handshakes};
 use crate::pipeline::serving::client::Sink;
@@ -21,13 +24,34 @@ use crate::tls::session::{Handshake, Session};
 /// How a TLS connection begins: the type of its first record, and the first byte of the version.
 const HANDSHAKE_RECORD: u8 = 0x16;
 const TLS_MAJOR: u8 = 3;
+/// How often a full socket is tried again if no descriptor is left to watch it.
+const SEND_RETRY: Duration = Duration::from_millis(100);
 
 /// The half that a connection's task holds.
 pub struct Socket {
     fd: AsyncFd<Arc<Raw>>,
-    /// A second descriptor of the socket, only while its send buffer is full. Most connections never need it.
-    room: Option<AsyncFd<Arc<Raw>>>,
+    /// Only while its send buffer is full. Most connections never need it.
+    room: Option<Room>,
     tls: Option<Arc<Session>>,
+}
+
+/// How a connection waits for room in its send buffer.
+enum Room {
+    /// With a second descriptor of the socket.
+    Watched(AsyncFd<Arc<Raw>>),
+    /// No descriptor was left. Its client could not come back if the connection ended for that.
+    Tried(Pin<Box<Sleep>>),
+}
+
+impl Room {
+    fn new(raw: &Raw) -> Room {
+        descriptors::another_for_client(raw)
+            .and_then(|again| watch(again, Interest::WRITABLE))
+            .map_or_else(
+                |_| Room::Tried(Box::pin(tokio::time::sleep(SEND_RETRY))),
+                Room::Watched,
+            )
+    }
 }
 
 /// The half that any thread may send through.
@@ -231,21 +255,27 @@ impl Socket {
         cx: &mut Context<'_>,
         send: impl Fn() -> bool,
     ) -> Poll<io::Result<()>> {
-        let room = match &mut self.room {
-            Some(room) => room,
-            none => {
-                let again = descriptors::another_for_client(self.fd.get_ref())?;
-                none.insert(watch(again, Interest::WRITABLE)?)
-            }
-        };
         loop {
-            let mut ready = ready!(room.poll_write_ready(cx))?;
-            if send() {
-                drop(ready);
+            let is_sent = match self
+                .room
+                .get_or_insert_with(|| Room::new(self.fd.get_ref()))
+            {
+                Room::Watched(again) => {
+                    let mut ready = ready!(again.poll_write_ready(cx))?;
+                    let is_sent = send();
+                    ready.clear_ready();
+                    is_sent
+                }
+                Room::Tried(pause) => {
+                    ready!(pause.as_mut().poll(cx));
+                    self.room = None;
+                    send()
+                }
+            };
+            if is_sent {
                 self.room = None;
                 return Poll::Ready(Ok(()));
             }
-            ready.clear_ready();
         }
     }
 }
@@ -349,6 +379,18 @@ mod tests {
 
     #[test]
     fn what_found_no_room_is_sent_when_there_is_some() {
+        send_more_than_there_is_room_for();
+    }
+
+    #[test]
+    fn a_client_gets_a_long_answer_when_no_descriptor_is_left() {
+        if descriptors::tests::has_low_limit() {
+            let _others = descriptors::tests::use_up_to(192);
+            send_more_than_there_is_room_for();
+        }
+    }
+
+    fn send_more_than_there_is_room_for() {
         let (raw, mut other) = pair();
         let bytes = vec![7; 16 << 20];
         let sent = Cell::new(0);
