@@ -3,16 +3,21 @@
 //!
 //! The system gives out the lowest free number. So the reserve is the highest numbers, and a client that gets one of
 //! those is refused. They stay free for files, links of members, and the few connections of other ports.
+//! With a low limit even those could use up the reserve, so they do not get its last part.
 
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 
 use socket2::Socket;
+use tokio::net::{TcpListener, TcpStream};
 
 /// Descriptors that clients do not get.
 const RESERVE_MAX: u64 = 4096;
 /// If the limit is low, the reserve is this part of it: one in four.
 const RESERVE_PART: u64 = 4;
+/// No connection from outside gets this part of the reserve: one in four.
+const FILES_PART: u64 = 4;
 /// The kernel's table of descriptors has room for this many from the start.
 const TABLE_MIN: u64 = 8192;
 
@@ -66,8 +71,22 @@ pub fn another_for_client(socket: &Socket) -> io::Result<Socket> {
     check_for_client(&another).map(|()| another)
 }
 
+/// Accepts a connection at a port that is not for clients. Closes it and fails if its descriptor is kept for files.
+pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let (stream, remote) = listener.accept().await?;
+    let limit = limit()?.rlim_cur;
+    match stream.as_raw_fd() as u64 >= limit - reserve(limit) / FILES_PART {
+        true => Err(io::Error::from_raw_os_error(libc::EMFILE)),
+        false => Ok((stream, remote)),
+    }
+}
+
 fn is_reserved(number: u64, limit: u64) -> bool {
-    number >= limit - (limit / RESERVE_PART).min(RESERVE_MAX)
+    number >= limit - reserve(limit)
+}
+
+fn reserve(limit: u64) -> u64 {
+    (limit / RESERVE_PART).min(RESERVE_MAX)
 }
 
 #[cfg(test)]
@@ -106,6 +125,19 @@ pub(super) mod tests {
         for (limit, first) in [(400, 300), (1 << 20, (1 << 20) - RESERVE_MAX)] {
             assert!(!is_reserved(first - 1, limit), "{limit}");
             assert!(is_reserved(first, limit), "{limit}");
+        }
+    }
+
+    #[tokio::test]
+    async fn other_ports_get_the_reserve_but_leave_some_of_it_to_files() {
+        if !has_low_limit() {
+            return;
+        }
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for (used, is_accepted) in [(239, true), (240, false)] {
+            let _other = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            let _files = use_up_to(used);
+            assert_eq!(accept(&listener).await.is_ok(), is_accepted, "{used}");
         }
     }
 

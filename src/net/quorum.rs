@@ -646,7 +646,7 @@ pub async fn accept(
 ) {
     let mut trouble = Trouble::default();
     loop {
-        match listener.accept().await {
+        match super::descriptors::accept(&listener).await {
             Ok((stream, mut remote)) => {
                 remote.set_ip(remote.ip().to_canonical());
                 if let Some(place) = room.silent.enter(remote.ip()) {

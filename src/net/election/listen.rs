@@ -94,7 +94,7 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener, stop: Arc<No
     let mut trouble = Trouble::default();
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            accepted = crate::net::descriptors::accept(&listener) => accepted,
             () = stop.notified() => return,
         };
         let (stream, remote) = match accepted {

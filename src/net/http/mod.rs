@@ -188,7 +188,7 @@ impl HttpPort {
         let port = Arc::new(self);
         let places = Places::new(CONNECTIONS_MAX);
         loop {
-            match port.listener.accept().await {
+            match super::descriptors::accept(&port.listener).await {
                 Ok((tcp, remote)) => {
                     let Some(place) = places.enter(remote.ip()) else {
                         tracing::warn!(
