@@ -272,11 +272,15 @@ impl Client {
             let answer: GetChildrenPageResponse<'_> = jute::from_slice(answer)?;
             Ok((texts(answer.children), answer.has_more, answer.stat))
         });
-        let is_unknown = |failure: &Failure| failure.code == ErrorCode::UNIMPLEMENTED;
-        if !matches!(&page, Err(CallError::Server(failure)) if is_unknown(failure)) {
+        if !has_failed(&page, ErrorCode::UNIMPLEMENTED) {
             return page;
         }
-        let (mut names, stat) = self.get_children(path, false)?;
+        let mut whole = self.get_children(path, false);
+        // Java closes the connection behind a request that it does not know.
+        if has_failed(&whole, ErrorCode::CONNECTION_LOSS) {
+            whole = self.get_children(path, false);
+        }
+        let (mut names, stat) = whole?;
         names.retain(|name| name.as_str() > after);
         names.sort_unstable();
         let has_more = names.len() > limit;
@@ -412,6 +416,10 @@ impl Client {
             Err(_) => Batch(None),
         }
     }
+}
+
+fn has_failed<T>(call: &Call<T>, code: ErrorCode) -> bool {
+    matches!(call, Err(CallError::Server(failure)) if failure.code == code)
 }
 
 /// Java's client refuses an empty list without asking the server, and its error names no path.

@@ -10,6 +10,8 @@ pub mod path;
 pub mod sasl;
 mod session;
 mod srv;
+#[cfg(test)]
+mod tests;
 pub mod tls;
 mod trees;
 mod watches;

@@ -1,0 +1,62 @@
+//! The client against servers that close the connection where Java's do.
+#![allow(clippy::unwrap_used)]
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+use super::*;
+use crate::proto::Stat;
+
+/// A client, and the port that it connects to.
+fn begin(login: Option<Login>) -> (Client, TcpListener) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let options = Options {
+        servers: ConnectString::parse(&listener.local_addr().unwrap().to_string()).unwrap(),
+        session_timeout: Duration::from_secs(30),
+        read_only: false,
+        tls: None,
+        login,
+    };
+    (Client::begin(options, Arc::new(drop)).unwrap(), listener)
+}
+
+/// Reads a frame. Returns its first number, which is the xid of a request.
+fn read(stream: &mut TcpStream) -> i32 {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length).unwrap();
+    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut frame).unwrap();
+    jute::from_slice(&frame).unwrap()
+}
+
+fn write(stream: &mut TcpStream, record: &impl serde::Serialize) {
+    let body = jute::to_vec(record).unwrap();
+    let length = (body.len() as u32).to_be_bytes();
+    stream.write_all(&[&length, &body[..]].concat()).unwrap();
+}
+
+fn greet(listener: &TcpListener) -> TcpStream {
+    let (mut stream, _) = listener.accept().unwrap();
+    read(&mut stream);
+    // The version, the timeout in ms, the session, and an empty password.
+    write(&mut stream, &(0, 30_000, 1_i64, 0));
+    stream
+}
+
+#[test]
+fn a_page_comes_from_a_server_that_closes_behind_an_unknown_request() {
+    let (client, listener) = begin(None);
+    std::thread::spawn(move || {
+        let mut stream = greet(&listener);
+        let xid = read(&mut stream);
+        write(&mut stream, &(xid, 0_i64, ErrorCode::UNIMPLEMENTED));
+        read(&mut stream);
+        drop(stream);
+        let mut stream = greet(&listener);
+        let xid = read(&mut stream);
+        let names = vec![jute::Text::from("b"), "a".into()];
+        write(&mut stream, &(xid, 1_i64, 0, names, Stat::default()));
+    });
+    let page = client.get_children_page("/", "", 1);
+    assert_eq!(page, Ok((vec!["a".to_owned()], true, Stat::default())));
+}
