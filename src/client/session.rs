@@ -21,7 +21,7 @@ const PING: i32 = -2;
 const AUTH: i32 = -4;
 const SET_WATCHES: i32 = -8;
 
-/// Pause after all servers were tried in vain.
+/// Pause after all servers were tried in vain, or a connection was lost before it took requests.
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) struct Session {
@@ -76,17 +76,22 @@ impl Session {
         let shared = self.shared.clone();
         let closing = shared.closing.notified();
         tokio::pin!(closing);
+        let mut was_in_vain = false;
         let state = loop {
+            if std::mem::take(&mut was_in_vain) {
+                self.fail_all(ErrorCode::CONNECTION_LOSS);
+                tokio::select! {
+                    () = tokio::time::sleep(PAUSE) => {}
+                    () = &mut closing => break KeeperState::CLOSED,
+                }
+            }
             let connected = tokio::select! {
                 connected = self.connect() => connected,
                 () = &mut closing => break KeeperState::CLOSED,
             };
             let Some((connection, greeting)) = connected else {
-                self.fail_all(ErrorCode::CONNECTION_LOSS);
-                tokio::select! {
-                    () = tokio::time::sleep(PAUSE) => continue,
-                    () = &mut closing => break KeeperState::CLOSED,
-                }
+                was_in_vain = true;
+                continue;
             };
             if greeting.timeout.is_zero() {
                 self.set(State::Closed);
@@ -96,6 +101,8 @@ impl Session {
             }
             match self.serve(connection, greeting).await {
                 End::Lost(why) => {
+                    // It was lost before it took requests. Old servers reject a SASL password in this way.
+                    was_in_vain = *shared.state.lock() == State::Connecting;
                     self.troubled(why.to_string(), None);
                     self.set(State::Connecting);
                     self.fail_sent();

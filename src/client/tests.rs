@@ -60,3 +60,20 @@ fn a_page_comes_from_a_server_that_closes_behind_an_unknown_request() {
     let page = client.get_children_page("/", "", 1);
     assert_eq!(page, Ok((vec!["a".to_owned()], true, Stat::default())));
 }
+
+#[test]
+fn a_call_fails_if_the_server_closes_during_sasl() {
+    let (client, listener) = begin(Some(Login {
+        user: "bob".to_owned(),
+        password: crate::sasl::Password::new("wrong".to_owned()),
+    }));
+    std::thread::spawn(move || {
+        loop {
+            read(&mut greet(&listener));
+        }
+    });
+    let (tell, told) = std::sync::mpsc::channel();
+    std::thread::spawn(move || tell.send(client.send(OpCode::WHO_AM_I, Vec::new(), None).wait()));
+    let answer = told.recv_timeout(Duration::from_secs(10));
+    assert_eq!(answer, Ok(Err(ErrorCode::CONNECTION_LOSS)));
+}
