@@ -4,7 +4,7 @@
 //! well until it failed. So observers spread over the followers. The leader is among the voters, but does not listen at
 //! that port. Answers to `QuorumPeer.findLearnerMaster` and `Observer.waitForReconnectDelay`.
 //!
-//! If no follower serves it in time, an observer visits the leader once, unlike Java's. It may be a voter of a
+//! If no follower serves it in time, an observer visits the leader, unlike Java's. It may be a voter of a
 //! configuration that was proposed. Then the leader may need it for a quorum, and no follower serves before that.
 
 use std::collections::BTreeSet;
@@ -26,8 +26,8 @@ const ROUND_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Masters {
     /// The order of the current attempt.
     order: Vec<ServerId>,
-    /// No follower accepted this observer in the last attempt.
-    found_none: bool,
+    /// The next attempt goes to the leader: no follower accepted this observer, or the last visit ended without a quorum.
+    visits_next: bool,
     /// The current attempt goes to the leader.
     visits_leader: bool,
 }
@@ -67,6 +67,16 @@ impl Masters {
     pub(super) fn visits_leader(&self) -> bool {
         self.visits_leader
     }
+
+    /// NEWLEADER came. If the leader now gives up, it may have needed other observers as well. So a visitor comes again
+    /// at once: observers that tried the followers in between could miss each other for ever.
+    pub(super) fn waits_for_quorum(&mut self) {
+        self.visits_next = self.visits_leader;
+    }
+
+    pub(super) fn end_visit(&mut self) {
+        self.visits_next = false;
+    }
 }
 
 impl Member {
@@ -74,7 +84,7 @@ impl Member {
     pub(super) fn masters(&self, core: &mut Core) -> Option<Vec<Addresses>> {
         let port = self.settings.observer_master_port?;
         let is_observer = core.peer.is_observer();
-        core.masters.visits_leader = std::mem::take(&mut core.masters.found_none) && is_observer;
+        core.masters.visits_leader = std::mem::take(&mut core.masters.visits_next) && is_observer;
         if !is_observer || core.masters.visits_leader {
             return None;
         }
@@ -111,7 +121,7 @@ impl Member {
         if let Ok(connected) = tokio::time::timeout(limit, attempts).await {
             return connected;
         }
-        self.core.lock().masters.found_none = true;
+        self.core.lock().masters.visits_next = true;
         let why = "no follower serves observers";
         Err(io::Error::new(io::ErrorKind::TimedOut, why))
     }

@@ -251,6 +251,7 @@ impl Member {
                 }
                 PacketKind::PING => self.hear_of_observers(core, *link, packet),
                 PacketKind::LEADERINFO => core.times.registered(),
+                PacketKind::NEWLEADER => core.masters.waits_for_quorum(),
                 _ => {}
             },
             _ => {}
@@ -538,6 +539,7 @@ impl Member {
                 ..
             } if core.masters.visits_leader() && core.peer.is_observer() => {
                 tracing::info!("leaving the leader, to look for a follower that serves observers");
+                core.masters.end_visit();
                 self.carry_out(core, Output::Close(link));
             }
             Output::Serve { epoch, upstream } => {

@@ -203,6 +203,13 @@ impl Follower {
 
     /// Plays the leader from the greeting up to UPTODATE.
     async fn synchronise(&mut self) {
+        self.give_history().await;
+        let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
+        self.say(&[up_to_date]).await;
+    }
+
+    /// Plays the leader from the greeting until it waits for a quorum.
+    async fn give_history(&mut self) {
         let begin = Zxid::new(EPOCH, 0).0;
         let number = PROTOCOL_VERSION;
         let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, number);
@@ -212,8 +219,6 @@ impl Follower {
         let new_leader = QuorumPacket::new(PacketKind::NEWLEADER, begin);
         self.say(&[diff, new_leader]).await;
         self.acknowledges(0).await;
-        let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
-        self.say(&[up_to_date]).await;
     }
 
     async fn say(&mut self, packets: &[QuorumPacket]) {
@@ -802,6 +807,28 @@ async fn an_observer_that_no_follower_serves_joins_the_leader_and_does_not_stay(
     let leaves = observer.leader.read_to_end(&mut rest);
     tokio::time::timeout(PATIENCE, leaves).await.unwrap().ok();
     assert_eq!(observer.member.pipeline.role(), Role::Idle);
+    observer.member.leave();
+    observer.member.pipeline.journal.stop();
+    observer.disk.join().unwrap().unwrap();
+}
+
+/// The leader may need two observers at once. If each tried the followers in between, they could miss each other for ever.
+#[tokio::test]
+async fn an_observer_visits_the_leader_until_that_has_a_quorum() {
+    let follower = tokio::net::TcpSocket::new_v4().unwrap();
+    follower.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let port = follower.local_addr().unwrap().port();
+    let lines =
+        format!("peerType=observer\nobserverMasterPort={port}\nconnectToLearnerMasterLimit=1\n");
+    let mut observer = Follower::connected("observer", &lines).await;
+    let follower = follower.listen(8).unwrap();
+    assert_eq!(observer.hears().await.kind, PacketKind::OBSERVERINFO);
+    observer.give_history().await;
+    observer.leader.shutdown().await.unwrap();
+    observer.leader = accept(&observer.listener, &observer.member).await;
+    assert_eq!(observer.hears().await.kind, PacketKind::OBSERVERINFO);
+    observer.synchronise().await;
+    accept(&follower, &observer.member).await;
     observer.member.leave();
     observer.member.pipeline.journal.stop();
     observer.disk.join().unwrap().unwrap();
