@@ -5,7 +5,7 @@
 //! A leader does not see the observers that a follower serves. The follower lists them in each answer to a ping, in the
 //! `authinfo`, which no other member reads there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -66,6 +66,8 @@ pub(super) struct Extended {
     observers: BTreeMap<LinkId, Vec<Learner>>,
     /// What members served when they were last heard of.
     last_heard: BTreeMap<ServerId, Support>,
+    /// The members that were heard of in the current role. Any other may have gone back to Java.
+    known: BTreeSet<ServerId>,
 }
 
 /// The learners that are connected to this server.
@@ -107,6 +109,7 @@ impl Member {
     pub(super) fn forget_extensions(&self, core: &mut Core) {
         core.extended.links.clear();
         core.extended.observers.clear();
+        core.extended.known.clear();
         core.extended.served = Served::default();
     }
 
@@ -163,7 +166,10 @@ impl Member {
             Some(Support::Extensions) => (Reach::Everywhere, false),
             Some(Support::ExtensionsAndTtl) | None => (Reach::Everywhere, true),
         };
-        let is_known = |id: &ServerId| *id == self.settings.id || last_heard.contains_key(id);
+        let known = &mut core.extended.known;
+        known.retain(|server| members.contains_key(server));
+        known.extend(connected.iter().map(|(server, _)| server));
+        let is_known = |id: &ServerId| *id == self.settings.id || known.contains(id);
         let served = Served {
             reach,
             others_have_ttl,

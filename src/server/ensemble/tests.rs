@@ -667,7 +667,7 @@ async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
         let plain = join(5, &[]).await;
         reaches(Reach::Here).await;
         drop(plain);
-        let _replaced = join(5, &[1]).await;
+        let replaced = join(5, &[1]).await;
         reaches(Reach::Everywhere).await;
         assert!(!extensions.may_have_java_members());
         // A learner that is no member counts only while it is connected.
@@ -675,6 +675,20 @@ async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
         reaches(Reach::Here).await;
         drop(stranger);
         reaches(Reach::Everywhere).await;
+        // Between two terms of this leader, a member may have gone back to Java.
+        drop(replaced);
+        while !member.core.lock().peer.learners().is_empty() {
+            tokio::task::yield_now().await;
+        }
+        {
+            let mut core = member.core.lock();
+            member.forget_extensions(&mut core);
+            member.look_at_extensions(&mut core);
+            member.finish(core);
+        }
+        while !extensions.may_have_java_members() {
+            tokio::task::yield_now().await;
+        }
     };
     let heard = tokio::time::timeout(PATIENCE, come_and_go).await;
     heard.expect("it goes by what each learner says");
