@@ -16,8 +16,10 @@ use tokio::net::{TcpListener, TcpStream};
 const RESERVE_MAX: u64 = 4096;
 /// If the limit is low, the reserve is this part of it: one in four.
 const RESERVE_PART: u64 = 4;
-/// No connection from outside gets this part of the reserve: one in four.
-const FILES_PART: u64 = 4;
+/// Descriptors that no connection from outside gets. Log and state each keep up to 64 files open.
+const FILES_MAX: u64 = 256;
+/// If the reserve is small, the other ports still get this part of it: one in four.
+const PORTS_PART: u64 = 4;
 /// The kernel's table of descriptors has room for this many from the start.
 const TABLE_MIN: u64 = 8192;
 
@@ -75,7 +77,7 @@ pub fn another_for_client(socket: &Socket) -> io::Result<Socket> {
 pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, remote) = listener.accept().await?;
     let limit = limit()?.rlim_cur;
-    match stream.as_raw_fd() as u64 >= limit - reserve(limit) / FILES_PART {
+    match stream.as_raw_fd() as u64 >= limit - for_files(limit) {
         true => Err(io::Error::from_raw_os_error(libc::EMFILE)),
         false => Ok((stream, remote)),
     }
@@ -87,6 +89,11 @@ fn is_reserved(number: u64, limit: u64) -> bool {
 
 fn reserve(limit: u64) -> u64 {
     (limit / RESERVE_PART).min(RESERVE_MAX)
+}
+
+fn for_files(limit: u64) -> u64 {
+    let reserve = reserve(limit);
+    (reserve - reserve / PORTS_PART).min(FILES_MAX)
 }
 
 #[cfg(test)]
@@ -128,13 +135,19 @@ pub(super) mod tests {
         }
     }
 
+    #[test]
+    fn a_limit_of_1024_has_room_for_the_tables_of_log_and_state() {
+        assert_eq!(for_files(1024), 3 * 64);
+        assert_eq!(for_files(1 << 20), FILES_MAX);
+    }
+
     #[tokio::test]
     async fn other_ports_get_the_reserve_but_leave_some_of_it_to_files() {
         if !has_low_limit() {
             return;
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        for (used, is_accepted) in [(239, true), (240, false)] {
+        for (used, is_accepted) in [(207, true), (208, false)] {
             let _other = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let _files = use_up_to(used);
             assert_eq!(accept(&listener).await.is_ok(), is_accepted, "{used}");
