@@ -9,6 +9,7 @@ use jute::frame::FrameCodec;
 use jute::{Buffer, Trailing};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::tls::ClientTls;
@@ -39,8 +40,10 @@ pub(super) struct Connection {
     stream: PeerStream,
     codec: FrameCodec,
     input: BytesMut,
-    /// The time limit for a write: the session's timeout.
-    write_limit: Duration,
+    /// When bytes came last.
+    heard: Instant,
+    /// Shorter than the session's timeout, which leaves time to reach another server.
+    silence_max: Duration,
 }
 
 impl Connection {
@@ -59,7 +62,8 @@ impl Connection {
             stream,
             codec: FrameCodec::new(FRAME_BYTES_MAX),
             input: BytesMut::new(),
-            write_limit: identity.timeout,
+            heard: Instant::now(),
+            silence_max: identity.timeout,
         };
         let request = ConnectRequest {
             protocol_version: 0,
@@ -79,7 +83,7 @@ impl Connection {
             timeout: Duration::from_millis(u64::try_from(answer.time_out).unwrap_or(0)),
             read_only: answer.read_only.0.unwrap_or(false),
         };
-        connection.write_limit = greeting.timeout;
+        connection.silence_max = greeting.timeout * 2 / 3;
         Ok((connection, greeting))
     }
 
@@ -89,19 +93,42 @@ impl Connection {
             if let Some(frame) = self.codec.decode(&mut self.input)? {
                 return Ok(frame);
             }
-            if self.stream.read_buf(&mut self.input).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
+            self.read().await?;
         }
     }
 
+    async fn read(&mut self) -> io::Result<()> {
+        if self.stream.read_buf(&mut self.input).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        self.heard = Instant::now();
+        Ok(())
+    }
+
+    /// Ready when the server has said nothing for too long, counted from the last bytes before this call.
+    pub(super) fn silence(&self) -> impl Future<Output = io::Error> + use<> {
+        let (heard, limit) = (self.heard, self.silence_max);
+        async move {
+            sleep_until(heard + limit).await;
+            io::Error::other(format!("the server said nothing for {limit:?}"))
+        }
+    }
+
+    /// While the socket is full this reads ahead, to know whether the server is alive.
     pub(super) async fn write(&mut self, packet: &[u8]) -> io::Result<()> {
         let mut out = BytesMut::new();
         self.codec.encode(packet, &mut out)?;
-        let limit = self.write_limit;
-        let written = tokio::time::timeout(limit, self.stream.write_all(&out)).await;
-        written
-            .map_err(|_| io::Error::other(format!("the server took no request for {limit:?}")))?
+        let mut writer = self.stream.clone();
+        let mut written = std::pin::pin!(writer.write_all(&out));
+        loop {
+            let silence = self.silence();
+            tokio::select! {
+                biased;
+                written = &mut written => return written,
+                read = self.read(), if self.input.len() < FRAME_BYTES_MAX => read?,
+                why = silence => return Err(why),
+            }
+        }
     }
 
     pub(super) fn hang_up(self) {
@@ -114,8 +141,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    #[tokio::test]
-    async fn a_server_that_reads_nothing_is_given_up() {
+    /// A connection whose session has this timeout, and the end that its server has.
+    async fn pair(timeout_ms: i32) -> (Connection, TcpStream) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = ("127.0.0.1".to_owned(), port);
@@ -129,15 +156,41 @@ mod tests {
         let greet = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             // The length, the version, the timeout in ms, the session, and an empty password.
-            let greeting = jute::to_vec(&(20, 0, 100, 1_i64, 0)).unwrap();
+            let greeting = jute::to_vec(&(20, 0, timeout_ms, 1_i64, 0)).unwrap();
             stream.write_all(&greeting).await.unwrap();
             stream
         };
-        let (dialled, _stream) = tokio::join!(Connection::dial(&server, None, &identity), greet);
-        let (mut connection, _) = dialled.unwrap();
+        let (dialled, stream) = tokio::join!(Connection::dial(&server, None, &identity), greet);
+        (dialled.unwrap().0, stream)
+    }
+
+    #[tokio::test]
+    async fn a_server_that_reads_nothing_is_given_up_before_the_session_expires() {
+        let (mut connection, _server) = pair(4500).await;
         let packet = vec![0; 1 << 20];
-        let fill = async { while connection.write(&packet).await.is_ok() {} };
-        let ended = tokio::time::timeout(Duration::from_secs(10), fill).await;
+        let fill = async {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            while connection.write(&packet).await.is_ok() {}
+        };
+        let ended = tokio::time::timeout(Duration::from_millis(4500), fill).await;
         assert!(ended.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_server_is_heard_while_a_write_waits() {
+        let (mut connection, mut server) = pair(1500).await;
+        let packet = vec![0; 16 << 20];
+        let speak_then_read = async {
+            for _ in 0..20 {
+                server.write_all(&[0, 0, 0, 1, 7]).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            tokio::io::copy(&mut server, &mut tokio::io::sink()).await
+        };
+        tokio::select! {
+            written = connection.write(&packet) => written.unwrap(),
+            ended = speak_then_read => panic!("{ended:?}"),
+        }
+        assert_eq!(connection.frame().await.unwrap()[..], [7]);
     }
 }

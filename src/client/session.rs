@@ -212,16 +212,13 @@ impl Session {
             self.tell(KeeperState::SASL_AUTHENTICATED);
         }
 
-        let (silence_max, ping_after) = (timeout * 2 / 3, timeout / 3);
-        let (mut heard, mut said) = (Instant::now(), Instant::now());
+        let ping_after = timeout / 3;
+        let mut said = Instant::now();
         loop {
-            let ping_at = said + ping_after;
+            let (ping_at, silence) = (said + ping_after, connection.silence());
             let done = tokio::select! {
                 frame = connection.frame() => match frame {
-                    Ok(frame) => {
-                        heard = Instant::now();
-                        self.heard(&frame)
-                    }
+                    Ok(frame) => self.heard(&frame),
                     Err(why) => Err(End::Lost(why)),
                 },
                 request = self.requests.recv() => match request {
@@ -242,9 +239,7 @@ impl Session {
                         Err(why) => Err(End::Lost(why)),
                     }
                 }
-                () = tokio::time::sleep_until(heard + silence_max) => {
-                    Err(End::Lost(io::Error::other(format!("the server said nothing for {silence_max:?}"))))
-                }
+                why = silence => Err(End::Lost(why)),
             };
             if let Err(end) = done {
                 connection.hang_up();
