@@ -239,6 +239,9 @@ pub(super) fn take_over(
             "a Java server writes to {dir} ({example}). Stop it, and do this again"
         )));
     }
+    if is_import {
+        java.log.check_end().map_err(refused)?;
+    }
     // If the snapshot contains parts of the next transaction, its digest may be without them. Then the digest of that
     // transaction counts.
     let differs = differs && !tree.has_settled();
@@ -716,6 +719,31 @@ mod tests {
         // The log has all transactions.
         fs::rename(of(end + 1), of(end)).unwrap();
         assert_eq!(import_files(&config).unwrap().last, Zxid(end));
+    }
+
+    #[test]
+    fn damage_in_the_last_log_is_not_taken_for_its_end() {
+        const HEAD: usize = 12;
+        let txns = golden_txns();
+        let before = txns[..5].iter().map(|(_, txn)| HEAD + txn.len() + 1);
+        let entry = 16 + before.sum::<usize>();
+        let last_byte = entry + HEAD + txns[5].1.len();
+        for lost in [entry..entry + HEAD, last_byte..last_byte + 1] {
+            let dir = tempfile::tempdir().unwrap();
+            let config = config(dir.path());
+            java_directory(&config.data_dir, 3, 3);
+            let name = format!("version-2/log.{:x}", txns[0].0);
+            let log = config.data_dir.join(name);
+            let mut bytes = fs::read(&log).unwrap();
+            bytes[lost.clone()].fill(0);
+            fs::write(&log, &bytes).unwrap();
+            let refused = import_files(&config).unwrap_err().to_string();
+            assert!(refused.contains(&format!("at byte {entry}")), "{refused}");
+            // A server that is killed leaves only zeros behind what it wrote.
+            bytes[lost.start..].fill(0);
+            fs::write(&log, &bytes).unwrap();
+            assert_eq!(import_files(&config).unwrap().last.0, txns[4].0);
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Reads all transactions from `log.*` files, in order.
 
 use std::fs::File;
-use std::io::{BufReader, ErrorKind, Read};
+use std::io::{BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use super::super::group;
@@ -146,6 +146,26 @@ impl LogFiles {
     /// The last log and its end, after all transactions were taken.
     pub fn end(&self) -> Option<(&Path, &LogEnd)> {
         self.end.as_ref().map(|(path, end)| (&**path, end))
+    }
+
+    /// Fails if more than preallocated space follows the end of the last log: then that is no end, but damage. Only for a
+    /// log that nobody writes to, after all transactions were taken.
+    pub fn check_end(&self) -> Result<(), JavaError> {
+        let Some((path, end)) = self.end() else {
+            return Ok(());
+        };
+        let mut log = OpenLog::open(path.to_path_buf())?;
+        let behind = SeekFrom::Start(end.offset + end.bytes);
+        log.reader.seek(behind).map_err(io("reading", path))?;
+        let mut piece = [0; 4096];
+        while let have @ 1.. = log.fill(&mut piece)? {
+            if piece[..have].iter().any(|byte| *byte != 0) {
+                let why = "there is no whole entry, but the log goes on behind it. To do without the later \
+                           transactions, as a Java server would, cut the file there";
+                return Err(log.damaged(end.offset, why.to_owned()));
+            }
+        }
+        Ok(())
     }
 }
 
