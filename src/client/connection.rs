@@ -141,7 +141,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// A connection whose session has this timeout, and the end that its server has.
+    /// A connection whose session has this timeout, and the end that its server has. From then on time passes only while
+    /// nothing else can happen.
     async fn pair(timeout_ms: i32) -> (Connection, TcpStream) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -161,6 +162,7 @@ mod tests {
             stream
         };
         let (dialled, stream) = tokio::join!(Connection::dial(&server, None, &identity), greet);
+        tokio::time::pause();
         (dialled.unwrap().0, stream)
     }
 
@@ -179,17 +181,17 @@ mod tests {
     #[tokio::test]
     async fn a_server_is_heard_while_a_write_waits() {
         let (mut connection, mut server) = pair(1500).await;
+        server.set_nodelay(true).unwrap();
         let packet = vec![0; 16 << 20];
-        let speak_then_read = async {
+        let speak = async {
             for _ in 0..20 {
                 server.write_all(&[0, 0, 0, 1, 7]).await.unwrap();
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
-            tokio::io::copy(&mut server, &mut tokio::io::sink()).await
         };
         tokio::select! {
-            written = connection.write(&packet) => written.unwrap(),
-            ended = speak_then_read => panic!("{ended:?}"),
+            written = connection.write(&packet) => panic!("{written:?}"),
+            () = speak => {}
         }
         assert_eq!(connection.frame().await.unwrap()[..], [7]);
     }
