@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from against import BEFORE
+from against import BEFORE, in_turns
 from rows import FERRO, JAVA
 from servers import Bare, Failed, Load
 
@@ -33,7 +33,8 @@ class Comparison:
             if not row.args:
                 total += self.estimate_special(row)
                 continue
-            total += o.rounds * (len(self.kinds) * (o.warmup + o.seconds + 1) + (o.seconds + 2 if row.floor else 0))
+            runs = 1 if BEFORE in self.kinds else len(self.kinds)
+            total += o.rounds * (runs * (o.warmup + o.seconds + 1) + (o.seconds + 2 if row.floor else 0))
             total += o.warmup + o.seconds + 1 if row.bare else 0
             total += o.java_warmup + 1 if JAVA in self.kinds else 0
         return total
@@ -100,12 +101,26 @@ class Comparison:
             finally:
                 server.remove()
 
+    def load_row_in_turns(self, row):
+        o = self.options
+        args = row.args + ["--warmup", str(o.warmup), "--seconds", str(o.seconds)]
+        for n in range(o.rounds):
+            print(f"  {row.name}: round {n + 1} of {o.rounds}", flush=True)
+            # Neither build always begins.
+            kinds = self.kinds[::-1] if n % 2 else self.kinds
+            servers = [self.shared_server(kind) for kind in kinds]
+            for kind, result in zip(kinds, in_turns(self.load, servers, args)):
+                self.note(row, kind, result)
+            # Two processes of one build differ by some percent, as long as they run.
+            self.end_shared()
+
     def run(self, row):
         print(f"{row.title}", flush=True)
         # A row that runs again replaces its old results.
         self.results["rows"][row.name] = {}
         try:
-            self.special().get(row.name, self.load_row)(row)
+            of_load = self.load_row_in_turns if BEFORE in self.kinds else self.load_row
+            self.special().get(row.name, of_load)(row)
         except (Failed, OSError, subprocess.SubprocessError, ValueError, KeyError) as why:
             # The other rows are worth having all the same.
             self.fail(row, "run", why)
