@@ -3,9 +3,10 @@
 //!
 //! The system gives out the lowest free number. So the reserve is the highest numbers, and a client that gets one of
 //! those is refused. They stay free for files, links of members, and the few connections of other ports.
-//! With a low limit even those could use up the reserve, so they do not get its last part.
+//! With a low limit even those could use up the reserve, so they get only a part of it.
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 
@@ -73,13 +74,30 @@ pub fn another_for_client(socket: &Socket) -> io::Result<Socket> {
     check_for_client(&another).map(|()| another)
 }
 
-/// Accepts a connection at a port that is not for clients. Closes it and fails if its descriptor is kept for files.
+/// Accepts a connection at a port that is not for clients. Closes it and fails if too few descriptors would be left for files.
 pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, remote) = listener.accept().await?;
-    let limit = limit()?.rlim_cur;
-    match stream.as_raw_fd() as u64 >= limit - for_files(limit) {
+    match is_one_too_many(stream.as_raw_fd() as u64, limit()?.rlim_cur) {
         true => Err(io::Error::from_raw_os_error(libc::EMFILE)),
         false => Ok((stream, remote)),
+    }
+}
+
+/// Its number alone does not tell: files get the lowest free numbers too, so they may have the beginning of the reserve.
+/// Counting takes a system call for each descriptor, and is done only near the limit.
+fn is_one_too_many(number: u64, limit: u64) -> bool {
+    let reserve = reserve(limit);
+    let sockets = (limit - reserve..limit).filter(|number| is_socket(*number));
+    number >= limit - reserve.min(2 * FILES_MAX)
+        && sockets.count() as u64 > reserve - for_files(limit)
+}
+
+fn is_socket(number: u64) -> bool {
+    let mut about = MaybeUninit::<libc::stat>::uninit();
+    // SAFETY: it only writes the struct that it gets, and has filled it if it succeeds.
+    unsafe {
+        libc::fstat(number as libc::c_int, about.as_mut_ptr()) == 0
+            && about.assume_init().st_mode & libc::S_IFMT == libc::S_IFSOCK
     }
 }
 
@@ -147,10 +165,17 @@ pub(super) mod tests {
             return;
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        for (used, is_accepted) in [(207, true), (208, false)] {
-            let _other = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            let _files = use_up_to(used);
-            assert_eq!(accept(&listener).await.is_ok(), is_accepted, "{used}");
+        let connect = || std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        // Files get the lowest free numbers too, so they may have those at the beginning of the reserve.
+        for files in [0, 30] {
+            let _others: Vec<_> = (0..17).map(|_| connect()).collect();
+            let _files = use_up_to(192 + files);
+            let mut accepted = Vec::new();
+            while let Ok(connection) = accept(&listener).await {
+                accepted.push(connection);
+                assert!(accepted.len() <= 16, "{files}");
+            }
+            assert_eq!(accepted.len(), 16, "{files}");
         }
     }
 
