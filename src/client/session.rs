@@ -29,6 +29,8 @@ pub(super) struct Session {
     shared: Arc<Shared>,
     requests: mpsc::Receiver<Request>,
     identity: Identity,
+    /// The session's timeout as the last server granted it. Before that, as it is asked for.
+    granted: Duration,
     /// The server to try next.
     next: usize,
     xid: i32,
@@ -61,6 +63,7 @@ impl Session {
         // A random server, so that not all clients with the same list go to its first one.
         let next = getrandom::u32().unwrap_or(0) as usize % options.servers.servers.len();
         Session {
+            granted: options.session_timeout,
             options,
             shared,
             requests,
@@ -168,7 +171,7 @@ impl Session {
     /// Tries each server once. `None` if none accepted the session.
     async fn connect(&mut self) -> Option<(Connection, Greeting)> {
         let count = self.options.servers.servers.len();
-        let limit = self.options.session_timeout / count as u32;
+        let limit = self.granted / count as u32;
         for _ in 0..count {
             let server = self.options.servers.servers[self.next].clone();
             self.next = (self.next + 1) % count;
@@ -192,6 +195,7 @@ impl Session {
 
     async fn serve(&mut self, mut connection: Connection, greeting: Greeting) -> End {
         let timeout = greeting.timeout;
+        self.granted = timeout;
         self.identity.id = greeting.id;
         self.identity.password = greeting.password;
         *self.shared.session_id.lock() = greeting.id;

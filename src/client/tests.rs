@@ -77,3 +77,16 @@ fn a_call_fails_if_the_server_closes_during_sasl() {
     let answer = told.recv_timeout(Duration::from_secs(10));
     assert_eq!(answer, Ok(Err(ErrorCode::CONNECTION_LOSS)));
 }
+
+#[test]
+fn a_server_that_does_not_greet_is_left_within_the_timeout_that_was_granted() {
+    let (_client, listener) = begin(None);
+    let (mut stream, _) = listener.accept().unwrap();
+    read(&mut stream);
+    write(&mut stream, &(0, 300, 1_i64, 0));
+    drop(stream);
+    let (mut hung, _) = listener.accept().unwrap();
+    let patience = Duration::from_secs(10);
+    hung.set_read_timeout(Some(patience)).unwrap();
+    hung.read_to_end(&mut Vec::new()).unwrap();
+}
