@@ -1,6 +1,7 @@
 //! One connection: connects, does the TLS handshake if wanted, and greets. Then it carries frames in both directions.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use jute::frame::FrameCodec;
 use jute::{Buffer, Trailing};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::codec::{Decoder, Encoder};
 
@@ -49,10 +50,12 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) async fn dial(
         (host, port): &(String, u16),
+        pass: usize,
         tls: Option<&Arc<ClientTls>>,
         identity: &Identity,
     ) -> io::Result<(Connection, Greeting)> {
-        let tcp = TcpStream::connect((host.as_str(), *port)).await?;
+        let addresses = lookup_host((host.as_str(), *port)).await?.collect();
+        let tcp = TcpStream::connect(&in_turn(addresses, pass)[..]).await?;
         tcp.set_nodelay(true)?;
         let stream = match tls {
             None => PeerStream::plain(tcp),
@@ -136,6 +139,18 @@ impl Connection {
     }
 }
 
+/// The addresses of a name, with another one first at each pass: a server may accept connections and not serve. The
+/// family that the system prefers stays in front.
+fn in_turn(mut addresses: Vec<SocketAddr>, pass: usize) -> Vec<SocketAddr> {
+    let family = addresses.first().map(SocketAddr::is_ipv4);
+    let is_preferred = |address: &SocketAddr| Some(address.is_ipv4()) == family;
+    // DNS may give them in another order each time.
+    addresses.sort_by_key(|address| (!is_preferred(address), *address));
+    let preferred = addresses.partition_point(is_preferred);
+    addresses[..preferred].rotate_left(pass % preferred.max(1));
+    addresses
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -161,9 +176,20 @@ mod tests {
             stream.write_all(&greeting).await.unwrap();
             stream
         };
-        let (dialled, stream) = tokio::join!(Connection::dial(&server, None, &identity), greet);
+        let (dialled, stream) = tokio::join!(Connection::dial(&server, 0, None, &identity), greet);
         tokio::time::pause();
         (dialled.unwrap().0, stream)
+    }
+
+    #[test]
+    fn each_address_of_a_name_has_its_turn() {
+        let all = ["10.0.0.2:2181", "[::1]:2181", "10.0.0.1:2181"];
+        let [two, other, one] = all.map(|address| address.parse().unwrap());
+        assert_eq!(in_turn(vec![two, other, one], 0), [one, two, other]);
+        assert_eq!(in_turn(vec![one, two, other], 1), [two, one, other]);
+        assert_eq!(in_turn(vec![two, one, other], 2), [one, two, other]);
+        assert_eq!(in_turn(vec![other, one], 1), [other, one]);
+        assert_eq!(in_turn(Vec::new(), 1), []);
     }
 
     #[tokio::test]

@@ -33,6 +33,8 @@ pub(super) struct Session {
     granted: Duration,
     /// The server to try next.
     next: usize,
+    /// Counts the passes through the servers. Each one takes another address of a name that has several.
+    pass: usize,
     xid: i32,
     /// Requests that were sent and not answered, in order.
     pending: VecDeque<(i32, Request)>,
@@ -61,14 +63,16 @@ impl Session {
             read_only: options.read_only,
         };
         // A random server, so that not all clients with the same list go to its first one.
-        let next = getrandom::u32().unwrap_or(0) as usize % options.servers.servers.len();
+        let random = usize::from(getrandom::u32().unwrap_or(0) as u16);
+        let count = options.servers.servers.len();
         Session {
             granted: options.session_timeout,
             options,
             shared,
             requests,
             identity,
-            next,
+            next: random % count,
+            pass: random / count,
             xid: 0,
             pending: VecDeque::new(),
             auths: Vec::new(),
@@ -175,7 +179,9 @@ impl Session {
         for _ in 0..count {
             let server = self.options.servers.servers[self.next].clone();
             self.next = (self.next + 1) % count;
-            let dial = Connection::dial(&server, self.options.tls.as_ref(), &self.identity);
+            let tls = self.options.tls.as_ref();
+            let dial = Connection::dial(&server, self.pass, tls, &self.identity);
+            self.pass += usize::from(self.next == 0);
             let (why, is_reached) = match timeout(limit, dial).await {
                 Ok(Ok(connected)) => return Some(connected),
                 Ok(Err(why)) => {
