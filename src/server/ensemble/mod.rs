@@ -79,8 +79,8 @@ pub struct MemberSettings {
     pub change_limits: Limits,
     /// After this long without a leader, clients that asked for read-only service get it. `None`: never.
     pub read_only_after: Option<Duration>,
-    /// As an observer this server does not wait for its disk, because nobody relies on what it has stored
-    /// (`syncEnabled=false`).
+    /// While it serves as an observer, this server does not wait for its disk, because nobody relies on what it stores
+    /// then (`syncEnabled=false`).
     pub observes_lazily: bool,
     /// TLS at the quorum port.
     pub security: PeerSecurity,
@@ -527,7 +527,8 @@ impl Member {
                 metrics.quit_leading_due_to_disloyal_voter.add(newly);
                 let observes = matches!(status, Status::Observing(_));
                 self.observes.store(observes, Ordering::Relaxed);
-                self.wait_for_the_disk(core, !observes);
+                // Also as an observer: its ACK of NEWLEADER counts if a proposed configuration makes it a voter.
+                self.wait_for_the_disk(core, true);
                 core.leading_since = (status == Status::Leading).then(Instant::now);
                 self.forget_extensions(core);
                 self.change_role(core);
@@ -545,6 +546,9 @@ impl Member {
             Output::Serve { epoch, upstream } => {
                 let status = core.peer.status();
                 core.times.serves(status, &self.pipeline.stats.metrics);
+                if matches!(status, Status::Observing(_)) {
+                    self.wait_for_the_disk(core, false);
+                }
                 self.look_at_extensions(core);
                 self.listen(core);
                 core.later.push_back(Later::Serve(epoch, upstream));

@@ -341,7 +341,7 @@ async fn a_leader_whose_pings_are_late_is_told_who_is_alive() {
     follower.disk.join().unwrap().unwrap();
 }
 
-/// An observer need not wait for its disk. A voter has to, whatever the configuration says.
+/// An observer need not wait for its disk once it serves. A voter has to, whatever the configuration says.
 #[tokio::test]
 async fn only_an_observer_may_be_told_not_to_wait_for_its_disk() {
     for (role, lines, waits) in [
@@ -352,8 +352,16 @@ async fn only_an_observer_may_be_told_not_to_wait_for_its_disk() {
         let mut learner = Follower::connected(role, lines).await;
         // The member greets its leader when the disk is ready.
         learner.hears().await;
-        assert_eq!(learner.log.is_eager(), waits, "{role} {lines}");
+        learner.give_history().await;
+        assert!(learner.log.is_eager(), "its ACK may count for a quorum");
+        let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
+        learner.say(&[up_to_date]).await;
         let member = learner.member.clone();
+        while member.pipeline.role() != Role::Learning {
+            tokio::task::yield_now().await;
+        }
+        member.disk_is_ready().await;
+        assert_eq!(learner.log.is_eager(), waits, "{role} {lines}");
         member.wait_for_the_disk(&mut member.core.lock(), true);
         member.disk_is_ready().await;
         assert!(learner.log.is_eager(), "as a voter");
