@@ -240,7 +240,7 @@ pub(super) fn take_over(
         )));
     }
     if is_import {
-        java.log.check_end().map_err(refused)?;
+        java.log.check_ends().map_err(refused)?;
     }
     // If the snapshot contains parts of the next transaction, its digest may be without them. Then the digest of that
     // transaction counts.
@@ -743,6 +743,64 @@ mod tests {
             bytes[lost.start..].fill(0);
             fs::write(&log, &bytes).unwrap();
             assert_eq!(import_files(&config).unwrap().last.0, txns[4].0);
+        }
+    }
+
+    /// A directory whose log is changed at its sixth entry. Returns the log, and where that entry is.
+    fn with_sixth_entry(config: &Config, change: impl Fn(&mut [u8])) -> (PathBuf, usize) {
+        let txns = golden_txns();
+        let before = txns[..5].iter().map(|(_, txn)| 12 + txn.len() + 1);
+        let entry = 16 + before.sum::<usize>();
+        java_directory(&config.data_dir, 3, 3);
+        let name = format!("version-2/log.{:x}", txns[0].0);
+        let log = config.data_dir.join(name);
+        let mut bytes = fs::read(&log).unwrap();
+        change(&mut bytes[entry..]);
+        fs::write(&log, &bytes).unwrap();
+        (log, entry)
+    }
+
+    #[test]
+    fn a_length_that_hides_the_rest_of_the_log_is_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = config(dir.path());
+        let (log, entry) = with_sixth_entry(&config, |entry| entry[9] ^= 1);
+        let refused = import_files(&config).unwrap_err().to_string();
+        assert!(refused.contains(&format!("at byte {entry}")), "{refused}");
+        fs::write(&log, &fs::read(&log).unwrap()[..entry]).unwrap();
+        assert_eq!(import_files(&config).unwrap().last.0, golden_txns()[4].0);
+    }
+
+    #[test]
+    fn damage_is_seen_where_the_next_log_shows_no_gap() {
+        let txns = golden_txns();
+        let new_epoch = Zxid::new(Epoch(6), 1).0;
+        // A Java server that was started with the damage has logged the missing transactions again.
+        for (next, is_whole) in [
+            (None, false),
+            (Some(new_epoch), false),
+            (Some(txns[5].0), true),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let config = config(dir.path());
+            let (_, entry) = with_sixth_entry(&config, |entry| entry[..12].fill(0));
+            let first = next.unwrap_or(new_epoch);
+            let mut log = LogWriter::create(dir.path(), first).unwrap();
+            if let Some(zxid) = next {
+                let mut txn = txns[5].1.clone();
+                txn[12..20].copy_from_slice(&zxid.to_be_bytes());
+                log.append(&txn).unwrap();
+            }
+            log.finish().unwrap();
+            let name = format!("version-2/log.{first:x}");
+            fs::rename(dir.path().join(&name), config.data_dir.join(&name)).unwrap();
+            match import_files(&config).map_err(|error| error.to_string()) {
+                Ok(over) => assert!(is_whole, "{next:?}: {over}"),
+                Err(why) => assert!(
+                    !is_whole && why.contains(&format!("at byte {entry}")),
+                    "{why}"
+                ),
+            }
         }
     }
 

@@ -24,6 +24,9 @@ pub struct LogFiles {
     torn: Option<(PathBuf, u64)>,
     /// The log that was opened last, and its end.
     end: Option<(PathBuf, LogEnd)>,
+    /// The ends of logs where no gap would show that transactions are missing: the last ones, and those before a new
+    /// epoch. Each with its offset, and the last zxid before it.
+    unconfirmed: Vec<(PathBuf, u64, i64)>,
 }
 
 /// The bytes of a log behind its last whole entry: nothing, or what a server left that was cut off there. A server that
@@ -81,6 +84,7 @@ impl LogFiles {
             entry_bytes_max,
             torn: None,
             end: None,
+            unconfirmed: Vec::new(),
         })
     }
 
@@ -103,6 +107,7 @@ impl LogFiles {
                 Entry::Whole(bytes) => bytes,
                 Entry::End(head) => {
                     self.end = Some((log.path.clone(), LogEnd::new(at, &head)));
+                    self.unconfirmed.push((log.path.clone(), at, self.last));
                     self.current = None;
                     continue;
                 }
@@ -113,6 +118,7 @@ impl LogFiles {
                         path.display()
                     );
                     self.end = Some((path.clone(), LogEnd::new(at, &found)));
+                    self.unconfirmed.push((path.clone(), at, self.last));
                     self.torn.get_or_insert((path, at));
                     self.current = None;
                     continue;
@@ -138,6 +144,7 @@ impl LogFiles {
                     next: zxid,
                 });
             }
+            self.unconfirmed.retain(|(.., last)| *last != zxid - 1);
             self.last = zxid;
             return Ok(Some((zxid, entry)));
         }
@@ -148,21 +155,15 @@ impl LogFiles {
         self.end.as_ref().map(|(path, end)| (&**path, end))
     }
 
-    /// Fails if more than preallocated space follows the end of the last log: then that is no end, but damage. Only for a
-    /// log that nobody writes to, after all transactions were taken.
-    pub fn check_end(&self) -> Result<(), JavaError> {
-        let Some((path, end)) = self.end() else {
-            return Ok(());
-        };
-        let mut log = OpenLog::open(path.to_path_buf())?;
-        let behind = SeekFrom::Start(end.offset + end.bytes);
-        log.reader.seek(behind).map_err(io("reading", path))?;
-        let mut piece = [0; 4096];
-        while let have @ 1.. = log.fill(&mut piece)? {
-            if piece[..have].iter().any(|byte| *byte != 0) {
+    /// Fails if a log goes on behind what was taken for its end: then that is damage. Only for logs that nobody writes
+    /// to, after all transactions were taken.
+    pub fn check_ends(&self) -> Result<(), JavaError> {
+        for (path, offset, _) in &self.unconfirmed {
+            let mut log = OpenLog::open(path.clone())?;
+            if log.goes_on(*offset, self.entry_bytes_max)? {
                 let why = "there is no whole entry, but the log goes on behind it. To do without the later \
                            transactions, as a Java server would, cut the file there";
-                return Err(log.damaged(end.offset, why.to_owned()));
+                return Err(log.damaged(*offset, why.to_owned()));
             }
         }
         Ok(())
@@ -233,6 +234,24 @@ impl OpenLog {
         Ok(Entry::Whole(bytes))
     }
 
+    /// Whether there is more from `offset` on than a torn entry and preallocated space.
+    fn goes_on(&mut self, offset: u64, bytes_max: usize) -> Result<bool, JavaError> {
+        let moved = self.reader.seek(SeekFrom::Start(offset));
+        self.offset = moved.map_err(io("reading", &self.path))?;
+        if let Entry::Torn(found) = self.entry(bytes_max)?
+            && ends_earlier(&found)
+        {
+            return Ok(true);
+        }
+        let mut piece = [0; 4096];
+        while let have @ 1.. = self.fill(&mut piece)? {
+            if piece[..have].iter().any(|byte| *byte != 0) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Reads as much as there is, and returns how much that was.
     fn fill(&mut self, into: &mut [u8]) -> Result<usize, JavaError> {
         let mut have = 0;
@@ -252,4 +271,17 @@ impl OpenLog {
         let path = self.path.clone();
         JavaError::Log { path, offset, why }
     }
+}
+
+/// Whether an entry that seems torn is whole by its checksum. Then its length is wrong, and hides the entries behind it.
+fn ends_earlier(torn: &[u8]) -> bool {
+    let Some((head, bytes)) = torn.split_at_checked(ENTRY_HEAD_BYTES) else {
+        return false;
+    };
+    let mut sum = Adler32::default();
+    bytes.iter().any(|byte| {
+        let ends = *byte == END_OF_ENTRY && head.starts_with(&u64::from(sum.value()).to_be_bytes());
+        sum.update(&[*byte]);
+        ends
+    })
 }
