@@ -10,10 +10,11 @@ use jute::frame::FrameCodec;
 use jute::{Buffer, Trailing};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::tls::ClientTls;
+use super::word;
 use crate::net::peer_stream::PeerStream;
 use crate::proto::client::{ConnectRequest, ConnectResponse};
 
@@ -48,14 +49,26 @@ pub(super) struct Connection {
 }
 
 impl Connection {
+    /// Tries all addresses of a server's name within `limit`. `last` is where the last connection went, and is updated.
     pub(super) async fn dial(
         (host, port): &(String, u16),
-        pass: usize,
+        limit: Duration,
+        last: &mut Option<SocketAddr>,
         tls: Option<&Arc<ClientTls>>,
         identity: &Identity,
     ) -> io::Result<(Connection, Greeting)> {
-        let addresses = lookup_host((host.as_str(), *port)).await?.collect();
-        let tcp = TcpStream::connect(&in_turn(addresses, pass)[..]).await?;
+        let addresses = within(limit, lookup_host((host.as_str(), *port))).await?;
+        let dial = |address| Self::dial_address(address, host, tls, identity);
+        try_each(addresses.collect(), limit, last, dial).await
+    }
+
+    async fn dial_address(
+        address: SocketAddr,
+        host: &str,
+        tls: Option<&Arc<ClientTls>>,
+        identity: &Identity,
+    ) -> io::Result<(Connection, Greeting)> {
+        let tcp = TcpStream::connect(address).await?;
         tcp.set_nodelay(true)?;
         let stream = match tls {
             None => PeerStream::plain(tcp),
@@ -139,16 +152,36 @@ impl Connection {
     }
 }
 
-/// The addresses of a name, with another one first at each pass: a server may accept connections and not serve. The
-/// family that the system prefers stays in front.
-fn in_turn(mut addresses: Vec<SocketAddr>, pass: usize) -> Vec<SocketAddr> {
-    let family = addresses.first().map(SocketAddr::is_ipv4);
-    let is_preferred = |address: &SocketAddr| Some(address.is_ipv4()) == family;
-    // DNS may give them in another order each time.
-    addresses.sort_by_key(|address| (!is_preferred(address), *address));
-    let preferred = addresses.partition_point(is_preferred);
-    addresses[..preferred].rotate_left(pass % preferred.max(1));
-    addresses
+/// Gives each address its share of the time: one may drop packets, or accept connections and not serve. They keep the
+/// order that the system prefers, but the one that was just lost comes last.
+async fn try_each<T, F: Future<Output = io::Result<T>>>(
+    mut addresses: Vec<SocketAddr>,
+    limit: Duration,
+    last: &mut Option<SocketAddr>,
+    dial: impl Fn(SocketAddr) -> F,
+) -> io::Result<T> {
+    addresses.sort_by_key(|address| Some(*address) == *last);
+    let share = limit / addresses.len().max(1) as u32;
+    let mut failed = io::ErrorKind::AddrNotAvailable.into();
+    for address in addresses {
+        match within(share, dial(address)).await {
+            Ok(connected) => {
+                *last = Some(address);
+                return Ok(connected);
+            }
+            // What a server did tells more than an address where none listens.
+            Err(_) if word::is_of_server(&failed) => {}
+            Err(why) => failed = why,
+        }
+    }
+    Err(failed)
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(limit, work).await.unwrap_or_else(|_| {
+        let why = format!("no answer within {limit:?}");
+        Err(io::Error::new(io::ErrorKind::TimedOut, why))
+    })
 }
 
 #[cfg(test)]
@@ -176,20 +209,30 @@ mod tests {
             stream.write_all(&greeting).await.unwrap();
             stream
         };
-        let (dialled, stream) = tokio::join!(Connection::dial(&server, 0, None, &identity), greet);
+        let mut last = None;
+        let dial = Connection::dial(&server, identity.timeout, &mut last, None, &identity);
+        let (dialled, stream) = tokio::join!(dial, greet);
         tokio::time::pause();
         (dialled.unwrap().0, stream)
     }
 
-    #[test]
-    fn each_address_of_a_name_has_its_turn() {
-        let all = ["10.0.0.2:2181", "[::1]:2181", "10.0.0.1:2181"];
-        let [two, other, one] = all.map(|address| address.parse().unwrap());
-        assert_eq!(in_turn(vec![two, other, one], 0), [one, two, other]);
-        assert_eq!(in_turn(vec![one, two, other], 1), [two, one, other]);
-        assert_eq!(in_turn(vec![two, one, other], 2), [one, two, other]);
-        assert_eq!(in_turn(vec![other, one], 1), [other, one]);
-        assert_eq!(in_turn(Vec::new(), 1), []);
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_address_has_only_its_share_and_a_lost_one_comes_last() {
+        let all = ["10.0.0.3:1", "10.0.0.2:1", "10.0.0.1:1"];
+        let all @ [silent, second, third] = all.map(|address| address.parse().unwrap());
+        let dial = |address: SocketAddr| async move {
+            match address == silent {
+                true => std::future::pending().await,
+                false => Ok(address),
+            }
+        };
+        let (limit, mut last) = (Duration::from_secs(6), None);
+        for expected in [second, third, second] {
+            let began = Instant::now();
+            let reached = try_each(all.to_vec(), limit, &mut last, dial).await;
+            assert_eq!(reached.unwrap(), expected);
+            assert_eq!(began.elapsed().as_secs(), 2);
+        }
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,8 +34,8 @@ pub(super) struct Session {
     granted: Duration,
     /// The server to try next.
     next: usize,
-    /// Counts the passes through the servers. Each one takes another address of a name that has several.
-    pass: usize,
+    /// Where the last connection went.
+    address: Option<SocketAddr>,
     xid: i32,
     /// Requests that were sent and not answered, in order.
     pending: VecDeque<(i32, Request)>,
@@ -63,16 +64,15 @@ impl Session {
             read_only: options.read_only,
         };
         // A random server, so that not all clients with the same list go to its first one.
-        let random = usize::from(getrandom::u32().unwrap_or(0) as u16);
-        let count = options.servers.servers.len();
+        let next = getrandom::u32().unwrap_or(0) as usize % options.servers.servers.len();
         Session {
             granted: options.session_timeout,
             options,
             shared,
             requests,
             identity,
-            next: random % count,
-            pass: random / count,
+            next,
+            address: None,
             xid: 0,
             pending: VecDeque::new(),
             auths: Vec::new(),
@@ -180,17 +180,13 @@ impl Session {
             let server = self.options.servers.servers[self.next].clone();
             self.next = (self.next + 1) % count;
             let tls = self.options.tls.as_ref();
-            let dial = Connection::dial(&server, self.pass, tls, &self.identity);
-            self.pass += usize::from(self.next == 0);
-            let (why, is_reached) = match timeout(limit, dial).await {
-                Ok(Ok(connected)) => return Some(connected),
-                Ok(Err(why)) => {
-                    let remedy = word::remedy(&why).map(str::to_owned);
-                    let told = remedy.unwrap_or_else(|| why.to_string());
-                    (told, word::is_of_server(&why))
-                }
-                Err(_) => (format!("no answer within {limit:?}"), false),
+            let dial = Connection::dial(&server, limit, &mut self.address, tls, &self.identity);
+            let why = match dial.await {
+                Ok(connected) => return Some(connected),
+                Err(why) => why,
             };
+            let is_reached = word::is_of_server(&why);
+            let why = word::remedy(&why).map_or_else(|| why.to_string(), str::to_owned);
             let (host, port) = &server;
             let why = format!("{host}:{port}: {why}");
             self.troubled(why, is_reached.then_some(server));
