@@ -772,6 +772,15 @@ mod tests {
     }
 
     #[test]
+    fn junk_from_a_length_on_is_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = config(dir.path());
+        let (_, entry) = with_sixth_entry(&config, |entry| entry[10..40].fill(0xe7));
+        let refused = import_files(&config).unwrap_err().to_string();
+        assert!(refused.contains(&format!("at byte {entry}")), "{refused}");
+    }
+
+    #[test]
     fn damage_is_seen_where_the_next_log_shows_no_gap() {
         let txns = golden_txns();
         let new_epoch = Zxid::new(Epoch(6), 1).0;

@@ -158,9 +158,9 @@ impl LogFiles {
     /// Fails if a log goes on behind what was taken for its end: then that is damage. Only for logs that nobody writes
     /// to, after all transactions were taken.
     pub fn check_ends(&self) -> Result<(), JavaError> {
-        for (path, offset, _) in &self.unconfirmed {
+        for (path, offset, last) in &self.unconfirmed {
             let mut log = OpenLog::open(path.clone())?;
-            if log.goes_on(*offset, self.entry_bytes_max)? {
+            if log.goes_on(*offset, *last, self.entry_bytes_max)? {
                 let why = "there is no whole entry, but the log goes on behind it. To do without the later \
                            transactions, as a Java server would, cut the file there";
                 return Err(log.damaged(*offset, why.to_owned()));
@@ -234,12 +234,12 @@ impl OpenLog {
         Ok(Entry::Whole(bytes))
     }
 
-    /// Whether there is more from `offset` on than a torn entry and preallocated space.
-    fn goes_on(&mut self, offset: u64, bytes_max: usize) -> Result<bool, JavaError> {
+    /// Whether there is more from `offset` on than a torn entry and preallocated space. `last` is the zxid before it.
+    fn goes_on(&mut self, offset: u64, last: i64, bytes_max: usize) -> Result<bool, JavaError> {
         let moved = self.reader.seek(SeekFrom::Start(offset));
         self.offset = moved.map_err(io("reading", &self.path))?;
         if let Entry::Torn(found) = self.entry(bytes_max)?
-            && ends_earlier(&found)
+            && (ends_earlier(&found) || hides_an_entry(&found, last))
         {
             return Ok(true);
         }
@@ -284,4 +284,17 @@ fn ends_earlier(torn: &[u8]) -> bool {
         sum.update(&[*byte]);
         ends
     })
+}
+
+/// Whether an entry that seems torn contains the frame of one after `last`. Then junk has replaced its length and its
+/// beginning. No checksum is computed, because a client's data could make that take very long.
+fn hides_an_entry(torn: &[u8], last: i64) -> bool {
+    let zxid_at = |at: usize| {
+        // A checksum has eight bytes in the log, and its first four are zeros.
+        let rest = torn[at..].strip_prefix(&[END_OF_ENTRY, 0, 0, 0, 0])?;
+        let (length, rest) = rest.get(4..)?.split_first_chunk()?;
+        let (txn, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        group::zxid_of(txn).filter(|_| rest.first() == Some(&END_OF_ENTRY))
+    };
+    (0..torn.len()).filter_map(zxid_at).any(|zxid| zxid > last)
 }
