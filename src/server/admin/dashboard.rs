@@ -57,6 +57,8 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 
 const NOT_SERVED: &str = "who would be turned away as a client changes nothing here";
 
 const DATA_BYTES_MAX: usize = 64 << 10;
+/// Of a longer ACL only the first entries are shown, and it is not edited here. An ACL may have megabytes.
+const ACL_BYTES_MAX: usize = 64 << 10;
 const TXNS_MAX: i64 = 100;
 /// Longer paths are cut. A path may be as long as a request.
 const PATH_BYTES_MAX: usize = 4 << 10;
@@ -402,7 +404,8 @@ fn node(asked: &Asked) -> Object {
         .with("data_length", stat.data_length)
         .with("children", stat.num_children);
     let mut out = Object::default().with("path", wanted).with("stat", stat);
-    let list = tree.acl(node).iter().map(|entry| {
+    let (shown, left_out) = split_acl(tree.acl(node));
+    let list = shown.iter().map(|entry| {
         // For a user with a password, the name is enough.
         let id = match (&*entry.scheme, entry.id.split_once(':')) {
             ("digest", Some((user, _))) => format!("{user}:…"),
@@ -410,8 +413,9 @@ fn node(asked: &Asked) -> Object {
         };
         Json::from(format!("{}:{id}:{}", entry.scheme, letters(entry.perms)))
     });
-    out.put("acl", Json::List(list.collect()));
-    if providers.check(tree.acl(node), perm::ADMIN, &asked.ids) {
+    let more = (!left_out.is_empty()).then(|| format!("… {} more", left_out.len()).into());
+    out.put("acl", Json::List(list.chain(more).collect()));
+    if left_out.is_empty() && providers.check(tree.acl(node), perm::ADMIN, &asked.ids) {
         // The complete list, as getACL shows it to users who may change it.
         let whole = tree.acl(node).iter();
         let whole = whole.map(|e| format!("{}:{}:{}", e.scheme, e.id, letters(e.perms)));
@@ -431,6 +435,16 @@ fn node(asked: &Asked) -> Object {
         }
     }
     out
+}
+
+/// The entries that are shown, and those that are left out.
+fn split_acl(acl: &[AclEntry]) -> (&[AclEntry], &[AclEntry]) {
+    let mut bytes = 0;
+    let fitting = acl.iter().take_while(|entry| {
+        bytes += entry.scheme.len() + entry.id.len() + "::cdrwa,".len();
+        bytes <= ACL_BYTES_MAX
+    });
+    acl.split_at(fitting.count())
 }
 
 /// The data as text, if it is text. The cut may fall within a character.
@@ -508,6 +522,18 @@ mod tests {
     use super::*;
     use crate::auth::AuthSettings;
     use crate::tree::{Kind, NewNode};
+
+    #[test]
+    fn of_a_long_acl_only_the_beginning_is_shown() {
+        let entry = |bytes| AclEntry::new(perm::READ, "digest", "x".repeat(bytes).as_str());
+        let counts = |acl: &[AclEntry]| {
+            let (shown, left_out) = split_acl(acl);
+            (shown.len(), left_out.len())
+        };
+        assert_eq!(counts(&vec![entry(40); 1000]), (1000, 0));
+        assert_eq!(counts(&vec![entry(30_000); 5]), (2, 3));
+        assert_eq!(counts(&[entry(ACL_BYTES_MAX), entry(1)]), (0, 2));
+    }
 
     #[test]
     fn names_below_a_node_are_for_who_may_list_it() {
