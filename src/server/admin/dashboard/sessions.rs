@@ -15,6 +15,8 @@ use crate::json::Object;
 use crate::pipeline::Pipeline;
 
 const SESSIONS_MAX: usize = 100;
+/// The names of one client's identities together.
+const USERS_BYTES_MAX: usize = 1 << 10;
 const LATELY: Duration = Duration::from_secs(60);
 
 /// How many requests each client had sent, at two earlier moments.
@@ -108,7 +110,18 @@ fn users(ids: &[Id]) -> Vec<String> {
         (scheme::SUPER, _) => "super".to_owned(),
         _ => id.id.to_string(),
     };
-    users.map(name).collect()
+    let (mut shown, mut left) = (Vec::new(), USERS_BYTES_MAX);
+    for mut name in users.map(name) {
+        // Each counts a byte more, so that empty names are limited too.
+        if name.len() >= left {
+            name.truncate(name.floor_char_boundary(left));
+            shown.push(name + "…");
+            break;
+        }
+        left -= name.len() + 1;
+        shown.push(name);
+    }
+    shown
 }
 
 #[cfg(test)]
@@ -123,5 +136,12 @@ mod tests {
             Id::new("sasl", "kafka@REALM"),
         ];
         assert_eq!(users(&ids), ["bob", "kafka@REALM"]);
+    }
+
+    #[test]
+    fn long_names_of_users_are_cut() {
+        let name = "é".repeat(300);
+        let ids = vec![Id::new("sasl", name.as_str()); 20];
+        assert_eq!(users(&ids), [name, "é".repeat(211) + "…"]);
     }
 }
