@@ -53,7 +53,11 @@ pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
         read_format(DirectoryKind::State, &state)?,
         read_format(DirectoryKind::Log, &log)?,
     ) {
-        (Some(state_id), Some(log_id)) if state_id == log_id => check_java_did_not_go_on(config)?,
+        (Some(state_id), Some(log_id)) if state_id == log_id => {
+            if !config.beside_java {
+                check_java_did_not_go_on(config)?;
+            }
+        }
         (Some(_), Some(_)) => {
             return Err(StorageError::Damaged {
                 what: "the pair of directories",
@@ -168,10 +172,7 @@ impl Importing {
 }
 
 /// An error if a Java server wrote transactions after its files were taken over: the stores lack them.
-fn check_java_did_not_go_on(config: &StorageConfig) -> Result<(), StorageError> {
-    if config.beside_java {
-        return Ok(());
-    }
+pub fn check_java_did_not_go_on(config: &StorageConfig) -> Result<(), StorageError> {
     let taken_over = TakenOver::read(&config.data_dir)
         .map_err(|e| StorageError::io("reading `taken-over`", &config.data_dir, e))?;
     match taken_over.is_outdated([&config.data_dir, &config.data_log_dir]) {

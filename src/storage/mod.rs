@@ -65,7 +65,7 @@ pub use epochs::Epochs;
 pub use error::{DirectoryKind, StorageError};
 pub use figures::Figures;
 pub use install::{Install, Places};
-pub use layout::Importing;
+pub use layout::{Importing, check_java_did_not_go_on};
 pub use log::{Log, LogHandle, LogReader, Purge, Runs};
 pub use memory::give_back;
 pub use record::NodeRecord;

@@ -26,6 +26,7 @@ use crate::pipeline::checkpoint::recovery::Restoring;
 use crate::pipeline::checkpoint::stored_bytes;
 use crate::proto::txn::TxnHeader;
 use crate::server::ServerError;
+use crate::storage::check_java_did_not_go_on;
 use crate::storage::java::{self, LogWriter};
 use crate::storage::view::View;
 
@@ -62,6 +63,8 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<Taken, ServerErr
     // Asked before the stores are opened, so everything that the server has applied by now will be in them.
     let (asked_ms, served) = (now_ms(), served(config));
     let view = View::open(&storage_config(config))?;
+    // Otherwise old data would pass for everything that was done until now.
+    check_java_did_not_go_on(&storage_config(config))?;
     if config.is_distributed() && view.epochs.is_fuzzy() {
         return Err(refused(
             "this member has a snapshot of its leader, and may lack the transactions that complete it. Back up again \
@@ -464,6 +467,21 @@ mod tests {
         assert!(refused.contains("no space for another tree"), "{refused}");
         disk.leave_all();
         take(&config, &to, false).unwrap();
+    }
+
+    #[test]
+    fn data_that_a_java_server_went_on_from_is_not_backed_up() {
+        let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let config = server(dir.path(), &golden_txns()[..5]);
+        let files = java::version_dir(dir.path()).unwrap();
+        fs::write(files.join("log.1"), b"").unwrap();
+        let imported = java::TakenOver::list(dir.path(), dir.path());
+        imported.write(dir.path()).unwrap();
+        take(&config, to.path(), false).unwrap();
+
+        fs::write(files.join("log.6"), b"").unwrap();
+        let refused = take(&config, to.path(), false).unwrap_err().to_string();
+        assert!(refused.contains("version-2/log.6"), "{refused}");
     }
 
     /// A leader's snapshot may show half of a multi.
