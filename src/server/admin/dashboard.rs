@@ -73,7 +73,8 @@ pub(super) struct Dashboard {
     members: members::Watch,
     history: Arc<History>,
     lately: Arc<Lately>,
-    /// Only one request at a time goes through a long list. Addresses that wait take turns.
+    /// Only one request at a time goes through a long list or makes a long answer: the allocator keeps megabytes for each
+    /// thread that has made one. Addresses that wait take turns.
     turns: Turns,
 }
 
@@ -141,7 +142,7 @@ impl Dashboard {
         }
         let show = move || json(200, &ask(&asked));
         let shown = match rest {
-            "sessions" | "transactions" | "hot" => {
+            "sessions" | "transactions" | "hot" | "node" => {
                 self.turns.run(request.remote.ip(), show).await.ok()
             }
             _ => tokio::task::spawn_blocking(show).await.ok(),
