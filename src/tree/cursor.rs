@@ -41,7 +41,6 @@ impl Cursor {
         let mut more = true;
         while self.next < self.end && more {
             let mut id = NodeId(self.next);
-            self.next += 1;
             self.line.clear();
             while self.is_due(tree, id) {
                 self.line.push(id);
@@ -50,7 +49,7 @@ impl Cursor {
                 }
                 id = tree.slab.get(id).parent;
             }
-            while let Some(id) = self.line.pop() {
+            while more && let Some(id) = self.line.pop() {
                 self.shown[id.0 as usize / 64] |= 1 << (id.0 % 64);
                 let node = tree.slab.get(id);
                 path.clear();
@@ -59,7 +58,11 @@ impl Cursor {
                     path.push('/');
                     path.push_str(node.name());
                 }
-                more &= visit(&path, node);
+                more = visit(&path, node);
+            }
+            // Hundreds of large nodes may be above this one. Those that are left are found again in the next step.
+            if self.line.is_empty() {
+                self.next += 1;
             }
         }
         self.next < self.end
@@ -71,5 +74,48 @@ impl Cursor {
         node.is_live()
             && node.czxid <= self.as_of.0
             && !self.shown.get(id.0 as usize / 64).is_none_or(was_shown)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::super::{Kind, NewNode};
+    use super::*;
+
+    fn create(tree: &mut Tree, path: &str) -> NodeId {
+        let node = NewNode {
+            path,
+            data: None,
+            acl: tree.open_acl(),
+            kind: Kind::Persistent,
+            parent_cversion: -1,
+            zxid: 0,
+            time: 0,
+        };
+        tree.create(node).unwrap()
+    }
+
+    #[test]
+    fn a_step_ends_among_the_parents_of_a_node() {
+        let mut tree = Tree::bare(false);
+        // The last place that became free is used first, so children come to lie before their parents.
+        for id in ["/x", "/y", "/z"].map(|path| create(&mut tree, path)) {
+            tree.delete(id, 0);
+        }
+        for path in ["/a", "/a/b", "/a/b/c"] {
+            create(&mut tree, path);
+        }
+        let (mut cursor, mut steps, mut more) = (Cursor::new(&tree), Vec::new(), true);
+        while more {
+            let mut shown = Vec::new();
+            more = cursor.advance(&tree, |path, _| {
+                shown.push(path.to_owned());
+                false
+            });
+            steps.push(shown);
+        }
+        steps.retain(|shown| !shown.is_empty());
+        assert_eq!(steps, [[""], ["/a"], ["/a/b"], ["/a/b/c"]]);
     }
 }
