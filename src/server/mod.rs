@@ -383,7 +383,11 @@ fn open_store(config: &Config, storage: &StorageConfig) -> Result<(Storage, Tree
                 .to_owned(),
         ));
     }
-    let tree = restoring.finish();
+    let mut tree = restoring.finish();
+    // Until the next checkpoint the state is the leader's snapshot as it came.
+    if store.epochs.is_fuzzy() || store.epochs.exact_from() > Some(tree.applied_zxid().0) {
+        tree.was_sent();
+    }
     check_types(&tree).map_err(ServerError::Config)?;
     Ok((store, tree))
 }
@@ -793,6 +797,23 @@ mod tests {
         assert!(matches!(open(&config), Err(ServerError::Config(_))));
         config.membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
         assert!(open(&config).is_ok());
+    }
+
+    #[test]
+    fn a_snapshot_that_was_not_mended_has_to_settle_after_a_restart_too() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("zoo.cfg");
+        let text = format!("dataDir={}\nclientPort=1\n", dir.path().display());
+        std::fs::write(&file, text).unwrap();
+        let config = Config::load(&file, &Default::default()).unwrap().0;
+        let open = || open_store(&config, &storage_config(&config)).unwrap();
+        assert!(open().1.has_settled());
+        open().0.epochs.set_fuzzy(true).unwrap();
+        assert!(!open().1.has_settled());
+        open().0.epochs.set_exact_from(7).unwrap();
+        assert!(!open().1.has_settled());
+        open().0.epochs.set_exact_from(0).unwrap();
+        assert!(open().1.has_settled());
     }
 
     const CHILD: &str = "FERROKEEPER_TEST_EXITS";
