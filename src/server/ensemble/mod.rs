@@ -176,7 +176,7 @@ enum Later {
     ServeReadOnly,
     Configure,
     Extensions(Served),
-    /// Its end reports that the work before it is done.
+    /// Dropping the sender tells its receiver that all earlier work is done.
     Report(oneshot::Sender<()>),
 }
 

@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 mod backlog;
+mod extensions;
+mod observers;
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::thread::JoinHandle;
@@ -16,7 +18,6 @@ use super::*;
 use crate::config::{Config, SystemProperties};
 use crate::ids::{ServerId, SessionId};
 use crate::net::peer_stream::PeerSecurity;
-use crate::ops::keeper::Reach;
 use crate::pipeline::checkpoint::recovery::Restoring;
 use crate::pipeline::journal::Role;
 use crate::proto::election::{Notification, PeerState};
@@ -341,36 +342,6 @@ async fn a_leader_whose_pings_are_late_is_told_who_is_alive() {
     follower.disk.join().unwrap().unwrap();
 }
 
-/// An observer need not wait for its disk once it serves. A voter has to, whatever the configuration says.
-#[tokio::test]
-async fn only_an_observer_may_be_told_not_to_wait_for_its_disk() {
-    for (role, lines, waits) in [
-        ("observer", "peerType=observer\nsyncEnabled=false\n", false),
-        ("observer", "peerType=observer\n", true),
-        ("participant", "syncEnabled=false\n", true),
-    ] {
-        let mut learner = Follower::connected(role, lines).await;
-        // The member greets its leader when the disk is ready.
-        learner.hears().await;
-        learner.give_history().await;
-        assert!(learner.log.is_eager(), "its ACK may count for a quorum");
-        let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
-        learner.say(&[up_to_date]).await;
-        let member = learner.member.clone();
-        while member.pipeline.role() != Role::Learning {
-            tokio::task::yield_now().await;
-        }
-        member.disk_is_ready().await;
-        assert_eq!(learner.log.is_eager(), waits, "{role} {lines}");
-        member.wait_for_the_disk(&mut member.core.lock(), true);
-        member.disk_is_ready().await;
-        assert!(learner.log.is_eager(), "as a voter");
-        member.leave();
-        member.pipeline.journal.stop();
-        learner.disk.join().unwrap().unwrap();
-    }
-}
-
 /// Everything that it took before is on disk when it ends.
 #[tokio::test]
 async fn a_member_that_is_told_to_stop_finishes_what_it_took() {
@@ -593,118 +564,6 @@ fn reconfiguration(zxid: Zxid, members: &str) -> Txn {
     }
 }
 
-/// The leader says whether the ensemble has ClickHouse Keeper's extensions. A Java leader does not.
-#[tokio::test]
-async fn a_follower_has_the_extensions_that_its_leader_has() {
-    let mut follower = Follower::serving().await;
-    let reach = |follower: &Follower| follower.member.pipeline.rules().extensions.reach();
-    assert_eq!(reach(&follower), Reach::Nowhere);
-    for (said, expected) in [
-        (&[2][..], Reach::Everywhere),
-        (&[1], Reach::Here),
-        (&[], Reach::Nowhere),
-    ] {
-        let ping = QuorumPacket::with_data(PacketKind::PING, 0, said.to_vec());
-        follower.say(&[ping]).await;
-        assert_eq!(follower.hears().await.kind, PacketKind::PING);
-        assert_eq!(reach(&follower), expected);
-    }
-    follower.member.leave();
-    follower.member.pipeline.journal.stop();
-    follower.disk.join().unwrap().unwrap();
-}
-
-/// A client that was told of the extensions must lose its connection. It would not try again after UNIMPLEMENTED.
-#[tokio::test]
-async fn the_extensions_last_as_long_as_the_clients_of_a_role() {
-    let mut follower = Follower::serving().await;
-    let ping = QuorumPacket::with_data(PacketKind::PING, 0, vec![Reach::Everywhere as u8]);
-    follower.say(&[ping]).await;
-    assert_eq!(follower.hears().await.kind, PacketKind::PING);
-    let member = follower.member;
-    let pipeline = &member.pipeline;
-    let serves = || (pipeline.role(), pipeline.rules().extensions.reach());
-    let link = *member.links.lock().keys().next().unwrap();
-    let mut core = member.core.lock();
-    member.step(&mut core, Input::Down(link));
-    assert_eq!(serves(), (Role::Learning, Reach::Everywhere));
-    member.finish(core);
-    assert_eq!(serves(), (Role::Idle, Reach::Nowhere));
-    member.leave();
-    pipeline.journal.stop();
-    follower.disk.join().unwrap().unwrap();
-}
-
-#[tokio::test]
-async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
-    let dir = tempfile::tempdir().unwrap();
-    let host = own_host();
-    let zoo_cfg = format!(
-        "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nstandaloneEnabled=false\n\
-         server.1={host}:9888:9889:participant;2181\nserver.5=127.0.0.1:10:11:observer\n",
-        dir.path().display(),
-    );
-    let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
-    member.begin(inbox, Doors::default());
-    let reaches = async |reach| {
-        while member.pipeline.rules().extensions.reach() != reach {
-            tokio::task::yield_now().await;
-        }
-    };
-    let come_and_go = async {
-        while member.pipeline.role() != Role::Leading {
-            tokio::task::yield_now().await;
-        }
-        reaches(Reach::Everywhere).await;
-        let extensions = &member.pipeline.rules().extensions;
-        assert!(extensions.may_have_java_members(), "server 5 is unknown");
-        let join = async |serverid, has_them: &[u8]| {
-            let info = LearnerInfo {
-                serverid,
-                protocol_version: PROTOCOL_VERSION,
-                config_version: 0,
-            };
-            let data = [&info.encode()[..], has_them].concat();
-            let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, 0, data);
-            let mut bytes = BytesMut::new();
-            greeting.encode(&mut bytes);
-            let mut observer = TcpStream::connect((host.as_str(), 9888)).await.unwrap();
-            observer.write_all(&bytes).await.unwrap();
-            observer
-        };
-        let plain = join(5, &[]).await;
-        reaches(Reach::Here).await;
-        drop(plain);
-        let replaced = join(5, &[1]).await;
-        reaches(Reach::Everywhere).await;
-        assert!(!extensions.may_have_java_members());
-        // A learner that is no member counts only while it is connected.
-        let stranger = join(6, &[]).await;
-        reaches(Reach::Here).await;
-        drop(stranger);
-        reaches(Reach::Everywhere).await;
-        // Between two terms of this leader, a member may have gone back to Java.
-        drop(replaced);
-        while !member.core.lock().peer.learners().is_empty() {
-            tokio::task::yield_now().await;
-        }
-        {
-            let mut core = member.core.lock();
-            member.forget_extensions(&mut core);
-            member.look_at_extensions(&mut core);
-            member.finish(core);
-        }
-        while !extensions.may_have_java_members() {
-            tokio::task::yield_now().await;
-        }
-    };
-    let heard = tokio::time::timeout(PATIENCE, come_and_go).await;
-    heard.expect("it goes by what each learner says");
-    member.leave();
-    member.pipeline.journal.stop();
-    disk.join().unwrap().unwrap();
-}
-
 /// Otherwise the peer would offer learners a part of the log that was purged, or cut what is in the tree.
 #[tokio::test]
 async fn the_peer_knows_what_a_read_only_server_has_applied() {
@@ -816,44 +675,6 @@ async fn a_member_joins_a_leader_when_the_clients_of_its_last_role_are_gone() {
     member.leave();
     member.pipeline.journal.stop();
     follower.disk.join().unwrap().unwrap();
-}
-
-/// The observer may be a voter of a proposed configuration. Then no follower serves until it has joined the leader.
-#[tokio::test]
-async fn an_observer_that_no_follower_serves_joins_the_leader_and_does_not_stay() {
-    let lines = "peerType=observer\nobserverMasterPort=14\nconnectToLearnerMasterLimit=1\n";
-    let mut observer = Follower::connected("observer", lines).await;
-    assert_eq!(observer.hears().await.kind, PacketKind::OBSERVERINFO);
-    observer.synchronise().await;
-    let mut rest = Vec::new();
-    let leaves = observer.leader.read_to_end(&mut rest);
-    tokio::time::timeout(PATIENCE, leaves).await.unwrap().ok();
-    assert_eq!(observer.member.pipeline.role(), Role::Idle);
-    observer.member.leave();
-    observer.member.pipeline.journal.stop();
-    observer.disk.join().unwrap().unwrap();
-}
-
-/// The leader may need two observers at once. If each tried the followers in between, they could miss each other for ever.
-#[tokio::test]
-async fn an_observer_visits_the_leader_until_that_has_a_quorum() {
-    let follower = tokio::net::TcpSocket::new_v4().unwrap();
-    follower.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let port = follower.local_addr().unwrap().port();
-    let lines =
-        format!("peerType=observer\nobserverMasterPort={port}\nconnectToLearnerMasterLimit=1\n");
-    let mut observer = Follower::connected("observer", &lines).await;
-    let follower = follower.listen(8).unwrap();
-    assert_eq!(observer.hears().await.kind, PacketKind::OBSERVERINFO);
-    observer.give_history().await;
-    observer.leader.shutdown().await.unwrap();
-    observer.leader = accept(&observer.listener, &observer.member).await;
-    assert_eq!(observer.hears().await.kind, PacketKind::OBSERVERINFO);
-    observer.synchronise().await;
-    accept(&follower, &observer.member).await;
-    observer.member.leave();
-    observer.member.pipeline.journal.stop();
-    observer.disk.join().unwrap().unwrap();
 }
 
 /// A snapshot may show half of a multi until the transactions after it are applied.

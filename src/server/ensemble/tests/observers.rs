@@ -1,0 +1,71 @@
+//! An observer's disk, and its visits to the leader.
+
+use super::*;
+
+/// An observer need not wait for its disk once it serves. A voter has to, whatever the configuration says.
+#[tokio::test]
+async fn only_an_observer_may_be_told_not_to_wait_for_its_disk() {
+    for (role, lines, waits) in [
+        ("observer", "peerType=observer\nsyncEnabled=false\n", false),
+        ("observer", "peerType=observer\n", true),
+        ("participant", "syncEnabled=false\n", true),
+    ] {
+        let mut learner = Follower::connected(role, lines).await;
+        // The member greets its leader when the disk is ready.
+        learner.hears().await;
+        learner.give_history().await;
+        assert!(learner.log.is_eager(), "its ACK may count for a quorum");
+        let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
+        learner.say(&[up_to_date]).await;
+        let member = learner.member.clone();
+        while member.pipeline.role() != Role::Learning {
+            tokio::task::yield_now().await;
+        }
+        member.disk_is_ready().await;
+        assert_eq!(learner.log.is_eager(), waits, "{role} {lines}");
+        member.wait_for_the_disk(&mut member.core.lock(), true);
+        member.disk_is_ready().await;
+        assert!(learner.log.is_eager(), "as a voter");
+        member.leave();
+        member.pipeline.journal.stop();
+        learner.disk.join().unwrap().unwrap();
+    }
+}
+
+/// The observer may be a voter of a proposed configuration. Then no follower serves until it has joined the leader.
+#[tokio::test]
+async fn an_observer_that_no_follower_serves_joins_the_leader_and_does_not_stay() {
+    let lines = "peerType=observer\nobserverMasterPort=14\nconnectToLearnerMasterLimit=1\n";
+    let mut observer = Follower::connected("observer", lines).await;
+    assert_eq!(observer.hears().await.kind, PacketKind::OBSERVERINFO);
+    observer.synchronise().await;
+    let mut rest = Vec::new();
+    let leaves = observer.leader.read_to_end(&mut rest);
+    tokio::time::timeout(PATIENCE, leaves).await.unwrap().ok();
+    assert_eq!(observer.member.pipeline.role(), Role::Idle);
+    observer.member.leave();
+    observer.member.pipeline.journal.stop();
+    observer.disk.join().unwrap().unwrap();
+}
+
+/// The leader may need two observers at once. If each tried the followers in between, they could miss each other for ever.
+#[tokio::test]
+async fn an_observer_visits_the_leader_until_that_has_a_quorum() {
+    let follower = tokio::net::TcpSocket::new_v4().unwrap();
+    follower.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let port = follower.local_addr().unwrap().port();
+    let lines =
+        format!("peerType=observer\nobserverMasterPort={port}\nconnectToLearnerMasterLimit=1\n");
+    let mut observer = Follower::connected("observer", &lines).await;
+    let follower = follower.listen(8).unwrap();
+    assert_eq!(observer.hears().await.kind, PacketKind::OBSERVERINFO);
+    observer.give_history().await;
+    observer.leader.shutdown().await.unwrap();
+    observer.leader = accept(&observer.listener, &observer.member).await;
+    assert_eq!(observer.hears().await.kind, PacketKind::OBSERVERINFO);
+    observer.synchronise().await;
+    accept(&follower, &observer.member).await;
+    observer.member.leave();
+    observer.member.pipeline.journal.stop();
+    observer.disk.join().unwrap().unwrap();
+}

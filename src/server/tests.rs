@@ -1,0 +1,143 @@
+//! How a server starts, refuses to start, and ends.
+
+#![allow(clippy::unwrap_used)]
+use super::*;
+
+#[test]
+fn who_cannot_write_is_told_what_to_do() {
+    use std::io::ErrorKind;
+    for (kind, advice) in [
+        (ErrorKind::PermissionDenied, "the right to write"),
+        (ErrorKind::ReadOnlyFilesystem, "ReadWritePaths"),
+        (ErrorKind::NotADirectory, "Correct dataDir"),
+    ] {
+        let error = ServerError::Storage(StorageError::CannotWriteDirectory {
+            kind: crate::storage::DirectoryKind::Log,
+            dir: "/d".into(),
+            source: kind.into(),
+        });
+        assert!(error.advice().contains(advice), "{kind}");
+    }
+}
+
+fn standalone(dir: &std::path::Path) -> Config {
+    let file = dir.join("zoo.cfg");
+    let text = format!("dataDir={}\nclientPort=1\n", dir.display());
+    std::fs::write(&file, text).unwrap();
+    Config::load(&file, &Default::default()).unwrap().0
+}
+
+#[test]
+fn data_that_was_restored_for_an_ensemble_is_not_served_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = standalone(dir.path());
+    let open = |config: &Config| open_store(config, &storage_config(config));
+    open(&config).unwrap().0.epochs.set_restored(true).unwrap();
+    assert!(matches!(open(&config), Err(ServerError::Config(_))));
+    config.membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
+    assert!(open(&config).is_ok());
+}
+
+#[test]
+fn a_snapshot_that_was_not_mended_has_to_settle_after_a_restart_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = standalone(dir.path());
+    let open = || open_store(&config, &storage_config(&config)).unwrap();
+    assert!(open().1.has_settled());
+    open().0.epochs.set_fuzzy(true).unwrap();
+    assert!(!open().1.has_settled());
+    open().0.epochs.set_exact_from(7).unwrap();
+    assert!(!open().1.has_settled());
+    open().0.epochs.set_exact_from(0).unwrap();
+    assert!(open().1.has_settled());
+}
+
+const CHILD: &str = "FERROKEEPER_TEST_EXITS";
+
+/// Runs a test in a process of its own, with a directory.
+fn exit_code_of(child: &str) -> Option<i32> {
+    let dir = tempfile::tempdir().unwrap();
+    let child = std::process::Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", &format!("server::tests::{child}")])
+        .env(CHILD, dir.path())
+        .output();
+    child.unwrap().status.code()
+}
+
+/// `None` in any other process.
+fn config_of_child(port: u16) -> Option<Config> {
+    let dir = std::env::var(CHILD).ok()?;
+    let file = std::path::Path::new(&dir).join("zoo.cfg");
+    let ports = format!("clientPortAddress=127.0.0.1\nclientPort={port}\nadmin.enableServer=false");
+    std::fs::write(&file, format!("dataDir={dir}\n{ports}\n")).unwrap();
+    Some(Config::load(&file, &Default::default()).unwrap().0)
+}
+
+extern "C" fn clean_up() {
+    std::process::abort();
+}
+
+/// Not a test of its own: the process that ends after an error.
+#[test]
+fn child_exits() {
+    if std::env::var_os(CHILD).is_some() {
+        // SAFETY: the function may be called at any time.
+        unsafe { libc::atexit(clean_up) };
+        exit(10, &"the disk has failed");
+    }
+}
+
+#[test]
+fn after_an_error_no_library_cleans_up() {
+    assert_eq!(exit_code_of("child_exits"), Some(10));
+}
+
+/// Not a test of its own: the server whose port is taken.
+#[test]
+fn child_cannot_start() {
+    let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    if let Some(config) = config_of_child(other.local_addr().unwrap().port()) {
+        // SAFETY: the function may be called at any time.
+        unsafe { libc::atexit(clean_up) };
+        run(&config, |error| match error {
+            ServerError::Listen { .. } => 10,
+            _ => 1,
+        });
+    }
+}
+
+#[test]
+fn after_a_failed_start_no_library_cleans_up() {
+    assert_eq!(exit_code_of("child_cannot_start"), Some(10));
+}
+
+/// Not a test of its own: the server that is stopped while a command waits.
+#[test]
+fn child_stops() {
+    let Some(config) = config_of_child(0) else {
+        return;
+    };
+    let stop = || {
+        let (begins, has_begun) = tokio::sync::oneshot::channel();
+        tokio::task::spawn_blocking(move || {
+            begins.send(()).unwrap();
+            std::thread::sleep(Duration::from_secs(30));
+            end_process(1);
+        });
+        Ok(async { has_begun.await.unwrap() })
+    };
+    run_until(&config, stop).unwrap();
+    end_process(10);
+}
+
+#[test]
+fn a_stop_does_not_wait_for_commands() {
+    assert_eq!(exit_code_of("child_stops"), Some(10));
+}
+
+#[test]
+fn members_and_a_server_alone_name_their_sessions() {
+    for (member, byte) in [(None, 1), (Some(1), 1), (Some(2), 2), (Some(0x1fe), 0xfe)] {
+        assert_eq!(session_id_byte(member), byte, "{member:?}");
+    }
+}
