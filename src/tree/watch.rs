@@ -143,6 +143,7 @@ pub struct Watches {
     /// Paths with recursive watches, and the connections that have them there.
     recursive: Tops<Conns>,
     above: Above,
+    here: Here,
     total: usize,
     /// The memory for the watches of all connections.
     bytes: usize,
@@ -158,6 +159,15 @@ struct Above {
     /// The same connections: a bit for each number.
     seen: Vec<u64>,
     is_known: bool,
+}
+
+/// The connections that the last event reached at its own path, as long as no watch has changed since. Changes one after the
+/// other are often of the same node.
+#[derive(Default)]
+struct Here {
+    /// The entry of the path, and the table.
+    of: Option<(u32, Table)>,
+    conns: Vec<ConnId>,
 }
 
 impl Default for Watches {
@@ -179,6 +189,7 @@ impl Watches {
             conns: Slots::default(),
             recursive: Tops::default(),
             above: Above::default(),
+            here: Here::default(),
             total: 0,
             bytes: 0,
             bytes_max,
@@ -241,19 +252,30 @@ impl Watches {
             self.look_above(path);
             above.extend_from_slice(&self.above.conns);
         }
-        let (reach, once) = match table {
-            Table::Data => (Modes::DATA_TABLE, Modes::DATA),
-            Table::Child => (Modes::CHILD_TABLE, Modes::CHILD),
-        };
-        let Some(watched) = self.find(path).map(|at| self.paths.get(at)) else {
+        let Some(at) = self.find(path) else {
             return;
         };
-        let reached = match table {
-            Table::Data => watched.data,
-            Table::Child => watched.child,
+        if self.here.of != Some((at, table)) {
+            self.look_here(at, table);
+        }
+        here.extend_from_slice(&self.here.conns);
+        if !above.is_empty() {
+            here.retain(|conn| above.binary_search(conn).is_err());
+        }
+    }
+
+    /// Finds the connections that an event reaches at a path, and removes their one-shot watches.
+    fn look_here(&mut self, at: u32, table: Table) {
+        let watched = self.paths.get(at);
+        let (reach, once, reached) = match table {
+            Table::Data => (Modes::DATA_TABLE, Modes::DATA, watched.data),
+            Table::Child => (Modes::CHILD_TABLE, Modes::CHILD, watched.child),
         };
         let (mut next, mut has_passed) = (watched.first, false);
-        while here.len() < reached as usize {
+        // Removing a watch resets this.
+        self.here.of = Some((at, table));
+        self.here.conns.clear();
+        while self.here.conns.len() < reached as usize {
             let (id, watch) = (next, self.watches.get(next));
             let modes = watch.modes;
             next = watch.links[HERE].next;
@@ -261,7 +283,7 @@ impl Watches {
                 has_passed = true;
                 continue;
             }
-            here.push(watch.conn);
+            self.here.conns.push(watch.conn);
             if has_passed {
                 // Thousands of events may follow, and thousands of watches may be of the other table.
                 self.move_to_front(id);
@@ -270,10 +292,7 @@ impl Watches {
                 self.strip(id, once);
             }
         }
-        here.sort_unstable();
-        if !above.is_empty() {
-            here.retain(|conn| above.binary_search(conn).is_err());
-        }
+        self.here.conns.sort_unstable();
     }
 
     /// Finds the connections with recursive watches above `path`.
@@ -420,6 +439,7 @@ impl Watches {
 
     /// Changes the kinds of a watch. Returns those before and after.
     fn change(&mut self, id: u32, change: impl FnOnce(&mut Modes)) -> (Modes, Modes) {
+        self.here.of = None;
         let watch = self.watches.get_mut(id);
         let before = watch.modes;
         change(&mut watch.modes);
@@ -641,6 +661,20 @@ mod tests {
         assert_eq!(fired(&mut w, "/a", Table::Data), [0u32; 0]);
         assert_eq!(fired(&mut w, "/a", Table::Child), [2]);
         assert_eq!(sizes(&w), (0, 0, 0));
+    }
+
+    #[test]
+    fn the_next_event_of_a_node_reaches_those_who_watch_by_then() {
+        let mut w = Watches::default();
+        add(&mut w, A, "/a", Modes::PERSISTENT);
+        assert_eq!(fired(&mut w, "/a", Table::Data), [1]);
+        assert_eq!(fired(&mut w, "/a", Table::Data), [1]);
+        add(&mut w, B, "/a", Modes::DATA);
+        assert_eq!(fired(&mut w, "/a", Table::Data), [1, 2]);
+        assert_eq!(fired(&mut w, "/a", Table::Data), [1]);
+        assert!(w.remove(A, "/a", Modes::ANY));
+        add(&mut w, B, "/b", Modes::PERSISTENT);
+        assert_eq!(fired(&mut w, "/b", Table::Data), [2]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use hashbrown::HashMap;
 use tokio::sync::Semaphore;
 
 use super::audit;
-use super::client::{Client, Overrun, Sink};
+use super::client::{Client, Overrun, Sink, State};
 use super::events::{Gathered, Untaken};
 use super::kept::Kept;
 use super::outbox::Outbox;
@@ -216,7 +216,7 @@ pub(super) struct Watchers {
     pub watches: Watches,
     pub clients: HashMap<ConnId, Arc<Client>, RandomState>,
     next: u32,
-    /// Connections that get the same events next. Empty between transactions.
+    /// Connections that get the same events next, sorted. Empty while no transactions are applied.
     told: Vec<ConnId>,
 }
 
@@ -374,13 +374,15 @@ impl<'a> Firing<'a> {
             return self.share(to, acl, |out| put_event(out, zxid, kind, path));
         }
         if is_for_all {
-            // One transaction may have thousands of events for the same connections. They get all of them at once.
+            // Many events in a row are often for the same connections. They get all of them at once.
             if self.watchers.told != to {
                 self.hand_out();
                 self.watchers.told.extend_from_slice(to);
             }
+            let before = self.frames.len();
             put_event(&mut self.frames, zxid, kind, path);
             self.events += 1;
+            self.output_bytes += to.len() * (self.frames.len() - before);
             return;
         }
         self.hand_out();
@@ -446,13 +448,25 @@ impl<'a> Firing<'a> {
         }
     }
 
-    /// To be called after each transaction, before anything else is sent to these connections.
+    /// To be called after each transaction.
     pub fn end_txn(&mut self) {
-        self.hand_out();
         self.copies = 0;
         if !self.shared.is_empty() {
             self.hand_out_shared();
         }
+    }
+
+    /// The state of a connection that is about to get an answer. Its events so far come before that.
+    pub fn state_for_answer<'c>(&mut self, client: &'c Client) -> MutexGuard<'c, State> {
+        if self.watchers.told.binary_search(&client.id).is_ok() {
+            self.hand_out();
+        }
+        client.state()
+    }
+
+    /// To be called before the tree is unlocked: then a connection can read what these events are about.
+    pub fn end(&mut self) {
+        self.hand_out();
     }
 
     #[cold]
@@ -498,7 +512,6 @@ impl<'a> Firing<'a> {
             }
             state.out().extend_from_slice(&self.frames);
             self.sent += self.events;
-            self.output_bytes += self.frames.len();
             if !std::mem::replace(&mut state.is_to_flush, true) {
                 self.to_flush.push(client.clone());
             }
@@ -620,6 +633,7 @@ mod tests {
             firing.send(1, EventType::NODE_CHILDREN_CHANGED, "/a", acl, &to);
         }
         firing.end_txn();
+        firing.end();
         assert_eq!(firing.sent, 5000);
         assert!(firing.readers.looked_at < 500_000);
     }

@@ -121,6 +121,7 @@ impl Final for Pipeline {
                     same.last_zxid = header.zxid;
                 }
             }
+            firing.end();
             self.count_answers(uncounted, now, now_ms);
             let sent = firing.sent;
             room = room.saturating_sub(firing.output_bytes);
@@ -188,7 +189,7 @@ impl Pipeline {
         tree: &Tree,
         firing: &mut Firing<'_>,
     ) -> Option<(u64, Option<Instant>)> {
-        let mut state = client.state();
+        let mut state = firing.state_for_answer(client);
         if !state.is_open() {
             return None;
         }
