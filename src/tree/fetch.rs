@@ -33,11 +33,12 @@ impl Tree {
         for hash in hashes {
             black_box(self.index.preload(*hash));
         }
-        let mut found = [NodeId::ROOT; AT_ONCE];
-        for (place, hash) in found.iter_mut().zip(hashes) {
-            *place = self.index.propose(*hash).unwrap_or(NodeId::ROOT);
+        let (mut ids, mut found) = ([NodeId::ROOT; AT_ONCE], 0);
+        for id in hashes.iter().filter_map(|hash| self.index.propose(*hash)) {
+            ids[found] = id;
+            found += 1;
         }
-        self.fetch_nodes(&found[..count]);
+        self.fetch_nodes(&ids[..found]);
         count
     }
 

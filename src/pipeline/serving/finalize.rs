@@ -68,7 +68,8 @@ impl Final for Pipeline {
             while done < chunk.len() && !firing.took_long() && firing.output_bytes < room {
                 let at = done;
                 done += 1;
-                if at == fetched && tree.is_large() {
+                // Also in a small tree: this thread has waited for the disk or the quorum, and its caches are cold.
+                if at == fetched {
                     fetched +=
                         tree.fetch(chunk[at..].iter().map(|txn| ops::path_of(bytes_of(txn))));
                 }
