@@ -5,6 +5,7 @@
 //! `QuorumAuthPacket` of the original's schema, and to the data that `Learner` and `LearnerHandler` write by hand.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use jute::{Buffer, Text};
@@ -99,7 +100,7 @@ pub struct QuorumPacket {
     pub kind: PacketKind,
     pub zxid: i64,
     pub data: Option<Bytes>,
-    pub authinfo: Option<Vec<Id<'static>>>,
+    pub authinfo: Option<Arc<[Id<'static>]>>,
 }
 
 impl QuorumPacket {
@@ -124,6 +125,11 @@ impl QuorumPacket {
         self.data.as_deref().unwrap_or_default()
     }
 
+    /// The authinfo, or no identities if there is none.
+    pub fn ids(&self) -> &[Id<'static>] {
+        self.authinfo.as_deref().unwrap_or_default()
+    }
+
     /// Takes the packet at the front of `src`; `None` while it is incomplete, and then `src` has room for all that is
     /// known to be missing. A string or data longer than `length_max` is refused as soon as its length is there. The
     /// data shares the memory of `src`.
@@ -140,13 +146,7 @@ impl QuorumPacket {
         length_max: usize,
         progress: &mut Progress,
     ) -> Result<Option<QuorumPacket>, PacketError> {
-        let mut scan = Scan {
-            bytes: src,
-            at: 0,
-            kind: PacketKind(0),
-            length_max,
-        };
-        let shape = match scan.packet(progress) {
+        let shape = match Scan::new(src, length_max).packet(progress) {
             Ok(shape) => shape,
             Err(Stop::Missing(bytes)) => {
                 src.reserve(bytes);
@@ -154,61 +154,40 @@ impl QuorumPacket {
             }
             Err(Stop::Wrong(error)) => return Err(error),
         };
-        *progress = Progress::default();
-        let bytes = src.split_to(shape.end).freeze();
-        let text = |range: &Option<Range>| match range {
-            Some(range) => jute::decode_utf8(&bytes[range.clone()]).into_owned().into(),
-            None => Text::NULL,
-        };
-        let id = |(scheme, id): IdAt| Id {
-            scheme: text(&scheme),
-            id: text(&id),
-        };
-        let ids = |(at, count)| {
-            let mut scan = Scan {
-                bytes: &bytes,
-                at,
-                kind: shape.kind,
-                length_max,
-            };
-            let mut ids = Vec::with_capacity(count);
-            ids.extend((0..count).map_while(|_| scan.id().ok()).map(id));
-            ids
-        };
+        (progress.ids, progress.bytes) = (0, 0);
+        let authinfo = shape.ids.map(|at| progress.last.ids(&src[at..shape.end]));
+        let behind_data = shape.end - shape.data.as_ref().map_or(0, |data| data.end);
+        let data = shape.data.map(|data| {
+            src.advance(data.start);
+            src.split_to(data.len()).freeze()
+        });
+        src.advance(behind_data);
         Ok(Some(QuorumPacket {
             kind: shape.kind,
             zxid: shape.zxid,
-            data: shape.data.map(|range| bytes.slice(range)),
-            authinfo: shape.ids.map(ids),
+            data,
+            authinfo,
         }))
     }
 
     pub fn encode(&self, out: &mut BytesMut) {
         let data = self.data_or_empty();
         out.reserve(HEAD_LEN + data.len() + NULL_LEN);
-        out.put_i32(self.kind.0);
-        out.put_i64(self.zxid);
-        match &self.data {
-            Some(data) => {
-                out.put_i32(length_of(data));
-                out.put_slice(data);
-            }
-            None => out.put_i32(NULL),
-        }
+        let length = self.data.as_deref().map_or(NULL, length_of);
+        put_head(out, self.kind, self.zxid, length);
+        out.extend_from_slice(data);
         match &self.authinfo {
             Some(ids) => put_ids(out, ids),
-            None => out.put_i32(NULL),
+            None => out.extend_from_slice(&NULL.to_be_bytes()),
         }
     }
 
     /// As [`QuorumPacket::encode`], without authinfo and with borrowed data.
     pub fn put(out: &mut BytesMut, kind: PacketKind, zxid: i64, data: &[u8]) {
         out.reserve(HEAD_LEN + data.len() + NULL_LEN);
-        out.put_i32(kind.0);
-        out.put_i64(zxid);
-        out.put_i32(length_of(data));
-        out.put_slice(data);
-        out.put_i32(NULL);
+        put_head(out, kind, zxid, length_of(data));
+        out.extend_from_slice(data);
+        out.extend_from_slice(&NULL.to_be_bytes());
     }
 }
 
@@ -219,6 +198,13 @@ const HEAD_LEN: usize = 16;
 
 fn length_of(bytes: &[u8]) -> i32 {
     i32::try_from(bytes.len()).expect("data is held below the jute limit by whoever made it")
+}
+
+/// `BytesMut::put_i32` and its like are calls that are not inlined, and every transaction takes several packets.
+fn put_head(out: &mut BytesMut, kind: PacketKind, zxid: i64, length: i32) {
+    out.extend_from_slice(&kind.0.to_be_bytes());
+    out.extend_from_slice(&zxid.to_be_bytes());
+    out.extend_from_slice(&length.to_be_bytes());
 }
 
 fn put_ids(out: &mut BytesMut, ids: &[Id<'_>]) {
@@ -237,16 +223,52 @@ struct Shape {
     kind: PacketKind,
     zxid: i64,
     data: Option<Range>,
-    /// Where they begin, and how many they are.
-    ids: Option<(usize, usize)>,
+    /// Where they begin, behind their count. They go up to the end.
+    ids: Option<usize>,
     end: usize,
 }
 
-/// The identities of an incomplete packet that have been checked. There may be half a million.
+/// What the decoder of a connection remembers between two calls.
 #[derive(Debug, Default)]
 pub struct Progress {
+    /// The identities of an incomplete packet that have been checked, and their length. There may be half a million.
     ids: usize,
     bytes: usize,
+    last: LastIds,
+}
+
+/// The identities of the last request, and their bytes. A client's requests come in a row, and share them.
+#[derive(Debug, Default)]
+struct LastIds {
+    bytes: Vec<u8>,
+    ids: Arc<[Id<'static>]>,
+}
+
+impl LastIds {
+    /// Longer ones are not remembered.
+    const BYTES_MAX: usize = 1 << 10;
+
+    /// `bytes` are whole identities.
+    fn ids(&mut self, bytes: &[u8]) -> Arc<[Id<'static>]> {
+        if self.bytes == bytes {
+            return self.ids.clone();
+        }
+        let mut scan = Scan::new(bytes, bytes.len());
+        let text = |range: Option<Range>| match range {
+            Some(range) => jute::decode_utf8(&bytes[range]).into_owned().into(),
+            None => Text::NULL,
+        };
+        let id = |(scheme, id): IdAt| Id {
+            scheme: text(scheme),
+            id: text(id),
+        };
+        let ids: Arc<[Id<'static>]> = std::iter::from_fn(|| scan.id().ok()).map(id).collect();
+        if bytes.len() <= Self::BYTES_MAX {
+            bytes.clone_into(&mut self.bytes);
+            self.ids = ids.clone();
+        }
+        ids
+    }
 }
 
 enum Stop {
@@ -263,7 +285,16 @@ struct Scan<'a> {
     length_max: usize,
 }
 
-impl Scan<'_> {
+impl<'a> Scan<'a> {
+    fn new(bytes: &'a [u8], length_max: usize) -> Self {
+        Scan {
+            bytes,
+            at: 0,
+            kind: PacketKind(0),
+            length_max,
+        }
+    }
+
     fn packet(&mut self, progress: &mut Progress) -> Result<Shape, Stop> {
         self.kind = PacketKind(self.i32()?);
         let zxid = i64::from_be_bytes(self.array()?);
@@ -281,7 +312,7 @@ impl Scan<'_> {
         })
     }
 
-    fn ids(&mut self, count: i32, progress: &mut Progress) -> Result<(usize, usize), Stop> {
+    fn ids(&mut self, count: i32, progress: &mut Progress) -> Result<usize, Stop> {
         let kind = self.kind;
         let too_many = Stop::Wrong(PacketError::Ids { kind, count });
         let Ok(count) = usize::try_from(count) else {
@@ -299,7 +330,7 @@ impl Scan<'_> {
             progress.ids += 1;
             progress.bytes = self.at - began;
         }
-        Ok((began, count))
+        Ok(began)
     }
 
     fn id(&mut self) -> Result<IdAt, Stop> {
@@ -440,13 +471,12 @@ impl ForwardedRequest {
         ids: &[Id<'_>],
     ) {
         out.reserve(HEAD_LEN + ForwardedRequest::HEAD_LEN + record.len() + NULL_LEN);
-        out.put_i32(PacketKind::REQUEST.0);
-        out.put_i64(NO_ZXID);
-        out.put_i32(length_of(record) + ForwardedRequest::HEAD_LEN as i32);
-        out.put_i64(session_id);
-        out.put_i32(cxid);
-        out.put_i32(op.0);
-        out.put_slice(record);
+        let length = length_of(record) + ForwardedRequest::HEAD_LEN as i32;
+        put_head(out, PacketKind::REQUEST, NO_ZXID, length);
+        out.extend_from_slice(&session_id.to_be_bytes());
+        out.extend_from_slice(&cxid.to_be_bytes());
+        out.extend_from_slice(&op.0.to_be_bytes());
+        out.extend_from_slice(record);
         put_ids(out, ids);
     }
 }
@@ -613,7 +643,7 @@ mod tests {
                 kind: PacketKind(kind),
                 zxid,
                 data,
-                authinfo,
+                authinfo: authinfo.map(Arc::from),
             },
         )
     }
@@ -664,7 +694,7 @@ mod tests {
             let mut whole = BytesMut::new();
             ForwardedRequest::put(&mut whole, session_id, number, OpCode(number), &record, &[]);
             let whole = QuorumPacket::decode(&mut whole, usize::MAX).unwrap().unwrap();
-            let encoded = QuorumPacket { authinfo: Some(Vec::new()), ..of(request.encode()) };
+            let encoded = QuorumPacket { authinfo: Some(Arc::default()), ..of(request.encode()) };
             prop_assert_eq!(whole, encoded);
             prop_assert_eq!(ForwardedRequest::decode(&of(request.encode())).unwrap(), request);
             let touches: Vec<Touch> = (0..3).map(|n| Touch { session_id, timeout_ms: n }).collect();
@@ -714,7 +744,7 @@ mod tests {
             id: Text::from("::1"),
         };
         let mut src = encoded(&QuorumPacket {
-            authinfo: Some(vec![id; 3]),
+            authinfo: Some(vec![id; 3].into()),
             ..QuorumPacket::new(PacketKind::REQUEST, NO_ZXID)
         });
         src.truncate(src.len() - 1);
@@ -726,6 +756,27 @@ mod tests {
         src[HEAD_LEN + NULL_LEN] = 1;
         QuorumPacket::decode(&mut src, LENGTH_MAX).unwrap_err();
         assert_eq!(decode(&mut src), Ok(None));
+    }
+
+    #[test]
+    fn requests_in_a_row_share_their_identities_if_these_are_the_same() {
+        let (mut src, mut progress) = (BytesMut::new(), Progress::default());
+        let mut decoded = |names: &[&str]| {
+            let id = |name: &&str| Id {
+                scheme: Text::from("sasl"),
+                id: Text::from(name.to_string()),
+            };
+            let ids: Vec<_> = names.iter().map(id).collect();
+            ForwardedRequest::put(&mut src, 1, 2, OpCode::CREATE, b"", &ids);
+            let packet = QuorumPacket::decode_on(&mut src, LENGTH_MAX, &mut progress);
+            let decoded = packet.unwrap().unwrap().authinfo.unwrap();
+            assert_eq!(*decoded, ids);
+            decoded
+        };
+        assert!(Arc::ptr_eq(&decoded(&["ann"]), &decoded(&["ann"])));
+        for names in [&["bob"][..], &[], &["bob", "ann"], &["ann"; 100], &["bob"]] {
+            decoded(names);
+        }
     }
 
     #[test]

@@ -36,7 +36,7 @@ fn quorum_packets() {
                 .data
                 .into_inner()
                 .map(|data| data.into_owned().into()),
-            authinfo: schema.authinfo,
+            authinfo: schema.authinfo.map(Into::into),
         };
         let mut encoded = BytesMut::new();
         expected.encode(&mut encoded);

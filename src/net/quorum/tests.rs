@@ -501,7 +501,7 @@ fn who_is_not_served_yet_has_little_to_say() {
             scheme: "digest".into(),
             id: "user".into(),
         };
-        many.authinfo = Some(vec![id; 1000]);
+        many.authinfo = Some(vec![id; 1000].into());
         let many = bytes_of(&[many]);
         let cases = [
             (&long[..], false),

@@ -174,6 +174,9 @@ impl Pipeline {
         if header.op == OpCode::CREATE_SESSION {
             return self.upstream.opened(id);
         }
+        if !self.upstream.may_have_asked(header.cxid) {
+            return None;
+        }
         let conn = self.sessions.get(id)?.conn()?;
         let client = watchers.clients.get(&conn)?;
         let is_its = matches!(

@@ -11,7 +11,7 @@ use crate::ops::{self, Route, Write};
 use crate::pipeline::journal::{BroughtBy, Prep, Request};
 use crate::pipeline::{Pipeline, wall_ms};
 use crate::proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
-use crate::proto::{self, ErrorCode, OpCode};
+use crate::proto::{ErrorCode, OpCode};
 use crate::session::{Owner, Session};
 use crate::tree::Tree;
 
@@ -69,6 +69,8 @@ impl Pipeline {
         // The wait for the locks does not count, because others caused it.
         let (began, allowed) = (Instant::now(), *time_left);
         let (mut submitted, mut decoded) = (0, Ok(()));
+        // Requests of one client in a row share their identities.
+        let (mut sent_ids, mut ids) = (&[][..], Vec::new());
         for packet in packets {
             let request = match ForwardedRequest::decode(packet) {
                 Ok(request) => request,
@@ -77,8 +79,12 @@ impl Pipeline {
                     break;
                 }
             };
-            let ids = packet.authinfo.as_deref().unwrap_or_default();
-            self.remote_request(link, &request, ids, &tree, prep, time);
+            if !std::ptr::eq(packet.ids(), sent_ids) {
+                sent_ids = packet.ids();
+                ids.clear();
+                ids.extend(sent_ids.iter().map(Id::from_wire));
+            }
+            self.remote_request(link, &request, &ids, &tree, prep, time);
             submitted += 1;
             if submitted % LOOK_EVERY == 0 || ops::route(request.op).may_take_long() {
                 *time_left = allowed.saturating_sub(began.elapsed());
@@ -102,12 +108,11 @@ impl Pipeline {
         &self,
         link: LinkId,
         request: &ForwardedRequest,
-        ids: &[proto::Id<'_>],
+        ids: &[Id],
         tree: &Tree,
         prep: &mut Prep,
         time: i64,
     ) {
-        let ids: Vec<Id> = ids.iter().map(Id::from_wire).collect();
         let id = SessionId(request.session_id);
         let op = match (Write::of(request.op), ops::route(request.op)) {
             (Some(op), Route::Write(_)) | (Some(op @ Write::CreateSession), _) => op,
@@ -125,7 +130,7 @@ impl Pipeline {
             cxid: request.cxid,
             op,
             body: &request.record,
-            ids: &ids,
+            ids,
             origin: None,
             is_remote: true,
             held: None,

@@ -185,6 +185,11 @@ impl Upstream {
         }
     }
 
+    /// Whether a transaction with this number may be the write of a client here.
+    pub(super) fn may_have_asked(&self, number: i32) -> bool {
+        self.numbers.is_ours(number) || makes(Mistake::NumbersOfClients)
+    }
+
     /// A transaction with this number is applied. The leader is done with earlier writes as well.
     pub(super) fn delivered(&self, number: i32) {
         if !self.numbers.is_under_way(number) {

@@ -91,7 +91,7 @@ impl Drop for Backlog {
 }
 
 fn bytes_of(packet: &QuorumPacket) -> usize {
-    let ids = packet.authinfo.iter().flatten();
+    let ids = packet.ids().iter();
     let len = |text: &Text<'_>| text.as_str().map_or(0, str::len);
     let ids = ids.map(|id| size_of_val(id) + len(&id.scheme) + len(&id.id));
     size_of_val(packet) + packet.data_or_empty().len() + ids.sum::<usize>()

@@ -63,13 +63,15 @@ impl Heard {
         metrics: &Metrics,
     ) -> Option<i64> {
         let (mut proposals, mut commits) = (0, 0);
+        let mut proposed = Ages::new(&metrics.proposal_latency);
+        let mut committed = Ages::new(&metrics.commit_propagation_latency);
         for packet in packets {
             match packet.kind {
                 PacketKind::PROPOSAL => {
                     proposals += 1;
                     if let Some(made) = TxnHeader::time_of(packet.data_or_empty()) {
                         self.skew.came(made, now);
-                        record(&metrics.proposal_latency, now - made);
+                        proposed.record(now - made);
                         if self.uncommitted.len() == UNCOMMITTED_MAX {
                             self.uncommitted.pop_front();
                         }
@@ -79,14 +81,14 @@ impl Heard {
                 PacketKind::COMMIT => {
                     commits += 1;
                     if let Some(made) = self.made(packet.zxid) {
-                        record(&metrics.commit_propagation_latency, now - made);
+                        committed.record(now - made);
                     }
                 }
                 PacketKind::INFORM => {
                     commits += 1;
                     if let Some(made) = TxnHeader::time_of(packet.data_or_empty()) {
                         self.skew.came(made, now);
-                        record(&metrics.commit_propagation_latency, now - made);
+                        committed.record(now - made);
                     }
                 }
                 _ => {}
@@ -110,10 +112,42 @@ impl Heard {
     }
 }
 
-/// Ignores negative times: they come from clocks that differ.
-fn record(summary: &DetailedSummary, ms: i64) {
-    if ms >= 0 {
-        summary.record(ms);
+/// Records the ages of transactions. Those of a burst have the same, and are counted together.
+struct Ages<'a> {
+    summary: &'a DetailedSummary,
+    ms: i64,
+    count: u64,
+}
+
+impl<'a> Ages<'a> {
+    fn new(summary: &'a DetailedSummary) -> Self {
+        Ages {
+            summary,
+            ms: 0,
+            count: 0,
+        }
+    }
+
+    fn record(&mut self, ms: i64) {
+        if ms != self.ms {
+            self.flush();
+            self.ms = ms;
+        }
+        self.count += 1;
+    }
+
+    /// Ignores negative ages: they come from clocks that differ.
+    fn flush(&mut self) {
+        let count = std::mem::take(&mut self.count);
+        if count > 0 && self.ms >= 0 {
+            self.summary.record_many(self.ms, count);
+        }
+    }
+}
+
+impl Drop for Ages<'_> {
+    fn drop(&mut self) {
+        self.flush();
     }
 }
 

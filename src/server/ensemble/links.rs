@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -323,7 +324,7 @@ impl Events for Inbound {
     }
 
     fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String> {
-        let has_many = |packet: &QuorumPacket| packet.authinfo.iter().flatten().count() > 1024;
+        let has_many = |packet: &QuorumPacket| packet.ids().len() > 1024;
         if makes(Mistake::ManyIdentities) && packets.iter().any(has_many) {
             return Err("too many identities".to_owned());
         }
@@ -688,7 +689,7 @@ fn is_write(packet: &QuorumPacket) -> bool {
 /// Sends the requests of a learner's clients to the leader.
 impl Forward for Member {
     fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]) {
-        let ids: Vec<proto::Id<'_>> = ids.iter().map(|id| id.to_wire()).collect();
+        let ids: SmallVec<[proto::Id<'_>; 4]> = ids.iter().map(|id| id.to_wire()).collect();
         self.with_upstream(|link| {
             link.ask(|out| ForwardedRequest::put(out, session.0, cxid, op, body, &ids));
         });

@@ -195,8 +195,9 @@ impl Member {
         let leaving = self.leaving.load(Ordering::Relaxed);
         let counts = |input: &Input| !leaving || leaving::still_counts(input);
         let mut core = self.core.lock();
+        let now = self.now();
         for input in inputs.into_iter().filter(counts) {
-            self.step(&mut core, input);
+            self.step_at(now, &mut core, input);
         }
         self.finish(core);
     }
@@ -207,12 +208,16 @@ impl Member {
     }
 
     fn step(self: &Arc<Self>, core: &mut Core, input: Input) {
+        self.step_at(self.now(), core, input);
+    }
+
+    fn step_at(self: &Arc<Self>, now: Timestamp, core: &mut Core, input: Input) {
         let input = self.addressed(input);
         let mut out = std::mem::take(&mut core.out);
         let introduced = self.look_at(core, &input);
         let has_left = matches!(input, Input::Down(_));
         let passed_on = self.passed_on(core, &input);
-        core.peer.step(self.now(), input, &mut out);
+        core.peer.step(now, input, &mut out);
         if let Some((metric, began)) = passed_on {
             metric.record(began.elapsed().as_millis() as i64);
         }
