@@ -406,8 +406,10 @@ impl Tree {
         self.last
     }
 
+    /// To be called when the tree has the whole history of its leader.
     pub fn begin_epoch(&mut self, at: Zxid) {
         self.epoch_began = at;
+        self.settles_soon();
     }
 
     pub fn set_last_zxid(&mut self, zxid: Zxid) {
@@ -432,7 +434,7 @@ impl Tree {
             && zxid.0 >= self.exact_from
         {
             if zxid.0 < self.settles_until {
-                if expected.is_some_and(|expected| !digest.agrees(expected)) {
+                if !expected.is_some_and(|expected| digest.agrees(expected)) {
                     return;
                 }
                 self.settles_until = 0;

@@ -6,7 +6,7 @@ use super::{Node, NodeId, Tree, path};
 use crate::auth::{AclEntry, perm};
 use crate::ids::{SessionId, Zxid};
 
-/// Number of transactions after which a tree that was sent is taken to be complete.
+/// Number of transactions that the digest of a tree that was sent may still differ for, once the tree should be complete.
 const SETTLES_WITHIN: i64 = 1 << 16;
 
 /// The stored fields of a node, including the counters that a parent has.
@@ -118,7 +118,15 @@ impl Tree {
 
     /// Notes that the tree comes from a snapshot, which may have been taken while the tree changed.
     pub fn was_sent(&mut self) {
-        self.settles_until = self.exact_from.saturating_add(SETTLES_WITHIN);
+        self.settles_until = i64::MAX;
+    }
+
+    /// Notes that nothing changed during the snapshot but what the tree has or shows. Its nodes do not tell when that is:
+    /// all of them may be epochs older than the snapshot.
+    pub fn settles_soon(&mut self) {
+        let complete = self.exact_from.max(self.last_zxid().0);
+        let until = complete.saturating_add(SETTLES_WITHIN);
+        self.settles_until = self.settles_until.min(until);
     }
 
     /// Whether a transaction after the snapshot has confirmed the tree's digest.

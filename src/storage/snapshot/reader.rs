@@ -171,6 +171,10 @@ impl SnapshotReader {
         self.tree.add_reserved();
         self.tree.restored(zxid);
         self.tree.was_sent();
+        // A file tells at which zxid it ended. A leader does not.
+        if self.is_file {
+            self.tree.settles_soon();
+        }
         ops::recount_quotas(&mut self.tree);
         let (tree, digest) = (self.tree, self.digest);
         Ok(Snapshot { tree, digest })

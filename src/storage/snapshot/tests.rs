@@ -272,14 +272,50 @@ fn a_tree_that_lacks_what_was_deleted_meanwhile_is_compared_once_it_is_right() {
     assert_eq!(digest.mismatches(), 0);
     tree.finish_txn(Zxid(0x201), says(wrong));
     assert_eq!(tree.digest().unwrap().mismatches(), 1);
+}
 
-    let mut other = Tree::new(true);
-    other.was_sent();
-    for zxid in [1, 0xffff, 0x1_0000] {
-        assert_eq!(other.digest().unwrap().mismatches(), 0);
-        other.finish_txn(Zxid(zxid), says(wrong));
+/// A leader's snapshot, and a digest that it does not have.
+fn sent_and_wrong() -> (Tree, Option<TxnDigest>) {
+    let tree = Tree::new(true);
+    let stream = write(SnapshotWriter::packet(&tree), &tree, 1 << 20);
+    let tree = read(false, &stream, 1000).unwrap().tree;
+    let wrong = TxnDigest {
+        version: crate::tree::digest::VERSION,
+        tree_digest: tree.digest_sum().unwrap() as i64 + 1,
+    };
+    (tree, Some(wrong))
+}
+
+/// Its nodes may be epochs older than the snapshot, and any number of transactions may pass while it is sent.
+#[test]
+fn the_time_to_settle_counts_from_when_a_member_serves() {
+    let (mut tree, wrong) = sent_and_wrong();
+    for zxid in [0x5_0000_0018, 0x5_0010_0000, 0x6_0000_0001, 0x6_0010_0000] {
+        tree.finish_txn(Zxid(zxid), wrong);
     }
-    assert_eq!(other.digest().unwrap().mismatches(), 1, "it never was");
+    tree.begin_epoch(Zxid(0x6_0000_0000));
+    tree.finish_txn(Zxid(0x6_0010_ffff), wrong);
+    assert_eq!(tree.digest().unwrap().mismatches(), 0);
+    tree.begin_epoch(Zxid(0x6_0000_0000));
+    tree.finish_txn(Zxid(0x6_0011_0000), wrong);
+    assert_eq!(tree.digest().unwrap().mismatches(), 1, "it never was right");
+}
+
+#[test]
+fn the_time_to_settle_counts_from_the_end_of_a_file() {
+    let mut tree = read(true, &golden_bytes("snapshot"), 64).unwrap().tree;
+    let wrong = sent_and_wrong().1;
+    for (later, mismatches) in [(0xffff, 0), (0x1_0000, 1)] {
+        tree.finish_txn(Zxid(GOLDEN_ZXID.0 + later), wrong);
+        assert_eq!(tree.digest().unwrap().mismatches(), mismatches);
+    }
+}
+
+#[test]
+fn a_transaction_without_a_digest_does_not_settle_a_tree() {
+    let (mut tree, _) = sent_and_wrong();
+    tree.finish_txn(Zxid(1), None);
+    assert!(!tree.has_settled());
 }
 
 #[test]
