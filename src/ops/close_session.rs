@@ -1,5 +1,7 @@
 //! closeSession: ends a session and deletes its ephemerals.
 
+use std::collections::BTreeSet;
+
 use super::applying::{Applied, Apply};
 use super::judging::{DIGEST_BYTES, WriteContext};
 use super::pending::Effect;
@@ -39,6 +41,10 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpC
             true => usize::MAX,
             false => ctx.rules.txn_bytes_max.saturating_sub(BESIDE_PATHS_BYTES),
         };
+        let bytes = paths.iter().map(|path| LENGTH_BYTES + path.len());
+        if bytes.sum::<usize>() > room {
+            paths = one_of_each_parent_first(paths);
+        }
         let fits = |path: &String| {
             let left = room.checked_sub(LENGTH_BYTES + path.len());
             room = left.unwrap_or(0);
@@ -49,6 +55,17 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpC
         put(out, &CloseSessionTxn { paths2_delete });
     }
     Ok(OpCode::CLOSE_SESSION)
+}
+
+/// A snapshot may have a parent from before this transaction, and none of its ephemerals. Only a listed child gives that
+/// parent its pzxid.
+#[cold]
+fn one_of_each_parent_first(paths: Vec<String>) -> Vec<String> {
+    let mut parents = BTreeSet::new();
+    let is_first = |path: &String| parents.insert(parent_of(path).to_owned());
+    let (mut first, others): (Vec<_>, Vec<_>) = paths.into_iter().partition(is_first);
+    first.extend(others);
+    first
 }
 
 fn parent_of(path: &str) -> &str {

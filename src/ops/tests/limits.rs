@@ -100,6 +100,28 @@ fn the_end_of_a_session_can_always_be_written() {
     assert_eq!(server.tree.digest().unwrap().mismatches(), 0);
 }
 
+/// A snapshot may have a parent from before the end of the session, and none of its ephemerals.
+#[test]
+fn a_list_that_is_cut_tells_of_every_parent() {
+    let mut server = Server::new(Tree::new(true));
+    server.rules.txn_bytes_max = 300;
+    for parent in ["/a", "/z"] {
+        server.submit(1, OpCode::CREATE, &create(parent, b"", 0));
+        for node in 0..10 {
+            let path = format!("{parent}/{node}-{}", "x".repeat(50));
+            server.submit(1, OpCode::CREATE, &create(&path, b"", EPHEMERAL));
+        }
+    }
+    server.apply(usize::MAX);
+    server.submit(1, OpCode::CLOSE_SESSION, &[]);
+    for id in server.tree.ephemerals_of(SessionId(1)).collect::<Vec<_>>() {
+        server.tree.delete(id, 0);
+    }
+    server.apply(usize::MAX);
+    assert_eq!(server.tree.get("/z").unwrap().pzxid(), server.zxid);
+    assert_eq!(server.tree.digest().unwrap().mismatches(), 0);
+}
+
 #[test]
 fn a_lock_that_changed_hands_outlives_the_session_that_had_it() {
     let mut server = Server::new(Tree::new(true));
