@@ -332,6 +332,8 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     for dir in [to, log_to] {
         java::check_unused(dir).map_err(refused)?;
     }
+    // Otherwise the export would lack what Java has acknowledged since.
+    storage::check_java_did_not_go_on(&storage_config(config))?;
     // The server's own stores too: opening them to write makes new files there.
     let _own = heirs(config);
     let _heirs = [to, log_to].map(|dir| Heir::of(&dir.join("version-2")));

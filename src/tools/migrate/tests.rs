@@ -535,6 +535,21 @@ fn an_export_leaves_the_files_of_a_java_server_alone() {
 }
 
 #[test]
+fn data_that_a_java_server_went_on_from_is_not_exported() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = config(dir.path());
+    java_directory(&config.data_dir, 3, 3);
+    import_files(&config).unwrap();
+    let (files, to) = (config.data_dir.join("version-2"), dir.path().join("java"));
+    fs::write(files.join("log.600000001"), b"").unwrap();
+    let refused = export(&config, &to, &to).unwrap_err().to_string();
+    assert!(refused.contains("version-2/log.600000001"), "{refused}");
+    assert!(!to.exists());
+    fs::rename(files, dir.path().join("away")).unwrap();
+    export(&config, &to, &to).unwrap();
+}
+
+#[test]
 fn an_import_that_failed_is_neither_exported_nor_backed_up() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path());
