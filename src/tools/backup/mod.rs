@@ -28,7 +28,9 @@ use crate::proto::txn::TxnHeader;
 use crate::server::ServerError;
 use crate::storage::check_java_did_not_go_on;
 use crate::storage::java::{self, LogWriter};
+use crate::storage::snapshot::Limits;
 use crate::storage::view::View;
+use crate::tree::Tree;
 
 const FILES: &str = "version-2";
 /// Bytes of the log that are copied between two looks at the disk's space.
@@ -96,7 +98,7 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<Taken, ServerErr
         None => false,
     };
     if let Some(had) = had {
-        check_same_history(config, &view, &manifest, had)?;
+        check_same_history(config, &view, dir, &manifest, had)?;
     }
     let mut base = None;
     let mut after = had.unwrap_or(0);
@@ -177,6 +179,7 @@ fn lock_directory(dir: &Path) -> Result<BackupLock, ServerError> {
 fn check_same_history(
     config: &Config,
     view: &View,
+    dir: &Path,
     manifest: &Manifest,
     had: i64,
 ) -> Result<(), ServerError> {
@@ -196,6 +199,12 @@ fn check_same_history(
             false => other(why),
         });
     }
+    // The log would be added to the backup, and has no transaction in common with it.
+    if had > 0 && had == view.log.purged_zxid() && leads_to_another_tree(config, view, dir, had)? {
+        return Err(other(format!(
+            "the tree at zxid 0x{had:x} is not the one in the backup"
+        )));
+    }
     if had <= view.log.purged_zxid() {
         return Ok(());
     }
@@ -213,15 +222,48 @@ fn check_same_history(
     }
 }
 
-fn write_base(
+/// Whether the backup up to `had`, and the server's log after that, give another tree than the server has stored. Only
+/// one tree is in memory at a time.
+fn leads_to_another_tree(
     config: &Config,
     view: &View,
-    taken_ms: i64,
     dir: &Path,
-    staging: &Staging,
-    manifest: &mut Manifest,
-) -> Result<(Zxid, usize), ServerError> {
-    let mut restoring = Restoring::new(config.extended_types_enabled, config.tree_digest_enabled);
+    had: i64,
+) -> Result<bool, ServerError> {
+    let (at, sum) =
+        stored_tree(config, view, true).map(|own| (own.last_zxid(), own.digest_sum()))?;
+    // Old files may have been moved to an archive.
+    let Some(mut tree) = backed_up_tree(config, dir, had) else {
+        return Ok(false);
+    };
+    let mut reader = view.log.read_from(had + 1);
+    while let Some((zxid, txn)) = reader.next()?
+        && zxid <= at.0
+    {
+        replay(&mut tree, zxid, txn)?;
+    }
+    Ok(tree.digest_sum() != sum)
+}
+
+/// The tree after transaction `had`. `None` if the files in `dir` do not lead there.
+fn backed_up_tree(config: &Config, dir: &Path, had: i64) -> Option<Tree> {
+    let limits = Limits {
+        field_bytes_max: config.field_bytes_max(),
+    };
+    let bare = || Tree::bare(config.extended_types_enabled);
+    let mut backup = java::read(dir, dir, limits, bare).ok()?;
+    let (mut tree, mut last) = (backup.snapshot.tree, backup.zxid.0);
+    while last < had {
+        let (zxid, txn) = backup.log.next().ok()??;
+        replay(&mut tree, zxid, &txn).ok()?;
+        last = zxid;
+    }
+    (last == had).then_some(tree)
+}
+
+/// The earliest exact tree that the server's stores give.
+fn stored_tree(config: &Config, view: &View, has_digest: bool) -> Result<Tree, ServerError> {
+    let mut restoring = Restoring::new(config.extended_types_enabled, has_digest);
     view.restore(&mut restoring)?;
     let mut tree = restoring.finish();
     // The state may still be a leader's snapshot. That can lack nodes that were deleted later, without a sign of it.
@@ -231,6 +273,18 @@ fn write_base(
     {
         replay(&mut tree, zxid, txn)?;
     }
+    Ok(tree)
+}
+
+fn write_base(
+    config: &Config,
+    view: &View,
+    taken_ms: i64,
+    dir: &Path,
+    staging: &Staging,
+    manifest: &mut Manifest,
+) -> Result<(Zxid, usize), ServerError> {
+    let tree = stored_tree(config, view, config.tree_digest_enabled)?;
     let zxid = tree.last_zxid();
     let had = manifest.bases.iter().find(|base| base.zxid == zxid.0);
     if had.is_some_and(|base| base.file.verify(dir).is_ok()) {
@@ -374,6 +428,7 @@ mod tests {
     use super::restore::{Target, restore};
     use super::*;
     use crate::config::SystemProperties;
+    use crate::pipeline::checkpoint::write_aside;
     use crate::storage::java::golden_txns;
     use crate::storage::tests::full_disk::SmallDisk;
     use crate::storage::{self, CheckpointBatch, NodeRecord, group};
@@ -415,6 +470,44 @@ mod tests {
 
         let taken = take(&server(dirs[3].path(), &txns[..8]), to, false).unwrap();
         assert_eq!((taken.base, taken.txns), (None, 3));
+    }
+
+    /// The data of a server that got the tree after `txns[..installed]` from elsewhere, and has logged the rest.
+    fn installed(dir: &Path, txns: &[(i64, Vec<u8>)], installed: usize) -> Config {
+        let config = server(dir, &txns[..1]);
+        let mut tree = Tree::new(config.extended_types_enabled);
+        for (zxid, txn) in &txns[..installed] {
+            replay(&mut tree, *zxid, txn).unwrap();
+        }
+        let mut store = open(&config);
+        let mut install = write_aside(&tree, tree.last_zxid(), &store.places).unwrap();
+        for (zxid, txn) in &txns[installed..] {
+            let mut bytes = Vec::new();
+            group::push(&mut bytes, txn);
+            install.append(*zxid, &bytes).unwrap();
+        }
+        install.switch(&mut store.log, &store.state).unwrap();
+        config
+    }
+
+    #[test]
+    fn a_log_that_begins_where_the_backup_ends_has_to_follow_the_same_tree() {
+        let txns = golden_txns();
+        let mut others = txns.clone();
+        for (_, txn) in &mut others {
+            // The time of the transaction.
+            txn[27] ^= 1;
+        }
+        // The backup ends with a tree, or with a log.
+        for first in [5, 3] {
+            let [to, old, other, same] = [(); 4].map(|()| tempfile::tempdir().unwrap());
+            let to = to.path();
+            take(&installed(old.path(), &txns[..5], first), to, false).unwrap();
+            let refused = take(&installed(other.path(), &others[..8], 5), to, false);
+            assert!(refused.unwrap_err().to_string().contains("of other data"));
+            let taken = take(&installed(same.path(), &txns[..8], 5), to, false).unwrap();
+            assert_eq!((taken.base, taken.txns), (None, 3));
+        }
     }
 
     /// After a restart, a member does not know how much of its log is committed until it has a leader.
