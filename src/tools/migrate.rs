@@ -19,7 +19,7 @@ use crate::server::{ServerError, resolve, rules};
 use crate::session::RESTORED_TIMEOUT_MS;
 use crate::storage::java::{self, LogWriter, TakenOver};
 use crate::storage::snapshot::Limits;
-use crate::storage::{self, Importing, Replay, StorageConfig, group};
+use crate::storage::{self, Epochs, Importing, LogHandle, Replay, StorageConfig, group};
 use crate::tree::Tree;
 
 pub(super) fn storage_config(config: &Config) -> StorageConfig {
@@ -313,6 +313,24 @@ pub(super) fn replay(tree: &mut Tree, zxid: i64, txn: &[u8]) -> Result<(), Serve
         .map_err(|e| refused(format!("transaction 0x{zxid:x} cannot be read: {e}")))
 }
 
+/// The state may still be a leader's snapshot. That can lack nodes that were deleted later, without a sign of it. Applies
+/// the transactions that are known to make it exact.
+pub(super) fn mend(tree: &mut Tree, log: &LogHandle, epochs: &Epochs) -> Result<(), ServerError> {
+    let stored = tree.last_zxid().0;
+    if epochs.is_fuzzy() {
+        tree.was_sent();
+    } else if let Some(exact_from) = epochs.exact_from().filter(|zxid| *zxid > stored) {
+        tree.was_sent();
+        let mut reader = log.read_from(stored + 1);
+        while let Some((zxid, txn)) = reader.next()?
+            && zxid <= exact_from
+        {
+            replay(tree, zxid, txn)?;
+        }
+    }
+    Ok(())
+}
+
 /// Whether the tree is at the zxid of the snapshot's digest, and has another digest.
 fn differs(tree: &Tree, expected: Option<(Zxid, u64)>) -> bool {
     expected.is_some_and(|(at, sum)| {
@@ -346,8 +364,9 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
         ));
     }
     let mut tree = restoring.finish();
-    let (mut txns, mut last) = (0, tree.last_zxid().0);
     let handle = store.log.handle();
+    mend(&mut tree, &handle, &store.epochs)?;
+    let (mut txns, mut last) = (0, tree.last_zxid().0);
     let mut reader = handle.read_from(last + 1);
     // The tree may come from a leader's snapshot that was taken while it changed.
     while last < tree.exact_from().0

@@ -16,7 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use manifest::{Base, Manifest, SealedFile, Segment};
 
-use super::migrate::{refused, replay, storage_config};
+use super::migrate::{mend, refused, replay, storage_config};
 use super::progress::Progress;
 use super::staging::Staging;
 use crate::client::word;
@@ -266,13 +266,7 @@ fn stored_tree(config: &Config, view: &View, has_digest: bool) -> Result<Tree, S
     let mut restoring = Restoring::new(config.extended_types_enabled, has_digest);
     view.restore(&mut restoring)?;
     let mut tree = restoring.finish();
-    // The state may still be a leader's snapshot. That can lack nodes that were deleted later, without a sign of it.
-    let mut reader = view.log.read_from(view.marker() + 1);
-    while let Some((zxid, txn)) = reader.next()?
-        && Some(zxid) <= view.epochs.exact_from()
-    {
-        replay(&mut tree, zxid, txn)?;
-    }
+    mend(&mut tree, &view.log, &view.epochs)?;
     Ok(tree)
 }
 

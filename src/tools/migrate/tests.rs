@@ -264,6 +264,27 @@ fn no_exported_epoch_is_older_than_the_last_transaction() {
     );
 }
 
+/// A leader's snapshot may lack nodes that were deleted later, without a sign of it.
+#[test]
+fn an_export_begins_where_a_snapshot_is_mended() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = config(dir.path());
+    java_directory(&config.data_dir, 3, 3);
+    import_files(&config).unwrap();
+    let mended = golden_txns()[6].0;
+    {
+        let mut nothing = Restoring::new(true, false);
+        let mut store = storage::open(&storage_config(&config), &mut nothing).unwrap();
+        store.epochs.set_exact_from(mended).unwrap();
+    }
+    let back = dir.path().join("back");
+    assert_eq!(
+        export(&config, &back, &back).unwrap().snapshot,
+        Zxid(mended)
+    );
+    assert_java_is_content(&back);
+}
+
 /// A pipe in the place of its last small file holds the export. The directory is then as a kill would leave it.
 #[test]
 fn an_export_that_is_killed_leaves_no_snapshot_and_no_log() {
