@@ -34,6 +34,8 @@ use crate::turns::Turns;
 const TRACE_MASK: i64 = 306;
 /// With up to this many connections, a word that goes through all of them takes about a millisecond.
 const FEW_CONNECTIONS_MAX: usize = 256;
+/// Commands of the AdminServer that are answered at the same time. The allocator keeps megabytes for each thread.
+const COMMANDS_MAX: usize = 2;
 /// Limit for the paths in `dump`. The tree has a long name once, and the list has it for each ephemeral below.
 const EPHEMERAL_LIST_BYTES_MAX: usize = 64 << 20;
 
@@ -44,7 +46,9 @@ pub struct Status {
     lists: Lists,
     /// One word at a time goes through all connections, and one through the directories, whose disk may hang.
     at_connections: Arc<Turns>,
-    at_directories: Arc<Turns>,
+    pub(super) at_directories: Arc<Turns>,
+    /// For the AdminServer's commands that are no lists and do not go through the directories.
+    pub(super) at_commands: Turns,
     pub metrics: Arc<Metrics>,
     /// The directories whose sizes `dirs` and `conf` show.
     pub data_dir: PathBuf,
@@ -111,6 +115,7 @@ impl Status {
             lists: Lists::default(),
             at_connections: Arc::new(Turns::new(1, 0)),
             at_directories: Arc::new(Turns::new(1, 0)),
+            at_commands: Turns::new(COMMANDS_MAX, 0),
             metrics,
             data_dir,
             data_log_dir,

@@ -55,6 +55,11 @@ impl Command {
         )
     }
 
+    /// Whether it goes through the directories, whose disk may hang.
+    pub fn reads_directories(&self) -> bool {
+        matches!(self.name(), "dirs" | "server_stats" | "stats")
+    }
+
     pub fn is_post(&self) -> bool {
         matches!(self.action, Action::Restore | Action::Shed)
     }

@@ -11,6 +11,8 @@ mod host;
 mod limiter;
 mod lists;
 mod shed;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -191,7 +193,11 @@ impl AdminServer {
         match command.action {
             Action::Reply(reply) => {
                 let run = self.reply(command, reply, request);
-                match tokio::task::spawn_blocking(run).await {
+                let turns = match command.reads_directories() {
+                    true => &*self.status.at_directories,
+                    false => &self.status.at_commands,
+                };
+                match turns.run(request.remote.ip(), run).await {
                     Ok(text) => Response::new(200, JSON, text),
                     Err(_) => Response::of_status(500),
                 }
