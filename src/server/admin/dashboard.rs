@@ -76,6 +76,8 @@ pub(super) struct Dashboard {
     /// Only one request at a time goes through a long list or makes a long answer: the allocator keeps megabytes for each
     /// thread that has made one. Addresses that wait take turns.
     turns: Turns,
+    /// The same for the figures, which must not wait for a view that reads the disk.
+    figures: Turns,
 }
 
 impl Dashboard {
@@ -92,6 +94,7 @@ impl Dashboard {
             history,
             lately,
             turns: Turns::new(1, 0),
+            figures: Turns::new(1, 0),
         }
     }
 
@@ -141,13 +144,12 @@ impl Dashboard {
             asked.answers = self.members.look(&self.status).await;
         }
         let show = move || json(200, &ask(&asked));
-        let shown = match rest {
-            "sessions" | "transactions" | "hot" | "node" => {
-                self.turns.run(request.remote.ip(), show).await.ok()
-            }
-            _ => tokio::task::spawn_blocking(show).await.ok(),
+        let turns = match rest {
+            "overview" | "history" => &self.figures,
+            _ => &self.turns,
         };
-        Some(shown.unwrap_or_else(|| Response::of_status(500)))
+        let shown = turns.run(request.remote.ip(), show).await;
+        Some(shown.unwrap_or_else(|_| Response::of_status(500)))
     }
 
     /// Whether this user could connect at the ports for clients. Nobody else reads or changes data over HTTP.
@@ -522,7 +524,35 @@ fn cut(mut path: String) -> String {
 mod tests {
     use super::*;
     use crate::auth::AuthSettings;
+    use crate::net::http::head;
+    use crate::server::admin::tests::{MOMENT, parts};
     use crate::tree::{Kind, NewNode};
+
+    #[tokio::test]
+    async fn every_view_waits_for_its_turn() {
+        let dir = tempfile::tempdir().expect("there is room");
+        let (config, status, _backup) = parts(dir.path());
+        let dashboard = Dashboard::new(status, &config);
+        let views = ["sessions", "transactions", "hot", "node", "children"];
+        let views = views.map(|view| (view, &dashboard.turns));
+        let figures = ["overview", "history"].map(|view| (view, &dashboard.figures));
+        for (view, turns) in views.into_iter().chain(figures) {
+            let text = format!("GET /dashboard/api/{view}?path=/ HTTP/1.0\r\n\r\n");
+            let parsed = head::parse(text.as_bytes()).expect("it is valid");
+            let request = Request {
+                head: parsed.expect("it is whole").0,
+                remote: ([10, 0, 0, 1], 1).into(),
+                is_secure: false,
+                certificates: Vec::new(),
+            };
+            let taken = turns.wait().await;
+            let mut shown = std::pin::pin!(dashboard.show(&request));
+            let early = tokio::time::timeout(MOMENT, &mut shown).await;
+            assert!(early.is_err(), "{view}");
+            drop(taken);
+            assert_eq!(shown.await.map(|answer| answer.status), Some(200));
+        }
+    }
 
     #[test]
     fn of_a_long_acl_only_the_beginning_is_shown() {
