@@ -34,6 +34,9 @@ const ANSWERED_MAX: usize = CONNECTIONS_MAX / 2;
 const SPARE_TURNS_MAX: usize = CONNECTIONS_MAX / 4;
 /// Certificates that are checked at the same time. As many sources get one more check each.
 const CHECKS_MAX: usize = 16;
+/// Long answers that are kept until their clients have taken them. One more ends the oldest of the source with most.
+const LONG_ANSWERS_MAX: usize = CONNECTIONS_MAX / 4;
+const LONG_BYTES_MIN: usize = 1 << 20;
 const PIECE_BYTES: usize = 64 << 10;
 /// How much of an unread body is skipped to keep the connection.
 const UNREAD_BYTES_MAX: u64 = 64 << 10;
@@ -145,6 +148,7 @@ pub struct HttpPort {
     turns: Turns,
     /// Counts the checks of certificates, which go on when their connection is closed.
     checks: Turns,
+    long_answers: Arc<Places>,
 }
 
 impl HttpPort {
@@ -171,6 +175,7 @@ impl HttpPort {
             site,
             turns: Turns::new(ANSWERED_MAX, SPARE_TURNS_MAX),
             checks: Turns::new(CHECKS_MAX, CHECKS_MAX),
+            long_answers: Places::new(LONG_ANSWERS_MAX),
         })
     }
 
@@ -334,18 +339,36 @@ impl Connection {
             turn: port.turns.take(request.remote.ip()),
             turns: &port.turns,
         };
-        let mut response = match &*head.method {
+        let response = match &*head.method {
             "TRACE" => Response::of_status(403),
             _ if body.turn.is_none() && !port.site.is_quick(head) => Response::of_status(503),
             _ => port.site.answer(&request, &mut body).await,
         };
         body.turn = None;
+        let is_long =
+            matches!(&response.content, Content::Bytes(bytes) if bytes.len() >= LONG_BYTES_MIN);
+        if !is_long {
+            return Connection::finish(head, body, response).await;
+        }
+        let ended = || io::Error::other("others asked for long answers, and took this one's place");
+        let place = port
+            .long_answers
+            .enter(request.remote.ip())
+            .ok_or_else(ended)?;
+        tokio::select! {
+            finished = Connection::finish(head, body, response) => finished,
+            () = place.lost() => Err(ended()),
+        }
+    }
+
+    /// Skips the rest of the body, and sends the answer. Returns whether another request may follow.
+    async fn finish(head: &Head, mut body: Body<'_>, mut response: Response) -> io::Result<bool> {
         let keeps_alive = head.keeps_alive && body.skip().await;
-        drop(body);
         if head.method == "HEAD" && matches!(response.content, Content::File(..)) {
             response.content = Content::Bytes(Bytes::new());
         }
-        self.send(response, head.method != "HEAD", keeps_alive)
+        body.connection
+            .send(response, head.method != "HEAD", keeps_alive)
             .await?;
         Ok(keeps_alive)
     }

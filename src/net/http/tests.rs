@@ -215,6 +215,34 @@ async fn a_file_that_nobody_takes_ends_when_its_place_is_wanted() {
     server.abort();
 }
 
+/// Gives the same answer to all. No socket holds all of it.
+struct Long(Bytes);
+
+impl Site for Long {
+    fn answer<'a>(&'a self, _: &'a Request, _: &'a mut Body<'_>) -> Answering<'a> {
+        Box::pin(async move { Response::new(200, "text/plain", self.0.clone()) })
+    }
+}
+
+#[tokio::test]
+async fn long_answers_that_nobody_takes_are_few() {
+    const BYTES: u64 = 64 << 20;
+    let (port, address) = patient_port(Arc::new(Long(vec![0; BYTES as usize].into())));
+    let server = tokio::spawn(port.run());
+    let mut slow = Vec::new();
+    for _ in 0..=LONG_ANSWERS_MAX {
+        let mut client = TcpStream::connect(address).await.unwrap();
+        client.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
+        client.read_u8().await.unwrap();
+        slow.push(client);
+    }
+    for (client, is_whole) in slow.iter_mut().zip([false, true]) {
+        let came = tokio::io::copy(client, &mut tokio::io::sink()).await;
+        assert_eq!(came.is_ok_and(|came| came > BYTES), is_whole);
+    }
+    server.abort();
+}
+
 /// Works without end, except for quick requests.
 #[derive(Default)]
 struct Worker(AtomicUsize);
