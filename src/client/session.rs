@@ -198,8 +198,11 @@ impl Session {
     async fn serve(&mut self, mut connection: Connection, greeting: Greeting) -> End {
         let timeout = greeting.timeout;
         self.granted = timeout;
-        self.identity.id = greeting.id;
-        self.identity.password = greeting.password;
+        // No other server knows a session that began at a read-only one, and nor does that one once it has a quorum.
+        if !greeting.read_only {
+            self.identity.id = greeting.id;
+            self.identity.password = greeting.password;
+        }
         *self.shared.session_id.lock() = greeting.id;
         if let Err(end) = self.prove(&mut connection, timeout).await {
             connection.hang_up();

@@ -90,3 +90,22 @@ fn a_server_that_does_not_greet_is_left_within_the_timeout_that_was_granted() {
     hung.set_read_timeout(Some(patience)).unwrap();
     hung.read_to_end(&mut Vec::new()).unwrap();
 }
+
+/// Accepts a connection, and answers as a server without a quorum.
+fn greet_read_only(listener: &TcpListener) -> TcpStream {
+    let (mut stream, _) = listener.accept().unwrap();
+    read(&mut stream);
+    write(&mut stream, &(0, 30_000, 7_i64, 0, true));
+    stream
+}
+
+#[test]
+fn a_session_that_began_at_a_read_only_server_is_not_resumed() {
+    let (_client, listener) = begin(None);
+    drop(greet_read_only(&listener));
+    let mut hello = [0; 28];
+    listener.accept().unwrap().0.read_exact(&mut hello).unwrap();
+    // The length, the version, the last zxid, the timeout in ms, and the session.
+    let (_, _, _, _, session): (i32, i32, i64, i32, i64) = jute::from_slice(&hello).unwrap();
+    assert_eq!(session, 0);
+}
