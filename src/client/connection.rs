@@ -68,14 +68,8 @@ impl Connection {
         tls: Option<&Arc<ClientTls>>,
         identity: &Identity,
     ) -> io::Result<(Connection, Greeting)> {
-        let tcp = TcpStream::connect(address).await?;
-        tcp.set_nodelay(true)?;
-        let stream = match tls {
-            None => PeerStream::plain(tcp),
-            Some(tls) => tls.connect(tcp, host).await?,
-        };
         let mut connection = Connection {
-            stream,
+            stream: open(address, host, tls).await?,
             codec: FrameCodec::new(FRAME_BYTES_MAX),
             input: BytesMut::new(),
             heard: Instant::now(),
@@ -150,6 +144,42 @@ impl Connection {
     pub(super) fn hang_up(self) {
         self.stream.close();
     }
+}
+
+async fn open(
+    address: SocketAddr,
+    host: &str,
+    tls: Option<&Arc<ClientTls>>,
+) -> io::Result<PeerStream> {
+    let tcp = TcpStream::connect(address).await?;
+    tcp.set_nodelay(true)?;
+    match tls {
+        None => Ok(PeerStream::plain(tcp)),
+        Some(tls) => tls.connect(tcp, host).await,
+    }
+}
+
+/// Whether an address of this server's name says that it is not read-only.
+pub(super) async fn takes_writes(
+    (host, port): &(String, u16),
+    limit: Duration,
+    tls: Option<&Arc<ClientTls>>,
+) -> bool {
+    let Ok(addresses) = within(limit, lookup_host((host.as_str(), *port))).await else {
+        return false;
+    };
+    let ask = |address| async move {
+        let (mut stream, mut answer) = (open(address, host, tls).await?, [0; 2]);
+        stream.write_all(b"isro").await?;
+        stream.read_exact(&mut answer).await?;
+        match &answer {
+            b"rw" => Ok(()),
+            _ => Err(io::ErrorKind::ReadOnlyFilesystem.into()),
+        }
+    };
+    try_each(addresses.collect(), limit, &mut None, ask)
+        .await
+        .is_ok()
 }
 
 /// Gives each address its share of the time: one may drop packets, or accept connections and not serve. They keep the

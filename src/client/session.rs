@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::connection::{Connection, Greeting, Identity};
+use super::connection::{Connection, Greeting, Identity, takes_writes};
 use super::{CLOSE_LIMIT, Event, Options, Request, Shared, State, Trouble, sasl, srv, word};
 use crate::proto::client::{AuthPacket, ReplyHeader, RequestHeader, SetWatches, WatcherEvent};
 use crate::proto::{ErrorCode, KeeperState, OpCode};
@@ -24,6 +24,8 @@ const SET_WATCHES: i32 = -8;
 
 /// Pause after all servers were tried in vain, or a connection was lost before it took requests.
 const PAUSE: Duration = Duration::from_millis(500);
+/// At a read-only server, the time between two questions to others whether they take writes, and for each answer.
+const LOOK_FOR_WRITER: Duration = Duration::from_secs(1);
 
 pub(super) struct Session {
     options: Options,
@@ -223,6 +225,7 @@ impl Session {
 
         let ping_after = timeout / 3;
         let mut said = Instant::now();
+        let mut writer = std::pin::pin!(self.look_for_writer());
         loop {
             let (ping_at, silence) = (said + ping_after, connection.silence());
             let done = tokio::select! {
@@ -249,10 +252,32 @@ impl Session {
                     }
                 }
                 why = silence => Err(End::Lost(why)),
+                at = &mut writer, if greeting.read_only && self.pending.is_empty() => {
+                    self.next = at;
+                    Err(End::Lost(io::Error::other("another server takes writes")))
+                }
             };
             if let Err(end) = done {
                 connection.hang_up();
                 return end;
+            }
+        }
+    }
+
+    /// Asks one server after the other until one takes writes. Returns its place in the list.
+    fn look_for_writer(&self) -> impl Future<Output = usize> + use<> {
+        let (servers, tls) = (
+            self.options.servers.servers.clone(),
+            self.options.tls.clone(),
+        );
+        let mut at = self.next;
+        async move {
+            loop {
+                tokio::time::sleep(LOOK_FOR_WRITER).await;
+                if takes_writes(&servers[at], LOOK_FOR_WRITER, tls.as_ref()).await {
+                    return at;
+                }
+                at = (at + 1) % servers.len();
             }
         }
     }

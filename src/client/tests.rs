@@ -109,3 +109,22 @@ fn a_session_that_began_at_a_read_only_server_is_not_resumed() {
     let (_, _, _, _, session): (i32, i32, i64, i32, i64) = jute::from_slice(&hello).unwrap();
     assert_eq!(session, 0);
 }
+
+#[test]
+fn a_read_only_server_is_left_for_one_that_takes_writes() {
+    let (_client, listener) = begin(None);
+    let mut first = greet_read_only(&listener);
+    let patience = Duration::from_secs(10);
+    first.set_read_timeout(Some(patience)).unwrap();
+    let answering = std::thread::spawn(move || {
+        for answer in [b"ro", b"rw"] {
+            let ((mut stream, _), mut word) = (listener.accept().unwrap(), [0; 4]);
+            stream.read_exact(&mut word).unwrap();
+            assert_eq!(&word, b"isro");
+            stream.write_all(answer).unwrap();
+        }
+        greet(&listener)
+    });
+    assert_eq!(first.read(&mut [0]).unwrap(), 0);
+    answering.join().unwrap();
+}
