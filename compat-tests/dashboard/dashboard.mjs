@@ -87,6 +87,11 @@ const tests = {
       await page.waitForFunction(() => document.querySelector("#kind")?.textContent.startsWith("JSON"));
       assert.equal(await page.locator("#node pre").textContent(), '{\n  "id": 12345678901234567890,\n  "hosts": [\n    "a, b"\n  ],\n  "none": {}\n}');
     },
+    async "JSON of great depth stays short"() {
+      await page.goto(url);
+      const length = await page.evaluate(() => shown({ data: "[".repeat(4000) + "]".repeat(4000) })[1].length);
+      assert.ok(length < 1e6, `${length} characters`);
+    },
     async "binary data is shown as such"() {
       await page.goto(url + "#/binary");
       await page.waitForFunction(() => document.querySelector("#kind")?.textContent === "binary, 256 B");

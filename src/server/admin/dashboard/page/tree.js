@@ -89,10 +89,12 @@ function hexDump(data) {
   }
   return lines.join("\n");
 }
+// Deeper levels are not indented further: their blanks grow with the square of the depth.
+const DEPTH_MAX = 20;
 // By its text: numbers keep all of their digits.
 function indented(json) {
   let depth = 0;
-  const line = () => "\n" + "  ".repeat(depth);
+  const line = () => "\n" + "  ".repeat(Math.min(depth, DEPTH_MAX));
   return json.replace(/("(?:\\.|[^"\\])*")|[{[]\s*[}\]]|[{}[\],:]|\s+/g, (token, text) => {
     if (text) return text;
     if (/^\s/.test(token)) return "";
