@@ -297,9 +297,11 @@ impl Election {
             return Some(Outcome::NewerConfig(config));
         }
         if !self.configs.is_voter(from) {
-            // New servers and observers only want to know who leads, whatever they send.
-            let round = self.clock;
-            self.tell(from, Vote { round, ..self.vote }, self.state(), out);
+            // New servers and observers only want to know who leads, whatever they vote for.
+            if self.answers_non_voter(notification) {
+                let round = self.clock;
+                self.tell(from, Vote { round, ..self.vote }, self.state(), out);
+            }
             return None;
         }
         match self.phase {
@@ -320,6 +322,20 @@ impl Election {
                 }
                 election.weigh(now, round, from, notification, out)
             }),
+        }
+    }
+
+    /// Whether a server without a vote gets an answer. Java always answers, but the notification may be an answer itself,
+    /// and then two servers go on without end.
+    fn answers_non_voter(&self, notification: &Notification) -> bool {
+        let is_voter = self.configs.is_voter(self.settings.id);
+        let is_outdated = |config: Membership| config.version < self.configs.committed.version;
+        let has_leader = matches!(self.phase, Phase::Settled(_));
+        match (has_leader, notification.state == PeerState::Looking) {
+            (true, true) => true,
+            (true, false) => is_voter,
+            (false, true) => is_voter || config_of(notification).is_some_and(is_outdated),
+            (false, false) => false,
         }
     }
 
@@ -358,7 +374,7 @@ impl Election {
         if !is_looking || !self.settings.reconfig_enabled || *text == self.configs.text {
             return None;
         }
-        let config: Membership = std::str::from_utf8(text).ok()?.parse().ok()?;
+        let config = config_of(notification)?;
         (config.version > self.configs.committed.version).then_some(config)
     }
 
@@ -574,6 +590,11 @@ impl Election {
             false => self.settings.finalize_wait_ms,
         }
     }
+}
+
+fn config_of(notification: &Notification) -> Option<Membership> {
+    let text = notification.config.as_ref()?;
+    std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 fn supporters(votes: &BTreeMap<ServerId, Received>, heard: &Received) -> impl Fn(ServerId) -> bool {

@@ -492,7 +492,7 @@ fn those_who_have_a_leader_answer_those_who_look() {
 }
 
 #[test]
-fn who_has_no_vote_is_always_answered_with_the_clock() {
+fn who_has_no_vote_is_answered_with_the_clock() {
     let mut server = Server::looking(2, candidacy(1, 5));
     server.hears(3, told(Looking, 2, 5, 6, 1));
     server.hears(4, told(Looking, i64::MIN, i64::MIN, 1, i64::MIN));
@@ -504,6 +504,54 @@ fn who_has_no_vote_is_always_answered_with_the_clock() {
     server.election.pause();
     server.hears(9, told(Looking, 9, 5, 1, 1));
     assert_eq!(server.said(), [(9, Looking, 2, 5, 6, 1)]);
+}
+
+/// A server that follows server 2, or looks for a leader.
+fn in_state(id: i64, has_leader: bool) -> Server {
+    let mut server = Server::looking(id, candidacy(1, 5));
+    if has_leader {
+        server.hears(3, told(Following, 2, 5, 3, 1));
+        assert!(server.hears(2, told(Leading, 2, 5, 3, 1)).is_some());
+    }
+    server
+}
+
+/// Server 4 is an observer, and server 9 is not listed. One may have asked the other when that still had a vote.
+#[test]
+fn answers_are_not_answered_for_ever() {
+    for ids in [[4, 9], [9, 4], [1, 4], [4, 1], [1, 9], [9, 1]] {
+        for have_leader in [[false, false], [false, true], [true, false], [true, true]] {
+            let mut servers = [0, 1].map(|at| in_state(ids[at], have_leader[at]));
+            let mut said = told(Looking, 2, 5, 1, 1);
+            let ends = (0..6).any(|turn| {
+                let server = &mut servers[turn % 2];
+                let from = ids[1 - turn % 2];
+                server.hears(from, said.clone());
+                let answer = server.out.iter().find_map(|output| match output {
+                    Output::Notify(to, answer) if to.0 == from => Some(answer.clone()),
+                    _ => None,
+                });
+                answer.map(|answer| said = answer).is_none()
+            });
+            assert!(ends, "{ids:?} {have_leader:?}");
+        }
+    }
+}
+
+/// It may be the only server whose address the other one knows.
+#[test]
+fn a_server_without_a_vote_tells_of_its_leader_and_of_a_newer_configuration() {
+    let mut server = in_state(4, true);
+    server.hears(9, told(Looking, 9, 5, 1, 1));
+    assert_eq!(server.said(), [(9, Observing, 2, 5, 3, 1)]);
+
+    let mut server = in_state(4, false);
+    let outdated = Notification {
+        config: Some("server.4=d:1:2\nserver.9=e:1:2\nversion=0".into()),
+        ..told(Looking, 9, 5, 1, 1)
+    };
+    server.hears(9, outdated);
+    assert_eq!(server.said(), [(9, Looking, 4, 5, 1, 1)]);
 }
 
 #[test]
