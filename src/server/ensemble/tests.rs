@@ -665,11 +665,27 @@ async fn a_member_joins_a_leader_when_the_clients_of_its_last_role_are_gone() {
     began.recv().unwrap();
     let link = *member.links.lock().keys().next().unwrap();
     member.input(Input::Down(link));
-    let joins = || accept(&follower.listener, &member);
-    let early = tokio::time::timeout(Duration::from_millis(300), joins()).await;
-    assert!(early.is_err(), "it joins while it has its old clients");
+    // Each sleep gives all other tasks a turn, however slow the machine is: they run on this thread.
+    let turn = || tokio::time::sleep(Duration::from_millis(1));
+    while member.core.lock().dialing.is_none() {
+        member.inputs(notifications());
+        turn().await;
+    }
+    // The member's attempt begins in one turn, and its pause ends in the next. If nothing else held it back, it would
+    // be ahead of this one, which goes the same way.
+    turn().await;
+    turn().await;
+    let port = follower.listener.local_addr().unwrap().port();
+    let (leader, settings) = ([("127.0.0.1".to_owned(), port)], &member.settings);
+    let dialled = quorum::dial(&leader, &settings.dialling, &settings.security);
+    let (mut own, _) = dialled.await.unwrap();
+    own.write_all(b"test").await.unwrap();
+    let (mut first, _) = follower.listener.accept().await.unwrap();
+    let mut said = [0; 4];
+    first.read_exact(&mut said).await.unwrap();
+    assert_eq!(&said, b"test", "it joins while it has its old clients");
     drop(end);
-    joins().await;
+    accept(&follower.listener, &member).await;
     assert_eq!(member.pipeline.role(), Role::Idle);
     applying.join().unwrap();
     member.leave();
