@@ -117,8 +117,8 @@ impl<B: BufMut> ser::Serializer for &mut Serializer<'_, B> {
 
     #[inline]
     fn serialize_str(self, text: &str) -> Result<(), Error> {
-        // A fold without an early exit can be vectorised, and an early exit would hardly ever happen.
-        if text.bytes().fold(0, u8::max) < SUPPLEMENTARY {
+        // Nearly all texts are ASCII, and that test looks at many bytes at once.
+        if text.is_ascii() || text.bytes().all(|byte| byte < SUPPLEMENTARY) {
             self.prefixed(text.as_bytes())
         } else {
             self.supplementary(text)

@@ -107,6 +107,9 @@ impl AclTable {
     }
 
     fn id_of(&self, list: &AclList) -> Option<u32> {
+        if self.find(OPEN).is_some_and(|open| Arc::ptr_eq(open, list)) {
+            return Some(OPEN);
+        }
         let is_it = |known: &Known| self.find(known.id) == Some(list);
         let known = self.by_list.find(self.seed.hash_one(list), is_it)?;
         Some(known.id)

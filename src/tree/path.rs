@@ -28,11 +28,33 @@ pub fn is_valid(path: &str) -> bool {
 
 /// A quick test that most valid paths pass: only ASCII, and no part that is empty or begins with a dot.
 fn is_plain(path: &str) -> bool {
-    let mut before = 0;
-    path.bytes().all(|byte| {
-        let begins_part = std::mem::replace(&mut before, byte) == b'/';
-        (0x20..0x7f).contains(&byte) && !(begins_part && matches!(byte, b'/' | b'.'))
-    })
+    /// Without a branch, so that the compiler tests all pairs at once.
+    fn are_plain(before: &[u8], bytes: &[u8]) -> bool {
+        before
+            .iter()
+            .zip(bytes)
+            .fold(true, |all, (&before, &byte)| {
+                let is_bad_start = (before == b'/') & ((byte == b'/') | (byte == b'.'));
+                all & (0x20..0x7f).contains(&byte) & !is_bad_start
+            })
+    }
+    const AT_ONCE: usize = 16;
+    // The first byte is a slash.
+    let (before, bytes) = (&path.as_bytes()[..path.len() - 1], &path.as_bytes()[1..]);
+    let (Some(last_before), Some(last)) = (
+        before.last_chunk::<AT_ONCE>(),
+        bytes.last_chunk::<AT_ONCE>(),
+    ) else {
+        return are_plain(before, bytes);
+    };
+    let chunks = before
+        .as_chunks::<AT_ONCE>()
+        .0
+        .iter()
+        .zip(bytes.as_chunks::<AT_ONCE>().0);
+    chunks
+        .chain([(last_before, last)])
+        .all(|(before, bytes)| are_plain(before, bytes))
 }
 
 /// Java sees characters above U+FFFF as pairs of surrogates, which it refuses. So they are refused here.
@@ -134,6 +156,17 @@ mod tests {
             "/\u{fffd}",
         ] {
             assert!(!is_valid(path), "{path:?}");
+        }
+    }
+
+    #[test]
+    fn a_fault_is_found_at_any_place_of_a_path_of_any_length() {
+        for (front, back) in (1..40).flat_map(|front| (1..40).map(move |back| (front, back))) {
+            let with = |middle| format!("/{}{middle}{}", "a".repeat(front), "b".repeat(back));
+            assert!(is_valid(&with("/")));
+            for fault in ["//", "/./", "\0", "\u{7f}", "\u{9f}"] {
+                assert!(!is_valid(&with(fault)), "{:?}", with(fault));
+            }
         }
     }
 
