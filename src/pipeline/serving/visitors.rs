@@ -10,37 +10,51 @@ use crate::auth::Id;
 use crate::ids::SessionId;
 use crate::logging;
 
-/// Lines that wait for somebody to write them. While the disk takes none, more clients are not noted.
-const WAITING_BYTES_MAX: usize = 1 << 20;
+/// The memory for clients that wait to be written down. While the disk takes nothing, more are not noted.
+const WAITING_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Default)]
 pub struct Visitors {
-    waiting: Mutex<String>,
+    waiting: Mutex<Waiting>,
+}
+
+/// Their lines are made later, so that nobody waits for that.
+#[derive(Default)]
+struct Waiting {
+    /// Session, address, and the users that the client proved to be, if any.
+    clients: Vec<(SessionId, SocketAddr, String)>,
+    bytes: usize,
 }
 
 impl Visitors {
-    /// A line: session, address, and the users that the client proved to be, if any.
     pub(super) fn note(&self, session: SessionId, remote: SocketAddr, ids: &[Id]) {
         let mut waiting = self.waiting.lock();
-        if waiting.len() >= WAITING_BYTES_MAX {
+        if waiting.bytes >= WAITING_BYTES_MAX {
             return;
         }
-        let _ = write!(waiting, "{session} {remote}");
+        let mut users = String::new();
         for (n, Id { scheme, id }) in ids.iter().filter(|id| is_user(id)).enumerate() {
             // Behind the name stands the hash of the password.
             let user = match id.split_once(':') {
                 Some((user, _)) if **scheme == *"digest" => user,
                 _ => id,
             };
-            waiting.push_str(if n == 0 { " " } else { ", " });
-            let _ = logging::one_line(&mut *waiting, &format!("{scheme}:{user}"));
+            users.push_str(if n == 0 { " " } else { ", " });
+            let _ = logging::one_line(&mut users, &format!("{scheme}:{user}"));
         }
-        waiting.push('\n');
+        let client = (session, remote, users);
+        waiting.bytes += size_of_val(&client) + client.2.len();
+        waiting.clients.push(client);
     }
 
-    /// Takes all lines that were noted since the last call.
+    /// A line for each client that was noted since the last call.
     pub fn take(&self) -> String {
-        std::mem::take(&mut *self.waiting.lock())
+        let waiting = std::mem::take(&mut *self.waiting.lock());
+        let mut lines = String::new();
+        for (session, remote, users) in waiting.clients {
+            let _ = writeln!(lines, "{session} {remote}{users}");
+        }
+        lines
     }
 }
 
