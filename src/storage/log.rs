@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use rocksdb::{DB, DBRawIterator, ErrorKind, WriteBatch, WriteOptions};
+use rocksdb::{DB, DBRawIterator, ErrorKind, ReadOptions, ReadTier, WriteBatch, WriteOptions};
 
 use super::StorageConfig;
 use super::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
@@ -25,6 +25,7 @@ use super::group::{self, Txns};
 use super::layout::Locks;
 use super::mark::{self, AckMark};
 use super::room::{self, Left, Room};
+use crate::ids::Zxid;
 use crate::logging::Trouble;
 
 /// How long a write waits for flushes; the limit is for a disk that hangs.
@@ -34,6 +35,8 @@ const KEY_MAX: [u8; 9] = [0xff; 9];
 /// How much older than the log the ack mark on the disk may be.
 const MARK_AGE_MAX: Duration = Duration::from_secs(1);
 const MARK_STACK_BYTES: usize = 256 << 10;
+/// How much of the log the first append of an epoch writes again: four blocks of a WAL. See `Store::end_of_epoch`.
+const REPEATED_BYTES_MAX: usize = 128 << 10;
 
 mod options;
 mod purge;
@@ -515,9 +518,16 @@ impl Shared {
             let source = std::io::Error::from_raw_os_error(libc::EIO);
             return self.guard(Err(StorageError::io("appending", &store.dir, source)));
         }
+        let last = self.last.load(Ordering::Relaxed);
         let mut waited = Duration::ZERO;
         loop {
-            let put = store.db.put_opt(key(zxid), group, write);
+            let put = match Zxid(zxid).epoch() == Zxid(last).epoch() {
+                true => store.db.put_opt(key(zxid), group, write),
+                false => store.end_of_epoch().and_then(|mut batch| {
+                    batch.put(key(zxid), group);
+                    store.db.write_opt(batch, write)
+                }),
+            };
             match put {
                 Err(e) if e.kind() == ErrorKind::Incomplete => {
                     self.guard(store.stalled(&mut waited))?
@@ -582,6 +592,30 @@ impl Shared {
 }
 
 impl Store {
+    /// The last groups once more, to be written with the first group of an epoch.
+    ///
+    /// Zxids jump between epochs, so they would not show a hole in a WAL that ends there. With these groups the hole is
+    /// filled, or ends within an epoch. Groups in tables need no WAL, and tables that overlap would be rewritten.
+    #[cold]
+    fn end_of_epoch(&self) -> Result<WriteBatch, rocksdb::Error> {
+        let mut read = ReadOptions::default();
+        read.set_read_tier(ReadTier::Memtable);
+        let mut iter = self.db.raw_iterator_opt(read);
+        iter.seek_to_last();
+        let mut batch = WriteBatch::default();
+        while let Some((key, group)) = iter.item()
+            && batch.size_in_bytes() + group.len() <= REPEATED_BYTES_MAX
+        {
+            batch.put(key, group);
+            let first = Txns::new(group).next();
+            if !matches!(first, Ok(Some((zxid, _))) if Zxid(zxid).counter() == 1) {
+                break;
+            }
+            iter.prev();
+        }
+        iter.status().map(|()| batch)
+    }
+
     /// To be called when RocksDB refused a write without writing any of it. Either flushes are behind, then waiting
     /// helps; or a flush failed, then RocksDB itself would wait for ever.
     #[cold]

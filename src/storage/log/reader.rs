@@ -33,7 +33,8 @@ impl LogHandle {
     /// The zxids on both sides of the first hole after `zxid`, if there is one. Reads all of that log.
     ///
     /// No append leaves a hole. But RocksDB skips a block of a WAL that begins with zeros, and a view lacks a WAL that
-    /// the server recycled while the view was opened. A hole that ends exactly where an epoch ends is not seen.
+    /// the server recycled while the view was opened. Zxids do not show a hole that ends exactly where an epoch
+    /// ends: see `Store::end_of_epoch`.
     pub fn hole_after(&self, zxid: i64) -> Result<Option<(i64, i64)>, StorageError> {
         let (mut reader, mut last) = (self.read_from(zxid + 1), zxid);
         while let Some((next, _)) = reader.next()? {

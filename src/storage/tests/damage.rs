@@ -373,3 +373,49 @@ fn a_hole_in_the_middle_of_the_log_is_seen() {
         assert!(error.to_string().contains("are missing"), "{error}");
     }
 }
+
+/// RocksDB skips a block of a WAL that begins with zeros, as if its records had never been there. Zxids jump between
+/// epochs, so they alone do not show that.
+#[test]
+fn a_hole_that_ends_with_an_epoch_is_seen_or_mended() {
+    let zxids = [(1, 1), (1, 2), (1, 3), (2, 1), (4, 1), (4, 2), (5, 1)];
+    let zxids = zxids.map(|(epoch, counter): (i64, i64)| epoch << 32 | counter);
+    let dir = tempfile::tempdir().unwrap();
+    let (mut storage, _) = open_at(dir.path()).unwrap();
+    let mut begins = vec![0];
+    for zxid in zxids {
+        append(&mut storage.log, zxid..=zxid, 100);
+        begins.push(fs::metadata(wal(dir.path())).unwrap().len() as usize);
+    }
+    let bytes = fs::read(wal(dir.path())).unwrap();
+    for to in 0..zxids.len() {
+        for from in 0..=to {
+            let case = crash_image(dir.path());
+            let rest = [&bytes[..begins[from]], &bytes[begins[to]..]].concat();
+            fs::write(wal(case.path()), rest).unwrap();
+            match open_at(case.path()) {
+                Ok((_, restored)) => assert_eq!(restored.replayed, zxids, "{from}..{to}"),
+                Err(e) => assert!(from < to && e.to_string().contains("are missing"), "{e}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_new_epoch_repeats_nothing_that_is_cut_off_or_in_a_table_or_long() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut storage, _) = open_at(dir.path()).unwrap();
+    let (log, [second, third, fourth]) = (&mut storage.log, [2, 3, 4].map(|e| e << 32 | 1));
+    append(log, 1..=3, 10_000);
+    append(log, 4..=4, 10);
+    log.truncate(2).unwrap();
+    append(log, second..=second, 10_000);
+    log.handle().flush();
+    append(log, third..=third, 150_000);
+    append(log, fourth..=fourth, 10);
+    let written = fs::read(files(&log_db(dir.path()), ".log").pop().unwrap()).unwrap();
+    assert!((150_000..160_000).contains(&written.len()));
+    drop(storage);
+    let replayed = open_at(dir.path()).unwrap().1.replayed;
+    assert_eq!(replayed, [1, 2, second, third, fourth]);
+}
