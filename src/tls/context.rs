@@ -70,7 +70,8 @@ impl Current {
     }
 }
 
-/// Identifies a file and its content, after following links. A replaced file has another one.
+/// Identifies a file and its content, after following links. A replaced file has another one, and so has one with
+/// another owner or mode, which may have become readable.
 type Stamp = Option<(u64, u64, u64, i64, i64)>;
 
 impl Context {
@@ -186,8 +187,8 @@ fn stamp(path: &Path) -> Stamp {
         about.dev(),
         about.ino(),
         about.len(),
-        about.mtime(),
-        about.mtime_nsec(),
+        about.ctime(),
+        about.ctime_nsec(),
     ))
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -646,6 +647,23 @@ fn hosts_are_checked_as_the_settings_say() {
     assert!(check(true, false, Some("localhost"), "elsewhere.pem").is_err());
     assert!(check(true, false, None, "elsewhere.pem").is_ok());
     assert!(check(true, true, None, "elsewhere.pem").is_err());
+}
+
+/// The server may have been unable to read it before.
+#[test]
+fn a_store_is_read_again_when_its_mode_changes() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::copy(data("server.pem"), &file).unwrap();
+    let mut tls = settings("server.pem", "ca.pem");
+    tls.key_store.path = file.path().to_owned();
+    let context = Context::new(tls).unwrap();
+    // Some file systems count whole seconds.
+    let is_read_again = (0..1000).any(|_| {
+        std::thread::sleep(Duration::from_millis(5));
+        std::fs::set_permissions(&file, PermissionsExt::from_mode(0o400)).unwrap();
+        context.reload().is_some()
+    });
+    assert!(is_read_again);
 }
 
 #[test]
