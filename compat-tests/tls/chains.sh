@@ -68,6 +68,8 @@ issue named-elsewhere /O=Team/CN=zk1.example limited $leaf
 issue for-servers /CN=for-servers authority $leaf extendedKeyUsage=serverAuth
 issue for-clients /CN=for-clients authority $leaf extendedKeyUsage=clientAuth
 issue for-mail /CN=for-mail authority $leaf keyUsage=keyEncipherment
+issue netscape-server /CN=netscape-server - $leaf nsCertType=server
+issue netscape-client /CN=netscape-client - $leaf nsCertType=client
 issue strange /CN=strange authority $leaf 1.2.3.4=critical,ASN1:NULL
 
 CURVE=P-521 issue p521-authority /CN=p521-authority - $ca $signs

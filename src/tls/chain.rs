@@ -239,13 +239,16 @@ pub fn check_purpose(
     const ANY: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
     const SERVER: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x01];
     const CLIENT: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x02];
-    let wanted = match purpose {
-        Purpose::Client => CLIENT,
-        Purpose::Server => SERVER,
+    let (wanted, netscape_bit) = match purpose {
+        Purpose::Client => (CLIENT, 0x80),
+        Purpose::Server => (SERVER, 0x40),
     };
     let extensions = &certificate.extensions;
     let purposes = extensions.purposes.as_deref();
-    let is_allowed = purposes.is_none_or(|all| all.contains(&wanted) || all.contains(&ANY));
+    let is_allowed = purposes.is_none_or(|all| all.contains(&wanted) || all.contains(&ANY))
+        && extensions
+            .netscape_purposes
+            .is_none_or(|bits| bits & netscape_bit != 0);
     match is_allowed && extensions.usage.is_none_or(|usage| usage.signs) {
         true => Ok(()),
         false => Err(CertificateError::InvalidPurpose),
@@ -382,6 +385,8 @@ mod tests {
             ("for-clients", true, false),
             ("for-servers", false, true),
             ("for-mail", false, false),
+            ("netscape-client", true, false),
+            ("netscape-server", false, true),
         ] {
             assert_eq!(may(name, Purpose::Client), client, "{name}");
             assert_eq!(may(name, Purpose::Server), server, "{name}");

@@ -46,6 +46,8 @@ pub struct Extensions<'a> {
     pub usage: Option<Usage>,
     /// Object identifiers; `None`: all purposes are allowed.
     pub purposes: Option<Vec<&'a [u8]>>,
+    /// The older form of purposes (nsCertType), as bits; `None`: all are allowed.
+    pub netscape_purposes: Option<u8>,
     pub alternative_names: Vec<GeneralName<'a>>,
     pub name_constraints: Option<NameConstraints<'a>>,
     /// The places of revocation lists.
@@ -214,6 +216,10 @@ impl<'a> Extensions<'a> {
             [0x55, 0x1d, 37] => {
                 let purposes = value.enter(SEQUENCE)?.all()?;
                 self.purposes = Some(purposes.iter().map(|purpose| purpose.contents).collect());
+            }
+            [0x60, 0x86, 0x48, 0x01, 0x86, 0xf8, 0x42, 1, 1] if !is_critical => {
+                let bits = value.take(BIT_STRING)?.contents;
+                self.netscape_purposes = Some(bits.get(1).copied().unwrap_or(0));
             }
             _ => self.has_unknown |= is_critical,
         }
