@@ -1,7 +1,7 @@
 //! Makes the configuration of connections from the settings. It is made again when a store changes; open connections
 //! keep theirs. Answers to `SSLContextAndOptions` and `FileChangeWatcher`.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, ToSocketAddrs};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -165,7 +165,7 @@ impl Context {
             (Err(why), None) if !self.settings.reverse_lookup => Err(why),
             (Err(why), None) => match reverse_lookup(address) {
                 Some(name) => names::check_host(own, &name).map_err(|e| format!("{why}; {e}")),
-                None => Err(format!("{why}, which has no name")),
+                None => Err(format!("{why}, which has no name that resolves to it")),
             },
         }
     }
@@ -406,13 +406,13 @@ impl rustls::client::ResolvesClientCert for Keys {
 
 /// The name of an address in DNS. Blocks.
 fn reverse_lookup(address: IpAddr) -> Option<String> {
-    let address = socket2::SockAddr::from(std::net::SocketAddr::new(address, 0));
+    let raw = socket2::SockAddr::from(std::net::SocketAddr::new(address, 0));
     let mut name = [0u8; 1025];
     // SAFETY: both pointers are valid for the lengths that are passed with them.
     let failed = unsafe {
         libc::getnameinfo(
-            address.as_ptr().cast(),
-            address.len(),
+            raw.as_ptr().cast(),
+            raw.len(),
             name.as_mut_ptr().cast(),
             name.len() as libc::socklen_t,
             std::ptr::null_mut(),
@@ -422,5 +422,11 @@ fn reverse_lookup(address: IpAddr) -> Option<String> {
     };
     let end = name.iter().position(|b| *b == 0)?;
     let name = std::str::from_utf8(&name[..end]).ok()?;
-    (failed == 0).then(|| name.to_owned())
+    (failed == 0 && resolves_to(name, address)).then(|| name.to_owned())
+}
+
+/// Who owns an address can give it any name. So the name has to lead back to it, as in `InetAddress.getHostName`. Blocks.
+pub(super) fn resolves_to(name: &str, address: IpAddr) -> bool {
+    let found = (name, 0).to_socket_addrs();
+    found.is_ok_and(|mut all| all.any(|one| one.ip().to_canonical() == address.to_canonical()))
 }
