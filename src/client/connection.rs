@@ -49,17 +49,19 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Tries all addresses of a server's name within `limit`. `last` is where the last connection went, and is updated.
+    /// Tries all addresses of a server's name within `limit`, beginning with `first` if that is one of them. `last` is
+    /// where the last connection went, and is updated.
     pub(super) async fn dial(
         (host, port): &(String, u16),
         limit: Duration,
+        first: Option<SocketAddr>,
         last: &mut Option<SocketAddr>,
         tls: Option<&Arc<ClientTls>>,
         identity: &Identity,
     ) -> io::Result<(Connection, Greeting)> {
         let addresses = within(limit, lookup_host((host.as_str(), *port))).await?;
         let dial = |address| Self::dial_address(address, host, tls, identity);
-        try_each(addresses.collect(), limit, last, dial).await
+        try_each(addresses.collect(), limit, first, last, dial).await
     }
 
     async fn dial_address(
@@ -159,38 +161,35 @@ async fn open(
     }
 }
 
-/// Whether an address of this server's name says that it is not read-only.
-pub(super) async fn takes_writes(
+/// An address of this server's name that says that it is not read-only.
+pub(super) async fn writing_address(
     (host, port): &(String, u16),
     limit: Duration,
     tls: Option<&Arc<ClientTls>>,
-) -> bool {
-    let Ok(addresses) = within(limit, lookup_host((host.as_str(), *port))).await else {
-        return false;
-    };
+) -> io::Result<SocketAddr> {
+    let addresses = within(limit, lookup_host((host.as_str(), *port))).await?;
     let ask = |address| async move {
         let (mut stream, mut answer) = (open(address, host, tls).await?, [0; 2]);
         stream.write_all(b"isro").await?;
         stream.read_exact(&mut answer).await?;
         match &answer {
-            b"rw" => Ok(()),
+            b"rw" => Ok(address),
             _ => Err(io::ErrorKind::ReadOnlyFilesystem.into()),
         }
     };
-    try_each(addresses.collect(), limit, &mut None, ask)
-        .await
-        .is_ok()
+    try_each(addresses.collect(), limit, None, &mut None, ask).await
 }
 
 /// Gives each address its share of the time: one may drop packets, or accept connections and not serve. They keep the
-/// order that the system prefers, but the one that was just lost comes last.
+/// order that the system prefers, but `first` comes first, and the one that was just lost comes last.
 async fn try_each<T, F: Future<Output = io::Result<T>>>(
     mut addresses: Vec<SocketAddr>,
     limit: Duration,
+    first: Option<SocketAddr>,
     last: &mut Option<SocketAddr>,
     dial: impl Fn(SocketAddr) -> F,
 ) -> io::Result<T> {
-    addresses.sort_by_key(|address| Some(*address) == *last);
+    addresses.sort_by_key(|address| (Some(*address) != first, Some(*address) == *last));
     let share = limit / addresses.len().max(1) as u32;
     let mut failed = io::ErrorKind::AddrNotAvailable.into();
     for address in addresses {
@@ -240,7 +239,7 @@ mod tests {
             stream
         };
         let mut last = None;
-        let dial = Connection::dial(&server, identity.timeout, &mut last, None, &identity);
+        let dial = Connection::dial(&server, identity.timeout, None, &mut last, None, &identity);
         let (dialled, stream) = tokio::join!(dial, greet);
         tokio::time::pause();
         (dialled.unwrap().0, stream)
@@ -259,10 +258,20 @@ mod tests {
         let (limit, mut last) = (Duration::from_secs(6), None);
         for expected in [second, third, second] {
             let began = Instant::now();
-            let reached = try_each(all.to_vec(), limit, &mut last, dial).await;
+            let reached = try_each(all.to_vec(), limit, None, &mut last, dial).await;
             assert_eq!(reached.unwrap(), expected);
             assert_eq!(began.elapsed().as_secs(), 2);
         }
+    }
+
+    #[tokio::test]
+    async fn the_address_that_takes_writes_comes_first() {
+        let all = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
+        let all @ [left, _, writer] = all.map(|address| address.parse().unwrap());
+        let (limit, mut last) = (Duration::from_secs(6), Some(left));
+        let dial = |address| async move { Ok(address) };
+        let reached = try_each(all.to_vec(), limit, Some(writer), &mut last, dial).await;
+        assert_eq!(reached.unwrap(), writer);
     }
 
     #[tokio::test]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::connection::{Connection, Greeting, Identity, takes_writes};
+use super::connection::{Connection, Greeting, Identity, writing_address};
 use super::{CLOSE_LIMIT, Event, Options, Request, Shared, State, Trouble, sasl, srv, word};
 use crate::proto::client::{AuthPacket, ReplyHeader, RequestHeader, SetWatches, WatcherEvent};
 use crate::proto::{ErrorCode, KeeperState, OpCode};
@@ -38,6 +38,8 @@ pub(super) struct Session {
     next: usize,
     /// Where the last connection went.
     address: Option<SocketAddr>,
+    /// The address of the next server that has just said that it takes writes. Its other addresses may be read-only.
+    writer: Option<SocketAddr>,
     xid: i32,
     /// Requests that were sent and not answered, in order.
     pending: VecDeque<(i32, Request)>,
@@ -75,6 +77,7 @@ impl Session {
             identity,
             next,
             address: None,
+            writer: None,
             xid: 0,
             pending: VecDeque::new(),
             auths: Vec::new(),
@@ -181,8 +184,15 @@ impl Session {
         for _ in 0..count {
             let server = self.options.servers.servers[self.next].clone();
             self.next = (self.next + 1) % count;
-            let tls = self.options.tls.as_ref();
-            let dial = Connection::dial(&server, limit, &mut self.address, tls, &self.identity);
+            let (tls, first) = (self.options.tls.as_ref(), self.writer.take());
+            let dial = Connection::dial(
+                &server,
+                limit,
+                first,
+                &mut self.address,
+                tls,
+                &self.identity,
+            );
             let why = match dial.await {
                 Ok(connected) => return Some(connected),
                 Err(why) => why,
@@ -252,8 +262,8 @@ impl Session {
                     }
                 }
                 why = silence => Err(End::Lost(why)),
-                at = &mut writer, if greeting.read_only && self.pending.is_empty() => {
-                    self.next = at;
+                (at, address) = &mut writer, if greeting.read_only && self.pending.is_empty() => {
+                    (self.next, self.writer) = (at, Some(address));
                     Err(End::Lost(io::Error::other("another server takes writes")))
                 }
             };
@@ -264,8 +274,8 @@ impl Session {
         }
     }
 
-    /// Asks one server after the other until one takes writes. Returns its place in the list.
-    fn look_for_writer(&self) -> impl Future<Output = usize> + use<> {
+    /// Asks one server after the other until one takes writes. Returns its place in the list, and its address.
+    fn look_for_writer(&self) -> impl Future<Output = (usize, SocketAddr)> + use<> {
         let (servers, tls) = (
             self.options.servers.servers.clone(),
             self.options.tls.clone(),
@@ -274,8 +284,9 @@ impl Session {
         async move {
             loop {
                 tokio::time::sleep(LOOK_FOR_WRITER).await;
-                if takes_writes(&servers[at], LOOK_FOR_WRITER, tls.as_ref()).await {
-                    return at;
+                let asked = writing_address(&servers[at], LOOK_FOR_WRITER, tls.as_ref());
+                if let Ok(address) = asked.await {
+                    return (at, address);
                 }
                 at = (at + 1) % servers.len();
             }
