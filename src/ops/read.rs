@@ -130,13 +130,18 @@ pub fn answer_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -> usize {
     /// The most identities that a connection may have.
     const IDENTITIES: usize = 16 << 10;
     const HEADER_AND_STAT: usize = 96;
+    /// If no node counts more, it is not worth looking for this one.
+    const SMALL_NODE_BYTES: usize = 1 << 10;
     let found = || {
         let id = tree.guess(leading_bytes(body))?;
         let node = tree.node(id);
         let checked = auth::weight(tree.acl(node)) + ids.len();
         Some((id, node, checked * ENTRY_BYTES))
     };
+    let (data_max, acl_max) = tree.largest_node();
+    let at_most = data_max + (acl_max + ids.len()) * ENTRY_BYTES;
     let long = match op {
+        Read::Exists | Read::GetData if at_most <= SMALL_NODE_BYTES => at_most,
         Read::Exists => found().map_or(0, |(_, _, check)| check),
         Read::GetData => found().map_or(0, |(_, node, check)| check + node.data_len()),
         Read::FilteredList if keeper::looks_at_children(body) => LONG_READ_BYTES,

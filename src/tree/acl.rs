@@ -52,6 +52,8 @@ pub struct AclTable {
     seed: RandomState,
     /// Of all lists, as they are encoded.
     bytes: u64,
+    /// The greatest weight that a list has or had.
+    pub(super) heaviest: usize,
     /// Ids whose list changed since the last checkpoint.
     pub(super) dirty: Vec<u32>,
 }
@@ -67,6 +69,7 @@ impl Default for AclTable {
             by_list: HashTable::new(),
             seed: RandomState::default(),
             bytes: 0,
+            heaviest: 0,
             dirty: Vec::new(),
         };
         table.put(OPEN, open, 1);
@@ -120,6 +123,7 @@ impl AclTable {
         let known = Known { hash, id };
         self.by_list.insert_unique(hash, known, |known| known.hash);
         self.bytes += encoded_bytes(&list);
+        self.heaviest = self.heaviest.max(crate::auth::weight(&list));
         self.slots[id as usize] = Some(Slot { list, nodes });
     }
 

@@ -84,6 +84,8 @@ pub struct Tree {
     /// `extendedTypesEnabled`.
     extended_types: bool,
     bytes: u64,
+    /// The longest data that a node has or had.
+    longest_data: usize,
     /// `None` if `digest.enabled` is off.
     digest: Option<TreeDigest>,
     /// A tree from elsewhere may already show transactions up to here, which are applied again. Before this its digest
@@ -167,6 +169,7 @@ impl Tree {
             digest: Some(TreeDigest::default()),
             exact_from: 0,
             settles_until: 0,
+            longest_data: 0,
             changes: Changes::default(),
         };
         root.set_counts();
@@ -200,6 +203,12 @@ impl Tree {
             b"" | b"/" => Some(NodeId::ROOT),
             _ => self.index.propose(self.index.hash(path)),
         }
+    }
+
+    /// No node has longer data than the first, or an access list of more [`crate::auth::weight`] than the second.
+    pub fn largest_node(&self) -> (usize, usize) {
+        let root = self.slab.get(NodeId::ROOT).data_len();
+        (self.longest_data.max(root), self.acls.heaviest)
     }
 
     pub fn get(&self, path: &str) -> Option<&Node> {
@@ -612,6 +621,7 @@ impl Tree {
         node.set_data(data);
         let (new, parent) = (node.data_len(), node.parent);
         if new != old {
+            self.longest_data = self.longest_data.max(new);
             self.bytes = self.bytes + new as u64 - old as u64;
             self.resize(parent, 0, new as i64 - old as i64);
         }
@@ -728,6 +738,7 @@ impl Tree {
         let hash = self.index.hash(path);
         self.index.insert(hash, id);
         self.bytes += (path.len() + data_len) as u64;
+        self.longest_data = self.longest_data.max(data_len);
         match kind {
             Kind::Ephemeral(session) => {
                 let owned = self.ephemerals.entry(SessionId(session)).or_default();

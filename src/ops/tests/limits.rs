@@ -603,3 +603,22 @@ fn ephemerals_count_before_they_are_applied() {
     let size = server.pending.ephemerals_size(&server.tree, SessionId(1));
     assert_eq!(size, (7, 7 * path(0).len()));
 }
+
+#[test]
+fn the_estimate_of_a_read_covers_its_node_in_any_tree() {
+    let mut server = Server::new(Tree::new(true));
+    let mut estimate_with = |path: &str, bytes: usize| {
+        server.submit(1, OpCode::CREATE, &create(path, &vec![0; bytes], 0));
+        server.apply(usize::MAX);
+        let request = GetDataRequest {
+            path: path.into(),
+            watch: false,
+        };
+        let body = jute::to_vec(&request).unwrap();
+        answer_bytes(&server.tree, Read::GetData, &body, &[])
+    };
+    for (path, bytes) in [("/a", 10), ("/b", 900), ("/c", 100_000), ("/d", 10)] {
+        let estimate = estimate_with(path, bytes);
+        assert!((bytes..bytes + 1200).contains(&estimate), "{path}");
+    }
+}
