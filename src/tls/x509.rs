@@ -218,8 +218,8 @@ impl<'a> Extensions<'a> {
                 self.purposes = Some(purposes.iter().map(|purpose| purpose.contents).collect());
             }
             [0x60, 0x86, 0x48, 0x01, 0x86, 0xf8, 0x42, 1, 1] if !is_critical => {
-                let bits = value.take(BIT_STRING)?.contents;
-                self.netscape_purposes = Some(bits.get(1).copied().unwrap_or(0));
+                let bits = value.take(BIT_STRING).and_then(|bits| bits.contents.get(1));
+                self.netscape_purposes = Some(bits.copied().unwrap_or(0));
             }
             _ => self.has_unknown |= is_critical,
         }
@@ -409,5 +409,14 @@ mod tests {
                 prop_assert!(Certificate::parse(&der[..cut.index(der.len())]).is_none());
             }
         }
+    }
+
+    /// Java asks for them only in a peer's own certificate, so an authority stays usable.
+    #[test]
+    fn netscape_purposes_that_cannot_be_read_are_none() {
+        let kind = [0x60, 0x86, 0x48, 0x01, 0x86, 0xf8, 0x42, 1, 1];
+        let mut found = Extensions::default();
+        assert!(found.add(&kind, false, Reader::new(&[5, 0])).is_some());
+        assert_eq!(found.netscape_purposes, Some(0));
     }
 }
