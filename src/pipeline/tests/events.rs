@@ -1,4 +1,4 @@
-//! Thousands of events of one transaction for many connections.
+//! Events that are handed out together: those of a group, and thousands of one transaction for many connections.
 
 use std::task::Waker;
 
@@ -56,6 +56,21 @@ fn told(peer: &Peer) -> (usize, Vec<String>) {
         rest = after;
     }
     (sent.len(), told)
+}
+
+#[test]
+fn the_events_of_a_group_come_before_the_answers_behind_them() {
+    let rig = Rig::new();
+    let writer = rig.connected();
+    rig.send(&writer, &create(1, "/a", 0));
+    rig.disk();
+    let [one, other] = [(); 2].map(|()| watching(&rig, "/a", PERSISTENT));
+    for (xid, peer) in (2..).zip([&writer, &writer, &one, &writer]) {
+        rig.send(peer, &sets(xid, &["/a"], 1));
+    }
+    assert_eq!(rig.disk(), 4);
+    assert_eq!(told(&one).1, ["/a", "/a", "/a", "", "/a"]);
+    assert_eq!(told(&other).1, ["/a"; 4]);
 }
 
 #[test]
