@@ -14,7 +14,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, OtherError};
 
 use super::x509::Certificate;
-use super::{constraints, signatures};
+use super::{constraints, policies, signatures};
 
 /// As in Java. A longer chain is refused at once.
 pub const CERTIFICATES_MAX: usize = 10;
@@ -122,7 +122,9 @@ pub fn find<'a>(
 
     let mut issuer = 0;
     while issuer < authorities.len() {
-        if has_issued(issuer, &authorities, &certificate, known) {
+        if has_issued(issuer, &authorities, &certificate, known)
+            && has_policy(issuer, &authorities, &certificate)
+        {
             return Ok(chain_below(issuer, &authorities, own));
         }
         let below_max = authorities[issuer].below_max;
@@ -198,6 +200,17 @@ fn has_issued(
             Source::Store(_) => return true,
         }
     }
+}
+
+/// Whether the chain down to the peer's own certificate has a policy, if it needs one. Java does not look at the policies
+/// of the trust store.
+fn has_policy<'a>(issuer: usize, authorities: &[Authority<'a>], own: &Certificate<'a>) -> bool {
+    let (mut above, mut at) = (Vec::new(), issuer);
+    while let Source::Shown { issuer, .. } = authorities[at].source {
+        above.insert(0, &authorities[at].certificate.extensions.policies);
+        at = issuer;
+    }
+    policies::allow(&above, &own.extensions.policies)
 }
 
 fn parse(der: &[u8]) -> Result<Certificate<'_>, CertificateError> {
@@ -281,6 +294,22 @@ mod tests {
 
     fn judge(store: &[&str], name: &str) -> Result<usize, CertificateError> {
         judge_all(store, &shown(name))
+    }
+
+    #[test]
+    fn a_chain_has_a_common_policy_if_an_authority_asks_for_one() {
+        for (name, is_accepted) in [
+            ("with-policy", true),
+            ("any-policy", true),
+            ("other-policy", false),
+            ("named-policy", true),
+            ("unnamed-policy", false),
+            ("early-policy", true),
+            ("no-policy", false),
+        ] {
+            assert_eq!(judge(&["authority"], name).is_ok(), is_accepted, "{name}");
+        }
+        assert_eq!(judge(&["needs-policy"], "other-policy"), Ok(1));
     }
 
     #[test]

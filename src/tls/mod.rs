@@ -17,6 +17,7 @@ mod p521;
 mod pbes2;
 mod pem;
 mod pkcs12;
+mod policies;
 mod resumable;
 mod revocation;
 pub mod session;

@@ -8,6 +8,7 @@ use super::der::{
     BIT_STRING, BOOLEAN, Element, INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, Reader, SEQUENCE, SET,
     field, only, plain_field,
 };
+use super::policies::{self, Policies};
 use crate::timestamp;
 
 const UTC_TIME: u8 = 0x17;
@@ -50,6 +51,7 @@ pub struct Extensions<'a> {
     pub netscape_purposes: Option<u8>,
     pub alternative_names: Vec<GeneralName<'a>>,
     pub name_constraints: Option<NameConstraints<'a>>,
+    pub policies: Policies<'a>,
     /// The places of revocation lists.
     pub revocation_lists: Vec<&'a str>,
     /// Whether there is an unknown extension that must not be ignored.
@@ -211,12 +213,14 @@ impl<'a> Extensions<'a> {
                 });
             }
             [0x55, 0x1d, 31] => self.revocation_lists = lists(value.enter(SEQUENCE)?)?,
-            // Policies are ignored: a trusted certificate may have any.
-            [0x55, 0x1d, 32] => {}
+            [0x55, 0x1d, 32] => self.policies.own = policies::listed(value).unwrap_or_default(),
+            [0x55, 0x1d, 33] if !is_critical => self.policies.is_mapping = true,
+            [0x55, 0x1d, 36] => self.policies.needed_after = policies::needed_after(value),
             [0x55, 0x1d, 37] => {
                 let purposes = value.enter(SEQUENCE)?.all()?;
                 self.purposes = Some(purposes.iter().map(|purpose| purpose.contents).collect());
             }
+            [0x55, 0x1d, 54] => self.policies.any_counts_for = Some(value.number().unwrap_or(0)),
             [0x60, 0x86, 0x48, 0x01, 0x86, 0xf8, 0x42, 1, 1] if !is_critical => {
                 let bits = value.take(BIT_STRING).and_then(|bits| bits.contents.get(1));
                 self.netscape_purposes = Some(bits.copied().unwrap_or(0));
