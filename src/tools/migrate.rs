@@ -380,6 +380,8 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     let (for_snapshot, for_log) = (Staging::begin(to)?, Staging::begin(log_to)?);
     let mut log = None;
     let mut progress = Progress::new("transactions", 0);
+    // Java can cut its log only behind a transaction that is in it, and a leader may cut it back to the snapshot.
+    reader = handle.read_from(snapshot.0);
     while let Some((zxid, txn)) = reader.next()? {
         progress.at(txns);
         let log = match &mut log {
@@ -387,7 +389,7 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
             None => log.insert(LogWriter::create(for_log.dir(), zxid).map_err(refused)?),
         };
         log.append(txn).map_err(refused)?;
-        (txns, last) = (txns + 1, zxid);
+        (txns, last) = (txns + u64::from(zxid > snapshot.0), zxid);
     }
     if let Some(log) = log {
         log.finish().map_err(refused)?;

@@ -285,6 +285,29 @@ fn an_export_begins_where_a_snapshot_is_mended() {
     assert_java_is_content(&back);
 }
 
+/// Java cuts a log behind the first transaction that is not older than the zxid of a TRUNC.
+#[test]
+fn an_exported_log_begins_with_the_last_transaction_of_the_snapshot() {
+    let txns = golden_txns();
+    for at in [6, txns.len() - 1] {
+        let dir = tempfile::tempdir().unwrap();
+        let config = config(dir.path());
+        java_directory(&config.data_dir, 3, 3);
+        import_files(&config).unwrap();
+        {
+            let mut nothing = Restoring::new(true, false);
+            let mut store = storage::open(&storage_config(&config), &mut nothing).unwrap();
+            store.epochs.set_exact_from(txns[at].0).unwrap();
+        }
+        let back = dir.path().join("back");
+        let gave = export(&config, &back, &back).unwrap();
+        assert_eq!(gave.txns, (txns.len() - 1 - at) as u64);
+        let (_, mut log) = java::all_logs(&back, LIMITS).unwrap();
+        assert_eq!(log.next().unwrap().unwrap().0, gave.snapshot.0);
+        assert_java_is_content(&back);
+    }
+}
+
 /// A pipe in the place of its last small file holds the export. The directory is then as a kill would leave it.
 #[test]
 fn an_export_that_is_killed_leaves_no_snapshot_and_no_log() {
