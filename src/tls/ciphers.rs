@@ -1,7 +1,7 @@
 //! Cipher suites by their Java names.
 
-use rustls::SupportedCipherSuite;
 use rustls::crypto::ring::cipher_suite;
+use rustls::{CipherSuiteCommon, SupportedCipherSuite, Tls12CipherSuite};
 
 /// All supported suites, in Java's order of preference.
 pub const SUITES: [(&str, SupportedCipherSuite); 9] = [
@@ -19,19 +19,27 @@ pub const SUITES: [(&str, SupportedCipherSuite); 9] = [
     ),
     (
         "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
-        cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+        SupportedCipherSuite::Tls12(&lasting(
+            cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+        )),
     ),
     (
         "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
-        cipher_suite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+        SupportedCipherSuite::Tls12(&lasting(
+            cipher_suite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+        )),
     ),
     (
         "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
-        cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
+        SupportedCipherSuite::Tls12(&lasting(
+            cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
+        )),
     ),
     (
         "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
-        cipher_suite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+        SupportedCipherSuite::Tls12(&lasting(
+            cipher_suite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+        )),
     ),
     (
         "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
@@ -42,6 +50,19 @@ pub const SUITES: [(&str, SupportedCipherSuite); 9] = [
         cipher_suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
     ),
 ];
+
+/// A suite of TLS 1.2 without a limit for its records, as in Java and OpenSSL. That version cannot renew its keys, so
+/// rustls would close a connection after 2^24 records, however small. A busy leader sends as many within hours.
+const fn lasting(suite: SupportedCipherSuite) -> Tls12CipherSuite {
+    let SupportedCipherSuite::Tls12(suite) = suite else {
+        panic!("TLS 1.3 renews its keys");
+    };
+    let common = CipherSuiteCommon {
+        confidentiality_limit: u64::MAX,
+        ..suite.common
+    };
+    Tls12CipherSuite { common, ..*suite }
+}
 
 /// The suites with these names, in the same order; all suites if there are no names.
 pub fn by_name(names: &[String]) -> Vec<SupportedCipherSuite> {
@@ -64,5 +85,14 @@ mod tests {
     fn the_configuration_knows_the_same_names() {
         let names: Vec<&str> = SUITES.iter().map(|(name, _)| *name).collect();
         assert_eq!(names, crate::config::CIPHER_SUITES);
+    }
+
+    #[test]
+    fn no_connection_ends_because_of_the_number_of_its_records() {
+        for suite in by_name(&[]) {
+            if let SupportedCipherSuite::Tls12(suite) = suite {
+                assert_eq!(suite.common.confidentiality_limit, u64::MAX, "{suite:?}");
+            }
+        }
     }
 }
