@@ -69,6 +69,10 @@ issue needs-later /CN=needs-later authority $ca $signs $needs:2
 issue early-policy /CN=early-policy needs-later $leaf
 issue late-policy /CN=late-policy needs-later $ca $signs
 issue no-policy /CN=no-policy late-policy $leaf
+issue renewed-later /CN=needs-later needs-later $ca $signs                    # a new key under the old name
+issue by-renewed-later /CN=by-renewed-later renewed-later $leaf
+issue renewed-named /CN=needs-named needs-named $ca $signs certificatePolicies=anyPolicy
+issue by-renewed-named /CN=by-renewed-named renewed-named $leaf certificatePolicies=1.2.4
 
 # With names that are limited.
 issue limited /CN=limited authority $ca $signs "nameConstraints=permitted;dirName:team,permitted;DNS:team.example" \

@@ -306,6 +306,8 @@ mod tests {
             ("unnamed-policy", false),
             ("early-policy", true),
             ("no-policy", false),
+            ("by-renewed-later", true),
+            ("by-renewed-named", true),
         ] {
             assert_eq!(judge(&["authority"], name).is_ok(), is_accepted, "{name}");
         }

@@ -19,6 +19,8 @@ pub struct Policies<'a> {
     /// So many certificates may follow in which `anyPolicy` counts.
     pub any_counts_for: Option<u32>,
     pub is_mapping: bool,
+    /// Its issuer has the same name, as when an authority gets a new key. Such an authority is not counted.
+    pub is_self_issued: bool,
 }
 
 /// The value of `certificatePolicies`.
@@ -43,20 +45,23 @@ pub fn allow<'a>(authorities: &[&Policies<'a>], own: &Policies<'a>) -> bool {
     let mut common = BTreeSet::from([ANY]);
     let (mut needed_after, mut any_counts_for) = (u32::MAX, u32::MAX);
     for policies in authorities {
-        common = narrowed(&common, policies, any_counts_for > 0);
+        let is_counted = !policies.is_self_issued;
+        common = narrowed(&common, policies, any_counts_for > 0 || !is_counted);
         if policies.is_mapping {
             common.clear();
         }
-        needed_after = lowered(needed_after, policies.needed_after);
-        any_counts_for = lowered(any_counts_for, policies.any_counts_for);
+        needed_after = lowered(needed_after, is_counted, policies.needed_after);
+        any_counts_for = lowered(any_counts_for, is_counted, policies.any_counts_for);
     }
-    let is_needed = lowered(needed_after, own.needed_after) == 0;
+    let is_needed = lowered(needed_after, true, own.needed_after) == 0;
     !is_needed || !narrowed(&common, own, any_counts_for > 0).is_empty()
 }
 
 /// A count behind one more certificate, which may have a limit of its own.
-fn lowered(count: u32, limit: Option<u32>) -> u32 {
-    count.saturating_sub(1).min(limit.unwrap_or(u32::MAX))
+fn lowered(count: u32, is_counted: bool, limit: Option<u32>) -> u32 {
+    count
+        .saturating_sub(u32::from(is_counted))
+        .min(limit.unwrap_or(u32::MAX))
 }
 
 /// What is left of the common policies behind one more certificate.

@@ -129,11 +129,12 @@ impl<'a> Certificate<'a> {
                 inner.any()?;
             }
         }
-        let extensions = match inner.enter_if(field(3))? {
+        let mut extensions = match inner.enter_if(field(3))? {
             Some(mut extensions) if version == 3 => Extensions::parse(extensions.enter(SEQUENCE)?)?,
             Some(_) => return None,
             None => Extensions::default(),
         };
+        extensions.policies.is_self_issued = issuer == subject;
         let is_whole = (1..=3).contains(&version) && inner.is_empty();
         is_whole.then_some(Certificate {
             version,
