@@ -73,6 +73,10 @@ issue renewed-later /CN=needs-later needs-later $ca $signs                    # 
 issue by-renewed-later /CN=by-renewed-later renewed-later $leaf
 issue renewed-named /CN=needs-named needs-named $ca $signs certificatePolicies=anyPolicy
 issue by-renewed-named /CN=by-renewed-named renewed-named $leaf certificatePolicies=1.2.4
+issue lax /CN=lax authority $ca $signs certificatePolicies=anyPolicy $needs:0 inhibitAnyPolicy=0
+issue by-lax /CN=by-lax lax $leaf certificatePolicies=anyPolicy
+issue odd-needs /CN=odd-needs authority $leaf policyConstraints=DER:0500
+issue odd-policy /CN=odd-policy authority $leaf certificatePolicies=critical,DER:0500
 
 # With names that are limited.
 issue limited /CN=limited authority $ca $signs "nameConstraints=permitted;dirName:team,permitted;DNS:team.example" \

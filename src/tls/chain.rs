@@ -308,6 +308,9 @@ mod tests {
             ("no-policy", false),
             ("by-renewed-later", true),
             ("by-renewed-named", true),
+            ("by-lax", true),
+            ("odd-needs", true),
+            ("odd-policy", false),
         ] {
             assert_eq!(judge(&["authority"], name).is_ok(), is_accepted, "{name}");
         }

@@ -30,11 +30,8 @@ pub fn listed(mut value: Reader<'_>) -> Option<Vec<&[u8]>> {
     names.map(|name| Some(name?.contents)).collect()
 }
 
-/// The `requireExplicitPolicy` in the value of `policyConstraints`, if it has one. One that cannot be read counts as 0.
-pub fn needed_after(mut value: Reader<'_>) -> Option<u32> {
-    let Some(mut fields) = value.enter(SEQUENCE) else {
-        return Some(0);
-    };
+/// The `requireExplicitPolicy` among the fields of `policyConstraints`, if it has one.
+pub fn needed_after(mut fields: Reader<'_>) -> Option<u32> {
     let bytes = fields.take(plain_field(0))?.contents;
     let more = |sum: u32, byte: &u8| sum.saturating_mul(256).saturating_add(u32::from(*byte));
     Some(bytes.iter().fold(0, more))

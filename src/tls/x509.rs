@@ -214,14 +214,24 @@ impl<'a> Extensions<'a> {
                 });
             }
             [0x55, 0x1d, 31] => self.revocation_lists = lists(value.enter(SEQUENCE)?)?,
-            [0x55, 0x1d, 32] => self.policies.own = policies::listed(value).unwrap_or_default(),
+            [0x55, 0x1d, 32] => match policies::listed(value) {
+                Some(listed) => self.policies.own = listed,
+                None => self.has_unknown |= is_critical,
+            },
             [0x55, 0x1d, 33] if !is_critical => self.policies.is_mapping = true,
-            [0x55, 0x1d, 36] => self.policies.needed_after = policies::needed_after(value),
+            [0x55, 0x1d, 36] => match value.enter(SEQUENCE) {
+                Some(fields) => self.policies.needed_after = policies::needed_after(fields),
+                None => self.has_unknown |= is_critical,
+            },
             [0x55, 0x1d, 37] => {
                 let purposes = value.enter(SEQUENCE)?.all()?;
                 self.purposes = Some(purposes.iter().map(|purpose| purpose.contents).collect());
             }
-            [0x55, 0x1d, 54] => self.policies.any_counts_for = Some(value.number().unwrap_or(0)),
+            // Java ignores an `inhibitAnyPolicy` that is not critical.
+            [0x55, 0x1d, 54] if is_critical => match value.number() {
+                Some(count) => self.policies.any_counts_for = Some(count),
+                None => self.has_unknown = true,
+            },
             [0x60, 0x86, 0x48, 0x01, 0x86, 0xf8, 0x42, 1, 1] if !is_critical => {
                 let bits = value.take(BIT_STRING).and_then(|bits| bits.contents.get(1));
                 self.netscape_purposes = Some(bits.copied().unwrap_or(0));
