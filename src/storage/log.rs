@@ -37,6 +37,8 @@ const MARK_AGE_MAX: Duration = Duration::from_secs(1);
 const MARK_STACK_BYTES: usize = 256 << 10;
 /// How much of the log the first append of an epoch writes again: four blocks of a WAL. See `Store::end_of_epoch`.
 const REPEATED_BYTES_MAX: usize = 128 << 10;
+/// An idle log writes a table once this part of a file's bytes was appended.
+const TIDIED_PART: u64 = 16;
 
 mod options;
 mod purge;
@@ -84,6 +86,8 @@ struct Shared {
     in_state: AtomicI64,
     stopping: AtomicBool,
     appended_bytes: AtomicU64,
+    /// How many bytes were appended when [`LogHandle::tidy`] wrote a table last.
+    bytes_at_tidy: AtomicU64,
     /// How many of the appended bytes the state holds. Below zero if it lacks some from before the log was opened.
     bytes_in_state: AtomicI64,
     /// How many bytes were appended when there was space for all writes last.
@@ -411,11 +415,15 @@ impl LogHandle {
         let store = shared.store();
         let size = store.db.property_int_value(size).ok().flatten();
         let size = size.unwrap_or(0);
-        if size < shared.file_bytes / 16 || !shared.room.has_place_for(size) {
+        // The memtable counts a whole block for a few bytes, and small tables would pile up: nothing merges them.
+        let appended = self.appended_bytes();
+        let new = appended - shared.bytes_at_tidy.load(Ordering::Relaxed);
+        if size.min(new) < shared.file_bytes / TIDIED_PART || !shared.room.has_place_for(size) {
             return Ok(false);
         }
         let flushed = store.db.flush();
         shared.guard(flushed.map_err(|e| failed("flushing the log", &store.dir, &e)))?;
+        shared.bytes_at_tidy.store(appended, Ordering::Relaxed);
         Ok(true)
     }
 
@@ -487,6 +495,7 @@ impl Shared {
             in_state: AtomicI64::new(0),
             stopping: AtomicBool::new(false),
             appended_bytes: AtomicU64::new(0),
+            bytes_at_tidy: AtomicU64::new(0),
             bytes_in_state: AtomicI64::new(0),
             bytes_before_reserve: AtomicU64::new(0),
             merge: Mutex::new(Merge::Needs(0)),

@@ -166,6 +166,16 @@ fn an_idle_store_gives_its_log_back() {
 }
 
 #[test]
+fn a_few_writes_between_pauses_make_no_table() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut storage, _) = open_at(dir.path()).unwrap();
+    for (zxids, is_enough) in [(1..=20, false), (21..=700, true), (701..=720, false)] {
+        append(&mut storage.log, zxids, 200);
+        assert_eq!(storage.log.handle().tidy().unwrap(), is_enough);
+    }
+}
+
+#[test]
 #[should_panic(expected = "a checkpoint of 0x8 between")]
 fn a_state_ahead_of_the_log_is_a_broken_invariant() {
     let dir = tempfile::tempdir().unwrap();
