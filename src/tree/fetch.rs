@@ -12,7 +12,7 @@ const CACHED_NODES: usize = 1 << 12;
 const AT_ONCE: usize = 64;
 
 impl Tree {
-    /// Whether fetching nodes ahead is worth it.
+    /// Whether fetching nodes ahead is worth it also for a thread whose caches are warm.
     pub fn is_large(&self) -> bool {
         self.node_count() > CACHED_NODES
     }

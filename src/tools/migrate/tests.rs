@@ -70,6 +70,15 @@ fn assert_java_is_content(data: &Path) {
     assert_eq!(tree.last_zxid().0, golden_txns().last().unwrap().0);
 }
 
+/// A directory in which Java's files were imported.
+fn imported() -> (tempfile::TempDir, Config) {
+    let dir = tempfile::tempdir().unwrap();
+    let config = config(dir.path());
+    java_directory(&config.data_dir, 3, 3);
+    import_files(&config).unwrap();
+    (dir, config)
+}
+
 #[test]
 fn a_snapshot_taken_under_load_comes_over_and_goes_back() {
     let last = golden_txns().len() - 1;
@@ -190,10 +199,7 @@ fn nothing_is_exported_from_where_no_server_was() {
 
 #[test]
 fn half_of_what_was_given_back_is_nothing_to_start_from() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = config(dir.path());
-    java_directory(&config.data_dir, 3, 3);
-    import_files(&config).unwrap();
+    let (dir, config) = imported();
     let (back, no_directory) = (dir.path().join("back"), dir.path().join("link"));
     std::os::unix::fs::symlink("nowhere", &no_directory).unwrap();
     export(&config, &back, &no_directory).unwrap_err();
@@ -204,10 +210,7 @@ fn half_of_what_was_given_back_is_nothing_to_start_from() {
 /// The server would not start beside such files, and Java would not start from them.
 #[test]
 fn an_export_that_fails_leaves_no_snapshot_and_no_log() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = config(dir.path());
-    java_directory(&config.data_dir, 3, 3);
-    import_files(&config).unwrap();
+    let (dir, config) = imported();
     let back = dir.path().join("back");
     let in_the_way = back.join("version-2/currentEpoch");
     fs::create_dir_all(&in_the_way).unwrap();
@@ -222,10 +225,7 @@ fn an_export_that_fails_leaves_no_snapshot_and_no_log() {
 /// A Java member would start with an empty tree, and win against members of earlier epochs, which would take that tree.
 #[test]
 fn an_export_leaves_no_current_epoch_without_its_snapshot() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = config(dir.path());
-    java_directory(&config.data_dir, 3, 3);
-    import_files(&config).unwrap();
+    let (dir, config) = imported();
     let (back, log) = (dir.path().join("back"), dir.path().join("log"));
     let current = back.join("version-2/currentEpoch");
     java::write_epochs(&back, Some(4), Some(4)).unwrap();
@@ -241,10 +241,7 @@ fn an_export_leaves_no_current_epoch_without_its_snapshot() {
 /// A member that stops while it catches up has transactions of an epoch that it has not entered yet.
 #[test]
 fn no_exported_epoch_is_older_than_the_last_transaction() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = config(dir.path());
-    java_directory(&config.data_dir, 3, 3);
-    import_files(&config).unwrap();
+    let (dir, config) = imported();
     {
         let mut nothing = Restoring::new(true, false);
         let mut store = storage::open(&storage_config(&config), &mut nothing).unwrap();
@@ -267,10 +264,7 @@ fn no_exported_epoch_is_older_than_the_last_transaction() {
 /// A leader's snapshot may lack nodes that were deleted later, without a sign of it.
 #[test]
 fn an_export_begins_where_a_snapshot_is_mended() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = config(dir.path());
-    java_directory(&config.data_dir, 3, 3);
-    import_files(&config).unwrap();
+    let (dir, config) = imported();
     let mended = golden_txns()[6].0;
     {
         let mut nothing = Restoring::new(true, false);
@@ -290,10 +284,7 @@ fn an_export_begins_where_a_snapshot_is_mended() {
 fn an_exported_log_begins_with_the_last_transaction_of_the_snapshot() {
     let txns = golden_txns();
     for at in [6, txns.len() - 1] {
-        let dir = tempfile::tempdir().unwrap();
-        let config = config(dir.path());
-        java_directory(&config.data_dir, 3, 3);
-        import_files(&config).unwrap();
+        let (dir, config) = imported();
         {
             let mut nothing = Restoring::new(true, false);
             let mut store = storage::open(&storage_config(&config), &mut nothing).unwrap();
@@ -311,10 +302,7 @@ fn an_exported_log_begins_with_the_last_transaction_of_the_snapshot() {
 /// A pipe in the place of its last small file holds the export. The directory is then as a kill would leave it.
 #[test]
 fn an_export_that_is_killed_leaves_no_snapshot_and_no_log() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = config(dir.path());
-    java_directory(&config.data_dir, 3, 3);
-    import_files(&config).unwrap();
+    let (dir, config) = imported();
     let (back, killed) = (dir.path().join("back"), dir.path().join("killed"));
     let pipe = back.join("version-2/acceptedEpoch.tmp");
     let staged = back.join("version-2/incoming/version-2/currentEpoch");
@@ -339,10 +327,7 @@ fn an_export_that_is_killed_leaves_no_snapshot_and_no_log() {
 
 #[test]
 fn data_that_is_there_is_not_changed() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = config(dir.path());
-    java_directory(&config.data_dir, 3, 3);
-    import_files(&config).unwrap();
+    let (_dir, config) = imported();
     // If an import began by writing its mark, it would fail here. And an import that was killed would leave the
     // mark behind.
     let importing = config.data_dir.join("ferrokeeper/importing.tmp");
@@ -580,10 +565,7 @@ fn an_export_leaves_the_files_of_a_java_server_alone() {
 
 #[test]
 fn data_that_a_java_server_went_on_from_is_not_exported() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = config(dir.path());
-    java_directory(&config.data_dir, 3, 3);
-    import_files(&config).unwrap();
+    let (dir, config) = imported();
     let (files, to) = (config.data_dir.join("version-2"), dir.path().join("java"));
     fs::write(files.join("log.600000001"), b"").unwrap();
     let refused = export(&config, &to, &to).unwrap_err().to_string();

@@ -1,0 +1,313 @@
+//! The table of watches, case by case and against a simple model.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::prelude::*;
+
+use super::*;
+
+const A: ConnId = ConnId(1);
+const B: ConnId = ConnId(2);
+
+fn fired(watches: &mut Watches, path: &str, table: Table) -> Vec<u32> {
+    let (mut here, mut above) = (Vec::new(), Vec::new());
+    watches.trigger(path, table, &mut here, &mut above);
+    assert!(here.is_sorted() && above.is_sorted());
+    here.extend(above);
+    here.sort_unstable();
+    here.into_iter().map(|c| c.0).collect()
+}
+
+fn add(watches: &mut Watches, conn: ConnId, path: &str, modes: Modes) {
+    assert_eq!(watches.add(conn, path, modes), Ok(()));
+}
+
+#[test]
+fn a_piece_of_the_list_has_few_watches_however_many_watch_each_path() {
+    let (mut watches, conns, paths) = (Watches::default(), 7, CHUNK + 10);
+    for path in 0..paths {
+        for conn in 0..conns {
+            add(
+                &mut watches,
+                ConnId(conn as u32),
+                &format!("/{path}"),
+                Modes::DATA,
+            );
+        }
+    }
+    let (mut next, mut all) = (0, 0);
+    while let Some(piece) = watches.data_watches(&mut next) {
+        let listed: usize = piece.map(|(_, conns)| conns.count()).sum();
+        assert!(listed < PIECE_WATCHES + conns, "{listed} at once");
+        all += listed;
+    }
+    assert_eq!(all, paths * conns);
+}
+
+/// The number of kinds, of paths and of connections.
+fn sizes(watches: &Watches) -> (usize, usize, usize) {
+    let paths = watches.paths.chunks.iter().flatten();
+    let paths = paths.filter(|watched| watched.first != NONE);
+    assert_eq!(watches.path_count(), paths.count());
+    (watches.total(), watches.path_count(), watches.by_conn.len())
+}
+
+#[test]
+fn one_shot_fires_once_and_leaves_nothing() {
+    let mut w = Watches::default();
+    add(&mut w, A, "/a", Modes::DATA);
+    add(&mut w, A, "/a", Modes::DATA);
+    add(&mut w, B, "/a", Modes::CHILD);
+    assert_eq!(fired(&mut w, "/a", Table::Data), [1]);
+    assert_eq!(fired(&mut w, "/a", Table::Data), [0u32; 0]);
+    assert_eq!(fired(&mut w, "/a", Table::Child), [2]);
+    assert_eq!(sizes(&w), (0, 0, 0));
+}
+
+#[test]
+fn the_next_event_of_a_node_reaches_those_who_watch_by_then() {
+    let mut w = Watches::default();
+    add(&mut w, A, "/a", Modes::PERSISTENT);
+    assert_eq!(fired(&mut w, "/a", Table::Data), [1]);
+    assert_eq!(fired(&mut w, "/a", Table::Data), [1]);
+    add(&mut w, B, "/a", Modes::DATA);
+    assert_eq!(fired(&mut w, "/a", Table::Data), [1, 2]);
+    assert_eq!(fired(&mut w, "/a", Table::Data), [1]);
+    assert!(w.remove(A, "/a", Modes::ANY));
+    add(&mut w, B, "/b", Modes::PERSISTENT);
+    assert_eq!(fired(&mut w, "/b", Table::Data), [2]);
+}
+
+#[test]
+fn recursive_hears_descendants_once_and_nothing_of_children_lists() {
+    let mut w = Watches::default();
+    add(&mut w, A, "/", Modes::RECURSIVE);
+    add(&mut w, A, "/a/b", Modes::RECURSIVE);
+    add(&mut w, B, "/a/b/c", Modes::DATA);
+    assert_eq!(fired(&mut w, "/a/b/c", Table::Data), [1, 2]);
+    assert_eq!(fired(&mut w, "/a/b/c", Table::Data), [1]);
+    assert_eq!(fired(&mut w, "/x", Table::Data), [1]);
+    assert_eq!(fired(&mut w, "/a/b", Table::Child), [0u32; 0]);
+    assert!(w.remove(A, "/", Modes::RECURSIVE));
+    assert_eq!(fired(&mut w, "/x", Table::Data), [0u32; 0]);
+    assert_eq!(fired(&mut w, "/a/b", Table::Data), [1]);
+}
+
+/// They have the hash of "/a", so every change below that would be compared with each of them.
+#[test]
+fn what_is_no_path_is_above_nothing() {
+    let mut w = Watches::default();
+    for path in ["", "x", "xa", "ya"] {
+        add(&mut w, A, path, Modes::RECURSIVE);
+    }
+    assert!(w.recursive.is_empty());
+    assert!(w.remove(A, "xa", Modes::RECURSIVE));
+}
+
+#[test]
+fn who_watches_at_every_level_is_listed_once() {
+    let mut w = Watches::default();
+    for depth in 1..=200 {
+        add(&mut w, B, &"/a".repeat(depth), Modes::RECURSIVE);
+        add(&mut w, A, &"/a".repeat(depth), Modes::RECURSIVE);
+    }
+    assert_eq!(fired(&mut w, &"/a".repeat(201), Table::Data), [1, 2]);
+    assert!(w.above.conns.capacity() < 200);
+}
+
+#[test]
+fn a_change_does_not_look_at_each_connection_at_each_level() {
+    const LEVELS: u32 = 100;
+    let mut w = Watches::default();
+    let conns = || (0..640).map(|n| n * 1000);
+    for (number, conn) in (0..).zip(conns()) {
+        for depth in (1..=LEVELS).filter(|depth| (number + depth) % 3 == 0) {
+            let path = "/a".repeat(depth as usize);
+            add(&mut w, ConnId(conn), &path, Modes::RECURSIVE);
+        }
+    }
+    let path = "/a".repeat(LEVELS as usize + 1);
+    let looked_at = w.recursive.over(&path).map(|(_, there)| there.len());
+    assert!(looked_at.sum::<usize>() <= 10 * LEVELS as usize);
+    assert_eq!(fired(&mut w, &path, Table::Data), Vec::from_iter(conns()));
+
+    assert!(!w.remove_some(ConnId(70_000)));
+    add(&mut w, A, "/b", Modes::RECURSIVE);
+    let others = conns().filter(|conn| *conn != 70_000);
+    assert_eq!(fired(&mut w, &path, Table::Data), Vec::from_iter(others));
+    assert_eq!(fired(&mut w, "/b/c", Table::Data), [1]);
+}
+
+#[test]
+fn watches_of_the_other_table_are_passed_only_once() {
+    for (table, other) in [(Table::Child, Modes::DATA), (Table::Data, Modes::CHILD)] {
+        let mut w = Watches::default();
+        add(&mut w, A, "/a", Modes::PERSISTENT);
+        for conn in 2..100 {
+            add(&mut w, ConnId(conn), "/a", other);
+        }
+        for _ in 0..2 {
+            assert_eq!(fired(&mut w, "/a", table), [1]);
+            let there = w.watches_at(w.find("/a").expect("it is watched"));
+            let there: Vec<_> = there.map(|watch| watch.conn).collect();
+            assert_eq!((there[0], there.len()), (A, 99));
+        }
+    }
+}
+
+#[test]
+fn a_connection_takes_its_watches_along() {
+    let mut w = Watches::default();
+    for i in 0..100 {
+        add(&mut w, A, &format!("/{i}"), Modes::PERSISTENT);
+        add(&mut w, B, &format!("/{i}"), Modes::DATA);
+    }
+    assert_eq!(w.total(), 300);
+    assert!(!w.remove_some(A));
+    assert_eq!(sizes(&w), (100, 100, 1));
+    assert!(!w.has(A, "/5", Modes::ANY));
+    assert!(w.has(B, "/5", Modes::DATA));
+    assert!(!w.remove(A, "/5", Modes::ANY));
+}
+
+#[test]
+fn a_large_connection_goes_in_pieces_and_others_stay() {
+    let mut w = Watches::default();
+    add(&mut w, B, "/1", Modes::CHILD);
+    for i in 0..2 * PIECE_WATCHES + 1 {
+        add(&mut w, A, &format!("/{i}"), Modes::DATA);
+    }
+    let mut pieces = 1;
+    while w.remove_some(A) {
+        pieces += 1;
+    }
+    assert_eq!((pieces, sizes(&w)), (3, (1, 1, 1)));
+    assert_eq!(fired(&mut w, "/1", Table::Child), [2]);
+}
+
+#[test]
+fn a_piece_has_few_long_paths() {
+    let mut w = Watches::default();
+    for i in 0..10 {
+        add(&mut w, A, &format!("/{i}").repeat(50_000), Modes::RECURSIVE);
+    }
+    assert!(w.remove_some(A));
+    assert_eq!(w.count_of(A), 7);
+}
+
+#[test]
+fn who_watches_more_than_others_gets_no_more_when_it_is_too_much_together() {
+    const PATHS: [&str; 10] = ["/0", "/1", "/2", "/3", "/4", "/5", "/6", "/7", "/8", "/9"];
+    let each = WATCH_BYTES + 2;
+    let mut w = Watches::new(10 * each);
+    for path in &PATHS[..9] {
+        add(&mut w, A, path, Modes::DATA);
+    }
+    for path in &PATHS[..5] {
+        add(&mut w, B, path, Modes::DATA);
+    }
+    assert_eq!(w.add(A, "/9", Modes::DATA), Err(Full));
+    assert_eq!(w.add(B, "/9", Modes::DATA), Err(Full));
+    assert!(!w.remove_some(A));
+    assert_eq!(w.bytes, 5 * each);
+    add(&mut w, B, "/9", Modes::DATA);
+
+    let mut nothing = Watches::new(0);
+    assert_eq!(nothing.add(A, "/0", Modes::DATA), Err(Full));
+    assert!(!nothing.remove_some(A));
+}
+
+#[test]
+fn a_connection_that_watches_too_much_is_told_and_others_are_not() {
+    let mut w = Watches::default();
+    add(&mut w, A, "/a", Modes::DATA);
+    w.by_conn.get_mut(&A).expect("it watches").bytes += CONN_BYTES_MAX - 2 * WATCH_BYTES - 4;
+    add(&mut w, A, "/b", Modes::DATA);
+    assert_eq!(w.add(A, "/c", Modes::DATA), Err(Full));
+    add(&mut w, A, "/a", Modes::CHILD);
+    add(&mut w, B, "/c", Modes::DATA);
+    assert!(w.remove(A, "/b", Modes::DATA));
+    add(&mut w, A, "/c", Modes::DATA);
+}
+
+/// A simple model: connection and path to kinds of watches.
+type Twin = BTreeMap<(ConnId, String), u8>;
+
+#[derive(Clone, Debug)]
+enum Step {
+    Add(u32, usize, u8),
+    Remove(u32, usize, u8),
+    Trigger(usize, bool),
+    Leave(u32),
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        6 => (0..4u32, 0..PATHS.len(), 1..32u8).prop_map(|(c, p, m)| Step::Add(c, p, m)),
+        2 => (0..4u32, 0..PATHS.len(), 1..32u8).prop_map(|(c, p, m)| Step::Remove(c, p, m)),
+        2 => (0..PATHS.len(), any::<bool>()).prop_map(|(p, data)| Step::Trigger(p, data)),
+        1 => (0..4u32).prop_map(Step::Leave),
+    ]
+}
+
+const PATHS: [&str; 5] = ["/", "/a", "/a/b", "/a/b/c", "/x"];
+
+fn is_above(upper: &str, path: &str) -> bool {
+    let rest = path.strip_prefix(upper.trim_end_matches('/'));
+    upper != path && rest.is_some_and(|rest| rest.starts_with('/'))
+}
+
+fn trigger(twin: &mut Twin, path: &str, table: Table) -> Vec<u32> {
+    let (reach, once) = match table {
+        Table::Data => (Modes::DATA_TABLE.0, Modes::DATA.0),
+        Table::Child => (Modes::CHILD_TABLE.0, Modes::CHILD.0),
+    };
+    let mut out = BTreeSet::new();
+    for ((conn, watched), modes) in twin.iter_mut() {
+        if watched == path && *modes & reach != 0 {
+            *modes &= !once;
+            out.insert(conn.0);
+        }
+        let is_recursive = *modes & Modes::RECURSIVE.0 != 0;
+        if table == Table::Data && is_recursive && is_above(watched, path) {
+            out.insert(conn.0);
+        }
+    }
+    twin.retain(|_, modes| *modes != 0);
+    out.into_iter().collect()
+}
+
+proptest! {
+    #[test]
+    fn it_says_what_the_obvious_table_says(steps in proptest::collection::vec(step(), 1..200)) {
+        let (mut w, mut twin) = (Watches::default(), Twin::new());
+        for step in steps {
+            match step {
+                Step::Add(conn, path, modes) => {
+                    add(&mut w, ConnId(conn), PATHS[path], Modes(modes));
+                    *twin.entry((ConnId(conn), PATHS[path].to_owned())).or_default() |= modes;
+                }
+                Step::Remove(conn, path, modes) => {
+                    let held = twin.entry((ConnId(conn), PATHS[path].to_owned())).or_default();
+                    let was_there = *held & modes != 0;
+                    *held &= !modes;
+                    prop_assert_eq!(w.remove(ConnId(conn), PATHS[path], Modes(modes)), was_there);
+                }
+                Step::Trigger(path, data) => {
+                    let table = if data { Table::Data } else { Table::Child };
+                    let expected = trigger(&mut twin, PATHS[path], table);
+                    prop_assert_eq!(fired(&mut w, PATHS[path], table), expected);
+                }
+                Step::Leave(conn) => {
+                    prop_assert!(!w.remove_some(ConnId(conn)));
+                    twin.retain(|(who, _), _| who.0 != conn);
+                }
+            }
+            twin.retain(|_, modes| *modes != 0);
+            let modes: u32 = twin.values().map(|modes| modes.count_ones()).sum();
+            let paths: BTreeSet<_> = twin.keys().map(|(_, path)| path).collect();
+            let conns: BTreeSet<_> = twin.keys().map(|(conn, _)| conn).collect();
+            prop_assert_eq!(sizes(&w), (modes as usize, paths.len(), conns.len()));
+        }
+    }
+}
