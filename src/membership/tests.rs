@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-const GOLDEN: &str = include_str!("../../compat-tests/golden/records/golden.txt");
+const GOLDEN: &str = include_str!("../../compat-tests/protocol/golden/records/golden.txt");
 
 fn parse(text: &str) -> Membership {
     text.parse().unwrap()

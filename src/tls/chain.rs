@@ -268,7 +268,7 @@ pub fn check_purpose(
     }
 }
 
-/// Uses the chains that `compat-tests/tls/chains.sh` made.
+/// Uses the chains that `compat-tests/security/tls/chains.sh` made.
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

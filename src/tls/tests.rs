@@ -1,5 +1,5 @@
 #![allow(clippy::unwrap_used)]
-//! Tests with stores that keytool and openssl made (`compat-tests/tls/testdata.sh`), and with connections in memory.
+//! Tests with stores that keytool and openssl made (`compat-tests/security/tls/testdata.sh`), and with connections in memory.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};

@@ -12,7 +12,7 @@ use proto::{client, quorum, txn};
 #[path = "../../../src/proto/mod.rs"]
 mod proto;
 
-#[path = "../../../compat-tests/golden/records/list.rs"]
+#[path = "../../../compat-tests/protocol/golden/records/list.rs"]
 mod list;
 
 /// Whether text in `encoded` may hold the surrogates of a character above U+FFFF, which the original writes but does

@@ -12,7 +12,7 @@ use crate::storage::snapshot::Limits;
 use crate::tree::Tree;
 use std::fs;
 
-const GOLDEN: &str = include_str!("../../../compat-tests/golden/files.txt");
+const GOLDEN: &str = include_str!("../../../compat-tests/protocol/golden/files.txt");
 const FIRST: i64 = 0x5_0000_0001;
 const LAST: i64 = 0x5_0000_0017;
 const LIMITS: Limits = Limits {

@@ -15,8 +15,8 @@ use crate::tree::{Kind, NewNode, Tree};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// Files that Java's release writes for a list of transactions; see `compat-tests/golden`.
-const GOLDEN: &str = include_str!("../../../compat-tests/golden/files.txt");
+/// Files that Java's release writes for a list of transactions; see `compat-tests/protocol/golden`.
+const GOLDEN: &str = include_str!("../../../compat-tests/protocol/golden/files.txt");
 const GOLDEN_ZXID: Zxid = Zxid(0x5_0000_0017);
 
 const LIMITS: Limits = Limits {

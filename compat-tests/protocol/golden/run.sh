@@ -22,10 +22,10 @@ compare() {
 }
 
 mode=${1:-}
-compare records compat-tests/golden/records/golden.txt 100
+compare records compat-tests/protocol/golden/records/golden.txt 100
 compare text jute/tests/java-text.txt 100
-compare files compat-tests/golden/files.txt 15 DataFiles
+compare files compat-tests/protocol/golden/files.txt 15 DataFiles
 [ "$failed" = 0 ] || die "the golden files differ from ZooKeeper $ZK_VERSION"
 echo "golden: ZooKeeper $ZK_VERSION agrees"
-echo "$(cat "$project_root/compat-tests/golden/records/golden.txt" "$project_root/jute/tests/java-text.txt" \
-  "$project_root/compat-tests/golden/files.txt" | wc -l) passed, 0 failed"
+echo "$(cat "$project_root/compat-tests/protocol/golden/records/golden.txt" "$project_root/jute/tests/java-text.txt" \
+  "$project_root/compat-tests/protocol/golden/files.txt" | wc -l) passed, 0 failed"
