@@ -44,7 +44,3 @@ def _is_free(port):
         except OSError:
             return False
     return True
-
-
-if __name__ == "__main__":
-    print(free_port())

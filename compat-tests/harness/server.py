@@ -1,156 +1,319 @@
-"""Servers of both kinds with their admin ports, and requests to those."""
+"""A server process of either implementation: configure, start, signal, query. Every test starts its servers here."""
 
+import contextlib
 import http.client
 import json
 import os
+import shutil
+import signal
 import socket
-import ssl
+import struct
 import subprocess
-import sys
-import time
+from pathlib import Path
+from typing import NamedTuple
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path[:0] = [os.path.join(HERE, "..", "ensemble"), HERE]
-import client  # noqa: E402
-from ports import free_ports  # noqa: E402
+from harness import java, wire
+from harness.ports import free_port
+from harness.project import FERROKEEPER, KIND, TESTS, cached
+from harness.session import Session
+from harness.waiting import PATIENCE, eventually
 
-# Never an expectation: only what keeps a suite that talks to a dead server from waiting for ever.
-GIVE_UP_S = 180
+KINDS = ("ferrokeeper", *java.VERSIONS, "debian")
+MAIN_CLASS = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
+SUPER_PASSWORD = "super:test"
+SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
+
+COMMON_SETTINGS = {
+    "admin.enableServer": "false",
+    "4lw.commands.whitelist": "*",
+    "maxClientCnxns": 0,
+    "nio.numSelectorThreads": 3,  # also on two cores
+}
 
 
-class Answer:
-    def __init__(self, status, headers, body):
-        self.status, self.headers, self.body = status, headers, body
+def four_letter(address, word, patience=5):
+    """The response to a four-letter command, or None if nobody responds. A number is a port of 127.0.0.1."""
+    chunks = []
+    try:
+        with socket.create_connection(wire.address_of(address), patience) as connection:
+            connection.sendall(word.encode())
+            with contextlib.suppress(ConnectionResetError):
+                while chunk := connection.recv(65536):
+                    chunks.append(chunk)
+    except OSError:
+        return None
+    return b"".join(chunks).decode(errors="replace")
+
+
+def server_command(kind, config, flags=(), jvm=java.TEST_JVM, classpath=None):
+    """The command line of a server on the file `config`. Both implementations take -D options as `flags`."""
+    if kind not in KINDS:
+        raise ValueError(f"no such kind of server: {kind}; there are {', '.join(KINDS)}")
+    if kind == "ferrokeeper":
+        return [FERROKEEPER, *flags, "server", str(config)]
+    logging = java.logging_flag(Path(config).parent)
+    return ["java", *jvm, logging, *flags, "-cp", classpath or java.classpath(kind), MAIN_CLASS, str(config)]
+
+
+def disk_library():
+    """The library for LD_PRELOAD that makes fsync slow or fail."""
+    source = TESTS / "harness/disk.c"
+    command = ["cc", "-O2", "-shared", "-fPIC", "-o", "disk.so", source, "-ldl"]
+    return cached("disk", source.read_text(), lambda to: subprocess.run(command, cwd=to, check=True)) / "disk.so"
+
+
+class HttpResponse(NamedTuple):
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
 
     def json(self):
         return json.loads(self.body)
 
 
 class Server:
-    """One server; `kind` is java or ferrokeeper. Lines of its configuration may say {port} and {directory}."""
+    """A standalone server. Its directory and ports stay while its process, kind and settings change.
 
-    def __init__(self, kind, directory, *lines, https=None, wait=True, flags=()):
-        self.kind, self.directory, self.https, self.flags = kind, directory, https, flags
-        self.port, self.admin = free_ports(2)
-        os.makedirs(directory, exist_ok=True)
-        self.config = os.path.join(directory, "zoo.cfg")
-        settings = [
-            f"dataDir={directory}/data",
-            f"clientPort={self.port}",
-            "clientPortAddress=127.0.0.1",
-            "tickTime=2000",
-            "maxClientCnxns=0",
-            "nio.numSelectorThreads=3",  # also on two cores
-            "4lw.commands.whitelist=*",
-            "admin.serverAddress=127.0.0.1",
-            f"admin.serverPort={self.admin}",
-            "admin.rateLimiterIntervalInMS=1",
-            *(line.replace("{port}", str(self.port)).replace("{directory}", directory) for line in lines),
-        ]
-        with open(self.config, "w") as out:
-            out.write("\n".join(settings) + "\n")
-        self.start(wait)
+    settings    keys of zoo.cfg beyond the defaults; the value None removes a key
+    flags       -D options
+    env         additional environment variables
+    admin       switches the AdminServer on, at `admin_port`
+    jvm         options of the JVM, and `classpath`, for a Java server
+    """
 
-    def start(self, wait=True):
-        if self.kind == "java":
-            # Java's AdminServer is off by default, ours is on.
-            command = ["java", *os.environ["SHORT_JVM"].split(), "-Dzookeeper.admin.enableServer=true", *self.flags]
-            command += ["-cp", os.environ["CLASSPATH_JAVA"], "org.apache.zookeeper.server.quorum.QuorumPeerMain", self.config]
-        else:
-            command = [os.environ["FERROKEEPER"], *self.flags, "server", self.config]
-        log = open(os.path.join(self.directory, "server.log"), "a")
-        self.process = subprocess.Popen(command, stdout=log, stderr=log, cwd=self.directory)
-        with open(os.path.join(self.directory, "server.pid"), "w") as out:
-            out.write(str(self.process.pid))
-        if wait:
-            self.await_ready()
+    def __init__(
+        self,
+        directory,
+        kind=KIND,
+        settings=None,
+        *,
+        flags=(),
+        env=None,
+        admin=False,
+        port=None,
+        jvm=java.TEST_JVM,
+        classpath=None,
+    ):
+        self.directory = Path(directory)
+        self.directory.mkdir(parents=True, exist_ok=True)
+        self.data = self.directory / "data"
+        self.config = self.directory / "zoo.cfg"
+        self.disk_faults = self.directory / "disk-faults"
+        self.kind, self.settings, self.flags, self.env = kind, dict(settings or {}), list(flags), dict(env or {})
+        self.jvm, self.classpath = jvm, classpath
+        self.port = port or free_port()
+        self.admin_port = free_port() if admin else None
+        self.process = None
+        self.paused = False
+        self.runs = 0
 
-    def await_ready(self):
-        end = time.monotonic() + GIVE_UP_S
-        while time.monotonic() < end:
-            assert self.process.poll() is None, f"{self.kind} ended: {self.log()[-2000:]}"
-            try:
-                if self.get("/commands/ruok").json()["error"] is None:
-                    return
-            except OSError:
-                pass
-            time.sleep(0.05)
-        raise AssertionError(f"{self.kind} did not serve: {self.log()[-2000:]}")
+    def __str__(self):
+        return f"{self.directory.name} ({self.kind}, client port {self.port})"
+
+    # -- files --
+
+    def default_settings(self):
+        return {"clientPort": self.port, "clientPortAddress": "127.0.0.1", "tickTime": 2000}
+
+    def configure(self):
+        """Writes zoo.cfg. `start` does that only if the file is missing, because servers rewrite the file."""
+        settings = {"dataDir": self.data, **COMMON_SETTINGS, **self.default_settings()}
+        if self.admin_port:
+            settings |= {
+                "admin.enableServer": "true",
+                "admin.serverAddress": "127.0.0.1",
+                "admin.serverPort": self.admin_port,
+                "admin.rateLimiterIntervalInMS": 1,
+            }
+        settings |= self.settings
+        self.config.write_text("".join(f"{key}={value}\n" for key, value in settings.items() if value is not None))
+
+    def write(self, name, text):
+        """Writes a file into the server's directory, and returns its path."""
+        path = self.directory / name
+        path.write_text(text)
+        return path
+
+    def wipe(self):
+        """Deletes the data of the stopped server."""
+        assert self.process is None, f"{self} is running"
+        shutil.rmtree(self.data)
+        self.data.mkdir()
+
+    def on_disk(self, marker):
+        """Whether a file of the data directory contains these bytes."""
+        for path in self.data.rglob("*"):
+            # Java preallocates its logs: all but the first megabytes are a hole.
+            with contextlib.suppress(OSError), open(path, "rb") as file:
+                if marker in file.read(8 << 20):
+                    return True
+        return False
+
+    def set_disk_faults(self, slow_ms=0, error=0):
+        """Delays or fails every fsync from now on. The first call must come before `start`."""
+        with open(self.disk_faults, "r+b" if self.disk_faults.exists() else "wb") as file:
+            file.write(struct.pack("=II", slow_ms, error))
+
+    @property
+    def log_path(self):
+        return self.directory / f"run{self.runs}.log"
 
     def log(self):
-        with open(os.path.join(self.directory, "server.log")) as text:
-            return text.read()
+        """The output of the latest process."""
+        return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
 
-    def stop(self):
-        self.process.terminate()
-        try:
-            self.process.wait(GIVE_UP_S)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
-        return self.process.returncode
+    def log_tail(self, lines=25):
+        return "\n".join(self.log().splitlines()[-lines:])
 
-    def __enter__(self):
+    def wait_log(self, text):
+        eventually(lambda: f"{text!r} in the log of {self}", lambda: text in self.log())
+
+    # -- process --
+
+    def command(self):
+        classpath = self.classpath
+        if self.kind != "ferrokeeper" and not classpath:
+            classpath = java.classpath(self.kind, admin=self.admin_port is not None)
+        command = server_command(self.kind, self.config, self.flags, self.jvm, classpath)
+        if self.disk_faults.exists():
+            return ["env", f"LD_PRELOAD={disk_library()}", f"FAULT_DISK={self.disk_faults}", *command]
+        return command
+
+    def spawn(self):
+        """Starts the process, and does not wait."""
+        assert not self.running(), f"{self} is running"
+        if not self.config.exists():
+            self.configure()
+        command = self.command()
+        self.runs += 1
+        with open(self.log_path, "ab") as log:
+            self.process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.directory, env=os.environ | self.env
+            )
         return self
 
-    def __exit__(self, *_):
-        self.stop()
+    def start(self):
+        """Starts the process, and waits until the server serves."""
+        return self.spawn().wait_serving()
 
-    def request(self, method, path, body=None, headers=None, context=None):
-        if context is not None:
-            connection = http.client.HTTPSConnection("127.0.0.1", self.admin, timeout=GIVE_UP_S, context=context)
-        else:
-            connection = http.client.HTTPConnection("127.0.0.1", self.admin, timeout=GIVE_UP_S)
+    def wait_serving(self):
+        def serves():
+            self.must_run()
+            with contextlib.suppress(OSError):
+                if self.admin_port:
+                    return self.http("GET", "/commands/ruok").json()["error"] is None
+                return self.mode() is not None
+
+        eventually(lambda: f"{self} to serve", serves)
+        return self
+
+    def running(self):
+        return self.process is not None and self.process.poll() is None
+
+    def must_run(self):
+        """Fails if the process has exited."""
+        assert self.running(), f"{self} exited with status {self.process.returncode}:\n{self.log_tail()}"
+
+    def wait_exit(self):
+        """Waits for the process to exit, and returns its status."""
+        process, self.process, self.paused = self.process, None, False
         try:
-            connection.request(method, path, body, headers or {})
-            answer = connection.getresponse()
-            return Answer(answer.status, answer.headers, answer.read())
-        finally:
-            connection.close()
+            return process.wait(PATIENCE)
+        except subprocess.TimeoutExpired:
+            process.kill()
+            process.wait()
+            raise AssertionError(f"{self} did not exit within {PATIENCE} s") from None
 
-    def get(self, path, **headers):
-        named = {name.capitalize(): value for name, value in headers.items()}
-        context = self.https
-        return self.request("GET", path, None, named, context)
+    def stop(self, how=signal.SIGTERM):
+        """Ends the process, if there is one, and returns its status."""
+        if self.process is None:
+            return None
+        self.process.send_signal(how)
+        if self.paused:
+            self.process.send_signal(signal.SIGCONT)
+        return self.wait_exit()
 
-    def command(self, name):
-        answer = self.get("/commands/" + name)
-        assert answer.status == 200, (name, answer.status, answer.body)
-        return answer.json()
+    def kill(self):
+        return self.stop(signal.SIGKILL)
 
-    def session(self, **rest):
-        return client.Session(lambda: [self.port], **rest)
+    def pause(self):
+        """Sends SIGSTOP, and waits until every thread has stopped."""
+        self.process.send_signal(signal.SIGSTOP)
+        self.paused = True
+        eventually(f"{self} to stop", lambda: self.thread_states() <= {"T"})
 
-    def word(self, word):
-        with socket.create_connection(("127.0.0.1", self.port), GIVE_UP_S) as sock:
-            sock.sendall(word.encode())
-            return sock.makefile("rb").read().decode()
+    def resume(self):
+        self.process.send_signal(signal.SIGCONT)
+        self.paused = False
 
-    def raw(self, data):
-        """What comes back for these bytes, until the end."""
-        with socket.create_connection(("127.0.0.1", self.admin), GIVE_UP_S) as sock:
-            sock.sendall(data)
-            answer = b""
-            while True:
-                try:
-                    piece = sock.recv(65536)
-                except ConnectionResetError:
-                    return answer
-                if not piece:
-                    return answer
-                answer += piece
+    def thread_states(self):
+        states = set()
+        for task in Path(f"/proc/{self.process.pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread has just exited.
+                states.add((task / "stat").read_text().rpartition(")")[2].split()[0])
+        return states
 
     def memory_kib(self):
-        with open(f"/proc/{self.process.pid}/status") as status:
-            for line in status:
-                if line.startswith("VmRSS:"):
-                    return int(line.split()[1])
-        raise AssertionError("no VmRSS")
+        status = Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(status.partition("VmRSS:")[2].split()[0])
+
+    # -- queries --
+
+    @property
+    def address(self):
+        """Where clients connect: a port of 127.0.0.1, or a host and a port."""
+        return self.port
+
+    @property
+    def connect_string(self):
+        return "{}:{}".format(*wire.address_of(self.address))
+
+    def connect(self, timeout_ms=30_000, **options):
+        """One connection, on which a test sees every byte."""
+        return wire.Connection(self.address, timeout_ms, **options)
+
+    def session(self, timeout_ms=30_000, **options):
+        """A session that reconnects. It connects at its first request."""
+        return Session(lambda: [self.address], timeout_ms, **options)
+
+    def word(self, word):
+        """The response to a four-letter command, or None."""
+        return four_letter(self.address, word, PATIENCE)
+
+    def status(self):
+        """The lines of srvr as a dictionary; empty unless the server serves."""
+        response = "" if self.paused else self.word("srvr") or ""
+        if "Mode: " not in response:
+            return {}
+        return dict(line.split(": ", 1) for line in response.splitlines() if ": " in line)
+
+    def mode(self):
+        """standalone, leader, follower, observer, read-only, or None."""
+        return self.status().get("Mode")
+
+    def zxid(self):
+        return int(self.status().get("Zxid", "-1"), 16)
+
+    def mntr(self):
+        """The metrics of mntr, without the prefix zk_."""
+        pairs = (line.split("\t", 1) for line in (self.word("mntr") or "").splitlines() if "\t" in line)
+        return {key.removeprefix("zk_"): value for key, value in pairs}
+
+    def http(self, method, path, body=None, headers=None, tls=None):
+        """One request to the AdminServer; over HTTPS if `tls` is an SSLContext."""
+        if tls:
+            connection = http.client.HTTPSConnection("127.0.0.1", self.admin_port, timeout=PATIENCE, context=tls)
+        else:
+            connection = http.client.HTTPConnection("127.0.0.1", self.admin_port, timeout=PATIENCE)
+        with contextlib.closing(connection):
+            connection.request(method, path, body, headers or {})
+            response = connection.getresponse()
+            return HttpResponse(response.status, response.headers, response.read())
 
 
-def trusting(ca, certificate=None):
-    context = ssl.create_default_context(cafile=ca)
-    context.check_hostname = False
-    if certificate:
-        context.load_cert_chain(certificate)
-    return context
+def ferrokeeper(*arguments, **options):
+    """Runs a command of the binary, which must succeed and print nothing to stderr. Returns its output."""
+    command = [FERROKEEPER, *map(str, arguments)]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, **options)
+    assert (done.returncode, done.stderr) == (0, ""), f"{' '.join(command)}: {done.stdout}{done.stderr}"
+    return done.stdout

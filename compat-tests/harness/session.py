@@ -4,9 +4,26 @@ import random
 import struct
 import time
 
-import wire
-from wire import (BAD_VERSION, CHECK, CHILDREN2, CLOSE, CREATE2, DELETE, EXISTS, GET, MULTI, NO_NODE, NODE_EXISTS,
-                  PING, SET, Lost, Reader, Refused, Stat, blob, create_body, text)
+from harness import wire
+from harness.wire import (
+    BAD_VERSION,
+    CHILDREN2,
+    CLOSE,
+    CREATE2,
+    DELETE,
+    EXISTS,
+    GET,
+    NO_NODE,
+    NODE_EXISTS,
+    PING,
+    SET,
+    Lost,
+    Reader,
+    Refused,
+    blob,
+    create_body,
+    text,
+)
 
 GET_ACL, SYNC, RECONFIG, AUTH, SET_WATCHES2, ADD_WATCH = 6, 9, 16, 100, 105, 106
 SESSION_EXPIRED, SESSION_MOVED = -112, -118
@@ -100,7 +117,9 @@ class Connection(wire.Connection):
 
 def multi_body(parts):
     """Parts are (opcode, body)."""
-    return b"".join(struct.pack(">ibi", opcode, 0, -1) + body for opcode, body in parts) + struct.pack(">ibi", -1, 1, -1)
+    return b"".join(struct.pack(">ibi", opcode, 0, -1) + body for opcode, body in parts) + struct.pack(
+        ">ibi", -1, 1, -1
+    )
 
 
 def set_body(path, data, version):
@@ -149,13 +168,16 @@ class Session:
                     reasons[port] = str(error)
             self.turn += 1
             time.sleep(0.02 + random.random() * 0.05)
-        raise NoServer(f"session {self.session and hex(self.session.id)}, last zxid {self.last_zxid:#x}, finds no server: "
-                       f"{reasons}")
+        raise NoServer(
+            f"session {self.session and hex(self.session.id)}, last zxid {self.last_zxid:#x}, finds no server: "
+            f"{reasons}"
+        )
 
     def connect_to(self, port):
         try:
-            connection = Connection(port, self.read_timeout_s, timeout_ms=self.timeout_ms, session=self.session,
-                                    last_zxid=self.last_zxid)
+            connection = Connection(
+                port, self.read_timeout_s, timeout_ms=self.timeout_ms, session=self.session, last_zxid=self.last_zxid
+            )
         except Refused:
             if self.session is None:
                 raise Lost("no session given") from None
@@ -164,7 +186,9 @@ class Session:
         connection.xid = self.xid
         try:
             if self.auth:
-                error, _ = connection.special(-4, AUTH, struct.pack(">i", 0) + text("digest") + blob(self.auth.encode()))
+                error, _ = connection.special(
+                    -4, AUTH, struct.pack(">i", 0) + text("digest") + blob(self.auth.encode())
+                )
                 check(error)
             if self.watched and self.session is not None:
                 self.restore_watches(connection)
@@ -181,7 +205,9 @@ class Session:
     def restore_watches(self, connection):
         connection.catching_up = True
         of = lambda wanted: strings([path for path, mode in self.watched if mode == wanted])
-        body = struct.pack(">q", self.last_zxid) + of("data") + strings([]) + strings([]) + of(PERSISTENT) + of(RECURSIVE)
+        body = (
+            struct.pack(">q", self.last_zxid) + of("data") + strings([]) + strings([]) + of(PERSISTENT) + of(RECURSIVE)
+        )
         error, _ = connection.special(-8, SET_WATCHES2, body)
         check(error)
         connection.catching_up = False
@@ -328,7 +354,8 @@ class Session:
         """(config, stat) or the error code; may raise Unknown."""
         optional = lambda value: struct.pack(">i", -1) if value is None else text(value)
         error, reply = self.write(
-            RECONFIG, optional(joining) + optional(leaving) + optional(members) + struct.pack(">q", version))
+            RECONFIG, optional(joining) + optional(leaving) + optional(members) + struct.pack(">q", version)
+        )
         return error or (reply.blob().decode(), reply.stat())
 
     def send_reconfig(self, joining=None, leaving=None):

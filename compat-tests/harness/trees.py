@@ -2,9 +2,10 @@
 
 import re
 
-from client import CHILDREN2, GET, GET_ACL, Session, Violation
-from cluster import Failed, SUPER_PASSWORD, eventually
-from wire import NO_NODE, Lost, text
+from harness.server import SUPER_PASSWORD
+from harness.session import CHILDREN2, GET, GET_ACL, Session, Violation
+from harness.waiting import eventually
+from harness.wire import NO_NODE, Lost, text
 
 CONFIG = "/zookeeper/config"
 RECEIVED_SNAPSHOT = re.compile(r"Getting a snapshot from leader|\bSNAP\b")
@@ -19,7 +20,7 @@ def pipelined(connection, requests):
     """The replies to [(opcode, body)], in their order."""
     replies = []
     for start in range(0, len(requests), SPREAD):
-        part = requests[start:start + SPREAD]
+        part = requests[start : start + SPREAD]
         xids = [connection.send(*request) for request in part]
         replies += [connection.receive(xid) for xid in xids]
     return replies
@@ -35,7 +36,7 @@ def dump(connection):
         replies, deeper = pipelined(connection, requests), []
         for number, path in enumerate(level):
             parts = []
-            for error, reply in replies[3 * number:3 * number + 3]:
+            for error, reply in replies[3 * number : 3 * number + 3]:
                 if error == NO_NODE:
                     raise Changed(path)
                 if error:
@@ -85,17 +86,17 @@ def digests(server):
     return found
 
 
-def compare(cluster):
+def compare(ensemble):
     """Waits until all servers are at one zxid, and compares them. The load has to rest. Gives the number of znodes."""
     sessions = {}
     try:
-        for server in cluster.running():
+        for server in ensemble.running():
             session = Session(lambda address=server.address: [address], 60_000, auth=SUPER_PASSWORD)
             session.connect()
             sessions[server] = session
 
         def dumps():
-            before = cluster.wait_equal_zxid()
+            before = ensemble.wait_equal_zxid()
             try:
                 for session in sessions.values():
                     session.sync()
@@ -115,8 +116,10 @@ def compare(cluster):
         for server in found:
             different(reference, found[reference], server, found[server])
             if named[server] != named[reference]:
-                raise Failed(f"ephemerals by `dump`: {reference}: {named[reference]}, {server}: {named[server]}")
-        compare_digests(cluster)
+                raise AssertionError(
+                    f"ephemerals by `dump`: {reference}: {named[reference]}, {server}: {named[server]}"
+                )
+        compare_digests(ensemble)
         return len(found[reference])
     finally:
         for session in sessions.values():
@@ -130,13 +133,13 @@ def different(one, one_tree, other, other_tree):
     paths = [path for path in sorted(one_tree.keys() | other_tree.keys()) if one_tree.get(path) != other_tree.get(path)]
     if paths:
         lines = [f"{path}\n    {one_tree.get(path)}\n    {other_tree.get(path)}" for path in paths[:5]]
-        raise Failed(f"the trees of {one} and {other} differ in {len(paths)} znodes:\n  " + "\n  ".join(lines))
+        raise AssertionError(f"the trees of {one} and {other} differ in {len(paths)} znodes:\n  " + "\n  ".join(lines))
 
 
-def compare_digests(cluster):
+def compare_digests(ensemble):
     """No server has seen a digest that was not its own, and where they remember the same moment they agree."""
     remembered = {}
-    for server in cluster.running():
+    for server in ensemble.running():
         # 3.8.0 computes some of them wrongly, and says nothing of how it was brought up to date.
         if server.kind == "debian":
             continue
@@ -151,10 +154,10 @@ def compare_digests(cluster):
             server.excused = mismatches if caught_up else 0
             server.forgotten = server.zxid() if caught_up and server.kind != "ferrokeeper" else 0
         if mismatches > server.excused:
-            raise Failed(f"{server} has seen {mismatches} digests that do not match its tree")
+            raise AssertionError(f"{server} has seen {mismatches} digests that do not match its tree")
         for zxid, line in digests(server).items():
             if int(zxid.rstrip(":"), 16) <= server.forgotten:
                 continue
             first, other = remembered.setdefault(zxid, (line, server))
             if line != first:
-                raise Failed(f"digests at {zxid}: {other}: {first}, {server}: {line}")
+                raise AssertionError(f"digests at {zxid}: {other}: {first}, {server}: {line}")

@@ -1,0 +1,67 @@
+"""Starts servers for the suites that are not written in Python. SERVER names the kind, JVMFLAGS adds -D options.
+
+launch port                                  prints a free port
+launch serve DIR PORT [KEY=VALUE ...]        becomes a standalone server on a new or used directory
+launch config FILE [-DKEY=VALUE ...]         becomes a server on a zoo.cfg that the caller wrote
+launch supervise KINDS DIR [KEY=VALUE ...]   starts a standalone server, or an ensemble of KIND,KIND,...; prints the
+                                             client ports, the leader's first; ends the servers when stdin ends
+"""
+
+import os
+import sys
+from pathlib import Path
+
+from harness.ensemble import Ensemble
+from harness.ports import free_port
+from harness.project import KIND
+from harness.server import Server, server_command
+
+FLAGS = os.environ.get("JVMFLAGS", "").split()
+
+
+def parse(lines):
+    return dict(line.split("=", 1) for line in lines)
+
+
+def become(command, directory):
+    log = os.open(Path(directory) / "server.log", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+    os.dup2(log, 1)
+    os.dup2(log, 2)
+    os.execvp(command[0], command)
+
+
+def port():
+    print(free_port())
+
+
+def serve(directory, port, *lines):
+    server = Server(directory, KIND, parse(lines), flags=FLAGS, port=int(port))
+    server.configure()
+    become(server.command(), directory)
+
+
+def config(file, *flags):
+    become(server_command(KIND, file, [*FLAGS, *flags]), Path(file).parent)
+
+
+def supervise(kinds, directory, *lines):
+    if "," in kinds:
+        # Long ticks: a slow caller must not cost the ensemble its leader.
+        owner = Ensemble(directory, kinds.split(","), settings={"tickTime": 2000} | parse(lines), flags=FLAGS)
+        servers = list(reversed(owner.participants()))
+    else:
+        owner = Server(directory, kinds, parse(lines), flags=FLAGS)
+        servers = [owner]
+    try:
+        owner.start()
+        print(*(server.port for server in servers), flush=True)
+        sys.stdin.read()
+    finally:
+        owner.kill()
+
+
+if __name__ == "__main__":
+    commands = {command.__name__: command for command in (port, serve, config, supervise)}
+    if len(sys.argv) < 2 or sys.argv[1] not in commands:
+        sys.exit(__doc__)
+    commands[sys.argv[1]](*sys.argv[2:])

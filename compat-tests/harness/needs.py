@@ -1,0 +1,80 @@
+"""What a test can need from the machine. Each need is a marker: `@pytest.mark.java`.
+
+`run` installs the Debian packages of the selected tests' needs. A test whose need is not met is skipped.
+"""
+
+import functools
+import glob
+import os
+import shutil
+import subprocess
+from collections.abc import Callable
+from typing import NamedTuple
+
+
+class Requirement(NamedTuple):
+    what: str
+    is_met: Callable[[], bool]
+    packages: tuple = ()
+
+
+def program(name, *packages):
+    path = os.pathsep.join((os.environ["PATH"], "/usr/sbin", "/sbin"))
+    return Requirement(name, lambda: shutil.which(name, path=path) is not None, packages)
+
+
+def file(pattern, *packages):
+    return Requirement(pattern, lambda: bool(glob.glob(pattern)), packages)
+
+
+def succeeds(what, command, *packages):
+    return Requirement(what, lambda: subprocess.run(command, shell=True, capture_output=True).returncode == 0, packages)
+
+
+# Runs a command in new network, mount and process namespaces, as root there.
+UNSHARE = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
+if os.getuid() != 0:
+    UNSHARE.append("--map-root-user")
+
+ROOT = Requirement("root", lambda: os.getuid() == 0)
+
+NEEDS = {
+    "java": [program("javac", "default-jdk-headless"), program("mvn", "maven")],
+    "openssl": [program("openssl", "openssl")],
+    "curl": [program("curl", "curl")],
+    "shellcheck": [program("shellcheck", "shellcheck")],
+    "go": [program("go", "golang-go")],
+    "node": [program("node", "nodejs"), program("npm", "npm")],
+    "c_client": [file("/usr/include/zookeeper/zookeeper.h", "libzookeeper-mt-dev")],
+    "chromium": [program("chromium", "chromium", "fonts-dejavu-core")],
+    "clickhouse": [succeeds("ClickHouse", "/sbin/ldconfig -p | grep -q libclickhouse", "clickhouse-common")],
+    "prometheus": [program("promtool", "prometheus")],
+    "kerberos": [
+        program("kinit", "krb5-user"),
+        program("krb5kdc", "krb5-kdc"),
+        program("kadmin.local", "krb5-admin-server"),
+        succeeds(
+            "Python's GSSAPI", "/usr/bin/python3 -c 'import gssapi, kerberos'", "python3-gssapi", "python3-kerberos"
+        ),
+    ],
+    "root": [ROOT],
+    "namespaces": [
+        program("ip", "iproute2"),
+        program("iptables-restore", "iptables"),
+        succeeds("the right to create namespaces", " ".join([*UNSHARE, "true"])),
+    ],
+    "docker": [
+        program("dockerd", "docker.io", "iptables"),
+        program("ip", "iproute2"),
+        program("docker-compose", "docker-compose"),
+        # Debian installs a dynamic busybox with its kernel, and the image needs a static one.
+        succeeds("a static busybox", 'found=$(command -v busybox) && ! ldd "$found"', "busybox-static"),
+        succeeds("root, or a running Docker engine", '[ "$(id -u)" = 0 ] || docker info'),
+    ],
+    "micromamba": [program("micromamba")],
+}
+
+
+@functools.cache
+def unmet(need):
+    return [requirement for requirement in NEEDS[need] if not requirement.is_met()]

@@ -1,0 +1,157 @@
+"""The pytest plugin: options, markers, fixtures, and the report."""
+
+import collections
+import os
+import signal
+
+import pytest
+
+pytest.register_assert_rewrite("clients", "ensemble", "operations", "packages", "protocol", "security", "workspace")
+
+from harness import needs  # noqa: E402
+from harness.project import IS_JAVA  # noqa: E402
+from harness.sandbox import Sandbox  # noqa: E402
+
+# Every test is in exactly one tier. A test without one of the markers `standard` and `manual` is in `extended`.
+TIERS = ("standard", "extended", "manual")
+MARKERS = {
+    "standard": "runs for everybody, without root",
+    "manual": "takes too long for every change, and runs only on request",
+    "slow": "takes a minute or more, and so starts first",
+    **{need: "needs " + ", ".join(each.what for each in wanted) for need, wanted in needs.NEEDS.items()},
+}
+
+open_sandboxes = []
+
+
+def pytest_addoption(parser):
+    parser.addoption("--tier", choices=TIERS, action="append", help="default: standard and extended")
+    parser.addoption("--no-skips", action="store_true", help="a skipped test fails")
+    parser.addoption("--missing-packages", metavar="FILE", help="with --collect-only: lists what Debian must install")
+
+
+def pytest_configure(config):
+    for name, description in MARKERS.items():
+        config.addinivalue_line("markers", f"{name}: {description}")
+    if not hasattr(config, "workerinput"):
+        config.pluginmanager.register(Tally(config))
+    # Closes the sandboxes, as Ctrl-C does.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+# -- selection --
+
+
+def tier_of(item):
+    return next((tier for tier in ("manual", "standard") if item.get_closest_marker(tier)), "extended")
+
+
+def unmet_needs(item):
+    wanted = {marker.name for marker in item.iter_markers()} | ({"java"} if IS_JAVA else set())
+    return [requirement for need in sorted(wanted & needs.NEEDS.keys()) for requirement in needs.unmet(need)]
+
+
+def pytest_collection_modifyitems(config, items):
+    tiers = config.getoption("tier") or ("standard", "extended")
+    config.hook.pytest_deselected(items=[item for item in items if tier_of(item) not in tiers])
+    items[:] = [item for item in items if tier_of(item) in tiers]
+    items.sort(key=lambda item: not item.get_closest_marker("slow"))
+
+
+def pytest_collection_finish(session):
+    if file := session.config.getoption("missing_packages"):
+        packages = {name for item in session.items for need in unmet_needs(item) for name in need.packages}
+        with open(file, "w") as output:
+            output.writelines(f"{name}\n" for name in sorted(packages))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    if unmet := unmet_needs(item):
+        pytest.skip("needs " + ", ".join(requirement.what for requirement in unmet))
+
+
+# -- fixtures --
+
+
+def open_sandbox(request):
+    with Sandbox(os.path.basename(request.node.name)) as sandbox:
+        open_sandboxes.append(sandbox)
+        yield sandbox
+        open_sandboxes.remove(sandbox)
+
+
+@pytest.fixture
+def sandbox(request):
+    """The test's directory, which owns the processes that the test starts."""
+    yield from open_sandbox(request)
+
+
+@pytest.fixture(scope="module")
+def module_sandbox(request):
+    """A sandbox for what the tests of a module share. Give those tests one `xdist_group`, or each worker has its own."""
+    yield from open_sandbox(request)
+
+
+@pytest.fixture
+def start_server(sandbox):
+    """start_server(settings, kind, ...) returns a standalone server that serves."""
+    return sandbox.server
+
+
+@pytest.fixture
+def start_ensemble(sandbox):
+    """start_ensemble(kinds, observers, settings, ...) returns an ensemble that serves."""
+    return sandbox.ensemble
+
+
+# -- report --
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item):
+    report = yield
+    if report.skipped and item.config.getoption("no_skips"):
+        report.outcome, report.longrepr = "failed", f"no test may be skipped in this run. {report.longrepr[2]}"
+    elif report.failed:
+        for sandbox in open_sandboxes:
+            tails = "" if sandbox.keep else sandbox.log_tails()
+            report.sections.append(("logs and data", f"{tails}\n\nkept in {sandbox.path}"))
+            sandbox.keep = True
+    return report
+
+
+class Tally:
+    """Counts tests and subtests alike, and ends the output with "N passed, N failed"."""
+
+    def __init__(self, config):
+        self.config = config
+        self.counts = collections.Counter()
+        self.parents = set()
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_logreport(self, report):
+        nodeid = report.nodeid
+        if isinstance(report, pytest.SubtestReport):
+            self.parents.add(nodeid)
+            self.counts[report.outcome] += 1
+            # JUnit XML has one element for each node id.
+            report.nodeid = f"{nodeid}[{report.context.msg}]"
+        elif not report.passed or (report.when == "call" and nodeid not in self.parents):
+            self.counts[report.outcome] += 1
+        try:
+            return (yield)
+        finally:
+            report.nodeid = nodeid
+
+    def pytest_collectreport(self, report):
+        self.counts["failed"] += report.failed
+
+    def pytest_sessionfinish(self, session):
+        if session.exitstatus == pytest.ExitCode.OK and not self.config.option.collectonly:
+            if self.counts["failed"] or not self.counts["passed"]:
+                session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+    def pytest_unconfigure(self):
+        if self.counts.total():
+            print(f"{self.counts['passed']} passed, {self.counts['failed']} failed")

@@ -1,0 +1,122 @@
+"""A directory that owns what a test starts: on close every process ends, and the files stay only after a failure."""
+
+import contextlib
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from harness.ensemble import Ensemble
+from harness.project import KIND, TESTS
+from harness.server import Server
+
+
+class Sandbox:
+    def __init__(self, name):
+        self.path = Path(tempfile.mkdtemp(prefix="ferrokeeper-" + re.sub(r"[^\w-]+", "_", name)[:40] + "-"))
+        self.keep = False
+        self._cleanups = contextlib.ExitStack()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, failure, *_):
+        self._cleanups.close()
+        if not (failure or self.keep):
+            shutil.rmtree(self.path)
+
+    def on_close(self, function, *arguments):
+        """Calls the function when the sandbox closes; the last one registered comes first."""
+        self._cleanups.callback(function, *arguments)
+
+    def directory(self, name):
+        """A new subdirectory: `name`, then `name2` and so on."""
+        path, number = self.path / name, 1
+        while path.exists():
+            number += 1
+            path = self.path / f"{name}{number}"
+        path.mkdir()
+        return path
+
+    def server(self, settings=None, kind=KIND, *, start=True, cls=Server, **options):
+        """A standalone server that serves. See `Server` for the options."""
+        server = cls(self.directory("standalone"), kind, settings, **options)
+        self.on_close(server.kill)
+        return server.start() if start else server
+
+    def ensemble(self, kinds=(KIND,) * 3, observers=(), settings=None, *, start=True, cls=Ensemble, **options):
+        """An ensemble that serves, led by the first of `kinds`."""
+        ensemble = cls(self.directory("ensemble"), kinds, observers, settings, **options)
+        self.on_close(ensemble.kill)
+        return ensemble.start() if start else ensemble
+
+    def spawn(self, command, *, log=None, env=None, **options):
+        """Starts a process in a group of its own, which is killed on close.
+
+        The output goes to the file `log`.log in the sandbox, unless `stdout` or `stderr` say otherwise. `env` adds to
+        the environment.
+        """
+        command = [str(word) for word in command]
+        environment = os.environ | {key: str(value) for key, value in (env or {}).items()}
+        with open(self.path / f"{log or Path(command[0]).name}.log", "ab") as file:
+            defaults = {"stdin": subprocess.DEVNULL, "stdout": file, "stderr": file, "cwd": self.path}
+            process = subprocess.Popen(command, env=environment, start_new_session=True, **defaults | options)
+        self.on_close(kill_group, process)
+        return process
+
+    def run(self, command, *, check=True, input=None, **options):
+        """Runs a command to its end, and returns a CompletedProcess with the output as text.
+
+        The output passes through files, not pipes, so a child that outlives the command does not block the test.
+        """
+        __tracebackhide__ = True
+        with contextlib.ExitStack() as stack:
+            stdin, stdout, stderr = (
+                stack.enter_context(tempfile.TemporaryFile("a+", errors="replace")) for _ in range(3)
+            )
+            stdin.write(input or "")
+            stdin.seek(0)
+            process = self.spawn(
+                command, log="commands", **{"stdin": stdin, "stdout": stdout, "stderr": stderr} | options
+            )
+            try:
+                process.wait()
+            finally:
+                stdout.seek(0)
+                stderr.seek(0)
+                done = subprocess.CompletedProcess(process.args, process.returncode, stdout.read(), stderr.read())
+                report = f"$ {' '.join(done.args)[:500]}\n{done.stdout}{done.stderr}[exit status {done.returncode}]\n"
+                with open(self.path / "commands.log", "a") as log:
+                    log.write(report)
+        if check and done.returncode != 0:
+            raise AssertionError(report if len(report) < 8000 else f"{report[:1000]}\n[...]\n{report[-7000:]}")
+        return done
+
+    def launcher_environment(self):
+        """The variables with which a suite in another language starts its servers; see `harness/launch`."""
+        return {"SERVER": KIND, "SERVER_COMMAND": TESTS / "harness/launch", "WORK": self.path, "PYTHON": sys.executable}
+
+    def log_tails(self, files=8, lines=20):
+        """The ends of the logs that were written last."""
+        logs = [path for pattern in ("*.log", "*/*.log", "*/*/run*.log") for path in self.path.glob(pattern)]
+        logs = [path for path in logs if not path.stem.isdigit() and path.stat().st_size]  # not RocksDB's
+        tails = []
+        for path in sorted(logs, key=lambda path: path.stat().st_mtime)[-files:]:
+            with open(path, "rb") as file:
+                file.seek(max(0, path.stat().st_size - 6000))
+                tails += [f"==> {path} <==", *file.read().decode(errors="replace").splitlines()[-lines:]]
+        return "\n".join(tails)
+
+
+def kill_group(process):
+    """Kills the process, and the descendants that are still in its group."""
+    # An id stays reserved while its group has a member. If a process has the id although ours was reaped, the group
+    # was empty and the id has been reused.
+    if process.returncode is None or not Path(f"/proc/{process.pid}").exists():
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
