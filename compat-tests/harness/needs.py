@@ -40,6 +40,8 @@ ROOT = Requirement("root", lambda: os.getuid() == 0)
 
 NEEDS = {
     "java": [program("javac", "default-jdk-headless"), program("mvn", "maven")],
+    "debian_server": [file("/usr/share/java/zookeeper.jar", "libzookeeper-java")],
+    "zkserver_script": [file("/usr/share/zookeeper/bin/zkServer.sh", "zookeeper")],
     "openssl": [program("openssl", "openssl")],
     "curl": [program("curl", "curl")],
     "shellcheck": [program("shellcheck", "shellcheck")],
