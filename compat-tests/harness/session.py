@@ -1,4 +1,4 @@
-"""A session that lives through the loss of servers, and says of every write what is known about it."""
+"""A client session that survives the loss of servers, and reports a write whose outcome is unknown."""
 
 import random
 import struct
@@ -32,65 +32,64 @@ EPHEMERAL, SEQUENTIAL = 1, 2
 CREATED, DELETED, DATA_CHANGED, CHILDREN_CHANGED = 1, 2, 3, 4
 PERSISTENT, RECURSIVE = 0, 1
 
-PATIENCE = 90  # seconds that a session looks for a server
+PATIENCE = 90  # seconds
 
 
 class Unknown(Exception):
-    """The connection ended before the answer: the write has happened or has not, or will yet."""
+    """The connection ended before the response. The write may have been applied, may be applied later, or never."""
 
 
 class Moved(Exception):
-    """The server has refused the request, because the session is served elsewhere now."""
+    """The server rejected the request because the session has moved to another server."""
 
 
 class SessionLost(AssertionError):
-    """A server says that the session does not exist."""
+    """A server reports that the session has expired."""
 
 
 class NoServer(AssertionError):
-    """No server took the session for a long time."""
+    """No server accepted the session within `Session.patience_s`."""
 
 
 class Violation(AssertionError):
-    """A server has answered what it must not."""
+    """A response breaks one of ZooKeeper's guarantees."""
 
 
 def check(error, *allowed):
     if error and error not in allowed:
-        raise Violation(f"error {error}")
+        raise Violation(f"unexpected error {error}")
     return error
 
 
 class Connection(wire.Connection):
-    """One connection, as in wire.py; with watch events, and silence counts as its end."""
+    """A `wire.Connection` that collects watch events, and treats a timeout as a lost connection."""
 
     def __init__(self, port, patience_s, **rest):
         self.patience_s = patience_s
-        self.events = []
+        self.events = []  # (type, path, zxid)
+        self.catching_up = False  # while setWatches reports the changes that the session missed
         super().__init__(port, patience=patience_s, **rest)
 
     def write(self, body):
         try:
             super().write(body)
         except AssertionError as error:
-            raise Lost("the server reads no more") from error
+            raise Lost("write timed out") from error
 
     def frame(self):
         try:
             return super().frame()
         except AssertionError as error:
-            raise Lost("no answer") from error
+            raise Lost("read timed out") from error
 
     def event(self, reply, zxid):
         kind, _state = reply.take(">ii")
         path = reply.text()
-        # Since 3.9 an event says which transaction it tells of; older servers say -1. It comes before any answer that
-        # shows that transaction.
+        # Since 3.9 an event carries the zxid of its transaction; older servers send -1. The event must precede every
+        # response that reflects that transaction.
         if zxid > 0 and zxid <= self.last_zxid and not self.catching_up:
-            raise Violation(f"event {kind} of {path} at {zxid:#x} comes after an answer at {self.last_zxid:#x}")
+            raise Violation(f"event {kind} of {path} at {zxid:#x} follows a response at {self.last_zxid:#x}")
         self.events.append((kind, path, zxid))
-
-    catching_up = False
 
     def receive(self, wanted_xid):
         while True:
@@ -102,7 +101,7 @@ class Connection(wire.Connection):
             if xid == PING_XID and wanted_xid != PING_XID:
                 continue
             if xid != wanted_xid:
-                raise Violation(f"reply to {xid}, expected {wanted_xid}")
+                raise Violation(f"response to xid {xid}, expected {wanted_xid}")
             if zxid > 0:
                 if zxid < self.last_zxid:
                     raise Violation(f"zxid went back from {self.last_zxid:#x} to {zxid:#x}")
@@ -116,14 +115,18 @@ class Connection(wire.Connection):
 
 
 def multi_body(parts):
-    """Parts are (opcode, body)."""
-    return b"".join(struct.pack(">ibi", opcode, 0, -1) + body for opcode, body in parts) + struct.pack(
-        ">ibi", -1, 1, -1
-    )
+    """The body of a multi request, from a list of (opcode, body)."""
+    operations = b"".join(struct.pack(">ibi", opcode, 0, -1) + body for opcode, body in parts)
+    return operations + struct.pack(">ibi", -1, 1, -1)
 
 
 def set_body(path, data, version):
     return text(path) + blob(data) + struct.pack(">i", version)
+
+
+def reconfig_body(joining, leaving, members, version):
+    fields = (struct.pack(">i", -1) if value is None else text(value) for value in (joining, leaving, members))
+    return b"".join(fields) + struct.pack(">q", version)
 
 
 def strings(values):
@@ -131,15 +134,16 @@ def strings(values):
 
 
 class Session:
-    """Reads are repeated until they are answered; a write whose answer is lost raises Unknown, and the next request
-    resumes the session at some other server."""
+    """Retries reads. A write whose response is lost raises `Unknown`, and the next request reconnects."""
+
+    patience_s = PATIENCE  # how long to look for a server
 
     def __init__(self, ports, timeout_ms=30_000, first=0, auth=None):
-        """`ports` gives the client ports to try, of this moment; the session begins at the one with index `first`."""
+        """`ports()` returns the addresses to try, starting at index `first`. `auth` is a digest "user:password"."""
         self.ports, self.timeout_ms, self.auth = ports, timeout_ms, auth
         self.connection, self.session, self.last_zxid, self.xid = None, None, 0, 0
         self.turn = first
-        self.watched = []  # persistent watches: (path, mode)
+        self.watched = []  # (path, mode) to restore after a reconnect; the mode is PERSISTENT, RECURSIVE or "data"
         self.on_connect = []
         self.reconnects = -1
         self.read_timeout_s = max(0.7, min(4.0, timeout_ms / 3000))
@@ -155,8 +159,8 @@ class Session:
     # -- connection --
 
     def connect(self):
-        """Returns once some server serves the session."""
-        deadline = time.monotonic() + PATIENCE
+        """Tries the servers in turn until one accepts the session."""
+        deadline = time.monotonic() + self.patience_s
         reasons = {}
         while time.monotonic() < deadline:
             ports = self.ports()
@@ -167,11 +171,14 @@ class Session:
                 except Lost as error:
                     reasons[port] = str(error)
             self.turn += 1
-            time.sleep(0.02 + random.random() * 0.05)
+            self.back_off()
         raise NoServer(
-            f"session {self.session and hex(self.session.id)}, last zxid {self.last_zxid:#x}, finds no server: "
+            f"session {self.session and hex(self.session.id)}, last zxid {self.last_zxid:#x}, found no server: "
             f"{reasons}"
         )
+
+    def back_off(self):
+        time.sleep(0.02 + random.random() * 0.05)
 
     def connect_to(self, port):
         try:
@@ -180,8 +187,8 @@ class Session:
             )
         except Refused:
             if self.session is None:
-                raise Lost("no session given") from None
-            raise SessionLost(f"session {self.session.id:#x} was lost (port {port})") from None
+                raise Lost("new session refused") from None
+            raise SessionLost(f"session {self.session.id:#x} has expired (port {port})") from None
         connection.port = port
         connection.xid = self.xid
         try:
@@ -204,16 +211,21 @@ class Session:
 
     def restore_watches(self, connection):
         connection.catching_up = True
-        of = lambda wanted: strings([path for path, mode in self.watched if mode == wanted])
+        paths = lambda wanted: strings([path for path, mode in self.watched if mode == wanted])
         body = (
-            struct.pack(">q", self.last_zxid) + of("data") + strings([]) + strings([]) + of(PERSISTENT) + of(RECURSIVE)
+            struct.pack(">q", self.last_zxid)
+            + paths("data")
+            + strings([])
+            + strings([])
+            + paths(PERSISTENT)
+            + paths(RECURSIVE)
         )
         error, _ = connection.special(-8, SET_WATCHES2, body)
         check(error)
         connection.catching_up = False
 
     def lose(self):
-        """Notes the end of the connection."""
+        """Drops the connection. The next request goes to the next server."""
         if self.connection:
             self.last_zxid = max(self.last_zxid, self.connection.last_zxid)
             self.xid = self.connection.xid
@@ -230,7 +242,7 @@ class Session:
     # -- requests --
 
     def attempt(self, opcode, body):
-        """One request on the present connection: (error, reply). Lost when there is no answer."""
+        """Sends one request and returns (error, reply). Raises `Lost` if there is no response."""
         if self.connection is None:
             self.connect()
         try:
@@ -240,23 +252,23 @@ class Session:
             raise
         self.last_zxid = max(self.last_zxid, self.connection.last_zxid)
         if error == SESSION_EXPIRED:
-            raise SessionLost(f"session {self.id:#x} has expired, says port {self.port}")
+            raise SessionLost(f"session {self.id:#x} has expired (port {self.port})")
         if error == SESSION_MOVED:
             self.lose()
             raise Moved()
         return error, reply
 
     def read(self, opcode, body):
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + self.patience_s
         while True:
             try:
                 return self.attempt(opcode, body)
             except (Lost, Moved):
                 if time.monotonic() > deadline:
-                    raise NoServer(f"no server answers request {opcode} of session {self.id:#x}") from None
+                    raise NoServer(f"no response to opcode {opcode} of session {self.id:#x}") from None
 
     def write(self, opcode, body):
-        """(error, reply), or Unknown. A request that was refused because the session moved is repeated."""
+        """Returns (error, reply) or raises `Unknown`. Retries only a request that failed with SESSION_MOVED."""
         while True:
             if self.connection is None:
                 self.connect()
@@ -268,7 +280,7 @@ class Session:
                 pass
 
     def ping(self):
-        """Keeps the session alive and takes in events."""
+        """Keeps the session alive and receives pending events."""
         if self.connection is None:
             self.connect()
         try:
@@ -277,7 +289,7 @@ class Session:
             self.lose()
 
     def wait_events(self, patience_s):
-        """Waits a while for events on the present connection."""
+        """Waits up to `patience_s` for a watch event on the current connection."""
         if self.connection is None:
             self.connect()
         connection = self.connection
@@ -285,7 +297,7 @@ class Session:
             return
         connection.socket.settimeout(patience_s)
         try:
-            # A ping's answer would be taken for the event that is waited for: only what comes unasked is read here.
+            # Only waits for bytes. The ping below parses them.
             if not connection.buffer:
                 try:
                     data = connection.socket.recv(65536)
@@ -319,7 +331,7 @@ class Session:
         check(self.read(SYNC, text(path))[0])
 
     def watch(self, path, mode):
-        """Adds a persistent watch, that is renewed after every reconnection."""
+        """Adds a persistent watch, which is restored after every reconnect."""
         error, _ = self.read(ADD_WATCH, text(path) + struct.pack(">i", mode))
         check(error)
         self.watched.append((path, mode))
@@ -340,7 +352,7 @@ class Session:
         return check(error, BAD_VERSION, NO_NODE)
 
     def ensure(self, path, data=b"", flags=0):
-        """Creates the znode, whatever it takes; only for znodes that nobody else makes or removes meanwhile."""
+        """Retries a create until the znode exists. Nobody else may create or delete the znode meanwhile."""
         while True:
             try:
                 result = self.create(path, data, flags)
@@ -352,19 +364,15 @@ class Session:
 
     def reconfig(self, joining=None, leaving=None, members=None, version=-1):
         """(config, stat) or the error code; may raise Unknown."""
-        optional = lambda value: struct.pack(">i", -1) if value is None else text(value)
-        error, reply = self.write(
-            RECONFIG, optional(joining) + optional(leaving) + optional(members) + struct.pack(">q", version)
-        )
+        error, reply = self.write(RECONFIG, reconfig_body(joining, leaving, members, version))
         return error or (reply.blob().decode(), reply.stat())
 
     def send_reconfig(self, joining=None, leaving=None):
-        """Asks, and does not wait for the answer."""
-        optional = lambda value: struct.pack(">i", -1) if value is None else text(value)
-        self.connection.send(RECONFIG, optional(joining) + optional(leaving) + optional(None) + struct.pack(">q", -1))
+        """Sends a reconfig request without waiting for the response."""
+        self.connection.send(RECONFIG, reconfig_body(joining, leaving, None, -1))
 
     def close(self):
-        """Ends the session. Without an answer it is unknown whether it has ended; then it expires."""
+        """Closes the session. Returns False if the response was lost; the session then expires at the latest."""
         try:
             error, _ = self.write(CLOSE, b"")
             check(error)

@@ -1,5 +1,6 @@
-"""Whether all servers have the same: every znode with its data, ACL and stat, digests, ephemerals, configuration."""
+"""Checks that the members of an ensemble agree: znodes with data, ACL and stat, ephemerals, config and digests."""
 
+import contextlib
 import re
 
 from harness.server import SUPER_PASSWORD
@@ -9,25 +10,25 @@ from harness.wire import NO_NODE, Lost, text
 
 CONFIG = "/zookeeper/config"
 RECEIVED_SNAPSHOT = re.compile(r"Getting a snapshot from leader|\bSNAP\b")
-SPREAD = 200  # requests under way at a time
+BATCH = 200  # outstanding requests
 
 
 class Changed(Exception):
-    """A znode went while the tree was read: a session has expired."""
+    """A znode disappeared while the tree was read, because a session expired."""
 
 
 def pipelined(connection, requests):
-    """The replies to [(opcode, body)], in their order."""
+    """Sends a list of (opcode, body), and returns the (error, reply) of each."""
     replies = []
-    for start in range(0, len(requests), SPREAD):
-        part = requests[start : start + SPREAD]
+    for start in range(0, len(requests), BATCH):
+        part = requests[start : start + BATCH]
         xids = [connection.send(*request) for request in part]
         replies += [connection.receive(xid) for xid in xids]
     return replies
 
 
 def dump(connection):
-    """{path: (data, ACL and its version, stat)} of the server's tree."""
+    """{path: (data, ACL, stat)} of the server's tree."""
     tree, level = {}, ["/"]
     while level:
         requests = []
@@ -52,21 +53,21 @@ def dump(connection):
 
 
 def members(config):
-    """The configuration as a set of its lines: every server formats it in its own way."""
+    """The lines of a configuration. Their order differs between servers."""
     return frozenset(config.decode().split("\n")) if config else frozenset()
 
 
 def normal(tree):
-    """What has to be equal everywhere."""
+    """The tree without the fields that may differ between members."""
     tree = dict(tree)
     data, acl, stat = tree.pop(CONFIG)
-    # Each server writes this znode by itself; the time is its own.
+    # Each member writes this znode locally, with its own clock.
     tree[CONFIG] = members(data), acl, stat._replace(mtime=0, length=0)
     return tree
 
 
 def ephemerals(server):
-    """The part of `dump` that every server has: sessions with their ephemeral znodes."""
+    """{session id: paths of its ephemeral znodes}, from the four-letter command `dump`."""
     found, owner = {}, None
     for line in (server.word("dump") or "").partition("Sessions with Ephemerals")[2].splitlines()[1:]:
         if line.startswith("0x"):
@@ -77,7 +78,7 @@ def ephemerals(server):
 
 
 def digests(server):
-    """{zxid: line} of the tree's digests that the server remembers."""
+    """{zxid: line} of the server's digest history, from the four-letter command `hash`."""
     found = {}
     for line in (server.word("hash") or "").splitlines():
         parts = line.split()
@@ -87,7 +88,7 @@ def digests(server):
 
 
 def compare(ensemble):
-    """Waits until all servers are at one zxid, and compares them. The load has to rest. Gives the number of znodes."""
+    """Compares all running members at one zxid, and returns the number of znodes. Needs a pause in the writes."""
     sessions = {}
     try:
         for server in ensemble.running():
@@ -107,26 +108,24 @@ def compare(ensemble):
                 for session in sessions.values():
                     session.lose()
                 return None
-            named = {server: ephemerals(server) for server in sessions}
-            # Sessions that ran out meanwhile have changed it: then once more.
-            return (found, named) if {server.zxid() for server in sessions} == {before} else None
+            owned = {server: ephemerals(server) for server in sessions}
+            # Retry if a session expired meanwhile.
+            return (found, owned) if {server.zxid() for server in sessions} == {before} else None
 
-        found, named = eventually("a moment without changes", dumps)
+        found, owned = eventually("a pause in the writes", dumps)
         reference = next(iter(found))
         for server in found:
             different(reference, found[reference], server, found[server])
-            if named[server] != named[reference]:
+            if owned[server] != owned[reference]:
                 raise AssertionError(
-                    f"ephemerals by `dump`: {reference}: {named[reference]}, {server}: {named[server]}"
+                    f"ephemerals by `dump`: {reference}: {owned[reference]}, {server}: {owned[server]}"
                 )
         compare_digests(ensemble)
         return len(found[reference])
     finally:
         for session in sessions.values():
-            try:
+            with contextlib.suppress(AssertionError):
                 session.close()
-            except AssertionError:
-                pass
 
 
 def different(one, one_tree, other, other_tree):
@@ -137,27 +136,27 @@ def different(one, one_tree, other, other_tree):
 
 
 def compare_digests(ensemble):
-    """No server has seen a digest that was not its own, and where they remember the same moment they agree."""
-    remembered = {}
+    """Checks that no member counted a digest mismatch, and that the digest histories agree where they overlap."""
+    history = {}
     for server in ensemble.running():
-        # 3.8.0 computes some of them wrongly, and says nothing of how it was brought up to date.
+        # Debian's 3.8.0 computes some digests wrongly, and does not log how it was synchronized.
         if server.kind == "debian":
             continue
         mismatches = int(server.mntr().get("digest_mismatches_count", 0))
-        # Excused are mismatches while a server catches up, that is, until the first comparison. A snapshot from the
-        # leader may contain what follows it, and transactions that are applied for the second time then count as
-        # mismatches. And Java 3.8 logs wrong digests with what it gets by DIFF, and reads them at the next start.
-        # For the same reasons what a Java server remembers of that time may be wrong.
+        # Mismatches from catching up, before the first comparison of this process, are tolerated. A snapshot from the
+        # leader is fuzzy, and transactions that are replayed on top of it count as mismatches. Java 3.8 also logs wrong
+        # digests for a DIFF, and reads them at its next start. For the same reasons, a Java server's digest history
+        # up to that point is ignored.
         if server.excused_run != server.runs:
             server.excused_run = server.runs
             caught_up = server.runs > 1 or RECEIVED_SNAPSHOT.search(server.log())
             server.excused = mismatches if caught_up else 0
             server.forgotten = server.zxid() if caught_up and server.kind != "ferrokeeper" else 0
         if mismatches > server.excused:
-            raise AssertionError(f"{server} has seen {mismatches} digests that do not match its tree")
+            raise AssertionError(f"{server} counted {mismatches} digest mismatches")
         for zxid, line in digests(server).items():
             if int(zxid.rstrip(":"), 16) <= server.forgotten:
                 continue
-            first, other = remembered.setdefault(zxid, (line, server))
+            first, other = history.setdefault(zxid, (line, server))
             if line != first:
                 raise AssertionError(f"digests at {zxid}: {other}: {first}, {server}: {line}")
