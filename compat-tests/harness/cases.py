@@ -1,10 +1,15 @@
 """Reports each case of a suite in another language as a test of its own."""
 
+import os
 import re
+import shlex
 import xml.etree.ElementTree as ElementTree
 from typing import NamedTuple
 
 import pytest
+
+# Additional arguments for the suite's own runner, usually to select cases: SUITE_ARGS="-k test_lock".
+SUITE_ARGS = shlex.split(os.environ.get("SUITE_ARGS", ""))
 
 
 class Case(NamedTuple):
