@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Java clients that others wrote, driven against a server named on the command line; run.sh is the way in. -->
+<!-- JUnit tests with the official Java clients and Curator. Maven compiles them; test_java_clients.py runs them. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>compat</groupId>
@@ -22,7 +22,7 @@
     <zookeeper.version>3.10.0</zookeeper.version>
     <curator.version>5.9.0</curator.version>
     <slf4j.version>2.0.17</slf4j.version>
-    <!-- Outside of the source tree when run.sh drives the build. -->
+    <!-- test_java_clients.py moves this out of the source tree. -->
     <compat.build>${project.basedir}/target</compat.build>
   </properties>
 
@@ -59,6 +59,10 @@
       <artifactId>junit-jupiter</artifactId>
     </dependency>
     <dependency>
+      <groupId>org.junit.platform</groupId>
+      <artifactId>junit-platform-console</artifactId>
+    </dependency>
+    <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
     </dependency>
@@ -77,30 +81,9 @@
           <version>3.14.0</version>
         </plugin>
         <plugin>
-          <artifactId>maven-surefire-plugin</artifactId>
-          <version>3.5.4</version>
+          <artifactId>maven-dependency-plugin</artifactId>
           <configuration>
-            <argLine>-Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1</argLine>
-            <redirectTestOutputToFile>true</redirectTestOutputToFile>
-            <trimStackTrace>false</trimStackTrace>
-            <systemPropertyVariables>
-              <org.slf4j.simpleLogger.defaultLogLevel>warn</org.slf4j.simpleLogger.defaultLogLevel>
-              <org.slf4j.simpleLogger.showDateTime>true</org.slf4j.simpleLogger.showDateTime>
-              <compat.directory>${project.build.directory}/servers</compat.directory>
-            </systemPropertyVariables>
-            <properties>
-              <!-- Most of a test's time is spent waiting for a session timeout or a restart. -->
-              <configurationParameters>
-                junit.jupiter.execution.parallel.enabled = true
-                junit.jupiter.execution.parallel.mode.default = same_thread
-                junit.jupiter.execution.parallel.mode.classes.default = concurrent
-                junit.jupiter.execution.parallel.config.strategy = fixed
-                junit.jupiter.execution.parallel.config.fixed.parallelism = 6
-                junit.jupiter.execution.parallel.config.fixed.max-pool-size = 6
-                junit.jupiter.execution.timeout.testable.method.default = 180 s
-                junit.jupiter.execution.timeout.lifecycle.method.default = 180 s
-              </configurationParameters>
-            </properties>
+            <outputFile>${project.build.directory}/classpath</outputFile>
           </configuration>
         </plugin>
       </plugins>

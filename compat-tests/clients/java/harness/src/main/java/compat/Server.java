@@ -2,41 +2,39 @@ package compat;
 
 import java.io.IOException;
 import java.io.UncheckedIOException;
-import java.net.InetAddress;
 import java.net.InetSocketAddress;
-import java.net.ServerSocket;
 import java.net.Socket;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /**
- * A server process that the tests own: its directory, its port and its life.
+ * A standalone server that a test starts, stops and restarts, with its directory and its port.
  *
- * <p>System properties choose the kind: {@code compat.server} (ferrokeeper or java),
- * {@code compat.ferrokeeper} (the binary), {@code compat.classpath} (the Java server's class path)
- * and {@code compat.directory} (where the servers' directories go).
+ * <p>The process is started by the launcher of the pytest harness, which sets SERVER_COMMAND (the launcher),
+ * SERVER (the implementation) and WORK (the parent of the servers' directories).
  */
 public final class Server implements AutoCloseable {
     public static final String SUPER_USER = "super:test";
     private static final String SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
     private static final int READY_SECONDS_MAX = 60;
     private static final AtomicInteger COUNTER = new AtomicInteger();
-    private static final AtomicInteger NEXT_PORT = new AtomicInteger(ThreadLocalRandom.current().nextInt(1000));
+    private static final String LAUNCHER = System.getenv("SERVER_COMMAND");
 
     private final Path directory;
     private final int port;
+    private final List<String> lines;
     private final List<String> flags;
     private Process process;
 
-    private Server(Path directory, int port, List<String> flags) {
-        this.directory = directory;
-        this.port = port;
+    private Server(List<String> lines, List<String> flags) {
+        this.directory = Path.of(System.getenv("WORK"), "server" + COUNTER.incrementAndGet());
+        this.port = freePort();
+        this.lines = lines;
         this.flags = flags;
     }
 
@@ -48,13 +46,13 @@ public final class Server implements AutoCloseable {
                 .start();
     }
 
-    /** The server of all tests of this process that leave it alone. */
+    /** The server shared by all tests that neither stop nor reconfigure theirs. */
     public static Server shared() {
         return Shared.SERVER;
     }
 
     public static boolean isJava() {
-        return "java".equals(System.getProperty("compat.server", "ferrokeeper"));
+        return !"ferrokeeper".equals(System.getenv("SERVER"));
     }
 
     public static Builder with() {
@@ -66,10 +64,6 @@ public final class Server implements AutoCloseable {
                 "tickTime=200",
                 "minSessionTimeout=400",
                 "maxSessionTimeout=60000",
-                "clientPortAddress=127.0.0.1",
-                "admin.enableServer=false",
-                "maxClientCnxns=0",
-                "4lw.commands.whitelist=*",
                 "extendedTypesEnabled=true",
                 "enforceQuota=true",
                 "DigestAuthenticationProvider.superDigest=" + SUPER_DIGEST));
@@ -89,22 +83,10 @@ public final class Server implements AutoCloseable {
         }
 
         public Server start() {
-            try {
-                Path directory = Path.of(System.getProperty("compat.directory"),
-                        ProcessHandle.current().pid() + "-" + COUNTER.incrementAndGet());
-                Files.createDirectories(directory);
-                int port = freePort();
-                List<String> config = new ArrayList<>(lines);
-                config.add("dataDir=" + directory.resolve("data"));
-                config.add("clientPort=" + port);
-                Files.write(directory.resolve("zoo.cfg"), config);
-                Server server = new Server(directory, port, flags);
-                Runtime.getRuntime().addShutdownHook(new Thread(server::kill));
-                server.start();
-                return server;
-            } catch (IOException e) {
-                throw new UncheckedIOException(e);
-            }
+            Server server = new Server(lines, flags);
+            Runtime.getRuntime().addShutdownHook(new Thread(server::kill));
+            server.start();
+            return server;
         }
     }
 
@@ -128,24 +110,11 @@ public final class Server implements AutoCloseable {
 
     /** Starts the process on its directory, new or used, and returns once it serves. */
     public synchronized void start() {
+        List<String> command = new ArrayList<>(List.of(LAUNCHER, "serve", directory.toString(), String.valueOf(port)));
+        command.addAll(lines);
+        ProcessBuilder builder = new ProcessBuilder(command).inheritIO();
+        builder.environment().merge("JVMFLAGS", String.join(" ", flags), (theirs, ours) -> theirs + " " + ours);
         try {
-            List<String> command = new ArrayList<>();
-            String config = directory.resolve("zoo.cfg").toString();
-            if (isJava()) {
-                command.addAll(List.of(Path.of(System.getProperty("java.home"), "bin", "java").toString(),
-                        "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto",
-                        "-Dlogback.configurationFile=" + logbackConfig()));
-                command.addAll(flags);
-                command.addAll(List.of("-cp", System.getProperty("compat.classpath"),
-                        "org.apache.zookeeper.server.quorum.QuorumPeerMain", config));
-            } else {
-                command.addAll(List.of(System.getProperty("compat.ferrokeeper"), "server", config));
-            }
-            ProcessBuilder builder = new ProcessBuilder(command).redirectErrorStream(true)
-                    .redirectOutput(ProcessBuilder.Redirect.appendTo(log().toFile()));
-            if (!isJava()) {
-                builder.environment().put("JVMFLAGS", String.join(" ", flags));
-            }
             process = builder.start();
             awaitReady();
         } catch (IOException e) {
@@ -153,12 +122,12 @@ public final class Server implements AutoCloseable {
         }
     }
 
-    /** Ends the process the polite way and waits for its end. */
+    /** Sends SIGTERM and waits for the process to exit. */
     public synchronized void stop() {
         end(false);
     }
 
-    /** Ends the process with SIGKILL and waits for its end. */
+    /** Sends SIGKILL and waits for the process to exit. */
     public synchronized void kill() {
         end(true);
     }
@@ -168,7 +137,7 @@ public final class Server implements AutoCloseable {
         start();
     }
 
-    /** Sends a four-letter word and returns the answer. */
+    /** Sends a four-letter command and returns the response. */
     public String word(String word) throws IOException {
         try (Socket socket = new Socket()) {
             socket.connect(new InetSocketAddress("127.0.0.1", port), 2000);
@@ -226,32 +195,12 @@ public final class Server implements AutoCloseable {
         throw new IllegalStateException("the server did not serve:\n" + Files.readString(log()));
     }
 
-    // The Java server logs every request when it is left to logback's default.
-    private Path logbackConfig() throws IOException {
-        Path file = directory.resolve("logback.xml");
-        Files.writeString(file, """
-                <configuration>
-                  <appender name="out" class="ch.qos.logback.core.ConsoleAppender">
-                    <encoder><pattern>%d %-5p %c{0} - %m%n</pattern></encoder>
-                  </appender>
-                  <root level="WARN"><appender-ref ref="out"/></root>
-                </configuration>
-                """);
-        return file;
-    }
-
-    // Below the range that the system hands to outgoing connections: the port has to stay ours while
-    // a test has its server down. Other suites leave these ports alone (lib/ports.py).
-    private static int freePort() throws IOException {
-        for (int i = 0; i < 1000; i++) {
-            int port = 30_000 + NEXT_PORT.getAndIncrement() % 1000;
-            try (ServerSocket socket = new ServerSocket()) {
-                socket.bind(new InetSocketAddress(InetAddress.getByName("127.0.0.1"), port));
-                return port;
-            } catch (IOException e) {
-                // Taken: try another.
-            }
+    private static int freePort() {
+        try {
+            Process launcher = new ProcessBuilder(LAUNCHER, "port").redirectError(ProcessBuilder.Redirect.INHERIT).start();
+            return Integer.parseInt(new String(launcher.getInputStream().readAllBytes(), StandardCharsets.US_ASCII).trim());
+        } catch (IOException e) {
+            throw new UncheckedIOException(e);
         }
-        throw new IOException("no free port");
     }
 }
