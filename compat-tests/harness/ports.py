@@ -6,7 +6,6 @@ import socket
 import tempfile
 
 # Below the range that the kernel hands out, so that no outgoing connection ever sits on one.
-# The Java clients choose their own from 30,000 on, and Kazoo from 31,000 on.
 _FIRST, _END = 10_000, 30_000
 # The port to try next: shared by all suites of this user, so that none is given out twice before all others were.
 _COUNTER = os.path.join(tempfile.gettempdir(), f"ferrokeeper-test-ports-{os.getuid()}")

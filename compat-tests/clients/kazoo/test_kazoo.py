@@ -1,0 +1,69 @@
+"""Kazoo's own test suite, unmodified, except for the tests in left-out.txt.
+
+The suite is part of Kazoo's wheel, and runs in a pytest process of its own. SUITE_ARGS go to that pytest, as in
+"-k test_lock".
+"""
+
+import os
+import sys
+from pathlib import Path
+
+import kazoo
+import pytest
+
+from harness import cases, java, python
+from harness.ports import free_ports
+from harness.project import IS_JAVA, KIND
+
+HERE = Path(__file__).parent
+SITE_PACKAGES = Path(kazoo.__file__).parents[1]
+# Kazoo numbers the ports of its servers from an offset, in steps of ten.
+PORTS_PER_SERVER = 10
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "servers",
+    [
+        pytest.param(1, id="standalone", marks=pytest.mark.standard),
+        pytest.param(3, id="ensemble", marks=[pytest.mark.manual, pytest.mark.timeout(3600)]),
+    ],
+)
+def test_upstream_suite(sandbox, subtests, servers):
+    environment = sandbox.launcher_environment() | {
+        "PATH": f"{HERE / 'bin'}:{os.environ['PATH']}",
+        "PYTHONPATH": python.packages("kazoo"),
+        "TMPDIR": sandbox.directory("tmp"),
+        "CI": 1,  # Enables the test that compares the server's version with ZOOKEEPER_VERSION.
+        "ZOOKEEPER_VERSION": java.VERSIONS[KIND if IS_JAVA else "java-3.9"],
+        "ZOOKEEPER_CLASSPATH": "unused",
+        "ZOOKEEPER_CLUSTER_SIZE": servers,
+        "ZOOKEEPER_PORT_OFFSET": first_of_consecutive_ports(servers * PORTS_PER_SERVER),
+    }
+    sections = ["always", KIND, "standalone" if servers == 1 else "ensemble"]
+    command = [
+        *(sys.executable, "-m", "pytest", "-c", os.devnull, "-p", "no:cacheprovider", "--timeout=180"),
+        *(f"--rootdir={SITE_PACKAGES}", "--junit-xml=report.xml", SITE_PACKAGES / "kazoo/tests"),
+        *(f"--deselect={test}" for test in left_out(sections)),
+        *cases.SUITE_ARGS,
+    ]
+    done = sandbox.run(command, env=environment, check=False)
+    cases.report(subtests, cases.from_junit(*sandbox.path.glob("report.xml")), done)
+
+
+def first_of_consecutive_ports(count):
+    while True:
+        ports = free_ports(count)
+        if ports[-1] - ports[0] == count - 1:
+            return ports[0]
+
+
+def left_out(sections):
+    """The node ids in these sections of left-out.txt."""
+    section = None
+    for line in (HERE / "left-out.txt").read_text().splitlines():
+        entry = line.partition("#")[0].strip()
+        if entry.startswith("["):
+            section = entry.strip("[]")
+        elif entry and section in sections:
+            yield entry
