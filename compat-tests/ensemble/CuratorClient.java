@@ -7,7 +7,7 @@ import org.apache.curator.retry.RetryForever;
 import org.apache.zookeeper.CreateMode;
 import org.apache.zookeeper.data.Stat;
 
-/** Curator as a process: its ensemble tracker follows the members, and it says where it would connect to. */
+/** Executes commands from stdin with Curator, and reports what its EnsembleTracker knows. See java_client.py. */
 public class CuratorClient {
     public static void main(String[] args) throws Exception {
         CuratorFramework client = CuratorFrameworkFactory.builder()

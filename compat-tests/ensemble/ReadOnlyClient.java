@@ -5,7 +5,7 @@ import org.apache.zookeeper.KeeperException;
 import org.apache.zookeeper.ZooDefs;
 import org.apache.zookeeper.ZooKeeper;
 
-/** The Java client as a process: it may be read-only, says what its connection becomes, and does what it is told. */
+/** Executes commands from stdin with a client that accepts read-only servers. See java_client.py. */
 public class ReadOnlyClient {
     public static void main(String[] args) throws Exception {
         ZooKeeper client = new ZooKeeper(args[0], 30_000, event -> say("state " + event.getState()), true);

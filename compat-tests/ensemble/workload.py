@@ -1,58 +1,71 @@
-"""Load that runs through everything that happens to an ensemble, and what must be true of it afterwards.
+"""A mixed workload that runs during a scenario, and the invariants that must hold afterwards.
 
-Every client is a thread with a session (or several). It notes what was acknowledged, what was refused and what is unknown;
-`check` compares with what is there. Unknown writes may have happened, once, or not."""
+Each client is a thread that records which writes were acknowledged and which have an unknown outcome. `finish` compares
+those records with the final tree. A write with an unknown outcome may have been applied once, or not at all.
+"""
 
 import random
 import struct
 import threading
 import time
 import traceback
-from collections import Counter as Tally, defaultdict
+from collections import Counter, defaultdict
 
-from client import (BAD_VERSION, CHECK, CREATED, DATA_CHANGED, DELETED, EPHEMERAL, MULTI, RECURSIVE, SEQUENTIAL, SET,
-                    Session, SessionLost, Stat, Unknown, Violation, create_body, multi_body, set_body)
-from cluster import Failed, PATIENCE, eventually
-from wire import CREATE, text
+from harness.session import (
+    CREATED,
+    DATA_CHANGED,
+    DELETED,
+    EPHEMERAL,
+    RECURSIVE,
+    SEQUENTIAL,
+    Session,
+    SessionLost,
+    Unknown,
+    Violation,
+    multi_body,
+    set_body,
+)
+from harness.waiting import PATIENCE, eventually
+from harness.wire import BAD_VERSION, CHECK, CREATE, MULTI, SET, Stat, create_body, text
 
-PACE_S = 0.05  # a client's pause between its steps, so that trees stay small enough to be compared often
-DIRECTORIES = ("/counters", "/seq", "/lock", "/events", "/accounts", "/transfers", "/live", "/visitors", "/sleepers")
+PACE_S = 0.05  # between the steps of a client, so that the trees stay small enough to compare often
+DIRECTORIES = ("/counters", "/seq", "/lock", "/events", "/accounts", "/transfers", "/live", "/churn", "/sleepers")
 
 
 class Client(threading.Thread):
-    """One client: `begin` once, then `step` again and again."""
+    """Calls `begin` once, then `step` in a loop."""
 
     timeout_ms = 30_000
 
-    def __init__(self, load, number):
+    def __init__(self, workload, number):
         super().__init__(name=f"{type(self).__name__.lower()}-{number}", daemon=True)
-        self.load, self.number = load, number
-        self.random = random.Random(f"{load.seed}/{self.name}")
-        self.steps, self.idle, self.problem, self.session = 0, False, None, None
+        self.workload, self.number = workload, number
+        self.random = random.Random(f"{workload.seed}/{self.name}")
+        self.steps, self.idle, self.failure, self.session = 0, False, None, None
 
     def run(self):
         try:
-            self.session = Session(self.load.ports, self.timeout_ms, first=self.number)
+            self.session = Session(self.workload.ports, self.timeout_ms, first=self.number)
             self.session.connect()
             self.session.ensure(f"/live/{self.name}", self.name.encode(), EPHEMERAL)
             self.begin()
-            while not self.load.stopping:
-                if self.load.paused:
-                    self.rest()
+            while not self.workload.stopping:
+                if self.workload.paused:
+                    self.idle_while_paused()
                     continue
                 self.step()
                 self.steps += 1
                 time.sleep(PACE_S)
         except Exception:
-            self.problem = traceback.format_exc()
+            self.failure = traceback.format_exc()
         finally:
             self.idle = True
 
-    def rest(self):
-        """Waits until the load goes on; the session stays alive."""
+    def idle_while_paused(self):
+        """Keeps the session alive until the workload resumes."""
         self.idle = True
         last = 0
-        while self.load.paused and not self.load.stopping:
+        while self.workload.paused and not self.workload.stopping:
             if time.monotonic() - last > 1.5:
                 self.session.ping()
                 last = time.monotonic()
@@ -66,14 +79,14 @@ class Client(threading.Thread):
         raise NotImplementedError
 
     def finish(self, session):
-        """After the last step: compares with what `session`, which has synced, sees."""
+        """Checks the client's records against the final tree, which `session` reads after a sync."""
 
     def counts(self):
         return ""
 
 
 class Incrementer(Client):
-    """Adds one to shared counters, by compare and set: each version is one client's, and none is missing."""
+    """Increments shared counters by compare-and-set. Every version must have exactly one author."""
 
     COUNTERS = 3
 
@@ -96,35 +109,37 @@ class Incrementer(Client):
             result = self.session.set(path, author.encode(), stat.version)
         except Unknown:
             self.unknown += 1
-            with self.load.lock:
-                self.load.unknown[path, wanted].append(author)
+            with self.workload.lock:
+                self.workload.unknown[path, wanted].append(author)
             return
         if result == BAD_VERSION:
             return
         if not isinstance(result, Stat) or result.version != wanted:
-            raise Violation(f"{path}: set at version {stat.version} was answered {result}")
+            raise Violation(f"{path}: set at version {stat.version} returned {result}")
         self.seen[counter] = wanted
         self.count += 1
-        with self.load.lock:
-            self.load.acknowledged[path, wanted].append(author)
-            self.load.highest[path] = max(self.load.highest[path], wanted)
+        with self.workload.lock:
+            self.workload.acknowledged[path, wanted].append(author)
+            self.workload.highest[path] = max(self.workload.highest[path], wanted)
 
     def finish(self, session):
         if self.number:
             return
-        with self.load.lock:
+        with self.workload.lock:
             for counter in range(self.COUNTERS):
                 path = f"/counters/c{counter}"
                 data, stat = session.get(path)
                 for version in range(1, stat.version + 1):
-                    acknowledged = self.load.acknowledged[path, version]
+                    acknowledged = self.workload.acknowledged[path, version]
                     if len(acknowledged) > 1:
                         raise Violation(f"version {version} of {path} was acknowledged to all of {acknowledged}")
-                    if not acknowledged and not self.load.unknown[path, version]:
-                        raise Violation(f"nobody has written version {version} of {path}")
-                if self.load.highest[path] > stat.version:
-                    raise Violation(f"{path} has version {stat.version}, {self.load.highest[path]} was acknowledged")
-                authors = self.load.acknowledged[path, stat.version] or self.load.unknown[path, stat.version]
+                    if not acknowledged and not self.workload.unknown[path, version]:
+                        raise Violation(f"no client wrote version {version} of {path}")
+                if self.workload.highest[path] > stat.version:
+                    raise Violation(
+                        f"{path} has version {stat.version}, {self.workload.highest[path]} was acknowledged"
+                    )
+                authors = self.workload.acknowledged[path, stat.version] or self.workload.unknown[path, stat.version]
                 if stat.version and data.decode() not in authors:
                     raise Violation(f"{path} has {data}, written by {authors}")
 
@@ -133,30 +148,31 @@ class Incrementer(Client):
 
 
 class Reader(Client):
-    """What was acknowledged to anybody before a sync is seen after it."""
+    """A read after a sync sees every write that was acknowledged before the sync."""
 
     def begin(self):
         self.seen = defaultdict(int)
 
     def step(self):
         path = f"/counters/c{self.random.randrange(Incrementer.COUNTERS)}"
-        with self.load.lock:
-            before = self.load.highest[path]
+        with self.workload.lock:
+            before = self.workload.highest[path]
         reconnects = self.session.reconnects
         self.session.sync(path)
         _, stat = self.session.get(path)
-        # A sync holds for the server that answered it.
+        # A sync only covers reads from the same server.
         port = self.session.port
-        if reconnects == self.session.reconnects and stat.version < before and not self.load.syncs_weakly(port):
-            raise Violation(f"{path} has version {stat.version} after a sync on port {port}, {before} was acknowledged "
-                            "before it")
+        if reconnects == self.session.reconnects and stat.version < before and not self.workload.has_weak_sync(port):
+            raise Violation(
+                f"{path} has version {stat.version} after a sync on port {port}, {before} was acknowledged before it"
+            )
         if stat.version < self.seen[path]:
             raise Violation(f"{self.name} has seen version {self.seen[path]} of {path}, now {stat.version}")
         self.seen[path] = stat.version
 
 
 class Sequencer(Client):
-    """Creates sequential znodes; each carries a number of its own, so that none is lost and none is there twice."""
+    """Creates sequential znodes with unique data, so that a lost or duplicated create is detected."""
 
     def begin(self):
         self.acknowledged, self.unknown, self.last = {}, set(), ""
@@ -169,14 +185,14 @@ class Sequencer(Client):
             self.unknown.add(data)
             return
         if path <= self.last:
-            raise Violation(f"{path} was given after {self.last}")
+            raise Violation(f"{path} was created after {self.last}")
         self.last = path
         self.acknowledged[data] = path, stat.czxid
 
     def finish(self, session):
         if self.number:
             return
-        everybody = [client for client in self.load.clients if isinstance(client, Sequencer)]
+        peers = [client for client in self.workload.clients if isinstance(client, Sequencer)]
         found, previous = defaultdict(list), 0
         for name in session.children("/seq"):
             data, stat = session.get(f"/seq/{name}")
@@ -184,47 +200,47 @@ class Sequencer(Client):
             if stat.czxid <= previous:
                 raise Violation(f"/seq/{name} was created at {stat.czxid:#x}, the one before it at {previous:#x}")
             previous = stat.czxid
-        for client in everybody:
-            for data, place in client.acknowledged.items():
-                if found.pop(data, []) != [place]:
-                    raise Violation(f"{data!r} was acknowledged as {place}, there is {found[data]}")
+        for client in peers:
+            for data, position in client.acknowledged.items():
+                if found.pop(data, []) != [position]:
+                    raise Violation(f"{data!r} was acknowledged as {position}, but the tree has {found[data]}")
             for data in client.unknown:
                 if len(found.pop(data, [])) > 1:
-                    raise Violation(f"{data!r} is there twice")
+                    raise Violation(f"{data!r} was created twice")
         if found:
-            raise Violation(f"nobody has created {dict(found)}")
+            raise Violation(f"no client created {dict(found)}")
 
     def counts(self):
         return f"{len(self.acknowledged)} sequential znodes, {len(self.unknown)} unknown"
 
 
 class Locker(Client):
-    """The lock recipe. Whoever holds the lock writes its name over "free", and "free" over its name."""
+    """The lock recipe. The holder changes /holder from "free" to its own token and back."""
 
     def begin(self):
         self.held = 0
 
     def step(self):
         token = f"{self.name}-{self.steps}-"
-        mine = self.enter(token)
-        self.wait_for_turn(mine)
-        self.turn(b"free", token.encode())
-        self.turn(token.encode(), b"free")
-        self.leave(mine)
+        mine = self.enqueue(token)
+        self.wait_for_lock(mine)
+        self.swap_holder(b"free", token.encode())
+        self.swap_holder(token.encode(), b"free")
+        self.release(mine)
         self.held += 1
 
-    def enter(self, token):
+    def enqueue(self, token):
         try:
             return self.session.create(f"/lock/{token}", b"", EPHEMERAL | SEQUENTIAL)[0].rsplit("/", 1)[1]
         except Unknown:
-            # What another server shows may be older than the request: the sync brings it up to date.
+            # The new server may not have applied the create yet.
             self.session.sync("/lock")
             found = [name for name in self.session.children("/lock") if name.startswith(token)]
             if len(found) > 1:
-                raise Violation(f"one create has made {found}") from None
-            return found[0] if found else self.enter(token)
+                raise Violation(f"one create produced {found}") from None
+            return found[0] if found else self.enqueue(token)
 
-    def wait_for_turn(self, mine):
+    def wait_for_lock(self, mine):
         number = lambda name: name[-10:]
         deadline = time.monotonic() + PATIENCE
         while True:
@@ -235,20 +251,20 @@ class Locker(Client):
                 return
             before = names[names.index(mine) - 1]
             if self.session.exists(f"/lock/{before}", watch=True):
-                # The watch ends with the connection, so look again after a while.
+                # The watch is lost with the connection, so poll as well.
                 self.session.wait_events(1.0)
                 self.session.take_events()
             if time.monotonic() > deadline:
                 raise Violation(f"/lock/{mine} waits for {names}")
 
-    def turn(self, old, new):
-        """The holder's change: nobody else may interfere."""
+    def swap_holder(self, old, new):
+        """Changes /holder, which no other client may touch while this one holds the lock."""
         while True:
             data, stat = self.session.get("/holder")
             if data == new:
-                return  # by the request whose answer was lost
+                return  # The write whose response was lost has been applied.
             if data != old:
-                raise Violation(f"{self.name} holds the lock, /holder says {data}, expected {old}")
+                raise Violation(f"{self.name} holds the lock, but /holder is {data}, expected {old}")
             try:
                 result = self.session.set("/holder", new, stat.version)
             except Unknown:
@@ -256,9 +272,9 @@ class Locker(Client):
                 continue
             if isinstance(result, Stat):
                 return
-            raise Violation(f"{self.name} holds the lock, but somebody has changed /holder ({result})")
+            raise Violation(f"{self.name} holds the lock, but another client changed /holder ({result})")
 
-    def leave(self, mine):
+    def release(self, mine):
         while True:
             try:
                 self.session.delete(f"/lock/{mine}")
@@ -270,9 +286,9 @@ class Locker(Client):
         if not self.number:
             data, _ = session.get("/holder")
             if data != b"free":
-                raise Violation(f"/holder is left as {data}")
+                raise Violation(f"/holder is still {data}")
             if session.children("/lock"):
-                raise Violation(f"locks are left: {session.children('/lock')}")
+                raise Violation(f"lock znodes remain: {session.children('/lock')}")
 
     def counts(self):
         return f"lock held {self.held} times"
@@ -299,10 +315,10 @@ class Emitter(Client):
 
 
 class Watcher(Client):
-    """A persistent recursive watch: while a connection lasts, it tells of each change once and in order."""
+    """A persistent recursive watch reports each change once and in order, for as long as a connection lasts."""
 
     def begin(self):
-        self.spans = []  # a connection each: [zxid from, zxid to, events]
+        self.connections = []  # [first zxid, last zxid, events] of each connection
         self.session.watch("/events", RECURSIVE)
         self.session.on_connect.append(self.connected)
         self.connected()
@@ -316,60 +332,64 @@ class Watcher(Client):
         self.session.get("/events")
         if self.fresh:
             if reconnects == self.session.reconnects:
-                # The watch was set before that answer, and counts from it on.
+                # The watch was set before that response, so it covers every later change.
                 self.session.take_events()
-                self.spans.append([self.session.last_zxid, self.session.last_zxid, []])
+                self.connections.append([self.session.last_zxid, self.session.last_zxid, []])
                 self.fresh = False
             return
         if reconnects == self.session.reconnects:
-            span = self.spans[-1]
-            span[2] += self.session.take_events()
-            span[1] = self.session.last_zxid
+            connection = self.connections[-1]
+            connection[2] += self.session.take_events()
+            connection[1] = self.session.last_zxid
 
     def finish(self, session):
-        changes = sorted(change for client in self.load.clients if isinstance(client, Emitter) for change in client.changes)
-        for begin, end, events in self.spans:
-            repeated = [event for event, count in Tally(event[:2] for event in events).items() if count > 1]
+        changes = sorted(
+            change for client in self.workload.clients if isinstance(client, Emitter) for change in client.changes
+        )
+        for begin, end, events in self.connections:
+            repeated = [event for event, count in Counter(event[:2] for event in events).items() if count > 1]
             if repeated:
-                raise Violation(f"events came twice: {repeated[:5]}")
-            places = {event[:2]: place for place, event in enumerate(events)}
+                raise Violation(f"duplicate events: {repeated[:5]}")
+            positions = {event[:2]: position for position, event in enumerate(events)}
             last = -1
             for zxid, kind, path in changes:
                 if not begin < zxid <= end:
                     continue
-                place = places.get((kind, path))
-                if place is None:
-                    raise Violation(f"no event {kind} of {path} at {zxid:#x}, on a connection from {begin:#x} to {end:#x}")
-                if place < last:
-                    raise Violation(f"event {kind} of {path} at {zxid:#x} came too early")
-                if events[place][2] not in (-1, zxid):
-                    raise Violation(f"event {kind} of {path} says {events[place][2]:#x}, it was {zxid:#x}")
-                last = place
+                position = positions.get((kind, path))
+                if position is None:
+                    raise Violation(
+                        f"no event {kind} of {path} at {zxid:#x}, on a connection from {begin:#x} to {end:#x}"
+                    )
+                if position < last:
+                    raise Violation(f"event {kind} of {path} at {zxid:#x} is out of order")
+                if events[position][2] not in (-1, zxid):
+                    raise Violation(f"event {kind} of {path} has zxid {events[position][2]:#x}, expected {zxid:#x}")
+                last = position
                 self.seen += 1
 
     def counts(self):
-        return f"{self.seen} events on {len(self.spans)} connections"
+        return f"{self.seen} events on {len(self.connections)} connections"
 
 
 class OneShot(Client):
-    """A data watch that is renewed after each event only: the last state has to arrive."""
+    """A one-time data watch that is set again after each event. The client must learn the final version."""
 
     path = "/counters/c0"
 
     def begin(self):
         self.version, self.events = -1, 0
-        self.look()
+        self.set_watch()
 
-    def look(self):
+    def set_watch(self):
         while True:
             reconnects = self.session.reconnects
             _, stat = self.session.get(self.path, watch=True)
-            # What came before the answer is of a watch that was set before: by this, on a connection that was lost.
+            # Events before the response belong to an earlier watch, set on a connection that was lost.
             self.session.take_events()
             if reconnects == self.session.reconnects:
                 break
         self.version = stat.version
-        # After a reconnection the watch is renewed by what the client has seen, not by what is there.
+        # After a reconnect, setWatches restores the watch relative to the last zxid that the client saw.
         self.session.watched = [(self.path, "data")]
 
     def step(self):
@@ -377,13 +397,13 @@ class OneShot(Client):
         events = self.session.take_events()
         if events:
             if [event[:2] for event in events] != [(DATA_CHANGED, self.path)]:
-                raise Violation(f"a data watch of {self.path} has brought {events}")
+                raise Violation(f"the data watch on {self.path} delivered {events}")
             self.session.watched = []
             self.events += 1
             before = self.version
-            self.look()
+            self.set_watch()
             if self.version <= before:
-                raise Violation(f"an event of {self.path}, which had version {before}, and has {self.version}")
+                raise Violation(f"an event for {self.path}, whose version went from {before} to {self.version}")
 
     def finish(self, session):
         _, stat = session.get(self.path)
@@ -391,14 +411,14 @@ class OneShot(Client):
         while self.version < stat.version:
             self.step()
             if time.monotonic() > deadline:
-                raise Violation(f"{self.path} has version {stat.version}, the watch has not told since {self.version}")
+                raise Violation(f"{self.path} has version {stat.version}, but no event followed version {self.version}")
 
     def counts(self):
         return f"{self.events} one-time events"
 
 
 class Banker(Client):
-    """Moves amounts between accounts by multi: all of it or nothing."""
+    """Transfers amounts between accounts with multi, which must be atomic."""
 
     ACCOUNTS, START = 6, 1000
 
@@ -410,44 +430,46 @@ class Banker(Client):
         amount = self.random.randrange(1, 10)
         have, have_stat = self.session.get(f"/accounts/a{source}")
         other, other_stat = self.session.get(f"/accounts/a{target}")
-        note = f"/transfers/{self.name}-{self.steps}"
+        receipt = f"/transfers/{self.name}-{self.steps}"
         parts = [
             (SET, set_body(f"/accounts/a{source}", str(int(have) - amount).encode(), have_stat.version)),
             # Not create2: Debian's 3.8.0 loses multis that contain it.
-            (CREATE, create_body(note, f"{source} {target} {amount}".encode(), 0)),
+            (CREATE, create_body(receipt, f"{source} {target} {amount}".encode(), 0)),
             (SET, set_body(f"/accounts/a{target}", str(int(other) + amount).encode(), other_stat.version)),
         ]
         if self.random.random() < 0.1:
-            # The last part fails, and takes the others along.
+            # The last operation fails, and must roll back the others.
             parts.append((CHECK, text("/accounts/a0") + struct.pack(">i", 1_000_000)))
         try:
             error, reply = self.session.write(MULTI, multi_body(parts))
         except Unknown:
             if len(parts) == 3:
-                self.unknown.add(note)
+                self.unknown.add(receipt)
             return
         opcode, _, _ = reply.take(">ibi")
         if opcode != -1:
             if error:
-                raise Violation(f"a multi of results has error {error}")
+                raise Violation(f"a successful multi has error {error}")
             if len(parts) > 3:
-                raise Violation("a multi with a failing part was done")
-            self.acknowledged[note] = self.session.last_zxid
+                raise Violation("a multi with a failing check was applied")
+            self.acknowledged[receipt] = self.session.last_zxid
 
     def finish(self, session):
         if self.number:
             return
-        everybody = [client for client in self.load.clients if isinstance(client, Banker)]
-        notes = {f"/transfers/{name}": session.get(f"/transfers/{name}") for name in session.children("/transfers")}
-        for client in everybody:
-            for note, zxid in client.acknowledged.items():
-                if note not in notes or notes[note][1].czxid != zxid:
-                    raise Violation(f"{note} was acknowledged at {zxid:#x}, there is {notes.get(note)}")
-        allowed = {note for client in everybody for note in (*client.acknowledged, *client.unknown)}
-        if set(notes) - allowed:
-            raise Violation(f"transfers that were refused have happened: {sorted(set(notes) - allowed)[:5]}")
+        peers = [client for client in self.workload.clients if isinstance(client, Banker)]
+        receipts = {f"/transfers/{name}": session.get(f"/transfers/{name}") for name in session.children("/transfers")}
+        for client in peers:
+            for receipt, zxid in client.acknowledged.items():
+                if receipt not in receipts or receipts[receipt][1].czxid != zxid:
+                    raise Violation(
+                        f"{receipt} was acknowledged at {zxid:#x}, but the tree has {receipts.get(receipt)}"
+                    )
+        allowed = {receipt for client in peers for receipt in (*client.acknowledged, *client.unknown)}
+        if set(receipts) - allowed:
+            raise Violation(f"rejected transfers were applied: {sorted(set(receipts) - allowed)[:5]}")
         balances, versions = [self.START] * self.ACCOUNTS, [0] * self.ACCOUNTS
-        for data, _ in notes.values():
+        for data, _ in receipts.values():
             source, target, amount = map(int, data.split())
             balances[source] -= amount
             balances[target] += amount
@@ -456,95 +478,116 @@ class Banker(Client):
         for account in range(self.ACCOUNTS):
             data, stat = session.get(f"/accounts/a{account}")
             if (int(data), stat.version) != (balances[account], versions[account]):
-                raise Violation(f"account {account}: {data} at version {stat.version}, by the transfers "
-                                f"{balances[account]} at {versions[account]}")
+                raise Violation(
+                    f"account {account}: {data} at version {stat.version}, but the transfers give "
+                    f"{balances[account]} at {versions[account]}"
+                )
 
     def counts(self):
         return f"{len(self.acknowledged)} multis, {len(self.unknown)} unknown"
 
 
-class Visitor(Client):
-    """Sessions that come and go, each with an ephemeral znode: closed ones take it along, left ones when they expire."""
+class SessionChurn(Client):
+    """Opens short sessions with an ephemeral znode each, and closes or abandons them. The znodes must disappear."""
 
     def begin(self):
-        self.closed, self.left = [], 0
+        self.closed, self.abandoned = [], 0
 
     def step(self):
-        # All the steps of a scenario may take longer than the session lasts that this client has for itself.
+        # The client's main session is otherwise idle.
         self.session.ping()
-        guest = Session(self.load.ports, 1500, first=self.random.randrange(99))
-        # The session's own end is no loss here: while servers are away a short one may well expire.
+        session = Session(self.workload.ports, 1500, first=self.random.randrange(99))
+        # A session this short may legitimately expire while servers are down.
         try:
-            guest.connect()
+            session.connect()
             try:
-                path, stat = guest.create("/visitors/v-", b"", EPHEMERAL | SEQUENTIAL)
+                path, stat = session.create("/churn/v-", b"", EPHEMERAL | SEQUENTIAL)
             except Unknown:
-                self.left += 1
+                self.abandoned += 1
                 return
-            if stat.owner != guest.id:
-                raise Violation(f"{path} belongs to {stat.owner:#x}, not {guest.id:#x}")
-            if self.random.random() < 0.7 and guest.close():
+            if stat.owner != session.id:
+                raise Violation(f"{path} belongs to {stat.owner:#x}, not {session.id:#x}")
+            if self.random.random() < 0.7 and session.close():
                 self.closed.append((path, stat.czxid))
             else:
-                self.left += 1
+                self.abandoned += 1
         except SessionLost:
-            self.left += 1
+            self.abandoned += 1
         finally:
-            guest.lose()
+            session.lose()
         time.sleep(0.05)
 
     def finish(self, session):
-        names = {f"/visitors/{name}" for name in session.children("/visitors")}
+        names = {f"/churn/{name}" for name in session.children("/churn")}
         kept = [path for path, _ in self.closed if path in names]
         if kept:
-            raise Violation(f"the sessions of {kept[:5]} were closed")
-        eventually(lambda: f"left sessions expire, there are {session.children('/visitors')}",
-                   lambda: not session.children("/visitors"))
+            raise Violation(f"{kept[:5]} outlived their closed sessions")
+        eventually(
+            lambda: f"abandoned sessions to expire: {session.children('/churn')}",
+            lambda: not session.children("/churn"),
+        )
 
     def counts(self):
-        return f"{len(self.closed)} sessions closed, {self.left} left"
+        return f"{len(self.closed)} sessions closed, {self.abandoned} abandoned"
 
 
 class Sleeper(Client):
-    """A session that is away most of the time, but comes back before its end: nothing of it may be lost meanwhile."""
+    """A session that is disconnected most of the time, but reconnects before its timeout. Its znode must survive."""
 
     timeout_ms = 50_000
 
     def begin(self):
         self.session.ensure("/sleepers/here", b"", EPHEMERAL)
-        self.woken = 0
+        self.reconnects = 0
 
-    def rest(self):
+    def idle_while_paused(self):
         self.step()
-        super().rest()
+        super().idle_while_paused()
 
     def step(self):
         stat = self.session.exists("/sleepers/here")
         if stat is None or stat.owner != self.session.id:
-            raise Violation(f"the znode of the sleeping session {self.session.id:#x}: {stat}")
+            raise Violation(f"lost the ephemeral znode of session {self.session.id:#x}: {stat}")
         self.session.lose()
-        self.woken += 1
+        self.reconnects += 1
         until = time.monotonic() + 3
-        while time.monotonic() < until and not self.load.stopping and not self.load.paused:
+        while time.monotonic() < until and not self.workload.stopping and not self.workload.paused:
             time.sleep(0.05)
 
     def counts(self):
-        return f"woken {self.woken} times"
+        return f"{self.reconnects} reconnects"
 
 
-class Load:
-    """All the clients, on the servers that `ports` names at each moment."""
+class Workload:
+    """All clients. They connect to the servers that `ports()` currently returns."""
 
-    KINDS = [Incrementer, Incrementer, Incrementer, Reader, Reader, Sequencer, Sequencer, Locker, Locker, Emitter, Watcher,
-             Watcher, OneShot, Banker, Banker, Visitor, Sleeper]
+    KINDS = [
+        Incrementer,
+        Incrementer,
+        Incrementer,
+        Reader,
+        Reader,
+        Sequencer,
+        Sequencer,
+        Locker,
+        Locker,
+        Emitter,
+        Watcher,
+        Watcher,
+        OneShot,
+        Banker,
+        Banker,
+        SessionChurn,
+        Sleeper,
+    ]
 
-    def __init__(self, ports, seed=None, syncs_weakly=lambda port: False):
-        """`syncs_weakly` says of which servers a sync does not promise what others have been told."""
-        self.ports, self.seed, self.syncs_weakly = ports, seed or random.randrange(10**9), syncs_weakly
+    def __init__(self, ports, seed=None, has_weak_sync=lambda port: False):
+        """`has_weak_sync(port)` is true if a read after a sync on that server may miss an acknowledged write."""
+        self.ports, self.seed, self.has_weak_sync = ports, seed or random.randrange(10**9), has_weak_sync
         self.lock = threading.Lock()
         self.acknowledged, self.unknown, self.highest = defaultdict(list), defaultdict(list), defaultdict(int)
         self.stopping = self.paused = False
-        self.clients, numbers = [], Tally()
+        self.clients, numbers = [], Counter()
         for kind in self.KINDS:
             self.clients.append(kind(self, numbers[kind]))
             numbers[kind] += 1
@@ -564,69 +607,68 @@ class Load:
         self.progress(1)
         return self
 
-    def raise_problems(self):
-        problems = [f"{client.name}: {client.problem}" for client in self.clients if client.problem]
-        if problems:
-            raise Failed("\n".join(problems))
+    def raise_failures(self):
+        failures = [f"{client.name}: {client.failure}" for client in self.clients if client.failure]
+        if failures:
+            raise AssertionError("\n".join(failures))
 
     def progress(self, steps):
-        """Waits until each client has done that many steps more."""
-        self.raise_problems()
-        wanted = {client: client.steps + steps for client in self.clients
-                  if not isinstance(client, (Sleeper, OneShot, Locker))}
+        """Waits until each client has made that many more steps."""
+        self.raise_failures()
+        wanted = {
+            client: client.steps + steps
+            for client in self.clients
+            if not isinstance(client, (Sleeper, OneShot, Locker))
+        }
 
         def slow():
-            self.raise_problems()
+            self.raise_failures()
             return [client.name for client, count in wanted.items() if client.steps < count]
 
         eventually(lambda: f"progress of {', '.join(slow())}", lambda: not slow())
 
     def pause(self):
-        """Returns when every client has the answers to what it sent; sessions stay alive."""
+        """Waits until no client has an outstanding request. The sessions stay alive."""
         self.paused = True
 
         def busy():
-            self.raise_problems()
+            self.raise_failures()
             return [client.name for client in self.clients if not client.idle]
 
-        eventually(lambda: f"the end of the steps of {', '.join(busy())}", lambda: not busy())
+        eventually(lambda: f"{', '.join(busy())} to pause", lambda: not busy())
 
     def resume(self):
         self.paused = False
         self.progress(1)
 
+    def abort(self):
+        """Stops the clients without any check, and prints their failures, which may explain a failed test."""
+        self.stopping = True
+        for client in self.clients:
+            if client.failure:
+                print(f"{client.name}: {client.failure}")
+
     def finish(self):
-        """Ends the load and checks everything."""
+        """Stops the clients and checks their invariants."""
         self.stopping = True
         self.paused = False
         for client in self.clients:
             client.join(PATIENCE)
-            if client.is_alive():
-                raise Failed(f"{client.name} does not end")
-        self.raise_problems()
+            assert not client.is_alive(), f"{client.name} did not stop"
+        self.raise_failures()
         session = Session(self.ports)
         session.connect()
         session.sync()
         for client in self.clients:
             stat = session.exists(f"/live/{client.name}")
-            if stat is None or stat.owner != client.session.id:
-                raise Failed(f"the znode of the live session {client.session.id:#x} of {client.name}: {stat}")
-        # Every second session is closed before the checks, the others live on till the end.
+            assert stat and stat.owner == client.session.id, f"{client.name} lost its ephemeral znode"
         for client in self.clients:
-            try:
-                client.finish(session)
-            except Violation as error:
-                raise Failed(f"{client.name}: {error}") from None
+            client.finish(session)
         for client in self.clients:
-            if client.session.close() and session.exists(f"/live/{client.name}"):
+            if client.session.close():
                 session.sync()
-                if session.exists(f"/live/{client.name}"):
-                    raise Failed(f"the session of {client.name} was closed, its znode is there")
+                assert not session.exists(f"/live/{client.name}"), f"the znode of {client.name} outlived its session"
         session.close()
 
     def report(self):
-        totals = defaultdict(list)
-        for client in self.clients:
-            totals[type(client).__name__].append(client)
-        return "; ".join(text for clients in totals.values() for text in
-                         [", ".join(filter(None, (client.counts() for client in clients)))] if text)
+        return "\n".join(f"{client.name}: {counts}" for client in self.clients if (counts := client.counts()))

@@ -1,0 +1,183 @@
+"""An ensemble under the workload, which a test puts through failures and reconfigurations."""
+
+import contextlib
+
+from ensemble.workload import Workload
+from harness import trees
+from harness.server import SUPER_PASSWORD
+from harness.session import DATA_CHANGED, Session, SessionLost, Unknown
+from harness.trees import CONFIG
+from harness.waiting import eventually
+
+# Errors of reconfig.
+MARSHALLING_ERROR, BAD_ARGUMENTS, NEW_CONFIG_NO_QUORUM, NO_AUTH, RECONFIG_DISABLED = -5, -8, -13, -102, -123
+
+
+def connected(server, timeout_ms=30_000, **options):
+    """A session that is connected to this server."""
+    session = server.session(timeout_ms, **options)
+    session.connect()
+    return session
+
+
+def super_session(server):
+    return connected(server, auth=SUPER_PASSWORD)
+
+
+def server_lines(config):
+    return {line for line in config.splitlines() if line.startswith("server.")}
+
+
+class Scenario:
+    def __init__(self, sandbox, ensemble):
+        self.ensemble = ensemble
+        self.members = list(ensemble)  # the servers in the current configuration
+        self.workload = Workload(self.ports, has_weak_sync=self.is_java_leader)
+        sandbox.on_close(self.workload.abort)
+        self.workload.start()
+
+    def ports(self):
+        return [server.port for server in self.members if server.process]
+
+    def is_java_leader(self, port):
+        """A Java leader handles a sync from its own clients like a read, and may not have applied a write that a follower
+        has already acknowledged. An ensemble of only Java servers shows this once in a few thousand syncs under load."""
+        server = next(server for server in self.ensemble if server.port == port)
+        return server.kind != "ferrokeeper" and server.mode() == "leader"
+
+    def progress(self, steps=5):
+        self.workload.progress(steps)
+
+    def restart(self, *servers):
+        """Starts stopped servers, and waits until all running servers serve."""
+        for server in servers:
+            server.spawn()
+        self.ensemble.wait_serving()
+
+    def wait_quorum_lost(self):
+        eventually("all servers to stop serving", lambda: not any(server.mode() for server in self.ensemble.running()))
+
+    def compare_trees(self):
+        self._pause_and_compare()
+        self.workload.resume()
+
+    def finish(self):
+        """Stops the workload, checks its invariants, and compares the trees."""
+        self.progress()
+        znodes = self._pause_and_compare()
+        self.workload.finish()
+        trees.compare(self.ensemble)
+        print(f"{znodes} znodes\n{self.workload.report()}")
+
+    def _pause_and_compare(self):
+        self.ensemble.wait_serving()
+        self.workload.pause()
+        return trees.compare(self.ensemble)
+
+
+class ReconfigScenario(Scenario):
+    """A scenario with an admin session that reconfigures the ensemble."""
+
+    SETTINGS = {"reconfigEnabled": "true", "standaloneEnabled": "false"}
+    admin = None
+
+    def followers(self):
+        return [server for server in self.ensemble.followers() if server in self.members]
+
+    def member_lines(self):
+        return {member.line for member in self.members}
+
+    def config(self):
+        """The committed configuration. Replaces the admin session if it expired while the test was waiting."""
+        try:
+            if self.admin:
+                self.admin.sync()
+        except SessionLost:
+            self.admin = None
+        if self.admin is None:
+            self.admin = Session(self.ports, 60_000, auth=SUPER_PASSWORD)
+            self.admin.sync()
+        data, stat = self.admin.get(CONFIG)
+        config = data.decode()
+        assert (stat.version, stat.mzxid) == (-1, int(config.rpartition("version=")[2], 16))
+        return config
+
+    def config_version(self):
+        return int(self.config().rpartition("version=")[2], 16)
+
+    def reconfig(self, through=None, **request):
+        """Sends a request whose result must be `self.members`, and waits until all members serve with that result."""
+        self.config()
+        session = super_session(through) if through else self.admin
+        self.admin.get(CONFIG, watch=True)
+        self.admin.take_events()
+        reconnects = self.admin.reconnects
+        # The response is lost if the change restarts the leader or the client's server.
+        with contextlib.suppress(Unknown):
+            result = session.reconfig(**request)
+            assert not isinstance(result, int), f"reconfig {request} failed with error {result}"
+            config, stat = result
+            assert server_lines(config) == self.member_lines()
+            assert config.endswith(f"\nversion={stat.mzxid:x}")
+        if through:
+            session.lose()
+        self.wait_committed()
+        if self.admin.reconnects == reconnects:
+            assert [event[:2] for event in self.admin.take_events()] == [(DATA_CHANGED, CONFIG)]
+        self.wait_applied()
+        self.ensemble.wait_serving(*self.members)
+        self.progress(3)
+
+    def wait_committed(self):
+        eventually(
+            lambda: f"the configuration {self.member_lines()}; a client reads {self.config()}",
+            lambda: server_lines(self.config()) == self.member_lines(),
+        )
+
+    def is_applied(self):
+        return all(server_lines(member.word("conf") or "") == self.member_lines() for member in self.members)
+
+    def wait_applied(self):
+        eventually(
+            lambda: (
+                "every member to apply the configuration:\n"
+                + "\n".join(f"{member}: {member.word('conf')}" for member in self.members)
+            ),
+            self.is_applied,
+        )
+
+    def start_joiner(self, kind, role="participant"):
+        """Starts a server that syncs with the leader, but is not in the configuration yet."""
+        server = self.ensemble.add(kind, role)
+        server.configure([*self.members, server])
+        server.spawn()
+        self.wait_learning(server)
+        return server
+
+    def wait_learning(self, server):
+        """Waits until a server outside the configuration serves as a non-voting follower or an observer."""
+
+        def serves():
+            server.must_run()
+            return server.mode() in ("follower", "observer")
+
+        eventually(f"{server} to serve without a vote", serves)
+
+    def join(self, server, through=None):
+        self.members.append(server)
+        self.reconfig(through, joining=server.line)
+        return server
+
+    def leave(self, server, through=None):
+        self.members.remove(server)
+        self.reconfig(through, leaving=str(server.sid))
+
+    def retire(self, server):
+        """Stops a former member for good."""
+        server.stop()
+        del self.ensemble.servers[server.sid]
+
+    def finish(self):
+        self.config()
+        self.admin.close()
+        super().finish()
