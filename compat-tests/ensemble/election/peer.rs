@@ -1,7 +1,7 @@
-//! Takes part in the elections of an ensemble, and does nothing else: no client and no learner can connect.
+//! Takes part in the leader elections of an ensemble, and accepts neither clients nor learners.
 //!
-//! `election-peer ID FILE EPOCH ZXID` with the members in FILE. Prints a line for each message
-//! (`heard FROM STATE LEADER`) and one for the outcome (`decided STATUS`); goes on answering until it is ended.
+//! `election-peer ID FILE EPOCH ZXID`, with the members in FILE. Prints a line for each notification
+//! (`heard FROM STATE LEADER`) and one for the outcome (`decided STATUS`), and runs until it is killed.
 
 use std::time::{Duration, Instant};
 
