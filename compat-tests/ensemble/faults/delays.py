@@ -1,9 +1,8 @@
-"""Holds back what this network namespace sends: netem for kernels that have none.
+"""Delays the outgoing packets of this network namespace, for kernels without netem: delays.py DELAY_MS JITTER_MS
 
-    delays.py DELAY_MS JITTER_MS
-
-iptables sends the packets to queue 0 (target NFQUEUE); they stay in the kernel, only their numbers come here, and each
-number is let go when its time has come. With jitter packets overtake each other."""
+iptables sends the packets to NFQUEUE 0. They stay in the kernel, and this program accepts each id when it is due. Jitter
+reorders packets.
+"""
 
 import heapq
 import random
@@ -31,17 +30,17 @@ def open_queue():
     queue = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
     queue.bind((0, 0))
     queue.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 << 20)
-    bind, number_only, length = struct.pack(">BBH", 1, 0, 0), struct.pack(">IB", 0, 1), struct.pack(">I", 100_000)
-    for attribute, payload in ((1, bind), (2, number_only), (3, length)):
+    bind, metadata_only, length = struct.pack(">BBH", 1, 0, 0), struct.pack(">IB", 0, 1), struct.pack(">I", 100_000)
+    for attribute, payload in ((1, bind), (2, metadata_only), (3, length)):
         queue.send(message(CONFIG, attribute, payload, REQUEST | ACK))
         error = struct.unpack_from("=i", queue.recv(4096), 16)[0]
         if error:
-            raise OSError(-error, "the kernel gives no packet queue")
+            raise OSError(-error, "cannot bind to NFQUEUE")
     return queue
 
 
 def packets(data):
-    """The numbers of the packets that these messages announce."""
+    """The packet ids in these netlink messages."""
     at = 0
     while at + 16 <= len(data):
         size, kind = struct.unpack_from("=IH", data, at)
@@ -59,11 +58,11 @@ def main():
     queue, waiting = open_queue(), []
     print("ready", flush=True)
     while True:
-        patience = max(0.0, waiting[0][0] - time.monotonic()) if waiting else None
-        if select.select([queue], [], [], patience)[0]:
+        timeout = max(0.0, waiting[0][0] - time.monotonic()) if waiting else None
+        if select.select([queue], [], [], timeout)[0]:
             try:
                 data = queue.recv(1 << 20)
-            except OSError:  # the kernel had more than the socket takes: those packets are lost
+            except OSError:  # The socket overflowed, and those packets are lost.
                 continue
             now = time.monotonic()
             for number in packets(data):

@@ -1,13 +1,34 @@
-"""What must hold in every run: functions from a history to what is wrong with it, a file for each property."""
+"""The history of a round, which the clients record and the checkers read.
 
+A record is a dictionary with `client`, `session`, `op`, the monotonic times `t0` of the request and `t1` of the response
+(None if there was none), and fields that depend on the operation. Each module in `checkers` checks one property: its
+`check(records)` raises `Violation` or returns statistics.
+"""
+
+import json
+import threading
 from collections import defaultdict
 
 
-class Wrong(AssertionError):
-    """A history that must not be."""
+class History:
+    """All records of a round, in memory and in a file."""
+
+    def __init__(self, path):
+        self.file, self.lock, self.records = open(path, "w"), threading.Lock(), []
+
+    def add(self, **record):
+        with self.lock:
+            self.records.append(record)
+            if not self.file.closed:  # After a failure the clients are still running.
+                self.file.write(json.dumps(record) + "\n")
+        return record
+
+    def close(self):
+        with self.lock:
+            self.file.close()
 
 
-def of(history, *ops):
+def select(history, *ops):
     return [record for record in history if record["op"] in ops]
 
 
@@ -16,12 +37,15 @@ def answered(records):
 
 
 class Epochs:
-    """A leader that was replaced and does not know it yet answers a sync from what it has, Java's as well as ours: a read
-    behind it is told from an epoch before that of some write that was over. Such reads are set aside, and counted."""
+    """Detects reads from a deposed leader, which the checkers exclude and count.
+
+    A leader that does not know yet that it was deposed responds to a sync from its own state, in Java and in Ferrokeeper.
+    The read after that sync has an older epoch than a write that was already acknowledged.
+    """
 
     def __init__(self, history):
-        self.first = {}  # epoch: when the first of its writes was acknowledged
-        for record in answered(of(history, "set", "sequence", "change", "both", "fence")):
+        self.first = {}  # epoch: time of its first acknowledged write
+        for record in answered(select(history, "set", "sequence", "change", "both", "fence")):
             if record.get("zxid"):
                 epoch = record["zxid"] >> 32
                 self.first[epoch] = min(self.first.get(epoch, record["t1"]), record["t1"])

@@ -1,121 +1,118 @@
-"""Servers in namespaces of their own, each with a small disk of its own that can be slow, broken or full."""
+"""Members that each have a network namespace, and a small tmpfs as a disk that can be slow, failing or full."""
 
 import errno
 import os
 import re
-import subprocess
-import sys
+import shutil
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "ensemble"))
+from ensemble.faults.network import run
+from harness.ensemble import Ensemble, Member
+from harness.server import four_letter
 
-from cluster import Cluster, Server, ask
-from network import run
-
-CLIENT, QUORUM, ELECTION = 2181, 2888, 3888
+CLIENT_PORT, QUORUM_PORT, ELECTION_PORT = 2181, 2888, 3888
 DISK_MIB = 320
-LEFT_WHEN_FULL = 64 << 10
-EIO = 5
+FREE_BYTES_WHEN_FULL = 64 << 10
 
-EPOCH_BEHIND = re.compile(r"The current epoch, \w+, is older than the last zxid, (\d+)")
+EPOCH_BEHIND_LOG = re.compile(r"The current epoch, \w+, is older than the last zxid, (\d+)")
 
 
-class Member(Server):
-    def __init__(self, cluster, sid, kind, role="participant"):
-        super().__init__(cluster, sid, kind, role)
-        self.client_port, self.quorum_port, self.election_port = CLIENT, QUORUM, ELECTION
-        self.host = cluster.network.address(sid)
-        self.disk = os.path.join(self.directory, "disk")
-        self.data = os.path.join(self.disk, "data")
-        os.makedirs(self.disk)
+def repair_current_epoch(directory, log):
+    """Advances a Java server's currentEpoch to the epoch of its log, if the server's output complains about that.
+
+    Java logs the transactions of a sync before it writes currentEpoch, and never starts again if it is killed in
+    between. Its log is a prefix of that epoch's history, so an operator may safely correct the file.
+    """
+    if behind := EPOCH_BEHIND_LOG.search(log):
+        (directory / "currentEpoch").write_text(str(int(behind[1]) >> 32))
+    return bool(behind)
+
+
+def repair_accepted_epoch(directory):
+    """Advances a Java server's acceptedEpoch to its currentEpoch.
+
+    Java does not retry a failed write of acceptedEpoch, and never starts again once currentEpoch is ahead ("The
+    accepted epoch, 6 is less than the current epoch, 7"). A server in an epoch has accepted it, so this is safe.
+    """
+    try:
+        accepted, current = (int((directory / name).read_text()) for name in ("acceptedEpoch", "currentEpoch"))
+    except (OSError, ValueError):
+        return False
+    if accepted < current:
+        (directory / "acceptedEpoch").write_text(str(current))
+    return accepted < current
+
+
+class IsolatedMember(Member):
+    def __init__(self, ensemble, sid, kind, role):
+        super().__init__(ensemble, sid, kind, role, port=CLIENT_PORT)
+        self.host = ensemble.network.address(sid)
+        self.disk = self.directory / "disk"
+        self.data = self.disk / "data"
+        self.disk.mkdir()
         run("mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "none", self.disk)
-        self.order_disk()
+        self.set_disk_faults()
 
     def __str__(self):
         return f"server {self.sid} ({self.kind})"
 
     @property
     def line(self):
-        return f"server.{self.sid}={self.host}:{QUORUM}:{ELECTION}:{self.role};{self.host}:{CLIENT}"
+        return f"server.{self.sid}={self.host}:{QUORUM_PORT}:{ELECTION_PORT}:{self.role};{self.host}:{self.port}"
 
     @property
     def address(self):
-        return self.host, CLIENT
+        return self.host, self.port
 
     def word(self, word):
-        return ask(self.address, word, patience=1)
+        return four_letter(self.address, word, patience=1)
 
     def command(self):
-        return [*self.cluster.network.inside(self.sid), *super().command()]
+        return [*self.ensemble.network.enter(self.sid), *super().command()]
 
-    def start(self):
+    def spawn(self):
         if self.kind != "ferrokeeper":
-            self.enter_epoch_of_log()
-            self.accept_current_epoch()
-        super().start()
+            directory = self.data / "version-2"
+            self.ensemble.repaired_epochs += repair_current_epoch(directory, self.log())
+            self.ensemble.repaired_epochs += repair_accepted_epoch(directory)
+        return super().spawn()
 
     def must_run(self):
-        if self.kind != "ferrokeeper" and self.process.poll() is not None and EPOCH_BEHIND.search(self.log()):
-            self.process = None
-            return self.start()
-        return super().must_run()
+        if self.kind != "ferrokeeper" and not self.running() and EPOCH_BEHIND_LOG.search(self.log()):
+            self.spawn()
+        else:
+            super().must_run()
 
-    def enter_epoch_of_log(self):
-        """Java logs what a synchronisation brings of a new epoch, and only then writes down that it is in it. Killed in
-        between it never starts again. Its log is the beginning of that epoch's, so an operator may write that down."""
-        behind = EPOCH_BEHIND.search(self.log())
-        if behind:
-            self.cluster.epochs_mended += 1
-            with open(os.path.join(self.data, "version-2", "currentEpoch"), "w") as file:
-                file.write(str(int(behind.group(1)) >> 32))
-
-    def accept_current_epoch(self):
-        """Java takes an accepted epoch that it could not write for written, and does not write it when it hears of it
-        again. Once it has written the same epoch as its current one it never starts again ("The accepted epoch, 6 is less
-        than the current epoch, 7"). Who is in an epoch has accepted it: an operator may write that down."""
-        def epoch(name):
+    def fill_disk(self):
+        with open(self.disk / "filler", "wb") as file:
             try:
-                with open(os.path.join(self.data, "version-2", name)) as file:
-                    return int(file.read())
-            except (OSError, ValueError):
-                return None
-
-        accepted, current = epoch("acceptedEpoch"), epoch("currentEpoch")
-        if accepted is not None and current is not None and accepted < current:
-            self.cluster.epochs_mended += 1
-            with open(os.path.join(self.data, "version-2", "acceptedEpoch"), "w") as file:
-                file.write(str(current))
-
-    # -- its disk --
-
-    def fill(self):
-        """Leaves next to nothing of the disk."""
-        with open(os.path.join(self.disk, "filler"), "wb") as file:
-            # In pieces: the server takes its share meanwhile.
-            try:
-                while (free := os.statvfs(self.disk)).f_bavail * free.f_frsize > LEFT_WHEN_FULL:
-                    size = max(4096, (free.f_bavail * free.f_frsize - LEFT_WHEN_FULL) // 2)
+                # In steps, because the server allocates at the same time.
+                while (free := shutil.disk_usage(self.disk).free) > FREE_BYTES_WHEN_FULL:
+                    size = max(4096, (free - FREE_BYTES_WHEN_FULL) // 2)
                     os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, size)
             except OSError as error:
                 if error.errno != errno.ENOSPC:
                     raise
 
-    def free(self):
-        try:
-            os.remove(os.path.join(self.disk, "filler"))
-        except FileNotFoundError:
-            pass
+    def free_disk(self):
+        (self.disk / "filler").unlink(missing_ok=True)
+
+    def save_data(self):
+        """Copies the data directory out of the tmpfs, which vanishes with the mount namespace."""
+        if self.data.exists():
+            run("cp", "--archive", "--sparse=always", self.data, self.directory / "data")
 
 
-class Members(Cluster):
-    server = Member
+class IsolatedEnsemble(Ensemble):
+    member = IsolatedMember
 
-    def __init__(self, directory, network, kinds, **rest):
+    def __init__(self, directory, kinds, network, settings):
         self.network = network
-        self.epochs_mended = 0  # see Member.enter_epoch_of_log and the one behind it
-        super().__init__(directory, kinds, **rest)
+        self.repaired_epochs = 0
+        super().__init__(directory, kinds, settings=settings)
 
     def start(self):
-        """All at once: who leads is left to them."""
+        """Starts all members at once. Any of them may lead."""
         for server in self:
-            server.start()
+            server.spawn()
         self.wait_serving()
+        return self

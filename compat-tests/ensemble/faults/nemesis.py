@@ -1,137 +1,134 @@
-"""Breaks things, one after the other and at the same time, by a plan that follows from the seed.
+"""Injects faults, alone and in pairs, on a schedule that follows from the seed.
 
-The plan names roles (the leader, a follower, anybody by number); who that is, is found out when it happens. Every fault
-is a generator: it breaks, yields how long it wants to be left alone, and mends."""
+The schedule names roles, such as the leader, which are resolved when the fault begins. Each fault is a generator that
+injects the fault, yields the seconds to wait, and undoes the fault.
+"""
 
+import collections
+import errno
 import random
 import signal
 import time
 
-from members import EIO
+from ensemble.faults.network import CLIENTS
 
-FAULTS = {}
+WEIGHTS = {}
 
 
 def fault(weight):
     def register(function):
-        FAULTS[function.__name__] = function, weight
+        WEIGHTS[function] = weight
         return function
+
     return register
 
 
 class Nemesis:
-    def __init__(self, cluster, network, seed, say, limit_s):
-        self.cluster, self.network, self.say = cluster, network, say
+    def __init__(self, ensemble, seed, sync_limit_s):
+        self.ensemble, self.network, self.sync_limit_s = ensemble, ensemble.network, sync_limit_s
         self.random = random.Random(f"{seed}/nemesis")
-        self.limit_s = limit_s  # after which followers and leaders give one another up
-        self.ended_by_itself = []  # (server, status, excused)
-        self.fragile = set()  # servers whose disk was full or broken in this run: they may end
-        self.counts = {}
+        self.created_at = time.monotonic()
+        self.counts = collections.Counter()
+        self.had_disk_fault = set()
+        self.exits = []  # (server, status, had a disk fault) of the servers that exited by themselves
 
-    # -- who --
-
-    def leader(self):
-        """The leader if there is one at this moment, or anybody."""
-        found = [server for server in self.up() if server.mode() == "leader"]
-        return found[-1] if found else self.anybody()
-
-    def up(self):
-        return [server for server in self.cluster if server.process and not server.paused]
-
-    def anybody(self):
-        return self.random.choice(self.cluster.participants())
-
-    def victim(self):
-        """Half of the time the leader."""
-        return self.leader() if self.random.random() < 0.5 else self.anybody()
-
-    def others(self, server):
-        return [other for other in self.cluster if other is not server]
-
-    # -- what --
+    def log(self, text):
+        """The first column is the clock of the history."""
+        now = time.monotonic()
+        with open(self.ensemble.directory / "nemesis.log", "a") as file:
+            print(f"{now:.3f} {now - self.created_at:7.2f} s  {text}", file=file)
 
     def run(self, seconds):
+        """Returns with all faults undone and all servers started."""
         until = time.monotonic() + seconds
-        names, weights = zip(*((name, weight) for name, (_, weight) in FAULTS.items()))
         while time.monotonic() < until:
             count = self.random.choice([1, 1, 1, 2])
-            chosen = self.random.choices(names, weights, k=count)
-            active = [(name, FAULTS[name][0](self)) for name in dict.fromkeys(chosen)]
-            pending = [(time.monotonic(), name, steps) for name, steps in active]
-            for name, _ in active:
-                self.counts[name] = self.counts.get(name, 0) + 1
+            chosen = dict.fromkeys(self.random.choices(list(WEIGHTS), WEIGHTS.values(), k=count))
+            self.counts.update(function.__name__ for function in chosen)
+            pending = [(time.monotonic(), function(self)) for function in chosen]
             while pending:
                 pending.sort(key=lambda item: item[0])
-                at, name, steps = pending.pop(0)
-                self.wait(at)
-                try:
-                    pause = next(steps)
-                except StopIteration:
-                    continue
-                pending.append((time.monotonic() + pause, name, steps))
-            self.network.heal()
-            self.revive()
-            self.wait(time.monotonic() + self.random.choice([0.2, 1.0, 3.0, self.limit_s]))
+                due, steps = pending.pop(0)
+                self.wait(due)
+                if (pause := next(steps, None)) is not None:
+                    pending.append((time.monotonic() + pause, steps))
+            self.heal()
+            self.wait(time.monotonic() + self.random.choice([0.2, 1.0, 3.0, self.sync_limit_s]))
+        self.heal()
+        self.log("all faults are undone")
 
     def wait(self, until):
         while time.monotonic() < until:
-            self.notice_ends()
+            self.reap()
             time.sleep(max(0.0, min(0.1, until - time.monotonic())))
 
-    def notice_ends(self):
-        """Servers that have ended without being told to; a supervisor would start them again."""
-        for server in self.cluster:
-            if server.process and server.process.poll() is not None:
-                status = server.process.returncode
-                self.say(f"{server} has ended by itself with status {status}")
-                self.ended_by_itself.append((server, status, server in self.fragile))
-                server.process, server.paused = None, False
+    def reap(self):
+        """Records the servers that have exited by themselves."""
+        for server in self.ensemble.running():
+            if not server.running():
+                status = server.wait_exit()
+                self.log(f"{server} exited with status {status}")
+                self.exits.append((server, status, server in self.had_disk_fault))
 
-    def revive(self):
-        """Everybody runs, with a disk that works."""
-        self.notice_ends()
-        for server in self.cluster:
-            server.order_disk()
-            server.free()
-            if server.process and server.paused:
+    def heal(self):
+        self.network.heal()
+        self.reap()
+        for server in self.ensemble:
+            server.set_disk_faults()
+            server.free_disk()
+            if server.paused:
                 server.resume()
-            if not server.process:
-                server.start()
+            self.start(server)
 
-    def kill(self, server):
-        if server.process:
-            server.kill()
+    # -- for the faults --
+
+    def leader(self):
+        """The current leader, or any server if there is none."""
+        leaders = [server for server in self.ensemble.running() if server.mode() == "leader"]
+        return leaders[-1] if leaders else self.any_server()
+
+    def any_server(self):
+        return self.random.choice(self.ensemble.participants())
+
+    def victim(self):
+        return self.leader() if self.random.random() < 0.5 else self.any_server()
+
+    def victim_or_all(self):
+        return [server.sid for server in self.random.choice([[self.victim()], list(self.ensemble)])]
+
+    def duration(self):
+        """Below, near or above syncLimit."""
+        return self.random.choice([0.3, 0.8, 1.0, 1.5, 2.5]) * self.sync_limit_s
 
     def start(self, server):
         if not server.process:
-            server.start()
+            server.spawn()
 
-    def mend(self, clear):
-        clear()
+    def block(self, links, seconds):
+        names = [" -> ".join("clients" if end == CLIENTS else str(end) for end in link) for link in sorted(links)]
+        self.log(f"blocking {', '.join(names)} for {seconds:.1f} s")
+        self.network.blocked |= links
         self.network.apply()
-
-
-def pause_of(nemesis):
-    """Shorter, about as long, and longer than what servers put up with."""
-    return nemesis.random.choice([0.3, 0.8, 1.0, 1.5, 2.5]) * nemesis.limit_s
+        yield seconds
+        self.network.blocked -= links
+        self.network.apply()
 
 
 @fault(6)
 def kill_one(nemesis):
     server = nemesis.victim()
-    nemesis.say(f"SIGKILL to {server}")
-    nemesis.kill(server)
-    yield nemesis.random.choice([0.0, 0.1, 1.0, nemesis.limit_s * 1.5])
+    nemesis.log(f"SIGKILL to {server}")
+    server.kill()
+    yield nemesis.random.choice([0.0, 0.1, 1.0, nemesis.sync_limit_s * 1.5])
     nemesis.start(server)
 
 
 @fault(2)
-def kill_leaders(nemesis):
-    """Each one that is elected, again and again."""
+def kill_successive_leaders(nemesis):
     for _ in range(nemesis.random.choice([2, 3])):
         server = nemesis.leader()
-        nemesis.say(f"SIGKILL to {server}, again and again")
-        nemesis.kill(server)
+        nemesis.log(f"SIGKILL to the leader, {server}")
+        server.kill()
         yield nemesis.random.choice([0.05, 0.3, 0.6])
         nemesis.start(server)
         yield nemesis.random.choice([0.3, 0.8])
@@ -139,12 +136,10 @@ def kill_leaders(nemesis):
 
 @fault(2)
 def kill_all(nemesis):
-    """The lights go out."""
-    nemesis.say("SIGKILL to everybody")
-    for server in nemesis.cluster:
-        nemesis.kill(server)
+    nemesis.log("SIGKILL to all servers")
+    nemesis.ensemble.kill()
     yield nemesis.random.choice([0.0, 0.5])
-    order = list(nemesis.cluster)
+    order = list(nemesis.ensemble)
     nemesis.random.shuffle(order)
     for server in order:
         nemesis.start(server)
@@ -154,139 +149,114 @@ def kill_all(nemesis):
 @fault(1)
 def stop_one(nemesis):
     server = nemesis.victim()
-    nemesis.say(f"SIGTERM to {server}")
-    if server.process:
-        if server.paused:
-            server.resume()
-        server.end(signal.SIGTERM)
+    nemesis.log(f"SIGTERM to {server}")
+    server.stop()
     yield nemesis.random.choice([0.0, 1.0])
     nemesis.start(server)
 
 
 @fault(4)
 def freeze(nemesis):
-    server, seconds = nemesis.victim(), pause_of(nemesis)
-    if not server.process or server.process.poll() is not None:
+    server, seconds = nemesis.victim(), nemesis.duration()
+    if not server.running():
         return
-    nemesis.say(f"SIGSTOP to {server} for {seconds:.1f} s")
+    nemesis.log(f"SIGSTOP to {server} for {seconds:.1f} s")
+    # Not `pause`, which would wait forever for a server that is just exiting.
     server.process.send_signal(signal.SIGSTOP)
     server.paused = True
     yield seconds
-    if server.process and server.paused:
+    if server.paused:
         server.resume()
 
 
 @fault(4)
 def isolate(nemesis):
-    """One server hears the others no more, or they do not hear it, or both."""
-    server, seconds = nemesis.victim(), pause_of(nemesis)
-    inward, outward = nemesis.random.choice([(True, True), (True, False), (False, True)])
-    clients = nemesis.random.random() < 0.3
-    facts = set()
-    for other in nemesis.others(server):
-        facts |= {(server.sid, other.sid)} if inward else set()
-        facts |= {(other.sid, server.sid)} if outward else set()
-    if clients:
-        facts |= ({(server.sid, 0)} if inward else set()) | ({(-server.sid, 0)} if outward else set())
-    how = "neither hears nor is heard" if inward and outward else "does not hear" if inward else "is not heard"
-    nemesis.say(f"{server} {how} for {seconds:.1f} s{', by clients neither' if clients else ''}")
-    nemesis.network.deaf |= facts
-    nemesis.network.apply()
-    yield seconds
-    nemesis.network.deaf -= facts
-    nemesis.network.apply()
+    """Partitions one server from the others, and sometimes from the clients, in one direction or both."""
+    server, seconds = nemesis.victim(), nemesis.duration()
+    inbound, outbound = nemesis.random.choice([(True, True), (True, False), (False, True)])
+    others = [other.sid for other in nemesis.ensemble if other is not server]
+    if nemesis.random.random() < 0.3:
+        others.append(CLIENTS)
+    links = {(other, server.sid) for other in others if inbound} | {(server.sid, other) for other in others if outbound}
+    yield from nemesis.block(links, seconds)
 
 
 @fault(2)
 def cut_link(nemesis):
-    """Two do not hear each other; the others hear both."""
-    seconds = pause_of(nemesis)
-    one, other = nemesis.random.sample(nemesis.cluster.participants(), 2)
-    facts = {(one.sid, other.sid), (other.sid, one.sid)}
-    if nemesis.random.random() < 0.4:
-        facts.pop()
-    nemesis.say(f"servers {one.sid} and {other.sid} are cut for {seconds:.1f} s: {facts}")
-    nemesis.network.deaf |= facts
-    nemesis.network.apply()
-    yield seconds
-    nemesis.network.deaf -= facts
-    nemesis.network.apply()
+    """Partitions two servers from each other, while the rest reach both."""
+    seconds = nemesis.duration()
+    one, other = (server.sid for server in nemesis.random.sample(nemesis.ensemble.participants(), 2))
+    one_way = nemesis.random.random() < 0.4
+    yield from nemesis.block({(one, other)} if one_way else {(one, other), (other, one)}, seconds)
 
 
 @fault(1)
 def cut_clients(nemesis):
-    server, seconds = nemesis.victim(), pause_of(nemesis)
-    facts = nemesis.random.choice([{(server.sid, 0)}, {(-server.sid, 0)}, {(server.sid, 0), (-server.sid, 0)}])
-    nemesis.say(f"clients and {server} are cut for {seconds:.1f} s: {facts}")
-    nemesis.network.deaf |= facts
-    nemesis.network.apply()
-    yield seconds
-    nemesis.network.deaf -= facts
-    nemesis.network.apply()
+    server, seconds = nemesis.victim(), nemesis.duration()
+    inbound, outbound = (CLIENTS, server.sid), (server.sid, CLIENTS)
+    yield from nemesis.block(nemesis.random.choice([{inbound}, {outbound}, {inbound, outbound}]), seconds)
 
 
 @fault(2)
 def lose_packets(nemesis):
-    share, seconds = nemesis.random.choice([0.02, 0.1, 0.3]), pause_of(nemesis) * 1.5
-    servers = nemesis.random.choice([[nemesis.victim()], list(nemesis.cluster)])
-    nemesis.say(f"{', '.join(str(server.sid) for server in servers)} lose {share:.0%} for {seconds:.1f} s")
-    nemesis.network.loss.update({server.sid: share for server in servers})
+    fraction, seconds = nemesis.random.choice([0.02, 0.1, 0.3]), nemesis.duration() * 1.5
+    sids = nemesis.victim_or_all()
+    nemesis.log(f"dropping {fraction:.0%} of the packets to {sids} for {seconds:.1f} s")
+    nemesis.network.loss = dict.fromkeys(sids, fraction)
     nemesis.network.apply()
     yield seconds
-    nemesis.network.loss.clear()
+    nemesis.network.loss = {}
     nemesis.network.apply()
 
 
 @fault(2)
 def delay_packets(nemesis):
     delay, jitter = nemesis.random.choice([(20, 0), (20, 20), (100, 50), (400, 300)])
-    seconds = pause_of(nemesis) * 1.5
-    servers = nemesis.random.choice([[nemesis.victim()], list(nemesis.cluster)])
-    nemesis.say(f"{', '.join(str(server.sid) for server in servers)} send {delay} ms later, more or less by {jitter}, "
-                f"for {seconds:.1f} s")
-    nemesis.network.delay.update({server.sid: (delay, jitter) for server in servers})
+    seconds = nemesis.duration() * 1.5
+    sids = nemesis.victim_or_all()
+    nemesis.log(f"delaying the packets from {sids} by {delay} +/- {jitter} ms for {seconds:.1f} s")
+    nemesis.network.delay = dict.fromkeys(sids, (delay, jitter))
     nemesis.network.apply()
     yield seconds
-    nemesis.network.delay.clear()
+    nemesis.network.delay = {}
     nemesis.network.apply()
 
 
 @fault(2)
 def slow_disk(nemesis):
-    server, slow, seconds = nemesis.victim(), nemesis.random.choice([30, 200, 1000]), pause_of(nemesis) * 1.5
-    nemesis.say(f"every fsync of {server} takes {slow} ms longer for {seconds:.1f} s")
-    server.order_disk(slow_ms=slow)
+    server, slow_ms, seconds = nemesis.victim(), nemesis.random.choice([30, 200, 1000]), nemesis.duration() * 1.5
+    nemesis.log(f"delaying every fsync of {server} by {slow_ms} ms for {seconds:.1f} s")
+    server.set_disk_faults(slow_ms=slow_ms)
     yield seconds
-    server.order_disk()
+    server.set_disk_faults()
 
 
 @fault(1)
-def broken_disk(nemesis):
+def failing_disk(nemesis):
     server = nemesis.victim()
-    nemesis.say(f"every fsync of {server} fails")
-    nemesis.fragile.add(server)
-    server.order_disk(error=EIO)
+    nemesis.log(f"failing every fsync of {server}")
+    nemesis.had_disk_fault.add(server)
+    server.set_disk_faults(error=errno.EIO)
     yield 1.0
-    server.order_disk()
-    # What a server does that could not write: it ends, and is started again by whoever does that.
+    server.set_disk_faults()
+    # The server exits after a failed fsync. Restart it, as a supervisor would.
     yield 0.5
-    nemesis.notice_ends()
+    nemesis.reap()
     nemesis.start(server)
 
 
 @fault(1)
 def full_disk(nemesis):
-    server, seconds = nemesis.victim(), pause_of(nemesis)
-    nemesis.say(f"the disk of {server} is full for {seconds:.1f} s")
-    nemesis.fragile.add(server)
-    server.fill()
+    server, seconds = nemesis.victim(), nemesis.duration()
+    nemesis.log(f"filling the disk of {server} for {seconds:.1f} s")
+    nemesis.had_disk_fault.add(server)
+    server.fill_disk()
     yield seconds
-    nemesis.notice_ends()
-    restarted_full = nemesis.random.random() < 0.5
-    if restarted_full:
-        nemesis.kill(server)
+    nemesis.reap()
+    if nemesis.random.random() < 0.5:  # Restart it on the full disk.
+        server.kill()
         nemesis.start(server)
         yield 1.0
-        nemesis.notice_ends()
-    server.free()
+        nemesis.reap()
+    server.free_disk()
     nemesis.start(server)

@@ -1,69 +1,55 @@
-"""Clients that write down what they ask and what they are told. They judge nothing: that is the checkers' work, later.
+"""Clients that record their requests and responses in a `History`, for the checkers."""
 
-A record is a dictionary: who (`client`, `session`), what (`op`), from when to when (`t0`, `t1`; without an answer `t1` is
-None), and what the operation adds. Times are seconds of one clock."""
-
-import json
 import random
 import threading
 import time
 import traceback
-from collections import defaultdict
 
-import client
-from client import (BAD_VERSION, CREATED, DELETED, EPHEMERAL, MULTI, RECURSIVE, SEQUENTIAL, SET, Session,
-                    SessionLost, Stat, Unknown, Violation, multi_body, set_body)
-
-from wire import Lost
+from harness.session import (
+    CREATED,
+    DELETED,
+    EPHEMERAL,
+    RECURSIVE,
+    SEQUENTIAL,
+    Session,
+    SessionLost,
+    Unknown,
+    Violation,
+    multi_body,
+    set_body,
+)
+from harness.wire import BAD_VERSION, MULTI, SET, Lost, Stat
 
 SYSTEM_ERROR = -1
-# What a part of a multi answers when none of it was done.
-ERROR = -1
+ERROR_RESULT = -1  # the opcode of each result of a failed multi
 DIRECTORIES = ("/r", "/q", "/lock", "/e", "/w", "/m")
 OPERATIONS_PER_KEY = 120
-# How long there may be no server is judged by whoever ends the faults.
-client.PATIENCE = 3600
-READ_TIMEOUT_S = 1.0  # after which a client looks for another server
-
-
-class History:
-    """All records of a run, in memory and in a file."""
-
-    def __init__(self, path):
-        self.file, self.lock, self.records = open(path, "w"), threading.Lock(), []
-
-    def add(self, **record):
-        with self.lock:
-            self.records.append(record)
-            self.file.write(json.dumps(record) + "\n")
-        return record
-
-    def close(self):
-        with self.lock:
-            self.file.close()
+READ_TIMEOUT_S = 1.0  # then a client tries another server
 
 
 class Tracked(Session):
-    """A session that knows when it was last heard of: the request that was answered was sent at `heard`."""
+    """A session that records when it sent the last request that got a response."""
 
-    def __init__(self, load, timeout_ms):
-        super().__init__(load.addresses, timeout_ms, first=load.random.randrange(99))
+    patience_s = 3600  # The round decides how long an outage may last.
+
+    def __init__(self, workload, timeout_ms):
+        super().__init__(workload.addresses, timeout_ms, first=workload.random.randrange(99))
         self.read_timeout_s = READ_TIMEOUT_S
-        self.heard = None
-        self.kept = []  # events of connections that are gone
+        self.last_heard = None
+        self.earlier_events = []  # from lost connections
 
     def lose(self):
-        self.kept += super().take_events()
+        self.earlier_events += super().take_events()
         super().lose()
 
     def take_events(self):
-        events, self.kept = self.kept + super().take_events(), []
+        events, self.earlier_events = self.earlier_events + super().take_events(), []
         return events
 
     def connect_to(self, port):
         begun = time.monotonic()
         super().connect_to(port)
-        self.heard = begun
+        self.last_heard = begun
 
     def attempt(self, opcode, body):
         if self.connection is None:
@@ -71,59 +57,54 @@ class Tracked(Session):
         begun = time.monotonic()
         error, reply = super().attempt(opcode, body)
         if error == SYSTEM_ERROR:
-            # A server that has no room left. Somebody else may have, soon.
+            # The server's disk is full.
             time.sleep(0.1)
             raise Lost("refused")
-        self.heard = begun
+        self.last_heard = begun
         return error, reply
 
 
 class Client(threading.Thread):
-    """One client after the other in the same thread: `begin` with a session, then `step` until the load ends. A session
-    that is lost is written down, and a new one goes on."""
+    """Calls `begin` with a new session, then `step` in a loop. Records an expired session and opens the next."""
 
     timeout_ms = 20_000
     pace_s = 0.01
-    session_of = Tracked
+    session_class = Tracked
 
-    def __init__(self, load, number):
+    def __init__(self, workload, number):
         super().__init__(name=f"{type(self).__name__.lower()}-{number}", daemon=True)
-        self.load, self.number = load, number
-        self.random = random.Random(f"{load.seed}/{self.name}")
-        self.steps, self.problem, self.session, self.last_step = 0, None, None, time.monotonic()
+        self.workload, self.number = workload, number
+        self.random = random.Random(f"{workload.seed}/{self.name}")
+        self.steps, self.failure, self.session, self.last_step = 0, None, None, time.monotonic()
 
     def run(self):
         try:
-            while not self.load.stopping:
+            while not self.workload.stopping:
                 self.open()
                 try:
                     self.begin()
-                    while not self.load.stopping:
-                        if self.load.resting:
-                            self.rest()
-                        else:
-                            self.step()
-                            self.steps += 1
-                            self.last_step = time.monotonic()
-                            time.sleep(self.pace_s)
+                    while not self.workload.stopping:
+                        self.step()
+                        self.steps += 1
+                        self.last_step = time.monotonic()
+                        time.sleep(self.pace_s)
                 except SessionLost:
-                    self.lost(self.session)
+                    self.record_expiry(self.session)
         except Exception:
-            self.problem = traceback.format_exc()
+            self.failure = traceback.format_exc()
 
     def open(self):
         """A new session, with an ephemeral znode of its own."""
         while True:
-            self.session = self.session_of(self.load, self.timeout_ms)
+            self.session = self.session_class(self.workload, self.timeout_ms)
             try:
                 self.session.connect()
-                self.ephemeral(self.session)
+                self.create_ephemeral(self.session)
                 return
             except SessionLost:
-                self.lost(self.session)
+                self.record_expiry(self.session)
 
-    def ephemeral(self, session):
-        """(path, czxid), or None when it is unknown whether there is one."""
+    def create_ephemeral(self, session):
         begun = time.monotonic()
         path = None
         try:
@@ -132,20 +113,22 @@ class Client(threading.Thread):
             pass
         self.record("ephemeral", begun, path is not None, session, path=path, timeout=session.session.timeout / 1000)
 
-    def lost(self, session):
-        """The servers say that the session has ended, which nobody asked for."""
-        self.load.history.add(client=self.name, session=session.id, op="lost", t0=session.heard, t1=time.monotonic(),
-                              timeout=session.session.timeout / 1000)
+    def record_expiry(self, session):
+        self.workload.history.add(
+            client=self.name,
+            session=session.id,
+            op="lost",
+            t0=session.last_heard,
+            t1=time.monotonic(),
+            timeout=session.session.timeout / 1000,
+        )
         session.lose()
 
     def record(self, op, begun, answered, session=None, **more):
         session = session or self.session
-        return self.load.history.add(client=self.name, session=session.id, op=op, t0=begun,
-                                     t1=time.monotonic() if answered else None, **more)
-
-    def rest(self):
-        self.session.ping()
-        time.sleep(0.2)
+        return self.workload.history.add(
+            client=self.name, session=session.id, op=op, t0=begun, t1=time.monotonic() if answered else None, **more
+        )
 
     def begin(self):
         pass
@@ -154,23 +137,23 @@ class Client(threading.Thread):
         raise NotImplementedError
 
     def synced(self, read):
-        """(begun, result) of a read behind a sync on one connection, or None."""
+        """Syncs and reads. Returns (start time, result), or None if the sync does not cover the read."""
         begun, reconnects = time.monotonic(), self.session.reconnects
         self.session.sync()
         result = read()
-        holds = reconnects == self.session.reconnects and self.load.sync_holds(self.session.port)
-        return (begun, result) if holds else None
+        covered = reconnects == self.session.reconnects and self.workload.has_strong_sync(self.session.port)
+        return (begun, result) if covered else None
 
 
 class Register(Client):
-    """Writes, compares and sets, and reads keys that others write as well."""
+    """Writes, compare-and-sets and reads shared keys."""
 
     def begin(self):
         self.version = {}
 
     def step(self):
-        key = f"/r/k{self.load.operations // OPERATIONS_PER_KEY}-{self.random.randrange(2)}"
-        self.load.operations += 1
+        key = f"/r/k{self.workload.operations // OPERATIONS_PER_KEY}-{self.random.randrange(2)}"
+        self.workload.operations += 1
         if key not in self.version:
             self.session.ensure(key)
             self.version[key] = 0
@@ -180,14 +163,16 @@ class Register(Client):
             if found:
                 begun, (data, stat) = found
                 self.version[key] = stat.version
-                self.record("read", begun, True, key=key, value=data.decode(), version=stat.version,
-                            zxid=self.session.last_zxid)
+                self.record(
+                    "read", begun, True, key=key, value=data.decode(), version=stat.version, zxid=self.session.last_zxid
+                )
             return
         begun = time.monotonic()
         if kind == "get":
             data, stat = self.session.get(key)
-            self.record("get", begun, True, key=key, value=data.decode(), version=stat.version,
-                        zxid=self.session.last_zxid)
+            self.record(
+                "get", begun, True, key=key, value=data.decode(), version=stat.version, zxid=self.session.last_zxid
+            )
             return
         value = f"{self.name}.{self.steps}.{self.session.id:x}"
         expected = self.version[key] if kind == "cas" else -1
@@ -199,12 +184,21 @@ class Register(Client):
         version = result.version if isinstance(result, Stat) else None
         if version is not None:
             self.version[key] = version
-        self.record("set", begun, result is not None, key=key, value=value, expected=expected, version=version,
-                    refused=result == BAD_VERSION, zxid=self.session.last_zxid if result is not None else None)
+        self.record(
+            "set",
+            begun,
+            result is not None,
+            key=key,
+            value=value,
+            expected=expected,
+            version=version,
+            refused=result == BAD_VERSION,
+            zxid=self.session.last_zxid if result is not None else None,
+        )
 
 
 class Sequencer(Client):
-    """Creates sequential znodes, each with data of its own."""
+    """Creates sequential znodes, each with unique data."""
 
     def step(self):
         data = f"{self.name}.{self.steps}.{self.session.id:x}"
@@ -220,21 +214,21 @@ class Sequencer(Client):
 
 
 class Locker(Client):
-    """The lock recipe; who holds the lock writes the zxid of its place in the queue, which fences off who held it before."""
+    """The lock recipe. The holder writes the czxid of its lock znode as a fencing token."""
 
     def step(self):
         token = f"{self.name}-{self.session.id:x}-{self.steps}-"
-        place = self.enter(token)
-        if not self.wait_for_turn(place):
+        znode = self.enqueue(token)
+        if not self.wait_for_lock(znode):
             return
-        fence = self.session.exists(f"/lock/{place}").czxid
+        fence = self.session.exists(f"/lock/{znode}").czxid
         begun = time.monotonic()
         for _ in range(2):
             self.write(fence)
         data, stat = self.session.get("/fence")
         self.record("fence", begun, True, fence=fence, seen=int(data), zxid=stat.mzxid)
-        self.record("hold", begun, True, fence=fence, place=place)
-        self.leave(place)
+        self.record("hold", begun, True, fence=fence, znode=znode)
+        self.release(znode)
 
     def write(self, fence):
         while True:
@@ -246,7 +240,7 @@ class Locker(Client):
             except Unknown:
                 pass
 
-    def enter(self, token):
+    def enqueue(self, token):
         while True:
             try:
                 return self.session.create(f"/lock/{token}", b"", EPHEMERAL | SEQUENTIAL)[0].rsplit("/", 1)[1]
@@ -256,57 +250,59 @@ class Locker(Client):
                 if found:
                     return found[0]
 
-    def wait_for_turn(self, place):
-        """False when the load ends first."""
+    def wait_for_lock(self, znode):
+        """Returns False if the workload stops first."""
         number = lambda name: name[-10:]
         while True:
             names = sorted(self.session.children("/lock"), key=number)
-            if place not in names:
-                raise Violation(f"/lock/{place} of the live session {self.session.id:#x} is gone")
-            if names[0] == place:
+            if znode not in names:
+                raise Violation(f"/lock/{znode} of the live session {self.session.id:#x} is gone")
+            if names[0] == znode:
                 return True
-            if self.load.stopping or self.load.resting:
-                self.leave(place)
+            if self.workload.stopping:
+                self.release(znode)
                 return False
-            if self.session.exists(f"/lock/{names[names.index(place) - 1]}", watch=True):
+            if self.session.exists(f"/lock/{names[names.index(znode) - 1]}", watch=True):
                 self.session.wait_events(0.5)
                 self.session.take_events()
 
-    def leave(self, place):
+    def release(self, znode):
         while True:
             try:
-                self.session.delete(f"/lock/{place}")
+                self.session.delete(f"/lock/{znode}")
                 return
             except Unknown:
                 pass
 
 
-class Visitor(Client):
-    """Sessions that come and go, each with an ephemeral znode: closed, or left to expire."""
+class SessionChurn(Client):
+    """Opens short sessions with an ephemeral znode each, and closes or abandons them."""
 
     def step(self):
-        guest = Tracked(self.load, 4000)
+        session = Tracked(self.workload, 4000)
         try:
-            guest.connect()
-            self.ephemeral(guest)
+            session.connect()
+            self.create_ephemeral(session)
             until = time.monotonic() + self.random.random()
             while time.monotonic() < until:
-                guest.ping()
+                session.ping()
                 time.sleep(0.1)
             if self.random.random() < 0.6:
                 begun = time.monotonic()
-                self.record("close", begun, guest.close(), guest)
+                self.record("close", begun, session.close(), session)
             else:
-                self.load.history.add(client=self.name, session=guest.id, op="left", t0=guest.heard, t1=time.monotonic())
+                self.workload.history.add(
+                    client=self.name, session=session.id, op="abandon", t0=session.last_heard, t1=time.monotonic()
+                )
         except SessionLost:
-            self.lost(guest)
+            self.record_expiry(session)
         finally:
-            guest.lose()
+            session.lose()
         self.session.ping()
         time.sleep(0.2)
 
 
-class Observer(Client):
+class EphemeralLister(Client):
     """Lists the ephemeral znodes."""
 
     def step(self):
@@ -333,7 +329,7 @@ class Emitter(Client):
 
 
 class Streaming(Tracked):
-    """Keeps events and answers in the order in which they come, for each connection."""
+    """Records the events and responses of each connection in the order of their arrival."""
 
     def connect_to(self, port):
         self.stream = []
@@ -357,16 +353,16 @@ class Streaming(Tracked):
 
 
 class Watcher(Client):
-    """A persistent recursive watch. A connection's events and answers are one record."""
+    """A persistent recursive watch. A span, the events and responses of one connection, is one record."""
 
     pace_s = 0.05
-    session_of = Streaming
+    session_class = Streaming
 
     def begin(self):
         self.watch()
 
     def watch(self):
-        """A span begins with an answer after the watch was set, on the same connection."""
+        """Sets the watch. The span begins with the next response on the same connection."""
         self.seen = None
         while self.seen != self.session.reconnects:
             self.session.watch("/w", RECURSIVE)
@@ -382,30 +378,26 @@ class Watcher(Client):
         stream = self.session.stream
         self.session.get("/w")
         if self.session.reconnects != self.seen:
-            self.note(stream)
+            self.record_span(stream)
             self.watch()
         elif len(stream) > 2000:
-            self.note(stream)
-            # The next span begins with the answer that ends this one.
+            self.record_span(stream)
+            # The next span begins with the response that ends this one.
             stream[:] = [["reply", self.session.last_zxid]]
 
-    def note(self, stream):
-        # What came after the last answer belongs to nothing that can be judged.
+    def record_span(self, stream):
+        # Events after the last response cannot be checked.
         last = max((at for at, entry in enumerate(stream) if entry[0] == "reply"), default=-1)
-        self.record("span", time.monotonic(), True, stream=stream[:last + 1])
-
-    def rest(self):
-        self.step()
-        time.sleep(0.1)
+        self.record("span", time.monotonic(), True, stream=stream[: last + 1])
 
     def run(self):
         super().run()
-        if self.problem is None and self.session.reconnects == self.seen:
-            self.note(self.session.stream)
+        if self.failure is None and self.session.reconnects == self.seen:
+            self.record_span(self.session.stream)
 
 
 class OneShot(Client):
-    """A data watch, renewed after its event; plain reads meanwhile must not overtake the event."""
+    """A one-time data watch that is set again after each event. A read must not overtake the event."""
 
     path = "/fence"
 
@@ -417,11 +409,11 @@ class OneShot(Client):
             begun, reconnects = time.monotonic(), self.session.reconnects
             self.session.watched = []
             _, stat = self.session.get(self.path, watch=True)
-            # What came before the answer is of a watch that was set before.
+            # Events before the response belong to an earlier watch.
             self.session.take_events()
             if reconnects == self.session.reconnects:
                 break
-        # After a reconnection the watch is renewed by what the client has seen, not by what is there.
+        # After a reconnect, setWatches restores the watch relative to the last zxid that the client saw.
         self.session.watched = [(self.path, "data")]
         self.armed = self.record("arm", begun, True, version=stat.version, zxid=self.session.last_zxid)
 
@@ -436,10 +428,6 @@ class OneShot(Client):
             if events:
                 self.arm()
 
-    def rest(self):
-        self.step()
-        time.sleep(0.1)
-
 
 class Pair(Client):
     """Two znodes that are only ever written together, and read one after the other."""
@@ -453,36 +441,46 @@ class Pair(Client):
             try:
                 _, reply = self.session.write(MULTI, multi_body(parts))
                 kind, _, _ = reply.take(">i?i")
-                if kind == ERROR:
-                    # As with a write alone: there is no room left, and soon there will be.
+                if kind == ERROR_RESULT:
+                    # The server's disk is full.
                     time.sleep(0.1)
                     return
             except Unknown:
                 answered = False
-            self.record("both", begun, answered, value=value.decode(),
-                        zxid=self.session.last_zxid if answered else None)
+            self.record(
+                "both", begun, answered, value=value.decode(), zxid=self.session.last_zxid if answered else None
+            )
             return
         (a, a_stat), (b, b_stat) = self.session.get("/m/a"), self.session.get("/m/b")
-        self.record("pair", begun, True, a=[a.decode(), a_stat.mzxid, a_stat.version],
-                    b=[b.decode(), b_stat.mzxid, b_stat.version])
+        self.record(
+            "pair",
+            begun,
+            True,
+            a=[a.decode(), a_stat.mzxid, a_stat.version],
+            b=[b.decode(), b_stat.mzxid, b_stat.version],
+        )
 
 
-class Load:
-    """All clients, on all servers all the time."""
+class Workload:
+    CLIENTS = {
+        Register: 4,
+        Sequencer: 2,
+        Locker: 3,
+        SessionChurn: 2,
+        EphemeralLister: 1,
+        Emitter: 1,
+        Watcher: 2,
+        OneShot: 1,
+        Pair: 2,
+    }
 
-    KINDS = [Register] * 4 + [Sequencer] * 2 + [Locker] * 3 + [Visitor] * 2 + [Observer] + [Emitter] + [Watcher] * 2 \
-        + [OneShot] + [Pair] * 2
-
-    def __init__(self, addresses, history, seed, sync_holds):
-        """`sync_holds` says of an address whether a read there sees what was acknowledged before the sync before it."""
-        self.addresses, self.history, self.seed, self.sync_holds = addresses, history, seed, sync_holds
-        self.random = random.Random(f"{seed}/load")
+    def __init__(self, addresses, history, seed, has_strong_sync):
+        """`has_strong_sync(address)` is true if a read after a sync on that server sees all acknowledged writes."""
+        self.addresses, self.history, self.seed, self.has_strong_sync = addresses, history, seed, has_strong_sync
+        self.random = random.Random(f"{seed}/workload")
         self.operations = 0
-        self.stopping = self.resting = False
-        self.clients, numbers = [], defaultdict(int)
-        for kind in self.KINDS:
-            self.clients.append(kind(self, numbers[kind]))
-            numbers[kind] += 1
+        self.stopping = False
+        self.clients = [cls(self, number) for cls, count in self.CLIENTS.items() for number in range(count)]
 
     def start(self):
         session = Session(self.addresses)
@@ -495,17 +493,19 @@ class Load:
         for client in self.clients:
             client.start()
 
-    def problems(self):
-        return [f"{client.name}: {client.problem}" for client in self.clients if client.problem]
+    def raise_failures(self):
+        failures = [f"{client.name}: {client.failure}" for client in self.clients if client.failure]
+        assert not failures, "\n".join(failures)
 
-    def silent(self, since):
-        """Clients that have done nothing since then."""
+    def stalled_since(self, since):
         return [client.name for client in self.clients if client.last_step < since]
 
     def stop(self, patience_s):
-        """Ends the clients; their sessions stay. Gives those that do not end."""
+        """Stops the clients, and leaves their sessions open."""
         self.stopping = True
         deadline = time.monotonic() + patience_s
         for client in self.clients:
             client.join(max(0.0, deadline - time.monotonic()))
-        return [client.name for client in self.clients if client.is_alive()]
+        self.raise_failures()
+        stuck = [client.name for client in self.clients if client.is_alive()]
+        assert not stuck, f"{stuck} did not stop"

@@ -1,202 +1,128 @@
-"""An ensemble broken for real, with clients that write down what they see, and checkers that judge it.
+"""One round of test_faults.py, inside new network, mount and process namespaces: run_round DIR SEED SECONDS KIND..."""
 
-    faults.py --servers ferrokeeper,ferrokeeper,ferrokeeper --seconds 150
-    faults.py --servers java,ferrokeeper,ferrokeeper --rounds 10 --seed 4711
-
-Each round is an ensemble of its own with a seed of its own, that repeats its plan of faults. A round that fails leaves
-histories, logs and what was done in the directory that it names. Started by run.sh, which makes the namespaces."""
-
-import argparse
-import os
-import random
 import re
-import shutil
 import sys
 import time
-import traceback
+from pathlib import Path
 
-from members import Members
-from network import Network, NoNetwork
-from nemesis import Nemesis
-from recorders import History, Load
-
-import trees
-from checkers import ephemerals, linearizability, locks, pairs, sequences, session_order, watches
-from client import Session, SessionLost
-from cluster import Failed, eventually
+from ensemble.faults.checkers import ephemerals, linearizability, locks, pairs, sequences, session_order, watches
+from ensemble.faults.history import History
+from ensemble.faults.members import IsolatedEnsemble
+from ensemble.faults.nemesis import Nemesis
+from ensemble.faults.network import Network
+from ensemble.faults.recorders import Workload
+from harness import trees
+from harness.session import Session, SessionLost
+from harness.waiting import eventually
 
 CHECKERS = [linearizability, session_order, sequences, locks, ephemerals, watches, pairs]
-SETTINGS = {"tickTime": 300, "initLimit": 20, "syncLimit": 5, "minSessionTimeout": 1000, "maxSessionTimeout": 60000}
-LIMIT_S = SETTINGS["tickTime"] * SETTINGS["syncLimit"] / 1000
-RECOVERY_S = 90  # after the last fault everybody has to be served again within it; votes may be 60 s apart by then
+SETTINGS = {"tickTime": 300, "initLimit": 20, "syncLimit": 5}
+SYNC_LIMIT_S = SETTINGS["tickTime"] * SETTINGS["syncLimit"] / 1000
+# All clients must progress within this time after the last fault. Election notifications back off to 60 s.
+RECOVERY_S = 90
+# Abandoned sessions, with a timeout of 4 s, must expire within this time.
+EXPIRY_S = 15
 
 
 class Round:
-    def __init__(self, directory, network, kinds, seed, seconds):
-        self.directory, self.network, self.kinds, self.seed, self.seconds = directory, network, kinds, seed, seconds
-        os.makedirs(directory)
-        self.journal = open(os.path.join(directory, "nemesis"), "w")
-        self.began = time.monotonic()
-        self.history = History(os.path.join(directory, "history"))
+    def __init__(self, directory, seed, kinds):
+        self.ensemble = IsolatedEnsemble(directory, kinds, Network(range(1, len(kinds) + 1)), SETTINGS)
+        self.history = History(directory / "history.jsonl")
+        self.nemesis = Nemesis(self.ensemble, seed, SYNC_LIMIT_S)
+        addresses = [server.address for server in self.ensemble]
+        # A Java leader handles a sync from its own clients like a read, without waiting for pending commits.
+        strong_sync = {server.address for server in self.ensemble if server.kind == "ferrokeeper"}
+        self.workload = Workload(lambda: addresses, self.history, seed, strong_sync.__contains__)
 
-    def say(self, text):
-        now = time.monotonic()
-        print(f"{now:.3f} {now - self.began:7.2f} s  {text}", file=self.journal, flush=True)
-
-    def run(self):
-        """What was done and seen, as text; raises what is wrong."""
-        network = self.network
-        network.heal()
-        cluster = Members(os.path.join(self.directory, "servers"), network, self.kinds, settings=SETTINGS)
-        addresses = [server.address for server in cluster]
+    def run(self, seconds):
         try:
-            cluster.start()
-            # A Java leader answers its own clients' sync like a read, whatever is being committed.
-            ours = {server.address for server in cluster if server.kind == "ferrokeeper"}
-            load = Load(lambda: addresses, self.history, self.seed, ours.__contains__)
-            load.start()
-            nemesis = Nemesis(cluster, network, self.seed, self.say, LIMIT_S)
-            nemesis.run(self.seconds)
-            network.heal()
-            nemesis.revive()
-            self.say("everything is mended")
-            self.recover(cluster, load, nemesis)
-            self.judge_processes(cluster, nemesis)
-            self.look_at_the_end(cluster, load, addresses)
-            znodes = trees.compare(cluster)
-            found = [f"{znodes} znodes"]
+            self.ensemble.start()
+            self.workload.start()
+            self.nemesis.run(seconds)
+            self.wait_recovered()
+            self.check_processes()
+            self.record_final_state()
+            print(f"faults: {dict(self.nemesis.counts)}")
+            print(f"{trees.compare(self.ensemble)} znodes, {self.ensemble.repaired_epochs} Java epoch files repaired")
             for checker in CHECKERS:
-                try:
-                    found += [f"{count} {what}" for what, count in checker.check(self.history.records).items()]
-                except AssertionError as error:
-                    raise Failed(f"{checker.__name__.rpartition('.')[2]}: {error}") from None
-            done = ", ".join(f"{count} {name}" for name, count in sorted(nemesis.counts.items()))
-            if cluster.epochs_mended:
-                found.append(f"{cluster.epochs_mended} epochs of Java servers mended")
-            return f"{done}\n    {', '.join(found)}"
+                print(f"{checker.__name__.rpartition('.')[2]}: {checker.check(self.history.records)}")
+        except BaseException:
+            self.ensemble.kill()
+            for server in self.ensemble:
+                server.save_data()
+            raise
         finally:
-            cluster.end()
-            network.heal()
             self.history.close()
-            for server in cluster:
-                network_run_umount(server.disk)
 
-    def recover(self, cluster, load, nemesis):
-        """After the faults every client goes on, within a bound; then the load ends."""
-        mended = time.monotonic()
+    def wait_recovered(self):
+        """Waits until every client has made progress since the last fault, and stops the workload."""
+        healed_at = time.monotonic()
 
-        def waiting():
-            nemesis.notice_ends()
-            problems = load.problems()
-            if problems:
-                raise Failed("\n".join(problems))
-            return load.silent(mended + 1)
+        def stalled():
+            self.nemesis.reap()
+            self.workload.raise_failures()
+            return self.workload.stalled_since(healed_at + 1)
 
-        eventually(lambda: f"every client goes on; not {waiting()}", lambda: not waiting(), RECOVERY_S)
-        self.say(f"all clients go on after {time.monotonic() - mended:.2f} s")
-        cluster.wait_serving()
-        stuck = load.stop(30)
-        if stuck or load.problems():
-            raise Failed("\n".join([*load.problems(), *(f"{name} does not end" for name in stuck)]))
+        eventually(lambda: f"progress of {stalled()}", lambda: not stalled(), RECOVERY_S)
+        self.nemesis.log(f"all clients recovered after {time.monotonic() - healed_at:.2f} s")
+        self.ensemble.wait_serving()
+        self.workload.stop(30)
 
-    def judge_processes(self, cluster, nemesis):
-        for server, status, excused in nemesis.ended_by_itself:
-            if server.kind == "ferrokeeper" and not excused:
-                raise Failed(f"{server} has ended by itself with status {status}")
-        for server in cluster:
-            for name in os.listdir(server.directory):
-                if name.startswith("log.") and name.endswith("ferrokeeper"):
-                    with open(os.path.join(server.directory, name), errors="replace") as file:
-                        found = re.search(r".*panicked at.*(\n.*){0,5}", file.read())
-                    if found:
-                        raise Failed(f"{name} of {server}: {found.group()}")
+    def check_processes(self):
+        """Ferrokeeper may exit only after a disk fault, and must never panic."""
+        for server, status, had_disk_fault in self.nemesis.exits:
+            assert server.kind != "ferrokeeper" or had_disk_fault, f"{server} exited with status {status}"
+        for log in self.ensemble.directory.glob("*/run*.log"):
+            panic = re.search(r".*panicked at.*(\n.*){0,5}", log.read_text(errors="replace"))
+            assert not panic, f"{log}: {panic.group()}"
 
-    def look_at_the_end(self, cluster, load, addresses):
-        """Every session that was not lost does something, and an unconcerned client reads what is there."""
-        alive = []
-        for client in load.clients:
+    def record_final_state(self):
+        """Writes with every surviving session, and records what a new session reads."""
+        clients, alive = self.workload.clients, []
+        for client in clients:
             try:
                 client.session.sync()
                 client.session.set("/fence", str(1 << 62).encode())
                 alive.append(client.session.id)
-                client.record("usable", client.session.heard, True)
+                client.record("usable", client.session.last_heard, True)
             except SessionLost:
-                client.lost(client.session)
-        reader = Session(lambda: addresses, 60_000)
-        # Sessions that were left end when their time has come, and take their znodes along.
-        reader.connect()
-        ids = set(alive)
-        stats = lambda: [(f"/e/{name}", reader.exists(f"/e/{name}")) for name in reader.children("/e")]
-        owners = lambda: [[path, stat.owner] for path, stat in stats() if stat]
-        until = time.monotonic() + 15
-        while time.monotonic() < until:
+                client.record_expiry(client.session)
+        reader = Session(self.workload.addresses, 60_000)
+
+        def record(op, begun=None, **fields):
+            now = time.monotonic()
+            self.history.add(client="end", session=0, op=op, t0=begun or now, t1=now, **fields)
+
+        def owners():
             reader.sync()
-            if all(owner in ids for _, owner in owners()):
-                break
-            for client in load.clients:
+            stats = {f"/e/{name}": reader.exists(f"/e/{name}") for name in reader.children("/e")}
+            return [[path, stat.owner] for path, stat in stats.items() if stat]
+
+        def only_live_owners():
+            for client in clients:
                 client.session.ping()
-            time.sleep(0.2)
-        reader.sync()
-        end = dict(client="end", session=0, t0=time.monotonic(), t1=time.monotonic())
-        self.history.add(**end, op="end of ephemerals", alive=alive, znodes=owners())
-        for client in load.clients:
+            return all(owner in alive for _, owner in owners())
+
+        eventually(lambda: f"abandoned sessions to expire: {owners()}", only_live_owners, EXPIRY_S, interval=0.2)
+        record("end of ephemerals", alive=alive, znodes=owners())
+        for client in clients:
             client.session.close()
-        found = []
-        for name in reader.children("/q"):
-            data, stat = reader.get(f"/q/{name}")
-            found.append([f"/q/{name}", data.decode(), stat.czxid])
-        self.history.add(**end, op="end of sequences", znodes=found)
-        halves = {name: reader.get(f"/m/{name}") for name in "ab"}
-        self.history.add(**end, op="end of pairs",
-                         **{name: [data.decode(), stat.mzxid, stat.version] for name, (data, stat) in halves.items()})
-        for name in reader.children("/r"):
-            begun = time.monotonic()
-            data, stat = reader.get(f"/r/{name}")
-            self.history.add(client="end", session=0, op="read", t0=begun, t1=time.monotonic(), key=f"/r/{name}",
-                             value=data.decode(), version=stat.version, zxid=reader.last_zxid)
+
+        def read_children(parent):
+            for name in reader.children(parent):
+                begun, path = time.monotonic(), f"{parent}/{name}"
+                data, stat = reader.get(path)
+                yield begun, path, data.decode(), stat
+
+        record("end of sequences", znodes=[[path, data, stat.czxid] for _, path, data, stat in read_children("/q")])
+        a, b = ([data, stat.mzxid, stat.version] for _, _, data, stat in read_children("/m"))
+        record("end of pairs", a=a, b=b)
+        for begun, path, data, stat in read_children("/r"):
+            record("read", begun, key=path, value=data, version=stat.version, zxid=reader.last_zxid)
         reader.close()
 
 
-def network_run_umount(path):
-    os.system(f"umount -l '{path}'")
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--servers", action="append", help="kinds of servers, may be repeated: rounds take turns")
-    parser.add_argument("--seconds", type=float, default=100, help="of faults in each round")
-    parser.add_argument("--rounds", type=int, default=1, help="of each mix")
-    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10**9), help="of the first round")
-    parser.add_argument("--keep-going", action="store_true", help="after a failure")
-    options = parser.parse_args()
-    mixes = options.servers or ["ferrokeeper,ferrokeeper,ferrokeeper"]
-    try:
-        network = Network(range(1, max(len(mix.split(",")) for mix in mixes) + 1))
-    except NoNetwork as error:
-        sys.exit(f"0 passed, 1 failed: the network namespaces cannot be made: {error}")
-    passed, failed, seed = 0, 0, options.seed
-    for _ in range(options.rounds):
-        for mix in mixes:
-            directory = os.path.join(os.environ["FAULTS_KEPT"], f"seed-{seed}")
-            shutil.rmtree(directory, ignore_errors=True)
-            print(f"seed {seed}, {mix}, {options.seconds:.0f} s", flush=True)
-            try:
-                print(f"pass: {Round(directory, network, mix.split(','), seed, options.seconds).run()}", flush=True)
-                shutil.rmtree(directory, ignore_errors=True)
-                passed += 1
-            except Exception:
-                failed += 1
-                print(f"fail: seed {seed}, {mix}; see {directory}", flush=True)
-                traceback.print_exc()
-                sys.stderr.flush()
-                if not options.keep_going:
-                    break
-            seed += 1
-        if failed and not options.keep_going:
-            break
-    print(f"{passed} passed, {failed} failed")
-    sys.exit(1 if failed or not passed else 0)
-
-
 if __name__ == "__main__":
-    main()
+    # This is process 1 of its namespace, so the kernel kills the servers when it exits.
+    directory, seed, seconds, *kinds = sys.argv[1:]
+    Round(Path(directory), int(seed), kinds).run(float(seconds))

@@ -1,34 +1,36 @@
-"""Writes, and reads behind a sync, are linearizable, key by key: some order of the operations that respects real time
-explains every answer. A search as by Wing and Gong, with the memory of Lowe. Operations without an answer may have
-happened at any time after they were asked for, or never. No zxid is looked at but to guess what to try first."""
+"""Writes, and reads after a sync, are linearizable for each key.
+
+This is the search of Wing and Gong, with Lowe's memoization. An operation without a response may take effect at any
+time after its request, or never. Zxids only guide the order of the search.
+"""
 
 from collections import defaultdict
 
-from . import Epochs, Wrong, of
+from ensemble.faults.history import Epochs, select
+from harness.session import Violation
 
 STEPS_MAX = 200_000
 NEVER = float("inf")
-BEGINNING = ("", 0)
+INITIAL_STATE = ("", 0)
 
 
 def check(history):
-    """How many keys were too hard to decide, and how many reads were set aside."""
     epochs, keys = Epochs(history), defaultdict(list)
-    for record in of(history, "set", "read"):
+    for record in select(history, "set", "read"):
         if record["op"] == "set" or epochs.is_current(record):
             keys[record["key"]].append(record)
     undecided = 0
     for key, operations in keys.items():
-        verdict = explain(operations)
+        verdict = is_linearizable(operations)
         undecided += verdict is None
         if verdict is False:
             operations.sort(key=lambda record: record["t0"])
-            raise Wrong(f"no order explains {key}:\n  " + "\n  ".join(map(str, operations)))
-    return {"keys": len(keys), "undecided": undecided, "stale reads set aside": epochs.stale}
+            raise Violation(f"{key} is not linearizable:\n  " + "\n  ".join(map(str, operations)))
+    return {"keys": len(keys), "undecided": undecided, "stale reads excluded": epochs.stale}
 
 
 def apply(state, record):
-    """(state, fits): what the operation makes of (value, version), and whether its answer is right."""
+    """Returns the next (value, version), and whether the recorded response is consistent with it."""
     value, version = state
     if record["op"] == "read":
         return state, (record["value"], record["version"]) == state
@@ -38,19 +40,26 @@ def apply(state, record):
     return done, record["t1"] is None or (not record["refused"] and record["version"] == version + 1)
 
 
-def explain(operations):
-    """Whether there is an order; None when the search was given up."""
+def is_linearizable(operations):
+    """Returns None if the search exceeds STEPS_MAX."""
     seen_values = {record["value"] for record in operations if record["op"] == "read"}
     end = lambda record: NEVER if record["t1"] is None else record["t1"]
-    # Of unanswered writes whose value nobody saw and that expect nothing, one is as good as another: the one that was
-    # asked for first can do what any of them can.
-    blind = sorted((record for record in operations if record["t1"] is None and record["expected"] == -1
-                    and record["value"] not in seen_values), key=lambda record: record["t0"])
+    # Unconditional writes without a response, whose value no read returned, are interchangeable. The search uses them
+    # in the order of their requests.
+    blind = sorted(
+        (
+            record
+            for record in operations
+            if record["t1"] is None and record["expected"] == -1 and record["value"] not in seen_values
+        ),
+        key=lambda record: record["t0"],
+    )
     rest = [record for record in operations if not any(record is other for other in blind)]
     rest.sort(key=lambda record: (record["t1"] is None, record.get("zxid") or 0, record["t0"]))
     wanted = sum(record["t1"] is not None for record in rest)
-    # A frame: what is done (a bit each), the number of blind writes used, the state, what to try next.
-    stack, seen, steps = [[0, 0, BEGINNING, 0, wanted]], set(), 0
+    # A frame: the bit set of linearized operations, the number of blind writes used, the state, the next candidate,
+    # and the number of acknowledged operations that remain.
+    stack, seen, steps = [[0, 0, INITIAL_STATE, 0, wanted]], set(), 0
     while stack:
         done, used, state, next_, left = frame = stack[-1]
         if left == 0:

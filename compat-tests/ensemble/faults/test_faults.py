@@ -1,0 +1,43 @@
+"""Fault injection in the style of Jepsen: kills, freezes, partitions, packet loss and delay, and bad disks.
+
+Each round runs in its own namespaces (run_round.py). A failed round keeps the clients' history, the nemesis's log, and
+the servers' logs and data.
+
+FAULT_SEED      the seed of the first round, which determines its schedule of faults (default: random)
+FAULT_ROUNDS    rounds for each mix, with consecutive seeds (default: 1)
+FAULT_SECONDS   how long each round injects faults (default: 120)
+"""
+
+import os
+import random
+import shutil
+import sys
+
+import pytest
+
+from ensemble.mixes import mixes
+from harness import java
+from harness.needs import UNSHARE
+from harness.project import TESTS
+
+ROUNDS = int(os.environ.get("FAULT_ROUNDS", 1))
+SECONDS = float(os.environ.get("FAULT_SECONDS", 120))
+
+
+@pytest.mark.namespaces
+@pytest.mark.slow
+@pytest.mark.timeout(ROUNDS * (SECONDS + 780))
+# Java servers restart slowly, so fewer faults fit into a mixed round.
+@mixes(extended=["ferrokeeper"], manual=["java,ferrokeeper,ferrokeeper"])
+def test_faults(sandbox, subtests, mix):
+    kinds = mix.participants(3)
+    for kind in set(kinds) - {"ferrokeeper"}:
+        java.classpath(kind)  # The round cannot download anything.
+    env = {"PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin", "TMPDIR": sandbox.path}
+    first_seed = int(os.environ.get("FAULT_SEED") or random.randrange(10**9))
+    for seed in range(first_seed, first_seed + ROUNDS):
+        with subtests.test(f"seed {seed}"):
+            directory = sandbox.directory(f"seed-{seed}")
+            command = [sys.executable, "-m", "ensemble.faults.run_round", directory, seed, SECONDS, *kinds]
+            print(sandbox.run([*UNSHARE, *command], cwd=TESTS, env=env).stdout)
+            shutil.rmtree(directory)
