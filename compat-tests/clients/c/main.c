@@ -1,11 +1,11 @@
-// Runs the tests, one after the other, and counts.
+// Runs the tests that the arguments name, or all. Prints "pass NAME" or "fail NAME" after each, for test_c_client.py.
 #include "suite.h"
 #include <setjmp.h>
 #include <stdarg.h>
 #include <signal.h>
 
 static jmp_buf out;
-static int passed, failed;
+static bool any_failed;
 static char **selected;
 
 void fail(const char *file, int line, const char *format, ...) {
@@ -27,10 +27,9 @@ void run(const char *name, void (*test)(void)) {
   }
   if (setjmp(out) == 0) {
     test();
-    passed++;
     printf("pass %s\n", name);
   } else {
-    failed++;
+    any_failed = true;
     printf("fail %s\n", name);
   }
   fflush(stdout);
@@ -40,12 +39,10 @@ int main(int argc, char **argv) {
   (void)argc;
   selected = argv + 1;
   signal(SIGPIPE, SIG_IGN);
-  // The library logs every lost connection, and these tests lose many.
-  FILE *log = fopen("/dev/null", "w");
+  FILE *log = fopen("client.log", "w");
   if (!log) return 1;
   zoo_set_log_stream(log);
   run_znode_tests();
   run_session_tests();
-  printf("%d passed, %d failed\n", passed, failed);
-  return failed > 0 || passed == 0;
+  return any_failed;
 }

@@ -1,3 +1,4 @@
+// Starts servers through the harness's launcher, SERVER_COMMAND, with their directories below WORK.
 #include "suite.h"
 #include <arpa/inet.h>
 #include <errno.h>
@@ -7,13 +8,12 @@
 #include <unistd.h>
 
 static int free_port(void) {
-  struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-  socklen_t length = sizeof address;
-  int fd = socket(AF_INET, SOCK_STREAM, 0);
-  CHECK(bind(fd, (struct sockaddr *)&address, sizeof address) == 0);
-  CHECK(getsockname(fd, (struct sockaddr *)&address, &length) == 0);
-  close(fd);
-  return ntohs(address.sin_port);
+  int port = 0;
+  FILE *launcher = popen("\"$SERVER_COMMAND\" port", "r");
+  CHECK(launcher != NULL);
+  EQ(fscanf(launcher, "%d", &port), 1);
+  EQ(pclose(launcher), 0);
+  return port;
 }
 
 void server_new(struct server *s, const char *name) {
@@ -46,7 +46,7 @@ void server_start(struct server *s) {
   CHECK(s->pid >= 0);
   if (s->pid == 0) {
     const char *command = getenv("SERVER_COMMAND");
-    execl(command, command, s->dir, port, "minSessionTimeout=1000", "extendedTypesEnabled=true", NULL);
+    execl(command, command, "serve", s->dir, port, "minSessionTimeout=1000", "extendedTypesEnabled=true", NULL);
     _exit(127);
   }
   while (!serves(s->port)) {

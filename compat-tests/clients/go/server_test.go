@@ -1,4 +1,5 @@
-// The suite's own servers: a test that kills or restarts a server has one to itself, all others share one.
+// Helpers of the suite. A test that kills or restarts a server has its own; all others share one.
+// test_go_client.py runs the suite, and sets SERVER_COMMAND (the harness's launcher), SERVER and WORK.
 package compat
 
 import (
@@ -29,19 +30,18 @@ type server struct {
 }
 
 func newServer(dir string, lines ...string) (*server, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	port, err := exec.Command(os.Getenv("SERVER_COMMAND"), "port").Output()
 	if err != nil {
 		return nil, err
 	}
-	defer l.Close()
-	s := &server{dir: dir, addr: l.Addr().String(), lines: lines}
+	s := &server{dir: dir, addr: "127.0.0.1:" + strings.TrimSpace(string(port)), lines: lines}
 	return s, os.MkdirAll(dir, 0o755)
 }
 
 // start runs the server on its directory and returns once it serves.
 func (s *server) start() error {
 	_, port, _ := net.SplitHostPort(s.addr)
-	s.cmd = exec.Command(os.Getenv("SERVER_COMMAND"), append([]string{s.dir, port}, s.lines...)...)
+	s.cmd = exec.Command(os.Getenv("SERVER_COMMAND"), append([]string{"serve", s.dir, port}, s.lines...)...)
 	s.cmd.Stderr = os.Stderr
 	s.cmd.Env = append(os.Environ(), "JVMFLAGS="+os.Getenv("JVMFLAGS")+" -Dznode.container.checkIntervalMs=500")
 	if err := s.cmd.Start(); err != nil {
@@ -64,7 +64,7 @@ func (s *server) start() error {
 	}
 }
 
-// word asks a four-letter word; "" if nobody answers.
+// word returns the response to a four-letter command, or "" if there is none.
 func (s *server) word(word string) string {
 	c, err := net.DialTimeout("tcp", s.addr, time.Second)
 	if err != nil {

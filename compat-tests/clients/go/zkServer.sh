@@ -1,8 +1,11 @@
-#!/usr/bin/env bash
-# What the Go client's tests call to start their servers: `zkServer.sh start-foreground CONFIG`.
-set -euo pipefail
-[ $# -eq 2 ] && [ "$1" = start-foreground ] || { echo "zkServer.sh: unexpected arguments: $*" >&2; exit 2; }
-. "$COMPAT_ENV"
-dir=$(dirname "$2")
-[ "$2" = "$dir/zoo.cfg" ] || { echo "zkServer.sh: unexpected name of a configuration: $2" >&2; exit 2; }
-JVMFLAGS="${SERVER_JVMFLAGS:-}" exec_server "$dir"
+#!/bin/sh
+# The Go client's own tests start each server with `zkServer.sh start-foreground CONFIG`.
+set -eu
+if [ $# -ne 2 ] || [ "$1" != start-foreground ]; then
+  echo "$0: unexpected arguments: $*" >&2
+  exit 2
+fi
+# Each test deletes its servers' directories, so the log goes to the sandbox.
+directory=$(dirname "$2")
+ln -sf "$WORK/$(echo "${directory#"$TMPDIR"/}" | tr / -).log" "$directory/server.log"
+JVMFLAGS=${SERVER_JVMFLAGS:-} exec "$SERVER_COMMAND" config "$2"

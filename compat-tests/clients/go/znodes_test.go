@@ -190,7 +190,7 @@ func TestTooBigDataIsRefused(t *testing.T) {
 	root := home(t, c)
 	session := c.SessionID()
 	_, err := c.Create(root+"/big", make([]byte, 1_048_576), 0, zk.WorldACL(zk.PermAll))
-	if os.Getenv("SERVER") != "java" {
+	if os.Getenv("SERVER") == "ferrokeeper" {
 		equal(t, "error", err, zk.ErrBadArguments)
 	} else if err == nil {
 		t.Fatal("a frame above the limit was accepted")

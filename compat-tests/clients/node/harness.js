@@ -1,7 +1,7 @@
 'use strict';
 // Servers that tests start and kill, a relay that can be cut, and the client's calls as promises.
 
-const { spawn } = require('node:child_process');
+const { execFileSync, spawn } = require('node:child_process');
 const { once } = require('node:events');
 const fs = require('node:fs');
 const net = require('node:net');
@@ -12,22 +12,20 @@ function listen(server) {
   return new Promise((resolve) => server.listen(0, '127.0.0.1', () => resolve(server.address().port)));
 }
 
+// Started through the harness's launcher, SERVER_COMMAND, with its directory below WORK.
 class Server {
   static async start(name) {
     const server = new Server();
     server.directory = path.join(process.env.WORK, name);
-    const probe = net.createServer();
-    server.port = await listen(probe);
-    await new Promise((resolve) => probe.close(resolve));
+    server.port = Number(execFileSync(process.env.SERVER_COMMAND, ['port'], { encoding: 'utf8' }));
     await server.start();
     return server;
   }
 
   // Runs the server on its directory and returns once it serves.
   async start() {
-    this.process = spawn(process.env.SERVER_COMMAND, [this.directory, String(this.port), 'minSessionTimeout=1000'], {
-      stdio: ['ignore', 'ignore', 'inherit'],
-    });
+    const args = ['serve', this.directory, String(this.port), 'minSessionTimeout=1000'];
+    this.process = spawn(process.env.SERVER_COMMAND, args, { stdio: ['ignore', 'ignore', 'inherit'] });
     this.ended = once(this.process, 'exit');
     while (!(await this.word('srvr')).includes('Mode:')) {
       if (this.process.exitCode !== null || this.process.signalCode !== null) {
@@ -42,7 +40,7 @@ class Server {
     await this.ended;
   }
 
-  // The answer to a four-letter word; '' if nobody answers.
+  // The response to a four-letter command, or '' if there is none.
   word(word) {
     return new Promise((resolve) => {
       let text = '';
