@@ -2,6 +2,8 @@
 
 pub mod admin;
 pub mod auth;
+#[cfg(test)]
+mod child_process;
 pub mod cli;
 pub mod client;
 pub mod config;

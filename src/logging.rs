@@ -287,6 +287,7 @@ fn utc_time(unix_ms: i64) -> String {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::child_process;
 
     fn line(said: &Said) -> Line<'_> {
         Line {
@@ -346,23 +347,14 @@ mod tests {
         assert!(trouble.is_news("timed out", soon));
     }
 
-    const CHILD: &str = "FERROKEEPER_TEST_LOGS";
-
-    /// Not a test of its own: the process whose log cannot be written.
-    #[test]
-    fn child_logs() {
-        if std::env::var_os(CHILD).is_some() {
-            begin("info", Shape::Text);
-            tracing::info!("nobody reads this");
-        }
-    }
-
     #[test]
     fn a_log_that_cannot_be_written_ends_nobody() {
+        if child_process::directory().is_some() {
+            begin("info", Shape::Text);
+            return tracing::info!("nobody reads this");
+        }
         let full = std::fs::File::options().write(true).open("/dev/full");
-        let status = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "logging::tests::child_logs", "--nocapture"])
-            .env(CHILD, "1")
+        let status = child_process::command("".as_ref())
             .stdout(std::process::Stdio::null())
             .stderr(full.unwrap())
             .status();

@@ -9,7 +9,11 @@ fn count(variable: &str, default: u64) -> u64 {
 }
 
 const SEARCH: Search<'_> = Search {
-    arguments: &["--exact", "--nocapture", "one_world"],
+    arguments: &[
+        "--exact",
+        "--nocapture",
+        "servers_as_they_ship_lose_nothing",
+    ],
     mistake: None,
     traces: false,
     keeps_going: false,
@@ -18,14 +22,10 @@ const SEARCH: Search<'_> = Search {
 /// Each mistake must be noticed within this many seeds. `sim --real --mistake all` says how many it takes.
 const REAL_SEEDS_MAX: u64 = 2000;
 
-/// Each world of real servers runs in a process of its own: this program, started for this test.
-#[test]
-fn one_world() {
-    run_world_if_asked();
-}
-
 #[test]
 fn servers_as_they_ship_lose_nothing() {
+    // Each world of real servers runs in a child process, which runs this test again.
+    run_world_if_asked();
     let seeds = count("SIM_REAL_SEEDS", 200);
     let found = SEARCH.run(0..seeds);
     assert_eq!(found.failures, []);

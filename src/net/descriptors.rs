@@ -122,21 +122,9 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// The limit is that of the whole process. So this runs the current test again in one of its own, with a limit of
-    /// 256, and returns true only there.
-    pub fn has_low_limit() -> bool {
-        if limit().unwrap().rlim_max == 256 {
-            return true;
-        }
-        let child = std::process::Command::new("sh")
-            .args(["-c", "ulimit -n 256 && exec \"$@\"", "sh"])
-            .arg(std::env::current_exe().unwrap())
-            .args(["--exact", std::thread::current().name().unwrap()])
-            .output()
-            .unwrap();
-        let said = String::from_utf8_lossy(&child.stdout);
-        assert!(said.contains(" 1 passed"), "{said}");
-        false
+    /// Runs `test` in a child process that may open 256 files.
+    pub fn with_low_limit(test: impl FnOnce()) {
+        crate::child_process::run_under(&["prlimit", "--nofile=256"], test);
     }
 
     /// Takes all free descriptors below this number.
@@ -159,11 +147,13 @@ pub(super) mod tests {
         assert_eq!(for_files(1 << 20), FILES_MAX);
     }
 
-    #[tokio::test]
-    async fn other_ports_get_the_reserve_but_leave_some_of_it_to_files() {
-        if !has_low_limit() {
-            return;
-        }
+    #[test]
+    fn other_ports_get_the_reserve_but_leave_some_of_it_to_files() {
+        with_low_limit(accept_within_the_reserve);
+    }
+
+    #[tokio::main(flavor = "current_thread")]
+    async fn accept_within_the_reserve() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let connect = || std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         // Files get the lowest free numbers too, so they may have those at the beginning of the reserve.

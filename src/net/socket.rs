@@ -384,10 +384,10 @@ mod tests {
 
     #[test]
     fn a_client_gets_a_long_answer_when_no_descriptor_is_left() {
-        if descriptors::tests::has_low_limit() {
+        descriptors::tests::with_low_limit(|| {
             let _others = descriptors::tests::use_up_to(192);
             send_more_than_there_is_room_for();
-        }
+        });
     }
 
     fn send_more_than_there_is_room_for() {

@@ -1,7 +1,10 @@
 //! How a server starts, refuses to start, and ends.
 
 #![allow(clippy::unwrap_used)]
+use std::path::Path;
+
 use super::*;
+use crate::child_process;
 
 #[test]
 fn who_cannot_write_is_told_what_to_do() {
@@ -52,87 +55,69 @@ fn a_snapshot_that_was_not_mended_has_to_settle_after_a_restart_too() {
     assert!(open().1.has_settled());
 }
 
-const CHILD: &str = "FERROKEEPER_TEST_EXITS";
-
-/// Runs a test in a process of its own, with a directory.
-fn exit_code_of(child: &str) -> Option<i32> {
+/// Runs `child` in a child process, with a directory, and returns the exit code.
+fn exit_code_of(child: impl FnOnce(&Path)) -> Option<i32> {
+    if let Some(dir) = child_process::directory() {
+        child(&dir);
+        end_process(0);
+    }
     let dir = tempfile::tempdir().unwrap();
-    let child = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", &format!("server::tests::{child}")])
-        .env(CHILD, dir.path())
-        .output();
-    child.unwrap().status.code()
+    let output = child_process::command(dir.path()).output();
+    output.unwrap().status.code()
 }
 
-/// `None` in any other process.
-fn config_of_child(port: u16) -> Option<Config> {
-    let dir = std::env::var(CHILD).ok()?;
-    let file = std::path::Path::new(&dir).join("zoo.cfg");
+fn config_in(dir: &Path, port: u16) -> Config {
+    let file = dir.join("zoo.cfg");
     let ports = format!("clientPortAddress=127.0.0.1\nclientPort={port}\nadmin.enableServer=false");
-    std::fs::write(&file, format!("dataDir={dir}\n{ports}\n")).unwrap();
-    Some(Config::load(&file, &Default::default()).unwrap().0)
+    std::fs::write(&file, format!("dataDir={}\n{ports}\n", dir.display())).unwrap();
+    Config::load(&file, &Default::default()).unwrap().0
 }
 
 extern "C" fn clean_up() {
     std::process::abort();
 }
 
-/// Not a test of its own: the process that ends after an error.
 #[test]
-fn child_exits() {
-    if std::env::var_os(CHILD).is_some() {
+fn after_an_error_no_library_cleans_up() {
+    let code = exit_code_of(|_| {
         // SAFETY: the function may be called at any time.
         unsafe { libc::atexit(clean_up) };
         exit(10, &"the disk has failed");
-    }
+    });
+    assert_eq!(code, Some(10));
 }
 
 #[test]
-fn after_an_error_no_library_cleans_up() {
-    assert_eq!(exit_code_of("child_exits"), Some(10));
-}
-
-/// Not a test of its own: the server whose port is taken.
-#[test]
-fn child_cannot_start() {
-    let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    if let Some(config) = config_of_child(other.local_addr().unwrap().port()) {
+fn after_a_failed_start_no_library_cleans_up() {
+    let code = exit_code_of(|dir| {
+        let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let config = config_in(dir, other.local_addr().unwrap().port());
         // SAFETY: the function may be called at any time.
         unsafe { libc::atexit(clean_up) };
         run(&config, |error| match error {
             ServerError::Listen { .. } => 10,
             _ => 1,
         });
-    }
-}
-
-#[test]
-fn after_a_failed_start_no_library_cleans_up() {
-    assert_eq!(exit_code_of("child_cannot_start"), Some(10));
-}
-
-/// Not a test of its own: the server that is stopped while a command waits.
-#[test]
-fn child_stops() {
-    let Some(config) = config_of_child(0) else {
-        return;
-    };
-    let stop = || {
-        let (begins, has_begun) = tokio::sync::oneshot::channel();
-        tokio::task::spawn_blocking(move || {
-            begins.send(()).unwrap();
-            std::thread::sleep(Duration::from_secs(30));
-            end_process(1);
-        });
-        Ok(async { has_begun.await.unwrap() })
-    };
-    run_until(&config, stop).unwrap();
-    end_process(10);
+    });
+    assert_eq!(code, Some(10));
 }
 
 #[test]
 fn a_stop_does_not_wait_for_commands() {
-    assert_eq!(exit_code_of("child_stops"), Some(10));
+    let code = exit_code_of(|dir| {
+        let stop = || {
+            let (begins, has_begun) = tokio::sync::oneshot::channel();
+            tokio::task::spawn_blocking(move || {
+                begins.send(()).unwrap();
+                std::thread::sleep(Duration::from_secs(30));
+                end_process(1);
+            });
+            Ok(async { has_begun.await.unwrap() })
+        };
+        run_until(&config_in(dir, 0), stop).unwrap();
+        end_process(10);
+    });
+    assert_eq!(code, Some(10));
 }
 
 #[test]

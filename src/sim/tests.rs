@@ -1,4 +1,4 @@
-//! A few seeds of the protocol's simulator. `compat-tests/sim` runs many, and puts mistakes back.
+//! A few seeds of the protocol's simulator. `compat-tests/workspace/seeds.rs` runs many, and injects bugs.
 
 use super::{Options, run};
 

@@ -548,6 +548,7 @@ mod tests {
 
     use super::recovery::Restoring;
     use super::*;
+    use crate::child_process::in_mount_namespace;
     use crate::ids::SessionId;
     use crate::ops::Write;
     use crate::pipeline::Pipeline;
@@ -682,86 +683,87 @@ mod tests {
 
     #[test]
     fn a_checkpoint_without_space_begins_anew_when_nodes_are_deleted() {
-        let Some(disk) = SmallDisk::mount(40) else {
-            return;
-        };
-        let config = StorageConfig {
-            warm_log: false,
-            ..StorageConfig::new(disk.dir.path())
-        };
-        let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
-        let (log, state) = store.split();
-        let (handle, mut log) = (log.handle(), Some(log));
-        let (pipeline, pending) = pipeline_of(Tree::new(true));
-        let long = ["/a", "/b", "/c", "/d"];
-        long.iter().for_each(|path| create(&pipeline, path, MIB));
-        create(&pipeline, "/kept", 10);
-        pipeline.journal.write_all(&mut log, &*pipeline);
-        handle.flush();
-        handle.settle();
-        disk.leave(4 * MIB as u64);
+        in_mount_namespace(|| {
+            let disk = SmallDisk::mount(40);
+            let config = StorageConfig {
+                warm_log: false,
+                ..StorageConfig::new(disk.dir.path())
+            };
+            let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
+            let (log, state) = store.split();
+            let (handle, mut log) = (log.handle(), Some(log));
+            let (pipeline, pending) = pipeline_of(Tree::new(true));
+            let long = ["/a", "/b", "/c", "/d"];
+            long.iter().for_each(|path| create(&pipeline, path, MIB));
+            create(&pipeline, "/kept", 10);
+            pipeline.journal.write_all(&mut log, &*pipeline);
+            handle.flush();
+            handle.settle();
+            disk.leave(4 * MIB as u64);
 
-        let mut batch = CheckpointBatch::new(0);
-        let checkpointer = pipeline.checkpointer(&state, &handle);
-        std::thread::scope(|scope| {
-            let (pipeline, log) = (&pipeline, &mut log);
-            scope.spawn(move || {
-                while pipeline.tree().change_count() > 0 {
-                    std::thread::yield_now();
-                }
-                for path in long.map(Text::from) {
-                    let mut body = Vec::new();
-                    put(&mut body, &DeleteRequest { path, version: -1 });
-                    pipeline.submit_own(SessionId::NONE, Write::Delete, &body);
-                }
-                pipeline.journal.write_all(log, &**pipeline);
+            let mut batch = CheckpointBatch::new(0);
+            let checkpointer = pipeline.checkpointer(&state, &handle);
+            std::thread::scope(|scope| {
+                let (pipeline, log) = (&pipeline, &mut log);
+                scope.spawn(move || {
+                    while pipeline.tree().change_count() > 0 {
+                        std::thread::yield_now();
+                    }
+                    for path in long.map(Text::from) {
+                        let mut body = Vec::new();
+                        put(&mut body, &DeleteRequest { path, version: -1 });
+                        pipeline.submit_own(SessionId::NONE, Write::Delete, &body);
+                    }
+                    pipeline.journal.write_all(log, &**pipeline);
+                });
+                let goes_on = checkpointer.checkpoint(&mut batch, Pace::beside(&pending));
+                assert!(goes_on.unwrap());
             });
-            let goes_on = checkpointer.checkpoint(&mut batch, Pace::beside(&pending));
-            assert!(goes_on.unwrap());
-        });
-        assert_eq!(state.durable_zxid(), 0, "there was space");
-        assert!(checkpointer.checkpoint(&mut batch, Pace::Quick).unwrap());
-        assert_eq!(state.durable_zxid(), 9);
+            assert_eq!(state.durable_zxid(), 0, "there was space");
+            assert!(checkpointer.checkpoint(&mut batch, Pace::Quick).unwrap());
+            assert_eq!(state.durable_zxid(), 9);
 
-        drop((log, handle, state));
-        let mut restoring = Restoring::new(true, true);
-        storage::open(&config, &mut restoring).unwrap();
-        assert_eq!(content(&restoring.finish()), content(&pipeline.tree()));
+            drop((log, handle, state));
+            let mut restoring = Restoring::new(true, true);
+            storage::open(&config, &mut restoring).unwrap();
+            assert_eq!(content(&restoring.finish()), content(&pipeline.tree()));
+        });
     }
 
     #[test]
     fn a_checkpoint_without_space_gives_its_tables_up_when_deletes_are_refused() {
-        let Some(disk) = SmallDisk::mount(100) else {
-            return;
-        };
-        let config = StorageConfig {
-            warm_log: false,
-            ..StorageConfig::new(disk.dir.path())
-        };
-        let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
-        let (log, state) = store.split();
-        let (handle, mut log) = (log.handle(), Some(log));
-        let (pipeline, pending) = pipeline_of(Tree::new(true));
-        for n in 0..2 * NODES_AT_ONCE {
-            create(&pipeline, &format!("/{n}"), 10 * MIB / NODES_AT_ONCE);
-            pipeline.journal.write_all(&mut log, &*pipeline);
-        }
-        handle.flush();
-        handle.settle();
-        disk.leave(16 * MIB as u64);
-        let before = handle.left();
-        let (bytes, reserved) = (-1, 1);
-        pipeline.journal.has_space(Left {
-            bytes,
-            reserved,
-            ..Left::default()
-        });
+        in_mount_namespace(|| {
+            let disk = SmallDisk::mount(100);
+            let config = StorageConfig {
+                warm_log: false,
+                ..StorageConfig::new(disk.dir.path())
+            };
+            let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
+            let (log, state) = store.split();
+            let (handle, mut log) = (log.handle(), Some(log));
+            let (pipeline, pending) = pipeline_of(Tree::new(true));
+            for n in 0..2 * NODES_AT_ONCE {
+                create(&pipeline, &format!("/{n}"), 10 * MIB / NODES_AT_ONCE);
+                pipeline.journal.write_all(&mut log, &*pipeline);
+            }
+            handle.flush();
+            handle.settle();
+            disk.leave(16 * MIB as u64);
+            let before = handle.left();
+            let (bytes, reserved) = (-1, 1);
+            pipeline.journal.has_space(Left {
+                bytes,
+                reserved,
+                ..Left::default()
+            });
 
-        let checkpointer = pipeline.checkpointer(&state, &handle);
-        let goes_on = checkpointer.checkpoint(&mut CheckpointBatch::new(0), Pace::beside(&pending));
-        assert!(goes_on.unwrap());
-        assert_eq!(state.durable_zxid(), 0, "there was space");
-        assert!(handle.left().bytes > before.bytes / 2);
+            let checkpointer = pipeline.checkpointer(&state, &handle);
+            let goes_on =
+                checkpointer.checkpoint(&mut CheckpointBatch::new(0), Pace::beside(&pending));
+            assert!(goes_on.unwrap());
+            assert_eq!(state.durable_zxid(), 0, "there was space");
+            assert!(handle.left().bytes > before.bytes / 2);
+        });
     }
 
     #[test]
@@ -785,43 +787,43 @@ mod tests {
 
     #[test]
     fn a_checkpoint_gets_the_space_of_the_log_that_no_restart_needs() {
-        let Some(disk) = SmallDisk::mount(40) else {
-            return;
-        };
-        let config = StorageConfig {
-            warm_log: false,
-            log_file_bytes: MIB,
-            ..StorageConfig::new(disk.dir.path())
-        };
-        let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
-        let (mut log, state) = store.split();
-        let handle = log.handle();
-        let old = 10;
-        for zxid in 1..=old {
-            log.append(zxid, &group_of(zxid, MIB)).unwrap();
-        }
-        handle.flush();
-        handle.settle();
-        state.write(CheckpointBatch::new(old)).unwrap();
+        in_mount_namespace(|| {
+            let disk = SmallDisk::mount(40);
+            let config = StorageConfig {
+                warm_log: false,
+                log_file_bytes: MIB,
+                ..StorageConfig::new(disk.dir.path())
+            };
+            let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
+            let (mut log, state) = store.split();
+            let handle = log.handle();
+            let old = 10;
+            for zxid in 1..=old {
+                log.append(zxid, &group_of(zxid, MIB)).unwrap();
+            }
+            handle.flush();
+            handle.settle();
+            state.write(CheckpointBatch::new(old)).unwrap();
 
-        let mut tree = Tree::new(true);
-        tree.set_last_zxid(Zxid(old));
-        let (pipeline, _pending) = pipeline_of(tree);
-        for path in ["/a", "/b"] {
-            create(&pipeline, path, MIB + MIB / 2);
-        }
-        pipeline.journal.write_all(&mut Some(log), &*pipeline);
-        disk.leave(5 * MIB as u64 / 2);
-        let (bytes, reserved) = (0, 1);
-        pipeline.journal.has_space(Left {
-            bytes,
-            reserved,
-            ..Left::default()
+            let mut tree = Tree::new(true);
+            tree.set_last_zxid(Zxid(old));
+            let (pipeline, _pending) = pipeline_of(tree);
+            for path in ["/a", "/b"] {
+                create(&pipeline, path, MIB + MIB / 2);
+            }
+            pipeline.journal.write_all(&mut Some(log), &*pipeline);
+            disk.leave(5 * MIB as u64 / 2);
+            let (bytes, reserved) = (0, 1);
+            pipeline.journal.has_space(Left {
+                bytes,
+                reserved,
+                ..Left::default()
+            });
+            let mut batch = CheckpointBatch::new(0);
+            let checkpointer = pipeline.checkpointer(&state, &handle);
+            let written = checkpointer.checkpoint(&mut batch, Pace::Quick);
+            assert!(written.unwrap(), "there was no space");
+            assert_eq!(state.durable_zxid(), old + 2);
         });
-        let mut batch = CheckpointBatch::new(0);
-        let checkpointer = pipeline.checkpointer(&state, &handle);
-        let written = checkpointer.checkpoint(&mut batch, Pace::Quick);
-        assert!(written.unwrap(), "there was no space");
-        assert_eq!(state.durable_zxid(), old + 2);
     }
 }

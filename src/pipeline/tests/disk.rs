@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::member::Server;
 use super::*;
+use crate::child_process::in_mount_namespace;
 use crate::ids::{Epoch, Zxid};
 use crate::pipeline::checkpoint::recovery::Restoring;
 use crate::proto::client::MultiHeader;
@@ -294,26 +295,26 @@ fn a_disk_without_space_keeps_no_log_for_others() {
 
 #[test]
 fn a_member_waits_for_space_before_it_gives_up() {
-    let Some(disk) = SmallDisk::mount(40) else {
-        return;
-    };
-    let mut server = Server::at(disk.dir.path(), settings());
-    server.pipeline().learn(Epoch(1));
-    disk.leave(1 << 20);
-    server
-        .pipeline()
-        .journal
-        .look_at_space(server.log.as_ref().unwrap());
-    let zxid = Zxid::new(Epoch(1), 1);
-    let bytes = group_of(zxid.0, 1 << 20).split_off(4).into();
-    server.pipeline().journal.append(&[Txn { zxid, bytes }]);
-    let pipeline = server.rig.pipeline.clone();
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            wait_until(|| !pipeline.journal.is_busy_for().is_zero());
-            disk.leave_all();
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(40);
+        let mut server = Server::at(disk.dir.path(), settings());
+        server.pipeline().learn(Epoch(1));
+        disk.leave(1 << 20);
+        server
+            .pipeline()
+            .journal
+            .look_at_space(server.log.as_ref().unwrap());
+        let zxid = Zxid::new(Epoch(1), 1);
+        let bytes = group_of(zxid.0, 1 << 20).split_off(4).into();
+        server.pipeline().journal.append(&[Txn { zxid, bytes }]);
+        let pipeline = server.rig.pipeline.clone();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                wait_until(|| !pipeline.journal.is_busy_for().is_zero());
+                disk.leave_all();
+            });
+            server.write();
         });
-        server.write();
+        assert_eq!(server.log.as_ref().unwrap().last_zxid(), zxid.0);
     });
-    assert_eq!(server.log.as_ref().unwrap().last_zxid(), zxid.0);
 }

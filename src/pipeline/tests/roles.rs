@@ -6,6 +6,7 @@ use std::sync::mpsc::channel;
 use super::disk::{Stop, opened, wait_until};
 use super::member::{LINK, Server, client_of, create_as, error_of};
 use super::*;
+use crate::child_process::in_mount_namespace;
 use crate::ids::{Epoch, LinkId, Zxid};
 use crate::pipeline::checkpoint::recovery::Restoring;
 use crate::pipeline::checkpoint::write_aside;
@@ -137,34 +138,34 @@ fn who_has_seen_what_is_gone_begins_anew() {
 
 #[test]
 fn a_tree_for_which_there_is_no_space_changes_nothing() {
-    let Some(disk) = SmallDisk::mount(30) else {
-        return;
-    };
-    let config = StorageConfig {
-        warm_log: false,
-        ..StorageConfig::new(disk.dir.path())
-    };
-    let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
-    let (log, state, places) = (store.log, Arc::new(store.state), store.places);
-    let rig = Rig::new();
-    let mut other = Tree::new(true);
-    let data = vec![1; 1 << 20];
-    for n in 0..40 {
-        let node = StoredNode {
-            data: Some(&data),
-            ..StoredNode::default()
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(30);
+        let config = StorageConfig {
+            warm_log: false,
+            ..StorageConfig::new(disk.dir.path())
         };
-        other.restore_node(&format!("/{n}"), node).unwrap();
-    }
-    std::thread::scope(|scope| {
-        scope.spawn(|| rig.pipeline.run_disk(log).unwrap());
-        let _stop = Stop(&rig.pipeline);
-        rig.pipeline.journal.await_disk();
-        let peer = opened(&rig);
-        let refused = rig.pipeline.restore(other, Zxid(1000), places, state);
-        assert!(refused.unwrap_err().contains("no space"));
-        rig.send(&peer, &create(1, "/a", 0));
-        wait_until(|| rig.answers(&peer) == [(1, OK)]);
+        let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
+        let (log, state, places) = (store.log, Arc::new(store.state), store.places);
+        let rig = Rig::new();
+        let mut other = Tree::new(true);
+        let data = vec![1; 1 << 20];
+        for n in 0..40 {
+            let node = StoredNode {
+                data: Some(&data),
+                ..StoredNode::default()
+            };
+            other.restore_node(&format!("/{n}"), node).unwrap();
+        }
+        std::thread::scope(|scope| {
+            scope.spawn(|| rig.pipeline.run_disk(log).unwrap());
+            let _stop = Stop(&rig.pipeline);
+            rig.pipeline.journal.await_disk();
+            let peer = opened(&rig);
+            let refused = rig.pipeline.restore(other, Zxid(1000), places, state);
+            assert!(refused.unwrap_err().contains("no space"));
+            rig.send(&peer, &create(1, "/a", 0));
+            wait_until(|| rig.answers(&peer) == [(1, OK)]);
+        });
     });
 }
 

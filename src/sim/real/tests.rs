@@ -1,17 +1,17 @@
-//! A few seeds of real servers. `compat-tests/sim` runs many, and puts mistakes back.
+//! A few seeds of real servers. `compat-tests/workspace/seeds.rs` runs many, and injects bugs.
 
 use super::seeds::{Search, run_world_if_asked};
 
-/// Each world runs in a process of its own: this program, started for this test.
-#[test]
-fn one_world() {
-    run_world_if_asked();
-}
-
 #[test]
 fn a_few_seeds_pass() {
+    // Each world runs in a child process, which runs this test again.
+    run_world_if_asked();
     let search = Search {
-        arguments: &["--exact", "--nocapture", "sim::real::tests::one_world"],
+        arguments: &[
+            "--exact",
+            "--nocapture",
+            "sim::real::tests::a_few_seeds_pass",
+        ],
         ..Search::default()
     };
     let found = search.run(0..6);

@@ -1,21 +1,17 @@
 //! Kills a process again and again: everything that it acknowledged is there.
 
 use super::*;
+use crate::child_process;
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-const CHILD_DIR: &str = "FERROKEEPER_TEST_CRASH_DIR";
 const ROUNDS: u64 = 15;
 
-/// Not a test of its own: the process that is killed. Without the variable it does nothing.
-#[test]
-fn child_appends_until_it_is_killed() {
-    let Some(dir) = std::env::var_os(CHILD_DIR) else {
-        return;
-    };
+/// Runs in the child process.
+fn append_until_killed(dir: &Path) {
     let config = StorageConfig {
         warm_log: true,
-        ..config(Path::new(&dir))
+        ..config(dir)
     };
     let mut storage = open(&config, &mut Restored::default()).unwrap();
     let mut checkpointed = storage.opened.marker;
@@ -41,16 +37,13 @@ fn child_appends_until_it_is_killed() {
 
 #[test]
 fn every_acknowledged_zxid_survives_sigkill() {
+    if let Some(dir) = child_process::directory() {
+        return append_until_killed(&dir);
+    }
     let dir = tempfile::tempdir().unwrap();
     let mut total = 0;
     for round in 0..ROUNDS {
-        let mut child = Command::new(std::env::current_exe().unwrap())
-            .args([
-                "--exact",
-                "storage::tests::crash::child_appends_until_it_is_killed",
-            ])
-            .arg("--nocapture")
-            .env(CHILD_DIR, dir.path())
+        let mut child = child_process::command(dir.path())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();

@@ -1,29 +1,28 @@
 //! A full disk: everything that was acknowledged is there, and the server starts again.
-//!
-//! Mounting a file system needs a right that the tests may not have. A limit on the size of files, which makes writes
-//! fail half way, needs none.
 
 use super::*;
+use crate::child_process::{self, in_mount_namespace};
 use crate::storage::view::View;
 use std::process::Command;
 
-/// A file system of its own, if this user may mount one.
+/// A tmpfs. Only a test that runs [`in_mount_namespace`] can mount one.
 pub(crate) struct SmallDisk {
     pub(crate) dir: tempfile::TempDir,
 }
 
 impl SmallDisk {
-    pub(crate) fn mount(mib: u32) -> Option<Self> {
+    pub(crate) fn mount(mib: u32) -> Self {
+        assert!(
+            child_process::directory().is_some(),
+            "not in a mount namespace"
+        );
         let dir = tempfile::tempdir().unwrap();
-        let mounted = Command::new("mount")
+        let mount = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={mib}m"), "tmpfs"])
             .arg(dir.path())
-            .output()
-            .is_ok_and(|out| out.status.success());
-        if !mounted {
-            eprintln!("NOT RUN: a full disk, because this user may not mount a tmpfs");
-        }
-        mounted.then_some(Self { dir })
+            .status();
+        assert!(mount.unwrap().success());
+        Self { dir }
     }
 
     /// Fills the disk with a file, and leaves `bytes` free.
@@ -41,16 +40,11 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // A process that another test starts holds all open files for a moment, and then the disk is busy.
-        let status = Command::new("umount")
+        // So that `dir` can be removed. The mount itself ends with the namespace.
+        let _ = Command::new("umount")
             .arg("-l")
             .arg(self.dir.path())
             .status();
-        let is_gone = status.is_ok_and(|status| status.success());
-        assert!(
-            is_gone || std::thread::panicking(),
-            "the disk stays mounted"
-        );
     }
 }
 
@@ -67,15 +61,9 @@ fn fill(storage: &mut Storage) -> (i64, StorageError) {
     }
 }
 
-const CHILD_DIR: &str = "FERROKEEPER_TEST_LIMIT_DIR";
-
-/// Not a test of its own: the process that reaches the limit. Without the variable it does nothing.
-#[test]
-fn child_appends_until_a_write_fails() {
-    let Some(dir) = std::env::var_os(CHILD_DIR) else {
-        return;
-    };
-    let (mut storage, _) = open_at(Path::new(&dir)).unwrap();
+/// Runs in the child process.
+fn append_until_a_write_fails(dir: &Path) {
+    let (mut storage, _) = open_at(dir).unwrap();
     let limit = libc::rlimit {
         rlim_cur: 150_000,
         rlim_max: 150_000,
@@ -96,16 +84,11 @@ fn child_appends_until_a_write_fails() {
 
 #[test]
 fn a_write_that_fails_half_way_stops_the_log_and_loses_nothing() {
+    if let Some(dir) = child_process::directory() {
+        return append_until_a_write_fails(&dir);
+    }
     let dir = tempfile::tempdir().unwrap();
-    let child = Command::new(std::env::current_exe().unwrap())
-        .args([
-            "--exact",
-            "storage::tests::full_disk::child_appends_until_a_write_fails",
-        ])
-        .arg("--nocapture")
-        .env(CHILD_DIR, dir.path())
-        .output()
-        .unwrap();
+    let child = child_process::command(dir.path()).output().unwrap();
     let output = String::from_utf8_lossy(&child.stdout);
     assert!(child.status.success(), "{output}");
     let (_, rest) = output.split_once("ack ").unwrap();
@@ -122,33 +105,33 @@ fn a_write_that_fails_half_way_stops_the_log_and_loses_nothing() {
 
 #[test]
 fn a_full_disk_stops_the_log_and_the_ballast_starts_it_again() {
-    let Some(disk) = SmallDisk::mount(40) else {
-        return;
-    };
-    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
-    let ballast = disk.dir.path().join("ferrokeeper/log/ballast");
-    assert!(ballast.exists());
-    let handle = storage.log.handle();
-    let left = handle.left();
-    assert!(left.bytes > left.reserved, "{left:?}");
-    let (last, error) = fill(&mut storage);
-    assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
-    assert!(error.to_string().contains("Free some space"), "{error}");
-    assert!(last > 100, "{last}");
-    assert!(handle.left().bytes < 0, "{:?}", handle.left());
-    assert!(handle.check_room(1).is_err());
-    let mut bytes = Vec::new();
-    group::push(&mut bytes, &txn(last + 1, "/n", None));
-    let again = storage.log.append(last + 1, &bytes).map(drop);
-    assert!(again.is_err(), "a poisoned log takes nothing");
-    drop((storage, handle));
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(40);
+        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+        let ballast = disk.dir.path().join("ferrokeeper/log/ballast");
+        assert!(ballast.exists());
+        let handle = storage.log.handle();
+        let left = handle.left();
+        assert!(left.bytes > left.reserved, "{left:?}");
+        let (last, error) = fill(&mut storage);
+        assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
+        assert!(error.to_string().contains("Free some space"), "{error}");
+        assert!(last > 100, "{last}");
+        assert!(handle.left().bytes < 0, "{:?}", handle.left());
+        assert!(handle.check_room(1).is_err());
+        let mut bytes = Vec::new();
+        group::push(&mut bytes, &txn(last + 1, "/n", None));
+        let again = storage.log.append(last + 1, &bytes).map(drop);
+        assert!(again.is_err(), "a poisoned log takes nothing");
+        drop((storage, handle));
 
-    // Nothing was deleted, but the ballast is enough to open.
-    let (storage, restored) = open_at(disk.dir.path()).unwrap();
-    assert!(!ballast.exists());
-    assert!(storage.log.last_zxid() >= last);
-    let expected: Vec<i64> = (1..=storage.log.last_zxid()).collect();
-    assert_eq!(restored.replayed, expected);
+        // Nothing was deleted, but the ballast is enough to open.
+        let (storage, restored) = open_at(disk.dir.path()).unwrap();
+        assert!(!ballast.exists());
+        assert!(storage.log.last_zxid() >= last);
+        let expected: Vec<i64> = (1..=storage.log.last_zxid()).collect();
+        assert_eq!(restored.replayed, expected);
+    });
 }
 
 /// An export, or a start that finds no leader, must not leave the ballast's space to more of the log.
@@ -174,101 +157,101 @@ fn a_log_is_known_to_be_outgrown_until_it_grows_or_a_snapshot_is_tried() {
 /// A member of an ensemble is started again and again while its leader has more transactions for it.
 #[test]
 fn who_cannot_refuse_what_comes_starts_again_as_often_as_it_likes() {
-    let Some(disk) = SmallDisk::mount(40) else {
-        return;
-    };
-    let mut last = 0;
-    for _ in 0..8 {
-        let (mut storage, restored) = open_at(disk.dir.path()).unwrap();
-        assert_eq!(restored.replayed.len() as i64, last);
-        while storage.log.handle().check_room(20_100).is_ok() {
-            last += 1;
-            append(&mut storage.log, last..=last, 20_000);
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(40);
+        let mut last = 0;
+        for _ in 0..8 {
+            let (mut storage, restored) = open_at(disk.dir.path()).unwrap();
+            assert_eq!(restored.replayed.len() as i64, last);
+            while storage.log.handle().check_room(20_100).is_ok() {
+                last += 1;
+                append(&mut storage.log, last..=last, 20_000);
+            }
         }
-    }
+    });
 }
 
 #[test]
 fn the_log_is_purged_when_no_file_of_it_fits_any_more() {
-    let Some(disk) = SmallDisk::mount(40) else {
-        return;
-    };
-    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
-    for zxid in 1..=50 {
-        append(&mut storage.log, zxid..=zxid, 100_000);
-    }
-    storage.state.write(CheckpointBatch::new(50)).unwrap();
-    let handle = storage.log.handle();
-    handle.flush();
-    handle.settle();
-    disk.leave(512 << 10);
-    assert!(handle.purge(50, 0, |_| true).unwrap());
-    assert!(handle.left().bytes > 0);
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(40);
+        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+        for zxid in 1..=50 {
+            append(&mut storage.log, zxid..=zxid, 100_000);
+        }
+        storage.state.write(CheckpointBatch::new(50)).unwrap();
+        let handle = storage.log.handle();
+        handle.flush();
+        handle.settle();
+        disk.leave(512 << 10);
+        assert!(handle.purge(50, 0, |_| true).unwrap());
+        assert!(handle.left().bytes > 0);
+    });
 }
 
 #[test]
 fn the_state_waits_for_space_and_the_log_has_the_rest() {
-    let Some(disk) = SmallDisk::mount(12) else {
-        return;
-    };
-    let log_dir = tempfile::tempdir().unwrap();
-    let config = StorageConfig {
-        data_log_dir: log_dir.path().to_owned(),
-        ..config(disk.dir.path())
-    };
-    let mut storage = open(&config, &mut Restored::default()).unwrap();
-    let batch_of = |zxid: i64| {
-        let mut batch = CheckpointBatch::new(zxid);
-        let mut data = vec![0; 1 << 20];
-        let mut x = zxid as u32;
-        data.fill_with(|| {
-            x = x.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-            (x >> 24) as u8
-        });
-        let node = NodeRecord {
-            mzxid: zxid,
-            data: Some(&data),
-            ..NodeRecord::default()
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(12);
+        let log_dir = tempfile::tempdir().unwrap();
+        let config = StorageConfig {
+            data_log_dir: log_dir.path().to_owned(),
+            ..config(disk.dir.path())
         };
-        batch.put_node(&format!("/n{zxid}"), &node);
-        batch
-    };
-    let mut zxid = 0;
-    let error = loop {
+        let mut storage = open(&config, &mut Restored::default()).unwrap();
+        let batch_of = |zxid: i64| {
+            let mut batch = CheckpointBatch::new(zxid);
+            let mut data = vec![0; 1 << 20];
+            let mut x = zxid as u32;
+            data.fill_with(|| {
+                x = x.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+                (x >> 24) as u8
+            });
+            let node = NodeRecord {
+                mzxid: zxid,
+                data: Some(&data),
+                ..NodeRecord::default()
+            };
+            batch.put_node(&format!("/n{zxid}"), &node);
+            batch
+        };
+        let mut zxid = 0;
+        let error = loop {
+            zxid += 1;
+            append(&mut storage.log, zxid..=zxid, 10);
+            storage.state.see_to_merges((zxid as u64) << 20);
+            if let Err(error) = storage.state.write(batch_of(zxid)) {
+                break error;
+            }
+            assert!(zxid < 100, "the disk is never full");
+        };
+        assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
+        let durable = storage.state.durable_zxid();
+        assert_eq!(durable, zxid - 1);
+        drop(storage);
+        let storage = open(&config, &mut Restored::default()).unwrap();
+        let again = storage.state.write(batch_of(zxid)).unwrap_err();
+        assert!(matches!(again, StorageError::NoSpace { .. }), "{again}");
+        drop(storage);
+        // Another file takes the rest of the disk, and the ballast is enough to open.
+        let other = disk.dir.path().join("other");
+        assert!(fs::write(other, vec![1; 12 << 20]).is_err());
+        let mut storage = open(&config, &mut Restored::default()).unwrap();
+        let remount = Command::new("mount")
+            .args(["-o", "remount,size=40m"])
+            .arg(disk.dir.path())
+            .status();
+        assert!(remount.unwrap().success());
+        assert!(storage.state.write(batch_of(zxid)).unwrap());
         zxid += 1;
         append(&mut storage.log, zxid..=zxid, 10);
-        storage.state.see_to_merges((zxid as u64) << 20);
-        if let Err(error) = storage.state.write(batch_of(zxid)) {
-            break error;
-        }
-        assert!(zxid < 100, "the disk is never full");
-    };
-    assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
-    let durable = storage.state.durable_zxid();
-    assert_eq!(durable, zxid - 1);
-    drop(storage);
-    let storage = open(&config, &mut Restored::default()).unwrap();
-    let again = storage.state.write(batch_of(zxid)).unwrap_err();
-    assert!(matches!(again, StorageError::NoSpace { .. }), "{again}");
-    drop(storage);
-    // Another file takes the rest of the disk, and the ballast is enough to open.
-    let other = disk.dir.path().join("other");
-    assert!(fs::write(other, vec![1; 12 << 20]).is_err());
-    let mut storage = open(&config, &mut Restored::default()).unwrap();
-    let remount = Command::new("mount")
-        .args(["-o", "remount,size=40m"])
-        .arg(disk.dir.path())
-        .status();
-    assert!(remount.unwrap().success());
-    assert!(storage.state.write(batch_of(zxid)).unwrap());
-    zxid += 1;
-    append(&mut storage.log, zxid..=zxid, 10);
-    drop(storage);
-    let mut restored = Restored::default();
-    let storage = open(&config, &mut restored).unwrap();
-    assert_eq!(storage.log.last_zxid(), zxid);
-    assert_eq!(restored.marker, Some(durable + 1));
-    assert_eq!(restored.twin.nodes.len() as i64, zxid);
+        drop(storage);
+        let mut restored = Restored::default();
+        let storage = open(&config, &mut restored).unwrap();
+        assert_eq!(storage.log.last_zxid(), zxid);
+        assert_eq!(restored.marker, Some(durable + 1));
+        assert_eq!(restored.twin.nodes.len() as i64, zxid);
+    });
 }
 
 const NODE_BYTES: u64 = 1 << 19;
@@ -304,26 +287,26 @@ fn merge(storage: &Storage, nodes: u64) {
 
 #[test]
 fn a_tree_that_is_overwritten_does_not_fill_a_disk_of_five_times_its_size() {
-    let Some(disk) = SmallDisk::mount(30) else {
-        return;
-    };
-    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
-    for _ in 0..8 {
-        merge(&storage, 12);
-        checkpoint_of(&mut storage, 0..12, false);
-    }
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(30);
+        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+        for _ in 0..8 {
+            merge(&storage, 12);
+            checkpoint_of(&mut storage, 0..12, false);
+        }
+    });
 }
 
 #[test]
 fn a_tree_that_compresses_well_is_merged_although_it_is_larger_than_its_disk() {
-    let Some(disk) = SmallDisk::mount(30) else {
-        return;
-    };
-    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
-    for _ in 0..20 {
-        merge(&storage, 200);
-        checkpoint_of(&mut storage, 0..4, false);
-    }
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(30);
+        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+        for _ in 0..20 {
+            merge(&storage, 200);
+            checkpoint_of(&mut storage, 0..4, false);
+        }
+    });
 }
 
 fn takes_writes(storage: &Storage) -> bool {
@@ -336,22 +319,22 @@ fn takes_writes(storage: &Storage) -> bool {
 
 #[test]
 fn clients_that_have_filled_the_disk_get_back_what_they_delete() {
-    let Some(disk) = SmallDisk::mount(40) else {
-        return;
-    };
-    fill_and_delete_half(open_at(disk.dir.path()).unwrap().0);
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(40);
+        fill_and_delete_half(open_at(disk.dir.path()).unwrap().0);
+    });
 }
 
 #[test]
 fn clients_that_have_filled_a_disk_with_the_state_alone_get_back_what_they_delete() {
-    let (Some(disk), Some(log_disk)) = (SmallDisk::mount(40), SmallDisk::mount(40)) else {
-        return;
-    };
-    let config = StorageConfig {
-        data_log_dir: log_disk.dir.path().to_owned(),
-        ..config(disk.dir.path())
-    };
-    fill_and_delete_half(open(&config, &mut Restored::default()).unwrap());
+    in_mount_namespace(|| {
+        let (disk, log_disk) = (SmallDisk::mount(40), SmallDisk::mount(40));
+        let config = StorageConfig {
+            data_log_dir: log_disk.dir.path().to_owned(),
+            ..config(disk.dir.path())
+        };
+        fill_and_delete_half(open(&config, &mut Restored::default()).unwrap());
+    });
 }
 
 fn fill_and_delete_half(mut storage: Storage) {
@@ -373,17 +356,17 @@ fn fill_and_delete_half(mut storage: Storage) {
 
 #[test]
 fn a_restart_does_not_give_the_space_of_a_merge_to_writes() {
-    let Some(disk) = SmallDisk::mount(60) else {
-        return;
-    };
-    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
-    checkpoint_of(&mut storage, 0..32, false);
-    disk.leave(32 * NODE_BYTES);
-    drop(storage);
-    let (storage, _) = open_at(disk.dir.path()).unwrap();
-    assert!(!takes_writes(&storage));
-    disk.leave_all();
-    assert!(takes_writes(&storage));
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(60);
+        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+        checkpoint_of(&mut storage, 0..32, false);
+        disk.leave(32 * NODE_BYTES);
+        drop(storage);
+        let (storage, _) = open_at(disk.dir.path()).unwrap();
+        assert!(!takes_writes(&storage));
+        disk.leave_all();
+        assert!(takes_writes(&storage));
+    });
 }
 
 #[test]
@@ -406,21 +389,21 @@ fn a_member_counts_the_log_from_before_its_start_as_still_to_be_written() {
 
 /// Asks whether a backup of each size fits beside what `fill` has written: with the log on the state's disk, and apart.
 fn backups_fit(sizes: [u64; 2], expected: [bool; 2], fill: impl Fn(&mut Storage, &SmallDisk)) {
-    let other_disk = tempfile::tempdir().unwrap();
-    for is_apart in [false, true] {
-        let Some(disk) = SmallDisk::mount(60) else {
-            return;
-        };
-        let mut config = config(disk.dir.path());
-        if is_apart {
-            config.data_log_dir = other_disk.path().to_owned();
+    in_mount_namespace(|| {
+        let other_disk = tempfile::tempdir().unwrap();
+        for is_apart in [false, true] {
+            let disk = SmallDisk::mount(60);
+            let mut config = config(disk.dir.path());
+            if is_apart {
+                config.data_log_dir = other_disk.path().to_owned();
+            }
+            let mut storage = open(&config, &mut Restored::default()).unwrap();
+            fill(&mut storage, &disk);
+            let view = View::open(&config).unwrap();
+            let fits = |bytes| view.has_place_beside(disk.dir.path(), bytes);
+            assert_eq!(sizes.map(fits), expected, "{is_apart}");
         }
-        let mut storage = open(&config, &mut Restored::default()).unwrap();
-        fill(&mut storage, &disk);
-        let view = View::open(&config).unwrap();
-        let fits = |bytes| view.has_place_beside(disk.dir.path(), bytes);
-        assert_eq!(sizes.map(fits), expected, "{is_apart}");
-    }
+    });
 }
 
 #[test]
@@ -446,150 +429,150 @@ fn a_backup_does_not_get_the_space_of_a_checkpoint() {
 
 #[test]
 fn a_merge_that_barely_fits_does_not_wait_for_more_deletes() {
-    let Some(disk) = SmallDisk::mount(60) else {
-        return;
-    };
-    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
-    merge(&storage, 32);
-    checkpoint_of(&mut storage, 0..32, false);
-    merge(&storage, 28);
-    checkpoint_of(&mut storage, 0..4, true);
-    disk.leave(32 * NODE_BYTES);
-    merge(&storage, 28);
-    assert!(storage.state.figures().files_bytes < 29 * NODE_BYTES);
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(60);
+        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+        merge(&storage, 32);
+        checkpoint_of(&mut storage, 0..32, false);
+        merge(&storage, 28);
+        checkpoint_of(&mut storage, 0..4, true);
+        disk.leave(32 * NODE_BYTES);
+        merge(&storage, 28);
+        assert!(storage.state.figures().files_bytes < 29 * NODE_BYTES);
+    });
 }
 
 /// A checkpoint writes the path of each deleted node, and the log is not purged before.
 #[test]
 fn deletes_leave_the_space_that_their_checkpoint_needs() {
-    let Some(disk) = SmallDisk::mount(40) else {
-        return;
-    };
-    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
-    let handle = storage.log.handle();
-    disk.leave(9 * NODE_BYTES);
-    while handle.left().bytes > 1 << 16 {
-        let zxid = handle.last_zxid() + 1;
-        append(&mut storage.log, zxid..=zxid, 1 << 16);
-        handle.flush();
-        handle.settle();
-    }
-    let nodes = handle.appended_bytes() * 7 / 8 / NODE_BYTES;
-    assert!(nodes > 0);
-    checkpoint_of(&mut storage, 0..nodes, false);
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(40);
+        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+        let handle = storage.log.handle();
+        disk.leave(9 * NODE_BYTES);
+        while handle.left().bytes > 1 << 16 {
+            let zxid = handle.last_zxid() + 1;
+            append(&mut storage.log, zxid..=zxid, 1 << 16);
+            handle.flush();
+            handle.settle();
+        }
+        let nodes = handle.appended_bytes() * 7 / 8 / NODE_BYTES;
+        assert!(nodes > 0);
+        checkpoint_of(&mut storage, 0..nodes, false);
+    });
 }
 
 #[test]
 fn a_checkpoint_does_not_take_the_space_of_a_merge_that_has_begun() {
-    let Some(disk) = SmallDisk::mount(60) else {
-        return;
-    };
-    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
-    checkpoint_of(&mut storage, 0..16, false);
-    checkpoint_of(&mut storage, 0..16, false);
-    let batch = batch_of(2, 0..16, false);
-    disk.leave(24 * NODE_BYTES);
-    storage.state.see_to_merges(16 * NODE_BYTES);
-    // The checkpoint fits if the merge has ended by now.
-    if let Err(error) = storage.state.write(batch) {
-        assert!(error.to_string().contains("would take"), "{error}");
-    }
-    storage.state.settle();
-    assert_eq!(storage.state.failed_merges(), 0);
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(60);
+        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+        checkpoint_of(&mut storage, 0..16, false);
+        checkpoint_of(&mut storage, 0..16, false);
+        let batch = batch_of(2, 0..16, false);
+        disk.leave(24 * NODE_BYTES);
+        storage.state.see_to_merges(16 * NODE_BYTES);
+        // The checkpoint fits if the merge has ended by now.
+        if let Err(error) = storage.state.write(batch) {
+            assert!(error.to_string().contains("would take"), "{error}");
+        }
+        storage.state.settle();
+        assert_eq!(storage.state.failed_merges(), 0);
+    });
 }
 
 /// Another checkpoint may add a whole tree, and then no merge would ever fit.
 #[test]
 fn a_merge_comes_before_a_checkpoint_if_only_one_of_them_fits() {
-    let Some(disk) = SmallDisk::mount(60) else {
-        return;
-    };
-    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
-    checkpoint_of(&mut storage, 0..16, false);
-    checkpoint_of(&mut storage, 0..16, false);
-    append(&mut storage.log, 3..=18, NODE_BYTES as usize);
-    storage.log.handle().flush();
-    storage.log.handle().settle();
-    disk.leave(24 * NODE_BYTES);
-    merge(&storage, 16);
-    assert!(storage.state.figures().files_bytes < 17 * NODE_BYTES);
-    assert!(storage.state.is_behind(), "until the next look");
-    merge(&storage, 16);
-    assert!(!storage.state.is_behind());
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(60);
+        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+        checkpoint_of(&mut storage, 0..16, false);
+        checkpoint_of(&mut storage, 0..16, false);
+        append(&mut storage.log, 3..=18, NODE_BYTES as usize);
+        storage.log.handle().flush();
+        storage.log.handle().settle();
+        disk.leave(24 * NODE_BYTES);
+        merge(&storage, 16);
+        assert!(storage.state.figures().files_bytes < 17 * NODE_BYTES);
+        assert!(storage.state.is_behind(), "until the next look");
+        merge(&storage, 16);
+        assert!(!storage.state.is_behind());
+    });
 }
 
 /// Until the next checkpoint the tables have the nodes that were deleted, and a merge would write them again.
 #[test]
 fn deleted_nodes_give_their_space_back_after_a_checkpoint() {
-    for is_restarted in [false, true] {
-        let Some(disk) = SmallDisk::mount(40) else {
-            return;
-        };
-        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
-        checkpoint_of(&mut storage, 0..16, false);
-        checkpoint_of(&mut storage, 0..16, false);
-        disk.leave(6 << 20);
-        for _ in 0..14 {
-            merge(&storage, 16);
-            checkpoint_of(&mut storage, 99..100, true);
+    in_mount_namespace(|| {
+        for is_restarted in [false, true] {
+            let disk = SmallDisk::mount(40);
+            let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+            checkpoint_of(&mut storage, 0..16, false);
+            checkpoint_of(&mut storage, 0..16, false);
+            disk.leave(6 << 20);
+            for _ in 0..14 {
+                merge(&storage, 16);
+                checkpoint_of(&mut storage, 99..100, true);
+            }
+            if is_restarted {
+                drop(storage);
+                (storage, _) = open_at(disk.dir.path()).unwrap();
+            }
+            let tables = storage.state.waiting_tables();
+            merge(&storage, 0);
+            assert_eq!(storage.state.waiting_tables(), tables, "a merge began");
+            checkpoint_of(&mut storage, 0..16, true);
+            merge(&storage, 0);
+            assert!(storage.state.figures().files_bytes < NODE_BYTES);
         }
-        if is_restarted {
-            drop(storage);
-            (storage, _) = open_at(disk.dir.path()).unwrap();
-        }
-        let tables = storage.state.waiting_tables();
-        merge(&storage, 0);
-        assert_eq!(storage.state.waiting_tables(), tables, "a merge began");
-        checkpoint_of(&mut storage, 0..16, true);
-        merge(&storage, 0);
-        assert!(storage.state.figures().files_bytes < NODE_BYTES);
-    }
+    });
 }
 
 #[test]
 fn a_merge_that_had_no_space_does_not_stop_later_checkpoints() {
-    let Some(disk) = SmallDisk::mount(60) else {
-        return;
-    };
-    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
-    checkpoint_of(&mut storage, 0..16, false);
-    checkpoint_of(&mut storage, 0..16, false);
-    disk.leave(4 << 20);
-    // The merge is expected to need no space, so it begins.
-    storage.state.see_to_merges(0);
-    storage.state.await_failed_merge();
-    disk.leave_all();
-    checkpoint_of(&mut storage, 0..1, false);
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(60);
+        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+        checkpoint_of(&mut storage, 0..16, false);
+        checkpoint_of(&mut storage, 0..16, false);
+        disk.leave(4 << 20);
+        // The merge is expected to need no space, so it begins.
+        storage.state.see_to_merges(0);
+        storage.state.await_failed_merge();
+        disk.leave_all();
+        checkpoint_of(&mut storage, 0..1, false);
+    });
 }
 
 #[test]
 fn a_merge_that_meets_damage_stops_checkpoints() {
-    let Some(disk) = SmallDisk::mount(40) else {
-        return;
-    };
-    let (mut storage, _) = open_at(disk.dir.path()).unwrap();
-    checkpoint_of(&mut storage, 0..16, false);
-    let files = fs::read_dir(disk.dir.path().join("ferrokeeper/state/db")).unwrap();
-    let mut files = files.map(|file| file.unwrap().path());
-    let table = files.find(|file| file.extension().is_some_and(|end| end == "sst"));
-    let table = fs::File::options().write(true).open(table.unwrap());
-    std::os::unix::fs::FileExt::write_all_at(&table.unwrap(), &[0; 64], 4 << 20).unwrap();
-    checkpoint_of(&mut storage, 0..16, false);
-    disk.leave(12 << 20);
-    storage.state.see_to_merges(0);
-    storage.state.await_failed_merge();
-    let zxid = storage.log.last_zxid();
-    assert!(storage.state.write(CheckpointBatch::new(zxid)).is_err());
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(40);
+        let (mut storage, _) = open_at(disk.dir.path()).unwrap();
+        checkpoint_of(&mut storage, 0..16, false);
+        let files = fs::read_dir(disk.dir.path().join("ferrokeeper/state/db")).unwrap();
+        let mut files = files.map(|file| file.unwrap().path());
+        let table = files.find(|file| file.extension().is_some_and(|end| end == "sst"));
+        let table = fs::File::options().write(true).open(table.unwrap());
+        std::os::unix::fs::FileExt::write_all_at(&table.unwrap(), &[0; 64], 4 << 20).unwrap();
+        checkpoint_of(&mut storage, 0..16, false);
+        disk.leave(12 << 20);
+        storage.state.see_to_merges(0);
+        storage.state.await_failed_merge();
+        let zxid = storage.log.last_zxid();
+        assert!(storage.state.write(CheckpointBatch::new(zxid)).is_err());
+    });
 }
 
 #[test]
 fn the_log_behind_a_snapshot_is_not_warmed_when_space_is_short() {
-    let Some(disk) = SmallDisk::mount(64) else {
-        return;
-    };
-    let config = StorageConfig::new(disk.dir.path());
-    let mut storage = open(&config, &mut Restored::default()).unwrap();
-    let install = storage.places.begin_install(7).unwrap();
-    install.switch(&mut storage.log, &storage.state).unwrap();
-    assert!(!storage.log.is_warmed());
+    in_mount_namespace(|| {
+        let disk = SmallDisk::mount(64);
+        let config = StorageConfig::new(disk.dir.path());
+        let mut storage = open(&config, &mut Restored::default()).unwrap();
+        let install = storage.places.begin_install(7).unwrap();
+        install.switch(&mut storage.log, &storage.state).unwrap();
+        assert!(!storage.log.is_warmed());
+    });
 }

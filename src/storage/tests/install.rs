@@ -1,10 +1,10 @@
 //! A tree from elsewhere is installed at once or not at all; and the log as a member of an ensemble sees it.
 
 use super::*;
+use crate::child_process;
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-const CHILD_DIR: &str = "FERROKEEPER_TEST_INSTALL_DIR";
 const EPOCH: i64 = 3 << 32;
 
 /// A batch that holds the nodes /s1 to /s`nodes`.
@@ -267,13 +267,9 @@ fn runs_show_epochs() {
     assert_eq!(runs(&storage).runs, [(1, 25)]);
 }
 
-/// Not a test of its own: the process that is killed. Without the variable it does nothing.
-#[test]
-fn child_installs_until_it_is_killed() {
-    let Some(dir) = std::env::var_os(CHILD_DIR) else {
-        return;
-    };
-    let (mut storage, _) = open_at(Path::new(&dir)).unwrap();
+/// Runs in the child process.
+fn install_until_killed(dir: &Path) {
+    let (mut storage, _) = open_at(dir).unwrap();
     loop {
         let last = storage.log.last_zxid();
         append(&mut storage.log, last + 1..=last + 5, 100);
@@ -288,15 +284,12 @@ fn child_installs_until_it_is_killed() {
 
 #[test]
 fn sigkill_leaves_the_old_or_the_new() {
+    if let Some(dir) = child_process::directory() {
+        return install_until_killed(&dir);
+    }
     let dir = tempfile::tempdir().unwrap();
     for round in 0..8u64 {
-        let mut child = Command::new(std::env::current_exe().unwrap())
-            .args([
-                "--exact",
-                "storage::tests::install::child_installs_until_it_is_killed",
-            ])
-            .arg("--nocapture")
-            .env(CHILD_DIR, dir.path())
+        let mut child = child_process::command(dir.path())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();

@@ -6,28 +6,16 @@
 
 use std::io::{Read, Seek};
 use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use super::*;
-
-const CHILD_DIR: &str = "FERROKEEPER_TEST_STEPS_DIR";
+use crate::child_process;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Kill,
     /// The call does nothing and returns this error.
     Error(i32),
-}
-
-/// Not a test of its own: the process that is traced. Without the variable it does nothing.
-#[test]
-fn child_lives_a_short_life() {
-    let Some(dir) = std::env::var_os(CHILD_DIR) else {
-        return;
-    };
-    if let Err(error) = live(Path::new(&dir)) {
-        println!("ends: {error}");
-    }
 }
 
 /// Prints each zxid that is acknowledged.
@@ -60,14 +48,8 @@ fn live(dir: &Path) -> Result<(), StorageError> {
 /// Lets the child run into `fault` at its `at`th call. Returns its output, and whether it came that far.
 fn run(dir: &Path, at: usize, fault: Fault) -> (String, bool) {
     let mut output = tempfile::tempfile().unwrap();
-    let mut command = Command::new(std::env::current_exe().unwrap());
+    let mut command = child_process::command(dir);
     command
-        .args([
-            "--exact",
-            "storage::tests::steps::child_lives_a_short_life",
-            "--nocapture",
-        ])
-        .env(CHILD_DIR, dir)
         .stdout(Stdio::from(output.try_clone().unwrap()))
         .stderr(Stdio::null());
     // SAFETY: a plain system call between fork and exec.
@@ -192,6 +174,12 @@ fn directory_in_memory() -> tempfile::TempDir {
 
 /// Runs into the fault at each call, and then opens the store without one.
 fn every_step(fault: impl Fn(usize) -> Fault) {
+    if let Some(dir) = child_process::directory() {
+        if let Err(error) = live(&dir) {
+            println!("ends: {error}");
+        }
+        return;
+    }
     let mut failures = Vec::new();
     for at in 0.. {
         let dir = directory_in_memory();

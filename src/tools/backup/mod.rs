@@ -421,6 +421,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::restore::{Target, restore};
     use super::*;
+    use crate::child_process::in_mount_namespace;
     use crate::config::SystemProperties;
     use crate::pipeline::checkpoint::write_aside;
     use crate::storage::java::golden_txns;
@@ -536,24 +537,24 @@ mod tests {
     /// In a snapshot they take ten times the bytes of their paths.
     #[test]
     fn nodes_without_data_are_not_backed_up_to_the_space_of_the_server() {
-        let Some(disk) = SmallDisk::mount(40) else {
-            return;
-        };
-        let config = server(disk.dir.path(), &golden_txns()[..5]);
-        let mut nothing = Restoring::new(false, false);
-        let store = storage::open(&storage_config(&config), &mut nothing).unwrap();
-        let mut state = CheckpointBatch::new(store.log.last_zxid());
-        for n in 0..60_000 {
-            state.put_node(&format!("/{n}"), &NodeRecord::default());
-        }
-        store.state.write(state).unwrap();
-        drop(store);
-        disk.leave(8 << 20);
-        let to = disk.dir.path().join("backup");
-        let refused = take(&config, &to, false).unwrap_err().to_string();
-        assert!(refused.contains("no space for another tree"), "{refused}");
-        disk.leave_all();
-        take(&config, &to, false).unwrap();
+        in_mount_namespace(|| {
+            let disk = SmallDisk::mount(40);
+            let config = server(disk.dir.path(), &golden_txns()[..5]);
+            let mut nothing = Restoring::new(false, false);
+            let store = storage::open(&storage_config(&config), &mut nothing).unwrap();
+            let mut state = CheckpointBatch::new(store.log.last_zxid());
+            for n in 0..60_000 {
+                state.put_node(&format!("/{n}"), &NodeRecord::default());
+            }
+            store.state.write(state).unwrap();
+            drop(store);
+            disk.leave(8 << 20);
+            let to = disk.dir.path().join("backup");
+            let refused = take(&config, &to, false).unwrap_err().to_string();
+            assert!(refused.contains("no space for another tree"), "{refused}");
+            disk.leave_all();
+            take(&config, &to, false).unwrap();
+        });
     }
 
     #[test]
@@ -725,15 +726,15 @@ mod tests {
     /// No manifest would name it, and it would take the space of the next one for ever.
     #[test]
     fn a_backup_whose_log_does_not_fit_leaves_no_tree() {
-        let Some(disk) = SmallDisk::mount(1) else {
-            return;
-        };
-        let (dir, mut txns) = (tempfile::tempdir().unwrap(), golden_txns());
-        txns[4].1.resize(2 << 20, 0);
-        let refused = take(&server(dir.path(), &txns[..5]), disk.dir.path(), false);
-        let refused = refused.unwrap_err().to_string();
-        assert!(refused.contains("/log."), "{refused}");
-        assert_eq!(java::files(disk.dir.path()), [""; 0]);
+        in_mount_namespace(|| {
+            let disk = SmallDisk::mount(1);
+            let (dir, mut txns) = (tempfile::tempdir().unwrap(), golden_txns());
+            txns[4].1.resize(2 << 20, 0);
+            let refused = take(&server(dir.path(), &txns[..5]), disk.dir.path(), false);
+            let refused = refused.unwrap_err().to_string();
+            assert!(refused.contains("/log."), "{refused}");
+            assert_eq!(java::files(disk.dir.path()), [""; 0]);
+        });
     }
 
     #[test]
@@ -799,34 +800,34 @@ mod tests {
 
     #[test]
     fn a_copy_of_the_log_does_not_fill_the_servers_disk() {
-        let Some(disk) = storage::tests::full_disk::SmallDisk::mount(64) else {
-            return;
-        };
-        let (to, mut txns) = (disk.dir.path().join("backup"), golden_txns());
-        take(&server(disk.dir.path(), &txns[..5]), &to, false).unwrap();
-        for (_, txn) in &mut txns[5..] {
-            txn.resize(500_000, 0);
-        }
-        let config = server(disk.dir.path(), &txns[5..]);
-        disk.leave(7 << 20);
-        let refused = take(&config, &to, false).unwrap_err().to_string();
-        assert!(refused.contains("on the server's disk"), "{refused}");
+        in_mount_namespace(|| {
+            let disk = SmallDisk::mount(64);
+            let (to, mut txns) = (disk.dir.path().join("backup"), golden_txns());
+            take(&server(disk.dir.path(), &txns[..5]), &to, false).unwrap();
+            for (_, txn) in &mut txns[5..] {
+                txn.resize(500_000, 0);
+            }
+            let config = server(disk.dir.path(), &txns[5..]);
+            disk.leave(7 << 20);
+            let refused = take(&config, &to, false).unwrap_err().to_string();
+            assert!(refused.contains("on the server's disk"), "{refused}");
+        });
     }
 
     /// Many of them would fill it.
     #[test]
     fn a_short_copy_of_the_log_does_not_take_the_space_of_the_server() {
-        let Some(disk) = SmallDisk::mount(40) else {
-            return;
-        };
-        let (to, txns) = (disk.dir.path().join("backup"), golden_txns());
-        take(&server(disk.dir.path(), &txns[..5]), &to, false).unwrap();
-        let config = server(disk.dir.path(), &txns[5..6]);
-        disk.leave(4 << 20);
-        let refused = take(&config, &to, false).unwrap_err().to_string();
-        assert!(refused.contains("a copy of the log"), "{refused}");
-        disk.leave_all();
-        assert_eq!(take(&config, &to, false).unwrap().txns, 1);
+        in_mount_namespace(|| {
+            let disk = SmallDisk::mount(40);
+            let (to, txns) = (disk.dir.path().join("backup"), golden_txns());
+            take(&server(disk.dir.path(), &txns[..5]), &to, false).unwrap();
+            let config = server(disk.dir.path(), &txns[5..6]);
+            disk.leave(4 << 20);
+            let refused = take(&config, &to, false).unwrap_err().to_string();
+            assert!(refused.contains("a copy of the log"), "{refused}");
+            disk.leave_all();
+            assert_eq!(take(&config, &to, false).unwrap().txns, 1);
+        });
     }
 
     #[test]

@@ -158,6 +158,7 @@ fn a_restore_begins_an_epoch_that_a_backup_does_not_know_of() {
 
 /// Only root can give files away, so only root can test it.
 #[test]
+#[ignore = "needs root: `compat-tests/run extended` runs this test"]
 fn an_export_by_root_leaves_the_server_its_files() {
     use std::os::unix::fs::{MetadataExt, chown};
     const USER: u32 = 1000;
@@ -169,9 +170,7 @@ fn an_export_by_root_leaves_the_server_its_files() {
         }
     }
     let dir = tempfile::tempdir().unwrap();
-    if chown(dir.path(), Some(USER), None).is_err() {
-        return;
-    }
+    chown(dir.path(), Some(USER), None).unwrap();
     let config = config(dir.path());
     java_directory(&config.data_dir, 3, 3);
     chown(&config.data_dir, Some(USER), None).unwrap();
