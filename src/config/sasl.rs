@@ -17,8 +17,9 @@ pub struct Sasl {
     pub kerberos: Kerberos,
     /// `None`: members do not authenticate to one another.
     pub members: Option<SaslOfMembers>,
-    /// `fips-mode`, on by default. Authentication by MD5 is not allowed then.
-    pub fips: bool,
+    /// `fips-mode`, if set. Only an explicit `true` refuses DIGEST-MD5. ZooKeeper 3.9.6 and later refuse DIGEST-MD5 by
+    /// default, which would break installations that migrate from older releases.
+    pub fips: Option<bool>,
 }
 
 /// Settings for Kerberos, used if the section for clients has its login module.

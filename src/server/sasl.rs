@@ -50,14 +50,18 @@ pub fn accounts(config: &Sasl) -> Result<SaslAccounts, ServerError> {
     let uses_md5 =
         found.members.is_some() || matches!(found.clients, Some(Mechanism::DigestMd5(_)));
     if uses_md5 {
+        let advice = match config.fips {
+            None => ". ZooKeeper 3.9.6 and later need fips-mode=false for DIGEST-MD5",
+            Some(_) => "",
+        };
         tracing::warn!(
-            "SASL is DIGEST-MD5, which relies on MD5; use it only in a network that can be trusted"
+            "SASL is DIGEST-MD5, which relies on MD5; use it only in a network that can be trusted{advice}"
         );
     }
     if matches!(found.clients, Some(Mechanism::RefusedByFips)) {
         tracing::warn!(
-            "clients cannot authenticate by SASL: {} has accounts for DIGEST-MD5, which FIPS mode refuses, as in \
-             ZooKeeper 3.9.6 and later; set fips-mode=false to allow it",
+            "clients cannot authenticate by SASL: {} has accounts for DIGEST-MD5, which fips-mode=true refuses; \
+             set fips-mode=false to allow DIGEST-MD5",
             path.display()
         );
     }
@@ -99,7 +103,7 @@ fn accounts_of(jaas: &Jaas, path: &Path, config: &Sasl) -> Result<SaslAccounts, 
 }
 
 fn digest_md5(mut accounts: Accounts, config: &Sasl) -> Mechanism {
-    if config.fips {
+    if config.fips == Some(true) {
         return Mechanism::RefusedByFips;
     }
     if let Some(password) = &config.super_password {
@@ -231,7 +235,7 @@ mod tests {
                 learner_section: "QuorumLearner".to_owned(),
                 server_section: "QuorumServer".to_owned(),
             }),
-            fips: false,
+            fips: None,
         }
     }
 
@@ -331,8 +335,12 @@ mod tests {
     }
 
     #[test]
-    fn fips_mode_refuses_accounts_for_md5() {
-        let found = read(&full(), |config| config.fips = true).unwrap();
+    fn only_explicit_fips_mode_refuses_digest_md5() {
+        for fips in [None, Some(false)] {
+            let found = read(&full(), |config| config.fips = fips).unwrap();
+            assert!(matches!(found.clients, Some(Mechanism::DigestMd5(_))));
+        }
+        let found = read(&full(), |config| config.fips = Some(true)).unwrap();
         assert!(matches!(found.clients, Some(Mechanism::RefusedByFips)));
     }
 
@@ -369,7 +377,7 @@ mod tests {
         let good = keytab(18, 32);
         let good = good.path();
         // FIPS allows AES.
-        let found = read_kerberos(good, "service/h@R", |config| config.fips = true).unwrap();
+        let found = read_kerberos(good, "service/h@R", |config| config.fips = Some(true)).unwrap();
         assert!(matches!(found.clients, Some(Mechanism::Gssapi { .. })));
         let with_realm = |config: &mut Sasl| config.kerberos.default_realm = Some("R".to_owned());
         assert!(read_kerberos(good, "service/h", with_realm).is_ok());

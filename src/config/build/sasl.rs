@@ -27,10 +27,10 @@ pub(super) fn sasl(sasl_is_enforced: bool, is_member: bool, r: &mut Reader<'_>) 
         );
         refuse(ENABLE, message, r);
     }
-    let fips = r.boolean(FIPS, true);
-    if members.is_some() && fips {
+    let fips = r.setting(FIPS).map(|_| r.boolean(FIPS, false));
+    if members.is_some() && fips == Some(true) {
         let message = format!(
-            "members authenticate by DIGEST-MD5, which FIPS mode refuses, as in ZooKeeper 3.9; set {FIPS}=false"
+            "members authenticate by DIGEST-MD5, which {FIPS}=true refuses; set {FIPS}=false"
         );
         refuse(ENABLE, message, r);
     }

@@ -11,7 +11,7 @@ fn nothing_is_required_by_default() {
     assert_eq!(config.sasl.jaas_file, None);
     assert_eq!(config.sasl.members, None);
     assert_eq!(config.sasl.clients_section, "Server");
-    assert!(!config.sasl.is_expected_of_clients && config.sasl.fips);
+    assert!(!config.sasl.is_expected_of_clients && config.sasl.fips.is_none());
 }
 
 #[test]
@@ -40,10 +40,7 @@ fn try_member(text: &str) -> Result<Config, Invalid> {
 
 #[test]
 fn members() {
-    let config = try_member(&format!(
-        "{FILE}\nfips-mode=false\nquorum.auth.enableSasl=true"
-    ))
-    .unwrap();
+    let config = try_member(&format!("{FILE}\nquorum.auth.enableSasl=true")).unwrap();
     let default = SaslOfMembers {
         learner_requires: false,
         server_requires: false,
@@ -68,7 +65,10 @@ fn members() {
     let error = try_member("quorum.auth.enableSasl=true").unwrap_err();
     let error = error.to_string();
     assert!(error.contains("members have no accounts"), "{error}");
-    let error = try_member(&format!("{FILE}\nquorum.auth.enableSasl=true")).unwrap_err();
+    let error = try_member(&format!(
+        "{FILE}\nfips-mode=true\nquorum.auth.enableSasl=true"
+    ))
+    .unwrap_err();
     assert!(error.to_string().contains("set fips-mode=false"), "{error}");
     // A server alone has no other members to authenticate to.
     let (config, _) = read("quorum.auth.enableSasl=true");
