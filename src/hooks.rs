@@ -1,11 +1,11 @@
 //! The few places where the simulator looks into a server. In all other builds these functions do nothing.
 
-#[cfg(feature = "sim")]
+#[cfg(any(test, feature = "sim"))]
 pub use crate::sim::real::hooks::{applies, exits, scaled, shares_process, started};
-#[cfg(not(feature = "sim"))]
+#[cfg(not(any(test, feature = "sim")))]
 pub use none::{applies, exits, scaled, shares_process, started};
 
-#[cfg(not(feature = "sim"))]
+#[cfg(not(any(test, feature = "sim")))]
 mod none {
     use crate::ids::Zxid;
 

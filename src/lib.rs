@@ -25,7 +25,7 @@ pub mod sasl;
 pub mod server;
 pub mod session;
 pub mod shell;
-#[cfg(feature = "sim")]
+#[cfg(any(test, feature = "sim"))]
 pub mod sim;
 pub mod storage;
 pub mod timestamp;

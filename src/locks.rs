@@ -2,12 +2,12 @@
 //! and a seed decides which thread goes on (`sim::steps`). So requests overtake each other between two locks.
 
 pub use parking_lot::{Condvar, MutexGuard, RwLockReadGuard};
-#[cfg(not(feature = "sim"))]
+#[cfg(not(any(test, feature = "sim")))]
 pub use parking_lot::{Mutex, RwLock};
-#[cfg(feature = "sim")]
+#[cfg(any(test, feature = "sim"))]
 pub use turns::{Mutex, RwLock};
 
-#[cfg(feature = "sim")]
+#[cfg(any(test, feature = "sim"))]
 mod turns {
     use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 

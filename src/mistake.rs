@@ -154,7 +154,7 @@ impl Mistake {
     }
 }
 
-#[cfg(feature = "sim")]
+#[cfg(any(test, feature = "sim"))]
 mod switch {
     use super::Mistake;
     use std::cell::Cell;
@@ -178,10 +178,10 @@ mod switch {
     }
 }
 
-#[cfg(feature = "sim")]
+#[cfg(any(test, feature = "sim"))]
 pub use switch::{made, make, makes};
 
-#[cfg(not(feature = "sim"))]
+#[cfg(not(any(test, feature = "sim")))]
 pub const fn makes(_: Mistake) -> bool {
     false
 }

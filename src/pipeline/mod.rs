@@ -216,7 +216,7 @@ impl Pipeline {
     }
 
     /// The simulator must not wait for a server that it has frozen.
-    #[cfg(feature = "sim")]
+    #[cfg(any(test, feature = "sim"))]
     pub fn try_tree(&self) -> Option<RwLockReadGuard<'_, Tree>> {
         self.tree.try_read()
     }

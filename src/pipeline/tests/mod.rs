@@ -6,7 +6,6 @@ mod audit;
 mod disk;
 mod events;
 mod extensions;
-#[cfg(feature = "sim")]
 mod interleaved;
 mod journal;
 mod leading;
