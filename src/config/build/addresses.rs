@@ -70,8 +70,15 @@ pub(super) fn for_clients(
     only: Option<&ServerLine>,
     r: &mut Reader<'_>,
 ) -> (Option<ListenAddress>, Option<ListenAddress>) {
+    // `clientPort=0` means no port up to ZooKeeper 3.8, and any free port since. If clients have another port, the older
+    // meaning applies: a server that is meant for TLS only must not open a plaintext port.
+    let has_other_port = r
+        .setting("secureClientPort")
+        .is_some_and(|port| port.value != "0")
+        || own.is_some_and(|own| own.client.is_some() || own.secure_client.is_some());
     let mut read = |key: &str, what: &str, part: fn(&ServerLine) -> Option<&ListenAddress>| {
-        let from_file = listen_address(key, &format!("{key}Address"), r);
+        let from_file = listen_address(key, &format!("{key}Address"), r)
+            .filter(|address| !has_other_port || *address != ListenAddress::new(None, 0));
         if let Some((own, line)) = own.and_then(|own| Some((own, part(own)?))) {
             if let (Some(from_file), Some(setting)) = (&from_file, r.settings.get(key))
                 && !agrees(from_file, line)

@@ -16,6 +16,14 @@ fn a_missing_ensemble_setting_is_told_beside_the_refusal() {
     }
 }
 
+#[test]
+fn client_port_0_yields_to_the_port_in_the_own_server_line() {
+    let mut sources = sources("dataDir=/d\nclientPort=0\nserver.1=localhost:2888:3888;2181\n");
+    sources.my_id = file("/d/myid", "1");
+    let (config, _) = Config::from_sources(&sources, &SystemProperties::default()).unwrap();
+    assert_eq!(config.client_address, Some(ListenAddress::new(None, 2181)));
+}
+
 /// The file that the official container image creates.
 #[test]
 fn a_single_server_line_runs_standalone_on_its_client_port() {

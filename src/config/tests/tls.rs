@@ -16,6 +16,12 @@ fn refused(text: &str) -> String {
 }
 
 #[test]
+fn client_port_0_opens_no_plaintext_port_beside_a_secure_port() {
+    let text = format!("dataDir=/d\nclientPort=0\nsecureClientPort=2281\n{STORES}");
+    assert_eq!(try_read(&text, "").unwrap().0.client_address, None);
+}
+
+#[test]
 fn a_secure_port_has_the_defaults_of_java() {
     let all = client("ssl.keyStore.password=hush");
     let tls = &all.tls;
