@@ -379,6 +379,15 @@ fn known_bytes(ctx: &ReadContext<'_>, request: &multi::ReadRequest<'_>) -> usize
     }
 }
 
+/// Logs which limit a multiRead exceeds. ZooKeeper has these limits only since 3.9.7, so a working client can meet them.
+pub(super) fn refuse_multi_read(ctx: &ReadContext<'_>, key: &str) -> ErrorCode {
+    let session = ctx.session;
+    tracing::warn!(
+        "a multiRead of session {session} asks for too much, and is refused. Raise {key}"
+    );
+    ErrorCode::BAD_ARGUMENTS
+}
+
 /// The length of data and of lists.
 const COUNT_BYTES: usize = 4;
 
@@ -390,7 +399,7 @@ fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
     let rules = ctx.rules;
     let limits = &rules.multi_read;
     if !limits.allow_ops(requests.len()) {
-        return Err(ErrorCode::BAD_ARGUMENTS);
+        return Err(refuse_multi_read(ctx, "multiRead.maxOps"));
     }
     let mut bytes = 0;
     let mut is_long = false;
@@ -399,7 +408,7 @@ fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
             is_long = true;
             let rest: usize = requests[at..].iter().map(|one| known_bytes(ctx, one)).sum();
             if !limits.allow_bytes(bytes + rest) {
-                return Err(ErrorCode::BAD_ARGUMENTS);
+                return Err(refuse_multi_read(ctx, "multiRead.maxResponseBytes"));
             }
             out.reserve(rest);
         }
@@ -428,7 +437,7 @@ fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
             put(out, &ErrorResponse { err });
         }
         if !limits.allow_bytes(bytes) {
-            return Err(ErrorCode::BAD_ARGUMENTS);
+            return Err(refuse_multi_read(ctx, "multiRead.maxResponseBytes"));
         }
     }
     put(out, &MultiHeader::END);

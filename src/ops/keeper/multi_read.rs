@@ -1,5 +1,6 @@
 //! A multiRead for clients of ClickHouse: it accepts all reads, with their watches, and far more of them than Java.
 
+use super::super::read::refuse_multi_read;
 use super::super::reading::ReadContext;
 use super::super::{Read, TOO_MUCH, answer_bytes, put, read};
 use crate::auth::Id;
@@ -28,7 +29,7 @@ pub fn multi_read(
         }
         ops += 1;
         if !limits.allow_extended_ops(ops) {
-            return Err(refuse(ctx, "multiRead.maxOps"));
+            return Err(refuse_multi_read(ctx, "multiRead.maxOps"));
         }
         let op = Read::of(header.op).ok_or(ErrorCode::MARSHALLING_ERROR)?;
         let request = rest;
@@ -51,21 +52,13 @@ pub fn multi_read(
             put(out, &failed);
         }
         if !limits.allow_extended_bytes(out.len() - began + dropped_bytes, tree_bytes) {
-            return Err(refuse(ctx, "multiRead.maxResponseBytes"));
+            return Err(refuse_multi_read(ctx, "multiRead.maxResponseBytes"));
         }
     }
 }
 
 /// ClickHouse tells its user no more than "Bad arguments".
 #[cold]
-fn refuse(ctx: &ReadContext<'_>, key: &str) -> ErrorCode {
-    let session = ctx.session;
-    tracing::warn!(
-        "a multiRead of session {session} asks for too much, and is refused. Raise {key}"
-    );
-    ErrorCode::BAD_ARGUMENTS
-}
-
 /// The sum of [`answer_bytes`] for the parts of a multiRead, if they are few. ZooKeeper's own has the same records.
 pub fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Option<usize> {
     const PARTS_MAX: usize = 128;
