@@ -64,7 +64,10 @@ class Sandbox:
         environment = os.environ | {key: str(value) for key, value in (env or {}).items()}
         with open(self.path / f"{log or Path(command[0]).name}.log", "ab") as file:
             defaults = {"stdin": subprocess.DEVNULL, "stdout": file, "stderr": file, "cwd": self.path}
-            process = subprocess.Popen(command, env=environment, start_new_session=True, **defaults | options)
+            # A group and not a session: the kernel shares the CPUs equally among sessions, whatever `nice` says.
+            if not options.get("start_new_session"):
+                defaults["process_group"] = 0
+            process = subprocess.Popen(command, env=environment, **defaults | options)
         self.on_close(kill_group, process)
         return process
 

@@ -1,0 +1,92 @@
+"""What cargo runs: unit tests, lints, documentation, the simulators and the fuzz targets.
+
+SIM_SEEDS and SIM_REAL_SEEDS set the number of seeds, FUZZ_SECONDS the time for each fuzz target.
+"""
+
+import os
+import platform
+
+import pytest
+
+from harness import cases
+from harness.project import ROOT, TARGET
+
+# Cargo locks the target directory, so these tests run one after the other.
+pytestmark = [pytest.mark.xdist_group("cargo"), pytest.mark.slow, pytest.mark.timeout(3000)]
+
+# Optimising the server's unit tests takes three times as long as running them unoptimised. So only that crate is
+# compiled as for debugging, with assertions and overflow checks; its dependencies are those of the release.
+UNOPTIMISED = ("opt-level=0", "codegen-units=256", "incremental=true", "debug-assertions=true", "overflow-checks=true")
+SERVER_TESTS = [
+    *("-p", "ferrokeeper-server", "--lib"),
+    *(f"--config=profile.release.package.ferrokeeper-server.{setting}" for setting in UNOPTIMISED),
+]
+OTHER_CRATES = ("ferrokeeper", "ferrokeeper-bench", "jute", "rocksdb-unity", "compat-differential")
+
+TRACED = "storage::tests::steps"
+AS_ROOT = "an_export_by_root"
+# How a Rust test says that the machine lacks something; see src/child_process.rs.
+CANNOT_RUN = "cannot run here: "
+
+
+@pytest.fixture
+def run(sandbox):
+    """Runs a command in the project's root, at low priority: the other tests have servers that must keep up."""
+
+    def run(*command, check=True, priority=15, **env):
+        env["CARGO_TARGET_DIR"] = TARGET
+        return sandbox.run(["nice", f"-n{priority}", *command], cwd=ROOT, env=env, check=check)
+
+    return run
+
+
+@pytest.fixture
+def cargo_test(run, subtests):
+    def cargo_test(*arguments, **options):
+        done = run("cargo", "test", "--release", "--locked", "--no-fail-fast", *arguments, check=False, **options)
+        cases.report(subtests, map(skipped_if_it_cannot_run, cases.from_libtest(done.stdout)), done)
+
+    return cargo_test
+
+
+def skipped_if_it_cannot_run(case):
+    _, found, reason = case.details.partition(CANNOT_RUN)
+    return case._replace(outcome="skipped", details=reason.splitlines()[0]) if found else case
+
+
+@pytest.mark.standard
+def test_server_unit_tests(cargo_test):
+    """These include some seeds of both simulators."""
+    cargo_test(*SERVER_TESTS, "--", "--skip", TRACED, "--skip", AS_ROOT)
+
+
+@pytest.mark.standard
+def test_other_unit_tests(cargo_test):
+    cargo_test(*(f"--package={crate}" for crate in OTHER_CRATES))
+
+
+@pytest.mark.standard
+def test_clippy(run):
+    run("cargo", "clippy", "--release", "--locked", "--all-targets", "--features=sim", "--", "-Dwarnings")
+
+
+def test_simulators(cargo_test):
+    """Thousands of seeds pass, and every injected bug is found."""
+    cargo_test("-p", "ferrokeeper-server", "--test=seeds", "--features=sim")
+
+
+@pytest.mark.root
+def test_unit_tests_as_root(cargo_test):
+    cargo_test(*SERVER_TESTS, "--", "--ignored", AS_ROOT)
+
+
+if platform.machine() == "x86_64":  # The test reads the registers of the traced process.
+
+    def test_storage_survives_a_fault_at_every_system_call(cargo_test):
+        # At low priority each of the many stops of the traced process takes long.
+        cargo_test(*SERVER_TESTS, "--", TRACED, priority=0)
+
+
+@pytest.mark.parametrize("target", ["records", "frames"])
+def test_fuzz(run, target):
+    run(ROOT / "jute/fuzz/run.sh", os.environ.get("FUZZ_SECONDS", 20), target)
