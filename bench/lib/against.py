@@ -40,6 +40,7 @@ def in_turns(load, servers, args):
 
 def take_turns(sides):
     """Ends when all loads have. One that is done keeps its turns, or the other one would get more time."""
+
     def send(side, what):
         server, load = side
         for pid in server.pids().split(","):
@@ -63,15 +64,17 @@ def interval(values):
     """Where the true median lies, 95 times in 100. With fewer than 6 values it is less sure: the lowest and the highest."""
     ordered, count = sorted(values), len(values)
     left_out = 0
-    while 40 * sum(comb(count, below) for below in range(left_out + 2)) <= 2 ** count:
+    while 40 * sum(comb(count, below) for below in range(left_out + 2)) <= 2**count:
         left_out += 1
     return ordered[left_out], ordered[-1 - left_out]
 
 
 def table(rows, results):
     """The change is the median over the rounds; then its interval."""
-    lines = ["| row | " + " | ".join(f"{label}: before, now | change" for label in FIGURES.values()) + " |",
-             "|---" + "|---:" * 2 * len(FIGURES) + "|"]
+    lines = [
+        "| row | " + " | ".join(f"{label}: before, now | change" for label in FIGURES.values()) + " |",
+        "|---" + "|---:" * 2 * len(FIGURES) + "|",
+    ]
     for row in rows:
         rounds = results["rows"][row.name]
         if "failed" in rounds:
@@ -82,7 +85,9 @@ def table(rows, results):
             changes = [new / old - 1 for old, new in zip(before, now)]
             low, high = interval(changes)
             digits = 0 if figure == "per_second" else 2
-            cells += [f"{median(before):,.{digits}f}, {median(now):,.{digits}f}",
-                      f"{median(changes):+.1%} ({low:+.1%} to {high:+.1%})"]
+            cells += [
+                f"{median(before):,.{digits}f}, {median(now):,.{digits}f}",
+                f"{median(changes):+.1%} ({low:+.1%} to {high:+.1%})",
+            ]
         lines.append("| " + " | ".join(cells) + " |")
     return "\n".join(lines)

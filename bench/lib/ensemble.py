@@ -32,11 +32,13 @@ class Ensemble:
         ports = free_ports(3 * SIZE)
         ports = [ports[3 * i : 3 * i + 3] for i in range(SIZE)]
         common = "".join(f"{key}={value}\n" for key, value in LIMITS.items())
-        common += "".join(f"server.{n}=127.0.0.1:{quorum}:{election}\n"
-                          for n, (_, quorum, election) in enumerate(ports, 1))
+        common += "".join(
+            f"server.{n}=127.0.0.1:{quorum}:{election}\n" for n, (_, quorum, election) in enumerate(ports, 1)
+        )
         self.kind, self.dir = kind, directory
-        self.servers = [Server(kind, command, f"{directory}-{n}", common, port)
-                        for n, (port, _, _) in enumerate(ports, 1)]
+        self.servers = [
+            Server(kind, command, f"{directory}-{n}", common, port) for n, (port, _, _) in enumerate(ports, 1)
+        ]
         for server in self.servers:
             self.number(server)
 
@@ -132,9 +134,11 @@ class EnsembleComparison(Comparison):
 
     def estimate_special(self, row):
         o = self.options
-        each = {"failover": FAILOVER_SECONDS * (3 if o.quick else FAILOVER_ROUNDS),
-                "join": (20 if o.quick else FILL_SECONDS) + JOIN_SECONDS * o.rounds,
-                "steady": (STEADY_SECONDS_QUICK if o.quick else STEADY_SECONDS) * o.rounds + 20}
+        each = {
+            "failover": FAILOVER_SECONDS * (3 if o.quick else FAILOVER_ROUNDS),
+            "join": (20 if o.quick else FILL_SECONDS) + JOIN_SECONDS * o.rounds,
+            "steady": (STEADY_SECONDS_QUICK if o.quick else STEADY_SECONDS) * o.rounds + 20,
+        }
         return each[row.name] * len(self.kinds)
 
     def failover(self, row):
@@ -208,8 +212,19 @@ class EnsembleComparison(Comparison):
     def steady(self, row):
         """Writes in the open loop, each counted from when it should have left. In the middle of it a member is lost."""
         seconds = STEADY_SECONDS_QUICK if self.options.quick else STEADY_SECONDS
-        args = ["set-filled", "--nodes", str(self.znodes), "--connections", "50", "--rate", str(STEADY_RATE),
-                "--warmup", str(self.options.warmup), "--seconds", str(seconds)]
+        args = [
+            "set-filled",
+            "--nodes",
+            str(self.znodes),
+            "--connections",
+            "50",
+            "--rate",
+            str(STEADY_RATE),
+            "--warmup",
+            str(self.options.warmup),
+            "--seconds",
+            str(seconds),
+        ]
 
         def measure(ensemble):
             member = ensemble.followers()[0]

@@ -40,5 +40,8 @@ def leave_tracking():
         enter()
         print("connections over the loopback interface are tracked here: measuring in a network namespace", flush=True)
     except OSError as e:
-        print(f"connections over the loopback interface are tracked here, which costs both servers time for every "
-              f"packet, and there can be no network namespace of our own: {e}", flush=True)
+        print(
+            f"connections over the loopback interface are tracked here, which costs both servers time for every "
+            f"packet, and there can be no network namespace of our own: {e}",
+            flush=True,
+        )

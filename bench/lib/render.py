@@ -84,6 +84,7 @@ def table(suite, results):
 
 def generator(suite, results):
     """Where the load generator took a whole core, the throughput is as much its own as the server's."""
+
     def cores(name, kind, which):
         found = results["rows"].get(name, {}).get(kind)
         busy = figure(found, lambda r: r[which] * r["per_second"] / 1e6 if r.get(which) is not None else None)
@@ -92,11 +93,17 @@ def generator(suite, results):
     rows = [row for row in suite.load_rows if results["rows"].get(row.name)]
     if not rows:
         return []
-    lines = ["", "How many cores were busy, the server's and the load generator's (one thread, so 1.00 at most):", "",
-             "| work | Java | its load | Ferrokeeper | its load |", "|---|---:|---:|---:|---:|"]
+    lines = [
+        "",
+        "How many cores were busy, the server's and the load generator's (one thread, so 1.00 at most):",
+        "",
+        "| work | Java | its load | Ferrokeeper | its load |",
+        "|---|---:|---:|---:|---:|",
+    ]
     for row in rows:
-        each = [cores(row.name, kind, which) for kind in (JAVA, FERRO)
-                for which in ("cpu_us_per_op", "own_cpu_us_per_op")]
+        each = [
+            cores(row.name, kind, which) for kind in (JAVA, FERRO) for which in ("cpu_us_per_op", "own_cpu_us_per_op")
+        ]
         lines.append(f"| {row.title} | " + " | ".join(each) + " |")
     return lines
 
@@ -107,10 +114,14 @@ def bare(suite, results):
     rows = [(row, found) for row, found in rows if found.get("bare")]
     if not rows:
         return []
-    lines = ["", "What a server could reach at most: the same load at one thread that answers at once and keeps nothing (no "
-             "session, no tree, no log: `zkload bare`). What it takes is the kernel's, and what bounds it is the generator's.",
-             "", "| work | nothing done, /s | us/op | p50, us | Ferrokeeper reaches | Java reaches |",
-             "|---|---:|---:|---:|---:|---:|"]
+    lines = [
+        "",
+        "What a server could reach at most: the same load at one thread that answers at once and keeps nothing (no "
+        "session, no tree, no log: `zkload bare`). What it takes is the kernel's, and what bounds it is the generator's.",
+        "",
+        "| work | nothing done, /s | us/op | p50, us | Ferrokeeper reaches | Java reaches |",
+        "|---|---:|---:|---:|---:|---:|",
+    ]
     for row, found in rows:
         most = figure(found["bare"], "per_second")
 
@@ -118,8 +129,10 @@ def bare(suite, results):
             done = figure(found.get(kind), "per_second")
             return "-" if done is None else f"{100 * done / most:.0f} %"
 
-        lines.append(f"| {row.title} | {number(most, 0)} | {number(figure(found['bare'], 'cpu_us_per_op'), 2)} | "
-                     f"{number(figure(found['bare'], 'p50_us'), 1)} | {part(FERRO)} | {part(JAVA)} |")
+        lines.append(
+            f"| {row.title} | {number(most, 0)} | {number(figure(found['bare'], 'cpu_us_per_op'), 2)} | "
+            f"{number(figure(found['bare'], 'p50_us'), 1)} | {part(FERRO)} | {part(JAVA)} |"
+        )
     return lines
 
 
@@ -153,8 +166,10 @@ def extras(suite, results):
         failover = results["rows"].get("failover", {}).get(kind)
         if failover:
             times = [one["ms"] for one in failover]
-            lines.append(f"- {NAMES[kind]}, failover: median {median(times):,.0f} ms, worst {max(times):,.0f} ms of "
-                         f"{len(times)}.")
+            lines.append(
+                f"- {NAMES[kind]}, failover: median {median(times):,.0f} ms, worst {max(times):,.0f} ms of "
+                f"{len(times)}."
+            )
     floors = results["rows"].get("set-1x1", {}).get("floor")
     if floors and suite.servers > 1:
         lines.append(
@@ -163,23 +178,33 @@ def extras(suite, results):
         )
     others = others_cores(results)
     if others is not None:
-        lines.append(f"- Cores busy with anything else during the measurements: {others:.2f} at the median"
-                     + (" (**too much: throughput and latency are unreliable**)." if others > 0.2 else "."))
+        lines.append(
+            f"- Cores busy with anything else during the measurements: {others:.2f} at the median"
+            + (" (**too much: throughput and latency are unreliable**)." if others > 0.2 else ".")
+        )
     return [""] + lines if lines else []
 
 
 def others_cores(results):
     """A busy machine must not pass for a quiet one."""
-    seen = [r["others_cores"] for row in results["rows"].values() for kind in (JAVA, FERRO)
-            for r in row.get(kind, []) if "others_cores" in r]
+    seen = [
+        r["others_cores"]
+        for row in results["rows"].values()
+        for kind in (JAVA, FERRO)
+        for r in row.get(kind, [])
+        if "others_cores" in r
+    ]
     return median(seen) if seen else None
 
 
 # Plots. White background, so that they can be read on dark pages too.
 
+
 def svg(width, height, parts):
-    head = (f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" '
-            f'viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="12">')
+    head = (
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" '
+        f'viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="12">'
+    )
     return "\n".join([head, f'<rect width="{width}" height="{height}" fill="#ffffff"/>', *parts, "</svg>"]) + "\n"
 
 
@@ -214,8 +239,10 @@ def pairs_plot(heading, rows):
             if value is None:
                 continue
             width = full * value / most
-            parts += [bar(left, y + k * 16, width, 14, COLOURS[kind]),
-                      text(left + width + 6, y + k * 16 + 11, f"{short(value)}{unit}", size=11)]
+            parts += [
+                bar(left, y + k * 16, width, 14, COLOURS[kind]),
+                text(left + width + 6, y + k * 16 + 11, f"{short(value)}{unit}", size=11),
+            ]
     return svg(700, 64 + len(rows) * step + 10, parts)
 
 
@@ -241,14 +268,17 @@ def throughput_plot(suite, results):
 
 
 def cpu_plot(suite, results):
-    return pairs_plot("Server CPU time for an operation (shorter is better)",
-                      load_figures(suite, results, "cpu_us_per_op", " us"))
+    return pairs_plot(
+        "Server CPU time for an operation (shorter is better)", load_figures(suite, results, "cpu_us_per_op", " us")
+    )
 
 
 def changes_plot(_, results):
-    shown = [("failover", "ms", "leader killed to first write", " ms"),
-             ("join", "join_s", "wiped follower joins", " s"),
-             ("steady", "p99_9_us", "p99.9 of writes meanwhile", " us")]
+    shown = [
+        ("failover", "ms", "leader killed to first write", " ms"),
+        ("join", "join_s", "wiped follower joins", " s"),
+        ("steady", "p99_9_us", "p99.9 of writes meanwhile", " us"),
+    ]
     rows = []
     for name, which, title, unit in shown:
         found = results["rows"].get(name, {})
@@ -257,10 +287,13 @@ def changes_plot(_, results):
 
 
 def memory_plot(_, results):
-    shown = [("empty", "rss_mb", "RSS, empty", " MB"), ("idle", "rss_mb", "RSS, 10,000 idle sessions", " MB"),
-             ("fill-1m", "rss_mb", "RSS, 1 million znodes", " MB"),
-             ("fill-1m", "disk_mb", "disk, 1 million znodes", " MB"),
-             ("fill-1m", "restart_s", "restart, 1 million znodes", " s")]
+    shown = [
+        ("empty", "rss_mb", "RSS, empty", " MB"),
+        ("idle", "rss_mb", "RSS, 10,000 idle sessions", " MB"),
+        ("fill-1m", "rss_mb", "RSS, 1 million znodes", " MB"),
+        ("fill-1m", "disk_mb", "disk, 1 million znodes", " MB"),
+        ("fill-1m", "restart_s", "restart, 1 million znodes", " s"),
+    ]
     rows = []
     for name, which, title, unit in shown:
         found = results["rows"].get(name, {})
@@ -270,8 +303,11 @@ def memory_plot(_, results):
 
 def latency_plot(suite, results):
     """Latency against percentile on logarithmic axes, for the rows in which latency is a target."""
-    shown = [(row.title, results["rows"][row.name]) for row in suite.load_rows
-             if row.name in ("get-50x20", "set-50x20", "set-1x1", "mixed-50") and results["rows"].get(row.name)]
+    shown = [
+        (row.title, results["rows"][row.name])
+        for row in suite.load_rows
+        if row.name in ("get-50x20", "set-50x20", "set-1x1", "mixed-50") and results["rows"].get(row.name)
+    ]
     shown = [(title, found) for title, found in shown if found.get(JAVA) or found.get(FERRO)]
     if not shown:
         return None
@@ -280,20 +316,24 @@ def latency_plot(suite, results):
     parts = [text(15, 25, "Latency in the closed loop, by percentile (lower is better)", size=15)] + legend(15, 48)
     for n, (title, found) in enumerate(shown):
         left, top = 60 + n % 2 * (width + 60), 85 + n // 2 * (height + 60)
-        lines = {kind: [figure(found.get(kind), f"{p}_us") for p in points] for kind in (JAVA, FERRO) if found.get(kind)}
+        lines = {
+            kind: [figure(found.get(kind), f"{p}_us") for p in points] for kind in (JAVA, FERRO) if found.get(kind)
+        }
         values = [v for line in lines.values() for v in line]
         low, high = decade(min(values)), decade(max(values)) + 1
         parts.append(text(left, top - 8, title))
         for power in range(low, high + 1):
             y = top + height * (high - power) / (high - low)
             parts.append(f'<line x1="{left}" y1="{y:.1f}" x2="{left + width}" y2="{y:.1f}" stroke="#dddddd"/>')
-            parts.append(text(left - 6, y + 4, short_time(10.0 ** power), "end", 10))
+            parts.append(text(left - 6, y + 4, short_time(10.0**power), "end", 10))
         for k, point in enumerate(points):
             x = left + width * k / (len(points) - 1)
             parts.append(text(x, top + height + 16, point.replace("_", "."), "middle", 10))
         for kind, line in lines.items():
-            xy = [(left + width * k / (len(points) - 1), top + height * (high - log10(v)) / (high - low))
-                  for k, v in enumerate(line)]
+            xy = [
+                (left + width * k / (len(points) - 1), top + height * (high - log10(v)) / (high - low))
+                for k, v in enumerate(line)
+            ]
             path = " ".join(f"{x:.1f},{y:.1f}" for x, y in xy)
             parts.append(f'<polyline points="{path}" fill="none" stroke="{COLOURS[kind]}" stroke-width="2"/>')
             parts += [f'<circle cx="{x:.1f}" cy="{y:.1f}" r="3" fill="{COLOURS[kind]}"/>' for x, y in xy]

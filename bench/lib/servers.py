@@ -46,7 +46,7 @@ def build(wanted, heap):
             binary = os.path.join(TARGET, "release", "ferrokeeper")
         commands[FERRO] = [binary, "server"]
     if JAVA in wanted:
-        script = f'set -euo pipefail; source compat-tests/lib/env.sh; java_classpath {ZK_VERSION}'
+        script = f"set -euo pipefail; source compat-tests/lib/env.sh; java_classpath {ZK_VERSION}"
         found = subprocess.run(["bash", "-c", script], cwd=PROJECT, check=True, stdout=subprocess.PIPE, text=True)
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
         commands[JAVA] = ["java", f"-Xmx{heap}", "-cp", found.stdout.strip(), main]
@@ -216,6 +216,7 @@ class Load:
 
     def run(self, server, args, timeout=900):
         """`others_cores` in the result: how many cores were busy with anything else meanwhile."""
+
         def busy_and_ours():
             ours = resource.getrusage(resource.RUSAGE_CHILDREN)
             own = ours.ru_utime + ours.ru_stime + (server.cpu_seconds() if server else 0)
@@ -244,6 +245,7 @@ def busy_seconds():
 
 def machine(wanted, commands):
     """What the figures depend on, for the head of the table."""
+
     def first(command):
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         return done.stdout.strip().splitlines()[0] if done.returncode == 0 and done.stdout.strip() else "unknown"

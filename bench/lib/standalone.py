@@ -127,23 +127,42 @@ class StandaloneComparison(Comparison):
             rss, count = big.rss_bytes(), big.node_count()
             big.pause()
             # The big tree twice: sets spread over all of it, and over as many nodes as the small one has.
-            runs = {"small": ("small", sizes["small"]), "spread": ("big", sizes["big"]), "same": ("big", sizes["small"])}
+            runs = {
+                "small": ("small", sizes["small"]),
+                "spread": ("big", sizes["big"]),
+                "same": ("big", sizes["small"]),
+            }
             for _ in range(self.options.rounds):
                 rates = {}
                 for name, (which, nodes) in runs.items():
                     servers[which].resume()
-                    args = ["set-filled", "--nodes", str(nodes), "--connections", "50", "--depth", "20",
-                            "--warmup", str(self.options.warmup), "--seconds", seconds]
+                    args = [
+                        "set-filled",
+                        "--nodes",
+                        str(nodes),
+                        "--connections",
+                        "50",
+                        "--depth",
+                        "20",
+                        "--warmup",
+                        str(self.options.warmup),
+                        "--seconds",
+                        seconds,
+                    ]
                     rates[name] = self.load.run(servers[which], args)["per_second"]
                     servers[which].pause()
-                self.note(row, FERRO, {
-                    "znodes": count,
-                    "rss_mb": rss / 1e6,
-                    "rss_per_znode": rss / count,
-                    "rates": rates,
-                    "rate_kept": rates["spread"] / rates["small"],
-                    "rate_kept_same_nodes": rates["same"] / rates["small"],
-                })
+                self.note(
+                    row,
+                    FERRO,
+                    {
+                        "znodes": count,
+                        "rss_mb": rss / 1e6,
+                        "rss_per_znode": rss / count,
+                        "rates": rates,
+                        "rate_kept": rates["spread"] / rates["small"],
+                        "rate_kept_same_nodes": rates["same"] / rates["small"],
+                    },
+                )
         finally:
             for server in servers.values():
                 server.remove()
