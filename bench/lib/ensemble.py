@@ -4,13 +4,16 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import threading
 import time
 
 from comparison import Comparison
 from rows import ENSEMBLE, FERRO, JAVA
-from servers import PROJECT, ZK_VERSION, Failed, Server
-from ports import free_ports  # found by what `servers` says
+from servers import Failed, Server
+
+from harness.ports import free_ports
+from harness.project import TESTS
 
 SIZE = ENSEMBLE.servers
 # Who was paused must not be taken for dead by those that wake up before it.
@@ -142,16 +145,17 @@ class EnsembleComparison(Comparison):
         return each[row.name] * len(self.kinds)
 
     def failover(self, row):
-        """The harness of the compatibility tests measures this: its ensembles, its clients."""
+        """Runs failover.py, which starts its own ensembles with the harness of the compatibility tests."""
         rounds = 3 if self.options.quick else FAILOVER_ROUNDS
         names = {JAVA: "java", FERRO: "ferrokeeper"}
         mixes = {",".join([names[kind]] * SIZE): kind for kind in self.kinds}
-        command = [os.path.join(PROJECT, "compat-tests", "ensemble", "run.sh"), "failover", "--rounds", str(rounds)]
+        script = os.path.join(os.path.dirname(__file__), "failover.py")
+        command = [sys.executable, "-B", script, "--dir", self.options.dir, "--rounds", str(rounds)]
         for mix in mixes:
             command += ["--mix", mix]
-        env = dict(os.environ, ZK_VERSION=ZK_VERSION)
+        env = dict(os.environ, PYTHONPATH=TESTS)
         if FERRO in self.commands:
-            env["FERROKEEPER"] = self.commands[FERRO][0]
+            env["FERROKEEPER"] = os.path.abspath(self.commands[FERRO][0])
         done = subprocess.run(command, env=env, stdout=subprocess.PIPE, text=True)
         for line in done.stdout.splitlines():
             print("   ", line, flush=True)

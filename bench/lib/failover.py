@@ -1,103 +1,103 @@
-"""How long an ensemble takes from the SIGKILL of its leader to the first acknowledged write, with default ticks.
+"""Measures failover: the time from the leader's SIGKILL to the first acknowledged write of a later epoch.
 
-    failover.py --mix java,java,java --mix ferrokeeper,ferrokeeper,ferrokeeper --rounds 30
+    PYTHONPATH=compat-tests python3 bench/lib/failover.py --dir target/bench --mix java,java,java --rounds 30
 
-The mixes take turns, each with an ensemble of its own that lives through all rounds. A client writes all the time, one
-write at a time, to the servers that are left; the dead leader is started again after each round."""
+The mixes take turns, each with one ensemble for all rounds. One client writes continuously through each follower and
+reconnects every millisecond, so the result is the servers' share of the outage. A stock client adds its own backoff.
+"""
 
 import argparse
+import contextlib
 import os
+import signal
 import statistics
-import sys
+import tempfile
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
-import client
-from client import Session, Stat, Unknown
-from cluster import Cluster, Failed, eventually
+from harness.ensemble import Ensemble
+from harness.session import Session, Unknown
+from harness.waiting import eventually
 
+# ZooKeeper's sample configuration.
 SETTINGS = {"tickTime": 2000, "initLimit": 10, "syncLimit": 5, "minSessionTimeout": 4000}
+PATH = "/failover"
+WARMUP_WRITES = 50
 
 
-class Writer(threading.Thread):
-    """Writes through one server that stays, at the pace of the answers, and notes when each was acknowledged."""
+class Writer(Session):
+    """Writes through one server, one request at a time."""
 
-    def __init__(self, session):
-        super().__init__(daemon=True)
-        self.session, self.answers, self.stopping, self.problem = session, [], False, None
+    def __init__(self, server):
+        super().__init__(lambda: [server.port])
+        self.writes = 0
+        self.first_ack = {}  # epoch: when its first write was acknowledged
 
-    def run(self):
+    def back_off(self):
+        time.sleep(0.001)
+
+    def write_until(self, stop):
+        self.ensure(PATH)
+        while not stop.is_set():
+            with contextlib.suppress(Unknown):
+                epoch = self.set(PATH, b"x").mzxid >> 32
+                self.first_ack.setdefault(epoch, time.monotonic())
+                self.writes += 1
+        self.close()
+
+
+def measure(ensemble):
+    """Kills and restarts the leader. Returns the seconds without writes, and the new leader."""
+    leader = ensemble.leader()
+    writers = [Writer(server) for server in ensemble.followers()]
+    stop = threading.Event()
+    with ThreadPoolExecutor(len(writers)) as pool:
+        futures = [pool.submit(writer.write_until, stop) for writer in writers]
+
+        def wait(what, condition):
+            eventually(what, lambda: all(map(condition, writers)) or any(future.done() for future in futures))
+
         try:
-            while not self.stopping:
-                try:
-                    begun = time.monotonic()
-                    if isinstance(self.session.set("/failover", b"x"), Stat):
-                        self.answers.append((begun, time.monotonic()))
-                except Unknown:
-                    pass
-        except Exception as error:
-            self.problem = error
-
-
-def round_of(cluster):
-    """Seconds from SIGKILL to the first acknowledgement of a write that was sent after it."""
-    leader = cluster.leader()
-    survivors = [server for server in cluster if server is not leader]
-    writers = []
-    for server in survivors:
-        # A writer stays at its server, and asks it again and again while it does not serve.
-        session = Session(lambda port=server.client_port: [port], 30_000)
-        session.connect()
-        session.ensure("/failover")
-        writers.append(Writer(session))
-    for writer in writers:
-        writer.start()
-    eventually("writes before the leader's end", lambda: all(len(writer.answers) > 50 for writer in writers))
-    killed = time.monotonic()
-    leader.kill()
-
-    def first():
-        for writer in writers:
-            if writer.problem:
-                raise Failed(f"a writer: {writer.problem}")
-        # A write that was sent before the kill may be acknowledged a moment after it.
-        ends = [end for writer in writers for begun, end in writer.answers[-2000:] if begun > killed + 0.05]
-        return min(ends) - killed if ends else None
-
-    took = eventually("a write after the leader's end", first)
-    new = cluster.leader()
-    for writer in writers:
-        writer.stopping = True
-        writer.join(60)
-        writer.session.close()
-    leader.start()
-    cluster.wait_serving()
-    return took, new
+            wait("writes before the kill", lambda writer: writer.writes > WARMUP_WRITES)
+            old_epoch = leader.zxid() >> 32
+            killed_at = time.monotonic()
+            leader.kill()
+            # A write of the old epoch can still be acknowledged after the kill, and proves nothing.
+            wait("writes of a later epoch", lambda writer: max(writer.first_ack) > old_epoch)
+        finally:
+            stop.set()
+        for future in futures:
+            future.result()
+    recovered_at = min(at for writer in writers for epoch, at in writer.first_ack.items() if epoch > old_epoch)
+    new_leader = ensemble.leader()
+    leader.spawn()
+    ensemble.wait_serving()
+    return recovered_at - killed_at, new_leader
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--mix", action="append", help="kinds of servers, the first one leads; may be repeated")
+    parser.add_argument("--mix", action="append", required=True, help="kinds of servers, leader first; repeatable")
     parser.add_argument("--rounds", type=int, default=30)
+    parser.add_argument("--dir", required=True, help="an existing directory on a real disk")
     options = parser.parse_args()
-    # A client tries again at once; this is no measurement of its patience.
-    client.random.random = lambda: 0.0
-    clusters, times = {}, {}
-    for number, mix in enumerate(options.mix or ["java,java,java"]):
-        # Java as it is delivered: no options for its virtual machine.
-        cluster = Cluster(os.path.join(os.environ["WORK"], f"failover{number}"), mix.split(","), settings=SETTINGS, jvm="")
-        cluster.start()
-        clusters[mix], times[mix] = cluster, []
-    for number in range(1, options.rounds + 1):
-        for mix, cluster in clusters.items():
-            took, new = round_of(cluster)
-            times[mix].append(took)
-            print(f"round {number}: {mix}: {took * 1000:.0f} ms, now leads {new.kind}", flush=True)
-    for mix, found in times.items():
-        print(f"{mix}: median {statistics.median(found) * 1000:.0f} ms, worst {max(found) * 1000:.0f} ms of {len(found)}")
-    for cluster in clusters.values():
-        cluster.end()
-    sys.exit(0)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    ensembles, times = {}, {mix: [] for mix in options.mix}
+    with contextlib.ExitStack() as stack:
+        for mix in times:
+            directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="failover-", dir=options.dir))
+            # The JVM runs with its default options.
+            ensembles[mix] = Ensemble(os.path.abspath(directory), mix.split(","), settings=SETTINGS, jvm=())
+            stack.callback(ensembles[mix].kill)
+            ensembles[mix].start()
+        for number in range(1, options.rounds + 1):
+            for mix, ensemble in ensembles.items():
+                seconds, leader = measure(ensemble)
+                times[mix].append(seconds * 1000)
+                print(f"round {number}: {mix}: {seconds * 1000:.0f} ms, new leader: {leader.kind}", flush=True)
+    for mix, ms in times.items():
+        print(f"{mix}: median {statistics.median(ms):.0f} ms, worst {max(ms):.0f} ms of {len(ms)}")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
 """Table (Markdown) and plots (SVG, written by hand) from saved figures. Runs nothing."""
 
 import os
-from math import floor, log10 as log
+from math import floor
+from math import log10 as log
 from statistics import median
 
 from rows import FERRO, JAVA, figure, judge, worst_second
@@ -283,7 +284,8 @@ def changes_plot(_, results):
     for name, which, title, unit in shown:
         found = results["rows"].get(name, {})
         rows.append((title, figure(found.get(JAVA), which), figure(found.get(FERRO), which), unit))
-    return pairs_plot("Failover, and a follower that joins with 1 million znodes (shorter is better)", rows)
+    subject = "Failover, and a follower" if "failover" in results["rows"] else "A follower"
+    return pairs_plot(f"{subject} that joins with 1 million znodes (shorter is better)", rows)
 
 
 def memory_plot(_, results):

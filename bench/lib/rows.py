@@ -229,7 +229,7 @@ ENSEMBLE = Suite(
     3,
     "All three servers and the load generator share this machine, fsync is on, data is on the same disk. Connections are "
     "spread over the three, CPU time is their sum, read from the operating system. Failover: default ticks, from the "
-    "SIGKILL to the acknowledgement of a write sent after it. Join: from exec on an empty directory to the first answer.",
+    "SIGKILL to the first acknowledged write of a later epoch. Join: from exec on an empty directory to the first answer.",
     ENSEMBLE_LOAD_ROWS,
     ENSEMBLE_SPECIAL_ROWS,
 )

@@ -8,16 +8,14 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 import time
 
-PROJECT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-# Behind this directory: both have a servers.py.
-sys.path.append(os.path.join(PROJECT, "compat-tests", "lib"))
-from ports import free_port  # noqa: E402
+from harness import java
+from harness.ports import free_port
+from harness.project import ROOT as PROJECT
+from harness.project import TARGET
 
-TARGET = os.environ.get("CARGO_TARGET_DIR", os.path.join(PROJECT, "target"))
-ZK_VERSION = os.environ.get("ZK_VERSION", "3.9.5")
+ZK_VERSION = java.VERSIONS["java"]
 JAVA, FERRO = "java", "ferrokeeper"
 
 CONFIG = """dataDir={dir}/data
@@ -46,10 +44,8 @@ def build(wanted, heap):
             binary = os.path.join(TARGET, "release", "ferrokeeper")
         commands[FERRO] = [binary, "server"]
     if JAVA in wanted:
-        script = f"set -euo pipefail; source compat-tests/lib/env.sh; java_classpath {ZK_VERSION}"
-        found = subprocess.run(["bash", "-c", script], cwd=PROJECT, check=True, stdout=subprocess.PIPE, text=True)
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-        commands[JAVA] = ["java", f"-Xmx{heap}", "-cp", found.stdout.strip(), main]
+        commands[JAVA] = ["java", f"-Xmx{heap}", "-cp", java.classpath(logging=False), main]
     return commands
 
 
