@@ -1,1 +1,1 @@
-//! Nothing here: the suite is in `tests/`, see `run.sh`.
+//! Nothing here: the suite is in `tests/`, and `test_rust_client.py` runs it.

@@ -1,7 +1,7 @@
 //! Servers that tests start and kill, a relay that can be cut, and short names for what the tests say often.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,13 +30,9 @@ pub struct Server {
 impl Server {
     /// A server for the caller alone.
     pub fn start(name: &str) -> Server {
-        let work = std::env::var("WORK").expect("this suite is started by run.sh");
+        let work = variable("WORK");
         let directory = PathBuf::from(work).join(name);
-        let port = TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap()
-            .port();
+        let port = free_port();
         let process = Server::run(&directory, port);
         Server {
             directory,
@@ -47,7 +43,8 @@ impl Server {
 
     /// Starts on the directory, new or used before, and returns once it serves.
     fn run(directory: &PathBuf, port: u16) -> Child {
-        let mut process = Command::new(std::env::var("SERVER_COMMAND").unwrap())
+        let mut process = Command::new(variable("SERVER_COMMAND"))
+            .arg("serve")
             .arg(directory)
             .arg(port.to_string())
             .args(["minSessionTimeout=1000", "extendedTypesEnabled=true"])
@@ -65,8 +62,9 @@ impl Server {
     }
 
     pub fn end(&mut self, signal: &str) {
-        let sent = Command::new("kill")
-            .args(["-s", signal, &self.process.id().to_string()])
+        // The shell's builtin: a minimal system has no `kill` program.
+        let sent = Command::new("sh")
+            .args(["-c", &format!("kill -s {signal} {}", self.process.id())])
             .status()
             .unwrap();
         assert!(sent.success());
@@ -85,6 +83,19 @@ impl Drop for Server {
     }
 }
 
+fn variable(name: &str) -> String {
+    std::env::var(name).expect("test_rust_client.py starts this suite")
+}
+
+fn free_port() -> u16 {
+    let output = Command::new(variable("SERVER_COMMAND"))
+        .arg("port")
+        .output()
+        .unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    text.trim().parse().unwrap()
+}
+
 fn serves(port: u16) -> bool {
     let ask = || -> std::io::Result<String> {
         let mut socket = TcpStream::connect(("127.0.0.1", port))?;
@@ -97,7 +108,7 @@ fn serves(port: u16) -> bool {
     ask().is_ok_and(|answer| answer.contains("Mode:"))
 }
 
-/// The port of the server that all tests share which do not end it. run.sh ends it after the last test.
+/// The port of the server shared by all tests that do not stop theirs. The pytest harness kills it at the end.
 pub fn shared() -> u16 {
     static SERVER: OnceLock<Mutex<Server>> = OnceLock::new();
     SERVER
