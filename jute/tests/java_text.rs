@@ -1,6 +1,6 @@
 //! Text is encoded and decoded as Java does it.
 //!
-//! `java-text.txt` is written by `compat-tests/protocol/golden/run.sh --update`.
+//! `java-text.txt` is written by `UPDATE_GOLDEN=1 compat-tests/run protocol/golden`.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-// Prints files as the original server writes them, for a few transactions of every kind; run.sh says where to.
+// Prints files as the original server writes them, for a few transactions of every kind; see test_golden.py.
 //
 //   log HEX          the transaction log, without the zeros behind its last entry; every entry with the tree's digest
 //   snapshot HEX     the snapshot file after all of them

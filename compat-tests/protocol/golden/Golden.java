@@ -1,4 +1,4 @@
-// Prints what the original server makes of records and text, one fact a line; run.sh says where to.
+// Prints what the original server makes of records and text, one fact a line; see test_golden.py.
 //
 //   Golden records   "record NAME VARIANT HEX" for every record of the jar, "opcode|error|event|state NAME NUMBER",
 //                    "membership INPUT OUTPUT", "greeting VERSION ID HEX" and "notification NAME HEX"

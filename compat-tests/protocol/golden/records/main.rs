@@ -1,6 +1,6 @@
 //! The records of `proto` against the original's bytes, and against random ones.
 //!
-//! `golden.txt` is written by `compat-tests/protocol/golden/run.sh --update`.
+//! `golden.txt` is written by `UPDATE_GOLDEN=1 compat-tests/run protocol/golden`.
 
 #![allow(clippy::unwrap_used)]
 
