@@ -1,13 +1,26 @@
-"""What a writer's directory must look like after each of its writes.
+"""A model of what a writer's znodes must look like after each of its writes.
 
-Only its writer changes a directory, and a session's writes take effect in their order. So after a crash the directory
-is as it was after some first part of what was sent, a part that ends no earlier than the last acknowledged write. A
-multi counts as one write. `Directory.apply` is the slow, obvious twin of the server."""
+Only one session writes below a parent znode, and its writes take effect in order. So after a crash the znodes reflect a
+prefix of the writes that were sent, and that prefix includes every acknowledged write. A multi counts as one write.
+"""
 
 import copy
 import struct
 
-from wire import *
+from harness.wire import (
+    BAD_VERSION,
+    CHECK,
+    CREATE2,
+    DELETE,
+    INCONSISTENT,
+    MULTI,
+    NO_NODE,
+    NODE_EXISTS,
+    SET,
+    blob,
+    create_body,
+    text,
+)
 
 
 class Node:
@@ -59,7 +72,7 @@ class Directory:
         return ("done",)
 
     def differences(self, connection, stats):
-        """What is different on the server, as text; stats are the acknowledged ones by (write, name)."""
+        """Describes how the server differs from the model. `stats` has the acknowledged stats by (write, name)."""
         found = []
         names = connection.children(self.path)
         if names != sorted(self.nodes):
@@ -98,7 +111,7 @@ def encode(op, directory):
 
 
 def decode(op, error, reply, stats, write):
-    """The result in the form of Directory.apply; notes the stats that came with it."""
+    """The response in the form of `Directory.apply`. Records its stats in `stats`."""
     kind = op[0]
     if error:
         return ("error", error)
@@ -120,7 +133,8 @@ def decode(op, error, reply, stats, write):
 
 
 def random_write(rng, directory, write):
-    """A write that makes sense next, or does not: errors are part of the load."""
+    """The next write. Some writes fail on purpose."""
+
     def one():
         name = rng.choice(sorted(directory.nodes) if directory.nodes and rng.random() < 0.7 else "abcdefgh")
         node = directory.nodes.get(name)
