@@ -2,6 +2,7 @@
 
 use crate::keeper;
 use crate::play::Transcript;
+use crate::profile::Covers;
 use crate::request::{OPCODES, op_name};
 use std::collections::BTreeMap;
 
@@ -17,6 +18,11 @@ const NOT_SENT: [i32; 2] = [20, -10];
 const NEVER_SUCCEEDS: [i32; 2] = [16, 13];
 /// Nothing in their requests can be wrong.
 const NEVER_FAILS: [i32; 4] = [11, 102, 107, -11];
+const ERROR_CODES: [i32; 14] = [
+    -2, -5, -6, -8, -101, -102, -103, -108, -110, -111, -114, -115, -121, -123,
+];
+const QUOTA_EXCEEDED: i32 = -125;
+const MULTI_WRITES: [i32; 7] = [1, 2, 5, 13, 15, 19, 21];
 
 impl Coverage {
     pub fn add(&mut self, transcript: &Transcript) {
@@ -59,12 +65,28 @@ impl Coverage {
     }
 
     /// What should have been seen but was not.
-    pub fn gaps(&self, extensions: bool) -> Vec<String> {
+    pub fn gaps(&self, covers: Covers) -> Vec<String> {
+        match covers {
+            Covers::Protocol => [
+                self.operation_gaps(|op| !NOT_SENT.contains(&op) && !keeper::OPS.contains(&op)),
+                self.multi_gaps(MULTI_WRITES),
+                self.error_gaps(&ERROR_CODES),
+                self.notification_gaps(),
+            ]
+            .concat(),
+            Covers::Quotas => self.error_gaps(&[QUOTA_EXCEEDED]),
+            Covers::Extensions => [
+                self.operation_gaps(|op| keeper::OPS.contains(&op)),
+                self.multi_gaps(keeper::WRITES),
+            ]
+            .concat(),
+            Covers::Nothing => Vec::new(),
+        }
+    }
+
+    fn operation_gaps(&self, is_wanted: impl Fn(i32) -> bool) -> Vec<String> {
         let mut gaps = Vec::new();
-        for (name, code) in OPCODES {
-            if NOT_SENT.contains(code) || !extensions && keeper::OPS.contains(code) {
-                continue;
-            }
+        for (name, code) in OPCODES.iter().filter(|(_, code)| is_wanted(*code)) {
             let seen = self.counts.get(*name);
             if !NEVER_SUCCEEDS.contains(code) && !seen.is_some_and(|s| s.contains_key(&0)) {
                 gaps.push(format!("{name} never succeeded"));
@@ -73,29 +95,35 @@ impl Coverage {
                 gaps.push(format!("{name} never failed"));
             }
         }
-        let extended = keeper::WRITES.filter(|_| extensions);
-        for sub in [1, 2, 5, 13, 15, 19, 21].into_iter().chain(extended) {
-            let name = format!("{} in multi", op_name(sub));
+        gaps
+    }
+
+    fn multi_gaps(&self, ops: impl IntoIterator<Item = i32>) -> Vec<String> {
+        let mut gaps = Vec::new();
+        for op in ops {
+            let name = format!("{} in multi", op_name(op));
             let seen = self.counts.get(&name);
             // A tryRemove seldom fails for anything but its arguments.
-            let below = if sub == 505 { -2 } else { -100 };
+            let below = if op == 505 { -2 } else { -100 };
             if !seen.is_some_and(|s| s.contains_key(&0) && s.keys().any(|c| *c < below)) {
                 gaps.push(format!("{name} needs successes and failures"));
             }
         }
-        let answered = |code| self.counts.values().any(|codes| codes.contains_key(&code));
-        for code in [
-            -2, -5, -6, -8, -101, -102, -103, -108, -110, -111, -114, -115, -121, -123, -125,
-        ] {
-            if !answered(code) {
-                gaps.push(format!("nothing was answered with {code}"));
-            }
-        }
-        for kind in 1..=4 {
-            if !self.notifications.contains_key(&format!("type={kind}")) {
-                gaps.push(format!("no notification of type {kind}"));
-            }
-        }
         gaps
+    }
+
+    fn error_gaps(&self, codes: &[i32]) -> Vec<String> {
+        codes
+            .iter()
+            .filter(|code| !self.counts.values().any(|seen| seen.contains_key(code)))
+            .map(|code| format!("no response with error {code}"))
+            .collect()
+    }
+
+    fn notification_gaps(&self) -> Vec<String> {
+        (1..=4)
+            .filter(|kind| !self.notifications.contains_key(&format!("type={kind}")))
+            .map(|kind| format!("no notification of type {kind}"))
+            .collect()
     }
 }

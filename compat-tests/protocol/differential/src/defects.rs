@@ -1,8 +1,9 @@
-//! What would stop or mislead a Java server, sent to one server alone: it has to answer as the list of deliberate
-//! differences says, and to go on serving.
+//! Requests that would stop or mislead a Java server, and so are not compared. The server must respond as the list of
+//! deliberate differences says, and must keep serving.
 
 use crate::admin::{Admin, open_acl};
 use crate::profile::Profile;
+use crate::report::Report;
 use crate::request::{Field, Request};
 use crate::servers::Server;
 use anyhow::{Context, Result, ensure};
@@ -10,26 +11,21 @@ use std::path::Path;
 
 struct Case {
     name: &'static str,
-    /// Requests and the answers they must get.
+    /// Requests and the error codes that they must get.
     requests: Vec<(Request, i32)>,
 }
 
-pub fn run(starter: &Path, directory: &Path, kind: &str) -> Result<()> {
+pub fn run(launcher: &Path, directory: &Path, kind: &str, report: &mut Report) -> Result<()> {
     let profile = Profile::named("quota").context("the configuration that enforces quotas")?;
-    let mut server = Server::start(kind, starter, directory.join("defects"), &profile)?;
-    let (mut passed, mut failed) = (0, 0);
+    let mut server = Server::start(kind, launcher, directory.join("defects"), &profile)?;
     for case in cases() {
-        match play(&mut server, &case) {
-            Ok(()) => passed += 1,
-            Err(e) => {
-                failed += 1;
-                println!("FAILED {}: {e:#}", case.name);
-                server.restart()?;
-            }
+        let failure = play(&mut server, &case).err().map(|e| format!("{e:#}"));
+        let failed = failure.is_some();
+        report.record(case.name, failure);
+        if failed {
+            server.restart()?;
         }
     }
-    println!("{passed} passed, {failed} failed");
-    ensure!(passed > 0 && failed == 0, "defects");
     Ok(())
 }
 

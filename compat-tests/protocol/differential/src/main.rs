@@ -1,4 +1,6 @@
-//! Sends the same generated operations to two ZooKeeper servers and compares all that comes back.
+//! Sends the same generated operations to two ZooKeeper servers and compares all responses and notifications.
+//!
+//! `../test_differential.py` runs this program.
 
 mod admin;
 mod compare;
@@ -11,6 +13,7 @@ mod keeper;
 mod play;
 mod profile;
 mod reply;
+mod report;
 mod request;
 mod rng;
 mod script;
@@ -22,73 +25,80 @@ use clap::Parser;
 use compare::{Difference, compare};
 use coverage::Coverage;
 use play::{Patience, Player, Transcript};
-use profile::{PROFILES, Profile};
+use profile::Profile;
+use report::Report;
 use script::Script;
 use servers::Server;
-use std::collections::BTreeMap;
-use std::io::Write;
-use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 #[derive(Parser)]
+#[command(args_override_self = true)]
 struct Arguments {
-    /// Script that starts a server: KIND DIRECTORY zoo.cfg-line...
+    /// The path of `harness/launch`, which starts the servers.
     #[arg(long)]
-    starter: PathBuf,
-    /// Where the servers keep their files.
+    launcher: PathBuf,
+    /// An empty directory for the servers' files and for the scripts that fail.
     #[arg(long)]
     directory: PathBuf,
-    /// A kind of server, or several kinds, separated by commas: an ensemble, whose first server leads.
+    /// A kind of server, or several kinds separated by commas: an ensemble whose first server leads.
     #[arg(long, default_value = "java")]
     left: String,
     #[arg(long, default_value = "ferrokeeper")]
     right: String,
-    /// Operations to send, at least.
-    #[arg(long, default_value_t = 103_000)]
-    ops: u64,
+    /// The configuration of both servers; see `profile.rs`.
+    #[arg(long, default_value = "plain")]
+    config: String,
+    /// The minimum number of operations to send.
+    #[arg(long, default_value_t = 10_000)]
+    ops: usize,
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Only this configuration.
+    /// Fails unless every operation and error code that the configuration should cover was seen.
     #[arg(long)]
-    config: Option<String>,
-    /// Different differences to shrink; further ones are only counted.
+    coverage: bool,
+    /// How many distinct differences to shrink.
     #[arg(long, default_value_t = 12)]
     shrinks: usize,
-    /// Scripts tried while shrinking one difference.
+    /// How many scripts to try while shrinking one difference.
     #[arg(long, default_value_t = 400)]
     attempts: usize,
-    /// A file for the differences, rewritten whenever one is found.
-    #[arg(long)]
-    report: Option<PathBuf>,
-    /// Looks past differences whose headline contains this text; for finding what is behind them.
+    /// Ignores differences whose first line contains this text, to find the ones that they hide.
     #[arg(long)]
     ignore: Vec<String>,
     /// Plays a script from a file instead of generated ones.
     #[arg(long)]
     replay: Option<PathBuf>,
-    /// How often (with --replay): for differences that do not show each time.
+    /// How often to replay the script, for intermittent differences.
     #[arg(long, default_value_t = 1)]
     times: u64,
-    /// Prints the whole transcript of the left server (with --replay).
+    /// Prints the whole transcript of the left server.
     #[arg(long)]
     verbose: bool,
-    /// Prints the script of --seed and --config, and ends.
+    /// Prints the script of --seed and --config, and exits.
     #[arg(long)]
     print: bool,
-    /// Lists the deliberate differences, and ends.
+    /// Lists the deliberate differences, and exits.
     #[arg(long)]
     deliberate: bool,
-    /// Sends what would harm the Java server to the right server alone.
+    /// Sends the requests that would harm a Java server, to the right server only.
     #[arg(long)]
     defects: bool,
 }
 
 impl Arguments {
-    fn fitting(&self, profile: &Profile) -> Profile {
-        match self.left.contains(',') {
-            true => profile.of_ensemble(),
-            false => *profile,
-        }
+    fn profile(&self, name: &str) -> Result<Profile> {
+        let profile = Profile::named(name).context("no such configuration")?;
+        ensure!(
+            !profile.extensions || !self.right.contains("java"),
+            "Java does not have ClickHouse Keeper's extensions"
+        );
+        Ok(if self.left.contains(',') {
+            profile.of_ensemble()
+        } else {
+            profile
+        })
     }
 }
 
@@ -101,32 +111,120 @@ fn main() -> Result<()> {
         return Ok(());
     }
     if arguments.print {
-        let name = arguments.config.as_deref().unwrap_or("plain");
-        let profile = arguments.fitting(&Profile::named(name).context("no such configuration")?);
+        let profile = arguments.profile(&arguments.config)?;
         print!("{}", generate::generate(arguments.seed, &profile).to_text());
         return Ok(());
     }
-    if arguments.defects {
-        return defects::run(&arguments.starter, &arguments.directory, &arguments.right);
+    let mut report = Report::default();
+    let completed = if let Some(file) = &arguments.replay {
+        replay(&arguments, file, &mut report)
+    } else if arguments.defects {
+        let (launcher, directory) = (&arguments.launcher, &arguments.directory);
+        defects::run(launcher, directory, &arguments.right, &mut report)
+    } else {
+        compare_generated(&arguments, &mut report)
+    };
+    completed.and(report.finish())
+}
+
+fn replay(arguments: &Arguments, file: &Path, report: &mut Report) -> Result<()> {
+    let script = Script::parse(&std::fs::read_to_string(file)?)?;
+    let mut comparison = Comparison::start(arguments, &arguments.profile(&script.config)?)?;
+    for round in 1..=arguments.times {
+        let name = format!("replay-{round}");
+        report.record(&name, comparison.check(&name, &script)?);
     }
-    if let Some(file) = &arguments.replay {
-        let script = Script::parse(&std::fs::read_to_string(file)?)?;
-        let profile = Profile::named(&script.config).context("no such configuration")?;
-        let profile = arguments.fitting(&profile);
-        let mut pair = Pair::start(&arguments, &profile)?;
-        for passed in 0..arguments.times {
-            let played = pair.play(&script, PATIENT)?;
-            if arguments.verbose {
-                print_transcript(&played.left);
-            }
-            if let Some(d) = played.difference {
-                anyhow::bail!("{}\n{}{passed} passed, 1 failed", d.signature, d.report);
-            }
+    Ok(())
+}
+
+fn compare_generated(arguments: &Arguments, report: &mut Report) -> Result<()> {
+    let profile = arguments.profile(&arguments.config)?;
+    let mut comparison = Comparison::start(arguments, &profile)?;
+    let initial = initial_difference(&mut comparison.pair)?;
+    report.record("initial tree", initial.as_ref().map(describe));
+
+    let mut sent = 0;
+    let mut seed = arguments.seed.wrapping_mul(1_000_003);
+    while sent < arguments.ops {
+        seed += 1;
+        let script = generate::generate(seed, &profile);
+        sent += script.requests();
+        let name = format!("seed-{seed}");
+        report.record(&name, comparison.check(&name, &script)?);
+    }
+    ensure!(sent > 0, "nothing was compared");
+    report.record("digests", digest_mismatches(&comparison.pair)?);
+
+    comparison.coverage.print();
+    println!("{sent} operations");
+    if arguments.coverage {
+        let gaps = comparison.coverage.gaps(profile.covers);
+        report.record("coverage", (!gaps.is_empty()).then(|| gaps.join("\n")));
+    }
+    Ok(())
+}
+
+/// Plays scripts on a pair of servers, and shrinks those that show a new difference.
+struct Comparison<'a> {
+    arguments: &'a Arguments,
+    pair: Pair,
+    coverage: Coverage,
+    /// The signatures of the differences that were shrunk.
+    shrunk: BTreeSet<String>,
+}
+
+impl<'a> Comparison<'a> {
+    fn start(arguments: &'a Arguments, profile: &Profile) -> Result<Self> {
+        Ok(Comparison {
+            arguments,
+            pair: Pair::start(arguments, profile)?,
+            coverage: Coverage::default(),
+            shrunk: BTreeSet::new(),
+        })
+    }
+
+    /// If the servers differ, saves the script as `name`.script and returns a description of the difference.
+    fn check(&mut self, name: &str, script: &Script) -> Result<Option<String>> {
+        let played = self.pair.play(script, PATIENT)?;
+        self.coverage.add(&played.left);
+        if self.arguments.verbose {
+            print_transcript(&played.left);
         }
-        println!("{} passed, 0 failed", arguments.times);
-        return Ok(());
+        let Some(mut difference) = played.difference else {
+            return Ok(None);
+        };
+        // Saved and logged first, because shrinking may outlast the test's timeout.
+        let file = self.arguments.directory.join(format!("{name}.script"));
+        std::fs::write(&file, script.to_text())?;
+        eprintln!("{name}: {}", describe(&difference));
+
+        let mut shrunk = String::new();
+        if self.shrunk.len() < self.arguments.shrinks
+            && self.shrunk.insert(difference.signature.clone())
+        {
+            shrunk = self.shrink(script, &mut difference).to_text();
+            std::fs::write(&file, &shrunk)?;
+        }
+        let (difference, file) = (describe(&difference), file.display());
+        Ok(Some(format!("{difference}script: {file}\n{shrunk}")))
     }
-    compare_generated(&arguments)
+
+    /// Updates `difference` to what the shrunk script shows.
+    fn shrink(&mut self, script: &Script, difference: &mut Difference) -> Script {
+        shrink::shrink(script, self.arguments.attempts, |candidate| {
+            match self.pair.play(candidate, IMPATIENT).map(|p| p.difference) {
+                Ok(Some(found)) if found.signature == difference.signature => {
+                    *difference = found;
+                    true
+                }
+                _ => false,
+            }
+        })
+    }
+}
+
+fn describe(difference: &Difference) -> String {
+    format!("{}\n{}", difference.signature, difference.report)
 }
 
 /// For a loaded machine: a reply that is due later than this counts as missing.
@@ -159,13 +257,13 @@ impl Pair {
         Ok(Pair {
             left: Server::start(
                 &arguments.left,
-                &arguments.starter,
+                &arguments.launcher,
                 directory("left"),
                 profile,
             )?,
             right: Server::start(
                 &arguments.right,
-                &arguments.starter,
+                &arguments.launcher,
                 directory("right"),
                 profile,
             )?,
@@ -175,12 +273,12 @@ impl Pair {
         })
     }
 
-    /// Brings the servers level, or starts them anew, and plays the script on both at the same time.
+    /// Resets both servers to the same state, restarting them if that fails, and plays the script on both at the same time.
     fn play(&mut self, script: &Script, patience: Patience) -> Result<Played> {
         let (left_base, right_base) = match self.level() {
             Ok(base) => base,
             Err(e) => {
-                eprintln!("starting both servers anew: {e:#}");
+                eprintln!("restarting both servers: {e:#}");
                 self.left.restart()?;
                 self.right.restart()?;
                 self.level()?
@@ -236,125 +334,19 @@ impl Pair {
     }
 }
 
-struct Found {
-    times: u64,
-    seed: u64,
-    report: String,
-    script: Option<Script>,
-}
-
-fn compare_generated(arguments: &Arguments) -> Result<()> {
-    let extensions = !arguments.right.contains("java");
-    let chosen: Vec<Profile> = PROFILES
-        .iter()
-        .filter(|p| arguments.config.as_ref().is_none_or(|c| c == p.name))
-        .filter(|p| extensions || !p.extensions)
-        .map(|p| arguments.fitting(p))
-        .collect();
-    ensure!(!chosen.is_empty(), "no such configuration");
-    let shares: u64 = chosen.iter().map(|p| p.share).sum();
-    let mut coverage = Coverage::default();
-    let mut found: BTreeMap<String, Found> = BTreeMap::new();
-    let (mut passed, mut failed, mut operations) = (0u64, 0u64, 0u64);
-    let begin = Instant::now();
-    for profile in chosen {
-        let target = (arguments.ops * profile.share).div_ceil(shares);
-        let mut pair = Pair::start(arguments, &profile)?;
-        let difference = fresh_difference(&mut pair)?;
-        if let Some(d) = difference {
-            failed += 1;
-            note(arguments, &mut found, d, arguments.seed, None);
-        } else {
-            passed += 1;
-        }
-        let mut sent = 0;
-        let mut seed = arguments.seed.wrapping_mul(1_000_003);
-        while sent < target {
-            seed += 1;
-            let script = generate::generate(seed, &profile);
-            sent += script.requests() as u64;
-            let played = pair.play(&script, PATIENT)?;
-            coverage.add(&played.left);
-            let Some(difference) = played.difference else {
-                passed += 1;
-                continue;
-            };
-            failed += 1;
-            if found.contains_key(&difference.signature) || found.len() >= arguments.shrinks {
-                note(arguments, &mut found, difference, seed, None);
-                continue;
-            }
-            eprintln!(
-                "{} seed {seed}: {}; shrinking",
-                profile.name, difference.signature
-            );
-            let mut last = difference.clone();
-            let small = shrink::shrink(&script, arguments.attempts, |candidate| {
-                match pair.play(candidate, IMPATIENT).map(|p| p.difference) {
-                    Ok(Some(d)) if d.signature == last.signature => {
-                        last = d;
-                        true
-                    }
-                    _ => false,
-                }
-            });
-            note(arguments, &mut found, last, seed, Some(small));
-        }
-        operations += sent;
-        if let Some(d) = mismatches(&pair)? {
-            failed += 1;
-            note(arguments, &mut found, d, arguments.seed, None);
-        } else {
-            passed += 1;
-        }
-        eprintln!(
-            "{}: {sent} operations, {:.0} s so far",
-            profile.name,
-            begin.elapsed().as_secs_f64()
-        );
-    }
-    coverage.print();
-    print!("\n{}", summary(&found));
-    let gaps = coverage.gaps(extensions);
-    // A short run cannot have seen everything.
-    let complete = arguments.ops < 50_000 || arguments.config.is_some() || gaps.is_empty();
-    for gap in &gaps {
-        println!("not covered: {gap}");
-    }
-    println!(
-        "\n{operations} operations in {:.0} s",
-        begin.elapsed().as_secs_f64()
-    );
-    // Once more, where a log that was cut still has them.
-    for (signature, f) in &found {
-        println!("{}{signature}\n{}", headline(f), f.report);
-    }
-    println!("{passed} passed, {failed} failed");
-    ensure!(
-        operations > 0 && passed + failed > 0,
-        "nothing was compared"
-    );
-    ensure!(failed == 0, "the servers differ");
-    ensure!(complete, "operations were not covered");
-    Ok(())
-}
-
-/// What a server promised of its tree with each transaction was so.
-fn mismatches(pair: &Pair) -> Result<Option<Difference>> {
+/// Each server's tree must have matched the digests in its own transactions.
+fn digest_mismatches(pair: &Pair) -> Result<Option<String>> {
     for server in [&pair.left, &pair.right] {
         let count = server.digest_mismatches()?;
-        if count > 0 && server.promises_rightly() {
-            return Ok(Some(Difference {
-                signature: "digests of the tree differ from those in the transactions".to_owned(),
-                report: format!("  {count} times\n"),
-            }));
+        if count > 0 && server.has_reliable_digests() {
+            return Ok(Some(format!("{}: {count} digest mismatches", server.kind)));
         }
     }
     Ok(None)
 }
 
-/// The tree of a new server, before anything is level.
-fn fresh_difference(pair: &mut Pair) -> Result<Option<Difference>> {
+/// Compares the trees of two new servers, before the first script.
+fn initial_difference(pair: &mut Pair) -> Result<Option<Difference>> {
     let empty = Script {
         config: String::new(),
         steps: Vec::new(),
@@ -366,51 +358,6 @@ fn fresh_difference(pair: &mut Pair) -> Result<Option<Difference>> {
         transcripts.push(Player::new(addresses, server.admins(), epoch, PATIENT).play(&empty)?);
     }
     Ok(compare(&transcripts[0], &transcripts[1], &[]))
-}
-
-fn note(
-    arguments: &Arguments,
-    found: &mut BTreeMap<String, Found>,
-    d: Difference,
-    seed: u64,
-    script: Option<Script>,
-) {
-    let entry = found.entry(d.signature).or_insert(Found {
-        times: 0,
-        seed,
-        report: d.report,
-        script: None,
-    });
-    entry.times += 1;
-    entry.script = script.or(entry.script.take());
-    if let Some(file) = &arguments.report {
-        let written =
-            std::fs::File::create(file).and_then(|mut f| f.write_all(summary(found).as_bytes()));
-        if let Err(e) = written {
-            eprintln!("cannot write {}: {e}", file.display());
-        }
-    }
-}
-
-fn summary(found: &BTreeMap<String, Found>) -> String {
-    let mut all: Vec<(&String, &Found)> = found.iter().collect();
-    all.sort_by_key(|(_, f)| std::cmp::Reverse(f.times));
-    let mut out = String::new();
-    for (signature, f) in all {
-        out.push_str(&format!("## {}{signature}\n{}", headline(f), f.report));
-        if let Some(script) = &f.script {
-            out.push_str(&format!("  script:\n{}\n", indent(&script.to_text())));
-        }
-    }
-    out
-}
-
-fn headline(f: &Found) -> String {
-    format!("{} times (first with seed {}): ", f.times, f.seed)
-}
-
-fn indent(text: &str) -> String {
-    text.lines().map(|l| format!("    {l}\n")).collect()
 }
 
 fn print_transcript(transcript: &Transcript) {

@@ -7,22 +7,30 @@ pub struct Profile {
     pub lines: &'static [&'static str],
     /// Quotas are enforced: the usage that counts is the committed one, so writes are not pipelined.
     pub enforces_quota: bool,
-    /// Its part of the operations, in relation to the others.
-    pub share: u64,
-    /// Of several members: what would part them or stop them is not sent.
+    pub covers: Covers,
+    /// The servers are ensembles: requests that would make members diverge or stop are not sent.
     pub ensemble: bool,
     /// The scripts use ClickHouse Keeper's extensions.
     pub extensions: bool,
 }
 
+/// What a long run of a configuration must have exercised; see `Coverage::gaps`.
+#[derive(Clone, Copy)]
+pub enum Covers {
+    /// Every operation, error code and notification type of ZooKeeper, but for quotas.
+    Protocol,
+    Quotas,
+    Extensions,
+    Nothing,
+}
+
 /// No session may expire, and no container be cleaned up, at a moment that differs between two runs.
 pub const COMMON: &[&str] = &["minSessionTimeout=60000", "maxSessionTimeout=600000"];
 
-/// Properties that zoo.cfg cannot set, and little work for the JVM's compiler.
-pub const JVMFLAGS: &str =
-    "-Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dznode.container.checkIntervalMs=86400000";
+/// Properties that zoo.cfg cannot set.
+pub const JVMFLAGS: &str = "-Dznode.container.checkIntervalMs=86400000";
 
-pub const PROFILES: &[Profile] = &[
+const PROFILES: &[Profile] = &[
     Profile {
         name: "plain",
         lines: &[
@@ -30,7 +38,7 @@ pub const PROFILES: &[Profile] = &[
             "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
         ],
         enforces_quota: false,
-        share: 78,
+        covers: Covers::Protocol,
         ensemble: false,
         extensions: false,
     },
@@ -44,7 +52,7 @@ pub const PROFILES: &[Profile] = &[
             "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
         ],
         enforces_quota: true,
-        share: 12,
+        covers: Covers::Quotas,
         ensemble: false,
         extensions: false,
     },
@@ -56,7 +64,7 @@ pub const PROFILES: &[Profile] = &[
             "DigestAuthenticationProvider.superDigest=super:wjySwxg860UATFtciuZ1lpzrCHrPeov6SPu/ZD56uig=",
         ],
         enforces_quota: false,
-        share: 10,
+        covers: Covers::Nothing,
         ensemble: false,
         extensions: false,
     },
@@ -68,7 +76,7 @@ pub const PROFILES: &[Profile] = &[
             "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
         ],
         enforces_quota: false,
-        share: 3,
+        covers: Covers::Extensions,
         ensemble: false,
         extensions: true,
     },

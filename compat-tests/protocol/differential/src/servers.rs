@@ -1,4 +1,4 @@
-//! The processes under comparison: a shell script starts each one, or each ensemble, this keeps it and ends it.
+//! One side of the comparison: a standalone server or an ensemble, which `harness/launch supervise` runs.
 
 use crate::admin::Admin;
 use crate::profile::{JVMFLAGS, Profile};
@@ -10,29 +10,28 @@ use std::process::{Child, Command, Stdio};
 
 pub struct Server {
     pub kind: String,
-    starter: PathBuf,
+    launcher: PathBuf,
     directory: PathBuf,
     profile: Profile,
     starts: usize,
     child: Option<Child>,
-    /// Of each member, the leader's first; of a server alone its only one.
+    /// The client address of each member, the leader's first.
     addresses: Vec<SocketAddr>,
     /// One on each member.
     admins: Vec<Admin>,
 }
 
 impl Server {
-    /// `starter KIND DIRECTORY zoo.cfg-line...` starts a server, prints its port, and ends it when its input ends. With
-    /// several kinds, separated by commas, it starts an ensemble and prints all ports.
+    /// Several kinds, separated by commas, are an ensemble.
     pub fn start(
         kind: &str,
-        starter: &Path,
+        launcher: &Path,
         directory: PathBuf,
         profile: &Profile,
     ) -> Result<Server> {
         let mut server = Server {
             kind: kind.to_string(),
-            starter: starter.to_path_buf(),
+            launcher: launcher.to_path_buf(),
             directory,
             profile: *profile,
             starts: 0,
@@ -51,8 +50,8 @@ impl Server {
         let directory = self
             .directory
             .join(format!("{}-{}", self.profile.name, self.starts));
-        let mut child = Command::new("bash")
-            .arg(&self.starter)
+        let mut child = Command::new(&self.launcher)
+            .arg("supervise")
             .arg(&self.kind)
             .arg(&directory)
             .args(self.profile.lines())
@@ -60,7 +59,7 @@ impl Server {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .context("cannot run the starter")?;
+            .context("cannot run the launcher")?;
         let mut line = String::new();
         if let Some(output) = child.stdout.take() {
             BufReader::new(output).read_line(&mut line)?;
@@ -112,17 +111,18 @@ impl Server {
         Ok(())
     }
 
-    /// How many transactions said something else of the tree than the server found when it applied them.
+    /// How many transactions carried a digest that differed from the tree's after they were applied.
     pub fn digest_mismatches(&self) -> Result<u64> {
         let counts = self.addresses.iter().map(digest_mismatches_at);
         Ok(counts.collect::<Result<Vec<u64>>>()?.iter().sum())
     }
 
-    /// Java's prep is known to promise wrongly in cases that only a test comes upon.
-    pub fn promises_rightly(&self) -> bool {
+    /// Java's `PrepRequestProcessor` computes wrong digests in corner cases that the scripts reach.
+    pub fn has_reliable_digests(&self) -> bool {
         self.kind.starts_with("ferrokeeper")
     }
 
+    /// The launcher stops its servers when its standard input ends.
     fn stop(&mut self) {
         self.admins.clear();
         if let Some(mut child) = self.child.take() {
@@ -139,7 +139,10 @@ fn digest_mismatches_at(address: &SocketAddr) -> Result<u64> {
     let mut text = String::new();
     stream.read_to_string(&mut text)?;
     let count = text.lines().find_map(|line| line.strip_prefix(NAME));
-    Ok(count.context("mntr tells no mismatches")?.trim().parse()?)
+    Ok(count
+        .context("mntr has no digest_mismatches_count")?
+        .trim()
+        .parse()?)
 }
 
 impl Drop for Server {
