@@ -1,7 +1,7 @@
-// A client for the suite: fills a server with nodes of every kind, or prints all that it holds.
+// The client of test_java_files.py: fills a server with znodes of every kind, or prints the whole tree.
 //
 //   Files fill HOST:PORT NAME   writes below /NAME; leaves an ephemeral node behind and does not close that session
-//   Files dump HOST:PORT        a line for every node: path, data, ACL list, all of its stat
+//   Files dump HOST:PORT        prints a line for each znode: path, data, ACL, stat
 
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
@@ -66,7 +66,7 @@ public class Files {
             zk.multi(List.of(Op.delete(root + "/m/child", -1), Op.delete(root + "/m", 17)));
             throw new IllegalStateException("that must fail");
         } catch (KeeperException.BadVersionException expected) {
-            // It costs a transaction that changes nothing.
+            // Logged as an error transaction.
         }
         try {
             zk.delete(root + "/nowhere", -1);
@@ -85,7 +85,6 @@ public class Files {
     private static void dump(ZooKeeper zk, String path) throws Exception {
         Stat stat = new Stat();
         byte[] data = zk.getData(path, false, stat);
-        // Comes and goes with who looks.
         System.out.println(path + " " + (data == null ? "null" : new String(data, StandardCharsets.ISO_8859_1).replace("\n", "\\n"))
             + " " + zk.getACL(path, null) + " " + stat.getCzxid() + " " + stat.getMzxid() + " " + stat.getPzxid() + " "
             + stat.getCtime() + " " + stat.getMtime() + " " + stat.getVersion() + " " + stat.getCversion() + " "
