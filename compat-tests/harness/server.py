@@ -40,6 +40,9 @@ def four_letter(address, word, patience=5):
             with contextlib.suppress(ConnectionResetError):
                 while chunk := connection.recv(65536):
                     chunks.append(chunk)
+                    # Early in its startup, Java fails to close the connection after this response.
+                    if chunk.endswith(b"not currently serving requests\n"):
+                        break
     except OSError:
         return None
     return b"".join(chunks).decode(errors="replace")
