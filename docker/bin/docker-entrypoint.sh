@@ -30,7 +30,7 @@ if [ "$1" = zkServer.sh ] && [ "$(id -u)" = 0 ]; then
   # Volumes that the engine made belong to root. What is on them already may belong to anybody.
   chown -R zookeeper:zookeeper "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR" "$ZOO_CONF_DIR" 2> /dev/null ||
     echo "cannot change the owner of everything in $ZOO_DATA_DIR, $ZOO_DATA_LOG_DIR, $ZOO_LOG_DIR, $ZOO_CONF_DIR" >&2
-  # shellcheck disable=SC2016
+  # shellcheck disable=SC2016 # The shell that su starts expands these.
   exec su -m -s /bin/sh -c 'exec "$0" "$@"' zookeeper "$0" "$@"
 fi
 

@@ -34,7 +34,7 @@ find_members() {
   # Alive, but not ready, as the AdminServer would say it.
   mkdir -p /tmp/new && echo new > /tmp/new/live
   busybox httpd -f -p "$ZOO_ADMIN_SERVER_PORT_NUMBER" -h /tmp/new > /dev/null &
-  # shellcheck disable=SC2064
+  # shellcheck disable=SC2064 # $! is meant as it is now.
   trap "kill $!" EXIT
   while :; do
     size=$(cat "$ENSEMBLE_SIZE") new=1

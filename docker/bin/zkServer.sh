@@ -22,7 +22,7 @@ shift
 # -D among it.
 settings() {
   set +u
-  # shellcheck disable=SC1090
+  # shellcheck source=/dev/null
   [ ! -f "$conf/$1" ] || . "$conf/$1"
   set -u
 }
