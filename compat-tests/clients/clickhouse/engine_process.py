@@ -1,16 +1,26 @@
-"""One engine of ClickHouse in a process: a query a line, as JSON, and as many answers. Its own log goes to stderr, before the
-answer."""
+"""Runs one ClickHouse engine: reads a query per line, and prints a result per line, both as JSON. Logs to stderr."""
 
 import json
 import sys
 
 import chdb
 
-log = "log-level=trace&logger.console=1" + ("" if chdb.engine_version.startswith("25.") else "&logger.async=0")
-connection = chdb.connect(f"file:{sys.argv[1]}/data?config-file={sys.argv[1]}/config.xml&{log}")
-for line in sys.stdin:
-    try:
-        answer = {"rows": [json.loads(row) for row in str(connection.query(json.loads(line), "JSONCompactEachRow")).splitlines()]}
-    except Exception as error:
-        answer = {"error": str(error)}
-    print(json.dumps(answer), flush=True)
+
+def main(directory):
+    log = "log-level=trace&logger.console=1" + ("" if chdb.engine_version.startswith("25.") else "&logger.async=0")
+    connection = chdb.connect(f"file:{directory}/data?config-file={directory}/config.xml&{log}")
+    for line in sys.stdin:
+        try:
+            result = {
+                "rows": [
+                    json.loads(row)
+                    for row in str(connection.query(json.loads(line), "JSONCompactEachRow")).splitlines()
+                ]
+            }
+        except Exception as error:
+            result = {"error": str(error)}
+        print(json.dumps(result), flush=True)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

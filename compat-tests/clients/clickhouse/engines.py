@@ -1,65 +1,74 @@
-"""ClickHouse's engine, each in a process of its own."""
+"""ClickHouse's engine, from the library chdb, in a process of its own."""
 
 import json
-import os
 import re
 import subprocess
 import sys
+from pathlib import Path
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-WORK = os.environ["WORK"]
+from harness.python import packages
+
+# Dependency groups. The current release has no replicated databases without an interserver port; 25.8 has.
+CURRENT, OLDER = "clickhouse", "clickhouse-25"
+
+
+class QueryError(AssertionError):
+    pass
 
 
 class Engine:
-    """A server of ClickHouse without its ports, that knows the servers with these client ports."""
+    """A ClickHouse server without listening ports, whose ZooKeeper is at these client ports. Has the database d."""
 
-    count = 0
+    def __init__(self, sandbox, *ports, release=CURRENT):
+        directory = sandbox.directory("engine")
+        self.name = directory.name
+        self.log_path = sandbox.path / f"{self.name}.log"
+        self.last_error = None
+        nodes = "".join(f"<node><host>127.0.0.1</host><port>{port}</port></node>" for port in ports)
+        # Engines may all have the same UUID. With a shared sessions_path, each would end the sessions of the others.
+        (directory / "config.xml").write_text(f"""<clickhouse>
+<zookeeper>{nodes}<sessions_path>/clickhouse/{self.name}</sessions_path></zookeeper>
+<macros><shard>s</shard><replica>{self.name}</replica></macros>
+<keeper_map_path_prefix>/keeper_map</keeper_map_path_prefix>
+</clickhouse>""")
+        self.process = sandbox.spawn(
+            [sys.executable, Path(__file__).with_name("engine_process.py"), directory],
+            log=self.name,
+            env={"PYTHONPATH": packages(release)},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+        self.query("create database d engine=Atomic")
+        self.query("set keeper_map_strict_mode=1")
 
-    def __init__(self, *ports, library=None):
-        """`library` is a directory with another release of the engine."""
-        Engine.count += 1
-        self.name = f"engine{Engine.count}"
-        self.directory = os.path.join(WORK, self.name)
-        os.makedirs(self.directory)
-        with open(os.path.join(self.directory, "config.xml"), "w") as out:
-            nodes = "".join(f"<node><host>127.0.0.1</host><port>{port}</port></node>" for port in ports)
-            # Engines may all have the same UUID. With one path for their sessions, each would end those of the others.
-            out.write(f"<clickhouse><zookeeper>{nodes}<sessions_path>/clickhouse/{self.name}</sessions_path></zookeeper>"
-                      f"<macros><shard>s</shard><replica>{self.name}</replica></macros>"
-                      "<keeper_map_path_prefix>/keeper_map</keeper_map_path_prefix></clickhouse>")
-        self.log_path = os.path.join(self.directory, "log")
-        with open(self.log_path, "w") as log:
-            command = [sys.executable, os.path.join(HERE, "engine.py"), self.directory]
-            env = dict(os.environ, PYTHONPATH=library) if library else None
-            self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True, env=env)
-        self.ask("create database d engine=Atomic")
-        self.ask("set keeper_map_strict_mode=1")
+    def query(self, sql):
+        """The rows of the result. Raises QueryError."""
+        print(json.dumps(sql), file=self.process.stdin, flush=True)
+        line = self.process.stdout.readline()
+        assert line, f"{self.name} exited: {self.log()[-2000:]}"
+        result = json.loads(line)
+        if "error" in result:
+            raise QueryError(result["error"])
+        return result["rows"]
 
-    def try_ask(self, query):
-        self.process.stdin.write(json.dumps(query) + "\n")
-        self.process.stdin.flush()
-        answer = self.process.stdout.readline()
-        assert answer, f"the engine ended: {self.log()[-2000:]}"
-        return json.loads(answer)
+    def succeeds(self, sql):
+        try:
+            self.query(sql)
+        except QueryError as error:
+            self.last_error = error
+            return False
+        return True
 
-    def ask(self, query):
-        answer = self.try_ask(query)
-        assert "rows" in answer, f"{query}: {answer['error']}"
-        return answer["rows"]
-
-    def table(self, name):
-        self.ask(f"create table if not exists d.{name} (k String, v UInt64) engine=KeeperMap('/{name}') primary key k")
+    def create_table(self, name):
+        """A KeeperMap table, whose rows are znodes."""
+        self.query(
+            f"create table if not exists d.{name} (k String, v UInt64) engine=KeeperMap('/{name}') primary key k"
+        )
 
     def log(self):
-        with open(self.log_path, errors="replace") as text:
-            return text.read()
+        return self.log_path.read_text(errors="replace")
 
-    def flags(self):
+    def feature_flags(self):
+        """{flag: "enabled" or "disabled"}, as the engine last read them from a server."""
         return dict(re.findall(r"Keeper feature flag (\w+): (\w+)", self.log()))
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()

@@ -15,8 +15,8 @@ import org.apache.hadoop.hbase.client.TableDescriptorBuilder;
 import org.apache.hadoop.hbase.util.Bytes;
 
 /**
- * HBase's master and a region server in one process, with the settings in args ("key=value"). For each line: makes a table
- * of that name, says "found" and the value that it gets from there, and removes the table.
+ * HBase's master and a region server in one process, with the settings in args ("key=value"). For each line of input:
+ * creates a table of that name, writes a value, prints "found" and the value that it reads back, and deletes the table.
  */
 public class HBaseServer {
     public static void main(String[] args) throws Exception {

@@ -17,8 +17,8 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * For a line "work NAME": makes a topic of that name, produces records, and says "consumed" with those that it gets from
- * there. For "long NAME": one with so many partitions that ZooKeeper does not take their list.
+ * For a line "work NAME": creates that topic, produces records, and prints "consumed" and the records that it consumes.
+ * For "long NAME": the same with so many partitions that their assignment exceeds jute.maxbuffer.
  */
 public class KafkaClient {
     static final int RECORDS = 10;

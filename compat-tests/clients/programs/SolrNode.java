@@ -8,7 +8,7 @@ import org.eclipse.jetty.servlet.DefaultServlet;
 import org.eclipse.jetty.servlet.FilterHolder;
 import org.eclipse.jetty.servlet.ServletContextHandler;
 
-/** Solr on a port of this machine, with what its web.xml starts. */
+/** Solr on a port of 127.0.0.1, set up as in its web.xml. */
 public class SolrNode {
     public static void main(String[] args) throws Exception {
         Server server = new Server(new InetSocketAddress("127.0.0.1", Integer.parseInt(args[0])));

@@ -1,153 +1,177 @@
-"""Kafka, Solr, HBase and ClickHouse as processes of their own. Each can do one whole piece of its work, again and again."""
+"""Kafka, Solr, HBase and ClickHouse as processes. Each has a job that needs ZooKeeper, and that can be repeated.
 
-import atexit
+KAFKA_VERSION, SOLR_VERSION and HBASE_VERSION select other releases.
+"""
+
 import io
 import json
 import os
 import subprocess
-import threading
 import urllib.error
 import urllib.parse
 import urllib.request
 import zipfile
+from pathlib import Path
 
-from cluster import TEST_JVM, Failed, eventually
-from engines import Engine
-from ports import free_ports
+from clients.clickhouse.engines import Engine
+from harness.java import TEST_JVM, maven_classpath
+from harness.ports import free_port, free_ports
+from harness.project import cached
+from harness.waiting import eventually
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-WORK = os.environ["WORK"]
-GIVE_UP_S = 300
-# jute.maxbuffer is half of it.
-TOO_MUCH = "x" * (2 << 20)
+KAFKA_VERSION = os.environ.get("KAFKA_VERSION", "3.9.2")
+SOLR_VERSION = os.environ.get("SOLR_VERSION", "9.10.1")
+HBASE_VERSION = os.environ.get("HBASE_VERSION", "2.6.4-hadoop3")
+
+HERE = Path(__file__).parent
+JOB_PATIENCE = 300
+OVERSIZED = 2 << 20  # twice jute.maxbuffer
+PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
 
 
 def http(url, body=None):
-    """(status, text); OSError when nobody answers."""
+    """The body of the response. Raises AssertionError with an error response, and OSError without a response."""
     request = urllib.request.Request(url, data=body, headers={"Content-Type": "application/octet-stream"})
     try:
-        with urllib.request.urlopen(request, timeout=GIVE_UP_S) as answer:
-            return answer.status, answer.read().decode()
+        with urllib.request.urlopen(request, timeout=JOB_PATIENCE) as response:
+            return response.read().decode()
     except urllib.error.HTTPError as error:
-        return error.code, error.read().decode(errors="replace")
+        raise AssertionError(f"{url}: {error.code} {error.read().decode(errors='replace')}") from None
 
 
-def converse(process, line):
-    process.stdin.write(line + "\n")
-    process.stdin.flush()
+def exchange(process, line):
+    print(line, file=process.stdin, flush=True)
     return process.stdout.readline()
 
 
 class Product:
-    """`work(name)` does one piece, and raises Failed when it was not done; it can be repeated. `send_too_much()` makes the
-    product send a request that is longer than ZooKeeper takes, and gives what it says of the answer; None where it has no way
-    to send one."""
+    def __init__(self, sandbox):
+        self.sandbox = sandbox
+        self.directory = sandbox.directory(type(self).__name__.lower())
+        self.name = self.directory.name
+        self.jobs_done = 0
+        self.processes = []
 
-    def __init__(self, name=None):
-        self.name = name or type(self).__name__
-        self.directory = os.path.join(WORK, self.name)
-        os.makedirs(self.directory)
-        self.done, self.failure = 0, None
+    def job(self, name):
+        """Raises AssertionError or OSError on failure. May be called again with the same name."""
+        raise NotImplementedError
 
-    def send_too_much(self):
-        return None
+    def finish_job(self):
+        """Retries the next job until it succeeds, as an application does after a connection loss."""
+        failure = None
 
-    def start(self, *command, **rest):
-        """A process that ends with this one, whatever way."""
-        with open(os.path.join(self.directory, "log"), "ab") as log:
-            process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *command], cwd=self.directory,
-                                       **{"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **rest})
-        atexit.register(process.kill)
-        return process
+        def succeeds():
+            nonlocal failure
+            assert all(process.poll() is None for process in self.processes), f"{self.name} exited"
+            try:
+                self.job(f"work{self.jobs_done}")
+            except (AssertionError, OSError) as error:
+                failure = error
+                return False
+            return True
+
+        eventually(lambda: f"a job of {self.name}: {failure}", succeeds, JOB_PATIENCE)
+        self.jobs_done += 1
+
+    def spawn(self, *command, **options):
+        self.processes.append(self.sandbox.spawn(command, log=self.name, cwd=self.directory, **options))
+        return self.processes[-1]
 
     def write(self, name, text):
-        path = os.path.join(self.directory, name)
-        with open(path, "w") as file:
-            file.write(text)
+        path = self.directory / name
+        path.write_text(text)
         return path
 
     def log(self):
-        with open(os.path.join(self.directory, "log"), errors="replace") as file:
-            return file.read()
-
-    def work_once(self):
-        """What a lost connection has interrupted is done once more, as its users do. `failure` says why it was not done."""
-        complaint = None
-
-        def works():
-            nonlocal complaint
-            try:
-                self.work(f"work{self.done}")
-                return True
-            except (AssertionError, OSError) as error:
-                complaint = error
-        try:
-            eventually(lambda: f"{self.name} works: {complaint}", works, GIVE_UP_S)
-            self.done += 1
-        except Exception as error:
-            self.failure = error
+        return (self.sandbox.path / f"{self.name}.log").read_text(errors="replace")
 
 
 class Kafka(Product):
-    def __init__(self, members):
-        super().__init__()
-        port, = free_ports(1)
-        settings = self.write("server.properties", f"""
-broker.id=0
-listeners=PLAINTEXT://127.0.0.1:{port}
-log.dirs={self.directory}/data
-zookeeper.connect={members}
-zookeeper.session.timeout.ms=60000
-offsets.topic.replication.factor=1
-offsets.topic.num.partitions=1
-group.initial.rebalance.delay.ms=0
-""")
-        java = ["java", *TEST_JVM.split(), "-cp", os.environ["CLASSPATH_KAFKA"]]
-        self.start(*java, "kafka.Kafka", settings)
-        self.client = self.start(*java, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", os.path.join(HERE, "KafkaClient.java"),
-                                 f"127.0.0.1:{port}", stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    """A broker that authenticates with SASL DIGEST-MD5, and protects its znodes with ACLs."""
 
-    def send_too_much(self):
-        answer = converse(self.client, "long long")
-        # The client is told that there was an error, and the broker's log says which.
-        return answer if answer.startswith("consumed") else self.log()
+    USER, PASSWORD = "kafka", "kafka-secret"
 
-    def work(self, name):
-        """A topic is made, and gives what was put there."""
-        answer = converse(self.client, f"work {name}").split()
-        # What is sent again after a lost answer may be there twice.
-        if answer[:1] != ["consumed"] or set(answer[1:]) != {f"{name}-{n}" for n in range(10)}:
-            raise Failed(f"topic {name}: {' '.join(answer) or 'the client ended'}")
+    def __init__(self, sandbox, connect_string):
+        super().__init__(sandbox)
+        address = f"127.0.0.1:{free_port()}"
+        settings = {
+            "broker.id": 0,
+            "listeners": f"PLAINTEXT://{address}",
+            "log.dirs": self.directory / "data",
+            "zookeeper.connect": connect_string,
+            "zookeeper.session.timeout.ms": 60000,
+            "zookeeper.set.acl": "true",
+            "offsets.topic.replication.factor": 1,
+            "offsets.topic.num.partitions": 1,
+            "group.initial.rebalance.delay.ms": 0,
+        }
+        properties = self.write("server.properties", "".join(f"{key}={value}\n" for key, value in settings.items()))
+        jaas = self.write(
+            "jaas.conf",
+            "Client { org.apache.zookeeper.server.auth.DigestLoginModule required "
+            f'username="{self.USER}" password="{self.PASSWORD}"; }};\n',
+        )
+        artifacts = (f"org.apache.kafka:kafka_2.13:{KAFKA_VERSION}", "org.slf4j:slf4j-simple:1.7.36")
+        java = ["java", *TEST_JVM, "-cp", maven_classpath(f"kafka-{KAFKA_VERSION}", *artifacts)]
+        self.spawn(*java, f"-Djava.security.auth.login.config={jaas}", "kafka.Kafka", properties)
+        self.client = self.spawn(
+            *java, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", HERE / "KafkaClient.java", address, **PIPES
+        )
+
+    def job(self, name):
+        """Creates a topic, and consumes what was produced."""
+        words = exchange(self.client, f"work {name}").split()
+        # A set, because a record that is sent again after a lost response may be there twice.
+        assert set(words) == {"consumed", *(f"{name}-{n}" for n in range(10))}, " ".join(words)
+
+    def send_oversized(self):
+        """Causes a request beyond jute.maxbuffer, and returns what the product reports."""
+        response = exchange(self.client, "long long")
+        # The client learns only that there was an error. The broker logs which.
+        return response if response.startswith("consumed") else self.log()
 
 
 class HBase(Product):
-    def __init__(self, members):
-        super().__init__()
-        settings = {
-            "hbase.zookeeper.quorum": members, "hbase.cluster.distributed": "true", "hbase.wal.provider": "filesystem",
-            "hbase.rootdir": f"file://{self.directory}/data", "hbase.tmp.dir": f"{self.directory}/tmp",
-            "hbase.unsafe.stream.capability.enforce": "false",
-        }
-        for server, port in zip(("master", "regionserver"), free_ports(2)):
-            settings |= {f"hbase.{server}.port": port, f"hbase.{server}.info.port": -1,
-                         f"hbase.{server}.hostname": "localhost", f"hbase.{server}.ipc.address": "127.0.0.1"}
-        logging = self.write("log4j.properties", """
+    LOG4J = """
 log4j.rootLogger=INFO, err
 log4j.appender.err=org.apache.log4j.ConsoleAppender
 log4j.appender.err.target=System.err
 log4j.appender.err.layout=org.apache.log4j.PatternLayout
 log4j.appender.err.layout.ConversionPattern=%d{ISO8601} %p [%t] %c{1}: %m%n
-""")
-        self.server = self.start("java", *TEST_JVM.split(), f"-Dlog4j.configuration=file:{logging}", "-cp",
-                                 os.environ["CLASSPATH_HBASE"], os.path.join(HERE, "HBaseServer.java"),
-                                 *(f"{key}={value}" for key, value in settings.items()),
-                                 stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+"""
 
-    def work(self, name):
-        """A table is made, gives what was put there, and is removed."""
-        answer = converse(self.server, name)
-        if answer.split() != ["found", name]:
-            raise Failed(f"table {name}: {answer or 'the server ended'}")
+    def __init__(self, sandbox, connect_string):
+        super().__init__(sandbox)
+        settings = {
+            "hbase.zookeeper.quorum": connect_string,
+            "hbase.cluster.distributed": "true",
+            "hbase.wal.provider": "filesystem",
+            "hbase.rootdir": f"file://{self.directory}/data",
+            "hbase.tmp.dir": f"{self.directory}/tmp",
+            "hbase.unsafe.stream.capability.enforce": "false",
+        }
+        for server, port in zip(("master", "regionserver"), free_ports(2)):
+            settings |= {
+                f"hbase.{server}.port": port,
+                f"hbase.{server}.info.port": -1,
+                f"hbase.{server}.hostname": "localhost",
+                f"hbase.{server}.ipc.address": "127.0.0.1",
+            }
+        artifacts = [f"org.apache.hbase:hbase-{part}:{HBASE_VERSION}" for part in ("server", "client")]
+        self.server = self.spawn(
+            "java",
+            *TEST_JVM,
+            f"-Dlog4j.configuration=file:{self.write('log4j.properties', self.LOG4J)}",
+            f"--class-path={maven_classpath(f'hbase-{HBASE_VERSION}', *artifacts)}",
+            HERE / "HBaseServer.java",
+            *(f"{key}={value}" for key, value in settings.items()),
+            **PIPES,
+        )
+
+    def job(self, name):
+        """Creates a table, writes and reads a row, and deletes the table."""
+        response = exchange(self.server, name)
+        assert response.split() == ["found", name], response
 
 
 class Solr(Product):
@@ -160,58 +184,65 @@ class Solr(Product):
 <field name="id" type="string"/><field name="_version_" type="long"/></schema>""",
     }
 
-    def __init__(self, members, name=None, session_ms=60000, flags=()):
-        super().__init__(name)
-        self.port, = free_ports(1)
-        self.write("solr.xml", f"""<solr><solrcloud><str name="host">127.0.0.1</str><int name="hostPort">{self.port}</int>
-<str name="hostContext">solr</str><int name="zkClientTimeout">{session_ms}</int></solrcloud></solr>""")
-        self.process = self.start(
-            "java", *TEST_JVM.split(), *flags, f"-Dsolr.solr.home={self.directory}", f"-DzkHost={members}", "-Dsolr.http1=true",
-            "-Dlog4j2.level=INFO", "-cp", os.environ["CLASSPATH_SOLR"], os.path.join(HERE, "SolrNode.java"), str(self.port))
+    def __init__(self, sandbox, connect_string, session_ms=60000, flags=()):
+        super().__init__(sandbox)
+        self.port = free_port()
         self.has_config = False
+        self.write(
+            "solr.xml",
+            f"""<solr><solrcloud><str name="host">127.0.0.1</str><int name="hostPort">{self.port}</int>
+<str name="hostContext">solr</str><int name="zkClientTimeout">{session_ms}</int></solrcloud></solr>""",
+        )
+        jetty = [f"org.eclipse.jetty:jetty-{part}:10.0.26" for part in ("servlet", "server")]
+        classpath = maven_classpath(f"solr-{SOLR_VERSION}", f"org.apache.solr:solr-core:{SOLR_VERSION}", *jetty)
+        properties = [
+            f"-Dsolr.solr.home={self.directory}",
+            f"-DzkHost={connect_string}",
+            "-Dsolr.http1=true",
+            "-Dlog4j2.level=INFO",
+        ]
+        self.spawn("java", *TEST_JVM, *flags, *properties, "-cp", classpath, HERE / "SolrNode.java", self.port)
 
-    def ask(self, path, body=None, **parameters):
-        url = f"http://127.0.0.1:{self.port}/solr/{path}?" + urllib.parse.urlencode(parameters)
-        status, answer = http(url, body)
-        if status != 200:
-            raise Failed(f"{url}: {status} {answer}")
-        return json.loads(answer)
+    def request(self, path, body=None, **parameters):
+        return json.loads(http(f"http://127.0.0.1:{self.port}/solr/{path}?{urllib.parse.urlencode(parameters)}", body))
 
-    def work(self, name):
-        """A collection is made, finds its document, and is removed."""
+    def create_collection(self, name, **options):
+        options |= {"numShards": 1, "collection.configName": "plain", "waitForFinalState": "true"}
+        self.request("admin/collections", action="CREATE", name=name, **options)
+
+    def job(self, name):
+        """Creates a collection, indexes and finds a document, and deletes the collection."""
         if not self.has_config:
             packed = io.BytesIO()
             with zipfile.ZipFile(packed, "w") as archive:
                 for file, text in self.CONFIG.items():
                     archive.writestr(file, text)
-            self.ask("admin/configs", packed.getvalue(), action="UPLOAD", name="plain", overwrite="true")
+            self.request("admin/configs", packed.getvalue(), action="UPLOAD", name="plain", overwrite="true")
             self.has_config = True
-        if name not in self.ask("admin/collections", action="LIST")["collections"]:
-            made = {"name": name, "numShards": 1, "collection.configName": "plain", "waitForFinalState": "true"}
-            self.ask("admin/collections", action="CREATE", **made)
-        self.ask(f"{name}/update/json/docs", json.dumps({"id": name}).encode(), commit="true")
-        found = self.ask(f"{name}/select", q=f"id:{name}")["response"]
-        if found["numFound"] != 1 or found["docs"][0]["id"] != name:
-            raise Failed(f"collection {name}: {found}")
-        self.ask("admin/collections", action="DELETE", name=name)
+        if name not in self.request("admin/collections", action="LIST")["collections"]:
+            self.create_collection(name)
+        self.request(f"{name}/update/json/docs", json.dumps({"id": name}).encode(), commit="true")
+        found = self.request(f"{name}/select", q=f"id:{name}")["response"]
+        assert [document["id"] for document in found["docs"]] == [name]
+        self.request("admin/collections", action="DELETE", name=name)
 
-    def send_too_much(self):
-        try:
-            return self.ask("admin/configs", TOO_MUCH.encode(), action="UPLOAD", name="plain", filePath="long.txt",
-                            overwrite="true")
-        except Failed as error:
-            return str(error)
+    def send_oversized(self):
+        file = {"name": "plain", "filePath": "long.txt", "overwrite": "true"}
+        return error_of(lambda: self.request("admin/configs", b"x" * OVERSIZED, action="UPLOAD", **file))
 
 
 class ClickHouse(Product):
-    """Debian's server, which is old, with two replicas of a table: one fetches from the other."""
+    """Debian's server, which is old, with two replicas of a table."""
 
-    def __init__(self, members):
-        super().__init__()
+    def __init__(self, sandbox, connect_string):
+        super().__init__(sandbox)
         port, tcp, interserver = free_ports(3)
         self.url = f"http://127.0.0.1:{port}/"
-        nodes = "".join("<node><host>{}</host><port>{}</port></node>".format(*member.split(":")) for member in members.split(","))
-        config = self.write("config.xml", f"""<yandex>
+        addresses = (address.split(":") for address in connect_string.split(","))
+        nodes = "".join(f"<node><host>{host}</host><port>{number}</port></node>" for host, number in addresses)
+        config = self.write(
+            "config.xml",
+            f"""<yandex>
 <logger><level>information</level><console>1</console></logger>
 <listen_host>127.0.0.1</listen_host><http_port>{port}</http_port><tcp_port>{tcp}</tcp_port>
 <interserver_http_host>127.0.0.1</interserver_http_host><interserver_http_port>{interserver}</interserver_http_port>
@@ -220,63 +251,70 @@ class ClickHouse(Product):
 <users_config>config.xml</users_config><profiles><default/></profiles><quotas><default/></quotas>
 <users><default><password/><networks><ip>127.0.0.1</ip></networks><profile>default</profile><quota>default</quota></default></users>
 <zookeeper>{nodes}</zookeeper>
-</yandex>""")
-        self.start(os.environ["CLICKHOUSE_SERVER"], f"--config-file={config}")
+</yandex>""",
+        )
+        self.spawn(self.program(), f"--config-file={config}")
 
-    def ask(self, query, **settings):
-        status, answer = http(self.url + "?" + urllib.parse.urlencode(settings), query.encode())
-        if status != 200:
-            raise Failed(f"{query[:100]}: {answer}")
-        return answer.split()
+    @staticmethod
+    def program():
+        """The package is only unpacked, because installing it would start a server."""
 
-    def work(self, name):
-        """What one replica takes, the other one has."""
+        def unpack(directory):
+            download = ["apt-get", "-qq", "-o", "APT::Sandbox::User=root", "download", "clickhouse-server"]
+            subprocess.run(download, cwd=directory, check=True)
+            subprocess.run(["dpkg-deb", "--extract", *directory.glob("*.deb"), directory], check=True)
+
+        return cached("clickhouse-server", "debian", unpack) / "usr/sbin/clickhouse-server"
+
+    def query(self, sql, **settings):
+        return http(f"{self.url}?{urllib.parse.urlencode(settings)}", sql.encode()).split()
+
+    def job(self, name):
+        """Inserts a row into one replica, and reads all rows from the other."""
         for replica in ("one", "other"):
-            self.ask(f"create table if not exists {replica} (name String) engine=ReplicatedMergeTree('/tables/t', '{replica}') "
-                     "order by name")
-        # The same block is taken once only.
-        self.ask(f"insert into one values ('{name}')")
-        self.ask("system sync replica other")
-        found = self.ask("select name from other order by toUInt32(substring(name, 5))")
-        if found != [f"work{n}" for n in range(self.done + 1)]:
-            raise Failed(f"the other replica has {found}")
+            engine = f"ReplicatedMergeTree('/tables/t', '{replica}')"
+            self.query(f"create table if not exists {replica} (name String) engine={engine} order by name")
+        # ClickHouse deduplicates a repeated insert.
+        self.query(f"insert into one values ('{name}')")
+        self.query("system sync replica other")
+        rows = self.query("select name from other order by toUInt32(substring(name, 5))")
+        assert rows == [f"work{n}" for n in range(self.jobs_done + 1)]
 
-    def send_too_much(self):
-        try:
-            return self.ask(f"create table long (name String default '{TOO_MUCH}') "
-                            "engine=ReplicatedMergeTree('/tables/long', 'one') order by name", max_query_size=1 << 30)
-        except Failed as error:
-            return str(error)
+    def send_oversized(self):
+        engine = "ReplicatedMergeTree('/tables/long', 'one')"
+        sql = f"create table long (name String default '{'x' * OVERSIZED}') engine={engine} order by name"
+        return error_of(lambda: self.query(sql, max_query_size=1 << 30))
 
 
 class KeeperMap(Product):
-    """The engine of a ClickHouse of today, with a table whose rows are nodes."""
+    """The engine of a current ClickHouse, with a table whose rows are znodes."""
 
-    def __init__(self, members):
-        super().__init__()
-        self.engine = Engine(*(member.split(":")[1] for member in members.split(",")))
-        atexit.register(self.engine.process.kill)
+    def __init__(self, sandbox, connect_string):
+        super().__init__(sandbox)
+        self.engine = Engine(sandbox, *(address.split(":")[1] for address in connect_string.split(",")))
+        self.processes.append(self.engine.process)
 
-    def log(self):
-        return self.engine.log()
+    def job(self, name):
+        """Inserts, updates, selects and deletes a row."""
+        query = self.engine.query
+        self.engine.create_table("t")
+        query(f"delete from d.t where k = '{name}'")
+        query(f"insert into d.t values ('{name}', 1)")
+        query(f"alter table d.t update v = v + 1 where k = '{name}'")
+        assert query(f"select k, v from d.t where k in ('{name}', 'none')") == [[name, 2]]
+        query(f"delete from d.t where k = '{name}'")
 
-    def ask(self, query):
-        answer = self.engine.try_ask(query)
-        if "error" in answer:
-            raise Failed(f"{query}: {answer['error']}")
-        return answer["rows"]
+    def send_oversized(self):
+        query = self.engine.query
+        query("create table if not exists d.long (k String, v String) engine=KeeperMap('/long') primary key k")
+        return error_of(
+            lambda: query(f"insert into d.long values ('long', repeat('0123456789abcdef', {OVERSIZED // 16}))")
+        )
 
-    def work(self, name):
-        """A row is added, changed, found and removed."""
-        self.engine.table("t")
-        self.ask(f"delete from d.t where k = '{name}'")
-        self.ask(f"insert into d.t values ('{name}', 1)")
-        self.ask(f"alter table d.t update v = v + 1 where k = '{name}'")
-        found = self.ask(f"select k, v from d.t where k in ('{name}', 'none')")
-        if found != [[name, 2]]:
-            raise Failed(f"{name}: {found}")
-        self.ask(f"delete from d.t where k = '{name}'")
 
-    def send_too_much(self):
-        self.engine.ask("create table if not exists d.long (k String, v String) engine=KeeperMap('/long') primary key k")
-        return str(self.engine.try_ask(f"insert into d.long values ('long', repeat('0123456789abcdef', {len(TOO_MUCH) // 16}))"))
+def error_of(call):
+    try:
+        call()
+    except AssertionError as error:
+        return str(error)
+    return "no error"

@@ -1,178 +1,210 @@
-"""Kafka, Solr, HBase and ClickHouse work on one ensemble without a pause, while its members are replaced by the other kind."""
+"""Kafka, Solr, HBase and ClickHouse keep working on one ensemble while it migrates from Java to Ferrokeeper and back."""
 
-import os
+import itertools
 import re
-import sys
 import threading
-import time
-import traceback
+from concurrent.futures import ThreadPoolExecutor
 
-from client import Session
-from cluster import Cluster, Failed, eventually
-from engines import Engine
-from products import GIVE_UP_S, ClickHouse, HBase, Kafka, KeeperMap, Solr
-from relay import Relay
+import pytest
 
-WORK = os.environ["WORK"]
-# What they say of a request that is too long.
-REFUSED = re.compile("Bad ?[Aa]rguments")
-# Operations above have come with ClickHouse Keeper, or ClickHouse uses them with it alone.
-MULTI = 14
+from clients.clickhouse.engines import Engine
+from clients.clickhouse.proxy import Proxy
+from clients.programs.products import JOB_PATIENCE, ClickHouse, HBase, Kafka, KeeperMap, Solr
+from harness.java import TEST_JVM
+from harness.server import SUPER_PASSWORD
+from harness.session import GET_ACL, Session
+from harness.waiting import eventually
+from harness.wire import MULTI, text
+
+READ, ALL = 1, 31
 
 
-class Ensemble(Cluster):
-    def __init__(self):
-        super().__init__(os.path.join(WORK, "ensemble"), ["java", "ferrokeeper", "ferrokeeper"])
-        self.start()
-        members = ",".join(f"127.0.0.1:{server.client_port}" for server in self)
-        self.products = [product(members) for product in (Kafka, Solr, HBase, ClickHouse, KeeperMap)]
-        # One more engine, that is sent from server to server.
-        self.relay = Relay(self[1].client_port)
-        self.engine = Engine(self.relay.port)
-        self.engine.table("seen")
-        self.rounds = 0
-        self.begin()
+class Workload:
+    """Runs rounds in the background. In a round all products do one job, concurrently."""
 
-    def begin(self):
-        """They work from now on without a pause, all at the same time."""
-        self.is_over = False
-        self.worker = threading.Thread(target=self.work_on, daemon=True)
-        self.worker.start()
+    def __init__(self, sandbox, products):
+        self.products = products
+        self.rounds, self.failure = 0, None
+        self.stopping = threading.Event()
+        sandbox.on_close(self.stopping.set)
 
-    def finish(self):
-        self.is_over = True
-        self.worker.join()
-        self.check()
+    def start(self):
+        self.stopping.clear()
+        self.thread = threading.Thread(target=self.run, daemon=True)
+        self.thread.start()
 
-    def work_on(self):
-        while not self.is_over and not self.failures():
-            threads = [threading.Thread(target=product.work_once, daemon=True) for product in self.products]
-            for thread in threads:
-                thread.start()
-            for thread in threads:
-                thread.join()
-            self.rounds += 1
+    def run(self):
+        try:
+            with ThreadPoolExecutor(len(self.products)) as pool:
+                while not self.stopping.is_set():
+                    list(pool.map(lambda product: product.finish_job(), self.products))
+                    self.rounds += 1
+        except Exception as error:
+            self.failure = error
 
-    def failures(self):
-        return [product.failure for product in self.products if product.failure]
+    def stop(self):
+        self.stopping.set()
+        self.thread.join()
+        if self.failure:
+            raise self.failure
 
-    def check(self):
-        for failure in self.failures():
-            raise failure
-
-    def all_work(self):
-        """Returns when each has done a piece of work that it has begun since."""
+    def wait_round(self):
+        """Waits for a whole round that begins after now."""
         wanted = self.rounds + 2
+        eventually("a round of jobs", lambda: self.failure or self.rounds >= wanted, 3 * JOB_PATIENCE)
+        if self.failure:
+            raise self.failure
 
-        def worked():
-            self.check()
-            return self.rounds >= wanted
-        eventually("a round of work", worked, 3 * GIVE_UP_S)
 
-    def replace(self, server, kind):
-        """They work while it is away, and with the new one."""
-        server.stop()
-        self.all_work()
-        server.replace(kind)
-        server.start()
-        self.wait_serving()
-        self.all_work()
+class Migration:
+    def __init__(self, sandbox):
+        jaas = sandbox.path / "jaas.conf"
+        jaas.write_text(
+            "Server { org.apache.zookeeper.server.auth.DigestLoginModule required "
+            f'user_{Kafka.USER}="{Kafka.PASSWORD}"; }};\n'
+        )
+        self.ensemble = sandbox.ensemble(
+            ["java", "ferrokeeper", "ferrokeeper"],
+            settings={"authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"},
+            flags=[f"-Djava.security.auth.login.config={jaas}"],
+            # ZooKeeper 3.9.6 and later refuse DIGEST-MD5 without this option. Ferrokeeper must not need it.
+            jvm=[*TEST_JVM, "-Dzookeeper.fips-mode=false"],
+        )
+        self.products = {
+            cls: cls(sandbox, self.ensemble.connect_string) for cls in (Kafka, Solr, HBase, ClickHouse, KeeperMap)
+        }
+        # One more engine, which the proxy sends from member to member.
+        self.proxy = Proxy(sandbox, self.ensemble[1].port)
+        self.engine = Engine(sandbox, self.proxy.port)
+        self.engine.create_table("probe")
+        self.keys = itertools.count()
+        self.original_owners = None
+        self.workload = Workload(sandbox, list(self.products.values()))
+        self.workload.start()
 
-    def uses_extensions(self, server):
-        """Whether ClickHouse is told of them by this server; what it asks for has to be the same."""
-        self.relay.turn_to(server.client_port)
-        key = f"{time.monotonic()}"
-        eventually("the engine is connected again",
-                   lambda: "rows" in self.engine.try_ask(f"insert into d.seen values ('{key}', 1)"))
-        found = self.engine.ask(f"select v from d.seen where k in ('{key}', 'none')")
-        is_told = "enabled" in self.engine.flags().values()
-        asks = any(op > MULTI for op in list(self.relay.asked) if isinstance(op, int))
-        if found != [[1]] or self.relay.broken or is_told != asks:
-            raise Failed(f"{server}: {found}, told: {is_told}, asked: {self.relay.asked}, refused: {self.relay.broken}")
-        return is_told
+    def session(self):
+        return Session(lambda: [member.address for member in self.ensemble.running()], auth=SUPER_PASSWORD)
 
-    def await_extensions(self, are_used):
-        for server in self:
-            eventually(f"extensions are {'on' if are_used else 'off'} at {server}",
-                       lambda: self.uses_extensions(server) == are_used)
+    def replace(self, member, kind):
+        member.stop()
+        self.workload.wait_round()
+        member.replace(kind)
+        member.spawn()
+        self.ensemble.wait_serving()
+        self.workload.wait_round()
 
-    def owners(self):
-        """The sessions of Kafka's broker, of HBase's master and of Solr's node."""
-        session = Session(lambda: [server.client_port for server in self.running()])
-        paths = ["/brokers/ids/0", "/hbase/master", *(f"/live_nodes/{name}" for name in session.children("/live_nodes"))]
+    def offers_extensions(self, member):
+        """Whether the member advertises ClickHouse Keeper's extensions. The engine must use them exactly then."""
+        self.proxy.switch_to(member.port)
+
+        def insert():
+            key = f"key{next(self.keys)}"
+            return self.engine.succeeds(f"insert into d.probe values ('{key}', 1)") and key
+
+        key = eventually(lambda: f"the engine to reconnect: {self.engine.last_error}", insert)
+        assert self.engine.query(f"select v from d.probe where k in ('{key}', 'none')") == [[1]]
+        assert self.proxy.errors == []
+        advertised = "enabled" in self.engine.feature_flags().values()
+        # ClickHouse sends higher opcodes only to a server with the extensions.
+        assert (self.proxy.highest_opcode() > MULTI) == advertised, f"{member}: {self.proxy.requests}"
+        return advertised
+
+    def wait_extensions(self, offered):
+        for member in self.ensemble:
+            what = f"{member} to turn the extensions {'on' if offered else 'off'}"
+            eventually(what, lambda: self.offers_extensions(member) == offered)
+
+    def ephemeral_owners(self):
+        """The sessions of Kafka's broker, HBase's master and Solr's node."""
+        session = self.session()
+        session.sync()
+        paths = [
+            "/brokers/ids/0",
+            "/hbase/master",
+            *(f"/live_nodes/{name}" for name in session.children("/live_nodes")),
+        ]
         owners = {path: session.exists(path).owner for path in paths}
         session.close()
         return owners
 
+    # -- steps --
 
-def they_work_with_a_java_leader(it):
-    it.all_work()
-    it.first_owners = it.owners()
-    it.await_extensions(False)
+    def java_leads(self):
+        self.workload.wait_round()
+        self.original_owners = self.ephemeral_owners()
+        self.wait_extensions(False)
 
+    def ferrokeeper_replaces_the_leader(self):
+        self.replace(self.ensemble.leader(), "ferrokeeper")
+        self.wait_extensions(True)
 
-def ferrokeeper_takes_its_place(it):
-    it.replace(it.leader(), "ferrokeeper")
-    it.await_extensions(True)
+    def kafka_has_sasl_acls(self):
+        """With a topic that was created under Java's leadership, and one from when all members were Ferrokeeper."""
+        owner = (ALL, "sasl", Kafka.USER)
+        newest = self.products[Kafka].jobs_done - 1
+        readable = ["/controller", "/brokers/ids/0", "/brokers/topics/work0", f"/brokers/topics/work{newest}"]
+        expected = {path: {owner, (READ, "world", "anyone")} for path in readable} | {"/config/users": {owner}}
+        session = self.session()
+        session.sync()
+        assert {path: acl(session, path) for path in expected} == expected
+        session.close()
 
+    def oversized_requests_get_an_error(self):
+        self.workload.stop()
+        for cls in (Kafka, Solr, ClickHouse, KeeperMap):  # HBase cannot be made to send one.
+            reported = self.products[cls].send_oversized()
+            if not re.search("Bad ?[Aa]rguments", reported):
+                pytest.fail(f"{cls.__name__}: {reported[-3000:]}")
+        self.workload.start()
+        self.workload.wait_round()
 
-def what_is_too_long_is_answered(it):
-    it.finish()
-    for product in it.products:
-        answer = product.send_too_much()
-        if answer is not None and not REFUSED.search(answer):
-            raise Failed(f"{product.name}: {answer[-3000:]}")
-    it.begin()
-    it.all_work()
+    def java_replaces_a_member(self):
+        self.replace(self.ensemble[3], "java")
+        self.wait_extensions(False)
 
+    def java_leads_again(self):
+        """ClickHouse has sessions to which the extensions were advertised, and the leader does not support them."""
+        # The Java member has the highest id, but loses the election if another member has a higher zxid.
+        while (leader := self.ensemble.leader()).kind == "ferrokeeper":
+            leader.stop()
+            self.ensemble.leader()
+            leader.spawn()
+            self.ensemble.wait_serving()
+        self.workload.wait_round()
+        self.wait_extensions(False)
 
-def java_takes_a_place(it):
-    it.replace(it[3], "java")
-    it.await_extensions(False)
+    def solr_reports_a_healthy_ensemble(self):
+        status = self.products[Solr].request("admin/zookeeper/status")["zkStatus"]
+        assert (status["status"], status["ensembleSize"]) == ("green", 3), status
 
-
-def java_leads_again(it):
-    """ClickHouse has sessions in which it was told of the extensions, and no leader has them any more."""
-    # Among equals the greatest number wins, and that is Java's; but who has more leads.
-    while it.leader().kind == "ferrokeeper":
-        leader = it.leader()
-        leader.stop()
-        it.leader()
-        leader.start()
-        it.wait_serving()
-    it.all_work()
-    it.await_extensions(False)
-
-
-def solr_finds_nothing_wrong_with_the_members(it):
-    solr = next(product for product in it.products if isinstance(product, Solr))
-    found = solr.ask("admin/zookeeper/status")["zkStatus"]
-    if found["status"] != "green" or found["ensembleSize"] != 3:
-        raise Failed(f"{found}")
-
-
-def nobody_has_lost_a_session(it):
-    it.finish()
-    if it.owners() != it.first_owners:
-        raise Failed(f"{it.owners()}, at first {it.first_owners}")
-
-
-def main():
-    steps = [they_work_with_a_java_leader, ferrokeeper_takes_its_place, what_is_too_long_is_answered, java_takes_a_place,
-             java_leads_again, solr_finds_nothing_wrong_with_the_members, nobody_has_lost_a_session]
-    it = Ensemble()
-    for passed, step in enumerate(steps):
-        began = time.monotonic()
-        try:
-            step(it)
-        except Exception:
-            traceback.print_exc()
-            for name, log in [(product.name, product.log()) for product in it.products] + [(server, server.log()) for server in it]:
-                print(f"the log of {name} ends with\n{log[-3000:]}")
-            print(f"FAILED {step.__name__}\n{passed} passed, 1 failed")
-            sys.exit(1)
-        print(f"ok     {step.__name__} ({time.monotonic() - began:.0f} s)", flush=True)
-    print(f"{len(steps)} passed, 0 failed")
+    def no_session_was_lost(self):
+        self.workload.stop()
+        assert self.ephemeral_owners() == self.original_owners
 
 
-main()
+def acl(session, path):
+    error, reply = session.read(GET_ACL, text(path))
+    assert error == 0, path
+    return {(reply.take(">i"), reply.text(), reply.text()) for _ in range(reply.take(">i"))}
+
+
+@pytest.mark.java
+@pytest.mark.clickhouse
+@pytest.mark.slow
+@pytest.mark.timeout(1800)  # The first run downloads the products.
+def test_migration_under_load(sandbox, subtests):
+    migration = Migration(sandbox)
+    for step in (
+        migration.java_leads,
+        migration.ferrokeeper_replaces_the_leader,
+        migration.kafka_has_sasl_acls,
+        migration.oversized_requests_get_an_error,
+        migration.java_replaces_a_member,
+        migration.java_leads_again,
+        migration.solr_reports_a_healthy_ensemble,
+        migration.no_session_was_lost,
+    ):
+        with subtests.test(step.__name__):
+            step()
+            continue
+        break  # The later steps build on the one that failed.
