@@ -73,6 +73,7 @@ NEEDS = {
         succeeds("a static busybox", 'found=$(command -v busybox) && ! ldd "$found"', "busybox-static"),
         succeeds("root, or a running Docker engine", '[ "$(id -u)" = 0 ] || docker info'),
     ],
+    "systemd": [program("systemd-analyze", "systemd")],
     "micromamba": [program("micromamba")],
 }
 

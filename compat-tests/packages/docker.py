@@ -1,81 +1,188 @@
-"""Containers of the Docker engine that the suite has, and clients of what runs in them."""
+"""A Docker engine, and the containers, networks and compose projects of one test."""
 
-import logging
+import json
 import os
-import pathlib
+import re
 import subprocess
-import time
 
 from kazoo.client import KazooClient
 
-IMAGE = os.environ["IMAGE"]
-WORK = pathlib.Path(os.environ["WORK"])
-PROJECT = pathlib.Path(__file__).resolve().parents[2]
-PATIENCE = 120
-made, networks = [], []
-# It tells of every connection that ends, and here many are meant to.
-logging.getLogger("kazoo").setLevel(logging.CRITICAL)
+from harness.waiting import PATIENCE, eventually
+
+# Seconds between polls that start a process.
+POLL_INTERVAL = 0.2
+ONE_LEADER = ["follower", "follower", "leader"]
 
 
-def run(*arguments, check=True, **options):
-    done = subprocess.run(arguments, capture_output=True, text=True, **options)
-    if check and done.returncode:
-        raise AssertionError(f"{' '.join(map(str, arguments))}: {done.stdout}{done.stderr}")
-    return done
+def start_engine(sandbox):
+    """Starts an engine that ends with the sandbox, and returns its address for DOCKER_HOST."""
+    host = f"unix://{sandbox.path}/docker.sock"
+    forward_policy = sandbox.run(["iptables", "--list-rules", "FORWARD"]).stdout.splitlines()[0].split()
+    sandbox.on_close(remove_bridges_and_rules, sandbox, forward_policy)
+    files = {"data-root": "engine", "exec-root": "exec", "pidfile": "docker.pid"}
+    daemon = sandbox.spawn(
+        ["dockerd", f"--host={host}", *(f"--{key}={sandbox.path / name}" for key, name in files.items())]
+    )
+
+    def docker(*arguments):
+        return sandbox.run(["docker", f"--host={host}", *arguments], check=False)
+
+    def responds():
+        assert daemon.poll() is None, f"dockerd exited:\n{sandbox.log_tails()}"
+        return docker("info").returncode == 0
+
+    def stop():
+        if containers := docker("ps", "--all", "--quiet").stdout.split():
+            docker("rm", "--force", *containers)
+        daemon.terminate()
+        daemon.wait(PATIENCE)
+
+    sandbox.on_close(stop)
+    eventually("the Docker engine to respond", responds, interval=POLL_INTERVAL)
+    return host
 
 
-def docker(*arguments, **options):
-    return run("docker", *arguments, **options).stdout.strip()
+def remove_bridges_and_rules(sandbox, forward_policy):
+    """Undoes what an engine changed in the machine's network."""
+    bridge = r"docker0|br-[0-9a-f]{12}"
+    for name in set(re.findall(bridge, sandbox.run(["ip", "-o", "link", "show", "type", "bridge"]).stdout)):
+        sandbox.run(["ip", "link", "delete", name], check=False)
+    rules = sandbox.run(["iptables-save"]).stdout.splitlines(keepends=True)
+    others = "".join(rule for rule in rules if not re.search(f"DOCKER|{bridge}", rule))
+    sandbox.run(["iptables-restore"], input=others, check=False)
+    sandbox.run(["iptables", *forward_policy], check=False)
 
 
-def start(*arguments):
-    """A container with the client port published on a free port of the loopback address."""
-    name = docker("run", "--detach", "--publish", "127.0.0.1::2181", *arguments)
-    made.append(name)
-    return name
+class Docker:
+    """docker("ps", "--all") runs that command and returns its output.
+
+    What the methods create is removed when the sandbox closes. After a failure the containers' logs are saved first.
+    """
+
+    def __init__(self, sandbox, environment):
+        self.sandbox, self.environment = sandbox, environment
+
+    def __call__(self, *arguments, **options):
+        return self.run(["docker", *arguments], **options).stdout.strip()
+
+    def run(self, command, env=None, **options):
+        """Runs any command that uses the engine."""
+        return self.sandbox.run(command, env=self.environment | (env or {}), **options)
+
+    def tag(self, name):
+        """A unique tag for an image that the caller builds."""
+        tag = f"ferrokeeper:{name}-{os.getpid()}"
+        self.sandbox.on_close(lambda: self("image", "rm", "--force", tag, check=False))
+        return tag
+
+    def network(self):
+        name = self.sandbox.directory("network").name + "-" + self.sandbox.path.name
+        self("network", "create", name)
+        self.sandbox.on_close(lambda: self("network", "rm", name, check=False))
+        return name
+
+    def start(self, image, *options, env=None, command=()):
+        """Starts a container whose client port is published on a free port of 127.0.0.1."""
+        variables = [f"--env={key}={value}" for key, value in (env or {}).items()]
+        container = Container(
+            self, self("run", "--detach", "--publish=127.0.0.1::2181", *variables, *options, image, *command)
+        )
+        self.sandbox.on_close(container.close)
+        return container
+
+    def client(self, *addresses):
+        """A connected Kazoo client."""
+        # Without max_delay, the backoff after a long outage would exceed the session timeout.
+        zk = KazooClient(",".join(addresses), timeout=10, connection_retry={"max_tries": -1, "max_delay": 0.5})
+        self.sandbox.on_close(zk.close)
+        self.sandbox.on_close(zk.stop)
+        zk.start(timeout=PATIENCE)
+        return zk
 
 
-def network():
-    """One of its own for some containers."""
-    name = f"fk-{os.getpid()}-{len(networks)}"
-    docker("network", "create", name)
-    networks.append(name)
-    return name
+class Container:
+    def __init__(self, docker, id):
+        self.docker, self.id = docker, id
+        self.removed = False
+
+    def __str__(self):
+        return self.id[:12]
+
+    def exec(self, *command):
+        return self.docker("exec", self, *command)
+
+    def succeeds(self, *command):
+        return self.docker.run(["docker", "exec", self, *command], check=False).returncode == 0
+
+    def state(self):
+        return json.loads(self.docker("inspect", "--format={{json .State}}", self))
+
+    def log(self):
+        """The standard error stream, to which the server and the entry point log."""
+        return self.docker.run(["docker", "logs", self]).stderr
+
+    def address(self):
+        """The published client port. It changes with every start."""
+        return self.docker("port", self, "2181").splitlines()[0]
+
+    def client(self):
+        return self.docker.client(self.address())
+
+    def wait_serving(self):
+        """Waits until a client gets a session."""
+        self.client().stop()
+
+    def wait_exit(self):
+        return int(self.docker("wait", self))
+
+    def word(self, word):
+        return self.exec("sh", "-c", f"echo {word} | nc localhost 2181")
+
+    def mode(self):
+        """The mode that zkServer.sh reports, or None."""
+        found = re.search(r"^Mode: (.*)$", self.docker("exec", self, "zkServer.sh", "status", check=False), re.M)
+        return found and found[1]
+
+    def config(self):
+        return self.exec("cat", "/conf/zoo.cfg").splitlines()
+
+    def save_log(self):
+        with open(self.docker.sandbox.path / f"container-{self}.log", "w") as file:
+            self.docker("logs", self, stdout=file, stderr=subprocess.STDOUT, check=False)
+
+    def remove(self):
+        self.docker("rm", "--force", "--volumes", self, check=False)
+        self.removed = True
+
+    def close(self):
+        if not self.removed:
+            if self.docker.sandbox.keep:
+                self.save_log()
+            self.remove()
 
 
-def clean_up():
-    for name in made:
-        docker("rm", "--force", "--volumes", name, check=False)
-    for name in networks:
-        docker("network", "rm", name, check=False)
-    made.clear()
-    networks.clear()
+def wait_modes(containers, modes=ONE_LEADER):
+    """Waits until the containers have these modes, in any order."""
+    current = lambda: sorted(str(container.mode()) for container in containers)
+    eventually(lambda: f"{modes}, not {current()}", lambda: current() == sorted(modes), interval=POLL_INTERVAL)
 
 
-def address(name):
-    return docker("port", name, "2181").splitlines()[0]
+class Compose:
+    """compose("up", "--detach") runs that command of docker-compose and returns its output."""
 
+    def __init__(self, docker, file, env=None):
+        self.docker, self.env = docker, env
+        self.command = ["docker-compose", f"--project-name=ferrokeeper{os.getpid()}", f"--file={file}"]
+        docker.sandbox.on_close(self.close)
 
-def until(what, wanted):
-    """Waits for what other processes do in their own time."""
-    end = time.monotonic() + PATIENCE
-    while not (seen := what()) and time.monotonic() < end:
-        time.sleep(0.2)
-    assert seen, wanted
-    return seen
+    def __call__(self, *arguments, **options):
+        return self.docker.run([*self.command, *arguments], env=self.env, **options).stdout.strip()
 
+    def container(self, service):
+        return Container(self.docker, self("ps", "--quiet", service))
 
-def mode(name):
-    done = run("docker", "exec", name, "zkServer.sh", "status", check=False)
-    return next((line.removeprefix("Mode: ") for line in done.stdout.splitlines() if line.startswith("Mode: ")), None)
-
-
-def client(hosts):
-    # Kazoo doubles its pauses: after a long outage the next one would be longer than the session.
-    zk = KazooClient(hosts=hosts, timeout=10, connection_retry={"max_tries": -1, "max_delay": 0.5})
-    zk.start(timeout=PATIENCE)
-    return zk
-
-
-def config(name):
-    return docker("exec", name, "cat", "/conf/zoo.cfg").splitlines()
+    def close(self):
+        if self.docker.sandbox.keep:
+            for id in self("ps", "--quiet", check=False).split():
+                Container(self.docker, id).save_log()
+        self("down", "--volumes", "--timeout=5", check=False)

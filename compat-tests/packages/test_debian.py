@@ -1,146 +1,229 @@
-#!/usr/bin/env bash
-# The Debian package: built, looked at, installed beside this machine's system (an overlay of it, which is thrown
-# away), run as its unit says, stopped, removed. Needs root.
-set -euo pipefail
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-. "$here/../lib/env.sh"
-SERVER=ferrokeeper
-check_server
-make_work
-[ "$(id -u)" = 0 ] || die "needs root, to mount"
+"""The Debian package: its contents, installation, systemd unit, zkServer.sh, upgrade and removal.
 
-FERROKEEPER=$FERROKEEPER "$project_root/docker/debian/build" "$work" > /dev/null
-package=$(ls "$work"/ferrokeeper_*.deb)
-contents() {
-  local name list
-  list=$(dpkg-deb --contents "$package")
-  for name in ./usr/bin/ferrokeeper ./lib/systemd/system/ferrokeeper.service ./etc/ferrokeeper/zoo.cfg \
-    ./etc/default/ferrokeeper ./usr/share/man/man1/ferrokeeper.1.gz ./usr/share/man/man1/ferrokeeper-backup.1.gz \
-    ./usr/share/zsh/vendor-completions/_ferrokeeper ./usr/share/fish/vendor_completions.d/ferrokeeper.fish; do
-    grep -q " $name\$" <<< "$list" || { echo "no $name"; return 1; }
-  done
-  # Nothing belongs to whoever built it.
-  ! grep -v ' root/root ' <<< "$list"
-}
-check contents contents
-check conffiles grep -qx /etc/ferrokeeper/zoo.cfg <(dpkg-deb --info "$package" conffiles)
+The package is installed into an overlay of this machine's root directory, which is discarded afterwards.
+"""
 
-# A tmpfs, because an overlay cannot lie on another one.
-mkdir -p "$work/layer"
-mount -t tmpfs tmpfs "$work/layer"
-unmount() {
-  umount -l "$root/proc" "$root/dev" "$root" 2> /dev/null || true
-  umount -l "$work/layer" 2> /dev/null || true
-}
-root=$work/root
-mkdir -p "$work/layer/upper" "$work/layer/work" "$root"
-at_exit 'unmount; kill_servers_below "$work"; rm -rf --one-file-system "$work"'
-mount -t overlay overlay -o "lowerdir=/,upperdir=$work/layer/upper,workdir=$work/layer/work" "$root"
-mount -t proc proc "$root/proc"
-# With systemd, mounts are shared: without --make-rslave, unmounting these would unmount this machine's /dev/pts as well.
-mount --rbind --make-rslave /dev "$root/dev"
-cp "$package" "$root/ferrokeeper.deb"
-inside() { chroot "$root" env DEBIAN_FRONTEND=noninteractive PATH=/usr/sbin:/usr/bin:/sbin:/bin "$@"; }
+import re
+import shutil
+import signal
+import subprocess
+from pathlib import Path
 
-install() { inside dpkg --force-depends -i /ferrokeeper.deb > "$work/install.log" 2>&1 || { cat "$work/install.log"; return 1; }; }
-check installs install
-quietly() { "$@" > /dev/null; }
-check makes_a_user quietly inside id ferrokeeper
-owns_its_data() { [ "$(inside stat -c %U:%a /var/lib/ferrokeeper)" = ferrokeeper:750 ]; }
-check owns_its_data owns_its_data
-# completes WORD ... EXPECTED: what bash makes of a line that ends in the last but one.
-completes() {
-  local script='source /usr/share/bash-completion/completions/ferrokeeper
-    COMP_WORDS=("$@") COMP_CWORD=$(($# - 1))
-    _ferrokeeper ferrokeeper "${!#}" "${COMP_WORDS[COMP_CWORD - 1]}"
-    echo "${COMPREPLY[*]}"'
-  local found
-  found=$(inside bash -c "$script" bash "${@:1:$#-1}")
-  [ "$found" = "${!#}" ] || { echo "found '$found'"; return 1; }
-}
-check completes_commands completes ferrokeeper sta status
-check completes_options completes ferrokeeper restore --ti --time
-check completes_commands_of_the_client completes ferrokeeper cli getE getEphemerals
-check configuration_is_valid quietly inside ferrokeeper config check /etc/ferrokeeper/zoo.cfg
-unit() {
-  command -v systemd-analyze > /dev/null || { echo "no systemd-analyze: the unit is not looked at"; return 0; }
-  local said
-  said=$(inside systemd-analyze verify /lib/systemd/system/ferrokeeper.service 2>&1 | grep ferrokeeper || true)
-  [ -z "$said" ] || { echo "$said"; return 1; }
-}
-check unit unit
+import pytest
 
-# What the unit says, by hand.
-port=$(free_port)
-sed -i "s/^clientPort=.*/clientPort=$port/" "$root/etc/ferrokeeper/zoo.cfg"
-command=$(sed -n 's/^ExecStart=//p' "$root/lib/systemd/system/ferrokeeper.service")
-# shellcheck disable=SC2086
-chroot --userspec=ferrokeeper:ferrokeeper "$root" $command > "$work/server.log" 2>&1 &
-pid=$!
-starts() { wait_ready "$port" "$pid" || { cat "$work/server.log"; return 1; }; }
-check starts starts
-serves() {
-  inside ferrokeeper cli -server "127.0.0.1:$port" --quiet create /a 1 2> /dev/null
-  [ "$(inside ferrokeeper cli -server "127.0.0.1:$port" --quiet get /a)" = 1 ]
-}
-check serves serves
-check status quietly inside ferrokeeper status /etc/ferrokeeper/zoo.cfg
-kill -TERM "$pid"
-stops() { local code=0; wait "$pid" || code=$?; [ "$code" = 0 ]; }
-check stops stops
-# A crash leaves the file with the server's number, which somebody else may have by then.
-leaves_others_alone() {
-  sleep 1000 &
-  local other=$!
-  echo "$other" > "$root/var/lib/ferrokeeper/zookeeper_server.pid"
-  quietly inside /usr/share/ferrokeeper/bin/zkServer.sh stop /etc/ferrokeeper/zoo.cfg
-  # Its exit code tells which signal came first: the script's TERM or this one.
-  local code=0
-  kill -KILL "$other"
-  wait "$other" 2> /dev/null || code=$?
-  [ "$code" = 137 ]
-}
-check leaves_others_alone leaves_others_alone
-# As ZooKeeper's script: it makes what directories it needs, and reads settings beside the configuration.
-starts_from_nothing() {
-  mkdir "$root/new"
-  printf 'dataDir = /new/data \nclientPort=%s\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n' "$port" > "$root/new/own.cfg"
-  echo 'ZOOCFG=own.cfg ZOO_LOG_DIR=/new/logs ZOOPIDFILE=/new/run/pid' > "$root/new/zookeeper-env.sh"
-  local script=/usr/share/ferrokeeper/bin/zkServer.sh
-  quietly inside "$script" --config /new start && wait_ready "$port" "$(cat "$root/new/run/pid")" &&
-    quietly inside "$script" --config /new stop && [ -n "$(ls "$root"/new/logs)" ] && [ ! -e "$root/new/run/pid" ]
-}
-check starts_from_nothing starts_from_nothing
-# The first process of a container may never wait for orphans. Here `sleep` is such a parent.
-stops_what_nobody_waits_for() {
-  local parent code=0
-  chroot "$root" sh -c '/usr/bin/ferrokeeper server /new/own.cfg 2> /dev/null & echo $! > /new/run/pid; exec sleep 1000' &
-  parent=$!
-  wait_ready "$port" "$parent" && until [ -s "$root/new/run/pid" ]; do sleep 0.02; done &&
-    quietly inside timeout 60 /usr/share/ferrokeeper/bin/zkServer.sh --config /new stop &&
-    ! quietly inside ferrokeeper status /new/own.cfg || code=1
-  kill -KILL "$parent"
-  wait "$parent" 2> /dev/null || true
-  return "$code"
-}
-check stops_what_nobody_waits_for stops_what_nobody_waits_for
-# Tools are run by root.
-restored_by_root_it_starts() {
-  inside sh -c 'cd /var/lib/ferrokeeper && ferrokeeper backup /etc/ferrokeeper/zoo.cfg /backup && mv ferrokeeper /before &&
-    ferrokeeper restore /backup /etc/ferrokeeper/zoo.cfg' > /dev/null
-  # shellcheck disable=SC2086
-  chroot --userspec=ferrokeeper:ferrokeeper "$root" $command > "$work/restored.log" 2>&1 &
-  local restored=$!
-  wait_ready "$port" "$restored" || { cat "$work/restored.log"; return 1; }
-  [ "$(inside ferrokeeper cli -server "127.0.0.1:$port" --quiet get /a)" = 1 ] && kill "$restored" && wait "$restored"
-}
-check restored_by_root_it_starts restored_by_root_it_starts
-upgrades() {
-  inside dpkg --force-depends -i /ferrokeeper.deb > "$work/upgrade.log" 2>&1 && grep -q "clientPort=$port" "$root/etc/ferrokeeper/zoo.cfg"
-}
-check keeps_its_configuration upgrades
-removes() {
-  inside dpkg -r ferrokeeper > /dev/null 2>&1 && [ ! -e "$root/usr/bin/ferrokeeper" ] && [ -d "$root/var/lib/ferrokeeper/ferrokeeper" ]
-}
-check removed_it_leaves_the_data removes
-tally
+from harness.ports import free_port
+from harness.project import FERROKEEPER, ROOT
+from harness.server import four_letter
+from harness.waiting import eventually
+from packages.installed import InstalledServer, assert_reads_its_write
+
+pytestmark = pytest.mark.xdist_group("debian")
+
+CONFIG = "/etc/ferrokeeper/zoo.cfg"
+UNIT = "/lib/systemd/system/ferrokeeper.service"
+ZK_SERVER = "/usr/share/ferrokeeper/bin/zkServer.sh"
+
+# The upper layer is a tmpfs because it cannot be on an overlay, and the machine's own root may be one.
+MOUNT_OVERLAY = """
+mount -t tmpfs tmpfs "$1"
+cd "$1"
+mkdir upper work root
+mount -t overlay overlay -o lowerdir=/,upperdir=upper,workdir=work root
+mount -t proc proc root/proc
+mount --rbind /dev root/dev
+exec chroot root sh -c 'echo mounted; exec sleep infinity'
+"""
+
+
+class System:
+    """An overlay of the root directory. Its mounts are private to a namespace that ends with the sandbox."""
+
+    def __init__(self, sandbox):
+        self.sandbox = sandbox
+        command = ["unshare", "--mount", "sh", "-ec", MOUNT_OVERLAY, "sh", sandbox.directory("overlay")]
+        holder = sandbox.spawn(command, stdout=subprocess.PIPE)
+        with holder.stdout:
+            assert holder.stdout.readline() == b"mounted\n", sandbox.log_tails()
+        self.root = Path(f"/proc/{holder.pid}/root")
+        self.enter = ["nsenter", f"--target={holder.pid}", "--mount", "--root", "--wd"]
+
+    def path(self, name):
+        return self.root / name.lstrip("/")
+
+    def run(self, *command, **options):
+        environment = {"DEBIAN_FRONTEND": "noninteractive", "PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
+        return self.sandbox.run([*self.enter, *command], env=environment, **options)
+
+    def output(self, *command):
+        return self.run(*command).stdout.strip()
+
+    def install(self, package):
+        shutil.copyfile(package, self.path("/ferrokeeper.deb"))
+        # Without triggers, because man-db takes seconds to rebuild its index.
+        self.run("dpkg", "--no-triggers", "--force-depends", "--install", "/ferrokeeper.deb")
+        return self
+
+    def service(self):
+        """The server as systemd would start it. It is not started yet."""
+        unit = dict(re.findall(r"(?m)^(\w+)=(.*)", self.path(UNIT).read_text()))
+        user = ["setpriv", f"--reuid={unit['User']}", f"--regid={unit['Group']}", "--init-groups"]
+        command_line = [*self.enter, *user, *unit["ExecStart"].split()]
+        return self.sandbox.server(
+            kind="ferrokeeper", start=False, cls=InstalledServer, command_line=command_line, config=self.path(CONFIG)
+        )
+
+
+@pytest.fixture(scope="module")
+def package(module_sandbox):
+    module_sandbox.run([ROOT / "docker/debian/build", module_sandbox.path], env={"FERROKEEPER": FERROKEEPER})
+    [file] = module_sandbox.path.glob("ferrokeeper_*.deb")
+    return file
+
+
+@pytest.fixture(scope="module")
+def system(module_sandbox, package):
+    return System(module_sandbox).install(package)
+
+
+def test_contents(sandbox, package):
+    entries = [line.split() for line in sandbox.run(["dpkg-deb", "--contents", package]).stdout.splitlines()]
+    assert {entry[-1] for entry in entries} >= {
+        "./usr/bin/ferrokeeper",
+        "./lib/systemd/system/ferrokeeper.service",
+        "./etc/ferrokeeper/zoo.cfg",
+        "./etc/default/ferrokeeper",
+        "./usr/share/man/man1/ferrokeeper.1.gz",
+        "./usr/share/man/man1/ferrokeeper-backup.1.gz",
+        "./usr/share/zsh/vendor-completions/_ferrokeeper",
+        "./usr/share/fish/vendor_completions.d/ferrokeeper.fish",
+    }
+    assert {entry[1] for entry in entries} == {"root/root"}
+
+
+def test_zoo_cfg_is_a_conffile(sandbox, package):
+    assert CONFIG in sandbox.run(["dpkg-deb", "--info", package, "conffiles"]).stdout.splitlines()
+
+
+@pytest.mark.root
+def test_installs(system):
+    assert system.output("dpkg-query", "--show", "--showformat=${Status}", "ferrokeeper") == "install ok installed"
+
+
+@pytest.mark.root
+def test_creates_a_user(system):
+    system.run("id", "ferrokeeper")
+
+
+@pytest.mark.root
+def test_user_owns_the_data_directory(system):
+    assert system.output("stat", "--format=%U:%a", "/var/lib/ferrokeeper") == "ferrokeeper:750"
+
+
+@pytest.mark.root
+@pytest.mark.parametrize(
+    "typed, completed", [("sta", "status"), ("restore --ti", "--time"), ("cli getE", "getEphemerals")]
+)
+def test_bash_completion(system, typed, completed):
+    script = """
+        source /usr/share/bash-completion/completions/ferrokeeper
+        COMP_WORDS=("$@") COMP_CWORD=$(($# - 1))
+        _ferrokeeper ferrokeeper "${!#}" "${COMP_WORDS[COMP_CWORD - 1]}"
+        echo "${COMPREPLY[*]}"
+    """
+    assert system.output("bash", "-c", script, "bash", "ferrokeeper", *typed.split()) == completed
+
+
+@pytest.mark.root
+def test_default_configuration_is_valid(system):
+    system.run("ferrokeeper", "config", "check", CONFIG)
+
+
+@pytest.mark.root
+@pytest.mark.systemd
+def test_unit_is_valid(system):
+    done = system.run("systemd-analyze", "verify", UNIT, check=False)
+    # It also reports on the machine's other units.
+    assert "ferrokeeper" not in done.stdout + done.stderr
+
+
+@pytest.mark.root
+def test_service_from_start_to_removal(sandbox, package, subtests):
+    system = System(sandbox).install(package)
+    server = system.service()
+    cli = ["ferrokeeper", "cli", "-server", server.connect_string]
+
+    with subtests.test("starts"):
+        server.start()
+    with subtests.test("serves"):
+        assert_reads_its_write(system.output, *cli)
+    with subtests.test("reports its status"):
+        system.run("ferrokeeper", "status", CONFIG)
+    with subtests.test("stops"):
+        assert server.stop() == 0
+    with subtests.test("starts on data that root restored"):
+        system.run("ferrokeeper", "backup", CONFIG, "/backup")
+        system.run("mv", "/var/lib/ferrokeeper/ferrokeeper", "/before")
+        system.run("ferrokeeper", "restore", "/backup", CONFIG)
+        server.start()
+        assert system.output(*cli, "--quiet", "get", "/a") == "1"
+        assert server.stop() == 0
+    with subtests.test("an upgrade keeps the configuration"):
+        system.install(package)
+        assert f"clientPort={server.port}" in system.path(CONFIG).read_text()
+    with subtests.test("removal keeps the data"):
+        system.run("dpkg", "--no-triggers", "--remove", "ferrokeeper")
+        assert not system.path("/usr/bin/ferrokeeper").exists()
+        assert system.path("/var/lib/ferrokeeper/ferrokeeper").is_dir()
+
+
+def write_config_directory(system, directory):
+    """Writes a configuration with unusual names and spacing, and returns the client port."""
+    port = free_port()
+    system.path(directory).mkdir()
+    system.path(f"{directory}/own.cfg").write_text(
+        f"dataDir = {directory}/data \nclientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n"
+    )
+    system.path(f"{directory}/zookeeper-env.sh").write_text(
+        f"ZOOCFG=own.cfg ZOO_LOG_DIR={directory}/logs ZOOPIDFILE={directory}/run/pid\n"
+    )
+    return port
+
+
+def wait_serving(port):
+    eventually("the server to serve", lambda: "Mode:" in (four_letter(port, "srvr") or ""))
+
+
+@pytest.mark.root
+def test_zkserver_creates_directories_and_reads_zookeeper_env(system):
+    port = write_config_directory(system, "/new")
+    system.run(ZK_SERVER, "--config", "/new", "start")
+    wait_serving(port)
+    assert system.path("/new/run/pid").exists()
+    system.run(ZK_SERVER, "--config", "/new", "stop")
+    assert list(system.path("/new/logs").iterdir())
+    assert not system.path("/new/run/pid").exists()
+
+
+@pytest.mark.root
+def test_zkserver_stop_ignores_a_stale_pid_file(sandbox, system):
+    """After a crash, the pid in the file may belong to any process."""
+    other = sandbox.spawn(["sleep", "infinity"])
+    system.path("/var/lib/ferrokeeper/zookeeper_server.pid").write_text(f"{other.pid}\n")
+    system.run(ZK_SERVER, "stop", CONFIG)
+    # The exit status shows which signal came first: a SIGTERM from the script, or this one.
+    other.kill()
+    assert other.wait() == -signal.SIGKILL
+
+
+@pytest.mark.root
+def test_zkserver_stop_returns_if_the_server_stays_a_zombie(sandbox, system):
+    """The first process of a container may never reap its children. Here that parent is `sleep`."""
+    port = write_config_directory(system, "/zombie")
+    pid_file = system.path("/zombie/run/pid")
+    pid_file.parent.mkdir()
+    script = "/usr/bin/ferrokeeper server /zombie/own.cfg & echo $! > /zombie/run/pid; exec sleep infinity"
+    sandbox.spawn([*system.enter, "sh", "-c", script], log="server")
+    wait_serving(port)
+    eventually("the pid file", lambda: pid_file.exists() and pid_file.read_text())
+    system.run("timeout", "60", ZK_SERVER, "--config", "/zombie", "stop")
+    assert system.run("ferrokeeper", "status", "/zombie/own.cfg", check=False).returncode != 0

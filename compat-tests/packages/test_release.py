@@ -1,67 +1,103 @@
-#!/usr/bin/env bash
-# What docker/release makes: each part is unpacked where nothing else is, and serves from there. Needs root, for that.
-set -euo pipefail
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-. "$here/../lib/env.sh"
-make_work
-[ "$(id -u)" = 0 ] || die "needs root, to serve from another root directory"
-start_engine
-export IMAGE=ferrokeeper:compat-$$ DOCKER_BUILDKIT=0
-release=$work/release
-"$project_root/docker/release" "$release" > "$work/release.log" 2>&1 || { cat "$work/release.log" >&2; die "no release"; }
-sums() { (cd "$release" && [ "$(wc -l < SHA256SUMS)" = 3 ] && sha256sum --check --quiet SHA256SUMS); }
-check sums sums
+"""The files that docker/release makes. Each is unpacked into a root directory without other files, and serves there."""
 
-# The linker of x86-64 finds libraries in any order. GNU's does not, and that is the one on aarch64.
-links_as_on_aarch64() {
-  (cd "$project_root" && cargo rustc --quiet --release --locked --bin ferrokeeper -- --emit link="$work/linked" -C link-arg=-fuse-ld=bfd) &&
-    "$work/linked" --version > /dev/null
-}
-check links_as_on_aarch64 links_as_on_aarch64
+import platform
+import re
+import shutil
 
-# Directories that hold the C library of 2020, which the release was linked against, and nothing else.
-archive=$work/archive package=$work/package
-mkdir "$archive" "$package"
-for root in "$archive" "$package"; do cp -a "$CARGO_TARGET_DIR/debian-11-$(uname -m)"/lib* "$root"; done
-tar --extract --file "$release"/ferrokeeper-*-linux-*.tar.gz --strip-components 1 --directory "$archive"
-dpkg-deb --extract "$release"/ferrokeeper_*.deb "$package"
+import pytest
 
-tells_its_commit() {
-  local told
-  told=$(chroot "$archive" /ferrokeeper --version)
-  [ ! -e "$project_root/.git" ] || [[ $told == *" ($(git -C "$project_root" rev-parse --short HEAD)"*", 20"??-??-??")" ]] || { echo "$told"; return 1; }
-}
-check tells_its_commit tells_its_commit
+from harness.project import ROOT, TARGET
+from harness.waiting import eventually
+from packages.docker import POLL_INTERVAL, Docker
+from packages.installed import InstalledServer, assert_reads_its_write
 
-# serves ROOT PROGRAM ZOO.CFG: a server and its client, both from there.
-serves() {
-  local root=$1 program=$2 file=$3 port pid code=0
-  port=$(free_port)
-  sed "s/^clientPort=.*/clientPort=$port/" "$project_root/docker/debian/zoo.cfg" > "$root$file"
-  mkdir -p "$root/var/lib/ferrokeeper"
-  chroot "$root" "$program" server "$file" > "$root/server.log" 2>&1 &
-  pid=$!
-  wait_ready "$port" "$pid" && answers chroot "$root" "$program" cli -server "127.0.0.1:$port" || code=1
-  kill "$pid" && wait "$pid" || code=1
-  [ "$code" = 0 ] || cat "$root/server.log"
-  return "$code"
-}
-# answers CLIENT ...: what is written is read.
-answers() { "$@" --quiet create /a 1 2> /dev/null && [ "$("$@" --quiet get /a)" = 1 ]; }
-check archive serves "$archive" /ferrokeeper /zoo.cfg
-check package serves "$package" /usr/bin/ferrokeeper /etc/ferrokeeper/zoo.cfg
+# These tests call cargo, and wait while another test's cargo locks the target directory.
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
-image() {
-  local container code=0
-  docker image rm --force "$IMAGE" > /dev/null
-  docker load --quiet --input "$release"/ferrokeeper-*-image-*.tar.gz > /dev/null || return 1
-  container=$(docker run --detach --network none "$IMAGE") || return 1
-  docker exec "$container" sh -c 'until zkServer.sh status; do sleep 0.1; done' > /dev/null 2>&1 &&
-    answers docker exec "$container" ferrokeeper cli || code=1
-  [ "$code" = 0 ] || docker logs "$container"
-  docker rm --force --volumes "$container" > /dev/null
-  docker image rm --force "$IMAGE" > /dev/null
-  return "$code"
-}
-check image image
-tally
+
+def test_links_with_gnu_ld(sandbox):
+    """The default linker on x86-64 accepts libraries in any order. GNU ld, the default on aarch64, does not."""
+    binary = sandbox.path / "ferrokeeper"
+    cargo = ["cargo", "rustc", "--quiet", "--release", "--locked", "--bin", "ferrokeeper"]
+    rustc = ["--emit", f"link={binary}", "-C", "link-arg=-fuse-ld=bfd"]
+    sandbox.run([*cargo, "--", *rustc], cwd=ROOT, env={"CARGO_TARGET_DIR": TARGET})
+    sandbox.run([binary, "--version"])
+
+
+class Release:
+    def __init__(self, docker):
+        self.directory = docker.sandbox.directory("release")
+        self.image = docker.tag("release")
+        docker.run([ROOT / "docker/release", self.directory], env={"IMAGE": self.image, "CARGO_TARGET_DIR": TARGET})
+
+    def file(self, pattern):
+        [file] = self.directory.glob(pattern)
+        return file
+
+
+@pytest.fixture(scope="module")
+def release(module_sandbox, docker_environment):
+    return Release(Docker(module_sandbox, docker_environment))
+
+
+@pytest.fixture
+def root(sandbox, release):
+    """A root directory with only the C library of Debian 11, against which the release was linked."""
+    root = sandbox.directory("root")
+    sandbox.run(["cp", "--archive", *(TARGET / f"debian-11-{platform.machine()}").glob("lib*"), root])
+    return root
+
+
+def unpack_archive(sandbox, release, root):
+    archive = release.file("ferrokeeper-*-linux-*.tar.gz")
+    sandbox.run(["tar", "--extract", "--file", archive, "--strip-components=1", "--directory", root])
+
+
+def assert_serves(sandbox, root, program, config):
+    """Both the server and the client run inside the root directory."""
+    (root / "var/lib/ferrokeeper").mkdir(parents=True, exist_ok=True)
+    server = sandbox.server(
+        kind="ferrokeeper",
+        cls=InstalledServer,
+        command_line=["chroot", root, program, "server", f"/{config}"],
+        config=root / config,
+    )
+    in_root = lambda *command: sandbox.run(["chroot", root, *command]).stdout
+    assert_reads_its_write(in_root, program, "cli", "-server", server.connect_string)
+    assert server.stop() == 0
+
+
+@pytest.mark.docker
+@pytest.mark.xdist_group("docker")
+class TestRelease:
+    def test_checksums(self, sandbox, release):
+        assert len(release.file("SHA256SUMS").read_text().splitlines()) == 3
+        sandbox.run(["sha256sum", "--check", "SHA256SUMS"], cwd=release.directory)
+
+    @pytest.mark.root
+    def test_version_names_the_commit(self, sandbox, release, root):
+        unpack_archive(sandbox, release, root)
+        version = sandbox.run(["chroot", root, "/ferrokeeper", "--version"]).stdout.strip()
+        if (ROOT / ".git").exists():
+            commit = sandbox.run(["git", "rev-parse", "--short", "HEAD"], cwd=ROOT).stdout.strip()
+            assert re.search(rf" \({commit}.*, 20\d\d-\d\d-\d\d\)$", version)
+        else:
+            assert re.match(r"\S+ \d+\.\d+\.\d+", version)
+
+    @pytest.mark.root
+    def test_archive_serves(self, sandbox, release, root):
+        unpack_archive(sandbox, release, root)
+        shutil.copy(ROOT / "docker/debian/zoo.cfg", root)
+        assert_serves(sandbox, root, "/ferrokeeper", "zoo.cfg")
+
+    @pytest.mark.root
+    def test_debian_package_serves(self, sandbox, release, root):
+        sandbox.run(["dpkg-deb", "--extract", release.file("ferrokeeper_*.deb"), root])
+        assert_serves(sandbox, root, "/usr/bin/ferrokeeper", "etc/ferrokeeper/zoo.cfg")
+
+    def test_image_serves(self, docker, release):
+        docker("image", "rm", "--force", release.image)
+        docker("load", "--quiet", "--input", release.file("ferrokeeper-*-image-*.tar.gz"))
+        container = docker.start(release.image, "--network=none")
+        eventually("the container to serve", container.mode, interval=POLL_INTERVAL)
+        assert_reads_its_write(container.exec, "ferrokeeper", "cli")

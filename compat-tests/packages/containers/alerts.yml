@@ -1,5 +1,5 @@
-# Alert rules as they are in use. The expressions are those of ZooKeeper's monitoring guide, of Canonical's ZooKeeper
-# operator, of Bitnami's chart and of a mixin, the last one is ours; the words are ours, too.
+# Alert rules in common use. The expressions come from ZooKeeper's monitoring guide, Canonical's ZooKeeper operator,
+# Bitnami's chart and a mixin. The last expression and all the names are ours.
 groups:
   - name: guide
     rules:

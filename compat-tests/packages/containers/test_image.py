@@ -1,369 +1,379 @@
-"""What somebody with a compose file for the official image, Bitnami's or Confluent's sees after changing its name."""
+"""The image as a replacement for the official ZooKeeper image, Bitnami's and Confluent's.
+
+Covers their variables, volumes and users, docker/compose.yaml and docker/kubernetes.yaml.
+"""
 
 import json
-import os
-import pathlib
-import subprocess
 import sys
-import traceback
 
+import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
+from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.protocol.states import KazooState
 
-from engine import (IMAGE, PATIENCE, PROJECT, WORK, address, clean_up, client, config, docker, made, mode, network, run, start,
-                    until)
-from monitoring import from_java_with_its_dashboard_and_alerts
+from harness.project import ROOT
+from harness.python import packages
+from harness.server import SUPER_DIGEST
+from harness.waiting import PATIENCE, eventually
+from packages.docker import ONE_LEADER, POLL_INTERVAL, Compose, wait_modes
+
+pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.xdist_group("docker")]
+
+HOSTS = ("zoo1", "zoo2", "zoo3")
 
 
-def alone_without_any_variable():
-    name = start(IMAGE)
-    zk = client(address(name))
+def test_standalone_without_variables(docker, image):
+    container = docker.start(image)
+    zk = container.client()
     zk.create("/kept", b"value")
     zk.stop()
-    assert mode(name) == "standalone"
-    process = docker("exec", name, "ps", "-o", "pid,user,args").splitlines()[1].split()
-    assert process[:3] == ["1", "zookeepe", "ferrokeeper"] or process[:3] == ["1", "zookeeper", "ferrokeeper"], process
-    until(lambda: "binding to port" in run("docker", "logs", name).stdout + run("docker", "logs", name).stderr,
-          "the line that test tools wait for")
-    state = lambda: json.loads(docker("inspect", name))[0]["State"]
-    until(lambda: state()["Health"]["Status"] == "healthy", "the health check passes")
-    docker("stop", name)
-    assert state()["ExitCode"] == 0, "SIGTERM is a clean stop"
-    docker("start", name)
-    zk = client(address(name))
-    assert zk.get("/kept")[0] == b"value"
-    zk.stop()
+    assert container.mode() == "standalone"
+    pid, user, program, *_ = container.exec("ps", "-o", "pid,user,args").splitlines()[1].split()
+    assert (pid, user[:8], program) == ("1", "zookeepe", "ferrokeeper")  # ps truncates the user's name.
+    # Test tools wait for this line.
+    eventually("the port in the log", lambda: "binding to port" in container.log(), interval=POLL_INTERVAL)
+    eventually("the health check", lambda: container.state()["Health"]["Status"] == "healthy", interval=POLL_INTERVAL)
+
+    docker("stop", container)
+    assert container.state()["ExitCode"] == 0
+    docker("start", container)
+    assert container.client().get("/kept")[0] == b"value"
 
 
-def any_user_will_do():
-    name = start("--user", "1000", "--read-only", "--tmpfs", "/conf:uid=1000", "--cap-drop", "ALL", IMAGE)
-    zk = client(address(name))
-    zk.create("/a")
-    zk.stop()
+def test_unprivileged_user_and_read_only_root(docker, image):
+    container = docker.start(image, "--user=1000", "--read-only", "--tmpfs=/conf:uid=1000", "--cap-drop=ALL")
+    container.client().create("/a")
 
 
-def every_variable_has_its_line():
+def test_variables_of_the_official_image(docker, image):
     variables = {
-        "ZOO_TICK_TIME": "1500", "ZOO_INIT_LIMIT": "7", "ZOO_SYNC_LIMIT": "3", "ZOO_MAX_CLIENT_CNXNS": "11",
-        "ZOO_STANDALONE_ENABLED": "true", "ZOO_ADMINSERVER_ENABLED": "false", "ZOO_AUTOPURGE_PURGEINTERVAL": "1",
-        "ZOO_AUTOPURGE_SNAPRETAINCOUNT": "4", "ZOO_4LW_COMMANDS_WHITELIST": "srvr,conf", "ZOO_MY_ID": "5",
+        "ZOO_TICK_TIME": "1500",
+        "ZOO_INIT_LIMIT": "7",
+        "ZOO_SYNC_LIMIT": "3",
+        "ZOO_MAX_CLIENT_CNXNS": "11",
+        "ZOO_STANDALONE_ENABLED": "true",
+        "ZOO_ADMINSERVER_ENABLED": "false",
+        "ZOO_AUTOPURGE_PURGEINTERVAL": "1",
+        "ZOO_AUTOPURGE_SNAPRETAINCOUNT": "4",
+        "ZOO_4LW_COMMANDS_WHITELIST": "srvr,conf",
+        "ZOO_MY_ID": "5",
         "ZOO_CFG_EXTRA": "minSessionTimeout=4000 maxSessionTimeout=50000",
         "ZOO_SERVERS": "server.5=localhost:2888:3888;2181",
     }
-    name = start(*[f"--env={key}={value}" for key, value in variables.items()], IMAGE)
-    client(address(name)).stop()
-    expected = {
-        "dataDir=/data", "dataLogDir=/datalog", "tickTime=1500", "initLimit=7", "syncLimit=3",
-        "maxClientCnxns=11", "standaloneEnabled=true", "admin.enableServer=false", "autopurge.purgeInterval=1",
-        "autopurge.snapRetainCount=4", "4lw.commands.whitelist=srvr,conf", "minSessionTimeout=4000",
-        "maxSessionTimeout=50000", "server.5=localhost:2888:3888;2181",
+    container = docker.start(image, env=variables)
+    container.wait_serving()
+    assert set(container.config()) == {
+        "dataDir=/data",
+        "dataLogDir=/datalog",
+        "tickTime=1500",
+        "initLimit=7",
+        "syncLimit=3",
+        "maxClientCnxns=11",
+        "standaloneEnabled=true",
+        "admin.enableServer=false",
+        "autopurge.purgeInterval=1",
+        "autopurge.snapRetainCount=4",
+        "4lw.commands.whitelist=srvr,conf",
+        "minSessionTimeout=4000",
+        "maxSessionTimeout=50000",
+        "server.5=localhost:2888:3888;2181",
     }
-    assert set(config(name)) == expected, config(name)
-    assert docker("exec", name, "cat", "/data/myid") == "5"
-    said = docker("exec", name, "sh", "-c", "echo conf | nc localhost 2181")
-    for line in ("tickTime=1500", "maxClientCnxns=11", "minSessionTimeout=4000", "maxSessionTimeout=50000"):
-        assert line in said.splitlines(), said
+    assert container.exec("cat", "/data/myid") == "5"
+    in_effect = set(container.word("conf").splitlines())
+    assert in_effect >= {"tickTime=1500", "maxClientCnxns=11", "minSessionTimeout=4000", "maxSessionTimeout=50000"}
 
 
-def a_variable_without_a_value_is_none():
-    name = start("--env=ZOO_SERVERS=", "--env=ZOO_TICK_TIME=", IMAGE)
-    client(address(name)).stop()
-    assert "server.1=localhost:2888:3888;2181" in config(name), config(name)
+def test_empty_variable_counts_as_unset(docker, image):
+    container = docker.start(image, env={"ZOO_SERVERS": "", "ZOO_TICK_TIME": ""})
+    container.wait_serving()
+    assert "server.1=localhost:2888:3888;2181" in container.config()
 
 
-def directories_may_be_elsewhere():
-    name = start("--env=ZOO_DATA_DIR=/d", "--env=ZOO_DATA_LOG_DIR=/l", "--env=ZOO_CONF_DIR=/c", "--env=ZOOCFGDIR=/c",
-                 *[f"--tmpfs={place}:uid=1000" for place in ("/d", "/l", "/c")], IMAGE)
-    client(address(name)).stop()
-    assert docker("exec", name, "ls", "/d/ferrokeeper", "/l/ferrokeeper").strip()
+def test_custom_directories(docker, image):
+    variables = {"ZOO_DATA_DIR": "/d", "ZOO_DATA_LOG_DIR": "/l", "ZOO_CONF_DIR": "/c", "ZOOCFGDIR": "/c"}
+    container = docker.start(image, *(f"--tmpfs={path}:uid=1000" for path in ("/d", "/l", "/c")), env=variables)
+    container.wait_serving()
+    assert container.exec("ls", "/d/ferrokeeper", "/l/ferrokeeper")
 
 
-def own_configuration_file():
-    text = "dataDir=/data\nclientPort=2181\ntickTime=1234\n"
-    (WORK / "own.cfg").write_text(text)
-    name = start("--volume", f"{WORK}/own.cfg:/conf/zoo.cfg:ro", IMAGE)
-    client(address(name)).stop()
-    assert config(name) == text.splitlines()
+def test_mounted_zoo_cfg(sandbox, docker, image):
+    config = sandbox.path / "zoo.cfg"
+    config.write_text("dataDir=/data\nclientPort=2181\ntickTime=1234\n")
+    container = docker.start(image, f"--volume={config}:/conf/zoo.cfg:ro")
+    container.wait_serving()
+    assert container.config() == ["dataDir=/data", "clientPort=2181", "tickTime=1234"]
 
 
-def a_wrong_configuration_says_where():
-    name = start("--env=ZOO_CFG_EXTRA=initLimit=many", IMAGE)
-    assert docker("wait", name) == "2"
-    said = run("docker", "logs", name).stderr
-    assert "initLimit" in said and "/conf/zoo.cfg:" in said, said
+def test_configuration_error_names_the_line(docker, image):
+    container = docker.start(image, env={"ZOO_CFG_EXTRA": "initLimit=many"})
+    assert container.wait_exit() == 2
+    log = container.log()
+    assert "initLimit" in log
+    assert "/conf/zoo.cfg:" in log
 
 
-def the_volume_of_a_java_server():
-    """A Java server fills a directory; the container that is given it serves what was there."""
-    data, logs = WORK / "java-data", WORK / "java-logs"
-    stat = java_fills(data, logs)
-    name = start("--volume", f"{data}:/data", "--volume", f"{logs}:/datalog", IMAGE)
-    serves_what_java_wrote(name, stat)
+@pytest.mark.parametrize(
+    "variables, message",
+    [
+        ("ALLOW_ANONYMOUS_LOGIN=no", "ALLOW_ANONYMOUS_LOGIN=no needs ZOO_ENABLE_AUTH=yes"),
+        ("ZOO_ENABLE_AUTH=yes", "ZOO_SERVER_USERS names nobody"),
+        ("ZOO_ENABLE_AUTH=yes ZOO_SERVER_USERS=a,b ZOO_SERVER_PASSWORDS=a", "not of the same length"),
+        ("ZOO_TLS_CLIENT_ENABLED=yes", "ZOO_TLS_CLIENT_ENABLED is unknown here"),
+        ("ZOOKEEPER_CLIENT_PORT=2181 ZOOKEEPER_SSL_AUTHORITY=x", "ZOOKEEPER_SSL_AUTHORITY is unknown here"),
+        ("ZOO_SERVER_PASSWORDS_FILE=/nowhere", "ZOO_SERVER_PASSWORDS_FILE names a file that cannot be read"),
+    ],
+    ids=["no-auth", "no-users", "missing-password", "unknown-tls", "unknown-ssl", "missing-file"],
+)
+def test_bad_security_variable_prevents_the_start(docker, image, variables, message):
+    container = docker.start(image, *(f"--env={variable}" for variable in variables.split()))
+    assert container.wait_exit() == 2
+    assert message in container.log()
 
 
-def java_fills(data, logs):
-    """A Java server writes /from-java with 50 children, and is killed. The Stat of /from-java."""
-    (WORK / "java.cfg").write_text(f"dataDir={data}\ndataLogDir={logs}\nclientPort=0\nclientPortAddress=127.0.0.1\n"
-                                   "admin.enableServer=false\n")
-    log = open(WORK / "java.log", "w+")
-    server = subprocess.Popen(["java", "-cp", os.environ["CLASSPATH_JAVA"],
-                               "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(WORK / "java.cfg")],
-                              stdout=log, stderr=subprocess.STDOUT)
-    try:
-        listening = lambda: listening_port(server.pid)
-        zk = client(f"127.0.0.1:{until(listening, 'the Java server listens')}")
-        for i in range(50):
-            zk.create(f"/from-java/{i}", str(i).encode(), makepath=True)
-        stat = zk.exists("/from-java")
-        zk.stop()
-        return stat
-    finally:
-        server.kill()
-        server.wait()
-        log.close()
+def fill_with_java(docker, data, logs):
+    """A Java server creates /from-java with 50 children, and is killed. Returns the Stat of /from-java."""
+    server = docker.sandbox.server({"dataDir": data, "dataLogDir": logs}, "java")
+    zk = docker.client(server.connect_string)
+    for i in range(50):
+        zk.create(f"/from-java/{i}", str(i).encode(), makepath=True)
+    stat = zk.exists("/from-java")
+    zk.stop()
+    server.kill()
+    return stat
 
 
-def serves_what_java_wrote(name, stat):
-    zk = client(address(name))
+def assert_imports_once(docker, container, stat):
+    zk = container.client()
     assert sorted(map(int, zk.get_children("/from-java"))) == list(range(50))
     assert zk.exists("/from-java") == stat
-    zk.create("/from-java/here")
+    zk.create("/from-java/new")
     zk.stop()
-    docker("restart", name)
-    zk = client(address(name))
-    assert zk.exists("/from-java/here"), "the import is done once"
-    zk.stop()
-
-
-def listening_port(pid):
-    """The port of 127.0.0.1 on which a process listens."""
-    sockets = set()
-    for fd in pathlib.Path(f"/proc/{pid}/fd").iterdir():
-        try:
-            sockets.add(os.readlink(fd))
-        except OSError:
-            pass
-    for table in ("tcp", "tcp6"):
-        for line in pathlib.Path(f"/proc/{pid}/net/{table}").read_text().splitlines()[1:]:
-            fields = line.split()
-            if fields[3] == "0A" and f"socket:[{fields[9]}]" in sockets:
-                return int(fields[1].split(":")[1], 16)
-    return None
-
-
-def bitnami():
-    """A container that had Bitnami's image, by a compose file and by its chart."""
-    volume = WORK / "bitnami"
-    stat = java_fills(volume / "data", volume / "data")
-    variables = [
-        "--env=ALLOW_ANONYMOUS_LOGIN=yes", "--env=ZOO_PORT_NUMBER=2181", "--env=ZOO_SERVER_ID=1", "--env=ZOO_HEAP_SIZE=512",
-        "--env=ZOO_AUTOPURGE_INTERVAL=1", "--env=ZOO_LISTEN_ALLIPS_ENABLED=yes", "--env=ZOO_SERVERS=only:2888:3888",
-        "--env=ZOO_CFG_jute_maxbuffer=2000000", "--env=ZOO_MAX_CLIENT_CNXNS_FILE=/limit",
-        "--env=ZOO_CFG_DigestAuthenticationProvider_superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU="]
-    (WORK / "limit").write_text("70\n")
-    name = start("--volume", f"{volume}:/bitnami/zookeeper", "--volume", f"{WORK}/limit:/limit:ro", *variables, IMAGE)
-    serves_what_java_wrote(name, stat)
-    assert set(config(name)) == {
-        "4lw.commands.whitelist=srvr, mntr", "admin.enableServer=false", "autopurge.purgeInterval=1", "clientPort=2181",
-        "dataDir=/bitnami/zookeeper/data", "dataLogDir=/bitnami/zookeeper/data", "initLimit=10", "jute.maxbuffer=2000000",
-        "maxClientCnxns=70", "quorumListenOnAllIPs=true", "syncLimit=5", "tickTime=2000",
-        "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU="}, config(name)
-    assert "ZOO_HEAP_SIZE has no effect here" in run("docker", "logs", name).stderr
-    docker("exec", name, "/opt/bitnami/scripts/zookeeper/healthcheck.sh")
-    docker("rm", "--force", name)
-
-    run("chown", "-R", "1001:0", str(volume))
-    (WORK / "bitnami.cfg").write_text("dataDir=/bitnami/zookeeper/data\nclientPort=2181\ntickTime=1234\n")
-    name = start("--user", "1001", "--read-only", "--cap-drop", "ALL", "--volume", f"{volume}:/bitnami/zookeeper",
-                 "--volume", f"{WORK}/bitnami.cfg:/opt/bitnami/zookeeper/conf/zoo.cfg:ro", "--entrypoint", "bash", IMAGE,
-                 "-ec", "exec /entrypoint.sh /run.sh")
-    zk = client(address(name))
-    assert zk.exists("/from-java/here")
-    zk.stop()
-    assert "tickTime=1234" in config(name)
-
-
-def confluent():
-    """A container that had Confluent's image; Kubernetes tells it of services that are called like its variables."""
-    data, logs = WORK / "confluent-data", WORK / "confluent-log"
-    stat = java_fills(data, logs)
-    name = start("--volume", f"{data}:/var/lib/zookeeper/data", "--volume", f"{logs}:/var/lib/zookeeper/log",
-                 "--env=ZOOKEEPER_CLIENT_PORT=2181", "--env=ZOOKEEPER_TICK_TIME=2500", "--env=KAFKA_HEAP_OPTS=-Xmx1g",
-                 "--env=KAFKA_OPTS=-Dzookeeper.4lw.commands.whitelist=ruok", "--env=ZOOKEEPER_LOG4J_ROOT_LOGLEVEL=WARN",
-                 "--env=ZOOKEEPER_PORT=tcp://10.0.0.1:2181", "--env=ZOOKEEPER_SERVICE_HOST=10.0.0.1", IMAGE)
-    serves_what_java_wrote(name, stat)
-    assert docker("exec", name, "sh", "-c", "echo ruok | nc localhost 2181") == "imok"
-    assert set(config(name)) == {
-        "admin.enableServer=true", "admin.serverAddress=0.0.0.0", "clientPort=2181", "dataDir=/var/lib/zookeeper/data",
-        "dataLogDir=/var/lib/zookeeper/log", "initLimit=10", "syncLimit=5", "tickTime=2500"}, config(name)
-    said = run("docker", "logs", name).stderr
-    assert "KAFKA_HEAP_OPTS has no effect here" in said and "ZOOKEEPER_" not in said and " INFO " not in said, said
-
-    name = start("--env=ZOOKEEPER_CLIENT_PORT=tcp://10.0.0.1:2181", IMAGE)
-    client(address(name)).stop()
-    assert "dataDir=/data" in config(name), "a service called zookeeper-client is no variable of Confluent's"
-
-
-def the_name_changes_in_compose_files():
-    page = (PROJECT / "src/handbook/migration.md").read_text()
-    command = next(line for line in page.splitlines() if line.startswith("sed -i.java"))
-    names = ["zookeeper", "zookeeper:3.9", '"zookeeper:3.8.4"', "bitnami/zookeeper:3.9", "bitnamilegacy/zookeeper",
-             "confluentinc/cp-zookeeper:7.9.0", "'zookeeper:3.9'", "docker.io/library/zookeeper",
-             "docker.io/bitnami/zookeeper:3.9", "zookeeper:${VERSION:-3.9}", "zookeeper:3.9@sha256:0123"]
-    others = [f"    image: {name}" for name in ("confluentinc/cp-kafka:7.9.0", "zookeeper-exporter", "else/zookeeper")]
-    (WORK / "docker-compose.yml").write_text("\n".join([*(f"    image: {name}" for name in names), *others]))
-    run("bash", "-c", command, cwd=WORK)
-    changed = (WORK / "docker-compose.yml").read_text().splitlines()
-    assert changed == ["    image: ferrokeeper"] * len(names) + others, changed
-
-
-def ensemble_of(members):
-    """Containers by name, each with its variables; waits until one leads and the others follow."""
-    shared = network()
-    names = [start("--network", shared, "--hostname", host, "--network-alias", host,
-                   *[f"--env={key}={value}" for key, value in variables.items()], IMAGE)
-             for host, variables in members.items()]
-    until(lambda: sorted(filter(None, map(mode, names))) == ["follower", "follower", "leader"], "one leads, two follow")
-    return names
-
-
-def ensembles_of_bitnami_and_confluent():
-    # As Bitnami's page has it: each calls itself 0.0.0.0.
-    hosts = ["zoo1", "zoo2", "zoo3"]
-    servers = lambda own: ",".join(f"{'0.0.0.0' if host == own else host}:2888:3888" for host in hosts)
-    accounts = {
-        "ZOO_ENABLE_AUTH": "yes", "ZOO_SERVER_USERS": "ann,bob", "ZOO_SERVER_PASSWORDS": 'one,t"wo\\',
-        "ZOO_CLIENT_USER": "bob", "ZOO_CLIENT_PASSWORD": 't"wo\\',
-        "ZOO_ENABLE_QUORUM_AUTH": "yes", "ZOO_QUORUM_SERVER_USERS": "peer", "ZOO_QUORUM_SERVER_PASSWORDS": "secret",
-        "ZOO_QUORUM_LEARNER_USER": "peer", "ZOO_QUORUM_LEARNER_PASSWORD": "secret"}
-    names = ensemble_of({host: {"ZOO_SERVER_ID": i, "ZOO_SERVERS": servers(host), **accounts}
-                         for i, host in enumerate(hosts, 1)})
-    assert docker("exec", names[0], "zkCli.sh", "ls", "/").endswith("[zookeeper]")
-    stranger = KazooClient(hosts=address(names[1]), timeout=10)
-    try:
-        stranger.start(timeout=PATIENCE)
-        stranger.get_children("/")
-        raise AssertionError("a stranger is served")
-    except (KazooException, stranger.handler.timeout_exception):
-        pass
-    finally:
-        stranger.stop()
-    servers = ";".join(f"{host}:2888:3888" for host in hosts)
-    names = ensemble_of({host: {"ZOOKEEPER_SERVER_ID": i, "ZOOKEEPER_SERVERS": servers, "ZOOKEEPER_CLIENT_PORT": 2181}
-                         for i, host in enumerate(hosts, 1)})
-    zk = client(",".join(map(address, names)))
-    zk.create("/a")
+    docker("restart", container)
+    zk = container.client()
+    assert zk.exists("/from-java/new"), "the restart imported Java's data again"
     zk.stop()
 
 
-def what_is_unsafe_to_ignore_stops_the_start():
-    for variables, said in (
-        (["ALLOW_ANONYMOUS_LOGIN=no"], "ALLOW_ANONYMOUS_LOGIN=no needs ZOO_ENABLE_AUTH=yes"),
-        (["ZOO_ENABLE_AUTH=yes"], "ZOO_SERVER_USERS names nobody"),
-        (["ZOO_ENABLE_AUTH=yes", "ZOO_SERVER_USERS=a,b", "ZOO_SERVER_PASSWORDS=a"], "not of the same length"),
-        (["ZOO_TLS_CLIENT_ENABLED=yes"], "ZOO_TLS_CLIENT_ENABLED is unknown here"),
-        (["ZOOKEEPER_CLIENT_PORT=2181", "ZOOKEEPER_SSL_AUTHORITY=x"], "ZOOKEEPER_SSL_AUTHORITY is unknown here"),
-        (["ZOO_SERVER_PASSWORDS_FILE=/nowhere"], "ZOO_SERVER_PASSWORDS_FILE names a file that cannot be read"),
-    ):
-        name = start(*[f"--env={variable}" for variable in variables], IMAGE)
-        assert docker("wait", name) == "2", variables
-        assert said in run("docker", "logs", name).stderr, run("docker", "logs", name).stderr
+@pytest.mark.java
+@pytest.mark.root
+def test_volumes_of_the_official_image(sandbox, docker, image):
+    data, logs = sandbox.directory("data"), sandbox.directory("logs")
+    stat = fill_with_java(docker, data, logs)
+    container = docker.start(image, f"--volume={data}:/data", f"--volume={logs}:/datalog")
+    assert_imports_once(docker, container, stat)
 
 
-def a_cluster_of_three():
-    compose = ["docker-compose", "--project-name", f"fk{os.getpid()}", "--file", str(PROJECT / "docker/compose.yaml")]
-    environment = {**os.environ, "ZOO1_PORT": "0", "ZOO2_PORT": "0", "ZOO3_PORT": "0"}
-    run(*compose, "up", "--detach", env=environment)
-    try:
-        ids = {i: run(*compose, "ps", "--quiet", f"zoo{i}", env=environment).stdout.strip() for i in (1, 2, 3)}
-        modes = lambda: {i: mode(name) for i, name in ids.items()}
-        until(lambda: sorted(filter(None, modes().values())) == ["follower", "follower", "leader"], "one leads, two follow")
-        # A port is another one after each start.
-        addresses = lambda: [address(name) for name in ids.values()]
-        zk = client(",".join(addresses()))
-        states = []
-        zk.add_listener(states.append)
-        zk.create("/counter", b"0")
-        zk.create("/mine", ephemeral=True)
-        leader = next(i for i, seen in modes().items() if seen == "leader")
-        docker("kill", ids[leader])
-        for i in range(1, 51):
-            zk.retry(zk.set, "/counter", str(i).encode())
-        assert zk.exists("/mine"), "the session outlived the leader"
-        assert KazooState.LOST not in states, states
-        docker("start", ids[leader])
-        until(lambda: sorted(filter(None, modes().values())) == ["follower", "follower", "leader"], "it comes back")
-        back = client(address(ids[leader]))
-        back.sync("/counter")
-        assert back.get("/counter")[0] == b"50"
-        back.stop()
-        zk.stop()
-        # All of it at once, with the volumes kept.
-        run(*compose, "down", env=environment)
-        run(*compose, "up", "--detach", env=environment)
-        ids = {i: run(*compose, "ps", "--quiet", f"zoo{i}", env=environment).stdout.strip() for i in (1, 2, 3)}
-        until(lambda: "leader" in modes().values(), "the cluster starts again")
-        zk = client(",".join(addresses()))
-        assert zk.get("/counter")[0] == b"50"
-        zk.stop()
-    finally:
-        run(*compose, "down", "--volumes", "--timeout", "5", env=environment, check=False)
+@pytest.mark.java
+@pytest.mark.root
+def test_volume_and_variables_of_bitnami(sandbox, docker, image):
+    volume = sandbox.directory("volume")
+    mount = f"--volume={volume}:/bitnami/zookeeper"
+    stat = fill_with_java(docker, volume / "data", volume / "data")
+
+    # As in a compose file.
+    limit = sandbox.path / "limit"
+    limit.write_text("70\n")
+    variables = {
+        "ALLOW_ANONYMOUS_LOGIN": "yes",
+        "ZOO_PORT_NUMBER": "2181",
+        "ZOO_SERVER_ID": "1",
+        "ZOO_HEAP_SIZE": "512",
+        "ZOO_AUTOPURGE_INTERVAL": "1",
+        "ZOO_LISTEN_ALLIPS_ENABLED": "yes",
+        "ZOO_SERVERS": "only:2888:3888",
+        "ZOO_CFG_jute_maxbuffer": "2000000",
+        "ZOO_MAX_CLIENT_CNXNS_FILE": "/limit",
+        "ZOO_CFG_DigestAuthenticationProvider_superDigest": SUPER_DIGEST,
+    }
+    container = docker.start(image, mount, f"--volume={limit}:/limit:ro", env=variables)
+    assert_imports_once(docker, container, stat)
+    assert set(container.config()) == {
+        "4lw.commands.whitelist=srvr, mntr",
+        "admin.enableServer=false",
+        "autopurge.purgeInterval=1",
+        "clientPort=2181",
+        "dataDir=/bitnami/zookeeper/data",
+        "dataLogDir=/bitnami/zookeeper/data",
+        "initLimit=10",
+        "jute.maxbuffer=2000000",
+        "maxClientCnxns=70",
+        "quorumListenOnAllIPs=true",
+        "syncLimit=5",
+        "tickTime=2000",
+        f"DigestAuthenticationProvider.superDigest={SUPER_DIGEST}",
+    }
+    assert "ZOO_HEAP_SIZE has no effect here" in container.log()
+    container.exec("/opt/bitnami/scripts/zookeeper/healthcheck.sh")
+    container.remove()
+
+    # As in Bitnami's chart.
+    sandbox.run(["chown", "-R", "1001:0", volume])
+    config = sandbox.path / "zoo.cfg"
+    config.write_text("dataDir=/bitnami/zookeeper/data\nclientPort=2181\ntickTime=1234\n")
+    options = ["--user=1001", "--read-only", "--cap-drop=ALL", "--entrypoint=bash"]
+    options += [mount, f"--volume={config}:/opt/bitnami/zookeeper/conf/zoo.cfg:ro"]
+    container = docker.start(image, *options, command=["-ec", "exec /entrypoint.sh /run.sh"])
+    assert container.client().exists("/from-java/new")
+    assert "tickTime=1234" in container.config()
 
 
-def pods_of_the_manifest():
-    """The pod's command, variables, user, restrictions and probes, as the manifest has them, without a Kubernetes."""
+@pytest.mark.java
+@pytest.mark.root
+def test_volumes_and_variables_of_confluent(sandbox, docker, image):
+    data, logs = sandbox.directory("data"), sandbox.directory("logs")
+    stat = fill_with_java(docker, data, logs)
+    variables = {
+        "ZOOKEEPER_CLIENT_PORT": "2181",
+        "ZOOKEEPER_TICK_TIME": "2500",
+        "ZOOKEEPER_LOG4J_ROOT_LOGLEVEL": "WARN",
+        "KAFKA_HEAP_OPTS": "-Xmx1g",
+        "KAFKA_OPTS": "-Dzookeeper.4lw.commands.whitelist=ruok",
+        # Kubernetes sets these two for a service named zookeeper.
+        "ZOOKEEPER_PORT": "tcp://10.0.0.1:2181",
+        "ZOOKEEPER_SERVICE_HOST": "10.0.0.1",
+    }
+    mounts = [f"--volume={data}:/var/lib/zookeeper/data", f"--volume={logs}:/var/lib/zookeeper/log"]
+    container = docker.start(image, *mounts, env=variables)
+    assert_imports_once(docker, container, stat)
+    assert container.word("ruok") == "imok"
+    assert set(container.config()) == {
+        "admin.enableServer=true",
+        "admin.serverAddress=0.0.0.0",
+        "clientPort=2181",
+        "dataDir=/var/lib/zookeeper/data",
+        "dataLogDir=/var/lib/zookeeper/log",
+        "initLimit=10",
+        "syncLimit=5",
+        "tickTime=2500",
+    }
+    log = container.log()
+    assert "KAFKA_HEAP_OPTS has no effect here" in log
+    assert "ZOOKEEPER_" not in log
+    assert " INFO " not in log
+
+
+def test_kubernetes_service_is_not_taken_for_a_variable_of_confluent(docker, image):
+    """Kubernetes sets this variable for a service named zookeeper-client."""
+    container = docker.start(image, env={"ZOOKEEPER_CLIENT_PORT": "tcp://10.0.0.1:2181"})
+    container.wait_serving()
+    assert "dataDir=/data" in container.config()
+
+
+def start_three(docker, image, variables):
+    """An ensemble of HOSTS that serves. `variables(sid, host)` returns those of a member."""
+    network = f"--network={docker.network()}"
+    members = [
+        docker.start(image, network, f"--hostname={host}", f"--network-alias={host}", env=variables(sid, host))
+        for sid, host in enumerate(HOSTS, 1)
+    ]
+    wait_modes(members)
+    return members
+
+
+def test_ensemble_of_bitnami_with_sasl(docker, image):
+    def variables(sid, own_host):
+        return {
+            "ZOO_SERVER_ID": sid,
+            # As in Bitnami's documentation, each member lists itself as 0.0.0.0.
+            "ZOO_SERVERS": ",".join(f"{'0.0.0.0' if host == own_host else host}:2888:3888" for host in HOSTS),
+            "ZOO_ENABLE_AUTH": "yes",
+            "ZOO_SERVER_USERS": "ann,bob",
+            "ZOO_SERVER_PASSWORDS": 'one,t"wo\\',
+            "ZOO_CLIENT_USER": "bob",
+            "ZOO_CLIENT_PASSWORD": 't"wo\\',
+            "ZOO_ENABLE_QUORUM_AUTH": "yes",
+            "ZOO_QUORUM_SERVER_USERS": "peer",
+            "ZOO_QUORUM_SERVER_PASSWORDS": "secret",
+            "ZOO_QUORUM_LEARNER_USER": "peer",
+            "ZOO_QUORUM_LEARNER_PASSWORD": "secret",
+        }
+
+    members = start_three(docker, image, variables)
+    assert members[0].exec("zkCli.sh", "ls", "/").endswith("[zookeeper]")
+    anonymous = KazooClient(members[1].address(), timeout=10)
+    docker.sandbox.on_close(anonymous.stop)
+    with pytest.raises((KazooException, KazooTimeoutError)):
+        anonymous.start(timeout=PATIENCE)
+        anonymous.get_children("/")
+
+
+def test_ensemble_of_confluent(docker, image):
+    shared = {"ZOOKEEPER_SERVERS": ";".join(f"{host}:2888:3888" for host in HOSTS), "ZOOKEEPER_CLIENT_PORT": 2181}
+    members = start_three(docker, image, lambda sid, _: {"ZOOKEEPER_SERVER_ID": sid, **shared})
+    docker.client(*(member.address() for member in members)).create("/a")
+
+
+def test_compose_file(docker, image):
+    variables = {"IMAGE": image, "ZOO1_PORT": 0, "ZOO2_PORT": 0, "ZOO3_PORT": 0}
+    compose = Compose(docker, ROOT / "docker/compose.yaml", variables)
+
+    def up():
+        compose("up", "--detach")
+        members = [compose.container(host) for host in HOSTS]
+        wait_modes(members)
+        return members, docker.client(*(member.address() for member in members))
+
+    members, zk = up()
+    states = []
+    zk.add_listener(states.append)
+    zk.create("/counter", b"0")
+    zk.create("/mine", ephemeral=True)
+
+    leader = next(member for member in members if member.mode() == "leader")
+    docker("kill", leader)
+    for i in range(1, 51):
+        zk.retry(zk.set, "/counter", str(i).encode())
+    assert zk.exists("/mine")
+    assert KazooState.LOST not in states
+
+    docker("start", leader)
+    wait_modes(members)
+    restarted = leader.client()
+    restarted.sync("/counter")
+    assert restarted.get("/counter")[0] == b"50"
+    restarted.stop()
+    zk.stop()
+
+    compose("down")  # The volumes stay.
+    _, zk = up()
+    assert zk.get("/counter")[0] == b"50"
+
+
+def test_pods_of_the_kubernetes_manifest(sandbox, docker, image):
+    """Runs the pod's command with its variables, user, restrictions and probes, without Kubernetes."""
     to_json = "import json, sys, yaml; json.dump(list(yaml.safe_load_all(open(sys.argv[1]))), sys.stdout)"
-    documents = json.loads(run("/usr/bin/python3", "-c", to_json, str(PROJECT / "docker/kubernetes.yaml")).stdout)
-    stateful = next(d["spec"] for d in documents if d["kind"] == "StatefulSet")
-    pod = stateful["template"]["spec"]
+    manifest = ROOT / "docker/kubernetes.yaml"
+    converted = sandbox.run([sys.executable, "-c", to_json, manifest], env={"PYTHONPATH": packages("yaml")})
+    [stateful_set] = [each["spec"] for each in json.loads(converted.stdout) if each["kind"] == "StatefulSet"]
+    pod = stateful_set["template"]["spec"]
     server = pod["containers"][0]
-    assert server["securityContext"] == {"allowPrivilegeEscalation": False, "readOnlyRootFilesystem": True,
-                                         "capabilities": {"drop": ["ALL"]}}
-    shared = network()
-    names = []
-    for i in range(stateful["replicas"]):
-        host = f"ferrokeeper-{i}"
-        names.append(start(
-            "--network", shared, "--hostname", host, "--network-alias", f"{host}.{stateful['serviceName']}",
-            "--user", f"{pod['securityContext']['runAsUser']}:{pod['securityContext']['runAsGroup']}", "--read-only",
-            "--cap-drop", "ALL", "--security-opt", "no-new-privileges", "--tmpfs", "/conf:uid=1000",
-            *[f"--env={e['name']}={e['value']}" for e in server["env"]],
-            "--entrypoint", server["command"][0], IMAGE, *server["command"][1:]))
-    passes = lambda name, probe: run("docker", "exec", name, *server[probe]["exec"]["command"], check=False).returncode == 0
-    until(lambda: passes(names[0], "livenessProbe"), "alive")
-    until(lambda: all(passes(name, "readinessProbe") for name in names), "ready")
-    assert sorted(map(mode, names)) == ["follower", "follower", "leader"]
-    docker("kill", names[1], names[2])
-    until(lambda: not passes(names[0], "readinessProbe"), "without a quorum it is not ready")
-    assert passes(names[0], "livenessProbe"), "without a quorum it is alive"
+    assert server["securityContext"] == {
+        "allowPrivilegeEscalation": False,
+        "readOnlyRootFilesystem": True,
+        "capabilities": {"drop": ["ALL"]},
+    }
+    options = [
+        f"--network={docker.network()}",
+        "--user={runAsUser}:{runAsGroup}".format(**pod["securityContext"]),
+        "--read-only",
+        "--cap-drop=ALL",
+        "--security-opt=no-new-privileges",
+        "--tmpfs=/conf:uid=1000",
+        f"--entrypoint={server['command'][0]}",
+    ]
+    variables = {each["name"]: each["value"] for each in server["env"]}
+    members = []
+    for i in range(stateful_set["replicas"]):
+        names = [f"--hostname=ferrokeeper-{i}", f"--network-alias=ferrokeeper-{i}.{stateful_set['serviceName']}"]
+        members.append(docker.start(image, *options, *names, env=variables, command=server["command"][1:]))
 
+    is_alive = lambda member: member.succeeds(*server["livenessProbe"]["exec"]["command"])
+    is_ready = lambda member: member.succeeds(*server["readinessProbe"]["exec"]["command"])
+    eventually("liveness", lambda: is_alive(members[0]), interval=POLL_INTERVAL)
+    eventually("readiness", lambda: all(map(is_ready, members)), interval=POLL_INTERVAL)
+    assert sorted(member.mode() for member in members) == ONE_LEADER
 
-TESTS = [alone_without_any_variable, any_user_will_do, every_variable_has_its_line, a_variable_without_a_value_is_none,
-         directories_may_be_elsewhere,
-         own_configuration_file, a_wrong_configuration_says_where, the_volume_of_a_java_server, bitnami, confluent,
-         ensembles_of_bitnami_and_confluent, what_is_unsafe_to_ignore_stops_the_start, the_name_changes_in_compose_files,
-         a_cluster_of_three, pods_of_the_manifest, from_java_with_its_dashboard_and_alerts]
-
-
-def main():
-    tests = [test for test in TESTS if not sys.argv[1:] or test.__name__ in sys.argv[1:]]
-    passed = failed = 0
-    for test in tests:
-        try:
-            test()
-            passed += 1
-            print(f"ok      {test.__name__}", flush=True)
-        except Exception:
-            failed += 1
-            print(f"FAILED  {test.__name__}\n{traceback.format_exc()}", flush=True)
-            for name in made:
-                logs = run("docker", "logs", "--tail", "30", name, check=False)
-                print(name[:12], logs.stdout, logs.stderr, sep="\n")
-        finally:
-            clean_up()
-    print(f"{passed} passed, {failed} failed")
-    return 1 if failed or not passed else 0
-
-
-sys.exit(main())
+    docker("kill", members[1], members[2])
+    eventually("no readiness without a quorum", lambda: not is_ready(members[0]), interval=POLL_INTERVAL)
+    assert is_alive(members[0])

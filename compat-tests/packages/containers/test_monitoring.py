@@ -1,46 +1,63 @@
-"""An operator's compose file of Java servers, whose Prometheus, dashboard and alert rules stay while the image's name is
-changed. Grafana is in no package that tests could install: its panels' queries go to a real Prometheus, as it sends them."""
+"""A compose project of Java servers is switched to this image. Its Prometheus, dashboard and alert rules keep working.
 
+Grafana is in no package that the tests could install, so the queries of its panels go directly to a real Prometheus.
+"""
+
+import contextlib
 import json
 import math
-import os
-import pathlib
 import re
 import socket
-import subprocess
-import sys
-import time
 import urllib.error
 import urllib.parse
 import urllib.request
+from pathlib import Path
 
-from engine import IMAGE, PATIENCE, PROJECT, WORK, client, docker, run, until
+import pytest
 
-HERE = pathlib.Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parent / "lib"))
-from ports import free_ports  # noqa: E402
+from harness import java
+from harness.ports import free_port
+from harness.project import ROOT
+from harness.server import four_letter
+from harness.waiting import PATIENCE, eventually
+from packages.docker import ONE_LEADER, POLL_INTERVAL, Compose
 
+pytestmark = [
+    pytest.mark.docker,
+    pytest.mark.java,
+    pytest.mark.prometheus,
+    pytest.mark.slow,
+    pytest.mark.xdist_group("docker"),
+]
+
+HERE = Path(__file__).parent
 MEMBERS = ("zoo1", "zoo2", "zoo3")
 RULES = HERE / "alerts.yml"
 TIMEOUT_S = 10
 SCRAPES = 8
 
-# Alerts that the test brings about; the others need a tree of a million nodes, or a sick machine.
-BY_CLIENTS = {"many watches", "many ephemerals", "many connections", "very many connections", "many open files",
-              "connections rejected"}
-BY_A_DEAD_LEADER = {"server down", "member missing", "follower missing", "election", "time without leader"}
-WITHOUT_QUORUM = {"no leader"}
-# These tell of the machine: a busy disk may bring them about, whatever the server.
-OF_THE_MACHINE = {"slow fsync", "slow fsync over two minutes", "slow answers", "very slow answers", "requests pile up"}
-
-# Queries that have an answer from Java alone, by the names in them, and why.
-WITHOUT_DATA = {
-    "startup_snap_load_time": "a median of nothing: no snapshot is loaded at a start",
-    "snapshottime_sum": "a mean of nothing, until the first large change is put on disk",
-    "pending_session_queue_size": "a median of what there is not: no queue between a session and the commit",
+# The alerts that the test triggers. The others need a million znodes, or a faulty machine.
+CLIENT_ALERTS = {
+    "many watches",
+    "many ephemerals",
+    "many connections",
+    "very many connections",
+    "many open files",
+    "connections rejected",
 }
-# Queries whose answer from Java is more than zero, while it may be zero here, and why.
-ZERO = {
+DEAD_LEADER_ALERTS = {"server down", "member missing", "follower missing", "election", "time without leader"}
+NO_QUORUM_ALERTS = {"no leader"}
+# A busy disk can trigger these with any server, so they are ignored.
+MACHINE_ALERTS = {"slow fsync", "slow fsync over two minutes", "slow answers", "very slow answers", "requests pile up"}
+
+# Metrics whose queries have a result only with Java servers, and why.
+WITHOUT_DATA = {
+    "startup_snap_load_time": "a median of no samples: no snapshot is loaded at startup",
+    "snapshottime_sum": "a mean of no samples, until the first large flush",
+    "pending_session_queue_size": "a median of no samples: there is no queue between a session and the commit",
+}
+# Metrics that are positive with Java servers and may be zero with Ferrokeeper, by reason.
+MAY_BE_ZERO = {
     "no such stage, queue or cache": """
         response_packet_cache_misses response_packet_cache_hits response_packet_get_children_cache_misses
         response_packet_get_children_cache_hits startup_snap_load_time startup_snap_load_time_count
@@ -57,169 +74,198 @@ ZERO = {
         write_final_proc_time_ms_sum read_final_proc_time_ms_sum""",
     "no JVM": "jvm_classes_loaded jvm_pause_time_ms_sum jvm_gc_collection_seconds_sum",
     "not measured": "write_per_namespace_sum read_per_namespace_sum",
-    "in whole milliseconds, of which there may be none": """
+    "whole milliseconds, which may round to zero": """
         election_time election_time_sum follower_sync_time_sum dbinittime dbinittime_sum fsynctime fsynctime_sum
         snapshottime_count snapshottime_sum readlatency_sum updatelatency_sum min_latency max_latency avg_latency
         leader_unavailable_time_sum commit_process_time_sum write_batch_time_in_commit_processor_sum proposal_latency_sum
         quorum_ack_latency_sum propagation_latency_sum commit_propagation_latency_sum proposal_ack_creation_latency""",
-    "a moment's": "learner_handler_qp_size_sum outstanding_requests num_alive_connections watch_count pending_syncs",
-    "a connection that was lost by chance": "revalidate_count stale_sessions_expired sessionless_connections_expired",
-    "how each server came by its tree": "snap_count diff_count looking_count startup_txns_loaded startup_txns_loaded_sum",
+    "gauges that depend on the moment": "learner_handler_qp_size_sum outstanding_requests num_alive_connections watch_count pending_syncs",
+    "counted only if a connection happens to be lost": "revalidate_count stale_sessions_expired sessionless_connections_expired",
+    "depend on how each member was synchronized": "snap_count diff_count looking_count startup_txns_loaded startup_txns_loaded_sum",
 }
 
 
-class Existing:
-    """The operator's directory: a compose file, whose image is one or the other."""
+def test_dashboard_and_alerts_survive_the_switch_from_java(sandbox, docker, image):
+    sandbox.run(["promtool", "check", "rules", RULES])
+    java_image = docker.tag("java")
+    docker.run([HERE / "java-image", java_image, exporter_classpath()])
+    project = Project(docker)
 
-    def __init__(self):
-        ports = free_ports(2 * len(MEMBERS))
-        self.ports = dict(zip([(name, port) for name in MEMBERS for port in (2181, 7000)], ports))
-        self.file = WORK / f"existing-{ports[0]}.yaml"
-        self.project = f"fk-existing-{ports[0]}"
-        published = iter(ports)
-        self.text = re.sub(r"127\.0\.0\.1:\d+:", lambda _: f"127.0.0.1:{next(published)}:", (HERE / "existing.yaml").read_text())
+    project.up(java_image)
+    zk = project.client(*MEMBERS)
+    zk.create("/kept", b"value")
+    zk.create("/kept/mine", ephemeral=True)
+    before = zk.get("/kept")
+    prometheus = Prometheus(sandbox, project)
+    java_results = observe(project, prometheus)
+    prometheus.process.kill()
+    java_expositions = project.expositions()
 
-    def compose(self, *arguments, check=True):
-        return run("docker-compose", "--project-name", self.project, "--file", str(self.file), *arguments, check=check)
+    project.up(image)
+    assert zk.retry(zk.get, "/kept") == before
+    assert zk.exists("/kept/mine"), "the session did not survive the switch"
+    eventually("the health checks", project.is_healthy, interval=POLL_INTERVAL)
+    prometheus = Prometheus(sandbox, project)
+    results = observe(project, prometheus)
+    assert prometheus.fired() == set()
+    compare_results(java_results, results)
+    for query, instances in prometheus.results(chart_panels()).items():
+        assert len(instances) == len(MEMBERS), query
+    for mode, exposition in project.expositions().items():
+        compare_expositions(sandbox, java_expositions[mode], exposition)
+    trigger_alerts(project, prometheus)
+
+
+def exporter_classpath():
+    """ZooKeeper 3.9, whose metrics existing dashboards use. Not every release has its exporter on Maven Central."""
+    exporter = "org.apache.zookeeper:zookeeper-prometheus-metrics:3.9.4"
+    return java.release_classpath(
+        "zookeeper-monitored", java.VERSIONS["java-3.9"], exporter, *java.JETTY_9, f"{java.JACKSON}:2.18.1"
+    )
+
+
+class Project:
+    """The operator's compose project, existing.yaml, on free ports."""
+
+    def __init__(self, docker):
+        self.docker = docker
+        self.ports = {(name, port): free_port() for name in MEMBERS for port in (2181, 7000)}
+        published = iter(self.ports.values())
+        text = (HERE / "existing.yaml").read_text()
+        self.text = re.sub(r"127\.0\.0\.1:\d+:", lambda _: f"127.0.0.1:{next(published)}:", text)
+        self.file = docker.sandbox.path / "compose.yaml"
+        self.compose = Compose(docker, self.file)
 
     def up(self, image):
         self.file.write_text(self.text.replace("image: zookeeper", f"image: {image}"))
         self.compose("up", "--detach")
-        until(lambda: sorted(self.modes().values()) == ["follower", "follower", "leader"], f"{image} serves")
+        eventually(f"{image} to serve", lambda: sorted(self.modes().values()) == ONE_LEADER, interval=POLL_INTERVAL)
 
-    def down(self):
-        self.compose("down", "--volumes", "--timeout", "5", check=False)
+    def stop(self, name):
+        self.docker("stop", self.compose.container(name))
 
-    def container(self, name):
-        return self.compose("ps", "--quiet", name).stdout.strip()
+    def is_healthy(self):
+        return all(self.compose.container(name).state()["Health"]["Status"] == "healthy" for name in MEMBERS)
 
-    def health(self, name):
-        return docker("inspect", "--format", "{{.State.Health.Status}}", self.container(name))
-
-    def hosts(self):
-        return ",".join(self.host(name) for name in MEMBERS)
-
-    def host(self, name):
-        return f"127.0.0.1:{self.ports[name, 2181]}"
+    def client(self, *names):
+        return self.docker.client(*(f"127.0.0.1:{self.ports[name, 2181]}" for name in names))
 
     def modes(self):
-        found = {name: re.search(r"^Mode: (\w+)$", self.word(name, "srvr"), re.MULTILINE) for name in MEMBERS}
-        return {name: mode[1] for name, mode in found.items() if mode}
-
-    def word(self, name, word):
-        try:
-            with socket.create_connection(("127.0.0.1", self.ports[name, 2181]), TIMEOUT_S) as connection:
-                connection.sendall(word.encode())
-                return connection.makefile("rb").read().decode()
-        except OSError:
-            return ""
+        responses = {name: four_letter(self.ports[name, 2181], "srvr", TIMEOUT_S) or "" for name in MEMBERS}
+        return {name: mode[1] for name, text in responses.items() if (mode := re.search(r"^Mode: (\w+)$", text, re.M))}
 
     def exposition(self, name):
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.ports[name, 7000]}/metrics", timeout=TIMEOUT_S) as answer:
-            return answer.read().decode()
+        with urllib.request.urlopen(
+            f"http://127.0.0.1:{self.ports[name, 7000]}/metrics", timeout=TIMEOUT_S
+        ) as response:
+            return response.read().decode()
 
     def expositions(self):
-        """Of the leader and of a follower: each part has figures of its own, and anybody may lead."""
+        """By mode, because a leader and a follower have different metrics, and any member may lead."""
         return {mode: self.exposition(name) for name, mode in self.modes().items()}
 
 
 class Prometheus:
-    """Debian's, which scrapes the members each second and judges the rules, with minutes of patience made seconds."""
+    """Scrapes the members every second, and evaluates the alert rules with their minutes shortened to seconds."""
 
-    def __init__(self, existing, name):
-        directory = WORK / f"prometheus-{name}"
-        directory.mkdir()
+    def __init__(self, sandbox, project):
+        directory = sandbox.directory("prometheus")
         (directory / "rules.yml").write_text(re.sub(r"for: (\d+)m", r"for: \1s", RULES.read_text()))
-        targets = [{"targets": [f"127.0.0.1:{existing.ports[name, 7000]}"], "labels": {"instance": f"{name}:7000"}}
-                   for name in MEMBERS]
-        (directory / "prometheus.yml").write_text(json.dumps({
+        targets = [
+            {"targets": [f"127.0.0.1:{project.ports[name, 7000]}"], "labels": {"instance": f"{name}:7000"}}
+            for name in MEMBERS
+        ]
+        config = {
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": ["rules.yml"],
             "scrape_configs": [{"job_name": "zookeeper", "static_configs": targets}],
-        }))
-        [port] = free_ports(1)
-        self.url = f"http://127.0.0.1:{port}/api/v1/"
-        with open(directory / "log", "w") as log:
-            self.process = subprocess.Popen(
-                ["prometheus", f"--config.file={directory}/prometheus.yml", f"--storage.tsdb.path={directory}/data",
-                 f"--web.listen-address=127.0.0.1:{port}"], stdout=log, stderr=log)
-        self.log = directory / "log"
+        }
+        (directory / "prometheus.yml").write_text(json.dumps(config))
+        self.address = f"127.0.0.1:{free_port()}"
+        options = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address={self.address}"]
+        self.process = sandbox.spawn(["prometheus", *options], cwd=directory)
+        self.wait_scrapes(1)
 
-    def __enter__(self):
-        until(lambda: self.scrapes() >= 1, f"Prometheus collects: {self.log.read_text()[-2000:]}")
-        return self
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
-
-    def get(self, what, **parameters):
+    def get(self, endpoint, **parameters):
+        url = f"http://{self.address}/api/v1/{endpoint}?{urllib.parse.urlencode(parameters)}"
         try:
-            with urllib.request.urlopen(f"{self.url}{what}?{urllib.parse.urlencode(parameters)}", timeout=TIMEOUT_S) as answer:
-                return json.load(answer)["data"]
-        except urllib.error.HTTPError as refused:
-            if refused.code == 503:
-                raise  # It is starting.
-            raise AssertionError(f"{parameters}: {refused.read().decode()}") from refused
+            with urllib.request.urlopen(url, timeout=TIMEOUT_S) as response:
+                return json.load(response)["data"]
+        except urllib.error.HTTPError as error:
+            if error.code == 503:
+                raise  # Prometheus is starting.
+            raise AssertionError(f"{parameters}: {error.read().decode()}") from error
 
     def query(self, expression):
-        """The label sets that have a number, and the numbers."""
-        result = self.get("query", query=expression)["result"]
-        values = [(sample["metric"], float(sample["value"][1])) for sample in result]
-        return [(labels, value) for labels, value in values if not math.isnan(value)]
+        """[(labels, value)] without NaN."""
+        samples = [(each["metric"], float(each["value"][1])) for each in self.get("query", query=expression)["result"]]
+        return [(labels, value) for labels, value in samples if not math.isnan(value)]
+
+    def results(self, expressions):
+        """{expression: {instance: [value]}}. An aggregate has the instance "-"."""
+        results = {expression: {} for expression in expressions}
+        for expression, instances in results.items():
+            for labels, value in self.query(expression):
+                instances.setdefault(labels.get("instance", "-"), []).append(value)
+        return results
 
     def scrapes(self):
-        """How often every member has been seen up."""
+        """How many successful scrapes every member has had."""
         try:
-            seen = self.query("sum_over_time(up[10m])")
+            samples = self.query("sum_over_time(up[10m])")
         except OSError:
             return 0
-        return min(value for _, value in seen) if len(seen) == len(MEMBERS) else 0
+        return min(value for _, value in samples) if len(samples) == len(MEMBERS) else 0
 
-    def await_scrape(self):
-        """Until every member was scraped after now: the next scrape may have begun already, the one after it has not."""
-        before = self.scrapes()
-        until(lambda: self.scrapes() >= before + 2, "every member is scraped")
+    def wait_scrapes(self, count):
+        eventually(f"{count} scrapes of every member", lambda: self.scrapes() >= count, interval=POLL_INTERVAL)
+
+    def wait_new_scrape(self):
+        """Waits for two more scrapes, because the first may have begun already."""
+        self.wait_scrapes(self.scrapes() + 2)
 
     def fired(self):
-        seen = self.query('max_over_time(ALERTS{alertstate="firing"}[10m])')
-        return {labels["alertname"] for labels, _ in seen} - OF_THE_MACHINE
+        samples = self.query('max_over_time(ALERTS{alertstate="firing"}[10m])')
+        return {labels["alertname"] for labels, _ in samples} - MACHINE_ALERTS
 
-    def data(self, expressions):
-        """For each expression who has data: the instances, or a dash where a result is about all."""
-        found = {}
-        for expression in expressions:
-            found[expression] = {}
-            for labels, value in self.query(expression):
-                found[expression].setdefault(labels.get("instance", "-"), []).append(value)
-        return found
+    def rule_queries(self):
+        """The expressions of the alert rules without their thresholds, except for the rule that tests for absence."""
+        rules = [rule["query"] for group in self.get("rules")["groups"] for rule in group["rules"]]
+        assert len(rules) == RULES.read_text().count("expr:")
+        return [re.sub(r"\s*(==|!=|>|<)[^()]*$", "", rule) for rule in rules if "unless" not in rule]
 
 
-def panels():
-    """The dashboard's queries, with the variables as Grafana fills them in."""
+def existing_panels():
+    """The queries of the operator's dashboard, with the variables filled in as Grafana does."""
     lines = [line for line in (HERE / "dashboard.txt").read_text().splitlines() if line and not line.startswith("#")]
     instances = "|".join(f"{name}:7000" for name in MEMBERS)
     return [line.replace("$job", "zookeeper").replace("$instance", instances) for line in lines]
 
 
-def own_panels():
-    """The queries of the dashboard beside the chart. It has the same variables."""
-    dashboard = json.loads((PROJECT / "docker/helm/dashboard.json").read_text())
+def chart_panels():
+    """The queries of the dashboard in the Helm chart."""
+    dashboard = json.loads((ROOT / "docker/helm/dashboard.json").read_text())
     queries = [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]
-    return [query.replace("$job", "zookeeper").replace("$instance", ".+").replace("$__rate_interval", "10m") for query in queries]
+    return [
+        query.replace("$job", "zookeeper").replace("$instance", ".+").replace("$__rate_interval", "10m")
+        for query in queries
+    ]
 
 
-def watched(prometheus):
-    """What the alert rules look at, each without its limit; not of the one that waits for something to be absent."""
-    groups = prometheus.get("rules")["groups"]
-    rules = [rule["query"] for group in groups for rule in group["rules"]]
-    assert len(rules) == RULES.read_text().count("expr:")
-    return [re.sub(r"\s*(==|!=|>|<)[^()]*$", "", rule) for rule in rules if "unless" not in rule]
+def observe(project, prometheus):
+    """Runs a light workload whose znodes some scrapes see and others do not. Returns the results of all queries."""
+    while prometheus.scrapes() < SCRAPES:
+        clients = {name: begin_workload(project, name) for name in MEMBERS}
+        prometheus.wait_new_scrape()
+        for name, zk in clients.items():
+            end_workload(project, name, zk)
+        prometheus.wait_new_scrape()
+    return prometheus.results(existing_panels() + prometheus.rule_queries())
 
 
-def begin_work(existing, name):
-    """Something of everything that clients do, through one member. Some nodes are left, one of them ephemeral."""
-    zk = client(existing.host(name))
+def begin_workload(project, name):
+    """Sends every common kind of request to one member. Leaves some znodes, one of them ephemeral."""
+    zk = project.client(name)
     top = f"/work-{name}"
     zk.exists(top, watch=lambda event: None)
     zk.ensure_path(top)
@@ -240,120 +286,75 @@ def begin_work(existing, name):
     return zk
 
 
-def end_work(existing, name, zk):
-    """All that was left goes, with its session or by another one."""
+def end_workload(project, name, zk):
     zk.delete(f"/work-{name}/1")
     zk.stop()
-    zk.close()
-    zk = client(existing.host(name))
+    zk = project.client(name)
     zk.delete(f"/work-{name}", recursive=True)
     zk.stop()
-    zk.close()
 
 
-def observe(existing, prometheus):
-    """Until there are figures to compare, under a little load. Scrapes see the nodes of the work, and see them gone."""
-    while prometheus.scrapes() < SCRAPES:
-        begun = [(name, begin_work(existing, name)) for name in MEMBERS]
-        prometheus.await_scrape()
-        for name, zk in begun:
-            end_work(existing, name, zk)
-        prometheus.await_scrape()
-    return prometheus.data(panels() + watched(prometheus))
+def compare_results(with_java, with_ferrokeeper):
+    """Every query has results from as many instances as with Java, and not only zeros where Java has more."""
+    may_be_zero = {name for names in MAY_BE_ZERO.values() for name in names.split()}
+    is_nonzero = lambda instances: any(any(values) for values in instances.values())
+    without_data, only_zeros = [], []
+    for query, theirs in with_java.items():
+        ours = with_ferrokeeper[query]
+        metrics = set(re.findall("[a-z_]{4,}", query))
+        if not ours or len(ours) < len(theirs):
+            if not metrics & WITHOUT_DATA.keys():
+                without_data.append(query)
+        elif is_nonzero(theirs) and not is_nonzero(ours) and not metrics & may_be_zero:
+            only_zeros.append(query)
+    assert without_data == []
+    assert only_zeros == []
 
 
-def compare(java, ours):
-    """Every query that has an answer from Java's servers has one from as many of these; zero is not more than zero."""
-    zeros = {name for listed in ZERO.values() for name in listed.split()}
-    lacking, flat = [], []
-    for query in java:
-        named = set(re.findall("[a-z_]{4,}", query))
-        if len(ours[query]) < len(java[query]) or not ours[query]:
-            lacking += [query] if not named & WITHOUT_DATA.keys() else []
-        elif any(sum(java[query].values(), [])) and not any(sum(ours[query].values(), [])):
-            flat += [query] if not named & zeros else []
-    answered = sum(bool(numbers) for numbers in ours.values())
-    more = sum(any(sum(numbers.values(), [])) for numbers in ours.values())
-    print(f"{len(ours)} queries, {answered} answered, {more} with more than zero; "
-          f"of Java's {sum(map(bool, java.values()))} and {sum(any(sum(n.values(), [])) for n in java.values())}")
-    assert not lacking and not flat, f"no data: {lacking}, only zeros: {flat}"
+def compare_expositions(sandbox, theirs, ours):
+    """Java's metrics are all there, and promtool has no complaint about the additional ones."""
+
+    def names(exposition):
+        return {re.split("[ {]", line)[0] for line in exposition.splitlines() if not line.startswith("#")}
+
+    def complaints(exposition):
+        done = sandbox.run(["promtool", "check", "metrics"], input=exposition, check=False)
+        assert done.returncode in (0, 3), done.stderr  # 3: readable, with complaints
+        return set(done.stderr.splitlines())
+
+    assert {name for name in names(theirs) - names(ours) if not re.match("jvm_(info|buffer_pool)", name)} == set()
+    assert {line for line in complaints(ours) - complaints(theirs) if line.startswith("ferrokeeper")} == set()
 
 
-def names(text):
-    return {re.split("[ {]", line)[0] for line in text.splitlines() if not line.startswith("#")}
+def trigger_alerts(project, prometheus):
+    """The alerts that can be triggered fire, and no others."""
 
+    def wait_fired(alerts):
+        eventually(
+            lambda: f"the alerts {alerts - prometheus.fired()}",
+            lambda: alerts <= prometheus.fired(),
+            interval=POLL_INTERVAL,
+        )
 
-def complaints(text):
-    """What promtool says of names, which are ZooKeeper's; a text that it cannot read is an error."""
-    done = run("promtool", "check", "metrics", input=text, check=False)
-    assert done.returncode in (0, 3), done.stderr
-    return set(done.stderr.splitlines())
+    zk = project.client("zoo1")
+    requests = [zk.exists_async(f"/never/{i}", watch=lambda event: None) for i in range(10001)]
+    requests += [zk.create_async(f"/mine-{i}", ephemeral=True) for i in range(101)]
+    for request in requests:
+        request.get(timeout=PATIENCE)
+    with contextlib.ExitStack() as connections:
+        for name in ["zoo1"] * 70 + ["zoo3"] * 310:
+            connections.enter_context(socket.create_connection(("127.0.0.1", project.ports[name, 2181]), TIMEOUT_S))
+        wait_fired(CLIENT_ALERTS)
+    zk.stop()
 
-
-def from_java_with_its_dashboard_and_alerts():
-    run("promtool", "check", "rules", str(RULES))
-    existing = Existing()
-    java = f"{IMAGE}-java"
-    run(str(HERE / "java-image"), java, os.environ["CLASSPATH_JAVA_MONITORED"])
-    try:
-        existing.up(java)
-        zk = client(existing.hosts())
-        zk.create("/kept", b"value")
-        zk.create("/kept/mine", ephemeral=True)
-        before = zk.get("/kept")
-        with Prometheus(existing, "java") as prometheus:
-            java_has = observe(existing, prometheus)
-        java_expositions = existing.expositions()
-
-        existing.up(IMAGE)
-        assert zk.retry(zk.get, "/kept") == before
-        assert zk.exists("/kept/mine"), "the session outlived the change"
-        until(lambda: [existing.health(name) for name in MEMBERS] == ["healthy"] * 3, "the health checks pass")
-        with Prometheus(existing, "ferrokeeper") as prometheus:
-            has = observe(existing, prometheus)
-            assert not prometheus.fired(), f"alerts of a healthy ensemble: {prometheus.fired()}"
-            compare(java_has, has)
-            for query, found in prometheus.data(own_panels()).items():
-                assert len(found) == len(MEMBERS), f"{query}: {found}"
-            for mode, text in existing.expositions().items():
-                lacking = names(java_expositions[mode]) - names(text)
-                assert {one for one in lacking if not re.match("jvm_(info|buffer_pool)", one)} == set(), lacking
-                theirs = complaints(java_expositions[mode])
-                assert {one for one in complaints(text) - theirs if one.startswith("ferrokeeper")} == set()
-            alarms(existing, prometheus)
-        zk.stop()
-    finally:
-        existing.down()
-        docker("image", "rm", "--force", java, check=False)
-
-
-def alarms(existing, prometheus):
-    """What can be brought about fires, and nothing else."""
-    expected = set()
-
-    def fire(more):
-        expected.update(more)
-        try:
-            until(lambda: expected <= prometheus.fired(), "")
-        except AssertionError:
-            raise AssertionError(f"silent: {expected - prometheus.fired()}") from None
-
-    one = client(existing.host("zoo1"))
-    answers = [one.exists_async(f"/never/{i}", watch=lambda event: None) for i in range(10001)]
-    answers += [one.create_async(f"/mine-{i}", ephemeral=True) for i in range(101)]
-    for answer in answers:
-        answer.get(timeout=PATIENCE)
-    held = [socket.create_connection(("127.0.0.1", existing.ports[name, 2181]), TIMEOUT_S)
-            for name, count in (("zoo1", 70), ("zoo3", 310)) for _ in range(count)]
-    fire(BY_CLIENTS)
-    for connection in held:
-        connection.close()
-    one.stop()
-    one.close()
-    # A member refuses `srvr` until it has noticed that those connections are closed.
-    [leader] = until(lambda: [name for name, mode in existing.modes().items() if mode == "leader"], "the leader answers")
-    docker("stop", existing.container(leader))
-    fire(BY_A_DEAD_LEADER)
-    docker("stop", existing.container(next(name for name in MEMBERS if name != leader)))
-    fire(WITHOUT_QUORUM)
-    assert prometheus.fired() == expected, prometheus.fired() - expected
+    # A member refuses srvr until it has noticed that those connections are closed.
+    [leader] = eventually(
+        "the leader",
+        lambda: [name for name, mode in project.modes().items() if mode == "leader"],
+        interval=POLL_INTERVAL,
+    )
+    project.stop(leader)
+    wait_fired(DEAD_LEADER_ALERTS)
+    project.stop(next(name for name in MEMBERS if name != leader))
+    wait_fired(NO_QUORUM_ALERTS)
+    assert prometheus.fired() == CLIENT_ALERTS | DEAD_LEADER_ALERTS | NO_QUORUM_ALERTS

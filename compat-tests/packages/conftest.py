@@ -1,0 +1,33 @@
+"""One Docker engine and one image for all tests. Those that use them are in `xdist_group("docker")`."""
+
+import pytest
+
+from harness.project import FERROKEEPER, ROOT, lock
+from harness.sandbox import Sandbox
+from packages.docker import Docker, start_engine
+
+
+@pytest.fixture(scope="session")
+def docker_environment():
+    """The variables that select the engine: the machine's if one is running, otherwise one that is started here."""
+    environment = {"DOCKER_BUILDKIT": "0"}
+    # Two engines would use the same bridge.
+    with lock("docker"), Sandbox("docker") as sandbox:
+        if sandbox.run(["docker", "info"], check=False).returncode != 0:
+            environment["DOCKER_HOST"] = start_engine(sandbox)
+        yield environment
+
+
+@pytest.fixture(scope="session")
+def image(docker_environment):
+    """The tag of the image that docker/build makes from the binary under test."""
+    with Sandbox("image") as sandbox:
+        docker = Docker(sandbox, docker_environment)
+        tag = docker.tag("test")
+        docker.run([ROOT / "docker/build", tag], env={"FERROKEEPER": FERROKEEPER})
+        yield tag
+
+
+@pytest.fixture
+def docker(sandbox, docker_environment):
+    return Docker(sandbox, docker_environment)
