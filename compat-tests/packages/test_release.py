@@ -12,9 +12,10 @@ from packages.docker import POLL_INTERVAL, Docker
 from packages.installed import InstalledServer, assert_reads_its_write
 
 # These tests call cargo, and wait while another test's cargo locks the target directory.
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(3000)]
 
 
+@pytest.mark.xdist_group("cargo")
 def test_links_with_gnu_ld(sandbox):
     """The default linker on x86-64 accepts libraries in any order. GNU ld, the default on aarch64, does not."""
     binary = sandbox.path / "ferrokeeper"
