@@ -1,30 +1,42 @@
-"""A certificate authority, and PEM stores that it made."""
+"""A minimal certificate authority, for tests that need a TLS port but no Java key store."""
 
-import os
-import subprocess
+import ssl
 
-from trials import WORK
+from harness.ports import free_port
 
-STORES = os.path.join(WORK, "stores")
+NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
 
 
-def certificate(name, alternatives):
-    def openssl(*arguments):
-        subprocess.run(["openssl", *arguments], check=True, capture_output=True, cwd=STORES)
+class Authority:
+    def __init__(self, sandbox):
+        self.sandbox = sandbox
+        self.directory = sandbox.directory("authority")
+        self.certificate = self.directory / "ca.pem"
+        self.openssl("req", "-x509", *NEW_KEY, "-keyout", "ca.key", "-out", "ca.pem", "-subj", "/CN=Test CA")
 
-    os.makedirs(STORES, exist_ok=True)
-    if not os.path.exists(os.path.join(STORES, "ca.pem")):
-        openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "ca.key",
-                "-out", "ca.pem", "-days", "30", "-subj", "/CN=Test CA")
-    with open(os.path.join(STORES, "names.cnf"), "w") as extensions:
-        extensions.write(f"subjectAltName={alternatives}\nbasicConstraints=CA:FALSE\n")
-    openssl("req", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", f"{name}.key", "-out",
-            f"{name}.csr", "-subj", f"/CN={name}")
-    openssl("x509", "-req", "-in", f"{name}.csr", "-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial", "-out",
-            f"{name}.crt", "-days", "30", "-extfile", "names.cnf")
-    path = os.path.join(STORES, f"{name}.pem")
-    with open(path, "w") as store:
-        for part in ("key", "crt"):
-            with open(os.path.join(STORES, f"{name}.{part}")) as text:
-                store.write(text.read())
-    return path
+    def openssl(self, *arguments):
+        return self.sandbox.run(["openssl", *arguments], cwd=self.directory).stdout
+
+    def issue(self, name, alternative_names):
+        """Returns the path of a PEM key store."""
+        store = self.directory / f"{name}.pem"
+        (self.directory / "extensions").write_text(f"subjectAltName={alternative_names}\nbasicConstraints=CA:FALSE\n")
+        self.openssl("req", *NEW_KEY, "-keyout", store, "-out", "csr", "-subj", f"/CN={name}")
+        signer = ("-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial")
+        certificate = self.openssl("x509", "-req", "-in", "csr", *signer, "-extfile", "extensions")
+        store.write_text(store.read_text() + certificate)
+        return store
+
+    def server_settings(self, store):
+        return {
+            "secureClientPort": free_port(),
+            "secureClientPortAddress": "127.0.0.1",
+            "ssl.keyStore.location": store,
+            "ssl.trustStore.location": self.certificate,
+        }
+
+    def client_context(self, store):
+        context = ssl.create_default_context(cafile=self.certificate)
+        context.check_hostname = False
+        context.load_cert_chain(store)
+        return context

@@ -1,16 +1,19 @@
-"""Every request of the protocol as bytes, who asks, and what came of it."""
+"""The body of every client request, and a session that sends requests by name."""
 
 import base64
 import hashlib
 import struct
 
-import client
-from client import blob, strings, text
-from trials import LONG_MS, SUPER_PASSWORD
+from harness import session
+from harness.server import SUPER_PASSWORD
+from harness.session import strings
+from harness.wire import INCONSISTENT, blob, text
+from security.servers import LONG_TIMEOUT_MS
 
 READ, WRITE, CREATE, DELETE, ADMIN, ALL = 1, 2, 4, 8, 16, 31
-RIGHTS = {"read": READ, "write": WRITE, "create": CREATE, "delete": DELETE, "admin": ADMIN}
+PERMISSIONS = {"read": READ, "write": WRITE, "create": CREATE, "delete": DELETE, "admin": ADMIN}
 
+# fmt: off
 OP = {
     "create": 1, "delete": 2, "exists": 3, "getData": 4, "setData": 5, "getACL": 6, "setACL": 7, "getChildren": 8,
     "sync": 9, "ping": 11, "getChildren2": 12, "check": 13, "multi": 14, "create2": 15, "reconfig": 16,
@@ -18,33 +21,36 @@ OP = {
     "multiRead": 22, "auth": 100, "setWatches": 101, "sasl": 102, "getEphemerals": 103, "getAllChildrenNumber": 104,
     "setWatches2": 105, "addWatch": 106, "whoAmI": 107, "createSession": -10, "closeSession": -11,
 }
-NO_AUTH, UNIMPLEMENTED, AUTH_FAILED, INCONSISTENT = -102, -6, -115, -2
-PERSISTENT, RECURSIVE = 0, 1
+# fmt: on
+UNIMPLEMENTED, NO_AUTH, INVALID_ACL, AUTH_FAILED = -6, -102, -114, -115
+NO_WATCHER, RECONFIG_DISABLED, AUTH_REQUIRED = -121, -123, -124
+
+ALICE, BOB = "alice:secret", "bob:secret"
 
 
 def digest_of(user):
-    """The id of `name:password`."""
+    """The digest id of `name:password`."""
     secret = base64.b64encode(hashlib.sha1(user.encode()).digest()).decode()
     return f"{user.split(':')[0]}:{secret}"
 
 
 def acl(*entries):
-    """Entries are (rights, scheme, id)."""
-    body = b"".join(struct.pack(">i", rights) + text(scheme) + text(who) for rights, scheme, who in entries)
+    """Entries are (permissions, scheme, id)."""
+    body = b"".join(struct.pack(">i", permissions) + text(scheme) + text(id_) for permissions, scheme, id_ in entries)
     return struct.pack(">i", len(entries)) + body
 
 
 OPEN = acl((ALL, "world", "anyone"))
-# Everybody is stranger to it.
+# Grants nothing to any user of these tests.
 NOBODY = acl((ALL, "digest", digest_of("nobody:at all")))
 
 
-def create(path, list_=OPEN, flags=0, data=b"x"):
-    return text(path) + blob(data) + list_ + struct.pack(">i", flags)
+def create(path, node_acl=OPEN, flags=0, data=b"x"):
+    return text(path) + blob(data) + node_acl + struct.pack(">i", flags)
 
 
-def create_ttl(path, list_=OPEN):
-    return create(path, list_, 5) + struct.pack(">q", 10**9)
+def create_ttl(path, node_acl=OPEN):
+    return create(path, node_acl, 5) + struct.pack(">q", 10**9)
 
 
 def versioned(path):
@@ -55,8 +61,8 @@ def set_data(path, data=b"changed"):
     return text(path) + blob(data) + struct.pack(">i", -1)
 
 
-def set_acl(path, list_):
-    return text(path) + list_ + struct.pack(">i", -1)
+def set_acl(path, node_acl):
+    return text(path) + node_acl + struct.pack(">i", -1)
 
 
 def watched(path, watch=False):
@@ -68,8 +74,8 @@ def numbered(path, number):
 
 
 def multi(*parts):
-    """Parts are (opcode's name, body)."""
-    return client.multi_body([(OP[name], body) for name, body in parts])
+    """Parts are (request name, body)."""
+    return session.multi_body([(OP[name], body) for name, body in parts])
 
 
 def reconfig(joining=None, leaving=None):
@@ -78,50 +84,53 @@ def reconfig(joining=None, leaving=None):
 
 
 def set_watches(count, *paths):
-    """With `count` lists, the first of them of these paths, from the beginning of all time."""
+    """`count` lists of watches as of zxid 0. The paths are data watches, and the other lists are empty."""
     return struct.pack(">q", 0) + strings(list(paths)) + strings([]) * (count - 1)
 
 
-class Caller(client.Connection):
-    """A session of somebody's: their users by `name:password`."""
+class Caller(session.Connection):
+    """A session that is authenticated as these users, each given as `name:password`."""
 
     def __init__(self, port, *users):
-        super().__init__(port, client.PATIENCE, timeout_ms=LONG_MS)
+        super().__init__(port, session.PATIENCE, timeout_ms=LONG_TIMEOUT_MS)
         for user in users:
             assert self.auth("digest", user.encode()) == 0
 
     def auth(self, scheme, data):
         return self.special(-4, OP["auth"], struct.pack(">i", 0) + text(scheme) + blob(data))[0]
 
-    def ask(self, name, body=b""):
-        """(error, reply); of a multi the error of the part that failed."""
+    def request(self, name, body=b""):
+        """Returns (error, reply). The error of a multi is that of the operation that failed."""
         error, reply = self.call(OP[name], body)
         if error == 0 and name in ("multi", "multiRead"):
             return first_error(reply), reply
         return error, reply
 
+    def error(self, name, body=b""):
+        return self.request(name, body)[0]
+
     def do(self, name, body=b""):
-        error, reply = self.ask(name, body)
-        assert error == 0, f"{name}: error {error}"
+        """Returns the reply to a request that must succeed."""
+        error, reply = self.request(name, body)
+        assert error == 0, name
         return reply
 
-    def ended(self):
-        """Whether the server has closed, or does now, without another word."""
+    def is_closed(self):
+        """Waits for the next byte. True if the server closes the connection instead."""
         try:
             return not self.buffer and self.socket.recv(1) == b""
         except ConnectionResetError:
             return True
 
     def take_events(self):
-        """What was heard up to now, as (type, path)."""
-        # What was sent to this connection before the answer was.
-        assert self.ask("ping")[0] == 0
+        """The watch events so far, as (type, path)."""
+        self.do("ping")  # Pending events arrive before the response.
         events, self.events = self.events, []
         return [(kind, path) for kind, path, _ in events]
 
 
 def first_error(reply):
-    """Of the parts of a multi the error of the one that failed; those behind it have no reason of their own."""
+    """The error of the operation that failed in a multi. Later operations only report INCONSISTENT."""
     while True:
         kind, done, error = reply.take(">ibi")
         if done:

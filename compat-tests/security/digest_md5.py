@@ -1,8 +1,7 @@
-"""The client's side of DIGEST-MD5 (RFC 2831) as members of an ensemble use it, with every liberty that a liar takes."""
+"""The client side of DIGEST-MD5 (RFC 2831) between members of an ensemble, with any user and authorization id."""
 
 import hashlib
 import re
-import socket
 import struct
 
 MAGIC = 0x5F2435013501EDCC
@@ -15,16 +14,16 @@ def packet(status, token=b""):
 
 
 def receive(sock):
-    """(status, token), or None at the end."""
-    head = exactly(sock, 16)
+    """(status, token), or None if the connection is closed."""
+    head = read_exactly(sock, 16)
     if head is None:
         return None
     magic, status, length = struct.unpack(">qii", head)
     assert magic == MAGIC, hex(magic)
-    return status, exactly(sock, length) if length > 0 else b""
+    return status, read_exactly(sock, length) if length > 0 else b""
 
 
-def exactly(sock, count):
+def read_exactly(sock, count):
     data = b""
     while len(data) < count:
         try:
@@ -45,21 +44,19 @@ def response(challenge, user, password, authorization=None):
     if authorization is not None:
         secret += f":{authorization}".encode()
     digest = f"{md5(secret).hex()}:{nonce}:{count}:{cnonce}:auth:{md5(f'AUTHENTICATE:{uri}'.encode()).hex()}"
-    text = (f'charset=utf-8,username="{user}",realm="{HOST}",nonce="{nonce}",nc={count},cnonce="{cnonce}",'
-            f'digest-uri="{uri}",maxbuf=65536,response={md5(digest.encode()).hex()},qop=auth')
+    text = (
+        f'charset=utf-8,username="{user}",realm="{HOST}",nonce="{nonce}",nc={count},cnonce="{cnonce}",'
+        f'digest-uri="{uri}",maxbuf=65536,response={md5(digest.encode()).hex()},qop=auth'
+    )
     return (text + (f',authzid="{authorization}"' if authorization is not None else "")).encode()
 
 
 def authenticate(sock, user, password, authorization=None):
-    """Whether the other side believes it."""
+    """Returns whether the server accepts the credentials."""
     sock.sendall(packet(IN_PROGRESS))
-    told = receive(sock)
-    if told is None or told[0] != IN_PROGRESS:
+    reply = receive(sock)
+    if reply is None or reply[0] != IN_PROGRESS:
         return False
-    sock.sendall(packet(IN_PROGRESS, response(told[1], user, password, authorization)))
-    told = receive(sock)
-    return told is not None and told[0] == SUCCESS
-
-
-def dial(port):
-    return socket.create_connection(("127.0.0.1", port), 60)
+    sock.sendall(packet(IN_PROGRESS, response(reply[1], user, password, authorization)))
+    reply = receive(sock)
+    return reply is not None and reply[0] == SUCCESS

@@ -1,4 +1,4 @@
-"""What servers of an ensemble say to each other, as bytes."""
+"""Messages of the quorum and election protocols."""
 
 import struct
 
@@ -8,21 +8,17 @@ LOOKING, FOLLOWING, LEADING, OBSERVING = range(4)
 
 
 def packet(kind, zxid=0, data=None):
-    """On a quorum port; nothing but its fields stands around it."""
+    """A QuorumPacket. The quorum port uses no length prefix."""
     body = struct.pack(">i", -1) if data is None else struct.pack(">i", len(data)) + data
     return struct.pack(">iq", kind, zxid) + body + struct.pack(">i", -1)
 
 
-def introduction(server, epoch=0, kind=FOLLOWER_INFO, version=0):
+def learner_info(server, epoch=0, kind=FOLLOWER_INFO, version=0):
     """The first packet of a learner."""
     return packet(kind, epoch << 32, struct.pack(">qiq", server, 0x10000, version))
 
 
-def request(session, xid, opcode, body):
-    return packet(REQUEST, 0, struct.pack(">qii", session, xid, opcode) + body)
-
-
-def greeting(server, address):
+def initial_message(server, address):
     """The first bytes on an election port."""
     text = address.encode()
     return struct.pack(">qqi", -65536, server, len(text)) + text

@@ -1,334 +1,330 @@
-"""Who may do what: for every request the right that it needs and the node whose list has to give it. Who has exactly
-that right gets through, who has all the others is refused, in every scheme; ancestors do not count. The same table holds
-for Java's server, but for what DIFFERENT says."""
+"""The permission that each request needs, and the znode whose ACL must grant it.
+
+In every scheme, exactly that permission is enough, all the others together are not, and ancestors do not count.
+The same table holds for a Java server.
+"""
 
 import struct
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
 
-import calls
-from calls import (ADMIN, ALL, AUTH_FAILED, CREATE, DELETE, NO_AUTH, NOBODY, OP, OPEN, READ, UNIMPLEMENTED, WRITE, Caller,
-                   acl, digest_of, superuser)
-from client import blob, text
-from ports import free_ports
-from trials import JAVA, SUPER_PASSWORD, Tally, start, start_member
+import pytest
 
-ALICE, BOB = "alice:secret", "bob:secret"
+from harness.ports import free_ports
+from harness.project import IS_JAVA
+from harness.session import EPHEMERAL, PERSISTENT, RECURSIVE, SEQUENTIAL
+from harness.wire import NO_NODE, Reader, blob, text
+from security import calls
+from security.calls import (
+    ADMIN,
+    ALICE,
+    ALL,
+    BOB,
+    CREATE,
+    DELETE,
+    NO_AUTH,
+    NOBODY,
+    OP,
+    OPEN,
+    READ,
+    WRITE,
+    Caller,
+    acl,
+    digest_of,
+    superuser,
+)
+from security.servers import start_sole_member, start_standalone
+
+pytestmark = pytest.mark.xdist_group("acl")
+
 CONFIG = "/zookeeper/config"
-
-# -- what is needed --
-
-NODE, PARENT, NOTHING = "the node", "its parent", "nothing"
+NODE, PARENT = "node", "parent"
 
 
-class Request:
-    def __init__(self, name, op, body, where, *rights, kind="child"):
-        """`body` takes the path; any one of the rights is enough. `kind`: whether the path has a node."""
-        self.name, self.op, self.body, self.where, self.rights, self.kind = name, op, body, where, rights, kind
-        self.writes = where == PARENT or WRITE in rights or rights == (ADMIN,) or op == "multi"
+class Request(NamedTuple):
+    name: str  # begins with the name of the opcode
+    body: Callable[[str], bytes]  # from the path
+    checked: str | None = None  # whose ACL decides: NODE or PARENT
+    permissions: tuple = ()  # any one is enough
+
+    def __str__(self):
+        return self.name
+
+    @property
+    def op(self):
+        return self.name.split("-")[0]
+
+    @property
+    def creates(self):
+        return CREATE in self.permissions
+
+    @property
+    def writes(self):
+        return self.op == "multi" or (self.checked is not None and READ not in self.permissions)
 
 
-def part(op, body):
-    """In a multi, behind a part that is allowed and must not count when this one is refused."""
+def in_multi(op, body):
+    """Puts the operation after an allowed one, which must be rolled back if this one is refused."""
     return lambda path: calls.multi(("setData", calls.set_data("/witness")), (op, body(path)))
 
 
-def read_part(op, body):
+def in_multi_read(op, body):
     return lambda path: calls.multi((op, body(path)))
 
 
-VERSIONED = calls.versioned
-LIST = lambda path: calls.set_acl(path, OPEN)
-NEW = dict(kind="new")
-TABLE = [
-    Request("create", "create", calls.create, PARENT, CREATE, **NEW),
-    Request("create ephemeral", "create", lambda p: calls.create(p, flags=1), PARENT, CREATE, **NEW),
-    Request("create sequential", "create", lambda p: calls.create(p, flags=2), PARENT, CREATE, **NEW),
-    Request("create2", "create2", calls.create, PARENT, CREATE, **NEW),
-    Request("createContainer", "createContainer", lambda p: calls.create(p, flags=4), PARENT, CREATE, **NEW),
-    Request("createTTL", "createTTL", calls.create_ttl, PARENT, CREATE, **NEW),
-    Request("delete", "delete", VERSIONED, PARENT, DELETE),
-    Request("exists", "exists", calls.watched, NODE, READ),
-    Request("getData", "getData", calls.watched, NODE, READ),
-    Request("setData", "setData", calls.set_data, NODE, WRITE),
-    Request("getACL", "getACL", text, NODE, READ, ADMIN),
-    Request("setACL", "setACL", LIST, NODE, ADMIN),
-    Request("getChildren", "getChildren", calls.watched, NODE, READ),
-    Request("getChildren2", "getChildren2", calls.watched, NODE, READ),
-    Request("getAllChildrenNumber", "getAllChildrenNumber", text, NODE, READ),
-    Request("multi: create", "multi", part("create", calls.create), PARENT, CREATE, **NEW),
-    Request("multi: create2", "multi", part("create2", calls.create), PARENT, CREATE, **NEW),
-    Request("multi: createContainer", "multi", part("createContainer", lambda p: calls.create(p, flags=4)), PARENT, CREATE, **NEW),
-    Request("multi: createTTL", "multi", part("createTTL", calls.create_ttl), PARENT, CREATE, **NEW),
-    Request("multi: delete", "multi", part("delete", VERSIONED), PARENT, DELETE),
-    Request("multi: setData", "multi", part("setData", calls.set_data), NODE, WRITE),
-    Request("multi: check", "multi", part("check", VERSIONED), NODE, READ),
-    Request("multiRead: getData", "multiRead", read_part("getData", calls.watched), NODE, READ),
-    Request("multiRead: getChildren", "multiRead", read_part("getChildren", calls.watched), NODE, READ),
-    Request("sync", "sync", text, NOTHING),
-    Request("ping", "ping", lambda _: b"", NOTHING),
-    Request("getEphemerals", "getEphemerals", text, NOTHING),
-    Request("whoAmI", "whoAmI", lambda _: b"", NOTHING),
-    Request("addWatch", "addWatch", lambda p: calls.numbered(p, calls.PERSISTENT), NOTHING),
-    Request("addWatch recursive", "addWatch", lambda p: calls.numbered(p, calls.RECURSIVE), NOTHING),
-    Request("setWatches", "setWatches", lambda p: calls.set_watches(3, p), NOTHING),
-    Request("setWatches2", "setWatches2", lambda p: calls.set_watches(5, p), NOTHING),
+create_container = partial(calls.create, flags=4)
+REQUESTS = [
+    Request("create", calls.create, PARENT, (CREATE,)),
+    Request("create-ephemeral", partial(calls.create, flags=EPHEMERAL), PARENT, (CREATE,)),
+    Request("create-sequential", partial(calls.create, flags=SEQUENTIAL), PARENT, (CREATE,)),
+    Request("create2", calls.create, PARENT, (CREATE,)),
+    Request("createContainer", create_container, PARENT, (CREATE,)),
+    Request("createTTL", calls.create_ttl, PARENT, (CREATE,)),
+    Request("delete", calls.versioned, PARENT, (DELETE,)),
+    Request("exists", calls.watched, NODE, (READ,)),
+    Request("getData", calls.watched, NODE, (READ,)),
+    Request("setData", calls.set_data, NODE, (WRITE,)),
+    Request("getACL", text, NODE, (READ, ADMIN)),
+    Request("setACL", partial(calls.set_acl, node_acl=OPEN), NODE, (ADMIN,)),
+    Request("getChildren", calls.watched, NODE, (READ,)),
+    Request("getChildren2", calls.watched, NODE, (READ,)),
+    Request("getAllChildrenNumber", text, NODE, (READ,)),
+    Request("multi-create", in_multi("create", calls.create), PARENT, (CREATE,)),
+    Request("multi-create2", in_multi("create2", calls.create), PARENT, (CREATE,)),
+    Request("multi-createContainer", in_multi("createContainer", create_container), PARENT, (CREATE,)),
+    Request("multi-createTTL", in_multi("createTTL", calls.create_ttl), PARENT, (CREATE,)),
+    Request("multi-delete", in_multi("delete", calls.versioned), PARENT, (DELETE,)),
+    Request("multi-setData", in_multi("setData", calls.set_data), NODE, (WRITE,)),
+    Request("multi-check", in_multi("check", calls.versioned), NODE, (READ,)),
+    Request("multiRead-getData", in_multi_read("getData", calls.watched), NODE, (READ,)),
+    Request("multiRead-getChildren", in_multi_read("getChildren", calls.watched), NODE, (READ,)),
+    Request("sync", text),
+    Request("ping", lambda _: b""),
+    Request("getEphemerals", text),
+    Request("whoAmI", lambda _: b""),
+    Request("addWatch", partial(calls.numbered, number=PERSISTENT)),
+    Request("addWatch-recursive", partial(calls.numbered, number=RECURSIVE)),
+    Request("setWatches", partial(calls.set_watches, 3)),
+    Request("setWatches2", partial(calls.set_watches, 5)),
 ]
-# Judged by tests of their own: what they are about is no node, or not one that a client makes.
-ELSEWHERE = {"reconfig", "auth", "sasl", "closeSession", "checkWatches", "removeWatches"}
-# What no client may ask for at all.
-REFUSED = {"check", "deleteContainer", "createSession"}
-# Where Java's server differs, and why this one does not follow it.
-DIFFERENT = {
-    "createSession": "Java takes it from clients and lets them choose any timeout: it is meant for the server itself",
+TESTED_SEPARATELY = {"reconfig", "auth", "sasl", "closeSession", "checkWatches", "removeWatches"}
+INTERNAL_OPCODES = {"check", "deleteContainer", "createSession"}
+
+
+class Identity(NamedTuple):
+    name: str
+    users: tuple
+    grant: Callable[[int], bytes]  # the ACL that gives this identity these permissions
+    outsiders: tuple = ()  # the users of sessions that the ACL does not match
+
+
+def for_alice(permissions):
+    return (permissions, "digest", digest_of(ALICE))
+
+
+IDENTITIES = [
+    Identity("world", (), lambda bits: acl((bits, "world", "anyone"))),
+    Identity("digest", (ALICE,), lambda bits: acl(for_alice(bits)), outsiders=((), (BOB,), ("alice:wrong",))),
+    Identity("the second of two digests", (BOB, ALICE), lambda bits: acl(for_alice(bits))),
+    Identity("ip address", (), lambda bits: acl((bits, "ip", "127.0.0.1"))),
+    Identity("ip network", (), lambda bits: acl((bits, "ip", "127.0.0.0/8"))),
+    Identity(
+        "two entries",
+        (ALICE,),
+        lambda bits: acl(for_alice(bits & (READ | CREATE)), (bits & ~(READ | CREATE), "ip", "127.0.0.1")),
+    ),
+]
+FOREIGN_ACLS = {
+    "another user": NOBODY,
+    "another address": acl((ALL, "ip", "10.1.2.3")),
+    "another network": acl((ALL, "ip", "10.0.0.0/8"), (ALL, "ip", "128.0.0.0/1")),
+    "an IPv6 address": acl((ALL, "ip", "0:0:0:0:0:0:0:1")),
 }
 
 
-# -- who asks --
-
-
-class Scheme:
-    """`entry`: the list that gives the caller these rights; `others`: who is not meant by it."""
-
-    def __init__(self, name, users, entry, others=()):
-        self.name, self.users, self.entry, self.others = name, users, entry, others
-
-
-def digest_entry(rights, user=ALICE):
-    return (rights, "digest", digest_of(user))
-
-
-SCHEMES = [
-    Scheme("world", (), lambda r: acl((r, "world", "anyone"))),
-    Scheme("digest", (ALICE,), lambda r: acl(digest_entry(r)), others=((), (BOB,), ("alice:wrong",))),
-    Scheme("digest, as the second of two users", (BOB, ALICE), lambda r: acl(digest_entry(r))),
-    Scheme("ip", (), lambda r: acl((r, "ip", "127.0.0.1"))),
-    Scheme("ip, a network", (), lambda r: acl((r, "ip", "127.0.0.0/8"))),
-    Scheme("two entries together", (ALICE,), lambda r: acl(digest_entry(r & 5), (r & 26, "ip", "127.0.0.1"))),
-]
-
-
-def lists_of_others():
-    """Lists that give everything to somebody else."""
-    yield "another user", NOBODY
-    yield "another address", acl((ALL, "ip", "10.1.2.3"))
-    yield "another network", acl((ALL, "ip", "10.0.0.0/8"), (ALL, "ip", "128.0.0.0/1"))
-    yield "an address of the other family", acl((ALL, "ip", "0:0:0:0:0:0:0:1"))
-
-
-# -- trials --
-
-
-class Stage:
-    """A server, its superuser, and nodes that nobody used before."""
+class Target:
+    """A server that the tests share, with its superuser."""
 
     def __init__(self, server):
-        self.server, self.root, self.count = server, superuser(server.port), 0
-        self.callers = {}
+        self.port, self.root = server.port, superuser(server.port)
+        self.callers, self.paths = {}, 0
         self.root.do("create", calls.create("/witness"))
 
-    def caller(self, users):
-        """Who only asks what changes nothing of the session may share one."""
+    def caller(self, *users):
+        """A shared session: do not close it, or add credentials."""
         if users not in self.callers:
-            self.callers[users] = Caller(self.server.port, *users)
+            self.callers[users] = Caller(self.port, *users)
         return self.callers[users]
 
-    def node(self, request, list_):
-        """The path to ask about: its list, or its parent's, is the one given, and the other one is nobody's."""
-        self.count += 1
-        parent = f"/n{self.count}"
-        self.root.do("create", calls.create(parent, list_ if request.where == PARENT else NOBODY))
+    def new_path(self, request, node_acl):
+        """Of the znode and its parent, the one that the request checks gets `node_acl`. The other grants nothing."""
+        self.paths += 1
+        parent = f"/n{self.paths}"
+        self.root.do("create", calls.create(parent, node_acl if request.checked == PARENT else NOBODY))
         path = parent + "/child"
-        if request.kind == "child":
-            self.root.do("create", calls.create(path, list_ if request.where == NODE else NOBODY))
+        if not request.creates:
+            self.root.do("create", calls.create(path, node_acl if request.checked == NODE else NOBODY))
         return path
 
     def state(self, path):
-        """Everything that a refused request must leave alone."""
-        parent = path.rsplit("/", 1)[0]
-        told = [self.root.ask("getData", calls.watched(one)) for one in (path, parent, "/witness")]
-        seen = [(error, None if error else (reply.blob(), reply.stat())) for error, reply in told]
-        lists = [self.root.ask("getACL", text(one)) for one in (path, parent)]
-        return seen, [(error, reply.data[reply.at:]) for error, reply in lists]
+        """Everything that a refused request must leave unchanged."""
+        paths = (path, path.rsplit("/", 1)[0])
+        replies = [self.root.request("getData", calls.watched(each)) for each in (*paths, "/witness")]
+        replies += [self.root.request("getACL", text(each)) for each in paths]
+        return [(error, reply.data[reply.at :]) for error, reply in replies]
 
-    def trial(self, request, caller, list_, expected, who):
-        path = self.node(request, list_)
+    def expect(self, expected, request, caller, node_acl, case):
+        path = self.new_path(request, node_acl)
         before = self.state(path)
-        error, _ = caller.ask(request.op, request.body(path))
-        assert error == expected, f"{request.name} by {who}: error {error}, expected {expected}"
-        after = self.state(path)
-        if expected != 0 or not request.writes:
-            assert after == before, f"{request.name} by {who} changed {before} to {after}"
+        assert caller.error(request.op, request.body(path)) == expected, case
+        if expected == 0 and request.writes:
+            assert self.state(path) != before, case
         else:
-            assert after != before, f"{request.name} by {who} changed nothing"
+            assert self.state(path) == before, case
 
 
-def right_is_needed(stage, request):
-    for scheme in SCHEMES:
-        caller = stage.caller(scheme.users)
-        if request.where == NOTHING:
-            stage.trial(request, caller, NOBODY, 0, scheme.name)
-            continue
-        for right in request.rights:
-            stage.trial(request, caller, scheme.entry(right), 0, f"{scheme.name} with {right} alone")
-            stage.trial(request, caller, scheme.entry(ALL), 0, f"{scheme.name} with every right")
-        rest = ALL & ~sum(request.rights)
-        stage.trial(request, caller, scheme.entry(rest), NO_AUTH, f"{scheme.name} with {rest}")
-        stage.trial(request, caller, scheme.entry(0), NO_AUTH, f"{scheme.name} with no right")
-        for users in scheme.others:
-            stage.trial(request, stage.caller(users), scheme.entry(ALL), NO_AUTH, f"{scheme.name} for {users}")
-    if request.where != NOTHING:
-        for who, list_ in lists_of_others():
-            stage.trial(request, stage.caller((ALICE,)), list_, NO_AUTH, f"a list for {who}")
-    stage.trial(request, stage.root, NOBODY, 0, "the superuser")
+@pytest.fixture(scope="module")
+def standalone(module_sandbox):
+    return Target(start_standalone(module_sandbox))
 
 
-def scheme_auth_is_who_asks(stage):
-    """A list of scheme `auth` is stored as the ids of who gives it, and of those that were proved alone."""
-    alice = stage.caller((ALICE,))
+@pytest.fixture(scope="module")
+def member(module_sandbox):
+    return Target(start_sole_member(module_sandbox))
+
+
+def check_permissions(target, request):
+    expect = target.expect
+    expect(0, request, target.root, NOBODY, "the superuser")
+    if request.checked is None:
+        for identity in IDENTITIES:
+            expect(0, request, target.caller(*identity.users), NOBODY, identity.name)
+        return
+    for name, users, grant, outsiders in IDENTITIES:
+        caller = target.caller(*users)
+        for permissions in (*request.permissions, ALL):
+            expect(0, request, caller, grant(permissions), f"{name} with permissions {permissions}")
+        for permissions in (ALL & ~sum(request.permissions), 0):
+            expect(NO_AUTH, request, caller, grant(permissions), f"{name} with permissions {permissions}")
+        for others in outsiders:
+            expect(NO_AUTH, request, target.caller(*others), grant(ALL), f"{name}, requested by {others}")
+    for owner, node_acl in FOREIGN_ACLS.items():
+        expect(NO_AUTH, request, target.caller(ALICE), node_acl, f"an ACL for {owner}")
+
+
+@pytest.mark.parametrize("operation", REQUESTS, ids=str)
+def test_required_permission(standalone, operation):
+    check_permissions(standalone, operation)
+
+
+@pytest.mark.parametrize("operation", [request for request in REQUESTS if request.writes], ids=str)
+def test_required_permission_in_ensemble(member, operation):
+    """Writes take a different path in an ensemble."""
+    check_permissions(member, operation)
+
+
+def test_auth_scheme_expands_to_authenticated_ids(standalone):
+    alice = standalone.caller(ALICE)
     alice.do("create", calls.create("/own", acl((READ, "auth", ""))))
-    reply = stage.root.do("getACL", text("/own"))
-    assert reply.take(">i") == 1 and reply.take(">i") == READ
+    reply = standalone.root.do("getACL", text("/own"))
+    assert reply.take(">ii") == (1, READ)
     assert (reply.text(), reply.text()) == ("digest", digest_of(ALICE))
-    assert alice.ask("getData", calls.watched("/own"))[0] == 0
-    assert alice.ask("setData", calls.set_data("/own"))[0] == NO_AUTH
-    for users in ((), (BOB,)):
-        assert stage.caller(users).ask("getData", calls.watched("/own"))[0] == NO_AUTH, users
-    # An address proves nothing.
-    invalid_acl = -114
-    assert stage.caller(()).ask("create", calls.create("/other", acl((READ, "auth", ""))))[0] == invalid_acl
+    assert alice.error("getData", calls.watched("/own")) == 0
+    assert alice.error("setData", calls.set_data("/own")) == NO_AUTH
+    for other in (standalone.caller(), standalone.caller(BOB)):
+        assert other.error("getData", calls.watched("/own")) == NO_AUTH
+    # An IP address is not an authenticated id.
+    assert standalone.caller().error("create", calls.create("/other", acl((READ, "auth", "")))) == calls.INVALID_ACL
     for scheme in ("super", "nonsense"):
-        assert stage.root.ask("create", calls.create("/other", acl((ALL, scheme, ""))))[0] == invalid_acl, scheme
+        assert standalone.root.error("create", calls.create("/other", acl((ALL, scheme, "")))) == calls.INVALID_ACL
 
 
-def hashes_are_for_who_administers(stage):
-    """Whoever may read alone sees of a digest the name."""
-    for rights, shown in ((READ, "alice:x"), (READ | ADMIN, digest_of(ALICE)), (ADMIN, digest_of(ALICE))):
-        path = f"/hash{rights}"
-        stage.root.do("create", calls.create(path, acl(digest_entry(ALL), (rights, "world", "anyone"))))
-        reply = stage.caller(()).do("getACL", text(path))
-        assert reply.take(">i") == 2 and reply.take(">i") == ALL
-        assert (reply.text(), reply.text()) == ("digest", shown), rights
+def test_get_acl_shows_hashes_only_with_admin_permission(standalone):
+    for permissions, shown in ((READ, "alice:x"), (READ | ADMIN, digest_of(ALICE)), (ADMIN, digest_of(ALICE))):
+        path = f"/hash{permissions}"
+        standalone.root.do("create", calls.create(path, acl(for_alice(ALL), (permissions, "world", "anyone"))))
+        reply = standalone.caller().do("getACL", text(path))
+        assert reply.take(">ii") == (2, ALL)
+        assert (reply.text(), reply.text()) == ("digest", shown), permissions
 
 
-def watches_are_ones_own(stage):
-    """checkWatches and removeWatches need no right, and reach no watch of another session."""
-    stage.root.do("create", calls.create("/watched", NOBODY))
-    alice, bob = stage.caller((ALICE,)), stage.caller((BOB,))
-    no_watcher, any_kind = -121, 3
-    alice.do("addWatch", calls.numbered("/watched", calls.PERSISTENT))
+def test_check_and_remove_watches_reach_only_the_own_session(standalone):
+    standalone.root.do("create", calls.create("/watched", NOBODY))
+    alice, bob = standalone.caller(ALICE), standalone.caller(BOB)
+    any_type = 3
+    alice.do("addWatch", calls.numbered("/watched", PERSISTENT))
     for name in ("checkWatches", "removeWatches"):
-        assert bob.ask(name, calls.numbered("/watched", any_kind))[0] == no_watcher
-        assert alice.ask(name, calls.numbered("/watched", any_kind))[0] == 0
+        assert bob.error(name, calls.numbered("/watched", any_type)) == calls.NO_WATCHER
+        assert alice.error(name, calls.numbered("/watched", any_type)) == 0
 
 
-def who_proves_nothing_is_sent_away(stage):
+def test_failed_authentication_grants_nothing(standalone):
     for scheme, data in (("nonsense", b"x"), ("world", b"anyone"), ("super", b""), ("auth", b""), ("sasl", b"x")):
-        caller = Caller(stage.server.port)
-        assert caller.auth(scheme, data) == AUTH_FAILED, scheme
-        assert caller.ended(), f"{scheme}: the connection goes on"
-    # Any password is a user: it proves nothing but that it was said.
-    caller = Caller(stage.server.port, "super:wrong")
-    assert caller.ask("create", calls.create("/witness/x", NOBODY))[0] == 0
-    assert caller.ask("getData", calls.watched("/witness/x"))[0] == NO_AUTH
-    # A server without SASL says so, and nobody is anybody by it.
-    error, reply = caller.call(OP["sasl"], blob(b"\0super\0super"))
-    assert error == 0 and reply.blob() is None
-    assert caller.ask("getData", calls.watched("/witness/x"))[0] == NO_AUTH
+        caller = Caller(standalone.port)
+        assert caller.auth(scheme, data) == calls.AUTH_FAILED, scheme
+        assert caller.is_closed(), scheme
+    # The digest scheme accepts any password: a wrong one is just another id.
+    caller = Caller(standalone.port, "super:wrong")
+    caller.do("create", calls.create("/witness/x", NOBODY))
+    assert caller.error("getData", calls.watched("/witness/x")) == NO_AUTH
+    # A server without SASL responds with a null token.
+    assert caller.do("sasl", blob(b"\0super\0super")).blob() is None
+    assert caller.error("getData", calls.watched("/witness/x")) == NO_AUTH
 
 
-def ephemerals_end_by_their_session_alone(stage):
-    """closeSession asks for no right, and takes nobody else's nodes along."""
-    caller, other = Caller(stage.server.port, ALICE), Caller(stage.server.port, BOB)
-    for one, path in ((caller, "/witness/a"), (other, "/witness/b")):
-        one.do("create", calls.create(path, NOBODY, flags=1))
-    assert caller.ask("closeSession")[0] == 0
-    missing = -101
-    assert stage.root.ask("exists", calls.watched("/witness/a"))[0] == missing
-    assert stage.root.ask("exists", calls.watched("/witness/b"))[0] == 0
-    other.close()
+def test_close_session_deletes_only_its_own_ephemerals(standalone):
+    alice, bob = Caller(standalone.port, ALICE), Caller(standalone.port, BOB)
+    alice.do("create", calls.create("/witness/a", NOBODY, EPHEMERAL))
+    bob.do("create", calls.create("/witness/b", NOBODY, EPHEMERAL))
+    alice.do("closeSession")
+    assert standalone.root.error("exists", calls.watched("/witness/a")) == NO_NODE
+    assert standalone.root.error("exists", calls.watched("/witness/b")) == 0
+    bob.close()
 
 
-def every_other_opcode_is_refused(stage):
-    """The table is complete: what is not in it ends the connection."""
-    judged = {OP[request.op] for request in TABLE} | {OP[name] for name in ELSEWHERE}
-    excused = {OP[name] for name in DIFFERENT} if JAVA else set()
-    refused = [op for op in [*range(-130, 130), -(2**31), 2**31 - 1] if op not in judged | excused]
-    assert all(OP[name] in refused for name in REFUSED if not JAVA or name not in DIFFERENT)
-    for op in refused:
-        caller = Caller(stage.server.port, SUPER_PASSWORD)
-        caller.xid += 1
-        caller.write(struct.pack(">ii", caller.xid, op) + calls.create("/witness", OPEN))
-        if op != OP["deleteContainer"]:
-            # That one ends the connection without a word, as on Java's server.
-            reply = calls.client.Reader(caller.frame())
-            xid, _, error = reply.take(">iqi")
-            assert (xid, error) == (caller.xid, UNIMPLEMENTED), (op, xid, error)
-        assert caller.ended(), f"opcode {op}: the connection goes on"
-    for op in DIFFERENT:
-        if JAVA:
-            print(f"        {op} differs: {DIFFERENT[op]}")
+def test_every_other_opcode_closes_the_connection(standalone):
+    """Shows that REQUESTS is complete."""
+    allowed = {request.op for request in REQUESTS} | TESTED_SEPARATELY
+    assert not allowed & INTERNAL_OPCODES
+    if IS_JAVA:
+        # A deliberate difference: Java accepts this internal request from clients, who can then choose any timeout.
+        allowed.add("createSession")
+    for opcode in sorted({*range(-130, 130), -(2**31), 2**31 - 1} - {OP[name] for name in allowed}):
+        caller = superuser(standalone.port)
+        sent = caller.send(opcode, calls.create("/witness"))
+        if opcode != OP["deleteContainer"]:  # As in Java, that one gets no response.
+            xid, _, error = Reader(caller.frame()).take(">iqi")
+            assert (xid, error) == (sent, calls.UNIMPLEMENTED), opcode
+        assert caller.is_closed(), opcode
 
 
-def reconfig_needs_write_on_the_configuration(stage):
-    ports = free_ports(3)
-    joining = f"server.2=127.0.0.1:{ports[0]}:{ports[1]}:observer;127.0.0.1:{ports[2]}"
-    for scheme in SCHEMES:
-        caller = stage.caller(scheme.users)
-        for rights, expected in ((WRITE, 0), (ALL & ~WRITE, NO_AUTH), (0, NO_AUTH)):
-            stage.root.do("setACL", calls.set_acl(CONFIG, scheme.entry(rights)))
-            for body in (calls.reconfig(joining=joining), calls.reconfig(leaving="2")):
-                error, _ = caller.ask("reconfig", body)
-                assert error == expected, f"{scheme.name} with {rights}: error {error}, expected {expected}"
-        for users in scheme.others:
-            stage.root.do("setACL", calls.set_acl(CONFIG, scheme.entry(ALL)))
-            assert stage.caller(users).ask("reconfig", calls.reconfig(joining=joining))[0] == NO_AUTH, users
-    stage.root.do("setACL", calls.set_acl(CONFIG, NOBODY))
-    stage.root.do("reconfig", calls.reconfig(joining=joining))
-    stage.root.do("reconfig", calls.reconfig(leaving="2"))
+def test_reconfig_is_disabled_by_default(standalone):
+    assert standalone.root.error("reconfig", calls.reconfig(leaving="2")) == calls.RECONFIG_DISABLED
 
 
-def reconfig_is_off_unless_wanted(stage):
-    disabled = -123
-    assert stage.root.ask("reconfig", calls.reconfig(leaving="2"))[0] == disabled
+def test_reconfig_needs_write_permission_on_the_config_znode(member):
+    add = calls.reconfig(joining="server.2=127.0.0.1:{}:{}:observer;127.0.0.1:{}".format(*free_ports(3)))
+    remove = calls.reconfig(leaving="2")
+    for name, users, grant, outsiders in IDENTITIES:
+        for permissions, expected in ((WRITE, 0), (ALL & ~WRITE, NO_AUTH), (0, NO_AUTH)):
+            member.root.do("setACL", calls.set_acl(CONFIG, grant(permissions)))
+            for body in (add, remove):
+                assert member.caller(*users).error("reconfig", body) == expected, (name, permissions)
+        for others in outsiders:
+            member.root.do("setACL", calls.set_acl(CONFIG, grant(ALL)))
+            assert member.caller(*others).error("reconfig", add) == NO_AUTH, others
+    member.root.do("setACL", calls.set_acl(CONFIG, NOBODY))
+    member.root.do("reconfig", add)
+    member.root.do("reconfig", remove)
 
 
-def enforced_schemes(tally):
-    """With enforce.auth, who has no id of that scheme is told so, whatever it asks, and sent away."""
-    required = -124
-    with start("enforced", "enforce.auth.enabled=true", "enforce.auth.schemes=digest") as server:
-        def nobody_without():
-            for name in sorted(set(OP) - {"auth", "sasl"}):
-                caller = Caller(server.port)
-                caller.xid += 1
-                caller.write(struct.pack(">ii", caller.xid, OP[name]) + calls.watched("/"))
-                _, zxid, error = calls.client.Reader(caller.frame()).take(">iqi")
-                assert (zxid, error) == (0, required), (name, zxid, error)
-                assert caller.ended(), f"{name}: the connection goes on"
-            assert Caller(server.port, ALICE).ask("getData", calls.watched("/"))[0] == 0
-        tally.run("enforce.auth: nothing without an id of the scheme", nobody_without)
-
-
-def main():
-    tally = Tally()
-    with start("grants") as server:
-        stage = Stage(server)
-        for request in TABLE:
-            rights = " or ".join(name for name, right in calls.RIGHTS.items() if right in request.rights)
-            needs = f"{rights} on {request.where}" if rights else "no right"
-            tally.run(f"{request.name} needs {needs}", right_is_needed, stage, request)
-        for check in (scheme_auth_is_who_asks, hashes_are_for_who_administers, watches_are_ones_own,
-                      who_proves_nothing_is_sent_away, ephemerals_end_by_their_session_alone,
-                      every_other_opcode_is_refused, reconfig_is_off_unless_wanted):
-            tally.run(check.__name__, check, stage)
-    with start_member("member") as server:
-        stage = Stage(server)
-        tally.run("reconfig needs write on " + CONFIG, reconfig_needs_write_on_the_configuration, stage)
-        # The way of a write is another one in an ensemble.
-        for request in TABLE:
-            if request.writes:
-                tally.run(f"{request.name}, of a member", right_is_needed, stage, request)
-    enforced_schemes(tally)
-    tally.conclude()
-
-
-if __name__ == "__main__":
-    main()
+def test_enforce_auth_refuses_every_request_without_the_scheme(sandbox):
+    server = start_standalone(sandbox, {"enforce.auth.enabled": "true", "enforce.auth.schemes": "digest"})
+    for name in sorted(OP.keys() - {"auth", "sasl"}):
+        caller = Caller(server.port)
+        caller.write(struct.pack(">ii", 1, OP[name]) + calls.watched("/"))
+        _, zxid, error = Reader(caller.frame()).take(">iqi")
+        assert (zxid, error) == (0, calls.AUTH_REQUIRED), name
+        assert caller.is_closed(), name
+    Caller(server.port, ALICE).do("getData", calls.watched("/"))

@@ -1,273 +1,282 @@
-"""Members and clients that authenticate by SASL (DIGEST-MD5), Ferrokeeper and Java together.
+"""SASL with DIGEST-MD5, for clients and between members, in ensembles of Ferrokeeper and Java servers."""
 
-    sasl.py                     every check on every mix
-    sasl.py --only rollout      one of CHECKS
-    sasl.py --first             every check on one mix
-
-Java's own client programs speak for clients."""
-
-import argparse
-import os
-import pathlib
 import re
 import subprocess
 
-import cluster as processes
-import trees
-from client import Session
-from cluster import PATIENCE, Cluster, Failed, conclude, eventually, trial
+import pytest
+from puresasl.client import SASLClient
 
-MEMBER_PASSWORD, WRONG_PASSWORD, BOB_PASSWORD, SUPER_SASL_PASSWORD = "mEmbers", "wRong\\\"", "b o b", "aDmin"
-SECRETS = [MEMBER_PASSWORD, WRONG_PASSWORD.replace("\\", ""), BOB_PASSWORD, SUPER_SASL_PASSWORD]
-MODULE = "org.apache.zookeeper.server.auth.DigestLoginModule required"
+from harness import trees
+from harness.ensemble import Ensemble, Member
+from harness.session import Session
+from harness.waiting import eventually
+from harness.wire import blob
+from security import calls, jaas, java_cli
+from security.servers import SASL_PROVIDER
+
+MEMBER_PASSWORD, WRONG_PASSWORD, BOB_PASSWORD, SUPER_PASSWORD = "mEmbers", r"wRong\"", "b o b", "aDmin"
+SECRETS = [MEMBER_PASSWORD, WRONG_PASSWORD.replace("\\", ""), BOB_PASSWORD, SUPER_PASSWORD]
+CLIENT_ACCOUNTS = jaas.digest(user_bob=BOB_PASSWORD, user_super=SUPER_PASSWORD)
+# Java servers and clients refuse DIGEST-MD5 by default since 3.9.6.
+NO_FIPS = "-Dzookeeper.fips-mode=false"
+
+# The three stages of a rolling upgrade to quorum authentication.
 ENABLED = {"quorum.auth.enableSasl": "true"}
-LEARNERS = {**ENABLED, "quorum.auth.learnerRequireSasl": "true"}
-REQUIRED = {**LEARNERS, "quorum.auth.serverRequireSasl": "true"}
-CLIENTS = {"authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
-MIXES = [
-    (["ferrokeeper", "java", "java-3.8"], ["java-3.9"]),
-    (["java", "ferrokeeper", "java-3.8"], ["ferrokeeper"]),
-    (["java-3.8", "ferrokeeper", "ferrokeeper"], ["ferrokeeper"]),
-]
+LEARNERS_REQUIRE = ENABLED | {"quorum.auth.learnerRequireSasl": "true"}
+REQUIRED = LEARNERS_REQUIRE | {"quorum.auth.serverRequireSasl": "true"}
 
 
-def jaas(path, password=MEMBER_PASSWORD):
-    """A file with every section."""
-    with open(path, "w") as file:
-        file.write(f"""// of the ensemble
-QuorumServer {{ {MODULE} user_member="{MEMBER_PASSWORD}"; }};
-QuorumLearner {{ {MODULE} username="member" password="{password}"; }};
-Server {{ {MODULE} user_bob="{BOB_PASSWORD}" user_super="{SUPER_SASL_PASSWORD}"; }};
-Client {{ {MODULE} username="bob" password="{BOB_PASSWORD}"; }};
-""")
-    return path
+def quorum_sections(password=MEMBER_PASSWORD):
+    return {
+        "QuorumServer": jaas.digest(user_member=MEMBER_PASSWORD),
+        "QuorumLearner": jaas.digest(username="member", password=password),
+    }
 
 
-class Server(processes.Server):
-    """Has a JAAS file of its own; DIGEST-MD5 needs FIPS mode off."""
+class SaslMember(Member):
+    """Has a JAAS file of its own, which is written at each start."""
 
     password = MEMBER_PASSWORD
 
-    def command(self):
-        command = super().command()
-        path = jaas(os.path.join(self.directory, "jaas.conf"), self.password)
-        return [command[0], f"-Djava.security.auth.login.config={path}", "-Dzookeeper.fips-mode=false", *command[1:]]
+    def spawn(self):
+        self.flags = [jaas.flag(self.directory, **quorum_sections(self.password), Server=CLIENT_ACCOUNTS)]
+        if self.kind != "ferrokeeper":
+            self.flags.append(NO_FIPS)
+        return super().spawn()
 
 
-class Ensemble(Cluster):
-    server = Server
+class SaslEnsemble(Ensemble):
+    member = SaslMember
 
 
-def write(port, path, data):
-    """A znode through one server, which then shows it."""
-    session = Session(lambda: [port])
-    session.connect()
-    session.ensure(path, data)
-    if session.get(path)[0] != data:
-        raise Failed(f"{path} at port {port} is not what was written")
-    session.close()
+def mix(participants, observers="", manual=False):
+    """The parameters `kinds` and `observers`. The first participant leads."""
+    marks = [pytest.mark.java, *([pytest.mark.manual] if manual else [])]
+    name = "+".join(filter(None, (participants, observers)))
+    return pytest.param(participants.split(","), observers.split(), marks=marks, id=name)
 
 
-def all_write(it, name):
-    for server in it.running():
-        write(server.client_port, f"/{name}-{server.sid}", server.kind.encode())
+def for_mixes(*mixes):
+    return pytest.mark.parametrize(("kinds", "observers"), mixes)
 
 
-def says(server, pattern):
-    eventually(lambda: f"{server} says {pattern!r}; its log ends with\n{server.log()[-3000:]}",
-               lambda: re.search(pattern, server.log()), 30)
+def write_through_each(ensemble, name):
+    for server in ensemble.running():
+        path, session = f"/{name}-{server.sid}", server.session()
+        session.ensure(path, server.kind.encode())
+        assert session.get(path)[0] == server.kind.encode()
+        session.close()
 
 
-def silent(it):
-    """No log has a password."""
-    for server in it:
-        for name in os.listdir(server.directory):
-            if name.startswith("log."):
-                with open(os.path.join(server.directory, name), errors="replace") as file:
-                    text = file.read()
-                found = [secret for secret in SECRETS if secret in text]
-                if found:
-                    raise Failed(f"{server}: its log has the password {found[0]}")
+def wait_log_match(server, pattern):
+    eventually(f"{pattern!r} in the log of {server}", lambda: re.search(pattern, server.log()))
 
 
-def required(it):
-    """All authenticate, and all roles serve; also after the leader has gone."""
-    it.start()
-    all_write(it, "one")
-    leader = it.leader()
-    says(leader, r"Successfully completed the authentication using SASL\. learner addr")
-    for server in it:
-        if server is not leader:
-            says(server, r"Successfully completed the authentication using SASL\. server addr")
+def assert_no_password_logged(ensemble):
+    for log in ensemble.directory.glob("*/run*.log"):
+        text = log.read_text(errors="replace")
+        assert [secret for secret in SECRETS if secret in text] == [], log
+
+
+def start_all_but_one(ensemble):
+    """Returns the member that is not started, and the others."""
+    outsider, *others = ensemble.participants()
+    for server in others:
+        server.spawn()
+    ensemble.wait_serving()
+    return outsider, others
+
+
+# -- between members --
+
+
+@for_mixes(
+    mix("ferrokeeper,java,java-3.8", "java-3.9"),
+    mix("java,ferrokeeper,java-3.8", "ferrokeeper", manual=True),
+    mix("java-3.8,ferrokeeper,ferrokeeper", "ferrokeeper", manual=True),
+)
+def test_members_authenticate_also_after_failover(start_ensemble, kinds, observers):
+    ensemble = start_ensemble(kinds, observers, REQUIRED, cls=SaslEnsemble)
+    write_through_each(ensemble, "before")
+    leader = ensemble.leader()
+    for server in ensemble:
+        peer = "learner" if server is leader else "server"
+        server.wait_log(f"Successfully completed the authentication using SASL. {peer} addr")
     leader.kill()
-    it.wait_serving()
-    all_write(it, "two")
-    leader.start()
-    it.wait_serving()
-    it.wait_equal_zxid()
-    trees.compare(it)
+    ensemble.wait_serving()
+    write_through_each(ensemble, "after")
+    leader.spawn()
+    ensemble.wait_serving()
+    ensemble.wait_equal_zxid()
+    trees.compare(ensemble)
+    assert_no_password_logged(ensemble)
 
 
-def wrong_password(it):
-    """A member that does not know the password stays outside, and whoever refuses it says why."""
-    stranger = it.participants()[0]
-    stranger.password = WRONG_PASSWORD
-    for server in it.participants()[1:]:
-        server.start()
-    it.wait_serving(*it.participants()[1:])
-    stranger.start()
-    for server in it.participants()[1:]:
+@for_mixes(mix("ferrokeeper,java,ferrokeeper"), mix("java,ferrokeeper,java-3.8", manual=True))
+def test_member_with_wrong_password_is_refused(start_ensemble, kinds, observers):
+    ensemble = start_ensemble(kinds, observers, REQUIRED, cls=SaslEnsemble, start=False)
+    outsider, others = start_all_but_one(ensemble)
+    outsider.password = WRONG_PASSWORD
+    outsider.spawn()
+    for server in others:
         if server.kind == "ferrokeeper":
-            says(server, r'user "member" gave a wrong password')
+            server.wait_log('user "member" gave a wrong password')
         else:
-            says(server, r"Failed to authenticate using SASL|Exception handling connection")
-    if stranger.kind == "ferrokeeper":
-        says(stranger, r"SASL authentication against server addr .* failed")
-    if stranger.mode() is not None:
-        raise Failed(f"{stranger} is {stranger.mode()} without the password")
-    stranger.kill()
-    stranger.password = MEMBER_PASSWORD
-    stranger.start()
-    it.wait_serving(stranger)
-    all_write(it, "after")
+            wait_log_match(server, "Failed to authenticate using SASL|Exception handling connection")
+    if outsider.kind == "ferrokeeper":
+        wait_log_match(outsider, "SASL authentication against server addr .* failed")
+    assert outsider.mode() is None
+
+    outsider.kill()
+    outsider.password = MEMBER_PASSWORD
+    ensemble.wait_serving(outsider.spawn())
+    write_through_each(ensemble, "after")
+    assert_no_password_logged(ensemble)
 
 
-def silent_member(it):
-    """A member that does not authenticate at all stays outside of those that require it."""
-    stranger = it.participants()[0]
-    for server in it.participants()[1:]:
-        server.start()
-    it.wait_serving(*it.participants()[1:])
-    everyone, it.settings = it.settings, {k: v for k, v in it.settings.items() if not k.startswith("quorum.auth")}
-    stranger.configure()
-    stranger.start()
-    for server in it.participants()[1:]:
+@for_mixes(mix("ferrokeeper,java,java"), mix("java,ferrokeeper,ferrokeeper", manual=True))
+def test_member_without_sasl_is_refused(start_ensemble, kinds, observers):
+    ensemble = start_ensemble(kinds, observers, REQUIRED, cls=SaslEnsemble, start=False)
+    outsider, others = start_all_but_one(ensemble)
+    outsider.settings = dict.fromkeys(REQUIRED)
+    outsider.spawn()
+    for server in others:
         if server.kind == "ferrokeeper":
-            says(server, r"Learner not trying to authenticate and authentication is required")
-    if stranger.mode() is not None:
-        raise Failed(f"{stranger} is {stranger.mode()} without authentication")
-    stranger.kill()
-    it.settings = everyone
-    stranger.configure()
-    stranger.start()
-    it.wait_serving(stranger)
+            server.wait_log("Learner not trying to authenticate and authentication is required")
+    assert outsider.mode() is None
+
+    outsider.kill()
+    outsider.settings = {}
+    outsider.configure()
+    ensemble.wait_serving(outsider.spawn())
+    assert_no_password_logged(ensemble)
 
 
-def lacking(server, written):
-    """The numbers of the znodes below /rollout that this server does not have."""
-    session = Session(lambda: [server.client_port])
-    session.sync()
-    found = session.children("/rollout")
-    session.close()
-    return [number for number in range(written) if str(number) not in found]
-
-
-def rollout(it):
-    """From no SASL to required SASL by rolling restarts; a session lives through it and its writes are kept."""
-    base = dict(it.settings)
-    it.start()
-    session = Session(lambda: [server.client_port for server in it if server.process and not server.paused], 60_000)
-    session.connect()
+@pytest.mark.java
+def test_rolling_upgrade_to_sasl_keeps_session_and_writes(start_ensemble):
+    # Not Java 3.8: if its disk is slow when the leader stops, it loses writes at its next restart (ZOOKEEPER-4409).
+    ensemble = start_ensemble(["ferrokeeper", "java", "java-3.9"], cls=SaslEnsemble)
+    session = Session(lambda: [server.port for server in ensemble.running()], 60_000)
     session.ensure("/rollout")
-    written = 0
-    for step in (ENABLED, LEARNERS, REQUIRED):
-        it.settings = {**base, **step}
-        for server in it:
+    written = set()
+    for stage in (ENABLED, LEARNERS_REQUIRE, REQUIRED):
+        ensemble.settings |= stage
+        for server in ensemble:
             server.stop()
             server.configure()
-            server.start()
-            it.wait_serving()
+            server.spawn()
+            ensemble.wait_serving()
             for _ in range(5):
-                session.ensure(f"/rollout/{written}")
-                written += 1
-    session.sync()
-    found = session.children("/rollout")
-    if len(found) != written:
-        lacks = ", ".join(f"{server} lacks {lacking(server, written)}" for server in it)
-        raise Failed(f"{len(found)} of {written} znodes are left at port {session.port}: {found}; now {lacks}")
-    session.close()
-    it.wait_equal_zxid()
-    trees.compare(it)
+                session.ensure(f"/rollout/{len(written)}")
+                written.add(str(len(written)))
+
+    def missing(session):
+        session.sync()
+        names = written - set(session.children("/rollout"))
+        session.close()
+        return names
+
+    assert not missing(session), {str(server): missing(server.session()) for server in ensemble}
+    ensemble.wait_equal_zxid()
+    trees.compare(ensemble)
+    assert_no_password_logged(ensemble)
 
 
-def java_client(it, server, flags, *commands, after=None):
-    """What Java's command-line client prints for these commands. It gets them when it has printed the pattern `after`."""
-    classpath = os.environ["CLASSPATH_JAVA"]
-    output = pathlib.Path(server.directory, "client.out")
-    with open(output, "w") as out:
-        process = subprocess.Popen(
-            ["java", *processes.TEST_JVM.split(), *flags, f"-Dlogback.configurationFile={it.logback}", "-cp", classpath,
-             "org.apache.zookeeper.ZooKeeperMain", "-waitforconnection", "-timeout", "10000",
-             "-server", f"127.0.0.1:{server.client_port}"],
-            stdin=subprocess.PIPE, stdout=out, stderr=subprocess.PIPE, text=True)
-    try:
-        if after:
-            eventually(lambda: f"{after} in {output.read_text()[-3000:]}", lambda: re.search(after, output.read_text()))
-        _, errors = process.communicate("".join(f"{command}\n" for command in commands), PATIENCE)
-    finally:
-        process.kill()
-    return output.read_text() + errors
+# -- clients --
 
 
-def clients(it):
-    """Java's client with a user of the JAAS file, with another one's password, and as super."""
-    it.start()
-    for server in it:
-        file = jaas(os.path.join(server.directory, "client.conf"))
-        with open(file) as source:
-            text = source.read()
-        flags = [f"-Djava.security.auth.login.config={file}", "-Dzookeeper.fips-mode=false"]
-        path = f"/bob-{server.sid}"
-        told = java_client(it, server, flags, f"create {path} secret sasl:bob:cdrwa", f"get {path}", "whoami", "quit")
-        if "\nsecret\n" not in told or not re.search(r"sasl: bob", told):
-            raise Failed(f"{server}: bob is not served: {told[-3000:]}")
-        plain = java_client(it, server, ["-Dzookeeper.sasl.client=false"], f"get {path}", "quit")
-        if "Insufficient permission" not in plain and "NoAuth" not in plain:
-            raise Failed(f"{server}: somebody else may read bob's znode: {plain[-3000:]}")
-        with open(file, "w") as target:
-            target.write(text.replace('username="bob"', 'username="super"')
-                         .replace(f'password="{BOB_PASSWORD}"', f'password="{SUPER_SASL_PASSWORD}"'))
-        told = java_client(it, server, flags, f"get {path}", f"delete {path}", f"stat {path}", "quit")
-        if "\nsecret\n" not in told or "Node does not exist" not in told and "NoNode" not in told:
-            raise Failed(f"{server}: super may not do everything: {told[-3000:]}")
-        with open(file, "w") as target:
-            target.write(text.replace(f'password="{BOB_PASSWORD}"', f'password="{WRONG_PASSWORD}"'))
-        # Another thread prints events, and `quit` does not wait for it.
-        told = java_client(it, server, flags, "quit", after="state:(AuthFailed|SaslAuthenticated)")
-        if "AUTH_FAILED" not in told and "AuthFailed" not in told:
-            raise Failed(f"{server}: a wrong password is let in: {told[-3000:]}")
+@for_mixes(mix("ferrokeeper"), mix("java,ferrokeeper,ferrokeeper", manual=True))
+def test_java_client(sandbox, kinds, observers):
+    def login(user, password):
+        return [jaas.flag(sandbox.path, Client=jaas.digest(username=user, password=password)), NO_FIPS]
+
+    ensemble = sandbox.ensemble(kinds, observers, SASL_PROVIDER, cls=SaslEnsemble)
+    for server in ensemble:
+        path, address = f"/bob-{server.sid}", server.connect_string
+        commands = (f"create {path} secret sasl:bob:cdrwa", f"get {path}", "whoami")
+        output = java_cli.run(sandbox, address, login("bob", BOB_PASSWORD), *commands)
+        assert "\nsecret\n" in output
+        assert "sasl: bob" in output
+
+        assert "Insufficient permission" in java_cli.run(sandbox, address, java_cli.NO_SASL, f"get {path}")
+
+        commands = (f"get {path}", f"delete {path}", f"stat {path}")
+        output = java_cli.run(sandbox, address, login("super", SUPER_PASSWORD), *commands)
+        assert "\nsecret\n" in output
+        assert "Node does not exist" in output
+
+        # The client's event thread prints the outcome, so the client must keep running until then.
+        command = java_cli.command(sandbox, address, login("bob", WRONG_PASSWORD))
+        log = sandbox.path / f"refused{server.sid}.log"
+        with sandbox.spawn(command, log=log.stem, stdin=subprocess.PIPE) as client:
+            try:
+                outcome = eventually(
+                    "an outcome", lambda: re.search("state:(AuthFailed|SaslAuthenticated)", log.read_text())
+                )
+            finally:
+                client.kill()
+        assert outcome[1] == "AuthFailed"
         if server.kind == "ferrokeeper":
-            says(server, r'failed to SASL authenticate: user "bob" gave a wrong password')
+            server.wait_log('failed to SASL authenticate: user "bob" gave a wrong password')
+    assert_no_password_logged(ensemble)
 
 
-CHECKS = {
-    "required": (required, REQUIRED, MIXES),
-    "wrong_password": (wrong_password, REQUIRED, [
-        (["ferrokeeper", "java", "ferrokeeper"], []), (["java", "ferrokeeper", "java-3.8"], [])]),
-    "silent_member": (silent_member, REQUIRED, [
-        (["ferrokeeper", "java", "java"], []), (["java", "ferrokeeper", "ferrokeeper"], [])]),
-    # Not Java 3.8: if its disk is slow when the leader goes, it loses writes in its next restart (ZOOKEEPER-4409).
-    "rollout": (rollout, {}, [(["ferrokeeper", "java", "java-3.9"], [])]),
-    "clients": (clients, CLIENTS, [(["ferrokeeper"], []), (["java", "ferrokeeper", "ferrokeeper"], [])]),
-}
+# -- fips-mode: unlike ZooKeeper 3.9.6, Ferrokeeper refuses DIGEST-MD5 only if the setting is explicitly true --
+
+when_md5_is_allowed = pytest.mark.parametrize(
+    ("fips_mode", "warnings"), [(None, 1), ("false", 0)], ids=["unset", "false"]
+)
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", choices=CHECKS, action="append")
-    parser.add_argument("--first", action="store_true", help="only the first mix of each check")
-    options = parser.parse_args()
-    outcomes = []
-    for name in options.only or CHECKS:
-        check, settings, mixes = CHECKS[name]
-        mixes = mixes[:1] if options.first else mixes
-        for number, (kinds, observers) in enumerate(mixes):
-            title = f"{name} {','.join(kinds)} {','.join(observers)}".strip()
-            directory = os.path.join(os.environ["WORK"], f"{name}{number}")
-            it = Ensemble(directory, kinds, observers, settings)
-            outcomes.append(trial(title, it, check, silent))
-    conclude(outcomes)
+def fips_warnings(server):
+    return [line for line in server.log().splitlines() if " WARN " in line and "fips-mode=false" in line]
 
 
-if __name__ == "__main__":
-    main()
+def start_with_client_accounts(sandbox, fips_mode):
+    flags = [jaas.flag(sandbox.path, Server=CLIENT_ACCOUNTS)]
+    return sandbox.server(SASL_PROVIDER | {"fips-mode": fips_mode}, "ferrokeeper", flags=flags)
+
+
+@when_md5_is_allowed
+def test_clients_authenticate_unless_fips_mode_is_true(sandbox, fips_mode, warnings):
+    server = start_with_client_accounts(sandbox, fips_mode)
+    for number in range(2):
+        bob = calls.Caller(server.port)
+        sasl = SASLClient("zk-sasl-md5", "zookeeper", "DIGEST-MD5", username="bob", password=BOB_PASSWORD)
+        challenge = bob.do("sasl", blob(b"")).blob()
+        sasl.process(bob.do("sasl", blob(sasl.process(challenge))).blob())
+        assert sasl.complete
+        bob.do("create", calls.create(f"/n{number}", calls.acl((calls.ALL, "sasl", "bob"))))
+        bob.do("getData", calls.watched(f"/n{number}"))
+    server.stop()
+    assert len(fips_warnings(server)) == warnings
+
+
+def test_clients_are_refused_if_fips_mode_is_true(sandbox):
+    server = start_with_client_accounts(sandbox, "true")
+    client = calls.Caller(server.port)
+    assert client.error("sasl", blob(b"")) == calls.AUTH_FAILED
+    assert client.is_closed()
+    server.wait_log("DIGEST-MD5 is refused in FIPS mode")
+
+
+@when_md5_is_allowed
+@pytest.mark.parametrize("more_sections", [{}, {"Server": CLIENT_ACCOUNTS}], ids=["members", "members_and_clients"])
+def test_members_authenticate_unless_fips_mode_is_true(sandbox, more_sections, fips_mode, warnings):
+    flags = [jaas.flag(sandbox.path, **quorum_sections(), **more_sections)]
+    ensemble = sandbox.ensemble(["ferrokeeper"] * 3, settings=REQUIRED | {"fips-mode": fips_mode}, flags=flags)
+    write_through_each(ensemble, "n")
+    for server in ensemble:
+        server.stop()
+        assert "Successfully completed the authentication using SASL" in server.log()
+        assert len(fips_warnings(server)) == warnings
+
+
+def test_member_does_not_start_if_fips_mode_is_true(sandbox):
+    flags = [jaas.flag(sandbox.path, **quorum_sections())]
+    ensemble = sandbox.ensemble(
+        ["ferrokeeper"] * 3, settings=REQUIRED | {"fips-mode": "true"}, flags=flags, start=False
+    )
+    member = ensemble[1].spawn()
+    assert member.wait_exit() != 0
+    assert re.search("DIGEST-MD5.*fips-mode", member.log())

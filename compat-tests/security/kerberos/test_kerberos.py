@@ -1,377 +1,376 @@
-"""Kerberos for clients, against the server that SERVER names. Each function whose name begins with test_ is a test;
-arguments choose some of them."""
+"""Kerberos (SASL GSSAPI) for clients: the Java client, Kazoo, and tokens of MIT's library that are sent by hand."""
 
-import os
+import importlib
 import re
-import subprocess
+import shutil
 import sys
 import time
 
-import wire
-from alone import CLASSPATH, IS_JAVA, WORK, Alone, check, run_tests
-from cluster import LOGBACK, TEST_JVM, Failed, ask, eventually
-from kdc import REALM, Kdc
-from ports import free_port
+import puresasl.mechanisms
+import pytest
+from kazoo.client import KazooClient
+from kazoo.exceptions import NoAuthError
+from kazoo.security import ACL, CREATOR_ALL_ACL, Id, Permissions
 
-MODULE = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true useTicketCache=false"
-PROVIDER = {"authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
-SERVICE = "zookeeper/localhost"
-AUTH_FAILED, CLOSED_REQUIRE_SASL, NO_AUTH = -115, -124, -102
-SASL, WHO_AM_I = 102, 107
-NO_LAYER, INTEGRITY, PRIVACY = b"\x01\0\0\0", b"\x02\0\0\0", b"\x04\0\0\0"
+from harness.project import IS_JAVA
+from harness.waiting import PATIENCE, eventually
+from harness.wire import blob
+from security import calls, jaas, java_cli
+from security.calls import AUTH_FAILED, AUTH_REQUIRED, OP
+from security.kerberos.kdc import REALM, Kdc
+from security.servers import SASL_PROVIDER
 
-kdc = None
-keytabs = {}
+pytestmark = [pytest.mark.kerberos, pytest.mark.xdist_group("kerberos")]
 
-
-def realm():
-    """The KDC, with everybody in it."""
-    global kdc
-    kdc = Kdc(os.path.join(WORK, "kdc"))
-    # Read by MIT's library once it is loaded.
-    os.environ["KRB5_CONFIG"] = kdc.conf
-    keytabs["server"] = kdc.keytab("server", SERVICE)
-    keytabs["users"] = kdc.keytab("users", "alice", "bob", "kafka/broker1", "admin", SERVICE.replace("localhost", "other"))
-    kdc.start()
+ALICE = f"alice@{REALM}"
+# Security layers (RFC 4752), each with a maximum message size of 0.
+NO_LAYER, INTEGRITY, CONFIDENTIALITY = b"\x01\0\0\0", b"\x02\0\0\0", b"\x04\0\0\0"
 
 
-class Server(Alone):
-    def __init__(self, *flags, keytab=None, principal=f"{SERVICE}@{REALM}", krb5_conf=None, more_jaas="", starts=True,
-                 **settings):
-        super().__init__()
-        self.port = free_port()
-        lines = {
-            "dataDir": os.path.join(self.directory, "data"), "clientPort": self.port, "clientPortAddress": "127.0.0.1",
-            "admin.enableServer": "false", "4lw.commands.whitelist": "*", **PROVIDER,
-            **{key.replace("__", "."): value for key, value in settings.items()},
-        }
-        jaas = self.write("jaas.conf", f'Server {{ {MODULE} keyTab="{keytab or keytabs["server"]}" '
-                                       f'principal="{principal}"; {more_jaas} }};\n')
-        self.run(lines, f"-Djava.security.auth.login.config={jaas}", f"-Djava.security.krb5.conf={krb5_conf or kdc.conf}", *flags)
-        if starts:
-            eventually(lambda: f"a server that serves: {self.log()[-3000:]}",
-                       lambda: "Mode:" in (ask(self.port, "srvr") or "") or self.process.poll() is not None)
+class Realm(Kdc):
+    """Has a service zookeeper/localhost, another service, and some users."""
 
-    def says(self, pattern):
-        """What Ferrokeeper tells of a refusal; Java's own lines are its own."""
-        if not IS_JAVA:
-            eventually(lambda: f"the server says {pattern!r}: {self.log()[-3000:]}",
-                       lambda: re.search(pattern, self.log()))
+    def __init__(self, sandbox):
+        super().__init__(sandbox)
+        self.service_keytab = self.keytab("service", "zookeeper/localhost")
+        self.user_keytab = self.keytab("users", "alice", "bob", "kafka/broker1", "admin", "zookeeper/other")
 
+    def context(self, user="alice", host="localhost", mutual=False):
+        """A GSSAPI context with a new ticket for zookeeper/`host`."""
+        import gssapi  # The fixture `realm` makes it importable.
 
-# -- clients --
-
-def java_client(port, user, *commands, flags=()):
-    """What Java's command line client prints for these commands; without a user it does not authenticate."""
-    directory = os.path.join(WORK, "java-client")
-    os.makedirs(directory, exist_ok=True)
-    jaas = os.path.join(directory, "jaas.conf")
-    with open(jaas, "w") as file:
-        file.write(f'Client {{ {MODULE} keyTab="{keytabs["users"]}" principal="{user}@{REALM}"; }};\n')
-    logback = os.path.join(directory, "logback.xml")
-    with open(logback, "w") as file:
-        file.write(LOGBACK.replace("INFO", "ERROR"))
-    login = [f"-Djava.security.auth.login.config={jaas}", f"-Djava.security.krb5.conf={kdc.conf}",
-             "-Dzookeeper.sasl.client.canonicalize.hostname=false"]
-    done = subprocess.run(
-        ["java", *TEST_JVM.split(), *(login if user else ["-Dzookeeper.sasl.client=false"]), *flags,
-         f"-Dlogback.configurationFile={logback}", "-cp", CLASSPATH, "org.apache.zookeeper.ZooKeeperMain",
-         "-waitforconnection", "-timeout", "20000", "-server", f"localhost:{port}"],
-        input="".join(f"{command}\n" for command in [*commands, "quit"]), capture_output=True, text=True, timeout=90)
-    return done.stdout + done.stderr
+        store = {"client_keytab": str(self.user_keytab), "ccache": f"MEMORY:{user}-{time.monotonic_ns()}"}
+        name = gssapi.Name(f"{user}@{REALM}", gssapi.NameType.kerberos_principal)
+        flags = gssapi.RequirementFlag.integrity | gssapi.RequirementFlag.confidentiality
+        if mutual:
+            flags |= gssapi.RequirementFlag.mutual_authentication
+        return gssapi.SecurityContext(
+            name=gssapi.Name(f"zookeeper@{host}", gssapi.NameType.hostbased_service),
+            creds=gssapi.Credentials(name=name, usage="initiate", store=store),
+            flags=flags,
+            mech=gssapi.MechType.kerberos,
+            usage="initiate",
+        )
 
 
-def context(user, host="localhost", mutual=False):
-    """A context of MIT's library for this user, with a ticket that is new."""
-    import gssapi
-    store = {"client_keytab": keytabs["users"], "ccache": f"MEMORY:{user}-{time.monotonic_ns()}"}
-    name = gssapi.Name(f"{user}@{REALM}", gssapi.NameType.kerberos_principal)
-    credentials = gssapi.Credentials(name=name, usage="initiate", store=store)
-    flags = gssapi.RequirementFlag.integrity | gssapi.RequirementFlag.confidentiality
-    if mutual:
-        flags |= gssapi.RequirementFlag.mutual_authentication
-    service = gssapi.Name(f"zookeeper@{host}", gssapi.NameType.hostbased_service)
-    mechanism = gssapi.MechType.kerberos
-    return gssapi.SecurityContext(name=service, creds=credentials, flags=flags, mech=mechanism, usage="initiate")
+@pytest.fixture(scope="module")
+def realm(module_sandbox):
+    realm = Realm(module_sandbox)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("KRB5_CONFIG", str(realm.conf))
+        # Debian's bindings, after the packages of the virtual environment.
+        patch.setattr(sys, "path", [*sys.path, "/usr/lib/python3/dist-packages"])
+        importlib.reload(puresasl.mechanisms)  # Looks for the bindings when it is imported.
+        yield realm
 
 
-class Connection(wire.Connection):
-    """Tokens by hand."""
+@pytest.fixture
+def start_server(sandbox, realm):
+    """Starts a server as zookeeper/`host`."""
 
-    def __init__(self, port):
-        super().__init__(port, timeout_ms=30_000)
+    def start(settings=None, *, host="localhost", keytab=None, krb5_conf=None, more_logins="", flags=(), **options):
+        login = jaas.keytab(keytab or realm.service_keytab, f"zookeeper/{host}@{REALM}")
+        flags = [
+            jaas.flag(sandbox.directory("jaas"), Server=f"{login} {more_logins}"),
+            f"-Djava.security.krb5.conf={krb5_conf or realm.conf}",
+            *flags,
+        ]
+        return sandbox.server(SASL_PROVIDER | (settings or {}), flags=flags, **options)
+
+    return start
+
+
+@pytest.fixture
+def java_client(sandbox, realm):
+    """Runs commands as a user, and returns the output."""
+
+    def run(server, user, *commands, flags=()):
+        login = [
+            jaas.flag(sandbox.path, Client=jaas.keytab(realm.user_keytab, f"{user}@{REALM}")),
+            f"-Djava.security.krb5.conf={realm.conf}",
+            "-Dzookeeper.sasl.client.canonicalize.hostname=false",
+        ]
+        return java_cli.run(sandbox, f"localhost:{server.port}", [*login, *flags], *commands)
+
+    return run
+
+
+class Client(calls.Caller):
+    def __init__(self, server):
+        super().__init__(server.port)
 
     def sasl(self, token):
-        """(error, token of the server)"""
-        self.last_zxid = 0
-        error, reply = self.call(SASL, wire.blob(token))
+        """Returns the error and the server's token."""
+        error, reply = self.request("sasl", blob(token))
         return error, reply.blob()
 
-    def is_closed(self):
-        try:
-            self.frame()
-        except wire.Lost:
-            return True
-        return False
-
-    def ids(self):
-        error, reply = self.call(WHO_AM_I)
-        check(0, error, "whoAmI")
-        ids = [(reply.text(), reply.text()) for _ in range(reply.take(">i"))]
-        return sorted(f"{scheme}:{user}" for scheme, user in ids if scheme != "ip")
-
-    def login(self, context, choice=NO_LAYER, sealed=False):
-        """The whole exchange: the error it ends with."""
+    def login(self, context, choice=NO_LAYER, encrypt=False):
+        """Runs the whole exchange, and returns its error. `choice` is a security layer and an authorization id."""
         error, token = self.sasl(context.step())
         if error or token is None:
             return error
         if not context.complete:
-            check(None, context.step(token) or None, "a second token of the client")
+            assert not context.step(token)
             error, token = self.sasl(b"")
-        offer = context.unwrap(token)
-        check(NO_LAYER[:1] + b"\x01\0\0", offer.message, "the offer")
-        error, token = self.sasl(context.wrap(choice, sealed).message)
-        if not error:
-            check(None, token, "the last token")
+        assert context.unwrap(token).message == b"\x01\x01\0\0", "the server offers no layer, and 64 KiB"
+        error, token = self.sasl(context.wrap(choice, encrypt).message)
+        assert error or token is None
         return error
 
-
-def ids(port, user, **options):
-    """As whom the user is known who logs in with everything as it should be."""
-    connection = Connection(port)
-    check(0, connection.login(context(user), **options), f"{user} logs in")
-    found = connection.ids()
-    connection.socket.close()
-    return found
+    def ids(self):
+        reply = self.do("whoAmI")
+        ids = [(reply.text(), reply.text()) for _ in range(reply.take(">i"))]
+        return sorted(f"{scheme}:{user}" for scheme, user in ids if scheme != "ip")
 
 
-def refused(port, token, error=AUTH_FAILED):
-    """A first token that is not believed: told, and closed."""
-    connection = Connection(port)
-    check((error, None), connection.sasl(token))
-    check(True, connection.is_closed(), "the connection is closed")
+def ids_after_login(server, context, **options):
+    client = Client(server)
+    assert client.login(context, **options) == 0
+    return client.ids()
 
 
-def kazoo(port, user, **options):
-    from kazoo.client import KazooClient
-    cache = f"FILE:{WORK}/cache-{user.replace('/', '-')}"
-    environment = {**os.environ, "KRB5_CONFIG": kdc.conf}
-    subprocess.run(["kinit", "-c", cache, "-k", "-t", keytabs["users"], f"{user}@{REALM}"], env=environment, check=True,
-                   capture_output=True, timeout=60)
-    os.environ["KRB5CCNAME"] = cache
-    client = KazooClient(f"localhost:{port}", sasl_options={"mechanism": "GSSAPI", "service": "zookeeper"},
-                         connection_retry={"max_tries": 1, "delay": 0.01}, **options)
-    client.start(60)
-    return client
+def assert_refused(server, first_token, error=AUTH_FAILED):
+    client = Client(server)
+    assert client.sasl(first_token) == (error, None)
+    assert client.is_closed()
 
 
-# -- tests --
-
-def test_java_client():
-    alice = f"alice@{REALM}"
-    with Server() as server:
-        told = java_client(server.port, "alice", f"create /a secret sasl:{alice}:cdrwa", "get /a", "whoami")
-        check(True, "\nsecret\n" in told and f"sasl: {alice}" in told, told)
-        told = java_client(server.port, "kafka/broker1", "get /a", "whoami")
-        check(True, f"sasl: kafka/broker1@{REALM}" in told and "Insufficient permission" in told, told)
-        told = java_client(server.port, None, "get /a")
-        check(True, "Insufficient permission" in told, told)
-        log = server.log()
-        for line in (f"Successfully authenticated client: authenticationID={alice};  authorizationID={alice}.",
-                     f"Setting authorizedID: {alice}",
-                     f"adding SASL authorization for authorizationID: {alice}"):
-            check(True, line in log, line)
+def wait_reason(server, pattern):
+    """Waits for Ferrokeeper to log why it refused something. Java words its reasons differently."""
+    if not IS_JAVA:
+        eventually(f"{pattern!r} in the log", lambda: re.search(pattern, server.log()))
 
 
-def test_kazoo():
-    from kazoo.exceptions import NoAuthError
-    from kazoo.security import ACL, CREATOR_ALL_ACL, Id, Permissions
-    with Server() as server:
-        alice, bob = kazoo(server.port, "alice"), kazoo(server.port, "bob")
-        alice.create("/alices", b"mine", acl=CREATOR_ALL_ACL)
-        check([ACL(Permissions.ALL, Id("sasl", f"alice@{REALM}"))], alice.get_acls("/alices")[0])
-        check(b"mine", alice.get("/alices")[0])
-        try:
-            bob.get("/alices")
-            raise Failed("bob may read what is alice's")
-        except NoAuthError:
-            pass
-        for client in (alice, bob):
-            client.stop()
-            client.close()
+def flip(token, at, bit=1):
+    changed = bytearray(token)
+    changed[at] ^= bit
+    return bytes(changed)
 
 
-def test_tokens():
-    with Server(superUser=f"admin@{REALM}") as server:
-        check([f"sasl:alice@{REALM}"], ids(server.port, "alice"))
-        check([f"sasl:kafka/broker1@{REALM}"], ids(server.port, "kafka/broker1"))
-        # Nobody acts as somebody else; that what a client says is sealed does no harm.
-        check([f"sasl:alice@{REALM}"], ids(server.port, "alice", choice=NO_LAYER + b"alice@" + REALM.encode()))
-        admin = NO_LAYER + b"admin@" + REALM.encode()
-        check(AUTH_FAILED, Connection(server.port).login(context("alice"), choice=admin), "alice as admin")
-        check([f"sasl:alice@{REALM}"], ids(server.port, "alice", sealed=True))
-        check([f"sasl:admin@{REALM}", "super:"], ids(server.port, "admin"))
-        mutual = Connection(server.port)
-        check(0, mutual.login(context("bob", mutual=True)), "with a proof of the server")
-        check([f"sasl:bob@{REALM}"], mutual.ids())
-        for choice in (INTEGRITY, PRIVACY, b"\0\0\0\0"):
-            connection = Connection(server.port)
-            check(AUTH_FAILED, connection.login(context("alice"), choice=choice), f"a layer {choice}")
-            check(True, connection.is_closed(), "the connection is closed")
-        server.says("did not choose what was offered")
-        # What is said twice, or by somebody else, is not believed.
-        connection, alice = Connection(server.port), context("alice")
-        _, token = connection.sasl(alice.step())
-        alice.unwrap(token)
-        other = context("alice")
-        other.step()
-        check((AUTH_FAILED, None), connection.sasl(other.wrap(NO_LAYER, False).message))
-        connection, alice = Connection(server.port), context("alice")
-        connection.sasl(alice.step())
-        damaged = bytearray(alice.wrap(NO_LAYER, False).message)
-        damaged[16] ^= 2
-        check((AUTH_FAILED, None), connection.sasl(bytes(damaged)))
+# -- real clients --
 
 
-def test_bad_tokens():
-    with Server() as server:
-        good = context("alice").step()
-        for token in (b"", b"x", good[1:], good[:-1], b"charset=utf-8,username=\"alice\"",
-                      good[:40] + b"\xff\xff\xff\xff" + good[44:]):
-            refused(server.port, token)
-        for at in (len(good) - 1, len(good) // 2, 20):
-            damaged = bytearray(good)
-            damaged[at] ^= 1
-            refused(server.port, bytes(damaged))
-        server.says("may have tried DIGEST-MD5")
-        # None of it was taken for a proof that was shown.
-        connection = Connection(server.port)
-        error, _ = connection.sasl(good)
-        check(0, error, "the token that is not damaged")
-        silent = Connection(server.port)
-        silent.write(b"\0\0\0\x01\0\0\0\x66\xff\xff\xff\xff")
-        check(True, silent.is_closed(), "a null token")
+@pytest.mark.java
+def test_java_client(sandbox, start_server, java_client):
+    server = start_server()
+    output = java_client(server, "alice", f"create /a secret sasl:{ALICE}:cdrwa", "get /a", "whoami")
+    assert "\nsecret\n" in output
+    assert f"sasl: {ALICE}" in output
+    output = java_client(server, "kafka/broker1", "get /a", "whoami")
+    assert "Insufficient permission" in output
+    assert f"sasl: kafka/broker1@{REALM}" in output
+    assert "Insufficient permission" in java_cli.run(sandbox, server.connect_string, java_cli.NO_SASL, "get /a")
+    log = server.log()
+    assert f"Successfully authenticated client: authenticationID={ALICE};  authorizationID={ALICE}." in log
+    assert f"Setting authorizedID: {ALICE}" in log
+    assert f"adding SASL authorization for authorizationID: {ALICE}" in log
 
 
-def test_replay():
-    with Server() as server:
-        token = context("alice").step()
-        error, _ = Connection(server.port).sasl(token)
-        check(0, error)
-        refused(server.port, token)
-        server.says(f"this proof of alice@{REALM} was shown before")
-        check([f"sasl:alice@{REALM}"], ids(server.port, "alice"))
+def test_kazoo(sandbox, realm, start_server, monkeypatch):
+    def connect(user):
+        cache = f"FILE:{sandbox.path}/{user}.ccache"
+        realm.run("kinit", "-c", cache, "-k", "-t", realm.user_keytab, f"{user}@{REALM}")
+        monkeypatch.setenv("KRB5CCNAME", cache)
+        client = KazooClient(f"localhost:{server.port}", sasl_options={"mechanism": "GSSAPI", "service": "zookeeper"})
+        sandbox.on_close(client.close)
+        sandbox.on_close(client.stop)
+        client.start(PATIENCE)
+        client.exists("/")  # start() returns before the authentication, which reads KRB5CCNAME.
+        return client
+
+    server = start_server()
+    alice, bob = connect("alice"), connect("bob")
+    alice.create("/a", b"mine", acl=CREATOR_ALL_ACL)
+    assert alice.get_acls("/a")[0] == [ACL(Permissions.ALL, Id("sasl", ALICE))]
+    assert alice.get("/a")[0] == b"mine"
+    with pytest.raises(NoAuthError):
+        bob.get("/a")
 
 
-def test_other_service():
-    """A ticket that is right, but for another server."""
-    with Server() as server:
-        refused(server.port, context("alice", host="other").step())
-        server.says(f"the ticket is for zookeeper/other@{REALM}, and this server is {SERVICE}@{REALM}")
+# -- the exchange --
 
 
-def test_new_keys():
-    """The KDC has newer keys than the server; then the server's file has them as well, and those from before."""
-    path = kdc.keytab("renewed", "zookeeper/renewed")
-    old = os.path.join(WORK, "old.keytab")
-    with open(path, "rb") as source, open(old, "wb") as target:
-        target.write(source.read())
-    with Server(keytab=old, principal=f"zookeeper/renewed@{REALM}") as server:
-        before = context("alice", host="renewed")
-        check(0, Connection(server.port).login(context("alice", host="renewed")))
-        before_token = before.step()
-        kdc.keytab("renewed", "zookeeper/renewed")
-        refused(server.port, context("alice", host="renewed").step())
-        server.says(f"the keytab has no key of zookeeper/renewed@{REALM} for aes256-cts-hmac-sha1-96 with version 3; it has")
-        os.replace(path, old)
-        check(0, Connection(server.port).login(context("alice", host="renewed")), "with the new keys")
-        error, _ = Connection(server.port).sasl(before_token)
-        check(0, error, "a ticket from before")
+def test_login(realm, start_server):
+    server = start_server({"superUser": f"admin@{REALM}"})
+    assert ids_after_login(server, realm.context()) == [f"sasl:{ALICE}"]
+    assert ids_after_login(server, realm.context(), encrypt=True) == [f"sasl:{ALICE}"]
+    assert ids_after_login(server, realm.context("kafka/broker1")) == [f"sasl:kafka/broker1@{REALM}"]
+    assert ids_after_login(server, realm.context("admin")) == [f"sasl:admin@{REALM}", "super:"]
+    assert ids_after_login(server, realm.context("bob", mutual=True)) == [f"sasl:bob@{REALM}"]
 
 
-def test_enctypes():
-    for enctype in ("aes128-cts", "aes256-cts", "aes128-sha2", "aes256-sha2"):
-        name = f"zookeeper/{enctype}"
-        keytab = kdc.keytab(enctype, name, enctypes=f"{enctype}:normal")
-        with Server(keytab=keytab, principal=f"{name}@{REALM}") as server:
-            for mutual in (False, True):
-                connection = Connection(server.port)
-                check(0, connection.login(context("alice", host=enctype, mutual=mutual)), enctype)
-                check([f"sasl:alice@{REALM}"], connection.ids())
-            if enctype == "aes256-sha2":
-                told = java_client(server.port, "alice", "whoami", flags=[f"-Dzookeeper.server.principal={name}@{REALM}"])
-                check(True, f"sasl: alice@{REALM}" in told, told)
+def test_authorization_id_must_be_the_own_principal(realm, start_server):
+    server = start_server({"superUser": f"admin@{REALM}"})
+    assert ids_after_login(server, realm.context(), choice=NO_LAYER + ALICE.encode()) == [f"sasl:{ALICE}"]
+    assert Client(server).login(realm.context(), choice=NO_LAYER + f"admin@{REALM}".encode()) == AUTH_FAILED
 
 
-def test_out_of_date():
-    """A ticket is shown when it has expired, and a proof when its time has passed."""
-    conf = kdc.write("strict.conf", kdc.client_conf(clockskew=1))
-    kdc.admin("addprinc -randkey -maxlife 5s zookeeper/brief")
-    brief = kdc.keytab("brief", "zookeeper/brief")
-    with Server(keytab=brief, principal=f"zookeeper/brief@{REALM}", krb5_conf=conf) as strict, \
-            Server(krb5_conf=conf) as other:
-        expired, late = context("alice", host="brief").step(), context("alice").step()
-        time.sleep(7.5)
-        refused(strict.port, expired)
-        strict.says(f"the ticket of alice@{REALM} expired [1-9][0-9]* s ago")
-        refused(other.port, late)
-        other.says(f"the clock of alice@{REALM} differs by -[1-9][0-9]* s")
+def test_security_layer_that_was_not_offered_is_refused(realm, start_server):
+    server = start_server()
+    for choice in (INTEGRITY, CONFIDENTIALITY, bytes(4)):
+        client = Client(server)
+        assert client.login(realm.context(), choice) == AUTH_FAILED, choice
+        assert client.is_closed()
+    wait_reason(server, "did not choose what was offered")
 
 
-def test_names():
-    for flags, alice, kafka in (
-            (["-Dzookeeper.kerberos.removeRealmFromPrincipal=true"], "alice", "kafka/broker1"),
-            (["-Dzookeeper.kerberos.removeHostFromPrincipal=true"], f"alice@{REALM}", f"kafka@{REALM}"),
-            (["-Dzookeeper.kerberos.removeRealmFromPrincipal=true", "-Dzookeeper.kerberos.removeHostFromPrincipal=true",
-              "-Dzookeeper.security.auth_to_local=RULE:[2:$1;$2](kafka;.*)s/;broker([0-9]+)/-$1/ DEFAULT"],
-             "alice", "kafka-1")):
-        with Server(*flags) as server:
-            check([f"sasl:{alice}"], ids(server.port, "alice"))
-            check([f"sasl:{kafka}"], ids(server.port, "kafka/broker1"))
-            if kafka == "kafka-1":
-                told = java_client(server.port, "alice", "create /a secret sasl:alice:cdrwa", "get /a")
-                check(True, "\nsecret\n" in told, told)
+def test_forged_last_token_is_refused(realm, start_server):
+    server = start_server()
+    client, context, other = Client(server), realm.context(), realm.context()
+    context.unwrap(client.sasl(context.step())[1])
+    other.step()
+    assert client.sasl(other.wrap(NO_LAYER, False).message) == (AUTH_FAILED, None)
+
+    client, context = Client(server), realm.context()
+    client.sasl(context.step())
+    assert client.sasl(flip(context.wrap(NO_LAYER, False).message, 16, 2)) == (AUTH_FAILED, None)
 
 
-def test_required():
-    for settings in ({"sessionRequireClientSASLAuth": "true"},
-                     {"enforce__auth__enabled": "true", "enforce__auth__schemes": "sasl"}):
-        with Server(**settings, allowSaslFailedClients="true") as server:
-            check([f"sasl:alice@{REALM}"], ids(server.port, "alice"))
-            refused(server.port, context("alice", host="other").step(), CLOSED_REQUIRE_SASL)
-            silent = Connection(server.port)
-            check(CLOSED_REQUIRE_SASL, silent.call(wire.EXISTS, wire.text("/") + b"\0")[0])
-            check(True, silent.is_closed(), "the connection is closed")
+def test_malformed_first_token_is_refused(realm, start_server):
+    server = start_server()
+    good = realm.context().step()
+    for token in (
+        b"",
+        b"x",
+        good[1:],
+        good[:-1],
+        b'charset=utf-8,username="alice"',
+        good[:40] + b"\xff" * 4 + good[44:],
+    ):
+        assert_refused(server, token)
+    for at in (len(good) - 1, len(good) // 2, 20):
+        assert_refused(server, flip(good, at))
+    wait_reason(server, "may have tried DIGEST-MD5")
+    # None of them entered the replay cache.
+    assert Client(server).sasl(good)[0] == 0
+
+    client = Client(server)
+    client.send(OP["sasl"], b"\xff" * 4)  # null
+    assert client.is_closed()
 
 
-def test_allowed_to_fail():
-    with Server(allowSaslFailedClients="true") as server:
-        connection = Connection(server.port)
-        check((0, None), connection.sasl(context("alice", host="other").step()))
-        check([], connection.ids())
-        check([f"sasl:alice@{REALM}"], ids(server.port, "alice"))
+def test_replay_is_refused(realm, start_server):
+    server = start_server()
+    token = realm.context().step()
+    assert Client(server).sasl(token)[0] == 0
+    assert_refused(server, token)
+    wait_reason(server, f"this proof of {ALICE} was shown before")
+    assert ids_after_login(server, realm.context()) == [f"sasl:{ALICE}"]
 
 
-def test_accounts_beside_it():
-    """With Kerberos, accounts have no effect: as on the JVM, clients do not say which mechanism they use."""
-    accounts = 'org.apache.zookeeper.server.auth.DigestLoginModule required user_bob="b";'
-    with Server(more_jaas=accounts) as server:
-        check([f"sasl:alice@{REALM}"], ids(server.port, "alice"))
-        refused(server.port, b"")
-        server.says("the accounts beside it have no effect")
+def test_ticket_for_another_service_is_refused(realm, start_server):
+    server = start_server()
+    assert_refused(server, realm.context(host="other").step())
+    wait_reason(server, f"the ticket is for zookeeper/other@{REALM}, and this server is zookeeper/localhost@{REALM}")
 
 
-def test_unusable_keytabs():
-    """The server does not start."""
-    for principal, keytab, expected in (
-            (f"zookeeper/nobody@{REALM}", None, f"no AES key of zookeeper/nobody@{REALM}; it has {SERVICE}@{REALM}"),
-            (f"{SERVICE}@{REALM}", os.path.join(WORK, "nowhere"), "cannot be read")):
-        with Server(principal=principal, keytab=keytab, starts=False) as server:
-            status = server.process.wait(60)
-            check(True, status != 0, f"a status other than {status}")
-            server.says(expected)
+def test_expired_ticket_and_stale_authenticator_are_refused(sandbox, realm, start_server):
+    conf = realm.write_krb5_conf(sandbox.path, "clockskew = 1")
+    realm.admin("addprinc -randkey -maxlife 5s zookeeper/brief")
+    brief = start_server(host="brief", keytab=realm.keytab("brief", "zookeeper/brief"), krb5_conf=conf)
+    usual = start_server(krb5_conf=conf)
+    expired, stale = realm.context(host="brief").step(), realm.context().step()
+    time.sleep(7.5)  # The ticket's lifetime and the clock skew, in whole seconds.
+    assert_refused(brief, expired)
+    wait_reason(brief, f"the ticket of {ALICE} expired [1-9][0-9]* s ago")
+    assert_refused(usual, stale)
+    wait_reason(usual, f"the clock of {ALICE} differs by -[1-9][0-9]* s")
 
 
-if __name__ == "__main__":
-    realm()
-    run_tests(globals(), sys.argv[1:])
+# -- keytabs --
+
+
+def test_key_rotation(sandbox, realm, start_server):
+    """The KDC gets new keys first. Then the server's keytab gets them, and keeps the old ones."""
+    keytab = shutil.copy(realm.keytab("rotated", "zookeeper/rotated"), sandbox.path)
+    server = start_server(host="rotated", keytab=keytab)
+    assert Client(server).login(realm.context(host="rotated")) == 0
+    old_token = realm.context(host="rotated").step()
+
+    both_versions = realm.keytab("rotated", "zookeeper/rotated")
+    assert_refused(server, realm.context(host="rotated").step())
+    wait_reason(server, f"no key of zookeeper/rotated@{REALM} for aes256-cts-hmac-sha1-96 with version 3; it has")
+
+    both_versions.replace(keytab)
+    assert Client(server).login(realm.context(host="rotated")) == 0
+    assert Client(server).sasl(old_token)[0] == 0
+
+
+@pytest.mark.parametrize(
+    "enctype", ["aes128-cts", "aes256-cts", "aes128-sha2", pytest.param("aes256-sha2", marks=pytest.mark.java)]
+)
+def test_encryption_type(realm, start_server, java_client, enctype):
+    server = start_server(host=enctype, keytab=realm.keytab(enctype, f"zookeeper/{enctype}", enctype=enctype))
+    for mutual in (False, True):
+        assert ids_after_login(server, realm.context(host=enctype, mutual=mutual)) == [f"sasl:{ALICE}"]
+    if enctype == "aes256-sha2":
+        flags = [f"-Dzookeeper.server.principal=zookeeper/{enctype}@{REALM}"]
+        assert f"sasl: {ALICE}" in java_client(server, "alice", "whoami", flags=flags)
+
+
+def test_server_does_not_start_without_its_key(start_server):
+    server = start_server(host="nobody", start=False).spawn()
+    assert server.wait_exit() != 0
+    wait_reason(server, f"no AES key of zookeeper/nobody@{REALM}; it has zookeeper/localhost@{REALM}")
+
+
+def test_server_does_not_start_without_its_keytab(sandbox, start_server):
+    server = start_server(keytab=sandbox.path / "missing", start=False).spawn()
+    assert server.wait_exit() != 0
+    wait_reason(server, "cannot be read")
+
+
+# -- settings --
+
+REMOVE_REALM = "-Dzookeeper.kerberos.removeRealmFromPrincipal=true"
+REMOVE_HOST = "-Dzookeeper.kerberos.removeHostFromPrincipal=true"
+
+
+@pytest.mark.parametrize(
+    ("flag", "alice", "broker"),
+    [(REMOVE_REALM, "alice", "kafka/broker1"), (REMOVE_HOST, ALICE, f"kafka@{REALM}")],
+    ids=["realm", "host"],
+)
+def test_part_of_the_principal_is_removed(realm, start_server, flag, alice, broker):
+    server = start_server(flags=[flag])
+    assert ids_after_login(server, realm.context("alice")) == [f"sasl:{alice}"]
+    assert ids_after_login(server, realm.context("kafka/broker1")) == [f"sasl:{broker}"]
+
+
+@pytest.mark.java
+def test_auth_to_local(realm, start_server, java_client):
+    rules = "-Dzookeeper.security.auth_to_local=RULE:[2:$1;$2](kafka;.*)s/;broker([0-9]+)/-$1/ DEFAULT"
+    server = start_server(flags=[REMOVE_REALM, REMOVE_HOST, rules])
+    assert ids_after_login(server, realm.context("alice")) == ["sasl:alice"]
+    assert ids_after_login(server, realm.context("kafka/broker1")) == ["sasl:kafka-1"]
+    assert "\nsecret\n" in java_client(server, "alice", "create /a secret sasl:alice:cdrwa", "get /a")
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [{"sessionRequireClientSASLAuth": "true"}, {"enforce.auth.enabled": "true", "enforce.auth.schemes": "sasl"}],
+    ids=["sessionRequireClientSASLAuth", "enforce.auth"],
+)
+def test_required_sasl_overrides_allow_failed_clients(realm, start_server, settings):
+    server = start_server(settings | {"allowSaslFailedClients": "true"})
+    assert ids_after_login(server, realm.context()) == [f"sasl:{ALICE}"]
+    assert_refused(server, realm.context(host="other").step(), AUTH_REQUIRED)
+    anonymous = Client(server)
+    assert anonymous.error("exists", calls.watched("/")) == AUTH_REQUIRED
+    assert anonymous.is_closed()
+
+
+def test_allow_failed_clients(realm, start_server):
+    server = start_server({"allowSaslFailedClients": "true"})
+    client = Client(server)
+    assert client.sasl(realm.context(host="other").step()) == (0, None)
+    assert client.ids() == []
+    assert ids_after_login(server, realm.context()) == [f"sasl:{ALICE}"]
+
+
+def test_digest_accounts_are_ignored_next_to_kerberos(realm, start_server):
+    """As in Java: the protocol does not let a client name its mechanism."""
+    server = start_server(more_logins=jaas.digest(user_bob="b"))
+    assert ids_after_login(server, realm.context()) == [f"sasl:{ALICE}"]
+    assert_refused(server, b"")
+    wait_reason(server, "the accounts beside it have no effect")

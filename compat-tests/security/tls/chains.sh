@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes chains of certificates, good and bad, in the directory given: NAME.pem has a key, its certificate and those above.
+# chains.sh DIR: regenerates src/tls/testdata/chains, valid and invalid. NAME.pem has a key and its certificate chain.
 set -euo pipefail
 mkdir -p "$1"
 to=$(cd "$1" && pwd)
@@ -7,9 +7,9 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
 
-# issue NAME SUBJECT ISSUER [EXTENSION...]: without extensions the certificate is of version 1. ISSUER - : it signs itself.
+# issue NAME SUBJECT ISSUER [EXTENSION...]: without extensions the certificate is of version 1. The ISSUER - means self-signed.
 issue() {
-  local name=$1 subject=$2 issuer=$3 above=
+  local name=$1 subject=$2 issuer=$3 above=()
   shift 3
   printf '%s\n' "$@" > extensions
   openssl req -newkey ec -pkeyopt "ec_paramgen_curve:${CURVE:-P-256}" -nodes -keyout "$name.key" -out csr -subj "$subject"
@@ -18,8 +18,8 @@ issue() {
   local version=()
   [ $# = 0 ] || version=(-extfile extensions)
   openssl x509 -req -in csr "${signing[@]}" -days 36500 "${version[@]}" -out "$name.crt"
-  [ "$issuer" = - ] || above=$issuer.chain
-  cat "$name.crt" $above > "$name.chain"
+  [ "$issuer" = - ] || above=("$issuer.chain")
+  cat "$name.crt" "${above[@]}" > "$name.chain"
   cat "$name.key" "$name.chain" > "$to/$name.pem"
 } 2> /dev/null
 
@@ -34,7 +34,7 @@ issue third /CN=third second $ca $signs
 issue below /CN=below third $leaf
 issue itself /CN=itself authority $ca keyUsage=keyCertSign,digitalSignature   # an authority that is a client too
 
-# Those that may not issue any.
+# Issuers that are not allowed to sign certificates.
 issue alice /CN=alice - subjectKeyIdentifier=hash                             # as keytool makes them
 issue by-alice /CN=admin alice $leaf
 issue no-signing /CN=no-signing authority $ca keyUsage=digitalSignature
@@ -47,7 +47,7 @@ issue below-last /CN=below-last last $leaf
 issue beyond-last /CN=beyond-last last $ca $signs
 issue below-beyond /CN=admin beyond-last $leaf
 
-# Of version 1.
+# X.509 version 1.
 issue old /CN=old authority
 issue old-below /CN=old-below third
 issue old-root /CN=old-root -
@@ -55,7 +55,7 @@ issue by-old-root /CN=by-old-root old-root $leaf
 issue old-between /CN=old-between authority
 issue by-old-between /CN=admin old-between $leaf
 
-# With policies.
+# Policy constraints.
 needs=policyConstraints=requireExplicitPolicy
 issue needs-policy /CN=needs-policy authority $ca $signs certificatePolicies=1.2.3 \
   policyConstraints=critical,requireExplicitPolicy:0
@@ -78,7 +78,7 @@ issue by-lax /CN=by-lax lax $leaf certificatePolicies=anyPolicy
 issue odd-needs /CN=odd-needs authority $leaf policyConstraints=DER:0500
 issue odd-policy /CN=odd-policy authority $leaf certificatePolicies=critical,DER:0500
 
-# With names that are limited.
+# Name constraints.
 issue limited /CN=limited authority $ca $signs "nameConstraints=permitted;dirName:team,permitted;DNS:team.example" \
   '[team]' O=Team
 issue in-team "/O=team/CN=client" limited $leaf subjectAltName=DNS:a.team.example
@@ -87,7 +87,7 @@ issue other-host /O=Team/CN=server limited $leaf subjectAltName=DNS:ateam.exampl
 issue named-in-team /O=Team/CN=a.team.example limited $leaf
 issue named-elsewhere /O=Team/CN=zk1.example limited $leaf
 
-# For one purpose.
+# Key usage.
 issue for-servers /CN=for-servers authority $leaf extendedKeyUsage=serverAuth
 issue for-clients /CN=for-clients authority $leaf extendedKeyUsage=clientAuth
 issue for-mail /CN=for-mail authority $leaf keyUsage=keyEncipherment
@@ -98,7 +98,7 @@ issue strange /CN=strange authority $leaf 1.2.3.4=critical,ASN1:NULL
 CURVE=P-521 issue p521-authority /CN=p521-authority - $ca $signs
 CURVE=P-521 issue p521 /CN=p521 p521-authority $leaf
 
-# A revoked authority, and certificates that it issued. The list before.crl is older than the revocation.
+# A revoked authority, and certificates that it issued. before.crl is older than the revocation.
 ca_command() { # NAME ARGUMENT...
   touch "$1.index"
   [ -e "$1.number" ] || echo 01 > "$1.number"
@@ -115,7 +115,7 @@ list before revoking
 ca_command revoking -revoke stolen.crt
 list revoking revoking
 
-# Certificates that name two places, and lists of all kinds. All but none.crl have the certificate `listed`.
+# Certificates that name two distribution points, and CRLs of all kinds. All but none.crl revoke the certificate `listed`.
 mirrors=crlDistributionPoints=URI:test:first,URI:test:mirror
 issue listing /CN=listing - $ca $signs
 issue unlisted /CN=unlisted listing $leaf $mirrors
@@ -126,7 +126,7 @@ issue false-listing /CN=listing - $ca $signs
 list none listing
 list no-lists no-lists
 ca_command listing -revoke listed.crt
-# kind NAME ISSUER END [EXTENSION...]: without extensions the list is of version 1.
+# kind NAME ISSUER END [EXTENSION...]: without extensions the CRL is of version 1.
 kind() {
   printf '%s\n' '[own]' database=listing.index default_md=sha256 ${4:+crl_extensions=more} '[more]' "${@:4}" > kind.cnf
   openssl ca -config kind.cnf -name own -cert "$2.crt" -keyfile "$2.key" -gencrl \

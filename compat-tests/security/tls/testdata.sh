@@ -1,17 +1,17 @@
 #!/usr/bin/env bash
-# Makes the files of src/tls/testdata: some of what stores.sh makes, and certificates with unusual names.
+# Regenerates src/tls/testdata: some of the files of stores.sh, and certificates with unusual subjects.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-to=$(cd "$here/../.." && pwd)/src/tls/testdata
+to=$(cd "$here/../../.." && pwd)/src/tls/testdata
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$to"
-"$here/stores.sh" "$work" 1
+"$here/stores.sh" "$work"
 for file in ca.{pem,jks,p12} server.{pem,jks,p12} bob.pem bob-encrypted.pem mallory.pem expired.pem elsewhere.pem \
   revoked.pem revoked.crl; do
   cp "$work/$file" "$to/"
 done
-# As OpenSSL writes trust stores, and with its older ciphers.
+# A trust store as OpenSSL writes it, and key stores with legacy ciphers.
 openssl pkcs12 -export -nokeys -in "$work/ca.crt" -passout pass:secret -out "$to/unmarked.p12"
 openssl pkcs12 -export -legacy -name bob -in "$work/bob.crt" -inkey "$work/bob.key" -passout pass:secret \
   -out "$to/legacy.p12"

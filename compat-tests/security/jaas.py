@@ -1,0 +1,25 @@
+"""JAAS files."""
+
+DIGEST_MODULE = "org.apache.zookeeper.server.auth.DigestLoginModule"
+KERBEROS_MODULE = "com.sun.security.auth.module.Krb5LoginModule"
+
+
+def login(module, **options):
+    return " ".join([module, "required", *(f'{key}="{value}"' for key, value in options.items())]) + ";"
+
+
+def digest(**options):
+    """`user_NAME=password` for each account of a server; `username` and `password` for a client."""
+    return login(DIGEST_MODULE, **options)
+
+
+def keytab(path, principal):
+    options = {"useKeyTab": "true", "storeKey": "true", "useTicketCache": "false"}
+    return login(KERBEROS_MODULE, **options, keyTab=path, principal=principal)
+
+
+def flag(directory, **sections):
+    """Writes jaas.conf into the directory, and returns the -D option that names the file."""
+    path = directory / "jaas.conf"
+    path.write_text("// A comment.\n" + "".join(f"{name} {{ {logins} }};\n" for name, logins in sections.items()))
+    return f"-Djava.security.auth.login.config={path}"

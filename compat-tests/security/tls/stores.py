@@ -1,0 +1,64 @@
+"""The key stores and trust stores of stores.sh, and a TLS client that uses them."""
+
+import functools
+import socket
+import ssl
+import subprocess
+from pathlib import Path
+
+from harness.project import cached
+from harness.waiting import PATIENCE
+
+CERTIFICATES_SH = Path(__file__).with_name("certificates.sh")
+STORES_SH = Path(__file__).with_name("stores.sh")
+PASSWORD = "secret"
+NETTY = {"serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory"}
+
+
+@functools.cache
+def store(name):
+    """The path of a file of stores.sh. Needs openssl and Java."""
+    scripts = CERTIFICATES_SH.read_text() + STORES_SH.read_text()
+    return cached("tls-stores", scripts, lambda to: subprocess.run([STORES_SH, to], check=True)) / name
+
+
+def store_settings(key_store, trust_store, prefix="ssl"):
+    """Of two files of stores.sh, given by name, or of other files, given by absolute path."""
+    settings = {}
+    for kind, name in (("keyStore", key_store), ("trustStore", trust_store)):
+        settings[f"{prefix}.{kind}.location"] = store(name)
+        settings[f"{prefix}.{kind}.password"] = None if Path(name).suffix == ".pem" else PASSWORD
+    return settings
+
+
+def client_context(name, ca="ca.pem"):
+    """Presents the certificate `name`, unless that is None."""
+    context = ssl.create_default_context(cafile=store(ca))
+    context.check_hostname = False
+    if name:
+        context.load_cert_chain(store(f"{name}.pem"))
+    return context
+
+
+def connect(port, patience=PATIENCE):
+    return socket.create_connection(("127.0.0.1", port), patience)
+
+
+def listens(port):
+    try:
+        connect(port).close()
+    except OSError:
+        return False
+    return True
+
+
+def accepts(port, context, patience=PATIENCE):
+    """Whether the server responds to ruok over TLS. False means that it refused the client, and sent nothing."""
+    try:
+        with connect(port, patience) as plain, context.wrap_socket(plain) as secure:
+            secure.sendall(b"ruok")
+            response = secure.recv(100)
+    except (ssl.SSLError, ConnectionError):
+        return False
+    assert response in (b"imok", b"")
+    return response == b"imok"
