@@ -40,7 +40,7 @@ class Client(threading.Thread):
     def __init__(self, workload, number):
         super().__init__(name=f"{type(self).__name__.lower()}-{number}", daemon=True)
         self.workload, self.number = workload, number
-        self.random = random.Random(f"{workload.seed}/{self.name}")
+        self.random = random.Random()
         self.steps, self.idle, self.failure, self.session = 0, False, None, None
 
     def run(self):
@@ -561,36 +561,26 @@ class Sleeper(Client):
 class Workload:
     """All clients. They connect to the servers that `ports()` currently returns."""
 
-    KINDS = [
-        Incrementer,
-        Incrementer,
-        Incrementer,
-        Reader,
-        Reader,
-        Sequencer,
-        Sequencer,
-        Locker,
-        Locker,
-        Emitter,
-        Watcher,
-        Watcher,
-        OneShot,
-        Banker,
-        Banker,
-        SessionChurn,
-        Sleeper,
-    ]
+    CLIENTS = {
+        Incrementer: 3,
+        Reader: 2,
+        Sequencer: 2,
+        Locker: 2,
+        Emitter: 1,
+        Watcher: 2,
+        OneShot: 1,
+        Banker: 2,
+        SessionChurn: 1,
+        Sleeper: 1,
+    }
 
-    def __init__(self, ports, seed=None, has_weak_sync=lambda port: False):
+    def __init__(self, ports, has_weak_sync):
         """`has_weak_sync(port)` is true if a read after a sync on that server may miss an acknowledged write."""
-        self.ports, self.seed, self.has_weak_sync = ports, seed or random.randrange(10**9), has_weak_sync
+        self.ports, self.has_weak_sync = ports, has_weak_sync
         self.lock = threading.Lock()
         self.acknowledged, self.unknown, self.highest = defaultdict(list), defaultdict(list), defaultdict(int)
         self.stopping = self.paused = False
-        self.clients, numbers = [], Counter()
-        for kind in self.KINDS:
-            self.clients.append(kind(self, numbers[kind]))
-            numbers[kind] += 1
+        self.clients = [cls(self, number) for cls, count in self.CLIENTS.items() for number in range(count)]
 
     def start(self):
         session = Session(self.ports)
