@@ -292,7 +292,7 @@ def memory_plot(_, results):
     shown = [
         ("empty", "rss_mb", "RSS, empty", " MB"),
         ("idle", "rss_mb", "RSS, 10,000 idle sessions", " MB"),
-        ("fill-1m", "rss_mb", "RSS, 1 million znodes", " MB"),
+        ("fill-1m", "rss_after_restart_mb", "RSS, 1 million, restarted", " MB"),
         ("fill-1m", "disk_mb", "disk, 1 million znodes", " MB"),
         ("fill-1m", "restart_s", "restart, 1 million znodes", " s"),
     ]

@@ -136,7 +136,8 @@ SPECIAL_ROWS = [
         "1 million znodes",
         None,
         [
-            absolute("RSS a znode", "B", "rss_per_znode", 300, digits=0),
+            # After a restart: just after the fill, Java's heap is mostly garbage.
+            absolute("RSS after a restart", "MB", "rss_after_restart_mb", 300, digits=0),
             Target("disk", "MB", "disk_mb", at_most=1 / 3, digits=0),
             Target("restart until it serves", "s", "restart_s", at_most=1 / 5),
         ],

@@ -91,7 +91,6 @@ class StandaloneComparison(Comparison):
                     "fill_per_second": filled["per_second"],
                     "fill_cpu_us_per_op": filled["cpu_us_per_op"],
                     "rss_mb": server.rss_bytes() / 1e6,
-                    "rss_per_znode": server.rss_bytes() / count if count else None,
                     "disk_mb": server.disk_bytes() / 1e6,
                 }
                 for name, sig in (("restart_s", signal.SIGTERM), ("restart_after_kill_s", signal.SIGKILL)):
