@@ -1,0 +1,86 @@
+"""`ferrokeeper cli` with SASL DIGEST-MD5 from a JAAS file, beside Java's zkCli."""
+
+import pytest
+
+from harness.project import IS_JAVA
+from operations.cli.shells import Shell
+
+pytestmark = pytest.mark.xdist_group("cli-sasl")
+
+MODULE = "org.apache.zookeeper.server.auth.DigestLoginModule required"
+SERVER_JAAS = f'Server {{ {MODULE} user_bob="b o b" user_eve="secret"; }};\n'
+CLIENT_JAAS = f"""\
+Client {{ {MODULE} username="bob" password="b o b"; }};
+Eve {{ {MODULE} username="eve" password="secret"; }};
+Wrong {{ {MODULE} username="bob" password="bob"; }};
+"""
+# Java refuses DIGEST-MD5 by default since 3.9.6.
+NO_FIPS = "-Dzookeeper.fips-mode=false"
+
+
+def jaas_flag(sandbox, text):
+    path = sandbox.path / "jaas.conf"
+    path.write_text(text)
+    return f"-Djava.security.auth.login.config={path}"
+
+
+def section(name):
+    return f"-Dzookeeper.sasl.clientconfig={name}"
+
+
+@pytest.fixture(scope="module")
+def server(module_sandbox):
+    settings = {"authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
+    flags = [jaas_flag(module_sandbox, SERVER_JAAS), *([NO_FIPS] if IS_JAVA else [])]
+    return module_sandbox.server(settings, flags=flags)
+
+
+@pytest.fixture
+def jaas(sandbox):
+    return jaas_flag(sandbox, CLIENT_JAAS)
+
+
+@pytest.fixture
+def secret(cli, jaas):
+    """Creates /secret, which only bob may read."""
+    assert cli(jaas, "create", "/secret", "for bob", "sasl:bob:cdrwa")[1] == 0
+    yield
+    cli(jaas, "delete", "/secret")
+
+
+@pytest.mark.parametrize("kind", ["ferrokeeper", pytest.param("java", marks=pytest.mark.java)])
+def test_login(sandbox, server, jaas, secret, kind):
+    def shell(*flags):
+        return Shell(sandbox, server.connect_string, kind, [*flags, NO_FIPS] if kind == "java" else flags)
+
+    output, status = shell(jaas)("get", "/secret")
+    assert status == 0 and "for bob" in output and "state:SaslAuthenticated" in output
+    assert "sasl: bob" in shell(jaas)("whoami")[0].splitlines()
+    for other_user in (shell(), shell(jaas, section("Eve"))):
+        output, status = other_user("get", "/secret")
+        assert status == 1 and "Insufficient permission : /secret" in output
+    output, status = shell(jaas, section("Wrong"))("get", "/secret")
+    assert status == 1 and "AuthFailed" in output and "for bob" not in output
+
+
+def test_flags_from_client_jvmflags(cli, jaas, secret):
+    assert cli("--quiet", "get", "/secret", env={"CLIENT_JVMFLAGS": jaas}) == ("for bob\n", 0)
+
+
+def test_each_session_authenticates_before_its_first_request(sandbox, server, cli, jaas, secret):
+    shell = Shell(sandbox, f"127.0.0.1:1,{server.connect_string}", flags=[jaas])
+    done = shell.run("--quiet", input=f"get /secret\nconnect {server.connect_string}\ndelete /secret\n")
+    assert (done.stdout, done.stderr) == ("for bob\n", "")
+    assert cli("--quiet", "ls", "/") == ("[zookeeper]\n", 0)
+
+
+def test_file_without_a_client_section_is_only_a_warning(sandbox, cli):
+    # JVMFLAGS passes the server's file to every program.
+    output, status = cli("--quiet", "ls", "/", env={"JVMFLAGS": jaas_flag(sandbox, SERVER_JAAS)})
+    assert "no section Client" in output
+    assert (output.splitlines()[-1], status) == ("[zookeeper]", 0)
+
+
+def test_missing_named_section_is_an_error(cli, jaas):
+    output, status = cli(jaas, section("Missing"), "ls", "/")
+    assert status == 2 and "no section Missing" in output
