@@ -1,0 +1,152 @@
+"""The dashboard in headless Chromium. This module sets up the servers; the checks are in dashboard.mjs.
+
+SCREENSHOTS names a directory that keeps the screenshots. BUSY_S is how many seconds the ensemble is under load before
+the browser opens. To renew the README's pictures, from the top of the repository:
+
+    SCREENSHOTS=/tmp/shots BUSY_S=600 compat-tests/run operations/dashboard -k test_ensemble
+    pngquant - < /tmp/shots/busy-overview.png > compat-tests/operations/dashboard/desktop.png
+    pngquant - < /tmp/shots/busy-phone.png > compat-tests/operations/dashboard/phone.png
+"""
+
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from harness import cases
+from harness.ensemble import Ensemble, Member
+from harness.project import cached
+from harness.session import multi_body
+from harness.waiting import eventually
+from harness.wire import CREATE2, MULTI, create_body
+from operations.admin.helpers import HOUR_MS, command, open_session, restrict
+
+pytestmark = [pytest.mark.node, pytest.mark.chromium]
+
+HERE = Path(__file__).parent
+BUSY_S = float(os.environ.get("BUSY_S", "0"))
+CHILDREN = 10_000
+
+
+class MemberWithoutClientAddress(Member):
+    """As in most configurations, the server lines name no client port: the members must discover one another's."""
+
+    @property
+    def line(self):
+        return f"server.{self.sid}=127.0.0.1:{self.quorum_port}:{self.election_port}"
+
+    def default_settings(self):
+        return super().default_settings() | {"clientPort": self.port, "clientPortAddress": "127.0.0.1"}
+
+
+class EnsembleWithoutClientAddresses(Ensemble):
+    member = MemberWithoutClientAddress
+
+
+def node_modules():
+    def install(directory):
+        for name in ("package.json", "package-lock.json"):
+            shutil.copy(HERE / name, directory)
+        subprocess.run(["npm", "ci", "--no-audit", "--no-fund", "--loglevel=error"], cwd=directory, check=True)
+
+    return cached("node-dashboard", (HERE / "package-lock.json").read_text(), install) / "node_modules"
+
+
+@pytest.fixture
+def browse(sandbox, subtests):
+    """browse(scenario, server, **parameters) runs a scenario of dashboard.mjs, and reports each check."""
+    # Node looks for packages next to the script.
+    script = shutil.copy(HERE / "dashboard.mjs", sandbox.path)
+    (sandbox.path / "node_modules").symlink_to(node_modules())
+    screenshots = Path(os.environ.get("SCREENSHOTS") or sandbox.path / "screenshots").absolute()
+    screenshots.mkdir(parents=True, exist_ok=True)
+
+    def run(scenario, server, **parameters):
+        arguments = [scenario, server.admin_port, screenshots, json.dumps(parameters)]
+        done = sandbox.run(["node", script, *arguments], check=False)
+        results = [cases.Case(**json.loads(line)) for line in done.stdout.splitlines()]
+        prefix = f"{scenario}, {server.directory.name}: " if isinstance(server, Member) else ""
+        cases.report(subtests, (case._replace(name=prefix + case.name) for case in results), done)
+
+    return run
+
+
+@contextlib.contextmanager
+def under_load(server):
+    """Alternates writes and reads of /app/config in the background."""
+    stop = threading.Event()
+
+    def load():
+        session, count = open_session(server), 0
+        while not stop.is_set():
+            session.set("/app/config", b"retries=%d\ncolour=blue\n" % count)
+            session.get("/app/config")
+            count += 1
+        session.close()
+
+    with ThreadPoolExecutor() as pool:
+        task = pool.submit(load)
+        try:
+            yield
+        finally:
+            stop.set()
+            task.result()
+
+
+def create_tree(session):
+    session.ensure("/app")
+    session.ensure("/app/config", b"retries=3\ncolour=blue\n")
+    session.ensure("/app/<b>tags", b"<script>document.title='broken'</script>")
+    session.ensure("/app/json", b'{"id":12345678901234567890, "hosts":["a, b"],"none":{ }}')
+    session.ensure("/binary", bytes(range(256)))
+    session.ensure("/secret", b"nobody may see this")
+    session.ensure("/edited", b"before")
+    session.ensure("/many")
+    shuffled = [f"/many/child-{number * 7919 % CHILDREN:05d}" for number in range(CHILDREN)]
+    for start in range(0, CHILDREN, 1000):
+        creates = [(CREATE2, create_body(path, b"x", 0)) for path in shuffled[start : start + 1000]]
+        error, _ = session.write(MULTI, multi_body(creates))
+        assert error == 0
+    session.create("/app/lock", flags=1)
+    session.get("/app/lock", watch=True)
+    restrict(session, "/secret")
+
+
+def test_standalone(start_server, browse):
+    server = start_server({"maxSessionTimeout": HOUR_MS, "admin.dashboard.edit": "true"}, "ferrokeeper", admin=True)
+    session = open_session(server, auth="root:secret")
+    create_tree(session)
+    with under_load(server):
+        browse("standalone", server, children=CHILDREN)
+    session.close()
+
+
+@pytest.mark.timeout(900 + BUSY_S)
+@pytest.mark.slow
+def test_ensemble(start_ensemble, browse):
+    settings = {"tickTime": 2000, "initLimit": 10, "syncLimit": 5}
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings=settings, admin=True, cls=EnsembleWithoutClientAddresses)
+    leader, (victim, survivor) = ensemble.leader(), ensemble.followers()
+    eventually("both followers to sync", lambda: command(leader, "mntr")["synced_followers"] == 2)
+    for member in ensemble:
+        browse("idle", member, sid=member.sid, leader=leader.sid)
+
+    session = open_session(leader)
+    session.ensure("/app")
+    session.ensure("/app/config")
+    session.close()
+    with under_load(leader):
+        time.sleep(BUSY_S)
+        browse("busy", leader)
+
+    victim.stop()
+    browse("degraded", survivor, stopped=victim.sid)
+    leader.stop()
+    browse("leaderless", survivor)
