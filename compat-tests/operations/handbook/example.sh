@@ -1,31 +1,32 @@
 #!/usr/bin/env bash
-# example.sh GIVEN: runs the file `example` of this directory, in a network namespace. It finds `ferrokeeper`, a `zoo.cfg`,
-# and a `new.cfg` of a server without data. GIVEN is what stands behind `sh run`:
+# example.sh STATE: runs the script `example` of the working directory, in new network and PID namespaces. The script
+# finds `ferrokeeper` in its PATH, a `zoo.cfg`, and the `new.cfg` of a server without data. STATE is the word after
+# `sh run` on the code fence:
 #
-#   (nothing)   the server of zoo.cfg runs
-#   stopped     it does not; it has data
-#   java        its data are those of a Java server
+#   (empty)   the server of zoo.cfg is running
+#   stopped   the server is stopped, and has data
+#   java      the server is stopped, and its data is in Java's format
 #
-# When this process ends, all that the example has started is killed.
+# The processes that the example starts end with this one.
 set -euo pipefail
 ip link set lo up
 printf '%s\n' dataDir=./data clientPort=2181 > zoo.cfg
 printf '%s\n' dataDir=./new clientPort=2182 > new.cfg
-ferrokeeper server zoo.cfg 2> server.log &
+"$SERVER_COMMAND" config zoo.cfg &
 server=$!
-until ferrokeeper status zoo.cfg > status; do
-  kill -0 "$server" || { cat server.log; exit 1; }
+until ferrokeeper status zoo.cfg > status.log; do
+  kill -0 "$server"
   sleep 0.05
 done
 ferrokeeper cli --quiet create /before "a value"
 case $1 in
   '') ;;
   stopped | java) kill "$server"; wait "$server" ;;
-  *) echo "no example can ask for '$1'"; exit 1 ;;
+  *) echo "unknown state: $1"; exit 1 ;;
 esac
 if [ "$1" = java ]; then
   ferrokeeper export zoo.cfg java
   rm -r data
   mv java data
 fi
-bash -euo pipefail example
+bash -euxo pipefail example
