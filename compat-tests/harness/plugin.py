@@ -128,6 +128,7 @@ class Tally:
         self.config = config
         self.counts = collections.Counter()
         self.parents = set()
+        self.skips = []
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_logreport(self, report):
@@ -139,6 +140,8 @@ class Tally:
             report.nodeid = f"{nodeid}[{report.context.msg}]"
         elif not report.passed or (report.when == "call" and nodeid not in self.parents):
             self.counts[report.outcome] += 1
+        if report.skipped:
+            self.skips.append(f"SKIPPED {report.nodeid}: {report.longrepr[2].removeprefix('Skipped: ')}")
         try:
             return (yield)
         finally:
@@ -154,4 +157,4 @@ class Tally:
 
     def pytest_unconfigure(self):
         if self.counts.total():
-            print(f"{self.counts['passed']} passed, {self.counts['failed']} failed")
+            print(*self.skips, f"{self.counts['passed']} passed, {self.counts['failed']} failed", sep="\n")

@@ -131,8 +131,6 @@ if is_on ZOO_ENABLE_QUORUM_AUTH; then
   login QuorumLearner ZOO_QUORUM_LEARNER_USER ZOO_QUORUM_LEARNER_PASSWORD
 fi
 if [ -n "$jaas" ]; then
-  # The accounts are for DIGEST-MD5, which the server refuses unless this mode is switched off.
-  : "${config[fips-mode]:=false}"
   (umask 077 && printf %s "$jaas" > "$ZOO_CONF_DIR/jaas.conf")
   # Read by zkServer.sh and zkCli.sh.
   echo "JVMFLAGS=\"\${JVMFLAGS:-} -Djava.security.auth.login.config=$ZOO_CONF_DIR/jaas.conf\"" > "$ZOO_CONF_DIR/java.env"
