@@ -160,7 +160,8 @@ def test_four_letter_commands(start_server, s_client, kazoo):
     kazoo(server.secure_port)
     # The session and the command itself. An earlier command's connection may still be counted for a moment.
     eventually("two connections in srvr", lambda: server.status()["Connections"] == "2")
-    eventually("two connections in cons", lambda: server.word("cons").count("/127.0.0.1:") == 2)
+    listed = 1 if IS_JAVA else 2  # Java lists only the connections of the port that was asked.
+    eventually(f"{listed} in cons", lambda: server.word("cons").count("/127.0.0.1:") == listed)
 
 
 def test_untrusted_clients_are_refused(start_server, s_client, kazoo):
@@ -229,7 +230,10 @@ def test_client_auth_none_needs_no_trust_store(start_server):
 
 
 def test_port_unification(start_server, kazoo):
-    server = start_server(NO_SECURE_PORT | {"client.portUnification": "true"})
+    settings = NO_SECURE_PORT | {"client.portUnification": "true"}
+    if IS_JAVA:  # Java registers this provider by itself only if there is a secure port.
+        settings["authProvider.x509"] = "org.apache.zookeeper.server.auth.X509AuthenticationProvider"
+    server = start_server(settings)
     assert server.word("ruok") == "imok"
     assert accepts(server.port, client_context("bob"))
     plain, secure = kazoo(server.port, tls=False), kazoo(server.port)
