@@ -45,7 +45,7 @@ def multi_create(*creates):
 
 def session_ids(server):
     """The local and the global sessions in the response to `dump`."""
-    local, _, rest = server.word("dump").partition("\nGlobal Session")
+    local, _, rest = server.four_letter("dump").partition("\nGlobal Session")
     assert rest, f"the dump of {server} has no section for global sessions"
     sections = local, rest.partition("\nephemeral nodes dump:")[0]
     return tuple({int(id, 16) for id in re.findall(r"^\t?0x([0-9a-f]+)(?:\t\d+ms)?$", part, re.M)} for part in sections)

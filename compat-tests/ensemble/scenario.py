@@ -135,13 +135,13 @@ class ReconfigScenario(Scenario):
         )
 
     def is_applied(self):
-        return all(server_lines(member.word("conf") or "") == self.member_lines() for member in self.members)
+        return all(server_lines(member.four_letter("conf") or "") == self.member_lines() for member in self.members)
 
     def wait_applied(self):
         eventually(
             lambda: (
                 "every member to apply the configuration:\n"
-                + "\n".join(f"{member}: {member.word('conf')}" for member in self.members)
+                + "\n".join(f"{member}: {member.four_letter('conf')}" for member in self.members)
             ),
             self.is_applied,
         )

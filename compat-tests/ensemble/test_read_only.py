@@ -69,18 +69,18 @@ def test_read_only_until_the_quorum_returns(start_read_only):
     writer = Connection(ensemble.leader())
     writer.create("/kept", b"data")
     writer.create("/owned", flags=EPHEMERAL)
-    assert {server.word("isro") for server in ensemble} == {"rw"}
+    assert {server.four_letter("isro") for server in ensemble} == {"rw"}
     server = isolate_follower(ensemble)
     files, zxid = durable_state(server), server.zxid()
 
-    assert server.word("isro") == "ro"
-    assert server.word("ruok") == "imok"
+    assert server.four_letter("isro") == "ro"
+    assert server.four_letter("ruok") == "imok"
     for command in ("srvr", "stat"):
-        assert server.word(command).split("\n")[1] == "READ-ONLY mode; serving only read-only clients"
+        assert server.four_letter(command).split("\n")[1] == "READ-ONLY mode; serving only read-only clients"
     metrics = server.mntr()
     assert metrics["server_state"] == "read-only"
     assert not metrics.keys() & {"peer_state", "quorum_size"}
-    assert re.findall(r"^(peerType|membership|server\.\d+)", server.word("conf"), re.M) == ["peerType"]
+    assert re.findall(r"^(peerType|membership|server\.\d+)", server.four_letter("conf"), re.M) == ["peerType"]
 
     # The server disconnects a read-write client, a client that has seen a later zxid, and a global session.
     for options in ({}, {"read_only": True, "last_zxid": zxid + 1}, {"read_only": True, "session": writer.session}):
@@ -123,7 +123,7 @@ def test_read_only_until_the_quorum_returns(start_read_only):
     restore_quorum(ensemble)
     with pytest.raises(Lost):
         reader.call(PING)
-    assert {member.word("isro") for member in ensemble} == {"rw"}
+    assert {member.four_letter("isro") for member in ensemble} == {"rw"}
     with pytest.raises(Refused):
         Connection(server, session=reader.session)
     writer = Connection(server, session=writer.session, last_zxid=writer.last_zxid)
@@ -163,7 +163,7 @@ def test_no_read_only_session_without_local_sessions(start_read_only):
     ensemble = start_read_only(settings={})
     writer = Connection(ensemble.leader())
     server = isolate_follower(ensemble)
-    assert server.word("isro") == "ro"
+    assert server.four_letter("isro") == "ro"
     with pytest.raises(Lost):
         Connection(server, session=writer.session, read_only=True)
     # Java sends a malformed response, which raises AssertionError.

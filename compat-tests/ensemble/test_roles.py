@@ -38,12 +38,12 @@ def test_every_role_serves(start_scenario):
         mode = "leader" if server is leader else "observer" if server.role == "observer" else "follower"
         assert server.mode() == mode
         assert server.mntr()["server_state"] == mode
-        assert f"Mode: {mode}" in server.word("stat").splitlines()
-        assert server.word("ruok") == "imok"
-        assert server.word("isro") == "rw"
+        assert f"Mode: {mode}" in server.four_letter("stat").splitlines()
+        assert server.four_letter("ruok") == "imok"
+        assert server.four_letter("isro") == "rw"
 
         lines = {member.line for member in ensemble}
-        assert set(server.word("conf").splitlines()) >= lines | {
+        assert set(server.four_letter("conf").splitlines()) >= lines | {
             f"serverId={server.sid}",
             f"clientPort={server.port}",
             "tickTime=500",
@@ -77,7 +77,7 @@ def test_log_reports_roles_and_departures(start_mix):
     before = leader.log()
     for port in leader.port, leader.quorum_port, leader.election_port:
         socket.create_connection(("127.0.0.1", port), 5).close()
-    leader.word("ruok")
+    leader.four_letter("ruok")
     follower.kill()
     leader.wait_log(f"server {follower.sid} left: ")
     assert len(leader.log().removeprefix(before).splitlines()) == 1
@@ -109,7 +109,7 @@ def responses_by_role(ensemble):
         session.get("/", watch=True)
     ensemble.wait_equal_zxid()
     responses = {
-        (role, command): normalize(command, server.word(command))
+        (role, command): normalize(command, server.four_letter(command))
         for role, server in {server.mode(): server for server in ensemble}.items()
         for command in COMMANDS
     }

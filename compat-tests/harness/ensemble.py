@@ -77,7 +77,7 @@ class Member(Server):
         self.wipe()
         self.kind = kind
 
-    def word(self, word):
+    def four_letter(self, word):
         # A member without a quorum may accept the connection and never respond.
         return four_letter(self.address, word)
 

@@ -69,6 +69,7 @@ NEEDS = {
         program("dockerd", "docker.io", "iptables"),
         program("ip", "iproute2"),
         program("docker-compose", "docker-compose"),
+        program("git", "git"),  # docker/release
         # Debian installs a dynamic busybox with its kernel, and the image needs a static one.
         succeeds("a static busybox", 'found=$(command -v busybox) && ! ldd "$found"', "busybox-static"),
         succeeds("root, or a running Docker engine", '[ "$(id -u)" = 0 ] || docker info'),

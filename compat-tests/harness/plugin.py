@@ -21,8 +21,6 @@ MARKERS = {
     **{need: "needs " + ", ".join(each.what for each in wanted) for need, wanted in needs.NEEDS.items()},
 }
 
-open_sandboxes = []
-
 
 def pytest_addoption(parser):
     parser.addoption("--tier", choices=TIERS, action="append", help="default: standard and extended")
@@ -51,10 +49,14 @@ def unmet_needs(item):
     return [requirement for need in sorted(wanted & needs.NEEDS.keys()) for requirement in needs.unmet(need)]
 
 
+@pytest.hookimpl(trylast=True)  # after -k and -m
 def pytest_collection_modifyitems(config, items):
     tiers = config.getoption("tier") or ("standard", "extended")
-    config.hook.pytest_deselected(items=[item for item in items if tier_of(item) not in tiers])
+    others = [item for item in items if tier_of(item) not in tiers]
     items[:] = [item for item in items if tier_of(item) in tiers]
+    if others and not items:
+        raise pytest.UsageError(f"these tests are in another tier: use `run {tier_of(others[0])} ...`")
+    config.hook.pytest_deselected(items=others)
     items.sort(key=lambda item: not item.get_closest_marker("slow"))
 
 
@@ -76,9 +78,7 @@ def pytest_runtest_setup(item):
 
 def open_sandbox(request):
     with Sandbox(os.path.basename(request.node.name)) as sandbox:
-        open_sandboxes.append(sandbox)
         yield sandbox
-        open_sandboxes.remove(sandbox)
 
 
 @pytest.fixture
@@ -114,7 +114,7 @@ def pytest_runtest_makereport(item):
     if report.skipped and item.config.getoption("no_skips"):
         report.outcome, report.longrepr = "failed", f"no test may be skipped in this run. {report.longrepr[2]}"
     elif report.failed:
-        for sandbox in open_sandboxes:
+        for sandbox in Sandbox.open:
             tails = "" if sandbox.keep else sandbox.log_tails()
             report.sections.append(("logs and data", f"{tails}\n\nkept in {sandbox.path}"))
             sandbox.keep = True

@@ -14,17 +14,24 @@ from harness.ensemble import Ensemble
 from harness.project import KIND, TESTS
 from harness.server import Server
 
+HANGS_AFTER_S = 3000
+
 
 class Sandbox:
+    # A failure keeps all sandboxes that are open in this process.
+    open = []
+
     def __init__(self, name):
         self.path = Path(tempfile.mkdtemp(prefix="ferrokeeper-" + re.sub(r"[^\w-]+", "_", name)[:40] + "-"))
         self.keep = False
         self._cleanups = contextlib.ExitStack()
 
     def __enter__(self):
+        Sandbox.open.append(self)
         return self
 
     def __exit__(self, failure, *_):
+        Sandbox.open.remove(self)
         self._cleanups.close()
         if not (failure or self.keep):
             shutil.rmtree(self.path)
@@ -87,7 +94,8 @@ class Sandbox:
                 command, log="commands", **{"stdin": stdin, "stdout": stdout, "stderr": stderr} | options
             )
             try:
-                process.wait()
+                # pytest-timeout stops its timer at the first subtest that fails.
+                process.wait(HANGS_AFTER_S)
             finally:
                 stdout.seek(0)
                 stderr.seek(0)

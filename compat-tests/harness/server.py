@@ -279,13 +279,13 @@ class Server:
         """A session that reconnects. It connects at its first request."""
         return Session(lambda: [self.address], timeout_ms, **options)
 
-    def word(self, word):
+    def four_letter(self, word):
         """The response to a four-letter command, or None."""
         return four_letter(self.address, word, PATIENCE)
 
     def status(self):
         """The lines of srvr as a dictionary; empty unless the server serves."""
-        response = "" if self.paused else self.word("srvr") or ""
+        response = "" if self.paused else self.four_letter("srvr") or ""
         if "Mode: " not in response:
             return {}
         return dict(line.split(": ", 1) for line in response.splitlines() if ": " in line)
@@ -299,7 +299,7 @@ class Server:
 
     def mntr(self):
         """The metrics of mntr, without the prefix zk_."""
-        pairs = (line.split("\t", 1) for line in (self.word("mntr") or "").splitlines() if "\t" in line)
+        pairs = (line.split("\t", 1) for line in (self.four_letter("mntr") or "").splitlines() if "\t" in line)
         return {key.removeprefix("zk_"): value for key, value in pairs}
 
     def http(self, method, path, body=None, headers=None, tls=None):

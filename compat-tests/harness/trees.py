@@ -69,7 +69,7 @@ def normal(tree):
 def ephemerals(server):
     """{session id: paths of its ephemeral znodes}, from the four-letter command `dump`."""
     found, owner = {}, None
-    for line in (server.word("dump") or "").partition("Sessions with Ephemerals")[2].splitlines()[1:]:
+    for line in (server.four_letter("dump") or "").partition("Sessions with Ephemerals")[2].splitlines()[1:]:
         if line.startswith("0x"):
             owner = line.rstrip(":")
         elif line.startswith("\t/"):
@@ -80,7 +80,7 @@ def ephemerals(server):
 def digests(server):
     """{zxid: line} of the server's digest history, from the four-letter command `hash`."""
     found = {}
-    for line in (server.word("hash") or "").splitlines():
+    for line in (server.four_letter("hash") or "").splitlines():
         parts = line.split()
         if len(parts) >= 2:
             found[parts[0]] = line.strip()

@@ -135,7 +135,7 @@ class Container:
     def wait_exit(self):
         return int(self.docker("wait", self))
 
-    def word(self, word):
+    def four_letter(self, word):
         return self.exec("sh", "-c", f"echo {word} | nc localhost 2181")
 
     def mode(self):

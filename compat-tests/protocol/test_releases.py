@@ -41,11 +41,11 @@ def test_system_properties(jar, server, sandbox):
 def test_four_letter_commands(jar, server):
     """A known command gets a response, if only that it is not whitelisted. An unknown one gets none."""
     commands = literals(jar, "server/command/FourLetterCommands", "[a-z]{4}") - {"true"}
-    assert {command for command in commands | {"none"} if not server.word(command)} == {"none"}
+    assert {command for command in commands | {"none"} if not server.four_letter(command)} == {"none"}
 
 
 def test_metrics(jar, server):
-    mntr = server.word("mntr")
+    mntr = server.four_letter("mntr")
     names = literals(jar, "server/ServerMetrics", r"[a-z]+(_\w+)*")
     # These are printed for each namespace or learner, and so not at all here.
     names = {name for name in names if not re.fullmatch(r"\w+_per_namespace|learner_handler_qp_\w+", name)}

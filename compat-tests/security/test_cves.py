@@ -12,15 +12,16 @@ from pathlib import Path
 
 import pytest
 
+from harness import jaas
+from harness.authority import Authority
 from harness.ports import free_ports
 from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD
 from harness.session import CREATED, DATA_CHANGED, DELETED, PERSISTENT, RECURSIVE, strings
 from harness.waiting import PATIENCE, eventually
 from harness.wire import text
-from security import calls, digest_md5, jaas, peers
+from security import calls, digest_md5, peers
 from security.admin import AS_ALICE, authorized, get, set_root_acl
-from security.authority import Authority
 from security.calls import ALICE, ALL, NOBODY, OPEN, READ, Caller, acl, digest_of, superuser
 from security.servers import SASL_PROVIDER, start_sole_member, start_standalone
 
@@ -128,7 +129,7 @@ def test_cve_2017_5637(sandbox, server):
     """Anybody can overload a server that has many watches with wchp and wchc."""
     restricted = start_standalone(sandbox, {"4lw.commands.whitelist": "srvr"}, "ferrokeeper")
     for word in ("wchp", "wchc", "wchs", "dump", "cons"):
-        assert restricted.word(word) == f"{word} is not executed because it is not in the whitelist.\n"
+        assert restricted.four_letter(word) == f"{word} is not executed because it is not in the whitelist.\n"
 
     client = superuser(server.port)
     paths = [f"/not-there/{number:06}/{'x' * 40}" for number in range(20_000)]
@@ -144,7 +145,9 @@ def test_cve_2017_5637(sandbox, server):
             client.do("getData", calls.watched(f"/n{number}"))
         assert server.memory_kib() - before < 512 << 10
     # The server refuses long responses until it has noticed that those connections are closed.
-    eventually("a complete response to wchp", lambda: (server.word("wchp") or "").count("\n") == 2 * len(paths) + 1)
+    eventually(
+        "a complete response to wchp", lambda: (server.four_letter("wchp") or "").count("\n") == 2 * len(paths) + 1
+    )
 
 
 @on_both_peer_ports

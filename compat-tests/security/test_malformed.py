@@ -15,11 +15,12 @@ import time
 
 import pytest
 
+from harness import jaas
+from harness.authority import Authority
 from harness.waiting import eventually
 from harness.wire import Lost
-from security import calls, jaas, mutate
+from security import calls, mutate
 from security.admin import get
-from security.authority import Authority
 from security.calls import Caller
 from security.fuzz_inputs import client_case, election_case, http_case, quorum_case
 from security.servers import SASL_PROVIDER, start_standalone

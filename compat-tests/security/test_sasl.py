@@ -6,12 +6,12 @@ import subprocess
 import pytest
 from puresasl.client import SASLClient
 
-from harness import trees
+from harness import jaas, trees
 from harness.ensemble import Ensemble, Member
 from harness.session import Session
 from harness.waiting import eventually
 from harness.wire import blob
-from security import calls, jaas, java_cli
+from security import calls, java_cli
 from security.servers import SASL_PROVIDER
 
 MEMBER_PASSWORD, WRONG_PASSWORD, BOB_PASSWORD, SUPER_PASSWORD = "mEmbers", r"wRong\"", "b o b", "aDmin"

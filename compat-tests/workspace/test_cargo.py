@@ -44,7 +44,11 @@ def run(sandbox):
 def cargo_test(run, subtests):
     def cargo_test(*arguments, **options):
         done = run("cargo", "test", "--release", "--locked", "--no-fail-fast", *arguments, check=False, **options)
-        cases.report(subtests, map(skipped_if_it_cannot_run, cases.from_libtest(done.stdout)), done)
+        results = [skipped_if_it_cannot_run(case) for case in cases.from_libtest(done.stdout)]
+        # Cargo's status also counts the failures that are skips here. A runner that crashed has printed no result.
+        if CANNOT_RUN in done.stdout and done.stdout.count("\nrunning ") == done.stdout.count("\ntest result: "):
+            done.returncode = 0
+        cases.report(subtests, results, done)
 
     return cargo_test
 

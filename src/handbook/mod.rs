@@ -1,5 +1,5 @@
 //! What operators read, a page for each subject. GitHub shows the files, and `ferrokeeper help <page>` prints them where
-//! the server runs. The suite `handbook` runs the examples that are marked `sh run`.
+//! the server runs. `compat-tests/operations/handbook` runs the examples that are marked `sh run`.
 
 /// Of two definitions of a link the first one counts: here it leads to a module, in a page to the file beside it.
 macro_rules! links {

@@ -379,7 +379,8 @@ fn known_bytes(ctx: &ReadContext<'_>, request: &multi::ReadRequest<'_>) -> usize
     }
 }
 
-/// Logs which limit a multiRead exceeds. ZooKeeper has these limits only since 3.9.7, so a working client can meet them.
+/// Logs which limit a multiRead exceeds. The client learns no more than `BadArguments`.
+#[cold]
 pub(super) fn refuse_multi_read(ctx: &ReadContext<'_>, key: &str) -> ErrorCode {
     let session = ctx.session;
     tracing::warn!(

@@ -14,6 +14,7 @@ import zipfile
 from pathlib import Path
 
 from clients.clickhouse.engines import Engine
+from harness import jaas
 from harness.java import TEST_JVM, maven_classpath
 from harness.ports import free_port, free_ports
 from harness.project import cached
@@ -106,14 +107,10 @@ class Kafka(Product):
             "group.initial.rebalance.delay.ms": 0,
         }
         properties = self.write("server.properties", "".join(f"{key}={value}\n" for key, value in settings.items()))
-        jaas = self.write(
-            "jaas.conf",
-            "Client { org.apache.zookeeper.server.auth.DigestLoginModule required "
-            f'username="{self.USER}" password="{self.PASSWORD}"; }};\n',
-        )
+        login = jaas.flag(properties.parent, Client=jaas.digest(username=self.USER, password=self.PASSWORD))
         artifacts = (f"org.apache.kafka:kafka_2.13:{KAFKA_VERSION}", "org.slf4j:slf4j-simple:1.7.36")
         java = ["java", *TEST_JVM, "-cp", maven_classpath(f"kafka-{KAFKA_VERSION}", *artifacts)]
-        self.spawn(*java, f"-Djava.security.auth.login.config={jaas}", "kafka.Kafka", properties)
+        self.spawn(*java, login, "kafka.Kafka", properties)
         self.client = self.spawn(
             *java, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", HERE / "KafkaClient.java", address, **PIPES
         )

@@ -10,6 +10,7 @@ import pytest
 from clients.clickhouse.engines import Engine
 from clients.clickhouse.proxy import Proxy
 from clients.programs.products import JOB_PATIENCE, ClickHouse, HBase, Kafka, KeeperMap, Solr
+from harness import jaas
 from harness.java import TEST_JVM
 from harness.server import SUPER_PASSWORD
 from harness.session import GET_ACL, Session
@@ -58,15 +59,11 @@ class Workload:
 
 class Migration:
     def __init__(self, sandbox):
-        jaas = sandbox.path / "jaas.conf"
-        jaas.write_text(
-            "Server { org.apache.zookeeper.server.auth.DigestLoginModule required "
-            f'user_{Kafka.USER}="{Kafka.PASSWORD}"; }};\n'
-        )
+        accounts = jaas.digest(**{f"user_{Kafka.USER}": Kafka.PASSWORD})
         self.ensemble = sandbox.ensemble(
             ["java", "ferrokeeper", "ferrokeeper"],
             settings={"authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"},
-            flags=[f"-Djava.security.auth.login.config={jaas}"],
+            flags=[jaas.flag(sandbox.path, Server=accounts)],
             # ZooKeeper 3.9.6 and later refuse DIGEST-MD5 without this option. Ferrokeeper must not need it.
             jvm=[*TEST_JVM, "-Dzookeeper.fips-mode=false"],
         )

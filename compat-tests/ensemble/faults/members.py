@@ -63,7 +63,7 @@ class IsolatedMember(Member):
     def address(self):
         return self.host, self.port
 
-    def word(self, word):
+    def four_letter(self, word):
         return four_letter(self.address, word, patience=1)
 
     def command(self):

@@ -106,9 +106,9 @@ def test_values(server):
     assert 0 < samples['jvm_memory_bytes_used{area="heap",}'] < samples['jvm_memory_bytes_max{area="heap",}']
 
     # The exporter does not change the format of mntr, and srst does not reset the exported counters.
-    mntr = server.word("mntr")
+    mntr = server.four_letter("mntr")
     assert "zk_avg_fsynctime\t" in mntr and "quantile" not in mntr
-    server.word("srst")
+    server.four_letter("srst")
     assert scrape(server).samples["commit_count"] >= samples["commit_count"]
 
 

@@ -2,26 +2,20 @@
 
 import pytest
 
+from harness import jaas
 from harness.project import IS_JAVA
 from operations.cli.shells import Shell
 
 pytestmark = pytest.mark.xdist_group("cli-sasl")
 
-MODULE = "org.apache.zookeeper.server.auth.DigestLoginModule required"
-SERVER_JAAS = f'Server {{ {MODULE} user_bob="b o b" user_eve="secret"; }};\n'
-CLIENT_JAAS = f"""\
-Client {{ {MODULE} username="bob" password="b o b"; }};
-Eve {{ {MODULE} username="eve" password="secret"; }};
-Wrong {{ {MODULE} username="bob" password="bob"; }};
-"""
+SERVER_JAAS = {"Server": jaas.digest(user_bob="b o b", user_eve="secret")}
+CLIENT_JAAS = {
+    "Client": jaas.digest(username="bob", password="b o b"),
+    "Eve": jaas.digest(username="eve", password="secret"),
+    "Wrong": jaas.digest(username="bob", password="bob"),
+}
 # Java refuses DIGEST-MD5 by default since 3.9.6.
 NO_FIPS = "-Dzookeeper.fips-mode=false"
-
-
-def jaas_flag(sandbox, text):
-    path = sandbox.path / "jaas.conf"
-    path.write_text(text)
-    return f"-Djava.security.auth.login.config={path}"
 
 
 def section(name):
@@ -31,13 +25,13 @@ def section(name):
 @pytest.fixture(scope="module")
 def server(module_sandbox):
     settings = {"authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
-    flags = [jaas_flag(module_sandbox, SERVER_JAAS), *([NO_FIPS] if IS_JAVA else [])]
+    flags = [jaas.flag(module_sandbox.path, **SERVER_JAAS), *([NO_FIPS] if IS_JAVA else [])]
     return module_sandbox.server(settings, flags=flags)
 
 
 @pytest.fixture
 def jaas(sandbox):
-    return jaas_flag(sandbox, CLIENT_JAAS)
+    return jaas.flag(sandbox.path, **CLIENT_JAAS)
 
 
 @pytest.fixture
@@ -76,7 +70,7 @@ def test_each_session_authenticates_before_its_first_request(sandbox, server, cl
 
 def test_file_without_a_client_section_is_only_a_warning(sandbox, cli):
     # JVMFLAGS passes the server's file to every program.
-    output, status = cli("--quiet", "ls", "/", env={"JVMFLAGS": jaas_flag(sandbox, SERVER_JAAS)})
+    output, status = cli("--quiet", "ls", "/", env={"JVMFLAGS": jaas.flag(sandbox.path, **SERVER_JAAS)})
     assert "no section Client" in output
     assert (output.splitlines()[-1], status) == ("[zookeeper]", 0)
 

@@ -12,7 +12,6 @@ import contextlib
 import json
 import os
 import shutil
-import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -22,7 +21,7 @@ import pytest
 
 from harness import cases
 from harness.ensemble import Ensemble, Member
-from harness.project import cached
+from harness.node import node_modules
 from harness.session import multi_body
 from harness.waiting import eventually
 from harness.wire import CREATE2, MULTI, create_body
@@ -50,21 +49,12 @@ class EnsembleWithoutClientAddresses(Ensemble):
     member = MemberWithoutClientAddress
 
 
-def node_modules():
-    def install(directory):
-        for name in ("package.json", "package-lock.json"):
-            shutil.copy(HERE / name, directory)
-        subprocess.run(["npm", "ci", "--no-audit", "--no-fund", "--loglevel=error"], cwd=directory, check=True)
-
-    return cached("node-dashboard", (HERE / "package-lock.json").read_text(), install) / "node_modules"
-
-
 @pytest.fixture
 def browse(sandbox, subtests):
     """browse(scenario, server, **parameters) runs a scenario of dashboard.mjs, and reports each check."""
     # Node looks for packages next to the script.
     script = shutil.copy(HERE / "dashboard.mjs", sandbox.path)
-    (sandbox.path / "node_modules").symlink_to(node_modules())
+    (sandbox.path / "node_modules").symlink_to(node_modules(HERE))
     screenshots = Path(os.environ.get("SCREENSHOTS") or sandbox.path / "screenshots").absolute()
     screenshots.mkdir(parents=True, exist_ok=True)
 

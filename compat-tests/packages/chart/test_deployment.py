@@ -108,7 +108,7 @@ class Release:
 
     def voters(self):
         """According to the first server."""
-        lines = self.kubelet.container("zk-0").word("conf").splitlines()
+        lines = self.kubelet.container("zk-0").four_letter("conf").splitlines()
         return [line for line in lines if line.startswith("server.") and ":participant" in line]
 
 

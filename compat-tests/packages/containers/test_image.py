@@ -80,7 +80,7 @@ def test_variables_of_the_official_image(docker, image):
         "server.5=localhost:2888:3888;2181",
     }
     assert container.exec("cat", "/data/myid") == "5"
-    in_effect = set(container.word("conf").splitlines())
+    in_effect = set(container.four_letter("conf").splitlines())
     assert in_effect >= {"tickTime=1500", "maxClientCnxns=11", "minSessionTimeout=4000", "maxSessionTimeout=50000"}
 
 
@@ -236,7 +236,7 @@ def test_volumes_and_variables_of_confluent(sandbox, docker, image):
     mounts = [f"--volume={data}:/var/lib/zookeeper/data", f"--volume={logs}:/var/lib/zookeeper/log"]
     container = docker.start(image, *mounts, env=variables)
     assert_imports_once(docker, container, stat)
-    assert container.word("ruok") == "imok"
+    assert container.four_letter("ruok") == "imok"
     assert set(container.config()) == {
         "admin.enableServer=true",
         "admin.serverAddress=0.0.0.0",

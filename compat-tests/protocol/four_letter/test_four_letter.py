@@ -54,7 +54,7 @@ def read_to_end(sock):
 
 
 def ask(server, command, half_close=False):
-    """The response to a command. Unlike `Server.word`, this takes any bytes and fails on a reset."""
+    """The response to a command. Unlike `Server.four_letter`, this takes any bytes and fails on a reset."""
     with connect(server) as sock:
         sock.sendall(command if isinstance(command, bytes) else command.encode())
         if half_close:

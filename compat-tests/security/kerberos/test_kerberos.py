@@ -12,10 +12,11 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError
 from kazoo.security import ACL, CREATOR_ALL_ACL, Id, Permissions
 
+from harness import jaas
 from harness.project import IS_JAVA
 from harness.waiting import PATIENCE, eventually
 from harness.wire import blob
-from security import calls, jaas, java_cli
+from security import calls, java_cli
 from security.calls import AUTH_FAILED, AUTH_REQUIRED, OP
 from security.kerberos.kdc import REALM, Kdc
 from security.servers import SASL_PROVIDER

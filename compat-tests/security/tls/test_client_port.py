@@ -161,7 +161,7 @@ def test_four_letter_commands(start_server, s_client, kazoo):
     # The session and the command itself. An earlier command's connection may still be counted for a moment.
     eventually("two connections in srvr", lambda: server.status()["Connections"] == "2")
     listed = 1 if IS_JAVA else 2  # Java lists only the connections of the port that was asked.
-    eventually(f"{listed} in cons", lambda: server.word("cons").count("/127.0.0.1:") == listed)
+    eventually(f"{listed} in cons", lambda: server.four_letter("cons").count("/127.0.0.1:") == listed)
 
 
 def test_untrusted_clients_are_refused(start_server, s_client, kazoo):
@@ -179,7 +179,7 @@ def test_untrusted_clients_are_refused(start_server, s_client, kazoo):
     with connect(server.secure_port) as plain, contextlib.suppress(ConnectionError):
         plain.sendall(b"ruok" * 5)
         assert b"imok" not in plain.recv(100)
-    assert server.word("ruok") == "imok"
+    assert server.four_letter("ruok") == "imok"
     if not IS_JAVA:
         server.wait_log("Unsuccessful handshake")
 
@@ -234,7 +234,7 @@ def test_port_unification(start_server, kazoo):
     if IS_JAVA:  # Java registers this provider by itself only if there is a secure port.
         settings["authProvider.x509"] = "org.apache.zookeeper.server.auth.X509AuthenticationProvider"
     server = start_server(settings)
-    assert server.word("ruok") == "imok"
+    assert server.four_letter("ruok") == "imok"
     assert accepts(server.port, client_context("bob"))
     plain, secure = kazoo(server.port, tls=False), kazoo(server.port)
     secure.create("/unified", b"over TLS")

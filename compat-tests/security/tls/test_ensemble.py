@@ -149,7 +149,7 @@ def test_reconfig_opens_moves_and_closes_secure_ports(sandbox):
     first = {server: free_port() for server in followers}
     second = {server: free_port() for server in followers}
     set_ports(plain, first)
-    assert f"secureClientPort={first[ours]}\n" in ours.word("conf")
+    assert f"secureClientPort={first[ours]}\n" in ours.four_letter("conf")
 
     client = ours.connect(60_000, patience=30)
     set_ports({}, second)

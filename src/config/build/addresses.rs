@@ -78,7 +78,7 @@ pub(super) fn for_clients(
         || own.is_some_and(|own| own.client.is_some() || own.secure_client.is_some());
     let mut read = |key: &str, what: &str, part: fn(&ServerLine) -> Option<&ListenAddress>| {
         let from_file = listen_address(key, &format!("{key}Address"), r)
-            .filter(|address| !has_other_port || *address != ListenAddress::new(None, 0));
+            .filter(|address| !has_other_port || address.port != 0);
         if let Some((own, line)) = own.and_then(|own| Some((own, part(own)?))) {
             if let (Some(from_file), Some(setting)) = (&from_file, r.settings.get(key))
                 && !agrees(from_file, line)

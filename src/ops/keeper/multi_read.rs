@@ -57,8 +57,6 @@ pub fn multi_read(
     }
 }
 
-/// ClickHouse tells its user no more than "Bad arguments".
-#[cold]
 /// The sum of [`answer_bytes`] for the parts of a multiRead, if they are few. ZooKeeper's own has the same records.
 pub fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Option<usize> {
     const PARTS_MAX: usize = 128;
