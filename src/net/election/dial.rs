@@ -171,9 +171,11 @@ async fn greet(
     greeting.encode(&mut bytes);
     // In one write, because the original reads the greeting with one call.
     within(shared.config.handshake_timeout, stream.write_all(&bytes)).await?;
-    // No authentication to a server that is in no configuration. This server would not accept one from it either.
+    // An unlisted peer is dialled only at the address in its own greeting. If that greeting may have been unauthenticated,
+    // the address could be a stranger's, who must not get a response derived from the password. Java never authenticates
+    // to an unlisted peer, so a member that missed the peer's reconfiguration stays out for good.
     if let Some(auth) = &shared.config.auth
-        && shared.configs.lock().is_listed(peer)
+        && (auth.is_required || shared.configs.lock().is_listed(peer))
     {
         let limit = shared.config.handshake_timeout;
         within(limit, auth.prove(&mut stream, address)).await?;

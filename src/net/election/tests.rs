@@ -5,6 +5,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::proto::election::{Greeting, GreetingVersion, PeerState};
+use crate::sasl::{Login, Password};
 use tokio::net::TcpStream;
 
 fn notification(round: i64) -> Notification {
@@ -147,6 +148,40 @@ async fn a_member_that_tells_a_wrong_address_is_dialled_back_where_it_is_listed(
     let _server = start(2, &committed).await;
     assert!(is_closed(greet(own, 1, 1).await).await);
     listed.accept().await.unwrap();
+}
+
+/// The member has joined by a reconfiguration that server 2 has missed. Without a connection neither learns of it.
+#[tokio::test]
+async fn dial_back_to_an_unlisted_member_is_authenticated() {
+    let password = Password::new("secret".to_owned());
+    let mut auth = PeerAuth {
+        is_required: true,
+        ..PeerAuth::default()
+    };
+    auth.accounts.set("member", password.clone());
+    auth.login = Some(Login {
+        user: "member".to_owned(),
+        password,
+    });
+    let [own] = ports();
+    let committed = format!("server.2=127.0.0.1:9:{own}").parse().unwrap();
+    let config = ElectionNetConfig {
+        auth: Some(Arc::new(auth.clone())),
+        ..config(2, &committed)
+    };
+    let (net, _inbox) = ElectionNet::start(config).await.unwrap();
+    let unlisted = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut first = greet(own, 1, unlisted.local_addr().unwrap().port()).await;
+    auth.prove(&mut first, "server 2").await.unwrap();
+
+    let (mut back, _) = unlisted.accept().await.unwrap();
+    // Without authentication this notification is the first thing after the greeting.
+    net.send(ServerId(1), &notification(1));
+    let mut bytes = BytesMut::new();
+    while Greeting::decode(&mut bytes).unwrap().is_none() {
+        assert_ne!(back.read_buf(&mut bytes).await.unwrap(), 0);
+    }
+    auth.ask(&mut back, bytes, "server 2").await.unwrap();
 }
 
 #[tokio::test]
