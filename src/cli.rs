@@ -1,7 +1,7 @@
-//! Parses the command line into a [`Command`], which `main` carries out.
+//! Parses the command line into a [`Command`], which `main` executes.
 //!
-//! Uses neither files nor the environment. Answers to the argument handling of `QuorumPeerMain` and
-//! `ZooKeeperServerMain`: all of their forms work here.
+//! Reads neither files nor the environment. Corresponds to the argument handling of Java's `QuorumPeerMain` and
+//! `ZooKeeperServerMain`, and accepts all of their forms.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -13,7 +13,6 @@ use crate::handbook;
 use crate::shell;
 use crate::tools::Tool;
 
-/// The command that the arguments describe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     Run {
@@ -38,13 +37,13 @@ pub enum Command {
         tool: Tool,
         definitions: Vec<String>,
     },
-    /// A client, with arguments of its own.
+    /// The interactive client, which parses its own arguments.
     Shell(shell::arguments::Arguments),
-    /// The load generator, with arguments of its own.
+    /// The load generator, which parses its own arguments.
     Bench(Vec<OsString>),
-    /// Prints the script that lets a shell complete the commands.
+    /// Prints a shell completion script.
     Completions { shell: String },
-    /// Writes the pages of the manual to a directory.
+    /// Writes the man pages to a directory.
     Manual { to: PathBuf },
 }
 
@@ -56,15 +55,15 @@ pub enum Start {
     Embedded,
 }
 
-/// The process prints `text` and ends.
+/// Tells `main` to print `text` and exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stop {
     pub text: String,
-    /// 0: `--help` and `--version`, to stdout. 2: wrong arguments, to stderr.
+    /// 0 for `--help` and `--version` (stdout), 2 for invalid arguments (stderr).
     pub exit_code: u8,
 }
 
-/// The line that Java's server prints. Scripts may know it.
+/// The usage line of the Java server, which scripts may match.
 const USAGE: &str = "Usage: ZooKeeperServerMain configfile | port datadir [ticktime] [maxcnxns]";
 
 /// A server for ZooKeeper clients.
@@ -139,7 +138,7 @@ enum ConfigAction {
 }
 
 impl Command {
-    /// `arguments` begin with the program's name; `version` is the answer to `--version`.
+    /// `arguments` starts with the program name; `version` is what `--version` prints.
     pub fn parse<I>(arguments: I, version: &'static str) -> Result<Command, Stop>
     where
         I: IntoIterator,
@@ -203,12 +202,12 @@ impl Command {
     }
 }
 
-/// The commands and their options, for the manual.
+/// The command tree, for generating man pages.
 pub fn described(version: &'static str) -> clap::Command {
     Arguments::command().version(version)
 }
 
-/// All commands that a shell can complete, including those of the client.
+/// The command tree for shell completion, including the client's commands.
 pub fn completed(version: &'static str) -> clap::Command {
     let of_client = shell::commands().map(|(name, _)| clap::Command::new(name));
     described(version).mut_subcommand("cli", |client| client.subcommands(of_client))
@@ -234,7 +233,7 @@ fn shell_command(arguments: &[OsString]) -> Result<Command, Stop> {
     }
 }
 
-/// Removes `-Dkey=value` before clap parses the arguments: it may be at any position, as on a java command line.
+/// Extracts `-Dkey=value` before clap parses the arguments. As on a java command line, definitions may appear anywhere.
 fn take_definitions(arguments: impl Iterator<Item = OsString>) -> (Vec<OsString>, Vec<String>) {
     let mut rest = Vec::new();
     let mut definitions = Vec::new();
@@ -251,7 +250,7 @@ fn take_definitions(arguments: impl Iterator<Item = OsString>) -> (Vec<OsString>
     (rest, definitions)
 }
 
-/// The command that a misspelled word probably means.
+/// Suggests a command for a misspelled word.
 fn misspelled(word: &str, others: impl IntoIterator<Item = clap::Command>) -> Option<String> {
     let known = Arguments::command();
     if known.find_subcommand(word).is_some() {
@@ -263,7 +262,7 @@ fn misspelled(word: &str, others: impl IntoIterator<Item = clap::Command>) -> Op
 
 /// The error for a first argument that is neither a file nor a port, if it looks like a misspelled command.
 pub fn no_such_command(word: &str) -> Option<Stop> {
-    // Words of two letters are similar to too many commands.
+    // Two-letter words are similar to too many commands.
     let looks_like_one = word.len() > 2 && !word.contains(['.', '/']);
     let meant = misspelled(word, []).filter(|_| looks_like_one)?;
     Some(Stop {

@@ -1,5 +1,5 @@
-//! The hashers of the server's tables. Their seeds are random, so that clients cannot choose names that collide. Builds with
-//! the simulator have fixed seeds: the order of a table must be the same each time a world is run.
+//! Hashers for the server's hash tables. Seeds are random, so that clients cannot choose colliding names. Simulator
+//! builds use fixed seeds, because iteration order must be the same on every replay.
 
 #[cfg(any(test, feature = "sim"))]
 pub use foldhash::{fast::FixedState as RandomState, quality::FixedState as QualityState};

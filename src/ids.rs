@@ -1,11 +1,11 @@
-//! Types for numbers that must not be mixed up. Only `proto` uses raw integers.
+//! Newtypes for numbers that must not be mixed up. Only `proto` uses raw integers.
 
 use std::fmt;
 
 use crate::mistake::{Mistake, makes};
 
-/// The zxid of a transaction: the leader's epoch in the upper half, a counter in the lower one. Only this file knows
-/// how the two are put together.
+/// A transaction id: the leader's epoch in the upper 32 bits, a counter in the lower 32. Only this file knows the
+/// layout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Zxid(pub i64);
 
@@ -30,8 +30,8 @@ impl Zxid {
         Zxid(self.0 + 1)
     }
 
-    /// Whether no transaction is missing between `last` and this one: it is the next number, or the first one of a
-    /// later epoch. A server alone begins no new epoch when the counter is used up, and goes on with the next number.
+    /// Whether this zxid follows `last` without a gap, as the next number or the first zxid of a later epoch. When the
+    /// counter overflows, a standalone server continues with the next number instead of starting a new epoch.
     pub fn follows(self, last: Zxid) -> bool {
         if makes(Mistake::PurgedLogSkipped) {
             return self > last;
@@ -50,7 +50,7 @@ impl fmt::Display for Zxid {
     }
 }
 
-/// The number of an epoch. Each leader begins a new one.
+/// An epoch number. Each leader starts a new epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub i64);
 
@@ -69,7 +69,7 @@ impl fmt::Display for SessionId {
     }
 }
 
-/// A client's number for a request. The server only sends it back.
+/// A client's request id, which the server only echoes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Xid(pub i32);
 
@@ -78,7 +78,7 @@ impl Xid {
     pub const PING: Xid = Xid(-2);
 }
 
-/// A connection of this process. The number is not reused while the connection exists.
+/// Identifies a connection within this process. The id is not reused while the connection exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnId(pub u32);
 
@@ -92,7 +92,7 @@ impl fmt::Display for ServerId {
     }
 }
 
-/// A connection between a learner and its leader, on either side. Numbers are not reused.
+/// Identifies a connection between a learner and its leader, on either side. Ids are not reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 

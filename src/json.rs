@@ -1,5 +1,5 @@
-//! JSON for output only: values, and their text on one line. [`admin::json`](crate::admin::json) writes them on several
-//! lines, as Java does.
+//! Output-only JSON: values and their compact form. [`admin::json`](crate::admin::json) pretty-prints them as Java
+//! does.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write};
@@ -15,7 +15,7 @@ pub enum Json {
     Object(Object),
 }
 
-/// The members, in the order of the output.
+/// An object's members, in output order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Object(Vec<(Cow<'static, str>, Json)>);
 
@@ -70,7 +70,7 @@ impl From<i32> for Json {
     }
 }
 
-/// Numbers above Java's largest long become that one.
+/// Saturates at Java's `Long.MAX_VALUE`.
 impl From<u64> for Json {
     fn from(value: u64) -> Json {
         Json::Int(i64::try_from(value).unwrap_or(i64::MAX))
@@ -125,7 +125,7 @@ impl fmt::Display for Json {
             Json::Null => f.write_str("null"),
             Json::Bool(value) => write!(f, "{value}"),
             Json::Int(number) => write!(f, "{number}"),
-            // Infinite numbers and NaN are strings, because JSON has no such numbers.
+            // JSON cannot represent infinity and NaN, so they become strings.
             Json::Double(number) if !number.is_finite() => write!(f, "\"{number}\""),
             Json::Double(number) => write!(f, "{number}"),
             Json::Text(text) => quoted(f, text),
@@ -150,7 +150,7 @@ impl fmt::Display for Json {
     }
 }
 
-/// Writes a text as a JSON string.
+/// Writes `text` as a JSON string.
 pub fn quoted(f: &mut impl Write, text: &str) -> fmt::Result {
     f.write_char('"')?;
     for c in text.chars() {

@@ -1,5 +1,5 @@
-//! The locks for requests: those of parking_lot. In builds with the simulator, a thread may be stopped before it takes one,
-//! and a seed decides which thread goes on (`sim::steps`). So requests overtake each other between two locks.
+//! The locks of the request path, from parking_lot. In simulator builds a thread can be preempted before taking a lock,
+//! and the seed decides which thread runs next (`sim::steps`). This interleaves requests between lock acquisitions.
 
 pub use parking_lot::{Condvar, MutexGuard, RwLockReadGuard};
 #[cfg(not(any(test, feature = "sim")))]

@@ -1,9 +1,9 @@
-//! Formats the lines of the log: in the format of ZooKeeper's logs, or as JSON with one object a line.
+//! Formats log lines, either in ZooKeeper's format or as JSON with one object per line.
 //!
 //! ```text
 //! 2026-01-05 10:00:02,123 [myid:1] - INFO  [main:server@120] - binding to port 0.0.0.0/0.0.0.0:2181
 //! ```
-//! Answers to the pattern in `logback.xml`.
+//! Corresponds to the pattern in Java's `logback.xml`.
 
 mod flood;
 mod outlet;
@@ -52,8 +52,8 @@ pub fn begin(level: &str, shape: Shape) {
     let wanted = wanted.and_then(|targets| targets.parse::<Targets>().ok());
     let stderr = Outlet::new(std::io::stderr(), shape, outlet::PATIENCE);
     let lines = tracing_subscriber::fmt::layer()
-        // Otherwise an error of writing would be reported on stderr, and panic. The server must go on if the reader of
-        // the log ends, or if the log's disk is full.
+        // Otherwise a write error would be reported on stderr, which panics. The server must keep running if the log's
+        // reader exits or the log's disk is full.
         .log_internal_errors(false)
         .event_format(Lines::new(shape))
         .with_writer(Mutex::new(stderr));
@@ -63,13 +63,14 @@ pub fn begin(level: &str, shape: Shape) {
         .init();
 }
 
-/// Sets the id of this member, which all later lines contain.
+/// Sets the member id that appears in all later log lines.
 pub fn set_my_id(id: i64) {
-    // If it is set again, the first id is kept.
+    // If called twice, the first id wins.
     let _ = MY_ID.set(id);
 }
 
-/// Limits the log lines of a repeated problem: it is logged when it begins, when it changes, and once a minute.
+/// Suppresses repeated log lines for an ongoing problem, which is logged on first occurrence, on change, and once a
+/// minute.
 #[derive(Default)]
 pub struct Trouble {
     told: Option<(String, Instant)>,
@@ -90,13 +91,14 @@ impl Trouble {
         true
     }
 
-    /// Returns whether the problem was logged. Then its end should be logged, too.
+    /// Clears the problem. Returns true if the problem had been logged, in which case the caller should log the
+    /// recovery too.
     pub fn ends(&mut self) -> bool {
         self.told.take().is_some()
     }
 }
 
-/// Audit records have the name of Java's logger. They are never left out or cut.
+/// Target prefix of audit records, which use Java's logger name. They are never rate-limited or truncated.
 const RECORDS: &str = "org.apache.";
 
 struct Lines {
@@ -126,7 +128,7 @@ where
     ) -> fmt::Result {
         let about = event.metadata();
         let mut said = Said::default();
-        // DEBUG and TRACE are only logged on request, and then completely.
+        // DEBUG and TRACE are opt-in, so they are neither rate-limited nor truncated.
         if *about.level() <= Level::INFO && !about.target().starts_with(RECORDS) {
             let admitted = self.flood.lock().admit(about.callsite(), Instant::now());
             let Some(left_out) = admitted else {
@@ -210,8 +212,8 @@ impl Line<'_> {
     }
 }
 
-/// Writes text that may come from strangers. Control characters are escaped, so that it cannot begin a new line or
-/// control a terminal. Tabs are kept, because audit records have them.
+/// Writes untrusted text. Escapes control characters, so that the text cannot forge a log line or control a terminal.
+/// Tabs are kept, because audit records contain them.
 pub fn one_line(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
     let mut rest = text;
     while let Some(at) = rest.find(|c: char| c.is_control() && c != '\t') {
@@ -226,7 +228,7 @@ pub fn one_line(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
     out.write_str(rest)
 }
 
-/// The module without the crate's name, or the last part of a Java class.
+/// The module path without the crate name, or the simple name of a Java class.
 fn short(logger: &str) -> &str {
     match logger.strip_prefix("ferrokeeper::") {
         Some(module) => module,

@@ -1,4 +1,4 @@
-//! The program: reads arguments and configuration, starts logging, and runs the server.
+//! Entry point: reads the arguments and the configuration, sets up logging, and runs the server.
 
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
@@ -15,17 +15,17 @@ use ferrokeeper::{shell, tools};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The heap consists of arenas of 64 MiB. Those after the first one use huge pages if the system allows it: a big tree
-/// is read at random places, and with small pages most of the time goes into translating addresses. The first arena has
-/// small pages and only takes memory when it is used, because 8 MB would be much for an idle server.
+/// The heap consists of 64 MiB arenas. All but the first use huge pages where available, because a large tree is
+/// accessed randomly and with small pages address translation dominates. The first arena uses small pages and is
+/// committed on demand, because 8 MB would be a lot for an idle server.
 ///
-/// mimalloc reads its settings at the first allocation, which is before `main`, and then makes its first arena.
+/// mimalloc reads its options and creates the first arena at the first allocation, which happens before `main`.
 #[used]
 #[unsafe(link_section = ".init_array")]
 static LEAN_HEAP: extern "C" fn() = {
     extern "C" fn lean_heap() {
-        // SAFETY: no other thread runs before `main`, and all strings end with NUL. A variable that is set already is
-        // kept.
+        // SAFETY: no other thread runs before `main`, and all strings are NUL-terminated. Variables that are already
+        // set are not overwritten.
         unsafe {
             libc::setenv(c"MIMALLOC_ARENA_EAGER_COMMIT".as_ptr(), c"0".as_ptr(), 0);
             libc::setenv(c"MIMALLOC_ARENA_RESERVE".as_ptr(), c"64MiB".as_ptr(), 0);
@@ -34,24 +34,23 @@ static LEAN_HEAP: extern "C" fn() = {
     lean_heap
 };
 
-/// Arenas that are made from now on are committed at once, and then mimalloc requests huge pages for them.
+/// Makes mimalloc commit new arenas eagerly, and therefore request huge pages for them.
 fn huge_pages_from_now_on() {
     const ARENA_EAGER_COMMIT: libc::c_int = 4;
     unsafe extern "C" {
         fn mi_option_set(option: libc::c_int, value: libc::c_long);
     }
-    // SAFETY: this sets a number, and is part of the stable interface of the allocator that is linked in.
+    // SAFETY: the call only sets an integer option, and is part of the linked allocator's stable API.
     unsafe { mi_option_set(ARENA_EAGER_COMMIT, 1) };
 }
 
-/// `docker/release` adds commit and date. The version is in this file because it is compiled in seconds, unlike the
-/// library.
+/// `docker/release` adds the commit and date. Defined here because this file recompiles in seconds, unlike the library.
 const VERSION: &str = match option_env!("FERROKEEPER_VERSION") {
     Some(version) => version,
     None => env!("CARGO_PKG_VERSION"),
 };
 
-/// Exit codes that scripts know from the Java server.
+/// The Java server's exit codes, which scripts rely on.
 const UNEXPECTED: u8 = 1;
 const INVALID: u8 = 2;
 const ADMIN_SERVER: u8 = 4;
@@ -124,7 +123,7 @@ fn main() -> ExitCode {
             }
         }
         Err(stop) if stop.exit_code == 0 => {
-            // The reader of the page may close the pipe before its end.
+            // The reader may close the pipe early.
             let _ = writeln!(io::stdout(), "{}", stop.text);
             ExitCode::SUCCESS
         }
@@ -135,8 +134,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Stops the process after a panic, which is a bug in a stage that others wait for. All acknowledged transactions are
-/// on disk, and a restart leads back to a known state.
+/// Aborts the process on a panic, which is a bug in a stage that other stages wait for. All acknowledged transactions
+/// are on disk, so a restart recovers a known state.
 fn stop_at_once(panic: &std::panic::PanicHookInfo<'_>) {
     let trace = std::backtrace::Backtrace::force_capture();
     eprintln!("ferrokeeper stops, this is a bug: {panic}\n{trace}");
@@ -153,7 +152,7 @@ fn properties(definitions: &[String]) -> SystemProperties {
     )
 }
 
-/// The system properties that Java's client uses, by their names without `zookeeper.`. The file has precedence.
+/// The Java client's system properties, keyed without the `zookeeper.` prefix. `file` takes precedence.
 fn client_properties(own: &[String], file: Option<&Path>) -> Result<Properties, String> {
     let flags = |name| std::env::var(name).unwrap_or_default();
     let (client, jvm) = (flags("CLIENT_JVMFLAGS"), flags("JVMFLAGS"));
@@ -269,7 +268,7 @@ fn explain(error: ServerError) -> u8 {
     code
 }
 
-/// Prints the errors, and the warnings about lines of the file, because one of them may be the cause.
+/// Prints the errors, and also the warnings about specific lines, because one of them may be the cause.
 fn refuse(invalid: &Invalid) -> u8 {
     let notices = invalid.notices.iter();
     notices
@@ -279,7 +278,7 @@ fn refuse(invalid: &Invalid) -> u8 {
     INVALID
 }
 
-/// Prints why the server does not run: as plain text on a terminal, otherwise as log lines.
+/// Reports a fatal startup error: as plain text on a terminal, otherwise as log lines.
 fn last_words(what: &str, why: &str) {
     let first = format!("{what}, exiting abnormally");
     if io::stderr().is_terminal() {

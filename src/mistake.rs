@@ -1,5 +1,5 @@
-//! Mistakes that a server can make on purpose, one at a time: the simulators have to notice them. In all other builds
-//! [`makes`] is constantly false, and the mistakes are not compiled in. The numbers are ZOOKEEPER tickets.
+//! Bugs that can be injected into a server, one at a time, to check that the simulators detect them. In all other
+//! builds [`makes`] is constant false and the bugs are compiled out. Numbers refer to ZOOKEEPER tickets.
 
 macro_rules! mistakes {
     ($($list:ident { $($(#[$doc:meta])+ $name:ident,)+ })+) => {
@@ -16,127 +16,128 @@ macro_rules! mistakes {
 
 mistakes! {
     OF_PROTOCOL {
-        /// A follower acknowledges a proposal before its disk has it (4646, 4785).
+        /// A follower acknowledges a proposal that is not yet durable (4646, 4785).
         AckBeforeDurable,
-        /// The current epoch is written before the history that it stands for (4643).
+        /// The current epoch is persisted before that epoch's history (4643).
         EpochBeforeHistory,
         /// NEWLEADER is acknowledged before the history is durable (3911, 3023).
         JoinBeforeDurable,
-        /// ACKEPOCH leaves before the promise is durable.
+        /// ACKEPOCH is sent before the accepted epoch is durable.
         PromiseBeforeDurable,
-        /// An epoch that was promised is promised once more.
+        /// The same epoch is accepted twice.
         PromiseTwice,
-        /// A leader's new epoch is above those that were led, but not above those that were promised.
+        /// A leader derives the new epoch from the current epoch, ignoring accepted epochs.
         EpochReused,
-        /// A DIFF leaves out its first transaction (2846, 4925).
+        /// A DIFF omits the first transaction (2846, 4925).
         DiffSkipsOne,
-        /// A transaction is committed as soon as the leader's disk has it.
+        /// A transaction is committed as soon as it is durable on the leader.
         CommitWithoutQuorum,
         /// A transaction is delivered as soon as it is durable, committed or not (4882).
         UncommittedDelivered,
-        /// A new leader offers what it has delivered, and forgets the rest of its log (2845).
+        /// A new leader offers only delivered transactions, and forgets the tail of the log (2845).
         LeaderForgetsTail,
-        /// A vote tells the end of the tree, not of the log (2845, 4712).
+        /// A vote carries the last applied zxid instead of the last logged one (2845, 4712).
         VoteOfTheTree,
-        /// TRUNC is taken for a DIFF.
+        /// TRUNC is treated as DIFF.
         TruncIgnored,
         /// A snapshot is installed before its stream is complete (3642).
         SnapshotInPart,
-        /// The leader serves as soon as its own disk has its history, without a quorum.
+        /// The leader serves as soon as the history is durable locally, without waiting for a quorum.
         LeadsAlone,
-        /// The answer to a sync overtakes the transactions that it has to follow.
+        /// The response to a sync overtakes earlier transactions.
         SyncOvertakes,
-        /// A new configuration is in force when a quorum of the old members has it.
+        /// A new configuration takes effect with a quorum of the old members only.
         MembersByOldQuorum,
-        /// The new members alone decide about the configuration that makes them members.
+        /// A new configuration takes effect with a quorum of the new members only.
         MembersByNewQuorum,
-        /// A new configuration is acknowledged before its file is written, which tells that two quorums are needed.
+        /// A new configuration is acknowledged without writing its file, which records that two quorums are needed.
         MembersForgotten,
-        /// The new members alone commit what was proposed behind a reconfiguration and ahead of its commit.
+        /// A quorum of the new members alone commits proposals made while a reconfiguration is pending.
         OverlapByNewQuorum,
     }
-    // Only the simulator of whole servers notices these.
+    // Only the whole-server simulator detects these.
     OF_SERVERS {
-        /// A read does not wait for the writes that its session sent before.
+        /// A read does not wait for earlier writes of its session.
         ReadOvertakesWrite,
-        /// A client is let in that has seen more than the server has.
+        /// The server accepts a client that has seen a later zxid.
         WelcomeFromTheFuture,
-        /// Answers leave before the events of the same transactions.
+        /// Responses are sent before the watch events of the same transactions.
         EventsLate,
-        /// The watches that a client brings along are forgotten.
+        /// The watches of a reconnecting client are not restored.
         WatchesLeftBehind,
-        /// A new leader does not end the sessions of clients that are gone.
+        /// A new leader does not expire the sessions of clients that are gone.
         SessionsForgotten,
-        /// A learner does not tell the leader which clients it heard of: sessions end while their clients are there.
+        /// A learner does not report session touches to the leader, so live sessions expire.
         TouchesLost,
-        /// A server answers its own clients' sync at once.
+        /// A server responds to its own clients' sync immediately.
         SyncIsARead,
-        /// A session ends as a local one while its upgrade is on the way (3471).
+        /// A session is closed as a local session while its upgrade is in flight (3471).
         StaleUpgrade,
         /// Transactions are reported as durable before they are written.
         DurableTooSoon,
-        /// A learner recognizes the answer to a write by the client's own number, which may begin anew.
+        /// A learner matches transactions to forwarded writes by the client's xid, which can restart.
         NumbersOfClients,
-        /// The file `initialize` counts for every start: a member that lost its disk votes.
+        /// The `initialize` file is never removed, so a member that lost its disk votes.
         InitializeStays,
-        /// The end of a session may be longer than members read.
+        /// A closeSession transaction can exceed the size that members accept.
         SessionEndsTooLong,
-        /// A server that is not among the members does not start.
+        /// A server that is not in the configuration refuses to start.
         RemovedMemberRefused,
-        /// A leader that has become a follower goes on removing containers, into the groups that it is sent.
+        /// A former leader keeps deleting containers as a follower, mixing these writes into the groups from the new
+        /// leader.
         ExLeaderWrites,
-        /// A standalone server goes on removing containers while a restore replaces its tree.
+        /// A standalone server keeps deleting containers while a restore replaces the tree.
         WritesDuringRestore,
-        /// The log is purged while a learner needs it, and the learner gets the rest.
+        /// The log is purged during a learner's sync, and the learner gets only the remainder.
         PurgedLogSkipped,
-        /// The delete of a node that a snapshot lacks leaves the parent alone.
+        /// Deleting a znode that is missing from a snapshot does not update the parent.
         ParentMissesDelete,
-        /// A follower writes its log in the task of its link, and says nothing while the disk hangs.
+        /// A follower writes the log on the link's task, and goes silent while the disk stalls.
         LinkWaitsForDisk,
-        /// A follower tells an observer of later commits before it passes on the answer to a sync.
+        /// A follower sends later commits to an observer before relaying the response to a sync.
         ObserverSyncLate,
-        /// A follower's time to acknowledge begins before the proposal has reached it.
+        /// A follower's ACK timeout starts before the proposal has reached the follower.
         LateFromProposal,
-        /// A leader that goes on leading does not look whether its quorum port changed.
+        /// A leader that stays leader does not check whether the quorum port changed.
         LeaderKeepsOldPort,
-        /// Silent connections keep their places at the election port.
+        /// Idle connections keep their slots on the election port.
         SilenceKeepsPlaces,
-        /// A zxid after the counter 0xffffffff is taken for one behind a hole.
+        /// The zxid after counter 0xffffffff is treated as a gap.
         CounterMayNotWrap,
-        /// A transaction may be longer than members read.
+        /// A transaction can exceed the size that members accept.
         TxnTooLong,
-        /// A connection may have more identities than a leader reads.
+        /// A connection can have more identities than a leader accepts.
         ManyIdentities,
-        /// Any number of reads may wait behind a write, and all are answered at once.
+        /// Any number of reads can queue behind a write, and all are executed at once.
         ReadsPileUp,
-        /// The pings of a client are not read while its answers wait.
+        /// A client's pings are not read while responses are unsent.
         SlowReaderUnheard,
-        /// After its session a connection stays until its client closes it.
+        /// After the session ends, a connection stays open until the client closes it.
         UntakenAnswersStay,
-        /// The free space is looked at once a second, however much is written.
+        /// Free space is checked only once a second, regardless of the write rate.
         SpaceLookedAtRarely,
         /// A new session is refused like a write when the disk is nearly full.
         SessionsNeedSpace,
-        /// No space is kept for a restart.
+        /// No disk space is reserved for a restart.
         NoBallast,
-        /// A store whose creation was cut short is taken for a damaged one.
+        /// A store whose creation was interrupted is treated as corrupt.
         HalfMadeStoreRefused,
-        /// The log is purged before `autopurge.purgeInterval` is over.
+        /// The log is purged before `autopurge.purgeInterval` has elapsed.
         PurgedTooYoung,
         /// Only the first 4 KiB of a backup's manifest are read.
         ManifestReadInPart,
-        /// A restore does not look whether the backup reaches the time that it is asked for.
+        /// A restore does not check that the backup covers the requested time.
         RestoreBeyondBackup,
     }
-    // Only tests that choose the order of two threads notice these.
+    // Only tests that control the interleaving of two threads detect these.
     OF_THREADS {
-        /// Whether a session is closing is asked before the turn of its request.
+        /// Whether a session is closing is checked before its request takes the prep lock.
         ClosingAskedEarly,
     }
 }
 
 impl Mistake {
-    /// Only tests that change the members notice these.
+    /// Whether only tests with reconfigurations detect this bug.
     pub fn is_about_members(self) -> bool {
         use Mistake::{
             MembersByNewQuorum, MembersByOldQuorum, MembersForgotten, OverlapByNewQuorum,
@@ -147,7 +148,7 @@ impl Mistake {
         )
     }
 
-    /// Finds a mistake that a simulator notices.
+    /// Looks up a bug by name, among those that the simulators detect.
     pub fn named(name: &str) -> Option<Mistake> {
         let mut all = Mistake::OF_PROTOCOL.iter().chain(Mistake::OF_SERVERS);
         all.find(|mistake| format!("{mistake:?}") == name).copied()
@@ -163,12 +164,12 @@ mod switch {
         static MADE: Cell<Option<Mistake>> = const { Cell::new(None) };
     }
 
-    /// From now on the servers of this thread make this mistake, or none.
+    /// Injects this bug, or none, into the servers on this thread.
     pub fn make(mistake: Option<Mistake>) {
         MADE.set(mistake);
     }
 
-    /// The mistake that this thread makes.
+    /// The bug that is injected on this thread.
     pub fn made() -> Option<Mistake> {
         MADE.get()
     }

@@ -1,4 +1,4 @@
-//! Formats points in time, for logs and for people.
+//! Formats timestamps for logs and for display.
 
 /// `2026-11-21T10:00:00.123+0100`
 pub fn iso_date(unix_ms: i64) -> String {
@@ -15,7 +15,7 @@ pub fn iso_date(unix_ms: i64) -> String {
 /// The local date and time; `None` if the year is out of range.
 pub fn local(unix_ms: i64) -> Option<libc::tm> {
     let seconds: libc::time_t = unix_ms.div_euclid(1000);
-    // SAFETY: the structure may be all zeros, and the C library either fills it or returns an error.
+    // SAFETY: all zeros is a valid `tm`, and libc either fills the struct or returns an error.
     unsafe {
         let mut tm: libc::tm = std::mem::zeroed();
         (!libc::localtime_r(&seconds, &mut tm).is_null()).then_some(tm)
@@ -32,7 +32,7 @@ pub fn utc(unix_ms: i64) -> Option<libc::tm> {
     }
 }
 
-/// Seconds since 1970 for `YYYYMMDDHHMMSSZ`, the format of certificates and tickets.
+/// Parses `YYYYMMDDHHMMSSZ`, the format of certificates and Kerberos tickets, into Unix seconds.
 pub fn utc_seconds(text: &[u8]) -> Option<i64> {
     let text: &[u8; 15] = text.try_into().ok()?;
     let number = |from: usize, to: usize| {

@@ -1,7 +1,8 @@
-//! Turns for work that anybody can ask for. Some are shared by all. When these are taken, a few sources get one spare
-//! turn each, and sources that wait take turns. So the work has a bound, and a source that asks a lot keeps nobody out.
+//! A fair semaphore for work that anyone can request. A pool of permits is shared by all sources (IP addresses). When
+//! the pool is empty, a few sources get one spare permit each, and waiting sources are served round-robin. This bounds
+//! the work, and a greedy source cannot starve the others.
 //!
-//! Knows sources. Must not know what the work is.
+//! Must not know what the work is.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
@@ -15,28 +16,28 @@ use crate::hashing::RandomState;
 
 pub struct Turns {
     shared: Arc<Semaphore>,
-    /// The sources that have a spare turn.
+    /// The sources that hold a spare permit.
     spare: Arc<Mutex<Vec<IpAddr>>>,
     spare_max: usize,
-    /// Of the sources that have work waiting.
+    /// One wait queue for each source that has waiters.
     lines: Arc<Lines>,
 }
 
 type Lines = Mutex<HashMap<IpAddr, Line, RandomState>>;
 
-/// The work of one source that waits. Only the first piece asks for a turn.
+/// The waiters of one source. Only the first competes for a permit.
 #[derive(Default)]
 pub struct Line {
     length: usize,
     first: Arc<tokio::sync::Mutex<()>>,
-    /// The spare turn of this source has ended.
+    /// Signalled when this source releases its spare permit.
     spare_ended: Arc<Notify>,
 }
 
-/// Counts for the line of a source until it is dropped.
+/// Counts as a waiter in the source's queue until dropped.
 struct InLine<'a>(&'a Turns, IpAddr);
 
-/// Counts until it is dropped.
+/// Released on drop.
 pub enum Turn {
     Shared { _permit: OwnedSemaphorePermit },
     Spare(Arc<Mutex<Vec<IpAddr>>>, Arc<Lines>, IpAddr),
@@ -68,15 +69,15 @@ impl Turns {
         Some(Turn::Spare(self.spare.clone(), self.lines.clone(), source))
     }
 
-    /// Waits for a shared turn.
+    /// Waits for a shared permit.
     pub async fn wait(&self) -> io::Result<Turn> {
         let permit = self.shared.clone().acquire_owned().await;
         let _permit = permit.map_err(io::Error::other)?;
         Ok(Turn::Shared { _permit })
     }
 
-    /// The same, behind all work of this source, but only behind one piece of each other source. Those pieces may take
-    /// long, so the spare turn of this source counts too.
+    /// Waits for a permit behind all earlier waiters of this source, but behind only one waiter of each other source.
+    /// Their work may be slow, so this source's spare permit is used too when free.
     async fn wait_in_line(&self, source: IpAddr) -> io::Result<Turn> {
         let (first, spare_ended) = {
             let mut lines = self.lines.lock();
@@ -99,8 +100,8 @@ impl Turns {
         }
     }
 
-    /// Does work that blocks on another thread, once it has a turn. If the caller leaves before that, nothing is done.
-    /// Otherwise the work keeps its turn until it ends.
+    /// Acquires a permit and runs `work` on a blocking thread. If the caller is cancelled while waiting, `work` never
+    /// runs. Otherwise `work` holds the permit until done.
     pub async fn run<T: Send + 'static>(
         &self,
         remote: IpAddr,
@@ -142,7 +143,7 @@ impl Drop for Turn {
     }
 }
 
-/// An IPv6 host can use all addresses of its network, so the network counts as one source.
+/// Maps an address to its source. An IPv6 host can use any address in its /64, so the whole network is one source.
 pub fn network(source: IpAddr) -> IpAddr {
     match source.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
@@ -176,7 +177,7 @@ mod tests {
     async fn work_that_nobody_waits_for_does_not_pile_up() {
         let turns = Turns::new(1, 2);
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
-        // Each piece of work lasts as long as its sender.
+        // Each job runs until its sender is dropped.
         let ends = [(); 4].map(|()| {
             let (end, ended) = std::sync::mpsc::channel::<()>();
             let left = std::pin::pin!(turns.run(source(1), move || while ended.recv().is_ok() {}));
@@ -199,7 +200,7 @@ mod tests {
             tokio::spawn(async move { turns.run(source(n), move || order.lock().push(n)).await })
         });
         tokio::task::yield_now().await;
-        // The first of its source leaves.
+        // Cancel the first waiter of source 1.
         tasks[0].abort();
         drop(taken);
         for task in tasks.into_iter().skip(1) {

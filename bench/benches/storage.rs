@@ -1,5 +1,5 @@
-//! The stores alone, which is mostly RocksDB: the log, a checkpoint of 100,000 nodes, and a start from it. Appends are not
-//! synced, so the figures show the processor's work and not the disk's.
+//! Benchmarks of the storage layer, which is mostly RocksDB: the log, a checkpoint of 100,000 znodes, and startup from
+//! that checkpoint. Appends are not synced, so the results show CPU cost rather than disk latency.
 
 use std::hint::black_box;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The tree alone: finding, reading and changing nodes among 100,000.
+//! Benchmarks of the tree: finding, reading and changing znodes among 100,000.
 
 use std::hint::black_box;
 
@@ -7,7 +7,7 @@ use nodes::{filled, new_node};
 
 mod nodes;
 
-/// An order in which neighbours are far apart: 7919 and the number of leaves have no common factor.
+/// Visits the leaves in a scattered order. 7919 is coprime with the number of leaves.
 fn scattered(leaves: &[String]) -> impl Iterator<Item = &String> {
     (0..).map(|n: usize| &leaves[n * 7919 % leaves.len()])
 }

@@ -1,5 +1,5 @@
-//! A server that answers at once and stores nothing: no session, no tree, no log. It shows how much load the kernel and
-//! the generator allow. A real server can at best come near that.
+//! A null server that replies immediately and stores nothing: no sessions, no tree, no log. It measures the throughput
+//! that the kernel and the load generator allow, which is an upper bound for a real server.
 
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsRawFd;
@@ -21,7 +21,7 @@ struct Peer {
     ends: bool,
 }
 
-/// Serves until the process is ended. Every node has `data`, whatever clients write.
+/// Serves until the process is killed. Every znode contains `data`, whatever clients write.
 pub fn serve(address: SocketAddr, data: &[u8]) -> Result<()> {
     let listener = TcpListener::bind(address).with_context(|| format!("cannot bind {address}"))?;
     listener.set_nonblocking(true)?;
@@ -79,7 +79,7 @@ pub fn serve(address: SocketAddr, data: &[u8]) -> Result<()> {
 }
 
 impl Peer {
-    /// Returns `false` if the connection is closed, or if its bytes cannot be read.
+    /// Returns `false` if the connection is closed, or its input cannot be read or parsed.
     fn hear(&mut self, scratch: &mut [u8], data: &[u8], notifications: &mut Vec<u8>) -> bool {
         let Peer {
             conn,

@@ -120,7 +120,7 @@ fn open(limits: &Limits, epoll: &Epoll, token: usize) -> Result<Slot> {
     let mut conn = Conn::new(TcpStream::from(socket));
     wire::connect(&mut conn.out, limits.session_timeout_ms);
     epoll.add(conn.fd(), token, false)?;
-    // On the same machine the connection is ready already. Otherwise epoll reports it later.
+    // On loopback the connection is already established. Otherwise epoll reports it later.
     conn.flush(epoll, token)?;
     Ok(Slot {
         conn,

@@ -1,5 +1,5 @@
-//! A blocking client for the time before and after a measurement: it creates the nodes that a work needs, and removes
-//! them. It has to be fast enough for millions of nodes.
+//! A blocking client for setup and teardown: creates the znodes that a workload needs and removes them afterwards. Must
+//! be fast enough for millions of znodes.
 
 use std::io::{BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::conn::read_frame;
 use crate::wire::{self, body, err, op};
 
-/// How many requests are sent before their replies are read. Both fit into socket buffers.
+/// Number of requests pipelined before their replies are read. Requests and replies both fit into the socket buffers.
 const IN_FLIGHT_MAX: usize = 64;
 const DELETES_PER_MULTI: usize = 100;
 
@@ -44,7 +44,7 @@ impl Client {
         })
     }
 
-    /// Sends a request for every item without waiting, and passes on each reply (error, body).
+    /// Pipelines one request per item, and passes each reply's error code and body to the callback.
     pub fn each<T>(
         &mut self,
         items: &[T],
@@ -83,7 +83,7 @@ impl Client {
         )
     }
 
-    /// Removes a node and everything below it. It need not exist.
+    /// Deletes a subtree. The root need not exist.
     pub fn purge(&mut self, root: &str) -> Result<()> {
         let mut found = Vec::new();
         let mut level = vec![root.to_string()];

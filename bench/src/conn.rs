@@ -1,5 +1,5 @@
-//! A session on a non-blocking connection. Keeps received bytes until a frame is complete, and output until it can be
-//! sent. The work decides which requests are sent and what a reply means.
+//! A session on a non-blocking connection. Buffers input until a frame is complete, and output until it can be sent.
+//! The workload decides which requests to send and what a reply means.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -99,7 +99,7 @@ impl Conn {
         self.xid
     }
 
-    /// Reads the bytes that have arrived and passes every complete frame to `each`. False: the server closed the
+    /// Reads the available bytes and passes every complete frame to `each`. Returns `false` if the server closed the
     /// connection.
     pub fn receive(
         &mut self,
@@ -123,7 +123,7 @@ impl Conn {
                 joined.drain(..joined.len() - left);
                 self.rest = joined;
             }
-            // The buffer was not filled, so there is no more to read.
+            // A short read means that the socket is drained.
             if n < scratch.len() {
                 return Ok(true);
             }

@@ -1,7 +1,6 @@
-//! Sends requests and reads replies: one thread for all connections. In a closed loop every connection keeps `depth`
-//! requests in flight. In an open loop requests are sent at a fixed rate, however fast the server is, and a latency is
-//! measured from the time at which the request should have been sent. The `Work` makes the requests and checks the
-//! replies.
+//! Sends requests and reads replies, on one thread for all connections. In a closed loop, every connection keeps
+//! `depth` requests in flight. In an open loop, requests are sent at a fixed rate regardless of the server's speed, and
+//! latency is measured from the scheduled send time. A `Work` generates the requests and checks the replies.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -14,9 +13,10 @@ use crate::report::Meter;
 use crate::wire::{self, Reply};
 
 const SECOND: u64 = 1_000_000_000;
-/// If no reply comes for this long, the server hangs, and the measurement ends.
+/// After this long without a reply, the server is considered hung and the run fails.
 const STALL_NS: u64 = 60 * SECOND;
-/// Limit for an open loop, which has no `depth`. With more requests in flight the server is too slow for the rate.
+/// Maximum requests in flight in an open loop, which has no `depth`. Above this, the server cannot keep up with the
+/// rate.
 const IN_FLIGHT_MAX: usize = 4_000_000;
 pub const SCRATCH_BYTES: usize = 1 << 18;
 
@@ -27,10 +27,10 @@ pub struct Limits {
     pub depth: usize,
     /// Requests per second in an open loop.
     pub rate: Option<f64>,
-    /// Check for replies all the time instead of sleeping until they come.
+    /// Busy-poll for replies instead of sleeping.
     pub poll: bool,
     pub warmup_ns: u64,
-    /// `None`: until the work has no more requests.
+    /// Duration of the measurement. `None` runs until the workload has no more requests.
     pub measured_ns: Option<u64>,
     /// The measurement ends after this many operations.
     pub ops: Option<u64>,
@@ -131,7 +131,7 @@ impl<W: Work> Run<'_, W> {
                     to_flush.push(next_conn);
                     scheduled += 1;
                     next_conn = (next_conn + 1) % self.conns.len();
-                    // Replies must not wait until a long backlog of requests is sent.
+                    // A long backlog of requests must not delay the reading of replies.
                     if to_flush.len() >= self.conns.len() || !self.sending {
                         timer.set(now_ns())?;
                         break;
@@ -176,7 +176,7 @@ impl<W: Work> Run<'_, W> {
                 );
             }
         }
-        // If the work has no more requests, the last reply ends the measurement.
+        // If the workload ran out of requests, the last reply ends the measurement.
         if self.meter.is_measuring() {
             self.meter.stop()?;
         }

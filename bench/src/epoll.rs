@@ -28,19 +28,19 @@ impl Epoll {
     }
 
     fn control(&self, op: i32, fd: RawFd, token: usize, write: bool) -> io::Result<()> {
-        // Edge-triggered: setting up the event again after each use would cost as much as handling it.
+        // Edge-triggered: re-arming the event after each use would cost as much as handling it.
         let read = libc::EPOLLIN | libc::EPOLLRDHUP | libc::EPOLLET;
         let events = if write { read | libc::EPOLLOUT } else { read };
         let mut event = libc::epoll_event {
             events: events as u32,
             u64: token as u64,
         };
-        // SAFETY: `event` lives longer than the call, which only reads it.
+        // SAFETY: `event` outlives the call, which only reads it.
         check(unsafe { libc::epoll_ctl(self.fd.as_raw_fd(), op, fd, &mut event) })?;
         Ok(())
     }
 
-    /// Waits at most `timeout_ms` and puts (token, readable, closed by the other side) into `ready`.
+    /// Waits at most `timeout_ms` and fills `ready` with (token, readable, closed by peer).
     pub fn wait(
         &mut self,
         timeout_ms: i32,
@@ -73,7 +73,7 @@ impl Epoll {
     }
 }
 
-/// A timer with the kernel's full resolution, for an open loop: the timeout of epoll is in milliseconds.
+/// A high-resolution timer for the open loop, because epoll's timeout is in milliseconds.
 pub struct Timer {
     fd: OwnedFd,
 }
@@ -97,7 +97,7 @@ impl Timer {
         self.fd.as_raw_fd()
     }
 
-    /// Makes the timer readable at that time of `now_ns`'s clock. Until then it is not readable, even if it was before.
+    /// Arms the timer for `at_ns` on the clock of `now_ns`, and clears any earlier expiration.
     pub fn set(&self, at_ns: u64) -> io::Result<()> {
         let zero = libc::timespec {
             tv_sec: 0,
@@ -111,7 +111,7 @@ impl Timer {
             it_interval: zero,
             it_value: at,
         };
-        // SAFETY: `spec` lives longer than the call, which only reads it. The old value is not requested.
+        // SAFETY: `spec` outlives the call, which only reads it. The old value is not requested.
         check(unsafe {
             libc::timerfd_settime(
                 self.fd(),
@@ -135,7 +135,7 @@ pub fn now_ns() -> u64 {
     t.tv_sec as u64 * 1_000_000_000 + t.tv_nsec as u64
 }
 
-/// Raises the limit for open descriptors to `wanted`, as far as the hard limit allows.
+/// Raises the soft limit on open file descriptors to `wanted`. Fails if the hard limit is lower.
 pub fn raise_descriptor_limit(wanted: u64) -> io::Result<()> {
     let mut limit = libc::rlimit {
         rlim_cur: 0,

@@ -1,5 +1,5 @@
-//! Many sessions have a persistent watch on one node, and one session changes the node: counts notifications per
-//! second. The latency is measured from sending the change to the notification of one of the sessions.
+//! The watch fan-out workload: many sessions have a persistent watch on one znode, which another session updates.
+//! Counts notifications per second. Latency is measured from sending the update to each session's notification.
 
 use anyhow::{Result, bail, ensure};
 
@@ -44,7 +44,8 @@ pub fn run(limits: &Limits, root: &str, data: &[u8], meter: &mut Meter) -> Resul
             measure_at = now_ns() + limits.warmup_ns;
             end_at = measure_at + limits.measured_ns.unwrap_or(5_000_000_000);
         }
-        // `depth` changes are in flight. A change counts as finished when as many notifications have come as it causes.
+        // Keeps `depth` updates in flight. An update counts as finished after as many notifications as there are
+        // watchers.
         let conn = &mut conns[writer];
         while sending
             && armed == watchers

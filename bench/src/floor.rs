@@ -1,6 +1,6 @@
-//! Measures the fastest possible write on this machine: an fdatasync of as many bytes as a write has, to an existing
-//! file in the directory of the servers' data, and an echo over TCP with frames as long as a request and its reply. A
-//! synchronous write needs both, and a server can only add to that.
+//! Measures the lower bound for write latency on this machine: an fdatasync of a write-sized record to an existing file
+//! in the servers' data directory, plus a TCP echo with request- and reply-sized frames. A synchronous write needs
+//! both, and a server can only add to that.
 
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write};
@@ -22,7 +22,7 @@ pub struct Floor {
     pub fdatasync_p50_us: f64,
 }
 
-/// Alternates between echo and fdatasync. The meter gets the sum of each pair.
+/// Alternates between echo and fdatasync, and records the sum of each pair in the meter.
 pub fn run(
     directory: &Path,
     request_bytes: usize,
@@ -54,7 +54,7 @@ fn measure(
 ) -> Result<Floor> {
     let file = OpenOptions::new().write(true).create_new(true).open(path);
     let file = file.with_context(|| format!("cannot create {}", path.display()))?;
-    // The file is really written, because the first write to a reserved block changes metadata.
+    // Fills the file with zeros, because the first write to a merely preallocated block changes metadata.
     let zeros = vec![0; 1 << 20];
     for at in (0..FILE_BYTES).step_by(zeros.len()) {
         file.write_all_at(&zeros, at)?;
@@ -109,7 +109,7 @@ fn measure(
     })
 }
 
-/// Answers until the other side closes the connection.
+/// Replies until the peer closes the connection.
 fn serve(mut peer: TcpStream, request_bytes: usize, reply_bytes: usize) {
     let mut request = vec![0; request_bytes];
     let reply = vec![1; reply_bytes];

@@ -1,5 +1,5 @@
-//! Idle sessions: each of them only sends a ping in every third of the session timeout. An operation is a ping. The
-//! interesting results are the server's memory and CPU time.
+//! The idle workload: each session only sends a ping every third of the session timeout. An operation is one ping. The
+//! results of interest are the server's memory and CPU time.
 
 use anyhow::{Result, ensure};
 
@@ -9,7 +9,7 @@ use crate::epoll::{Epoll, now_ns, raise_descriptor_limit};
 use crate::report::Meter;
 use crate::wire;
 
-/// How many sessions are opened at once. Between these steps, open sessions get their pings.
+/// Number of sessions opened per batch. Open sessions send their pings between batches.
 const OPENED_TOGETHER: usize = 100;
 
 struct Session {

@@ -1,5 +1,5 @@
-//! The load generator: runs one kind of work against a server of the ZooKeeper client protocol and measures it. It ends
-//! with an error if an answer was wrong, or if no operation was completed.
+//! The load generator: runs one workload against a server that speaks the ZooKeeper client protocol, and measures it.
+//! Exits with an error if a reply was wrong or no operation completed.
 
 mod bare;
 mod churn;
@@ -125,7 +125,7 @@ struct Args {
     json: Option<String>,
 }
 
-/// Runs the load generator with these arguments. Help and error messages use this name.
+/// Runs the load generator. `name` is the program name in help and error messages.
 pub fn run(name: &'static str, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let line = std::iter::once(OsString::from(name)).chain(arguments);
     let matches = Args::command()

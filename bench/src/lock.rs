@@ -1,7 +1,6 @@
-//! The usual lock recipe, with clients that do nothing else: create an ephemeral sequential node, list all of them, and
-//! watch the one before. If there is none before, the client has the lock, and releases it. An operation is one
-//! acquisition with all of its requests; its latency is measured from the create to the moment at which the client has
-//! the lock.
+//! The standard lock recipe, with clients that do nothing else: create an ephemeral sequential znode, list the
+//! children, and watch the predecessor. A client without a predecessor holds the lock and releases it. An operation is
+//! one acquisition, including all its requests; latency is measured from the create until the client holds the lock.
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -12,7 +11,7 @@ use crate::epoll::{Epoll, now_ns};
 use crate::report::Meter;
 use crate::wire::{self, Reply, err, op};
 
-/// What a client waits for.
+/// What a client is waiting for.
 enum State {
     Created {
         begun: u64,
@@ -21,7 +20,7 @@ enum State {
         begun: u64,
         mine: String,
     },
-    /// The reply to getData, which sets a watch on the node before.
+    /// The reply to the getData that sets a watch on the predecessor.
     Watched {
         begun: u64,
         mine: String,
@@ -155,7 +154,7 @@ impl Contender<'_> {
                 let xid = conn.next_xid();
                 match before {
                     Some(name) => {
-                        // This is getData, because exists would leave a watch if the node is deleted already.
+                        // Uses getData, because exists would leak a watch if the znode is already deleted.
                         wire::read(
                             &mut conn.out,
                             xid,

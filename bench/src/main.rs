@@ -1,4 +1,4 @@
-//! `zkload`: the load generator as a separate program, which is built in seconds.
+//! `zkload`: the load generator as a separate binary, which builds in seconds.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The operating system's figures about a process: the CPU time of all its threads and its resident memory.
+//! Samples a process's CPU time (all threads) and resident memory from `/proc`.
 
 use std::fs;
 
@@ -28,7 +28,7 @@ pub fn sum(pids: &[u32]) -> Result<Option<Sample>> {
 pub fn sample(pid: u32) -> Result<Sample> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))
         .with_context(|| format!("no process {pid}"))?;
-    // The second field is a name in parentheses that may contain anything, so fields are counted from its end.
+    // The second field is a parenthesized name that may contain anything, so fields are counted from the last `)`.
     let fields: Vec<&str> = stat
         .rsplit_once(')')
         .context("a strange /proc stat")?

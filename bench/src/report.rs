@@ -1,4 +1,4 @@
-//! Counts, latencies and resources of a measurement, as a line of text and as JSON for comparisons.
+//! Counts, latencies and resource usage of a measurement, as a line of text and as JSON for comparisons.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,7 +9,7 @@ use hdrhistogram::Histogram;
 use crate::epoll::now_ns;
 use crate::process::{self, Sample};
 
-/// Longer latencies are counted as this one.
+/// Longer latencies are clamped to this value.
 const LATENCY_NS_MAX: u64 = 100_000_000_000;
 
 const PERCENTILES: [(&str, f64); 6] = [
@@ -21,7 +21,7 @@ const PERCENTILES: [(&str, f64); 6] = [
     ("max", 1.0),
 ];
 
-/// Collects the results of a work. Only operations between `start` and `stop` count.
+/// Collects the results of a workload. Only operations between `start` and `stop` count.
 pub struct Meter {
     pids: Vec<u32>,
     measuring: bool,
@@ -91,7 +91,7 @@ impl Meter {
         self.per_second[second] += weight;
     }
 
-    /// Records an error that the work does not expect. Errors during the warm-up count, too.
+    /// Records an unexpected error. Errors during the warm-up count too.
     pub fn error(&mut self, code: i32) {
         *self.errors.entry(code).or_default() += 1;
     }
@@ -132,7 +132,7 @@ pub struct Report {
     rss_before_kib: Option<u64>,
     rss_after_kib: Option<u64>,
     per_second: Vec<u64>,
-    /// Figures that only this kind of work has.
+    /// Workload-specific metrics.
     pub extra: Vec<(&'static str, f64)>,
 }
 

@@ -1,4 +1,4 @@
-//! Works that consist of independent requests: reads, writes, mixtures of both, multi, delete, fill.
+//! Workloads that consist of independent requests: reads, writes, a mix of both, multi, delete and fill.
 
 use std::net::SocketAddr;
 
@@ -44,7 +44,8 @@ pub fn random_data(size: usize) -> Vec<u8> {
     data
 }
 
-/// Reads and writes of `nodes` nodes in a fixed ratio. With 100 % of one of them it is a plain get, exists or set.
+/// Reads and writes on `nodes` znodes in a fixed ratio. At 0 % or 100 % reads this is a pure set, get or exists
+/// workload.
 pub struct ReadWrite {
     read: Template,
     write: Template,
@@ -183,8 +184,8 @@ impl Work for Numbered {
     }
 }
 
-/// Numbered work with a fixed share for each connection. The measurement ends when the fastest one has finished its
-/// share.
+/// A numbered workload with a fixed share per connection. The measurement ends when the fastest connection has finished
+/// its share.
 pub struct Shared {
     numbered: Numbered,
     share: u64,
@@ -203,7 +204,7 @@ fn parent(root: &str, conn: usize) -> String {
     format!("{root}/c{conn:05}")
 }
 
-/// A multi with `batch` setData of different nodes.
+/// A multi of `batch` setData operations on distinct znodes.
 pub struct Multi {
     request: Vec<u8>,
     key_positions: Vec<usize>,
@@ -238,7 +239,7 @@ impl Work for Multi {
         out.extend_from_slice(&self.request);
         let frame = &mut out[start..];
         frame[4..8].copy_from_slice(&xid.to_be_bytes());
-        // Consecutive nodes from a random start, so that every part has another node.
+        // Consecutive znodes from a random start, so that every operation has a different one.
         let first = self.random.below(self.nodes);
         for (n, &at) in self.key_positions.iter().enumerate() {
             wire::put_key(

@@ -1,5 +1,5 @@
-//! The tree that `fill` makes: four levels, names of twelve characters, a thousand leaves below each parent. Names are
-//! computed from a leaf's number, so that later works can find the leaves without a list.
+//! The tree that `fill` creates: four levels, twelve-character names, and a thousand leaves per parent. Names are
+//! computed from a leaf's number, so that later workloads can find the leaves without listing them.
 
 pub const FILL_ROOT: &str = "/zkload-fill0";
 
@@ -51,8 +51,8 @@ fn parent(n: u64) -> String {
     path
 }
 
-/// Appends twelve hex digits that look random. They differ for all numbers, because each step can be reversed within 48
-/// bits.
+/// Appends twelve random-looking hex digits. Distinct numbers get distinct names, because each step is a bijection on
+/// 48 bits.
 fn push_name(path: &mut String, n: u64) {
     const MASK: u64 = (1 << 48) - 1;
     let mut x = n & MASK;

@@ -1,8 +1,8 @@
 //! The requests and replies that the load generator uses, encoded by hand.
 //!
-//! This has to be cheap: a request is appended to a buffer, and only the header and the necessary parts of a reply are
-//! read. It knows no sockets and no works. It deliberately does not use the server's own codec, because a mistake there
-//! would go unnoticed here. Answers to `org.apache.zookeeper.ZooDefs` and the generated `proto` records.
+//! Encoding must be cheap: requests are appended to a buffer, and only the header and the necessary parts of a reply
+//! are read. Knows nothing of sockets or workloads. Deliberately avoids the server's own codec, whose bugs would
+//! otherwise go unnoticed here. Corresponds to Java's `org.apache.zookeeper.ZooDefs` and the generated `proto` records.
 
 use anyhow::{Context, Result, bail};
 
@@ -29,7 +29,7 @@ pub const XID_PING: i32 = -2;
 
 pub const EPHEMERAL_SEQUENTIAL: i32 = 3;
 
-/// Far longer than any reply here. A larger length means that the frame borders were lost.
+/// Far longer than any expected reply. A larger length means that framing was lost.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 
 pub struct Reply<'a> {
@@ -110,7 +110,7 @@ fn frame(out: &mut Vec<u8>, xid: i32, op: i32, body: impl FnOnce(&mut Vec<u8>)) 
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// Bodies of requests, without the header, because the parts of a multi need them, too.
+/// Request bodies without the header, shared with the operations of a multi.
 pub mod body {
     use super::{put_bytes, put_i32};
 
@@ -158,7 +158,7 @@ pub fn read(out: &mut Vec<u8>, xid: i32, op: i32, path: &str, watch: bool) {
     frame(out, xid, op, |o| body::read(o, path, watch));
 }
 
-/// A multi. `parts` writes its parts, with `part`.
+/// Encodes a multi. `parts` writes the operations, each starting with [`multi_part`].
 pub fn multi(out: &mut Vec<u8>, xid: i32, parts: impl FnOnce(&mut Vec<u8>)) {
     frame(out, xid, op::MULTI, |o| {
         parts(o);
@@ -186,7 +186,7 @@ pub fn multi_error(err: i32, body: &[u8]) -> Result<i32> {
     if kind != -1 {
         return Ok(0);
     }
-    // The results before the failed one say 0, so this searches for the first one that does not.
+    // Operations before the failed one report 0, so this finds the first non-zero code.
     let mut at = 0;
     while i32_at(body, at)? == -1 && body.get(at + 4) == Some(&0) {
         let code = i32_at(body, at + 9)?;
@@ -223,7 +223,7 @@ pub fn connect(out: &mut Vec<u8>, timeout_ms: i32) {
     out.push(0);
 }
 
-/// A server's answer to [`connect`].
+/// The server's response to [`connect`].
 pub fn welcome(out: &mut Vec<u8>) {
     put_i32(out, 37);
     put_i32(out, 0);
@@ -233,7 +233,7 @@ pub fn welcome(out: &mut Vec<u8>) {
     out.push(0);
 }
 
-/// A server's answer to a request.
+/// The server's reply to a request.
 pub fn answer(out: &mut Vec<u8>, xid: i32, err: i32, body: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     put_i32(out, 0);
@@ -245,7 +245,7 @@ pub fn answer(out: &mut Vec<u8>, xid: i32, err: i32, body: impl FnOnce(&mut Vec<
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// A server's notification of changed data.
+/// The server's NodeDataChanged notification.
 pub fn changed(out: &mut Vec<u8>, path: &str) {
     const DATA_CHANGED: i32 = 3;
     const CONNECTED: i32 = 3;
@@ -270,12 +270,12 @@ pub struct Template {
 pub const KEY_DIGITS: usize = 8;
 
 impl Template {
-    /// `encode` gets a path that ends with the digits. They have a fixed position behind the beginning of the path.
+    /// `encode` receives a path that ends with placeholder digits, whose offset in the frame is fixed.
     pub fn new(prefix: &str, encode: impl FnOnce(&mut Vec<u8>, &str)) -> Template {
         let path = format!("{prefix}{}", "0".repeat(KEY_DIGITS));
         let mut bytes = Vec::new();
         encode(&mut bytes, &path);
-        // Frame length, xid, opcode, length of the path: every request that is used here begins with its path.
+        // 16 bytes for frame length, xid, opcode and path length: every request used here begins with its path.
         Template {
             bytes,
             key_at: 16 + prefix.len(),

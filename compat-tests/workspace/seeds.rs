@@ -1,4 +1,4 @@
-//! Many seeds of both simulators, on the optimised library: no world goes wrong, and each mistake of the past is noticed.
+//! Runs many seeds of both simulators on the optimised library: no seed fails, and every injected bug is detected.
 
 use ferrokeeper::mistake::Mistake;
 use ferrokeeper::sim::real::seeds::{Search, run_world_if_asked};
@@ -19,7 +19,7 @@ const SEARCH: Search<'_> = Search {
     keeps_going: false,
 };
 
-/// Each mistake must be noticed within this many seeds. `sim --real --mistake all` says how many it takes.
+/// Each injected bug must be detected within this many seeds. `sim --real --mistake all` reports how many are needed.
 const REAL_SEEDS_MAX: u64 = 2000;
 
 #[test]
@@ -77,7 +77,7 @@ fn members_that_change_under_faults_go_on() {
     }
 }
 
-/// Each mistake of the protocol must be noticed within this many seeds.
+/// Each injected protocol bug must be detected within this many seeds.
 const SEEDS_MAX: u64 = 300;
 
 #[test]

@@ -29,7 +29,7 @@ impl<'a> Buffer<'a> {
         self.0.as_deref()
     }
 
-    /// The bytes, or no bytes for null.
+    /// The bytes, with null as the empty slice.
     #[inline]
     pub fn or_empty(&self) -> &[u8] {
         self.0.as_deref().unwrap_or(&[])
@@ -44,7 +44,7 @@ impl<'a> Buffer<'a> {
         self.0
     }
 
-    /// The same bytes, borrowed from this one.
+    /// A copy that borrows from `self`.
     #[inline]
     pub fn reborrow(&self) -> Buffer<'_> {
         Buffer(self.0.as_deref().map(Cow::Borrowed))

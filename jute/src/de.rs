@@ -10,7 +10,7 @@ use crate::trailing::TRAILING;
 
 const NULL: i32 = -1;
 
-/// How many elements a vector may reserve memory for before they are read.
+/// Cap on the capacity that a vector may preallocate before its elements are read.
 const SIZE_HINT_MAX: usize = 64;
 
 pub struct Deserializer<'de> {
@@ -24,7 +24,7 @@ impl<'de> Deserializer<'de> {
         Deserializer { input, length_max }
     }
 
-    /// The bytes that were not read yet.
+    /// The unread input.
     #[inline]
     pub fn rest(&self) -> &'de [u8] {
         self.input
@@ -44,7 +44,7 @@ impl<'de> Deserializer<'de> {
         self.array().map(i32::from_be_bytes)
     }
 
-    /// The bytes of a string or buffer that is not null.
+    /// Reads a non-null string or buffer.
     #[inline]
     fn bytes(&mut self) -> Result<&'de [u8], Error> {
         let claimed = self.int()?;
@@ -66,7 +66,7 @@ impl<'de> Deserializer<'de> {
         Ok(bytes)
     }
 
-    /// The count of a vector or map; every negative count means none.
+    /// Reads the element count of a vector or map. Any negative count means empty.
     #[inline]
     fn count(&mut self) -> Result<usize, Error> {
         Ok(usize::try_from(self.int()?).unwrap_or(0))
@@ -251,7 +251,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     }
 }
 
-/// The fields of a record: as many as its type has.
+/// The fields of a record. The count comes from the type.
 struct Fields<'a, 'de> {
     deserializer: &'a mut Deserializer<'de>,
     left: usize,
@@ -278,8 +278,8 @@ impl<'de> SeqAccess<'de> for Fields<'_, 'de> {
     }
 }
 
-/// The elements of a vector, or the entries of a map: as many as the sender's count says. Nothing relies on the count:
-/// elements are read one at a time.
+/// The elements of a vector or the entries of a map. The count comes from the sender and is not trusted: elements are
+/// read one at a time.
 struct Elements<'a, 'de> {
     deserializer: &'a mut Deserializer<'de>,
     left: usize,

@@ -12,7 +12,7 @@ pub enum Error {
     TooLong { length: usize, max: usize },
     #[error("null where a value is required")]
     Null,
-    /// Elements without bytes could be repeated as often as the sender's count says, without any input.
+    /// Zero-size elements would let the sender's count drive a long loop without consuming any input.
     #[error("vector of elements without bytes")]
     EmptyElement,
     #[error("the output buffer is full")]

@@ -1,14 +1,14 @@
-//! Frames: a length of four bytes, then that many bytes.
+//! Length-prefixed frames: a four-byte length, then that many bytes.
 //!
-//! [`split`] is for a read loop that owns its buffer; [`FrameCodec`] is for a client that reads one answer after the
-//! other. Both check a length before they reserve memory for it.
+//! [`split`] is for a read loop that owns its buffer; [`FrameCodec`] is for a client that reads responses one at a
+//! time. Both validate the length before allocating.
 
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio_util::codec::{Decoder, Encoder};
 
-/// Bytes of the length in front of a frame.
+/// Size of a frame's length prefix.
 pub const HEADER_LEN: usize = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -25,7 +25,7 @@ impl From<FrameError> for io::Error {
     }
 }
 
-/// Length of the frame at the front of `buf`, once its four bytes are there.
+/// The length of the first frame in `buf`; `None` while the prefix is incomplete.
 #[inline]
 pub fn length(buf: &[u8], max: usize) -> Result<Option<usize>, FrameError> {
     let Some(header) = buf.first_chunk::<HEADER_LEN>() else {
@@ -51,8 +51,8 @@ pub fn split(buf: &[u8], max: usize) -> Result<Option<Split<'_>>, FrameError> {
     Ok(buf[HEADER_LEN..].split_at_checked(length))
 }
 
-/// Appends a frame whose body `fill` writes, and then sets its length. If `fill` fails, or the body does not fit into a
-/// frame, `out` is unchanged.
+/// Appends a frame whose body `fill` writes, then backpatches the length. If `fill` fails or the body is too large,
+/// `out` is unchanged.
 #[inline]
 pub fn write<E: From<FrameError>>(
     out: &mut Vec<u8>,

@@ -1,9 +1,8 @@
 //! The jute wire format as a serde data format.
 //!
-//! A record is a struct that derives `Serialize` and `Deserialize` with its fields in the order of the schema: jute
-//! puts no tag, length or padding between them, so the order of the fields is the format. This crate knows the format
-//! and its frames, and nothing about the records themselves. It answers to `org.apache.jute.BinaryInputArchive` and
-//! `BinaryOutputArchive`.
+//! A record is a struct that derives `Serialize` and `Deserialize`, with its fields in schema order. Jute puts no tag,
+//! length or padding between fields, so the field order is the format. This crate implements the encoding and framing,
+//! but defines no records. Corresponds to Java's `org.apache.jute.BinaryInputArchive` and `BinaryOutputArchive`.
 //!
 //! | jute | Rust |
 //! |---|---|
@@ -14,8 +13,8 @@
 //! | map | any map type, written in its own order |
 //! | record | a struct |
 //!
-//! A length from the sender never decides how much memory is allocated: it is compared with the rest of the input
-//! first, and a vector grows as its elements come.
+//! A length from the sender never determines an allocation size: lengths are checked against the remaining input first,
+//! and vectors grow as their elements are decoded.
 
 mod buffer;
 mod de;
@@ -35,7 +34,7 @@ pub use trailing::Trailing;
 
 use serde::{Deserialize, Serialize};
 
-/// Reads one record from the front of `input` and moves `input` behind it. After an error `input` is unchanged.
+/// Reads one record and advances `input` past it. On error `input` is unchanged.
 #[inline]
 pub fn read<'de, T: Deserialize<'de>>(input: &mut &'de [u8]) -> Result<T, Error> {
     read_limited(input, usize::MAX)
@@ -54,16 +53,15 @@ pub fn read_limited<'de, T: Deserialize<'de>>(
     Ok(value)
 }
 
-/// Reads a record that fills `input`; bytes behind it are ignored, as the
-/// original server ignores them.
+/// Reads a record from the start of `input`. Trailing bytes are ignored, as in the Java server.
 #[inline]
 pub fn from_slice<'de, T: Deserialize<'de>>(input: &'de [u8]) -> Result<T, Error> {
     let mut input = input;
     read(&mut input)
 }
 
-/// Appends a record to `out`. It fails only if a length does not fit into the format, if the format cannot express the
-/// type, or if `out` is full and cannot grow. Bytes that were written before the error stay in `out`.
+/// Appends a record to `out`. Fails only if a length overflows the format, the type has no jute encoding, or `out` is
+/// full and cannot grow. Bytes written before the error remain in `out`.
 #[inline]
 pub fn write<T: Serialize + ?Sized>(out: &mut impl BufMut, value: &T) -> Result<(), Error> {
     value.serialize(&mut Serializer::new(out))

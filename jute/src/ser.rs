@@ -17,7 +17,7 @@ impl<'b, B: BufMut> Serializer<'b, B> {
         Serializer { out }
     }
 
-    /// `BufMut` panics when it is full, so this checks first. For a growing buffer the compiler removes the check.
+    /// Checks capacity first, because `BufMut` panics when full. For a growable buffer the compiler removes the check.
     #[inline]
     fn put(&mut self, bytes: &[u8]) -> Result<(), Error> {
         if self.out.remaining_mut() < bytes.len() {
@@ -117,7 +117,7 @@ impl<B: BufMut> ser::Serializer for &mut Serializer<'_, B> {
 
     #[inline]
     fn serialize_str(self, text: &str) -> Result<(), Error> {
-        // Nearly all texts are ASCII, and that test looks at many bytes at once.
+        // Fast path: nearly all strings are ASCII, and `is_ascii` checks many bytes at once.
         if text.is_ascii() || text.bytes().all(|byte| byte < SUPPLEMENTARY) {
             self.prefixed(text.as_bytes())
         } else {

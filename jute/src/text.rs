@@ -45,7 +45,7 @@ impl<'a> Text<'a> {
         self.0
     }
 
-    /// The same text, borrowed from this one.
+    /// A copy that borrows from `self`.
     #[inline]
     pub fn reborrow(&self) -> Text<'_> {
         Text(self.0.as_deref().map(Cow::Borrowed))
@@ -176,8 +176,8 @@ fn decode_malformed(mut bytes: &[u8]) -> String {
     text
 }
 
-/// Length of an encoded surrogate at the front of `bytes`. Java takes all of its
-/// bytes as one malformed sequence; Rust's decoder rejects each byte by itself.
+/// The length of an encoded surrogate at the start of `bytes`. Java treats the whole surrogate as one malformed
+/// sequence, whereas Rust's decoder rejects each byte separately.
 fn surrogate_len(bytes: &[u8]) -> Option<usize> {
     match bytes {
         [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..] => Some(3),

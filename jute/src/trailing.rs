@@ -1,4 +1,4 @@
-//! A last field that older senders leave out.
+//! An optional last field that older senders omit.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -6,10 +6,11 @@ use std::marker::PhantomData;
 use serde::de::{Deserialize, Deserializer, Visitor};
 use serde::ser::{Serialize, Serializer};
 
-/// The name by which [`Trailing`] is recognized: a plain `Option` means "null" in jute, while this means "not there".
+/// The newtype name by which the deserializer recognizes [`Trailing`]. In jute a plain `Option` means "null", while
+/// `Trailing` means "absent".
 pub(crate) const TRAILING: &str = "$jute::Trailing";
 
-/// The last field of a record, present when the input has bytes for it.
+/// The last field of a record, present only if input remains.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Trailing<T>(pub Option<T>);
 

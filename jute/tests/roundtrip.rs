@@ -29,7 +29,7 @@ struct Outer<'a> {
     inner: Inner<'a>,
 }
 
-/// Text that is decoded to itself. Characters above U+FFFF are not.
+/// Text that round-trips, which excludes characters above U+FFFF.
 fn text() -> impl Strategy<Value = Text<'static>> {
     option::of(".{0,12}").prop_map(|text| match text {
         Some(text) => Text::from(text.replace(|c: char| c.len_utf16() > 1, "?")),
@@ -56,7 +56,7 @@ fn outer() -> impl Strategy<Value = Outer<'static>> {
     })
 }
 
-/// The bytes that `new String(units).getBytes` gives in the original's encoder.
+/// Reference implementation of Java's encoder, which encodes each UTF-16 unit separately.
 fn encoded_by_unit(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     for unit in text.encode_utf16() {

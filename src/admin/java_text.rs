@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use crate::auth::ip;
 
-/// A double as `Double.toString` prints it: `0.0`, `0.4545`, `1.0E7`, `NaN`.
+/// Formats a double like `Double.toString`: `0.0`, `0.4545`, `1.0E7`, `NaN`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Double(pub f64);
 
@@ -35,8 +35,8 @@ pub fn average(sum: i64, count: u64) -> f64 {
         return 0.0;
     }
     let average = sum as f64 / count as f64;
-    // A double lies exactly in the middle of two four-decimal numbers only if it is a multiple of
-    // 1/32; there Rust would round to even.
+    // A double is an exact tie between two four-decimal numbers only if it is a multiple of 1/32. Rust would round such
+    // ties to even.
     let thirty_seconds = average * 32.0;
     if thirty_seconds.fract() == 0.0 && thirty_seconds.abs() < 1e15 {
         let hundred_thousandths = thirty_seconds.abs() as i128 * 3125;
@@ -46,7 +46,7 @@ pub fn average(sum: i64, count: u64) -> f64 {
     format!("{average:.4}").parse().unwrap_or(average)
 }
 
-/// A point in time as `Date.toString` prints it in UTC: `Sat Nov 21 04:30:26 UTC 2026`.
+/// Formats a timestamp like `Date.toString` in UTC: `Sat Nov 21 04:30:26 UTC 2026`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Date {
     pub unix_ms: i64,
@@ -73,7 +73,7 @@ impl fmt::Display for Date {
     }
 }
 
-/// Year, month from 0 and day from 1 of a day counted from 1970-01-01.
+/// Converts days since 1970-01-01 to (year, zero-based month, one-based day).
 fn civil(days: i64) -> (i64, usize, i64) {
     // Years are counted from March, so that the leap day comes last; 400 years are 146,097 days.
     let shifted = days + 719_468;
@@ -94,7 +94,7 @@ pub struct Address(pub SocketAddr);
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Java 14 and later put IPv6 in brackets, but monitoring tools know the form without.
+        // Java 14 and later put IPv6 addresses in brackets, but monitoring tools expect the form without.
         write!(f, "/{}:{}", ip::java_text(self.0.ip()), self.0.port())
     }
 }
@@ -154,7 +154,7 @@ mod tests {
         ] {
             assert_eq!(Date { unix_ms }.to_string(), text);
         }
-        // Dates of a broken clock are printed without a panic.
+        // Timestamps from a broken clock must not cause a panic.
         let _ = Date { unix_ms: i64::MAX }.to_string();
         let _ = Date { unix_ms: i64::MIN }.to_string();
     }

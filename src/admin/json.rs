@@ -1,5 +1,5 @@
-//! JSON in the format of Java's AdminServer: two spaces for each level, ` : ` between name and value, lists of plain
-//! values on one line. Answers to Jackson's `DefaultPrettyPrinter`.
+//! JSON in the format of Java's AdminServer: two-space indent, ` : ` between name and value, arrays of scalars on one
+//! line. Corresponds to Jackson's `DefaultPrettyPrinter`.
 
 use std::fmt::Write;
 
@@ -17,7 +17,7 @@ fn value(value: &Json, depth: usize, out: &mut String) {
         Json::Null => out.push_str("null"),
         Json::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
         Json::Int(value) => write!(out, "{value}").expect("a String takes everything"),
-        // Infinite numbers and NaN are strings, because JSON has no such numbers.
+        // JSON cannot represent infinity or NaN, so they are written as strings.
         Json::Double(value) if !value.is_finite() => {
             write!(out, "\"{}\"", Double(*value)).expect("a String takes everything");
         }

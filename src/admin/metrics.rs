@@ -1,10 +1,10 @@
-//! Counters and summaries with the names that ZooKeeper's dashboards use.
+//! Counters and summaries, under the names that ZooKeeper dashboards use.
 //!
-//! Recording is cheap enough for every request: it changes one cache line that few threads share, and never waits.
-//! Reading adds up the values of all threads. All metrics exist from the start with zeros, also those of stages that
-//! this server does not have: a missing series breaks dashboards.
+//! Recording is cheap enough to do on every request: it writes one cache line that few threads share, and never blocks.
+//! Reading sums the per-thread values. Every metric exists from startup with a value of zero, even for stages that this
+//! server lacks, because a missing series breaks dashboards.
 //!
-//! Answers to Java's `ServerMetrics` with the `DefaultMetricsProvider`.
+//! Corresponds to Java's `ServerMetrics` with the `DefaultMetricsProvider`.
 
 mod cells;
 mod histogram;
@@ -34,7 +34,7 @@ pub enum Value {
     Float(f64),
 }
 
-/// Receives the name, without any prefix, and the value of each metric.
+/// Receives each metric's unprefixed name and value.
 pub type Sink<'a> = dyn FnMut(&str, Value) + 'a;
 
 macro_rules! metrics {
@@ -47,7 +47,7 @@ macro_rules! metrics {
         summary_sets_of_learners { $($of_learners:ident,)* }
         detailed_sets_of_learners { $($detailed_of_learners:ident,)* }
     ) => {
-        /// All metrics of a server. Each field has the name of its metric.
+        /// All metrics of a server. Each field is named after its metric.
         #[derive(Default)]
         pub struct Metrics {
             $(pub $counter: Counter,)*
@@ -71,7 +71,7 @@ macro_rules! metrics {
                 $(self.$detailed_of_learners.dump(stringify!($detailed_of_learners), sink);)*
             }
 
-            /// Appends every metric in the format of Prometheus. Quantiles are those of the time that `windows` covers.
+            /// Appends every metric in Prometheus format. Quantiles cover the time span of `windows`.
             pub fn expose(&self, windows: &mut Windows, out: &mut Exposition) {
                 $(out.counter(stringify!($counter), self.$counter.get());)*
                 $(self.$counter_set.expose(stringify!($counter_set), out);)*
@@ -83,7 +83,7 @@ macro_rules! metrics {
                     stringify!($detailed_of_learners), windows, &DETAILED_QUANTILES, out);)*
             }
 
-            /// Sets all metrics to zero, for `srst`. Values that are recorded meanwhile may be lost.
+            /// Zeroes all metrics, for `srst`. Values recorded concurrently may be lost.
             pub fn reset(&self) {
                 $(self.$counter.reset();)*
                 $(self.$counter_set.reset();)*
@@ -265,7 +265,7 @@ metrics! {
 }
 
 impl Metrics {
-    /// Counts requests of this server's clients. An extension counts as the operation of ZooKeeper that is nearest to it.
+    /// Counts requests from this server's clients. An extension counts as the closest ZooKeeper operation.
     pub fn count_requests(&self, op: OpCode, count: u64) {
         let counter = match op {
             OpCode::ADD_WATCH => &self.op_count_add_watch,

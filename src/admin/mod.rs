@@ -1,6 +1,6 @@
-//! The interface for operators and their tools: four-letter words, commands and metrics.
+//! The interface for operators and their tools: four-letter commands, AdminServer commands and metrics.
 //!
-//! Text only: no socket, no tree, no session table. The server provides the data (`four_letter::StatusSource`) and
+//! Formatting only: no sockets, tree or session table. The server supplies the data (`four_letter::StatusSource`) and
 //! records the metrics.
 
 pub mod commands;

@@ -1,7 +1,7 @@
-//! Data of the operating system about this process: descriptors, memory, environment.
+//! Operating system data about this process: file descriptors, memory, environment.
 //!
-//! Everything is read from /proc when it is needed. Values that cannot be read have a default. Answers to Java's
-//! `OSMXBean` and `Environment`.
+//! Everything is read from /proc on demand, with defaults for unreadable values. Corresponds to Java's `OSMXBean` and
+//! `Environment`.
 
 use std::fs;
 use std::net::ToSocketAddrs;
@@ -9,13 +9,13 @@ use std::path::Path;
 
 use super::version;
 
-/// Open descriptors of this process, -1 if unknown.
+/// The number of open file descriptors, or -1 if unknown.
 pub fn open_file_descriptors() -> i64 {
-    // One descriptor belongs to the directory that is being read.
+    // Exclude the descriptor used to read the directory.
     fs::read_dir("/proc/self/fd").map_or(-1, |entries| entries.count() as i64 - 1)
 }
 
-/// How many descriptors this process may have open, -1 if unknown.
+/// The file descriptor limit, or -1 if unknown.
 pub fn max_file_descriptors() -> i64 {
     fs::read_to_string("/proc/self/limits")
         .ok()
@@ -65,7 +65,7 @@ pub fn environment() -> Vec<(&'static str, String)> {
         ("os.memory.free", memory.free()),
         ("os.memory.max", memory.max()),
         ("os.memory.total", memory.used()),
-        // The same by their names in 3.10.
+        // The same values under their ZooKeeper 3.10 names.
         ("jvm.memory.free", memory.free()),
         ("jvm.memory.max", memory.max()),
         ("jvm.memory.total", memory.used()),
@@ -77,7 +77,7 @@ pub fn host_name() -> String {
     fs::read_to_string("/proc/sys/kernel/hostname")
         .map(|name| name.trim().to_owned())
         .ok()
-        // A name that does not resolve is useless for the reader.
+        // A name that does not resolve is of no use to the operator.
         .filter(|name| (name.as_str(), 0).to_socket_addrs().is_ok())
         .unwrap_or_else(|| "localhost".to_owned())
 }
@@ -106,7 +106,7 @@ impl Memory {
         megabytes(self.total)
     }
 
-    /// Java's total is the memory that the process has taken so far.
+    /// Corresponds to Java's "total" memory: what the process has allocated so far.
     fn used(&self) -> String {
         megabytes(self.resident)
     }
@@ -126,15 +126,15 @@ fn kilobytes(file: &str, key: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// The kernel's figures about this process and its use of the machine.
+/// Resource usage of this process, as reported by the kernel.
 pub struct Usage {
     pub cpu_seconds: f64,
     pub start_unix_s: f64,
     pub virtual_bytes: u64,
     pub resident_bytes: u64,
-    /// Memory that does not belong to a file.
+    /// Resident anonymous (not file-backed) memory.
     pub heap_bytes: u64,
-    /// The memory limit of the machine, or of the control group of this process.
+    /// The machine's memory, or the cgroup limit if that is lower.
     pub memory_bytes_max: u64,
     pub threads: u64,
 }
@@ -142,7 +142,7 @@ pub struct Usage {
 impl Usage {
     pub fn read() -> Usage {
         let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-        // The name of the program may contain anything, but ends at the last parenthesis. The third field follows.
+        // The program name may contain any character, but ends at the last parenthesis. Field 3 comes next.
         let behind = stat.rsplit_once(") ").map_or("", |(_, behind)| behind);
         let fields: Vec<u64> = behind
             .split(' ')
@@ -169,12 +169,12 @@ impl Usage {
 }
 
 fn ticks_per_second() -> f64 {
-    // SAFETY: the call takes a number and returns one.
+    // SAFETY: `sysconf` takes and returns plain integers.
     let ticks = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
     if ticks > 0 { ticks as f64 } else { 100.0 }
 }
 
-/// The lowest memory limit of the control groups that contain this process, as those of a service or a container.
+/// The lowest memory limit among the cgroups that contain this process, such as those of a service or container.
 fn group_limit(mounted: &Path, groups: &str) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);
@@ -235,7 +235,7 @@ mod tests {
         assert_eq!(limit("0::/system.slice/a.service\n"), Some(2000));
         put("memory.max", "1000\n");
         assert_eq!(limit("0::/\n"), Some(1000));
-        // The older version of control groups: a container sees its own group as the top one.
+        // cgroup v1: a container sees its own group as the root.
         put("memory/memory.limit_in_bytes", "500\n");
         assert_eq!(limit("5:cpu:/x\n4:memory:/docker/1\n"), Some(500));
         assert_eq!(limit(""), None);

@@ -1,7 +1,7 @@
-//! Metrics in the format of Prometheus, as the Java client of ZooKeeper 3.9 writes it: names without suffixes, the name
-//! as its own help text, doubles in Java's format.
+//! The Prometheus text format, as written by the Prometheus Java client in ZooKeeper 3.9: names without suffixes, the
+//! name repeated as help text, doubles in Java's format.
 //!
-//! Text only: the caller provides the values. Answers to `TextFormat` of that client.
+//! Formatting only: the caller supplies the values. Corresponds to that client's `TextFormat`.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use super::java_text::Double;
 
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The quantiles of summaries: those of 3.9, and the one that later releases use instead.
+/// Summary quantiles: those of ZooKeeper 3.9, plus the one that later releases use instead.
 pub const DETAILED_QUANTILES: [(&str, f64); 4] =
     [("0.5", 0.5), ("0.9", 0.9), ("0.95", 0.95), ("0.99", 0.99)];
 
@@ -32,19 +32,19 @@ impl Kind {
     }
 }
 
-/// The text that is being written.
+/// Builds the text of one scrape.
 #[derive(Default)]
 pub struct Exposition {
     text: String,
-    /// Only samples with these names are written; empty: all.
+    /// Only samples with these names are written. Empty means all.
     wanted: Vec<String>,
-    /// The header of the current family, as long as it has no samples.
+    /// The current family's header, held back until the first sample.
     head: String,
     has_totals: bool,
 }
 
 impl Exposition {
-    /// With `has_totals`, each counter is also written with the ending `_total`, as ZooKeeper 3.10 names it.
+    /// With `has_totals`, each counter is also written with the suffix `_total`, as in ZooKeeper 3.10.
     pub fn new(wanted: Vec<String>, has_totals: bool) -> Exposition {
         Exposition {
             wanted,
@@ -61,7 +61,7 @@ impl Exposition {
         names
     }
 
-    /// Begins a family. The samples that follow belong to it.
+    /// Begins the metric family for the following samples.
     pub fn family(&mut self, name: &str, kind: Kind) {
         self.head.clear();
         let kind = kind.name();

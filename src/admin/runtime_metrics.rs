@@ -1,13 +1,13 @@
-//! The metrics of the Java client about the JVM and the process, for dashboards and alerts that need them. Values that
-//! exist without a JVM are real. The others are constants, because a missing series would break a dashboard or an
-//! alert.
+//! The JVM and process metrics of the Prometheus Java client, for dashboards and alerts that depend on them. Values
+//! that make sense without a JVM are real. The rest are constants, because a missing series would break a dashboard or
+//! an alert.
 //!
-//! Answers to `DefaultExports`.
+//! Corresponds to Java's `DefaultExports`.
 
 use super::process::{self, Usage};
 use super::prometheus::{Exposition, Kind};
 
-/// Java's states of threads. The threads of this server count as waiting, except for those that run.
+/// Java's thread states. All threads of this server are reported as `WAITING`.
 const THREAD_STATES: [&str; 6] = [
     "BLOCKED",
     "NEW",
@@ -40,7 +40,7 @@ pub fn expose(out: &mut Exposition) {
         ("max", max, -1.0),
         ("init", 0.0, 0.0),
     ] {
-        // As in 3.9, and as in 3.10.
+        // The names in ZooKeeper 3.9 and 3.10.
         for ending in [format!("bytes_{what}"), format!("{what}_bytes")] {
             let name = format!("jvm_memory_{ending}");
             out.family(&name, Kind::Gauge);

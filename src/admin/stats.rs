@@ -1,15 +1,15 @@
-//! The figures about requests that `stat`, `srvr` and `mntr` show, and that `srst` resets.
+//! The request statistics that `stat`, `srvr` and `mntr` show and `srst` resets.
 //!
-//! Answers to Java's `ServerStats` and `BufferStats`.
+//! Corresponds to Java's `ServerStats` and `BufferStats`.
 
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use super::metrics::{Counter, Summary};
 
-/// Figures of a server since its start or the last reset.
+/// Statistics since startup or the last reset.
 #[derive(Default)]
 pub struct ServerStats {
-    /// From reading a request to its answer, in milliseconds.
+    /// From reading a request to its response, in milliseconds.
     pub latency_ms: Summary,
     pub packets_received: Counter,
     pub packets_sent: Counter,
@@ -36,7 +36,7 @@ pub struct SizeStats {
     max: AtomicI64,
 }
 
-/// The values at one time; -1 before the first size.
+/// A snapshot of `SizeStats`; -1 until a size is recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sizes {
     pub last: i64,
@@ -65,7 +65,7 @@ impl Default for SizeStats {
 impl SizeStats {
     pub fn record(&self, size: usize) {
         let size = size as i64;
-        // Most sizes repeat, and a store would take the cache line from other threads. So this compares first.
+        // Compare first: most sizes repeat, and a store would invalidate the cache line for other threads.
         if self.last.load(Relaxed) != size {
             self.last.store(size, Relaxed);
         }

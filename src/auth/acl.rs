@@ -1,6 +1,6 @@
-//! ACL lists: the form in which a requested list is stored, the permission check, and hiding of hashes.
+//! ACLs: validating and normalizing a requested ACL, checking permissions, and masking digest hashes.
 //!
-//! Answers to Java's `PrepRequestProcessor.fixupACL`, `ZooKeeperServer.checkACL` and the masking in
+//! Corresponds to Java's `PrepRequestProcessor.fixupACL`, `ZooKeeperServer.checkACL` and the masking in
 //! `FinalRequestProcessor`.
 
 use std::borrow::Cow;
@@ -13,7 +13,7 @@ use hashbrown::HashTable;
 use super::{Acl, AclEntry, Id, Provider, Providers, digest, ip, perm, sasl, scheme, x509};
 use crate::hashing::RandomState;
 
-/// An entry of a request. It may contain null, which a stored entry may not.
+/// An ACL entry from a request. Unlike a stored entry, it may contain nulls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RequestedAcl<'a> {
     pub perms: i32,
@@ -21,34 +21,35 @@ pub struct RequestedAcl<'a> {
     pub id: Option<&'a str>,
 }
 
-/// Why a requested list cannot be stored.
+/// Why a requested ACL is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AclError {
-    /// Answered with InvalidACL (-114).
+    /// The response is InvalidACL (-114).
     #[error("the access list is not valid")]
     Invalid,
-    /// An id is null although its scheme needs one: Java fails there and answers MarshallingError (-5).
+    /// An id is null although its scheme needs one. Java fails on that and responds with MarshallingError (-5).
     #[error("an entry of the access list has no id")]
     NullId,
 }
 
-/// Limit for a list after the expansion of `auth`, which repeats entries for each identity of the client. A longer list
-/// could not be read back.
+/// Size limit for an ACL after expanding `auth` entries, which are repeated for each of the client's identities. A
+/// larger ACL could not be read back.
 const EXPANDED_BYTES_MAX: usize = 4 << 20;
 
-/// Limit for a list. All of it is checked with each request and each event for its node, while others wait.
+/// Limit on the entries of an ACL. The whole ACL is checked for every request and watch event on its znode, which
+/// blocks other clients.
 const ENTRIES_MAX: usize = 1024;
 
-/// Up to this product of entries and identities, each entry is compared with each identity.
+/// While entries times identities is at most this, all pairs are compared instead of building an index.
 const COMPARED_ALL_MAX: usize = 256;
 
-/// A client with many identities, prepared for many permission checks.
+/// A client's identities, indexed for repeated permission checks when there are many.
 pub struct Asker<I> {
     ids: I,
-    /// The positions of the identities, by scheme and id.
+    /// Indexes into `ids`, keyed by scheme and id.
     named: HashTable<usize>,
     seed: RandomState,
-    /// The identities that may match entries that do not name them.
+    /// The identities that can match an entry without being equal to it.
     others: Vec<Id>,
     is_super: bool,
 }
@@ -69,7 +70,7 @@ impl<I: Deref<Target = [Id]>> Asker<I> {
 }
 
 impl Providers {
-    /// Returns the list to store if a client with `ids` requested this one.
+    /// Validates an ACL requested by a client with `ids`, and returns the ACL to store.
     pub fn fix_up(
         &self,
         requested: Option<Vec<RequestedAcl<'_>>>,
@@ -125,7 +126,7 @@ impl Providers {
         Ok(())
     }
 
-    /// Whether `id` is valid in a list for this scheme.
+    /// Checks that `id` is valid in an ACL entry of this scheme.
     fn check_id(&self, scheme: &str, id: Option<&str>) -> Result<(), AclError> {
         let provider = self.provider(scheme);
         let valid = match provider {
@@ -149,15 +150,15 @@ impl Providers {
         }
     }
 
-    /// Whether `acl` gives one of the permissions of `perm` to a client with `ids`.
+    /// Whether `acl` grants any of the permissions in `perm` to a client with `ids`.
     pub fn check(&self, acl: &Acl, perm: i32, ids: &[Id]) -> bool {
         self.is_for_all(acl, perm)
             || ids.iter().any(|id| &*id.scheme == scheme::SUPER)
             || self.one_matches(acl, perm, ids)
     }
 
-    /// Checked first, because nearly every list is open to the world, and then the identities do not matter. The result
-    /// does not depend on the order of the checks.
+    /// Fast path: nearly every ACL is open to the world, and then the identities do not matter. The order of the checks
+    /// does not affect the result.
     fn is_for_all(&self, acl: &Acl, perm: i32) -> bool {
         self.skip_acl
             || acl.is_empty()
@@ -192,7 +193,7 @@ impl Providers {
         }
     }
 
-    /// As [`Providers::check`], but the time does not depend on the number of identities.
+    /// Like [`Providers::check`], but the cost does not depend on the number of identities.
     pub fn check_asker<I: Deref<Target = [Id]>>(
         &self,
         acl: &Acl,
@@ -211,7 +212,7 @@ impl Providers {
             || address_matches(acl, perm, &asker.others)
     }
 
-    /// Whether an identity may match entries that do not name it.
+    /// Whether an identity can match an entry without being equal to it.
     fn matches_others(&self, id: &Id) -> bool {
         match &*id.scheme {
             scheme::IP => true,
@@ -221,7 +222,7 @@ impl Providers {
         }
     }
 
-    /// For entries of the scheme `ip` see [`address_matches`].
+    /// `ip` entries are handled by [`address_matches`].
     fn entry_matches(&self, entry: &AclEntry, ids: &[Id]) -> bool {
         let Some(provider) = self.provider(&entry.scheme) else {
             return false;
@@ -240,7 +241,7 @@ impl Providers {
         }
     }
 
-    /// The list that getACL shows to a client with `ids`; `None`: the client may not see it.
+    /// The ACL that getACL returns to a client with `ids`, or `None` if the client may not see it.
     pub fn visible_acl<'a>(&self, acl: &'a Acl, ids: &[Id]) -> Option<Cow<'a, Acl>> {
         if self.check(acl, perm::ADMIN, ids) {
             Some(Cow::Borrowed(acl))
@@ -251,7 +252,7 @@ impl Providers {
         }
     }
 
-    /// The list for a client that may read the node but not administer it: hashes of digest ids are hidden.
+    /// Masks the hashes of digest ids, for a client that has READ but not ADMIN permission.
     pub fn mask<'a>(&self, acl: &'a Acl) -> Cow<'a, Acl> {
         if acl.iter().all(|entry| &*entry.scheme != scheme::DIGEST) {
             return Cow::Borrowed(acl);
@@ -267,7 +268,7 @@ impl Providers {
     }
 }
 
-/// Whether an `ip` entry gives one of the permissions. The client's address is parsed once for the whole list.
+/// Whether an `ip` entry grants any of the permissions. The client's address is parsed once for the whole ACL.
 fn address_matches(acl: &Acl, perm: i32, ids: &[Id]) -> bool {
     let entries = acl.iter().filter(|entry| entry.perms & perm != 0);
     let mut patterns = entries
@@ -278,14 +279,15 @@ fn address_matches(acl: &Acl, perm: i32, ids: &[Id]) -> bool {
     patterns.peek().is_some() && own.any(|ip| patterns.clone().any(|pattern| pattern.matches(ip)))
 }
 
-/// The part of an id that is hashed: its end, where a digest has its hash. An id in a list may be as long as a request.
+/// The part of an id that is hashed: only the tail, which holds a digest's hash, because an id in an ACL can be as long
+/// as a request.
 pub(super) fn hashed(id: &str) -> &[u8] {
     const HASHED_BYTES_MAX: usize = 64;
     &id.as_bytes()[id.len().saturating_sub(HASHED_BYTES_MAX)..]
 }
 
-/// Java compares each entry with the earlier ones, and fails if that meets a null. It only checks the first of several
-/// equal entries.
+/// Reproduces Java's duplicate removal, which compares each entry with the earlier distinct entries and fails if a
+/// comparison hits a null.
 fn stumble_over_null(list: &[RequestedAcl<'_>]) -> Result<(), AclError> {
     if list.iter().all(|e| e.scheme.is_some() && e.id.is_some()) {
         return Ok(());
@@ -315,11 +317,12 @@ fn stumble_over_null(list: &[RequestedAcl<'_>]) -> Result<(), AclError> {
     Ok(())
 }
 
-/// Limit for this comparison, with duplicates. Lists with nulls are always mistakes, so longer ones are refused.
+/// Limit on the entries, including duplicates, in that comparison. An ACL with nulls is always a mistake, so longer
+/// ones are rejected.
 const NULLS_LOOKED_AT_MAX: usize = 256;
 
-/// Removes exact duplicates and keeps the first of them. Nearly all lists are tiny; a long one uses a set, so that its
-/// cost only grows with its length.
+/// Removes exact duplicates, keeping the first occurrence. Nearly all ACLs are tiny; long ones use a set to keep the
+/// cost linear.
 fn without_duplicates(mut list: Vec<RequestedAcl<'_>>) -> Vec<RequestedAcl<'_>> {
     const SMALL: usize = 8;
     if list.len() <= SMALL {

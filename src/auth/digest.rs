@@ -1,7 +1,7 @@
-//! Scheme `digest`: `user:password` becomes the id `user:base64(H(user:password))`.
+//! The `digest` scheme: `user:password` becomes the id `user:base64(H(user:password))`.
 //!
-//! A password is never verified: another password is another identity.
-//! Answers to Java's `DigestAuthenticationProvider`.
+//! Passwords are never verified: a different password is simply a different identity. Corresponds to Java's
+//! `DigestAuthenticationProvider`.
 
 use std::borrow::Cow;
 
@@ -12,7 +12,7 @@ use sha1::Sha1;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
 use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
 
-/// The hash of digest ids; the same on all servers of an ensemble.
+/// The hash algorithm for digest ids. Must be the same on all servers of an ensemble.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Algorithm {
     Md5,
@@ -30,7 +30,7 @@ pub enum Algorithm {
 }
 
 impl Algorithm {
-    /// The algorithm that a JVM knows as `name`, in upper or lower case.
+    /// Looks up an algorithm by its JVM name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         Some(match name.to_ascii_uppercase().as_str() {
             "MD5" => Algorithm::Md5,
@@ -78,13 +78,13 @@ pub fn id_of(algorithm: Algorithm, credentials: &str) -> String {
     format!("{user}:{hash}")
 }
 
-/// The user of an id.
+/// The user part of an id.
 pub fn user_of(id: &str) -> &str {
     id.split_once(':').map_or(id, |(user, _)| user)
 }
 
-/// Whether `id` is valid in a list: two parts with a colon between them, ignoring empty parts at the end. The hash
-/// itself is not checked.
+/// Whether `id` is valid in an ACL: two colon-separated parts, ignoring trailing empty parts. The hash itself is not
+/// checked.
 pub fn is_valid_id(id: &str) -> bool {
     let counted = id.trim_end_matches(':');
     !counted.is_empty() && counted.bytes().filter(|byte| *byte == b':').count() == 1
@@ -101,7 +101,7 @@ pub fn mask(id: &str) -> Cow<'_, str> {
         masked.push_str(&rest[..colon]);
         masked.push_str(":x");
         rest = &rest[colon..];
-        // The line ends that Java's regular expressions know.
+        // The line terminators of Java's regular expressions.
         rest = &rest[rest
             .find(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'])
             .unwrap_or(rest.len())..];

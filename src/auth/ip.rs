@@ -1,7 +1,7 @@
-//! Scheme `ip`: addresses as ids, and addresses with an optional mask in lists.
+//! The `ip` scheme: identities are addresses, and ACL entries are addresses with an optional prefix length.
 //!
 //! Accepts exactly what Java's `IPAuthenticationProvider` accepts: numbers may have a sign and leading zeros, but an
-//! IPv4 address at the end of an IPv6 address is refused, and so is a zone.
+//! IPv6 address with an embedded IPv4 address or a zone is rejected.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -15,7 +15,7 @@ use nom::{IResult, Parser};
 
 const GROUPS: usize = 8;
 
-/// An address in a list, and how many of its leading bits are compared.
+/// An address and prefix length from an ACL entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Pattern {
     address: IpAddr,
@@ -23,7 +23,7 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// Reads `address[/bits]`.
+    /// Parses `address[/bits]`.
     pub fn parse(text: &str) -> Option<Self> {
         let (_, pattern) = all_consuming(pattern).parse(text).ok()?;
         Some(pattern)
@@ -45,13 +45,12 @@ impl Pattern {
     }
 }
 
-/// Reads an address.
 pub fn parse(text: &str) -> Option<IpAddr> {
     let (_, address) = all_consuming(address).parse(text).ok()?;
     Some(address)
 }
 
-/// The address as Java prints it: IPv6 without `::`, mapped IPv4 as IPv4.
+/// Formats an address like Java: IPv6 without `::`, mapped IPv4 as IPv4.
 pub fn java_text(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(v4) => v4.to_string(),
@@ -87,7 +86,7 @@ fn address(input: &str) -> IResult<&str, IpAddr> {
 }
 
 fn v4(input: &str) -> IResult<&str, Ipv4Addr> {
-    // Java accepts any int between 0 and 255 that its parser reads: +1, -0 and 007 too.
+    // Java accepts anything that parses as an int from 0 to 255, including +1, -0 and 007.
     fn part(input: &str) -> IResult<&str, u8> {
         map_opt(
             take_while(|c| !matches!(c, '.' | '/' | ':')),
@@ -125,7 +124,7 @@ fn v6(input: &str) -> IResult<&str, Ipv6Addr> {
 }
 
 fn groups(input: &str) -> IResult<&str, Vec<u16>> {
-    // A sign takes one of the four places. A negative group means its two's complement.
+    // A sign counts as one of the four characters. A negative group is taken as two's complement.
     let group = map_opt(
         take_while_m_n(1, 4, |c| !matches!(c, ':' | '/')),
         |text: &str| i32::from_str_radix(text, 16).ok().map(|group| group as u16),

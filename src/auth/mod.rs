@@ -1,10 +1,10 @@
-//! The identities of connections, and the permissions that ACL lists give them.
+//! Connection identities, and the permissions that ACLs grant them.
 //!
-//! Identities (`Id`) belong to connections, ACL lists (`AclEntry`) to znodes; `Providers` knows the authentication
-//! schemes of this server and makes the decisions. Nothing here knows connections, znodes or requests: the caller
-//! passes the list and the identities, and keeps the result.
+//! Identities (`Id`) belong to connections and ACLs (`AclEntry`) to znodes. `Providers` holds this server's
+//! authentication schemes and makes the decisions. This module knows nothing of connections, znodes or requests: the
+//! caller passes in the ACL and the identities, and stores the result.
 //!
-//! Answers to Java's `ProviderRegistry`, `AuthenticationProvider` and its implementations,
+//! Corresponds to Java's `ProviderRegistry`, `AuthenticationProvider` and its implementations,
 //! `ZooKeeperServer.checkACL`, `PrepRequestProcessor.fixupACL` and `AuthenticationHelper`.
 
 #![deny(clippy::disallowed_methods)]
@@ -62,7 +62,7 @@ impl Id {
         }
     }
 
-    /// An identity that a learner sent. Null counts as empty.
+    /// Converts an identity sent by a learner. Null is treated as empty.
     pub fn from_wire(id: &crate::proto::Id<'_>) -> Self {
         Id::new(
             id.scheme.as_str().unwrap_or_default(),
@@ -78,13 +78,14 @@ impl Id {
     }
 }
 
-/// An entry of a stored ACL list: `fix_up` has accepted its scheme and id.
+/// An entry of a stored ACL. `fix_up` has validated the scheme and id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct AclEntry {
     pub perms: i32,
     pub scheme: Box<str>,
     pub id: Box<str>,
-    /// The id of an `ip` entry, parsed once: a list is checked for each request and each watcher, while others wait.
+    /// The pre-parsed id of an `ip` entry. An ACL is checked for every request and every watcher, which blocks other
+    /// clients.
     addresses: Option<Box<ip::Pattern>>,
 }
 
@@ -113,10 +114,9 @@ impl AclEntry {
     }
 }
 
-/// An ACL list.
 pub type Acl = [AclEntry];
 
-/// The work of one check of a list, in entries. An entry with a long id counts as many.
+/// The cost of checking an ACL once, in entries. An entry with a long id counts as several.
 pub fn weight(acl: &Acl) -> usize {
     const ENTRY_BYTES: usize = 128;
     acl.iter()
@@ -131,7 +131,7 @@ pub struct AuthSettings {
     pub skip_acl: bool,
     /// `zookeeper.DigestAuthenticationProvider.enabled`
     pub digest_enabled: bool,
-    /// `zookeeper.DigestAuthenticationProvider.digestAlg`: a name as the JVM knows it.
+    /// `zookeeper.DigestAuthenticationProvider.digestAlg`: a JVM algorithm name.
     pub digest_algorithm: String,
     /// `zookeeper.DigestAuthenticationProvider.superDigest`: `super:<base64>`.
     pub super_digest: Option<String>,
@@ -160,8 +160,7 @@ impl Default for AuthSettings {
     }
 }
 
-/// Settings that this server does not support. It must not start with them: clients could get in that must not, or be
-/// locked out.
+/// Unsupported settings. The server must refuse to start with them, or clients could be wrongly admitted or locked out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuthConfigError {
     #[error(
@@ -184,13 +183,13 @@ pub enum AuthConfigError {
 /// The result of an auth packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuthOutcome {
-    /// Answer OK and add these identities to the connection, unless it has them already.
+    /// Respond OK and add these identities to the connection, skipping duplicates.
     Added(Vec<Id>),
-    /// Answer OK and add no identity.
+    /// Respond OK without adding an identity.
     Accepted,
-    /// Answer AuthFailed and close.
+    /// Respond with AuthFailed and close.
     Refused,
-    /// Close without an answer, so that the client tries another server.
+    /// Close without a response, so that the client tries another server.
     Close,
 }
 
@@ -205,7 +204,7 @@ pub(crate) enum Provider {
 }
 
 impl Provider {
-    /// Whether the ids of this scheme are proved identities. The scheme `auth` expands to these.
+    /// Whether this scheme's ids are authenticated identities, which the `auth` scheme expands to.
     pub(crate) fn authenticates(self) -> bool {
         matches!(self, Provider::Digest | Provider::X509 | Provider::Sasl)
     }
@@ -255,7 +254,7 @@ impl Providers {
                 Some("DigestAuthenticationProvider") => providers.digest = true,
                 // Always available.
                 Some("IPAuthenticationProvider") => {}
-                // A sample of Java's. Without this provider its entries are refused and match nobody.
+                // Java's sample provider. Not implemented: ACL entries of its scheme are rejected and match nobody.
                 Some("KeyAuthenticationProvider") => {}
                 _ => return Err(AuthConfigError::UnknownProvider(class)),
             }
@@ -348,8 +347,8 @@ impl Providers {
         }
     }
 
-    /// Whether a connection with these identities may send requests if `schemes` are enforced. Without schemes nothing
-    /// is enforced.
+    /// Whether a connection with `ids` may send requests when `schemes` are enforced. An empty `schemes` enforces
+    /// nothing.
     pub fn satisfies_enforcement<S: AsRef<str>>(&self, schemes: &[S], ids: &[Id]) -> bool {
         schemes.is_empty()
             || ids
@@ -357,7 +356,7 @@ impl Providers {
                 .any(|id| schemes.iter().any(|scheme| scheme.as_ref() == &*id.scheme))
     }
 
-    /// Whether the enforced schemes exist on this server. To be checked at the start.
+    /// Checks that the enforced schemes are available on this server. Call at startup.
     pub fn check_enforced_schemes<S: AsRef<str>>(
         &self,
         schemes: &[S],

@@ -1,6 +1,6 @@
-//! Scheme `sasl`: which names are valid in a list. The connection handles the exchange itself.
+//! The `sasl` scheme: validates names in ACLs. The connection handles the SASL exchange.
 //!
-//! Answers to Java's `SASLAuthenticationProvider` and the name parser of `KerberosName`.
+//! Corresponds to Java's `SASLAuthenticationProvider` and the name parser in `KerberosName`.
 
 /// A SASL user of this name matches every sasl entry.
 pub const SUPER_USER: &str = "super";

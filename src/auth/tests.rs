@@ -198,7 +198,7 @@ fn fix_up_keeps_what_is_valid_in_order_without_duplicates() {
         entry(2, "world", "anyone"),
     ];
     assert_eq!(all().fix_up(Some(requested.clone()), &[]).unwrap(), stored);
-    // A long list, which is handled in another way, has the same result.
+    // A long ACL takes a different code path, with the same result.
     let twice = [requested.clone(), requested].concat();
     assert_eq!(all().fix_up(Some(twice), &[]).unwrap(), stored);
 }
@@ -244,7 +244,7 @@ fn fix_up_refusals() {
     );
 }
 
-/// Each of its entries is compared with the others, while all writes wait.
+/// The entries of such an ACL are compared pairwise, which blocks all writes.
 #[test]
 fn a_long_list_with_a_null_is_refused_though_it_has_few_different_entries() {
     let fixed = |duplicates| {
@@ -281,7 +281,7 @@ fn auth_expands_to_the_authenticated_identities() {
         entry(3, "x509", "CN=a"),
     ];
     assert_eq!(all().fix_up(Some(requested), &ids).unwrap(), stored);
-    // An identity does not count without the provider of its scheme.
+    // An identity is skipped if its scheme has no provider.
     let requested = Some(vec![asked(1, "auth", None)]);
     assert_eq!(
         default().fix_up(requested, &ids).unwrap(),
@@ -551,7 +551,7 @@ fn a_list_has_an_end() {
 }
 
 proptest! {
-    /// The result is the same as that of comparing each entry with each identity.
+    /// The result must equal that of comparing every entry with every identity.
     #[test]
     fn one_match_is_enough(
         entries in prop::collection::vec((0..4, 0..5_usize, 0..8_usize), 0..60),

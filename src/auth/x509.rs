@@ -1,10 +1,10 @@
-//! Scheme `x509`: which names are valid in a list. Names themselves are compared as text.
+//! The `x509` scheme: validates names in ACLs. Names are compared as plain text.
 //!
-//! Checks the syntax of the distinguished names that Java's `X500Principal` accepts (RFC 2253, with the semicolons and
-//! spaces of RFC 1779). Nothing is decoded: the text is stored as it was sent.
+//! Checks the distinguished name syntax that Java's `X500Principal` accepts (RFC 2253, plus the semicolons and spaces
+//! of RFC 1779). Nothing is decoded: the text is stored as sent.
 //!
-//! A request may be full of names, and others wait while it is checked. So this goes through the bytes itself: with `nom` a
-//! megabyte took ten times as long. Each function takes something from the beginning of its input, and returns the rest.
+//! The parser is hand-written because a request can be full of names, and checking them blocks other clients: with
+//! `nom`, a megabyte took ten times as long. Each function consumes a prefix of its input and returns the rest.
 
 /// The attribute names that Java knows; all others have to be object identifiers.
 const KEYWORDS: [&str; 21] = [
@@ -31,13 +31,13 @@ const KEYWORDS: [&str; 21] = [
     "SERIALNUMBER",
 ];
 
-/// Whether `name` is a distinguished name. The empty name is one.
+/// Whether `name` is a distinguished name. The empty name is valid.
 pub fn is_valid_name(name: &str) -> bool {
     let mut input = name.as_bytes();
     loop {
         match attribute(input) {
             Some([]) => return true,
-            // A plus joins the parts of one RDN, and for the syntax it is a separator like a comma.
+            // A plus joins the parts of one RDN; syntactically it is a separator like a comma.
             Some([b',' | b';' | b'+', rest @ ..]) => input = rest,
             _ => return name.is_empty(),
         }
@@ -57,7 +57,7 @@ fn attribute(input: &[u8]) -> Option<&[u8]> {
     Some(blanks(rest))
 }
 
-/// The bytes up to the first that does not belong, and the rest.
+/// Splits off the longest prefix whose bytes satisfy `belongs`.
 fn run(input: &[u8], belongs: impl Fn(&u8) -> bool) -> (&[u8], &[u8]) {
     input.split_at(input.iter().take_while(|byte| belongs(byte)).count())
 }
@@ -77,7 +77,7 @@ fn is_object_identifier(word: &[u8]) -> bool {
         Some((prefix, rest)) if prefix.eq_ignore_ascii_case(b"OID.") => rest,
         _ => word,
     };
-    // Only small numbers have to be told apart.
+    // Saturating is fine: only small numbers need to be distinguished.
     let digit = |sum: u8, byte: &u8| {
         let is_digit = byte.is_ascii_digit();
         is_digit.then(|| sum.saturating_mul(10).saturating_add(byte - b'0'))
@@ -89,7 +89,7 @@ fn is_object_identifier(word: &[u8]) -> bool {
         && arcs.all(|arc| arc.is_some())
 }
 
-/// A value in hexadecimal BER: one element, whose length has to be right.
+/// Consumes a hex-encoded BER value: a single element with a correct length.
 fn encoded(input: &[u8]) -> Option<&[u8]> {
     let (hex, rest) = run(input, u8::is_ascii_hexdigit);
     let digit = |at: usize| Some(char::from(*hex.get(at)?).to_digit(16)? as usize);
@@ -107,7 +107,7 @@ fn quoted(mut input: &[u8]) -> Option<&[u8]> {
     loop {
         input = match input {
             [b'"', rest @ ..] => return Some(rest),
-            // Java does not accept an escaped space where a space needs no escape.
+            // Java rejects an escaped space inside quotes, where no escape is needed.
             [] | [b'\\', b' ', ..] => return None,
             [b'\\', rest @ ..] => escaped(rest)?,
             [_, rest @ ..] => rest,
@@ -125,7 +125,7 @@ fn plain(mut input: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// What follows a backslash.
+/// Consumes the escape sequence after a backslash.
 fn escaped(input: &[u8]) -> Option<&[u8]> {
     match input {
         [
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    // The expected results are those of X500Principal of Java 17.
+    // The expected results come from Java 17's X500Principal.
     #[test]
     fn valid_names() {
         for name in [

@@ -47,7 +47,7 @@ struct Args {
 }
 
 impl Args {
-    /// What a seed depends on besides itself.
+    /// The options that are needed, besides the seed, to replay a run.
     fn more(&self) -> String {
         let mut more = String::new();
         if self.operator {
@@ -80,7 +80,7 @@ fn named(name: &str, is_real: bool) -> Result<Mistake, String> {
     }
 }
 
-/// Which seed is the first that notices each mistake, and how.
+/// For each injected bug, prints the first seed that detects the bug, and the violation.
 fn bite(seeds: Range<u64>, is_real: bool) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let mistakes = match is_real {
@@ -185,7 +185,7 @@ fn main() -> ExitCode {
         trace: args.trace,
         mistake,
     };
-    // A panic is a failure like others; its place is of use with a trace.
+    // A panic counts as an ordinary failure. Its location is only useful with a trace.
     if !args.trace && args.seed.is_none() {
         std::panic::set_hook(Box::new(|_| {}));
     }

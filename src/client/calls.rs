@@ -1,4 +1,4 @@
-//! A function for each operation. Paths are checked first, as in Java's client, and an invalid one is reported as text.
+//! One method per operation. Paths are validated first, as in Java's client; an invalid path is reported as a message.
 
 use jute::{Buffer, Text};
 use serde::Serialize;
@@ -18,7 +18,7 @@ pub enum CallError {
 
 pub(super) type Call<T> = Result<T, CallError>;
 
-/// The kind of a new node. Sent with the numbers of Java's `CreateMode`.
+/// The mode of a new znode, sent as the flag value of Java's `CreateMode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CreateKind {
     pub ephemeral: bool,
@@ -42,7 +42,7 @@ pub struct Created {
     pub path: String,
 }
 
-/// The kind of watches to remove. Sent with Java's numbers.
+/// The kind of watches to remove, sent with Java's numeric values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removed {
     Children,
@@ -66,7 +66,7 @@ impl Removed {
 }
 
 impl Client {
-    /// Checks the path, and puts the chroot before it.
+    /// Validates the path and prepends the chroot.
     pub(super) fn inside(&self, path: &str) -> Call<String> {
         path::validate(path).map_err(CallError::Path)?;
         Ok(self.below_chroot(path))
@@ -80,7 +80,7 @@ impl Client {
         }
     }
 
-    /// Removes the chroot from a path of the server.
+    /// Strips the chroot from a server path.
     pub(super) fn above_chroot(&self, path: &str) -> String {
         let inside = self
             .chroot
@@ -116,7 +116,7 @@ impl Client {
         acl: &[Acl<'_>],
         kind: CreateKind,
     ) -> Call<Created> {
-        // The server completes the name of a sequential node, so the path may end with a slash.
+        // The server appends the suffix of a sequential znode, so the path may end with a slash.
         if kind.sequential {
             path::validate(&format!("{path}1")).map_err(CallError::Path)?;
         } else {
@@ -176,7 +176,7 @@ impl Client {
         self.get_data_at(path, server_path, watch)
     }
 
-    /// The configuration's node is outside of every chroot.
+    /// The chroot does not apply to the config znode.
     pub fn get_config(&self, watch: bool) -> Call<(Option<Vec<u8>>, Stat)> {
         const CONFIG: &str = "/zookeeper/config";
         self.get_data_at(CONFIG, CONFIG.to_owned(), watch)
@@ -254,8 +254,8 @@ impl Client {
         })
     }
 
-    /// The first names after `after`, in order, and whether there are more. A server without pages sends the whole
-    /// list.
+    /// Returns the first `limit` names after `after`, sorted, and whether there are more. Falls back to fetching the
+    /// whole list if the server does not support paging.
     pub fn get_children_page(
         &self,
         path: &str,
@@ -276,7 +276,7 @@ impl Client {
             return page;
         }
         let mut whole = self.get_children(path, false);
-        // Java closes the connection behind a request that it does not know.
+        // A Java server closes the connection after an unknown opcode.
         if has_failed(&whole, ErrorCode::CONNECTION_LOSS) {
             whole = self.get_children(path, false);
         }
@@ -396,14 +396,14 @@ impl Client {
         })
     }
 
-    /// Does not wait for an answer. If the server rejects the credentials, it ends the session.
+    /// Does not wait for the response. If the server rejects the credentials, the client ends in `State::AuthFailed`.
     pub fn add_auth(&self, scheme: &str, auth: &[u8]) {
         if let Ok(body) = auth_body(scheme, auth) {
             drop(self.send(OpCode::AUTH, body, None));
         }
     }
 
-    /// Deletes all of these nodes or none. Does not wait for the answer.
+    /// Deletes these znodes atomically. Does not wait for the response.
     pub fn begin_delete_all(&self, paths: &[String]) -> Batch {
         let mut body = Vec::new();
         let written = paths.iter().try_for_each(|path| {
@@ -422,7 +422,7 @@ fn has_failed<T>(call: &Call<T>, code: ErrorCode) -> bool {
     matches!(call, Err(CallError::Server(failure)) if failure.code == code)
 }
 
-/// Java's client refuses an empty list without asking the server, and its error names no path.
+/// Java's client rejects an empty ACL without contacting the server, and the error has no path.
 fn not_empty(acl: &[Acl<'_>]) -> Call<Vec<Acl<'static>>> {
     if acl.is_empty() {
         return Err(CallError::Server(Failure {
@@ -433,17 +433,17 @@ fn not_empty(acl: &[Acl<'_>]) -> Call<Vec<Acl<'static>>> {
     Ok(acl.iter().cloned().map(Acl::into_owned).collect())
 }
 
-/// A multi that was sent.
+/// A multi in flight.
 pub struct Batch(Option<Pending>);
 
 impl Batch {
-    /// Waits for the answer. Returns whether everything was done.
+    /// Waits for the response and returns whether the multi succeeded.
     pub fn is_done(self) -> bool {
         let Some(pending) = self.0 else { return false };
         let Ok(answer) = pending.wait() else {
             return false;
         };
-        // The answer of a multi that failed begins with an error entry.
+        // The response to a failed multi begins with an error entry.
         let header: Result<MultiHeader, _> = jute::from_slice(&answer);
         header.is_ok_and(|header| header.op != OpCode::ERROR || header.done)
     }

@@ -1,4 +1,4 @@
-//! `host:port,host:port/chroot` or `dns-srv://name/chroot`. Answers to `ConnectStringParser`.
+//! Parses `host:port,host:port/chroot` or `dns-srv://name/chroot`. Corresponds to Java's `ConnectStringParser`.
 
 use super::{path, srv};
 
@@ -8,14 +8,14 @@ const DNS_SRV: &str = "dns-srv://";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectString {
     pub servers: Vec<(String, u16)>,
-    /// The name in DNS whose SRV records gave the servers.
+    /// The DNS name whose SRV records supplied the servers.
     pub service: Option<String>,
-    /// All paths of this client are below this one. `None` for the root.
+    /// The prefix of all of this client's paths. `None` for the root.
     pub chroot: Option<String>,
 }
 
 impl ConnectString {
-    /// With `dns-srv://` it waits for DNS.
+    /// Blocks on a DNS lookup for `dns-srv://`.
     pub fn parse(text: &str) -> Result<ConnectString, String> {
         Self::parse_with(text, srv::look_up)
     }

@@ -1,4 +1,4 @@
-//! One connection: connects, does the TLS handshake if wanted, and greets. Then it carries frames in both directions.
+//! One connection to a server: TCP connect, optional TLS handshake, session handshake, then frames in both directions.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,10 +18,10 @@ use super::word;
 use crate::net::peer_stream::PeerStream;
 use crate::proto::client::{ConnectRequest, ConnectResponse};
 
-/// The longest frame from a server: more than any server's `jute.maxbuffer` in practice.
+/// Maximum size of a frame from the server, above any `jute.maxbuffer` used in practice.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 
-/// The session, as it is presented to the next server.
+/// The session state sent in the next connect request.
 pub(super) struct Identity {
     pub id: i64,
     pub password: Vec<u8>,
@@ -30,7 +30,7 @@ pub(super) struct Identity {
     pub read_only: bool,
 }
 
-/// The server's answer. With a timeout of zero, the session has expired.
+/// The server's connect response. A zero timeout means that the session has expired.
 pub(super) struct Greeting {
     pub id: i64,
     pub password: Vec<u8>,
@@ -42,15 +42,15 @@ pub(super) struct Connection {
     stream: PeerStream,
     codec: FrameCodec,
     input: BytesMut,
-    /// When bytes came last.
+    /// When bytes were last received.
     heard: Instant,
-    /// Shorter than the session's timeout, which leaves time to reach another server.
+    /// Shorter than the session timeout, to leave time to fail over to another server.
     silence_max: Duration,
 }
 
 impl Connection {
-    /// Tries all addresses of a server's name within `limit`, beginning with `first` if that is one of them. `last` is
-    /// where the last connection went, and is updated.
+    /// Tries all addresses of a host within `limit`, starting with `first` if it is among them. `last` is the address
+    /// of the previous connection, and is updated on success.
     pub(super) async fn dial(
         (host, port): &(String, u16),
         limit: Duration,
@@ -99,7 +99,7 @@ impl Connection {
         Ok((connection, greeting))
     }
 
-    /// The next frame. The future may be dropped without losing anything.
+    /// Reads the next frame. Cancel-safe.
     pub(super) async fn frame(&mut self) -> io::Result<Bytes> {
         loop {
             if let Some(frame) = self.codec.decode(&mut self.input)? {
@@ -117,7 +117,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Ready when the server has said nothing for too long, counted from the last bytes before this call.
+    /// Resolves when the read timeout expires, counted from the last bytes received before this call.
     pub(super) fn silence(&self) -> impl Future<Output = io::Error> + use<> {
         let (heard, limit) = (self.heard, self.silence_max);
         async move {
@@ -126,7 +126,7 @@ impl Connection {
         }
     }
 
-    /// While the socket is full this reads ahead, to know whether the server is alive.
+    /// Keeps reading while the send buffer is full, to detect whether the server is alive.
     pub(super) async fn write(&mut self, packet: &[u8]) -> io::Result<()> {
         let mut out = BytesMut::new();
         self.codec.encode(packet, &mut out)?;
@@ -161,7 +161,7 @@ async fn open(
     }
 }
 
-/// An address of this server's name that says that it is not read-only.
+/// Returns an address of this host that reports read-write mode to `isro`.
 pub(super) async fn writing_address(
     (host, port): &(String, u16),
     limit: Duration,
@@ -180,8 +180,8 @@ pub(super) async fn writing_address(
     try_each(addresses.collect(), limit, None, &mut None, ask).await
 }
 
-/// Gives each address its share of the time: one may drop packets, or accept connections and not serve. They keep the
-/// order that the system prefers, but `first` comes first, and the one that was just lost comes last.
+/// Gives each address an equal share of `limit`, because one may drop packets, or accept connections without serving.
+/// Addresses keep the resolver's order, except that `first` is tried first and the one just lost is tried last.
 async fn try_each<T, F: Future<Output = io::Result<T>>>(
     mut addresses: Vec<SocketAddr>,
     limit: Duration,
@@ -198,7 +198,7 @@ async fn try_each<T, F: Future<Output = io::Result<T>>>(
                 *last = Some(address);
                 return Ok(connected);
             }
-            // What a server did tells more than an address where none listens.
+            // An error from a server that was reached is more informative than a failure to connect.
             Err(_) if word::is_of_server(&failed) => {}
             Err(why) => failed = why,
         }
@@ -218,8 +218,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// A connection whose session has this timeout, and the end that its server has. From then on time passes only while
-    /// nothing else can happen.
+    /// Returns a connection with this session timeout, and the server's end of it. Pauses the tokio clock, so time then
+    /// advances only while all tasks are idle.
     async fn pair(timeout_ms: i32) -> (Connection, TcpStream) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -233,7 +233,7 @@ mod tests {
         };
         let greet = async {
             let (mut stream, _) = listener.accept().await.unwrap();
-            // The length, the version, the timeout in ms, the session, and an empty password.
+            // Frame length, protocol version, timeout in ms, session id, empty password.
             let greeting = jute::to_vec(&(20, 0, timeout_ms, 1_i64, 0)).unwrap();
             stream.write_all(&greeting).await.unwrap();
             stream

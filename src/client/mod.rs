@@ -1,7 +1,7 @@
-//! A client for any ZooKeeper server: a session that outlives its connections, calls that wait for their answers, and
-//! events. The shell (`crate::shell`) and the tools use it. The server does not.
+//! A client for any ZooKeeper server: a session that survives reconnects, blocking calls, and events. Used by the shell
+//! (`crate::shell`) and the tools, not by the server.
 //!
-//! Must not know a terminal, or how anything is shown. Answers to `ZooKeeper` and `ClientCnxn`.
+//! Must not depend on the terminal or on output formats. Corresponds to Java's `ZooKeeper` and `ClientCnxn`.
 
 mod calls;
 pub mod connect_string;
@@ -32,7 +32,7 @@ use connect_string::ConnectString;
 pub use watches::WatchKind;
 use watches::{Registration, Watches};
 
-/// Requests that wait for the connection's task. With more, the caller waits.
+/// Capacity of the request queue to the session task. Callers block when the queue is full.
 const REQUESTS_WAITING_MAX: usize = 64;
 /// The time limit for closing a session.
 const CLOSE_LIMIT: Duration = Duration::from_secs(5);
@@ -40,14 +40,14 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(5);
 pub struct Options {
     pub servers: ConnectString,
     pub session_timeout: Duration,
-    /// Also accepts a server without a quorum, which is read-only.
+    /// Also accept a read-only server, which has no quorum.
     pub read_only: bool,
     pub tls: Option<Arc<tls::ClientTls>>,
-    /// Authenticates to each server before anything else.
+    /// SASL credentials, used on each connection before any other request.
     pub login: Option<Login>,
 }
 
-/// Something happened to the session, or to a watched node.
+/// A session state change or a watch notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     pub state: KeeperState,
@@ -67,7 +67,7 @@ impl Event {
     }
 }
 
-/// Shown with Java's names.
+/// Displayed with Java's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     Connecting,
@@ -95,25 +95,25 @@ impl fmt::Display for State {
     }
 }
 
-/// Why a call has no result.
+/// The error from a failed call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub code: ErrorCode,
-    /// As the caller wrote it.
+    /// The path as the caller passed it.
     pub path: Option<String>,
 }
 
-/// Why the client has no session.
+/// Why the client is not connected.
 #[derive(Clone)]
 struct Trouble {
     why: String,
-    /// A server that accepted the connection, but gave no session.
+    /// The server, if it accepted the connection but granted no session.
     reached: Option<(String, u16)>,
 }
 
 type Listener = Arc<dyn Fn(Event) + Send + Sync>;
 
-/// Used by the caller's threads and by the connection's task.
+/// State shared between the callers' threads and the session task.
 struct Shared {
     state: Mutex<State>,
     session_id: Mutex<i64>,
@@ -140,7 +140,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Begins to connect, and returns at once. Calls wait for the session.
+    /// Starts connecting and returns immediately. Calls block until the session is established.
     pub fn begin(options: Options, listener: Listener) -> std::io::Result<Client> {
         let chroot = options.servers.chroot.clone();
         let by_tls = options.tls.is_some();
@@ -177,7 +177,7 @@ impl Client {
         *self.shared.session_id.lock()
     }
 
-    /// Why no server gave a session, if so. Asks the server that was tried last.
+    /// Describes the last connection failure, if any. If that server was reachable, probes it for the cause.
     pub fn trouble(&self) -> Option<String> {
         let Trouble { why, reached } = self.shared.trouble.lock().clone()?;
         let Some((host, port)) = reached else {
@@ -187,17 +187,17 @@ impl Client {
         Some(told.map_or(why, |told| format!("{host}:{port}: {told}")))
     }
 
-    /// Ends the session, and so deletes its ephemeral nodes.
+    /// Closes the session, which deletes its ephemeral znodes.
     pub fn close(&mut self) {
         self.requests = None;
         self.shared.closing.notify_one();
         if let Some(thread) = self.thread.take() {
-            // A panic in that thread has ended the process already.
+            // A panic in that thread would already have ended the process.
             let _ = thread.join();
         }
     }
 
-    /// Sends a request without waiting for the answer. Several requests in a row keep their order.
+    /// Sends a request without waiting for the response. Consecutive requests keep their order.
     fn send(&self, op: OpCode, body: Vec<u8>, watch: Option<Registration>) -> Pending {
         let (reply, answer) = std::sync::mpsc::channel();
         let request = Request {
@@ -223,7 +223,7 @@ impl Drop for Client {
     }
 }
 
-/// The answer to a request, which may not have come yet.
+/// A handle to the response to an outstanding request.
 struct Pending {
     /// `None` if the session is over.
     answer: Option<std::sync::mpsc::Receiver<Result<Vec<u8>, ErrorCode>>>,
@@ -239,7 +239,7 @@ impl Pending {
         let answer = self
             .answer
             .ok_or_else(|| over(ErrorCode::SESSION_EXPIRED))?;
-        // If the other end was dropped, the session has ended.
+        // A dropped sender means that the session has ended.
         let answer = answer.recv();
         answer.unwrap_or_else(|_| Err(over(ErrorCode::CONNECTION_LOSS)))
     }

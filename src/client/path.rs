@@ -1,4 +1,5 @@
-//! Checks paths before they are sent. The messages are Java's, because users see them. Answers to `PathUtils`.
+//! Validates paths before they are sent. The messages match Java's, because users see them. Corresponds to Java's
+//! `PathUtils`.
 
 pub fn validate(path: &str) -> Result<(), String> {
     if path.is_empty() {
@@ -13,7 +14,7 @@ pub fn validate(path: &str) -> Result<(), String> {
     if path.ends_with('/') {
         return Err("Path must not end with / character".to_owned());
     }
-    // Java counts UTF-16 units.
+    // Java's error offsets count UTF-16 code units.
     let units: Vec<u16> = path.encode_utf16().collect();
     let is = |at: usize, c: char| units.get(at).is_some_and(|unit| *unit == c as u16);
     let ends = |at: usize| at == units.len() || is(at, '/');
@@ -35,7 +36,6 @@ pub fn validate(path: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The path of a child.
 pub fn child(parent: &str, name: &str) -> String {
     match parent {
         "/" => format!("/{name}"),

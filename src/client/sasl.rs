@@ -1,8 +1,7 @@
-//! SASL, configured as for Java's client: by its properties and its JAAS file. The only mechanism is DIGEST-MD5.
-//! Answers to `ZooKeeperSaslClient` and to the part of `ZKClientConfig` about it.
+//! Client-side SASL, configured like Java's client through properties and a JAAS file. Only DIGEST-MD5 is supported.
+//! Corresponds to Java's `ZooKeeperSaslClient` and the SASL part of `ZKClientConfig`.
 //!
-//! Differs from Java in one point: if the section is unusable, the client stops, instead of connecting without
-//! authentication.
+//! Unlike Java, the client fails if the JAAS section is unusable, instead of connecting without authentication.
 
 use std::io;
 
@@ -18,20 +17,19 @@ use crate::sasl::jaas::{Jaas, SectionError};
 use crate::sasl::{Login, nonce};
 
 const FILE: &str = "java.security.auth.login.config";
-/// The section of the file, unless `zookeeper.sasl.clientconfig` names another one.
+/// The JAAS section to use, unless `zookeeper.sasl.clientconfig` names another.
 const SECTION: &str = "Client";
 
-/// What the properties ask for.
+/// The SASL settings derived from the properties.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Asked {
     /// `None`: no authentication.
     pub login: Option<Login>,
-    /// A remark for the user, which is no error.
+    /// A warning to show the user.
     pub remark: Option<String>,
 }
 
-/// If the file has no section for clients, that is no error: scripts often pass the same `JVMFLAGS` to server and
-/// client.
+/// A JAAS file without a `Client` section is not an error: scripts often pass the same `JVMFLAGS` to server and client.
 pub fn asked(properties: &Properties) -> Result<Asked, String> {
     let is = |name: &str, default: bool| {
         let value = properties.get(name);
@@ -97,7 +95,7 @@ impl From<jute::Error> for Failure {
     }
 }
 
-/// The first exchange on a connection. Both sides have to know the password.
+/// Runs the DIGEST-MD5 exchange, the first one on a connection. Each side must prove that it knows the password.
 pub(super) async fn prove(
     connection: &mut Connection,
     login: &Login,
@@ -110,7 +108,7 @@ pub(super) async fn prove(
     Ok(reply.check(&answer)?)
 }
 
-/// Sends a token and returns the answer. Nothing else was sent, so the next frame is the answer.
+/// Sends a token and returns the server's token. No other request is outstanding, so the next frame is the response.
 async fn ask(connection: &mut Connection, xid: i32, token: &[u8]) -> Result<Vec<u8>, Failure> {
     let token = Buffer::from(token);
     let request = jute::to_vec(&GetSaslRequest { token })?;

@@ -1,6 +1,5 @@
-//! The life of a session: tries one server after the other until one accepts it, sends requests there, and connects
-//! again when the connection is lost. Runs in a task of its own, which owns the connection. Answers to
-//! `ClientCnxn.SendThread`.
+//! The session task, which owns the connection: tries the servers in turn until one accepts the session, sends
+//! requests, and reconnects when the connection is lost. Corresponds to Java's `ClientCnxn.SendThread`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,15 +15,16 @@ use super::{CLOSE_LIMIT, Event, Options, Request, Shared, State, Trouble, sasl, 
 use crate::proto::client::{AuthPacket, ReplyHeader, RequestHeader, SetWatches, WatcherEvent};
 use crate::proto::{ErrorCode, KeeperState, OpCode};
 
-/// Xids that do not belong to requests.
+/// Reserved xids, not assigned to ordinary requests.
 const NOTIFICATION: i32 = -1;
 const PING: i32 = -2;
 const AUTH: i32 = -4;
 const SET_WATCHES: i32 = -8;
 
-/// Pause after all servers were tried in vain, or a connection was lost before it took requests.
+/// Backoff after all servers have failed, or after a connection was lost before it was ready for requests.
 const PAUSE: Duration = Duration::from_millis(500);
-/// At a read-only server, the time between two questions to others whether they take writes, and for each answer.
+/// While connected to a read-only server: the interval between probes for a read-write server, and each probe's
+/// timeout.
 const LOOK_FOR_WRITER: Duration = Duration::from_secs(1);
 
 pub(super) struct Session {
@@ -32,16 +32,16 @@ pub(super) struct Session {
     shared: Arc<Shared>,
     requests: mpsc::Receiver<Request>,
     identity: Identity,
-    /// The session's timeout as the last server granted it. Before that, as it is asked for.
+    /// The session timeout last negotiated; initially the requested one.
     granted: Duration,
     /// The server to try next.
     next: usize,
-    /// Where the last connection went.
+    /// The address of the last connection.
     address: Option<SocketAddr>,
-    /// The address of the next server that has just said that it takes writes. Its other addresses may be read-only.
+    /// The address at which the next server just reported read-write mode. The host's other addresses may be read-only.
     writer: Option<SocketAddr>,
     xid: i32,
-    /// Requests that were sent and not answered, in order.
+    /// Outstanding requests, in the order sent.
     pending: VecDeque<(i32, Request)>,
     /// Credentials, which are sent on every connection.
     auths: Vec<Vec<u8>>,
@@ -67,7 +67,7 @@ impl Session {
             timeout: options.session_timeout,
             read_only: options.read_only,
         };
-        // A random server, so that not all clients with the same list go to its first one.
+        // Starts at a random server, so that clients with the same list do not all pick the first.
         let next = getrandom::u32().unwrap_or(0) as usize % options.servers.servers.len();
         Session {
             granted: options.session_timeout,
@@ -113,7 +113,8 @@ impl Session {
             }
             match self.serve(connection, greeting).await {
                 End::Lost(why) => {
-                    // It was lost before it took requests. Old servers reject a SASL password in this way.
+                    // Backs off if the connection was lost during setup. This is how old servers reject a SASL
+                    // password.
                     was_in_vain = *shared.state.lock() == State::Connecting;
                     self.troubled(why.to_string(), None);
                     self.set(State::Connecting);
@@ -146,7 +147,7 @@ impl Session {
         (self.shared.listener)(Event::of_session(state));
     }
 
-    /// Fails the requests that were sent. The server may have carried them out or not.
+    /// Fails the outstanding requests. The server may or may not have executed them.
     fn fail_sent(&mut self) {
         for (_, request) in std::mem::take(&mut self.pending) {
             self.answer(request, Err(ErrorCode::CONNECTION_LOSS));
@@ -165,7 +166,7 @@ impl Session {
         }
     }
 
-    /// Asks DNS again for the servers of `dns-srv://`. Without an answer the known ones stay.
+    /// Re-resolves the servers of a `dns-srv://` connect string. Keeps the known servers if the lookup fails.
     async fn look_up_again(&mut self) {
         let Some(name) = self.options.servers.service.clone() else {
             return;
@@ -210,7 +211,8 @@ impl Session {
     async fn serve(&mut self, mut connection: Connection, greeting: Greeting) -> End {
         let timeout = greeting.timeout;
         self.granted = timeout;
-        // No other server knows a session that began at a read-only one, and nor does that one once it has a quorum.
+        // A session created on a read-only server cannot be resumed: no other server knows it, and neither does that
+        // server once it has a quorum.
         if !greeting.read_only {
             self.identity.id = greeting.id;
             self.identity.password = greeting.password;
@@ -274,7 +276,7 @@ impl Session {
         }
     }
 
-    /// Asks one server after the other until one takes writes. Returns its place in the list, and its address.
+    /// Probes the servers in turn until one is read-write. Returns that server's index and address.
     fn look_for_writer(&self) -> impl Future<Output = (usize, SocketAddr)> + use<> {
         let (servers, tls) = (
             self.options.servers.servers.clone(),
@@ -293,7 +295,7 @@ impl Session {
         }
     }
 
-    /// Authenticates first, because the server judges all later requests by that.
+    /// SASL goes first, because the server authorizes all later requests against the resulting identity.
     async fn prove(&mut self, connection: &mut Connection, limit: Duration) -> Result<(), End> {
         let Some(login) = &self.options.login else {
             return Ok(());
@@ -317,7 +319,7 @@ impl Session {
         }
     }
 
-    /// Tells a new connection the credentials and the watches.
+    /// Resends the credentials and watches on a new connection.
     async fn renew(&mut self, connection: &mut Connection) -> io::Result<()> {
         for auth in &self.auths {
             connection.write(&packet(AUTH, OpCode::AUTH, auth)?).await?;
@@ -332,7 +334,7 @@ impl Session {
                 let body = jute::to_vec(&watches).map_err(io::Error::other)?;
                 packet(SET_WATCHES, OpCode::SET_WATCHES2, &body)?
             } else {
-                // Servers before 3.6 only know this request.
+                // Servers before 3.6 support only this request.
                 let watches = SetWatches {
                     relative_zxid: watches.relative_zxid,
                     data_watches: watches.data_watches,
@@ -431,7 +433,7 @@ impl Session {
                         .collect();
                     drop(watches);
                     if !events.is_empty() {
-                        // The watch was removed here only.
+                        // A local removal succeeds even if the connection was lost.
                         result = result.or(Ok(Vec::new()));
                     }
                     events
@@ -444,7 +446,7 @@ impl Session {
         let _ = request.reply.send(result);
     }
 
-    /// Closes the session at the server. If that fails, the session expires.
+    /// Sends closeSession. If that fails, the session is left to expire.
     async fn say_goodbye(&mut self, mut connection: Connection) {
         self.xid = self.xid.checked_add(1).unwrap_or(1);
         let limit = Instant::now() + CLOSE_LIMIT;

@@ -1,15 +1,15 @@
-//! The servers that SRV records name. The C library asks DNS, so `resolv.conf` counts as it does for hosts.
-//! Priorities and weights do not count. Answers to `DnsSrvHostProvider`.
+//! Resolves servers from DNS SRV records. The query goes through the C library, so `resolv.conf` applies as it does to
+//! host names. Priorities and weights are ignored. Corresponds to Java's `DnsSrvHostProvider`.
 
 use std::ffi::{CString, c_char, c_int, c_void};
 
 const INTERNET: c_int = 1;
 const SRV: u16 = 33;
 const HEADER_BYTES: usize = 12;
-/// A name has at most 127 labels, and a pointer may lead to each.
+/// A name has at most 127 labels, and each may be reached through a compression pointer.
 const STEPS_MAX: usize = 256;
 
-/// At least one host and its port. Blocks.
+/// Returns at least one host and port. Blocks.
 pub fn look_up(name: &str) -> Result<Vec<(String, u16)>, String> {
     let failed = |why| format!("DNS SRV lookup failed for {name}: {why}");
     let answer = ask(name).map_err(failed)?;
@@ -22,9 +22,10 @@ pub fn look_up(name: &str) -> Result<Vec<(String, u16)>, String> {
 
 type Search = unsafe extern "C" fn(*const c_char, c_int, c_int, *mut u8, c_int) -> c_int;
 
-/// Finds `res_search`. Before glibc 2.34 it had another name and another library, and one binary runs with both.
+/// Looks up `res_search` at run time. Before glibc 2.34 the symbol had another name and was in another library, and one
+/// binary must run with both.
 fn search() -> Option<Search> {
-    // SAFETY: the names end with zero, both symbols have that signature, and the library is never closed.
+    // SAFETY: the names are NUL-terminated, both symbols have that signature, and the library is never closed.
     unsafe {
         let mut found = libc::dlsym(libc::RTLD_DEFAULT, c"res_search".as_ptr());
         if found.is_null() {
@@ -42,7 +43,7 @@ fn ask(name: &str) -> Result<Vec<u8>, &'static str> {
     let name = CString::new(name).map_err(|_| "it is no name")?;
     let room = u16::MAX;
     let mut answer = vec![0; room.into()];
-    // SAFETY: the name ends with zero, and the buffer has that room.
+    // SAFETY: the name is NUL-terminated, and the buffer is `room` bytes long.
     let len = unsafe {
         search(
             name.as_ptr(),
@@ -57,7 +58,7 @@ fn ask(name: &str) -> Result<Vec<u8>, &'static str> {
     Ok(answer)
 }
 
-/// Reads a message of DNS (RFC 1035, RFC 2782).
+/// Parses a DNS response (RFC 1035, RFC 2782).
 fn servers(message: &[u8]) -> Option<Vec<(String, u16)>> {
     let number = |at: usize| Some(u16::from_be_bytes(*message.get(at..)?.first_chunk()?));
     let (questions, records) = (number(4)?, number(6)?);
@@ -68,7 +69,7 @@ fn servers(message: &[u8]) -> Option<Vec<(String, u16)>> {
     }
     let mut servers = Vec::new();
     for _ in 0..records {
-        // Type, class, time to live and the length of the data follow the name.
+        // Type, class, TTL and data length follow the name.
         let (_, head) = name(message, at)?;
         let data = head + 10;
         at = data + usize::from(number(head + 8)?);
@@ -105,7 +106,7 @@ fn name(message: &[u8], mut at: usize) -> Option<(String, usize)> {
 mod tests {
     use super::*;
 
-    /// For `zk.test`: an alias, a host with a pointer, one without, and the record that stands for no server.
+    /// A response for `zk.test`: a CNAME, a compressed target, an uncompressed target, and the "no service" target `.`.
     const ANSWER: &[u8] = b"\0\0\x81\x80\0\x01\0\x04\0\0\0\0\x02zk\x04test\0\0\x21\0\x01\
         \xc0\x0c\0\x05\0\x01\0\0\0\0\0\x02\xc0\x0f\
         \xc0\x0f\0\x21\0\x01\0\0\0\0\0\x0a\0\0\0\0\x08\x85\x01a\xc0\x0c\

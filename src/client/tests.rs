@@ -1,4 +1,4 @@
-//! The client against servers that close the connection where Java's do.
+//! Tests of the client against fake servers that close the connection where Java servers do.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{Read, Write};
@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use super::*;
 use crate::proto::Stat;
 
-/// A client, and the port that it connects to.
+/// Returns a client and the listener that it connects to.
 fn begin(login: Option<Login>) -> (Client, TcpListener) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let options = Options {
@@ -20,7 +20,7 @@ fn begin(login: Option<Login>) -> (Client, TcpListener) {
     (Client::begin(options, Arc::new(drop)).unwrap(), listener)
 }
 
-/// Reads a frame. Returns its first number, which is the xid of a request.
+/// Reads a frame and returns its first integer, which for a request is the xid.
 fn read(stream: &mut TcpStream) -> i32 {
     let mut length = [0; 4];
     stream.read_exact(&mut length).unwrap();
@@ -38,7 +38,7 @@ fn write(stream: &mut TcpStream, record: &impl serde::Serialize) {
 fn greet(listener: &TcpListener) -> TcpStream {
     let (mut stream, _) = listener.accept().unwrap();
     read(&mut stream);
-    // The version, the timeout in ms, the session, and an empty password.
+    // Protocol version, timeout in ms, session id, empty password.
     write(&mut stream, &(0, 30_000, 1_i64, 0));
     stream
 }
@@ -91,7 +91,7 @@ fn a_server_that_does_not_greet_is_left_within_the_timeout_that_was_granted() {
     hung.read_to_end(&mut Vec::new()).unwrap();
 }
 
-/// Accepts a connection, and answers as a server without a quorum.
+/// Accepts a connection and responds like a server without a quorum.
 fn greet_read_only(listener: &TcpListener) -> TcpStream {
     let (mut stream, _) = listener.accept().unwrap();
     read(&mut stream);
@@ -105,7 +105,7 @@ fn a_session_that_began_at_a_read_only_server_is_not_resumed() {
     drop(greet_read_only(&listener));
     let mut hello = [0; 28];
     listener.accept().unwrap().0.read_exact(&mut hello).unwrap();
-    // The length, the version, the last zxid, the timeout in ms, and the session.
+    // Frame length, protocol version, last zxid, timeout in ms, session id.
     let (_, _, _, _, session): (i32, i32, i64, i32, i64) = jute::from_slice(&hello).unwrap();
     assert_eq!(session, 0);
 }

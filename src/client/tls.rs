@@ -1,5 +1,5 @@
-//! TLS, configured as for Java's client: by properties from `-D`, `CLIENT_JVMFLAGS` or the file of
-//! `-client-configuration`. Answers to `ZKClientConfig` and `ClientX509Util`.
+//! Client-side TLS, configured like Java's client through properties from `-D`, `CLIENT_JVMFLAGS` or the
+//! `-client-configuration` file. Corresponds to Java's `ZKClientConfig` and `ClientX509Util`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,12 +16,12 @@ use crate::net::peer_stream::PeerStream;
 use crate::tls::store::StoreError;
 use crate::tls::{context, names};
 
-/// Properties by their names without `zookeeper.`.
+/// Properties keyed by name, without the `zookeeper.` prefix.
 pub type Properties = BTreeMap<String, String>;
 
 pub struct ClientTls {
     config: Arc<ClientConfig>,
-    /// Whether the certificate must be for the host that was connected to.
+    /// Whether hostname verification is enabled.
     verifies_host: bool,
 }
 
@@ -46,7 +46,7 @@ impl ClientTls {
         let named = |version: &str| {
             enabled.is_none_or(|enabled| enabled.split(',').any(|name| name.trim() == version))
         };
-        // Java's `ssl.protocol` sets the newest version.
+        // Java's `ssl.protocol` sets the maximum version.
         let protocols = match get("ssl.enabledProtocols") {
             Some(_) => TlsProtocols {
                 v1_2: named("TLSv1.2"),
@@ -73,7 +73,7 @@ impl ClientTls {
         })))
     }
 
-    /// For connecting to the server that these settings belong to, at any address.
+    /// A client configuration for connecting to the server that these settings belong to, at any address.
     pub fn of_server(settings: &Tls) -> Result<ClientTls, StoreError> {
         Ok(ClientTls {
             config: context::for_own_server(settings)?,
@@ -93,7 +93,7 @@ impl ClientTls {
 }
 
 impl ClientTls {
-    /// The same, blocking.
+    /// The blocking version of `connect`.
     pub fn blocking(
         &self,
         tcp: std::net::TcpStream,

@@ -1,5 +1,5 @@
-//! Handles a node and everything below it with one request, if the server has ClickHouse Keeper's extensions. `None` if
-//! it has to be done node by node: on other servers, and if a part of the tree is not accessible or too large.
+//! Deletes or lists a subtree with one request, if the server has ClickHouse Keeper's extensions. `None` means that the
+//! caller must go znode by znode: the server lacks the extension, or the subtree is partly inaccessible or too large.
 
 use super::Client;
 use super::calls::{Call, CallError, texts};
@@ -10,16 +10,16 @@ use crate::proto::client::{
 use crate::proto::{ErrorCode, OpCode};
 use jute::Text;
 
-/// The number is unsigned on the wire, so this is the highest one.
+/// The limit is unsigned on the wire, so this is the maximum.
 const NO_LIMIT: i32 = -1;
 
 impl Client {
-    /// Returns how many nodes were deleted.
+    /// Returns the number of znodes deleted.
     pub fn delete_tree(&self, path: &str) -> Call<Option<usize>> {
         if !self.has(Flag::RemoveRecursive) {
             return Ok(None);
         }
-        // A single node is deleted in the usual way, which needs fewer rights.
+        // A leaf is left to a plain delete, which needs fewer permissions.
         let below = match self.get_all_children_number(path) {
             Err(_) | Ok(0) => return Ok(None),
             Ok(below) => below,
@@ -33,7 +33,7 @@ impl Client {
         removed.map(|()| Some(below as usize + 1)).or_else(none)
     }
 
-    /// All nodes below, in no particular order.
+    /// Returns all descendants, in no particular order.
     pub fn list_tree(&self, path: &str) -> Call<Option<Vec<String>>> {
         if !self.has(Flag::ListRecursive) {
             return Ok(None);
@@ -50,7 +50,7 @@ impl Client {
             let paths: Vec<Text<'_>> = jute::from_slice(answer)?;
             Ok(texts(paths))
         });
-        // Nodes that may not be read are missing in the list.
+        // The server omits znodes that the client may not read.
         let listed = listed.map(|paths| (paths.len() == below as usize).then_some(paths));
         let listed = listed.or_else(none)?;
         Ok(listed.map(|paths| paths.iter().map(|path| self.above_chroot(path)).collect()))

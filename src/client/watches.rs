@@ -1,12 +1,12 @@
-//! The watches of this client: which events to report, and what to set again after a reconnection. Answers to
-//! `ZKWatchManager`.
+//! The client's watches: which events to deliver, and which watches to re-register after a reconnect. Corresponds to
+//! Java's `ZKWatchManager`.
 
 use std::collections::BTreeSet;
 
 use crate::proto::client::SetWatches2;
 use crate::proto::{ErrorCode, EventType, Text};
 
-/// Bytes of paths in one packet, as in Java.
+/// Path bytes after which a setWatches packet is split, as in Java.
 const PACKET_BYTES: usize = 128 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,9 +30,9 @@ impl WatchKind {
 
 /// How a successful request changes the watches.
 pub enum Registration {
-    /// Adds a watch. The path is the server's.
+    /// Adds a watch. The path includes the chroot.
     Add(WatchKind, String),
-    /// Watches the node if it exists, and its creation if not.
+    /// Adds a data watch if the znode exists, and an exists watch if not.
     AddExists(String),
     /// With `local` the watches are removed even without a connection.
     Remove {
@@ -59,8 +59,8 @@ impl Watches {
         &mut self.sets[kind as usize]
     }
 
-    /// Changes the watches after an answer. Returns an event for each kind of removed watch. If there was nothing to
-    /// remove, the request fails.
+    /// Updates the watches when a request completes. Returns an event for each kind of watch removed. A removal that
+    /// matches no watch fails with `NO_WATCHER`.
     pub fn answered(
         &mut self,
         registration: Registration,
@@ -101,7 +101,7 @@ impl Watches {
         Ok(Vec::new())
     }
 
-    /// Whether the event is for a watch of this client. One-shot watches are removed.
+    /// Returns whether the event matches a watch of this client, and removes matching one-shot watches.
     pub fn fire(&mut self, kind: EventType, path: &str) -> bool {
         let once: &[WatchKind] = match kind {
             EventType::NODE_CREATED | EventType::NODE_DATA_CHANGED => {
@@ -134,7 +134,7 @@ impl Watches {
         }
     }
 
-    /// The packets that set the watches on a new connection.
+    /// The packets that re-register the watches on a new connection.
     pub fn to_renew(&self, zxid: i64) -> Vec<SetWatches2<'static>> {
         let mut packets = Vec::new();
         let mut lists: [Vec<Text<'static>>; 5] = Default::default();
@@ -167,7 +167,7 @@ impl Watches {
     }
 }
 
-/// The path itself, all nodes above it, and the root.
+/// The path itself, then its ancestors up to the root.
 fn above(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| {
         let (parent, _) = path.rsplit_once('/')?;

@@ -1,4 +1,4 @@
-//! Sends four-letter words to a server. Also uses them to find out why a server that accepts connections gives no
+//! Sends four-letter commands to a server. Also uses them to diagnose why a server accepts connections but grants no
 //! session.
 
 use std::io::{self, Read, Write};
@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use rustls::{AlertDescription, CertificateError};
 
-/// The time limit for an answer.
+/// Timeout for connecting, and for each read and write.
 const LIMIT: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 
-/// The beginning of a TLS alert, which a server sends if it only speaks TLS.
+/// The start of the TLS alert that a TLS-only port sends in response to plaintext.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
-/// Java's answer while a server has no leader or still loads its data.
+/// Java's response while a server has no leader or is still loading its data.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 const NO_QUORUM: &str = "it runs, but has no quorum: start more of the members. If they run, its log names those that \
@@ -29,7 +29,7 @@ const TRUSTS_NO_CLIENT: &str = "it does not trust the client's certificate: its 
 const IS_NOT_TRUSTED: &str = "the client does not trust the server's certificate: zookeeper.ssl.trustStore has to hold \
                               its CA";
 
-/// Sends a four-letter word and returns the answer.
+/// Sends a four-letter command and returns the response.
 pub fn ask(address: (&str, u16), word: &str) -> io::Result<String> {
     let answer = ask_for_bytes(address, word)?;
     String::from_utf8(answer).map_err(|_| io::ErrorKind::InvalidData.into())
@@ -44,7 +44,7 @@ fn ask_for_bytes(address: (&str, u16), word: &str) -> io::Result<Vec<u8>> {
     Ok(answer)
 }
 
-/// Connects, with time limits for everything.
+/// Opens a connection with connect, read and write timeouts.
 pub fn dial(address: (&str, u16)) -> io::Result<TcpStream> {
     let mut failed = io::ErrorKind::AddrNotAvailable.into();
     for address in address.to_socket_addrs()? {
@@ -60,7 +60,7 @@ pub fn dial(address: (&str, u16)) -> io::Result<TcpStream> {
     Err(failed)
 }
 
-/// Whether a server accepted the connection, and then closed it, sent nothing, or sent something unreadable.
+/// Whether the error means that a server accepted the connection, and then closed it, sent nothing, or sent garbage.
 pub fn is_of_server(error: &io::Error) -> bool {
     use io::ErrorKind::*;
     matches!(
@@ -69,7 +69,7 @@ pub fn is_of_server(error: &io::Error) -> bool {
     )
 }
 
-/// What to do if a certificate was the reason.
+/// Advice for the user if the error was caused by a certificate.
 pub fn remedy(error: &io::Error) -> Option<&'static str> {
     use rustls::Error::{AlertReceived, InvalidCertificate};
     match error.get_ref()?.downcast_ref()? {
@@ -80,8 +80,8 @@ pub fn remedy(error: &io::Error) -> Option<&'static str> {
     }
 }
 
-/// Why a server that accepted the connection gave no session, and what to do about it. `None` if that is unknown.
-/// `by_tls` is whether TLS was tried.
+/// Explains why a server accepted the connection but granted no session, and what to do about it. Returns `None` if the
+/// cause is unknown. `by_tls` is whether the failed attempt used TLS.
 pub fn why_not(address: (&str, u16), by_tls: bool) -> Option<&'static str> {
     let answer = ask_for_bytes(address, "srvr").ok()?;
     if answer.starts_with(&TLS_ALERT) {
@@ -100,7 +100,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// The result for a server that always sends this answer.
+    /// The diagnosis for a server that sends this response.
     fn made_of(answer: &'static [u8], by_tls: bool) -> Option<&'static str> {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();

@@ -1,7 +1,7 @@
-//! Errors and notices of reading a configuration: where a setting comes from, what is wrong with it, and what the
-//! operator should know. Nothing here logs; the caller does.
+//! Errors and notices from reading a configuration: where a setting came from, what is wrong with it, and what the
+//! operator should know. Logging is left to the caller.
 //!
-//! Answers to Java's `QuorumPeerConfig.ConfigException` and to the log lines of its parser.
+//! Corresponds to Java's `QuorumPeerConfig.ConfigException` and the log output of that parser.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub enum Origin {
     },
     /// A Java system property, by its full name (`-Dname=value`).
     Property(String),
-    /// The positional arguments, or the built-in settings of a start without arguments.
+    /// The positional arguments, or the built-in settings used when there are no arguments.
     Arguments,
 }
 
@@ -58,7 +58,7 @@ fn prefix(part: &Option<String>, line: Option<u32>) -> String {
 }
 
 impl ConfigError {
-    /// An error of the whole configuration, not of one key.
+    /// An error in the configuration as a whole rather than in one key.
     pub fn general(message: impl Into<String>) -> Self {
         ConfigError {
             file: None,
@@ -94,11 +94,11 @@ impl ConfigError {
 pub enum Level {
     Info,
     Warn,
-    /// Java logs it as an error, but starts.
+    /// Java logs this as an error but still starts.
     Error,
 }
 
-/// A message that is logged once the logger works.
+/// A message to be logged once the logger is initialized.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
     pub level: Level,

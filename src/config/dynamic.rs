@@ -1,8 +1,8 @@
-//! The files that a reconfiguration writes beside zoo.cfg: the active members, the proposed members, and zoo.cfg itself
-//! with a reference to the file of the active members. Where zoo.cfg cannot be replaced, the first two are below
-//! dataDir, and the newest file of active members counts without a reference.
+//! The files that a reconfiguration writes next to zoo.cfg: the committed membership, the proposed membership, and
+//! zoo.cfg itself, which points to the committed file. If zoo.cfg cannot be replaced, the first two go in dataDir, and
+//! the newest committed file applies without a pointer.
 //!
-//! Functions without I/O make their content; [`DynamicFiles`] replaces the files. Answers to
+//! Pure functions generate the contents; [`DynamicFiles`] replaces the files. Corresponds to Java's
 //! `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig` and `backupOldConfig`.
 
 use std::fs;
@@ -14,14 +14,14 @@ use crate::ids::ServerId;
 use crate::membership::{Membership, ServerLine};
 use crate::storage::small;
 
-/// The file of the active members. Its name ends with the version, which is not in its content:
+/// The contents of the committed membership file. The version goes in the file name instead:
 /// `zoo.cfg.dynamic.100000000`.
 pub fn committed_text(members: &Membership) -> String {
     members.file_lines().join("\n")
 }
 
-/// The file of the proposed members, `zoo.cfg.dynamic.next`. Its content includes the version, because the name does
-/// not.
+/// The contents of the proposed membership file, `zoo.cfg.dynamic.next`. Includes the version, which the file name
+/// lacks.
 pub fn seen_text(members: &Membership) -> String {
     let mut lines = members.file_lines();
     lines.push(format!("version={:x}", members.version));
@@ -30,15 +30,15 @@ pub fn seen_text(members: &Membership) -> String {
     lines.join("\n")
 }
 
-/// zoo.cfg without the settings that are now in the dynamic file. Comments are lost, as in the original.
-/// `own`: lines of this server. zoo.cfg must not have an address for clients that one of them has.
+/// zoo.cfg without the settings that moved to the dynamic file. Comments are lost, as in Java. `own` holds this
+/// server's lines: a client address set in any of them is removed from zoo.cfg.
 pub fn static_text(entries: &[Entry], dynamic_file: &str, own: &[ServerLine]) -> String {
     let kept = entries.iter().filter(|entry| !is_moved(&entry.key, own));
     let kept = kept.map(|entry| (entry.key.as_str(), entry.value.as_str()));
     properties::write(kept.chain([("dynamicConfigFile", dynamic_file)]))
 }
 
-/// Whether this setting of zoo.cfg does not count beside a dynamic file that this server wrote.
+/// Whether this zoo.cfg key is superseded by a dynamic file that this server wrote.
 pub(super) fn is_moved(key: &str, own: &[ServerLine]) -> bool {
     let members = [
         "server.",
@@ -62,17 +62,17 @@ pub(super) fn version_of(file_name: &str) -> i64 {
         .unwrap_or(0)
 }
 
-/// Where the files of members are if zoo.cfg cannot be replaced. Their names begin with this path.
+/// The path prefix of the membership files when zoo.cfg cannot be replaced.
 pub(super) fn in_data_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("members")
 }
 
-/// The newest file of active members below `data_dir`, and its version.
+/// The newest committed membership file in `data_dir`, and its version.
 pub fn kept_in(data_dir: &Path) -> Option<(PathBuf, i64)> {
     all_kept_in(data_dir).max_by_key(|(_, version)| *version)
 }
 
-/// The same with those of earlier members.
+/// All committed membership files in `data_dir`, with their versions.
 pub(super) fn all_kept_in(data_dir: &Path) -> impl Iterator<Item = (PathBuf, i64)> {
     let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
     entries.filter_map(|entry| {
@@ -82,12 +82,12 @@ pub(super) fn all_kept_in(data_dir: &Path) -> impl Iterator<Item = (PathBuf, i64
     })
 }
 
-/// The files of a configuration: where it is read from, and where the next one is written.
+/// Locates and writes the files of a dynamic configuration.
 #[derive(Clone, Debug)]
 pub struct DynamicFiles {
-    /// zoo.cfg, or what stands for it below dataDir. The names of the other files begin with it.
+    /// zoo.cfg, or its stand-in in dataDir. The other file names use this path as their prefix.
     base: PathBuf,
-    /// Whether `base` is zoo.cfg, which has to name the file of the active members.
+    /// Whether `base` is zoo.cfg, which must point to the committed membership file.
     is_static_file: bool,
     id: ServerId,
 }
@@ -118,33 +118,33 @@ impl DynamicFiles {
         seen_file(&self.base)
     }
 
-    /// Keeps a copy of zoo.cfg as the operator wrote it. To be called at the start of a server that may reconfigure and
-    /// has no dynamic file yet.
+    /// Backs up zoo.cfg as the operator wrote it. Call at startup if reconfiguration is enabled and there is no dynamic
+    /// file yet.
     pub fn back_up(&self) -> io::Result<()> {
         let text = fs::read(&self.base)?;
         small::replace_as(&beside(&self.base, ".bak"), &text, &self.base)
     }
 
-    /// Replaces zoo.cfg by the same text. That fails in a directory that cannot be written, and for a single file that
-    /// is mounted into a container.
+    /// Tests whether zoo.cfg can be replaced, by rewriting it unchanged. Fails in a read-only directory, and for a
+    /// single file mounted into a container.
     pub fn try_to_replace(&self) -> io::Result<()> {
         let text = fs::read(&self.base)?;
         small::replace_as(&self.base, &text, &self.base)
     }
 
-    /// Stores proposed members. They may have been committed when the server starts again.
+    /// Persists a proposed membership, which may have been committed by the time the server restarts.
     pub fn write_seen(&self, members: &Membership) -> io::Result<()> {
         small::replace(&self.seen_file(), seen_text(members).as_bytes())
     }
 
-    /// Stores this server's own line. The server needs it at a start with members that do not list it: then it is to be
-    /// added later, or was removed, and follows without a vote.
+    /// Persists this server's own line, which is needed to start with a membership that omits this server (not yet
+    /// added, or removed). The server then follows without a vote.
     pub fn write_own(&self, own: &ServerLine) -> io::Result<()> {
         small::replace(&own_file(&self.base), own.to_string().as_bytes())
     }
 
-    /// Stores the active members. The file of the proposed members is deleted if it is not newer; `seen_version` is the
-    /// version of the newest proposal. `earlier` is this server's line until now.
+    /// Persists the committed membership, and deletes the proposed membership file unless the proposal is newer.
+    /// `seen_version` is the version of the newest proposal; `earlier` is this server's previous line.
     pub fn write_committed(
         &self,
         members: &Membership,
@@ -162,7 +162,7 @@ impl DynamicFiles {
         Ok(())
     }
 
-    /// Replaces zoo.cfg by one that names `file`.
+    /// Rewrites zoo.cfg to point to `file`.
     fn refer_to(
         &self,
         file: &Path,
@@ -170,7 +170,7 @@ impl DynamicFiles {
         earlier: Option<ServerLine>,
     ) -> io::Result<()> {
         let own = members.servers.get(&self.id);
-        // A port that leaves the line stays closed.
+        // A port that was removed from the line stays closed.
         let earlier = earlier.filter(|_| own.is_some_and(ServerLine::has_client_ports));
         let own: Vec<ServerLine> = own.cloned().into_iter().chain(earlier).collect();
         let before = fs::read(&self.base)?;
@@ -287,7 +287,7 @@ mod tests {
             None,
             "zoo.cfg has no dynamic file yet"
         );
-        // A single voter is no ensemble, so this is an initial configuration, and the proposed one does not matter.
+        // A single voter is not an ensemble, so this is an initial configuration and the proposed one does not matter.
         let alone = Membership {
             version: 0x1_0000_0000,
             .."server.1=a:1:2;a:2181".parse().unwrap()
@@ -342,7 +342,7 @@ mod tests {
         assert!(config.is_distributed(), "it follows, and is not alone");
     }
 
-    /// zoo.cfg may have the passwords of key stores.
+    /// zoo.cfg may contain key store passwords.
     #[test]
     fn who_may_not_read_zoo_cfg_does_not_read_it_later() {
         use std::os::unix::fs::PermissionsExt;
@@ -358,7 +358,7 @@ mod tests {
         }
     }
 
-    /// A reconfiguration of a server whose zoo.cfg stays as it is.
+    /// Reconfigures a server that cannot replace its zoo.cfg.
     #[test]
     fn members_below_the_data_directory_count_instead_of_older_ones_in_zoo_cfg() {
         let (dir, zoo_cfg) = directory();
@@ -388,7 +388,7 @@ mod tests {
         }
         assert_eq!(fs::read_to_string(&zoo_cfg.base).unwrap(), before);
 
-        // This server is removed, and finds its own address.
+        // This server is removed from the membership but still finds its own address.
         let own = "server.1=a:1:2;a:2183".parse::<Membership>().unwrap();
         files.write_own(&own.servers[&ServerId(1)]).unwrap();
         let others = Membership {

@@ -1,7 +1,7 @@
 //! Reads the files that make up a configuration: zoo.cfg, the dynamic file it names, and myid.
 //!
-//! The only part of the configuration that touches a disk. Answers to `QuorumPeerConfig.parse`
-//! and `VerifyingFileFactory`.
+//! Apart from `dynamic`, no other part of `config` does disk I/O. Corresponds to Java's `QuorumPeerConfig.parse` and
+//! `VerifyingFileFactory`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use super::diagnostics::ConfigError;
 use super::{dynamic, properties};
 
-/// A file as it was read.
+/// A file's name and raw contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceFile {
-    /// The path as it was given, for messages.
+    /// The path as configured, for messages.
     pub name: String,
     pub bytes: Vec<u8>,
 }
@@ -22,11 +22,11 @@ pub struct SourceFile {
 pub struct Sources {
     pub zoo_cfg: SourceFile,
     pub dynamic: Option<SourceFile>,
-    /// `dynamic` is not named in zoo.cfg, which could not be replaced. The members that zoo.cfg has are older.
+    /// `dynamic` was found in dataDir because zoo.cfg could not be replaced. The membership in zoo.cfg is stale.
     pub is_kept_apart: bool,
-    /// In that case, the other dynamic files: the one that zoo.cfg names, and those below dataDir.
+    /// If `is_kept_apart`, the other dynamic files: the one that zoo.cfg names, and the rest of those in dataDir.
     pub earlier: Vec<SourceFile>,
-    /// The members that were proposed last, `<zoo.cfg>.dynamic.next`. Only used together with a dynamic file.
+    /// The last proposed membership, `<zoo.cfg>.dynamic.next`. Only used together with a dynamic file.
     pub next: Option<SourceFile>,
     /// This server's own line, `<zoo.cfg>.dynamic.own`. Only used if the dynamic file does not list this server.
     pub own: Option<SourceFile>,
@@ -38,7 +38,7 @@ pub fn read(path: &Path) -> Result<Sources, ConfigError> {
     read_or(path, Err)
 }
 
-/// The same, but without an error if the dynamic file does not exist: `missed` gets that error.
+/// Like `read`, but a missing dynamic file is reported to `missed` instead of failing.
 pub fn read_what_is_there(
     path: &Path,
     mut missed: impl FnMut(ConfigError),
@@ -54,7 +54,7 @@ fn read_or(
     mut missing: impl FnMut(ConfigError) -> Result<(), ConfigError>,
 ) -> Result<Sources, ConfigError> {
     let zoo_cfg = read_file(path)?;
-    // If the file cannot be parsed, it names no other files, and `from_sources` reports the error with its line.
+    // If zoo.cfg cannot be parsed, no other files are read, and `from_sources` reports the error with its line number.
     let entries = properties::parse(&zoo_cfg.bytes).unwrap_or_default();
     let last = |key: &str| {
         let named = entries.iter().rev().find(|entry| entry.key == key);

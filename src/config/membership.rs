@@ -1,7 +1,7 @@
-//! Reads the lines of the ensemble, `server.N`, `group.G` and `weight.N`, into a `Membership`.
+//! Parses the `server.N`, `group.G` and `weight.N` lines into a `Membership`.
 //!
-//! Must not decide whether this server takes part. Answers to `QuorumMaj`, `QuorumHierarchical` and the checks of
-//! `QuorumPeerConfig.parseDynamicConfig`.
+//! Must not decide whether this server takes part. Corresponds to Java's `QuorumMaj`, `QuorumHierarchical` and the
+//! checks in `QuorumPeerConfig.parseDynamicConfig`.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::values;
 use crate::ids::ServerId;
 use crate::membership::{Membership, group_parts, server_line};
 
-/// Reads the three kinds of lines. Wrong lines are reported and left out.
+/// Parses the three kinds of lines. Invalid lines are reported and skipped.
 pub(super) fn read<'a>(
     lines: impl Iterator<Item = (&'a str, &'a Setting)>,
     multiple_addresses: bool,
@@ -57,7 +57,7 @@ pub(super) fn read<'a>(
             }
             _ => match values::integer(value) {
                 Some(weight) => {
-                    // A reconfiguration may have written it.
+                    // Only a warning, because a reconfiguration may have written the negative weight.
                     if weight < 0 {
                         diagnostics.warn(origin, format!("{key}: {weight} counts as 0"));
                     }
@@ -106,7 +106,7 @@ fn check_groups(
     }
 }
 
-/// The checks that Java makes for all members before it chooses between standalone and ensemble.
+/// The checks that Java runs on the whole membership before choosing between standalone and ensemble mode.
 pub(super) fn check(
     membership: &Membership,
     standalone_enabled: bool,

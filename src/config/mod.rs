@@ -1,10 +1,10 @@
-//! Reads zoo.cfg and the files beside it into a valid [`Config`]. That happens once, and the `Config` is then passed on
-//! as an argument.
+//! Reads zoo.cfg and its companion files into a validated [`Config`]. This happens once; the `Config` is then passed
+//! down as an argument.
 //!
-//! Text becomes entries (`properties`), entries become settings with their origin (`settings`, with the table in
-//! `keys`), settings become a `Config` (`build`), and `release` warns of settings that this release does not support.
-//! Only `load` reads files; nothing here logs, reads the environment or resolves a name. Answers to `QuorumPeerConfig`,
-//! `ServerConfig` and the system properties that Java classes read by themselves.
+//! Text becomes entries (`properties`), entries become settings with an origin (`settings`, using the table in `keys`),
+//! settings become a `Config` (`build`), and `release` warns about settings that this release does not support. Only
+//! `load` and `dynamic` touch files; nothing here logs, reads the environment or resolves host names. Corresponds to
+//! Java's `QuorumPeerConfig`, `ServerConfig` and the system properties that Java classes read directly.
 
 mod build;
 mod diagnostics;
@@ -39,25 +39,25 @@ pub use crate::membership::{ListenAddress, Membership, PeerAddress, Role, Server
 /// A configuration, and notices for the operator.
 pub type Loaded = (Config, Vec<Notice>);
 
-/// All settings, valid and typed. Limits of 0 mean "no limit" if they do in Java; settings that Java switches off with
-/// -1 are `None`.
+/// All settings, validated and typed. A limit of 0 means "no limit" wherever it does in Java; settings that Java
+/// disables with -1 are `None`.
 #[derive(Debug, Clone)]
 pub struct Config {
     pub source: ConfigSource,
 
-    /// As it was given, so it may be relative.
+    /// As configured, so possibly relative.
     pub data_dir: PathBuf,
     pub data_log_dir: PathBuf,
     /// Create missing directories below the two above.
     pub data_dir_autocreate: bool,
-    /// A member whose data directory is empty counts as new, not as one that has lost its data.
+    /// Treat a member with an empty data directory as new, not as having lost its data.
     pub db_autocreate: bool,
-    /// A member checks ACLs itself before it sends a request to the leader.
+    /// A member checks ACLs locally before forwarding a request to the leader.
     pub eager_acl_check: bool,
     /// Enables the extensions of ClickHouse Keeper.
     pub clickhouse_extensions: bool,
 
-    /// The plaintext port. `None` only together with a secure one.
+    /// The plaintext port, if any.
     pub client_address: Option<ListenAddress>,
     pub secure_client_address: Option<ListenAddress>,
     /// listen(2)'s argument; `None`: the platform's default (Java: 50, `conf` prints -1).
@@ -67,15 +67,15 @@ pub struct Config {
     pub tick_ms: u32,
     pub session_timeout_ms_min: u32,
     pub session_timeout_ms_max: u32,
-    /// For each remote address; 0: no limit.
+    /// Per remote address; 0: no limit.
     pub connections_per_ip_max: u32,
-    /// For each listener; 0: no limit.
+    /// Per listener; 0: no limit.
     pub connections_max: u32,
     /// A connection that sends no connect request is closed after this long.
     pub sessionless_timeout_ms: u32,
-    /// At least so many threads serve clients.
+    /// The minimum number of threads that serve clients.
     pub client_threads_min: usize,
-    /// How many requests may be in flight before sockets are not read any more.
+    /// The number of in-flight requests at which the server stops reading from sockets.
     pub global_outstanding_limit: u32,
     /// `jute.maxbuffer`: the longest frame accepted from a client.
     pub frame_bytes_max: u32,
@@ -85,13 +85,13 @@ pub struct Config {
     pub force_sync: bool,
     /// How long a group commit waits for more transactions; 0: not at all.
     pub flush_delay_ms: u64,
-    /// The wait also ends when no transaction has come for this long.
+    /// The wait also ends when no transaction has arrived for this long.
     pub write_queue_poll_ms_max: u64,
-    /// The most transactions in one group commit.
+    /// The maximum number of transactions in one group commit.
     pub batch_txns_max: u32,
     pub fsync_warning_threshold_ms: u64,
     pub autopurge: Autopurge,
-    /// How many transactions a purge of the log keeps, for learners that are only a little behind.
+    /// The number of transactions that a log purge retains, for learners that lag only slightly.
     pub retained_txns_min: u32,
     /// Whether transactions and checkpoints have a digest of the tree.
     pub tree_digest_enabled: bool,
@@ -111,7 +111,7 @@ pub struct Config {
     pub connection_throttle: ConnectionThrottle,
     pub large_request: LargeRequest,
     pub multi_read: MultiRead,
-    /// A request that waited longer than this is answered with THROTTLEDOP; `None`: off.
+    /// A request that has waited longer than this fails with THROTTLEDOP; `None`: disabled.
     pub throttled_op_wait_time_ms: Option<u32>,
 
     /// Adds `isro` to the whitelist, and lets a partitioned server serve read-only clients.
@@ -121,16 +121,16 @@ pub struct Config {
     /// From `myid`.
     pub server_id: Option<i64>,
     pub membership: Membership,
-    /// This server's line in its last configuration that listed it, if `membership` does not.
+    /// If `membership` omits this server: its line from the last configuration that listed it.
     pub unlisted: Option<ServerLine>,
-    /// The members that were proposed when the server stopped. They may have been committed since, so they count if
-    /// their version is higher.
+    /// The membership that was proposed when the server stopped. The proposal may have been committed since, so it
+    /// counts if its version is higher.
     pub last_seen: Option<Membership>,
     pub ensemble: Ensemble,
 
-    /// `None`: clients connect by plaintext only.
+    /// `None`: client connections are plaintext only.
     pub client_tls: Option<ClientTls>,
-    /// `None`: servers connect to one another by plaintext.
+    /// `None`: quorum connections are plaintext only.
     pub quorum_tls: Option<QuorumTls>,
 
     pub admin: Admin,
@@ -151,14 +151,14 @@ pub struct ConfigSource {
 }
 
 impl ConfigSource {
-    /// The text of the file with its passwords hidden.
+    /// The file's text with passwords redacted.
     pub fn shown_text(&self) -> String {
         shown::text(&self.text)
     }
 }
 
 impl fmt::Debug for ConfigSource {
-    /// Leaves out the text, because it contains passwords.
+    /// Omits the text, which contains passwords.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ConfigSource")
             .field("path", &self.path)
@@ -168,7 +168,7 @@ impl fmt::Debug for ConfigSource {
 
 #[derive(Debug, Clone)]
 pub struct Autopurge {
-    /// How long the log is kept if there is space; `None`: for ever.
+    /// Log retention time, as long as there is disk space; `None`: forever.
     pub interval_ms: Option<u64>,
 }
 
@@ -189,15 +189,15 @@ impl FourLetterWhitelist {
 pub struct Auth {
     /// Whether the scheme `digest` is available.
     pub digest_enabled: bool,
-    /// The hash of digest ids, by its Java name.
+    /// The hash algorithm for digest ids, by its Java name.
     pub digest_algorithm: String,
     /// `super:<base64 of the hash>`
     pub super_digest: Option<Secret>,
     /// Values of `authProvider.*`: names of Java classes that this server has an equivalent for.
     pub provider_classes: Vec<String>,
-    /// `ensembleAuthName`, as given: names joined by commas.
+    /// `ensembleAuthName`, as configured: comma-separated names.
     pub ensemble_names: Option<String>,
-    /// Entries with this id match every user who authenticated by SASL.
+    /// ACL entries with this id match every SASL-authenticated user.
     pub let_any_sasl_user_do: Option<String>,
     pub x509_super_user: Option<String>,
     /// `superUser` and `superUser.*`: SASL ids.
@@ -217,7 +217,7 @@ pub struct Container {
     pub check_interval_ms: u32,
     /// 0: containers are never removed.
     pub deletions_per_minute_max: u32,
-    /// 0: a container that never had a child stays.
+    /// 0: a container that never had a child is not deleted.
     pub never_used_ms_max: u64,
 }
 
@@ -235,7 +235,7 @@ pub struct RequestThrottle {
 
 #[derive(Debug, Clone)]
 pub struct ConnectionThrottle {
-    /// The size of the bucket; 0: off. With weights it is multiplied by the weight of a global session.
+    /// The token bucket's capacity; 0: disabled. With weights, multiplied by the weight of a global session.
     pub tokens_max: u32,
     pub fill_interval_ms: u32,
     pub fill_tokens: u32,
@@ -259,7 +259,7 @@ pub struct ConnectionWeights {
 pub struct LargeRequest {
     /// Requests of at least this size count as large; `None`: off.
     pub bytes_min: Option<u32>,
-    /// Limit for all large requests in flight. A request above it closes its connection.
+    /// Limit on the total size of in-flight large requests. A request that exceeds the limit closes its connection.
     pub in_flight_bytes_max: u64,
 }
 
@@ -275,7 +275,7 @@ pub struct MultiRead {
 pub struct Ensemble {
     pub init_limit_ticks: u32,
     pub sync_limit_ticks: u32,
-    /// `None`: as `init_limit_ticks`.
+    /// `None`: same as `init_limit_ticks`.
     pub connect_to_leader_limit_ticks: Option<u32>,
     pub role: Role,
     pub listen_on_all_addresses: bool,
@@ -285,41 +285,40 @@ pub struct Ensemble {
     /// The port on which followers serve observers; `None`: observers connect to the leader.
     pub observer_master_port: Option<u16>,
     pub dynamic_config_file: Option<PathBuf>,
-    /// Every learner gets a snapshot, even if transactions would be enough.
+    /// Always sync learners with a snapshot, even if a diff would do.
     pub always_snapshot: bool,
-    /// How many learners may get a snapshot at a time, and how many get transactions. An observer above that limit has
-    /// to connect again later.
+    /// Limits on concurrent snapshot syncs and diff syncs. An observer over the limit has to reconnect later.
     pub snapshot_syncs_max: u32,
     pub diff_syncs_max: u32,
-    /// A leader that has waited longer than this for epochs gives up when one of its voters looks for a leader again;
-    /// `None`: it goes on waiting.
+    /// A leader that has waited longer than this for epochs gives up when one of its voters starts looking again;
+    /// `None`: the leader keeps waiting.
     pub epoch_wait_ms_max: Option<u32>,
-    /// An observer waits for its disk, as voters have to.
+    /// Observers wait for the log to reach the disk, as voters must.
     pub observer_sync_enabled: bool,
-    /// The acknowledgements of one in so many proposals are measured. Not positive: none.
+    /// Acknowledgement latency is sampled for one in this many proposals; zero or negative: never.
     pub ack_logging_frequency: i32,
-    /// Whether a server may have several addresses. Then all of them are sent to other servers.
+    /// Whether a server may have several addresses. If so, all of them are sent to other servers.
     pub multiple_addresses: bool,
-    /// How long to wait for the first of several addresses that answers; `None`: they are tried one after the other.
+    /// How long to wait for the first of several addresses to respond; `None`: the addresses are tried in sequence.
     pub reachability_check_ms: Option<u32>,
     pub election: ElectionPort,
-    /// The pause between attempts to connect to a leader, which may not listen yet.
+    /// The delay between attempts to connect to a leader, which may not be listening yet.
     pub leader_connect_retry_ms: u32,
-    /// Upper limits of the random time that an observer waits before it looks for a leader again.
+    /// Upper bounds on the random delays before an observer looks for a leader again.
     pub observer_reconnect_ms_max: u32,
     pub observer_election_ms_max: u32,
 }
 
-/// The connections for elections.
+/// Settings for election connections.
 #[derive(Debug, Clone)]
 pub struct ElectionPort {
     pub connect_timeout_ms: u32,
-    /// How long a new connection may take to send the id of its server.
+    /// How long a new connection may take to send its server id.
     pub handshake_timeout_ms: u64,
     pub tcp_keepalive: bool,
-    /// The number of attempts, one each second; 0: no limit.
+    /// The number of bind attempts, one per second; 0: no limit.
     pub bind_attempts_max: u32,
-    /// A vote without an answer is sent again after the minimum, and then at growing intervals up to the maximum.
+    /// An unanswered vote is resent after the minimum interval, then with backoff up to the maximum.
     pub notification_ms_min: u32,
     pub notification_ms_max: u32,
 }
@@ -334,21 +333,21 @@ pub struct Admin {
     /// Begins with a slash and ends without one.
     pub command_url: String,
     pub idle_ms: u32,
-    /// Whether plaintext is accepted, alone or together with TLS.
+    /// Whether plaintext is accepted, with or without TLS on the same port.
     pub takes_plaintext: bool,
     /// `None`: plaintext only.
     pub tls: Option<Tls>,
-    /// Decides whether a certificate names a user. `None`: nobody is asked for one.
+    /// Decides whether a client certificate identifies a user. `None`: no certificate is requested.
     pub users: Option<Tls>,
     pub snapshot_enabled: bool,
     pub restore_enabled: bool,
-    /// Users of the dashboard can change nodes if they have the permission.
+    /// Dashboard users can modify znodes, subject to ACLs.
     pub dashboard_edits: bool,
     /// Host names that requests may use in addition to this server's known names.
     pub allowed_hosts: Vec<String>,
-    /// One snapshot and one restore are allowed in this time.
+    /// At most one snapshot and one restore are allowed per interval.
     pub rate_interval_ms: u32,
-    /// The client address is taken from the proxy's header.
+    /// Take the client address from the `X-Forwarded-For` header.
     pub trusts_forwarded_for: bool,
 }
 
@@ -399,7 +398,7 @@ pub struct Positional {
     pub port: u16,
     pub data_dir: String,
     pub tick_ms: Option<u32>,
-    /// `None` and 0: no limit. The default of 60 is only for files.
+    /// `None` or 0: no limit. The default of 60 applies only to configuration files.
     pub connections_per_ip_max: Option<u32>,
 }
 
@@ -418,7 +417,7 @@ impl Config {
         Config::from_sources(&load::read(path)?, properties)
     }
 
-    /// The same from files that were read already.
+    /// Like `load`, from files that have already been read.
     pub fn from_sources(
         sources: &Sources,
         properties: &SystemProperties,
@@ -426,7 +425,7 @@ impl Config {
         build::from_sources(sources, properties)
     }
 
-    /// Started with the arguments `<port> <dataDir> [tickTime] [maxClientCnxns]`.
+    /// The configuration for the arguments `<port> <dataDir> [tickTime] [maxClientCnxns]`.
     pub fn positional(
         arguments: &Positional,
         properties: &SystemProperties,
@@ -434,7 +433,7 @@ impl Config {
         build::positional(arguments, properties)
     }
 
-    /// Started without arguments: a single server on the loopback interface with its data in `./data`.
+    /// The configuration for no arguments: a standalone server on the loopback interface with its data in `./data`.
     pub fn embedded(properties: &SystemProperties) -> Result<Loaded, Invalid> {
         build::embedded(properties)
     }
@@ -444,14 +443,14 @@ impl Config {
         self.membership.is_distributed(self.standalone_enabled) || self.unlisted.is_some()
     }
 
-    /// This server's line, in the configuration or stored from an earlier one.
+    /// This server's line, from the current membership or saved from an earlier one.
     pub fn own_line(&self) -> Option<&ServerLine> {
         let id = ServerId(self.server_id?);
         let listed = self.membership.servers.get(&id);
         listed.or(self.unlisted.as_ref())
     }
 
-    /// All addresses for clients.
+    /// All client listen addresses.
     pub fn client_listeners(&self) -> Vec<ClientListener> {
         let plain = self.client_address.iter().map(|address| ClientListener {
             address: address.clone(),

@@ -1,7 +1,7 @@
-//! Reads Java `.properties` text into entries with their line numbers.
+//! Parses Java `.properties` text into entries with line numbers.
 //!
-//! Knows nothing of ZooKeeper's keys. Answers to `java.util.Properties` (`load`). One difference: a file that is valid
-//! UTF-8 is read as UTF-8. Java would read it as ISO-8859-1, but no key depends on that.
+//! Knows nothing of ZooKeeper's keys. Corresponds to `java.util.Properties` (`load`), with one difference: a file that
+//! is valid UTF-8 is read as UTF-8. Java would read it as ISO-8859-1, but no key depends on that.
 
 use std::fmt::Write as _;
 
@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 pub struct Entry {
     pub key: String,
     pub value: String,
-    /// The line (from 1) on which the key starts. A value may go on in the next lines.
+    /// The one-based line on which the key starts. The value may continue on later lines.
     pub line: u32,
 }
 
@@ -20,8 +20,8 @@ pub struct MalformedEscape {
     pub line: u32,
 }
 
-/// Reads all entries. Duplicates are kept, and the last one counts. Keys and values are trimmed, as ZooKeeper does
-/// after Java has read them.
+/// Parses all entries. Duplicates are kept, and the last one wins. Keys and values are trimmed, as ZooKeeper does after
+/// loading them.
 pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, MalformedEscape> {
     let text = decode(bytes);
     let mut entries = Vec::new();
@@ -99,7 +99,7 @@ impl Iterator for LogicalLines<'_> {
                 });
             };
             let part = natural.trim_start_matches(is_blank);
-            // A continuation that looks like a comment is none, unless nothing came before it.
+            // A continuation line that looks like a comment is not one, unless the logical line is still empty.
             if text.is_empty() {
                 if part.is_empty() || part.starts_with(['#', '!']) {
                     continue;
@@ -313,7 +313,7 @@ mod tests {
     fn a_continuation_at_the_end_and_one_that_looks_like_a_comment() {
         assert_eq!(one("a=b\\"), ("a".into(), "b".into()));
         assert_eq!(one("a=b\\\n#c"), ("a".into(), "b#c".into()));
-        // If nothing came before it, a comment is a comment.
+        // After an empty continued line, a comment is still a comment.
         assert_eq!(pairs("\\\n#c\n\\\n\n\\"), vec![]);
         assert_eq!(pairs("\\\n  a=b"), [("a".into(), "b".into(), 2)]);
     }

@@ -1,9 +1,9 @@
-//! The settings that this release does not support. Remove an entry when its part is implemented.
+//! The settings that this release does not support. Remove an entry when its feature is implemented.
 //!
-//! They only give a warning, one for each part. Settings that would be dangerous to ignore (for encryption or
-//! authentication) are refused in `build`.
+//! These settings only cause a warning, one per feature. Settings that would be dangerous to ignore (encryption,
+//! authentication) are rejected in `build`.
 //!
-//! Knows the valid `Config` and the origin of its settings; answers to no Java class.
+//! Works on the validated `Config` and the origins of its settings. Java has no counterpart.
 
 mod ensemble;
 
@@ -28,7 +28,6 @@ const ABSENT: &[(Feature, &str)] = &[
 ];
 
 impl Config {
-    /// Warns of settings that this release does not support.
     pub(super) fn warn_of_what_is_absent(
         &self,
         settings: &Settings,
@@ -48,7 +47,7 @@ impl Config {
             let missed = settings.iter().filter(|(_, setting)| {
                 setting.key.feature == *feature
                     && matches!(setting.key.verdict, Verdict::Honour | Verdict::EnsembleOnly)
-                    // A part that is switched off needs no warning.
+                    // A disabled feature needs no warning.
                     && !setting.value.eq_ignore_ascii_case("false")
             });
             let mut missed: Vec<(&str, &Setting)> = missed.collect();
@@ -59,7 +58,7 @@ impl Config {
             let text = match &missed[..] {
                 [(name, _)] => format!("{name} has no effect: {reason}"),
                 _ => {
-                    // The warning begins with the line of the first setting, so that is not repeated.
+                    // The warning already starts with the first setting's location, so do not repeat it.
                     let named =
                         |(name, setting): &(&str, &Setting)| match setting.origin == first.origin {
                             true => (*name).to_owned(),
@@ -78,7 +77,7 @@ impl Config {
     }
 }
 
-/// Whether the keys of this part have no effect.
+/// Whether this feature's keys have no effect.
 pub(super) fn is_absent(feature: Feature) -> bool {
     ABSENT.iter().any(|(absent, _)| *absent == feature)
 }
@@ -91,13 +90,13 @@ pub(super) fn membership_settings(settings: &Settings) -> impl Iterator<Item = (
     })
 }
 
-/// Whether this file warns of the key. For a test that every key is either read or named in a warning.
+/// Whether this module warns about the key. Used by the test that every key is either read or warned about.
 #[cfg(test)]
 pub(super) fn is_absent_of_members(key: &str) -> bool {
     ensemble::is_named(key)
 }
 
-/// The only member, for the check of a standalone server.
+/// The sole server line, if there is exactly one. Used for a standalone server.
 pub(super) fn only_member(membership: &Membership) -> Option<&super::ServerLine> {
     let mut servers = membership.servers.values();
     servers.next().filter(|_| servers.next().is_none())

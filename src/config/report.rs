@@ -26,7 +26,7 @@ pub enum Doubt {
     Error(String),
 }
 
-/// `look` reads the files that the configuration names.
+/// `look` checks the files that the configuration refers to.
 pub fn check(
     path: &Path,
     properties: &SystemProperties,
@@ -85,8 +85,7 @@ pub fn check(
     }
 }
 
-/// Checks a file that is the same for all members. If nothing tells which member this is, it is checked for the first
-/// one.
+/// Checks a file that all members share. If myid is missing, the file is checked as the first member.
 fn as_a_member(
     mut sources: Sources,
     settings: &Settings,

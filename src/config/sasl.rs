@@ -1,4 +1,4 @@
-//! The settings for SASL: the file with the accounts, who has to authenticate, and the ids of Kerberos users.
+//! SASL settings: the JAAS file, which parties must authenticate, and the mapping of Kerberos principals to ids.
 
 use std::path::PathBuf;
 
@@ -8,11 +8,11 @@ use super::Secret;
 pub struct Sasl {
     /// `java.security.auth.login.config`
     pub jaas_file: Option<PathBuf>,
-    /// The section with the accounts of clients.
+    /// The JAAS section with the client accounts.
     pub clients_section: String,
-    /// Clients have to authenticate by SASL, or the section was named. Then missing accounts give a warning.
+    /// SASL is enforced for clients, or the section was named explicitly. Missing accounts then cause a warning.
     pub is_expected_of_clients: bool,
-    /// Replaces the password that the file has for `super`.
+    /// Overrides the JAAS file's password for `super`.
     pub super_password: Option<Secret>,
     pub kerberos: Kerberos,
     /// `None`: members do not authenticate to one another.
@@ -22,12 +22,12 @@ pub struct Sasl {
     pub fips: Option<bool>,
 }
 
-/// Settings for Kerberos, used if the section for clients has its login module.
+/// Kerberos settings, used if the JAAS section for clients has the Kerberos login module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kerberos {
     /// `java.security.krb5.conf`
     pub conf_file: Option<PathBuf>,
-    /// `java.security.krb5.realm`, which replaces the one in the file.
+    /// `java.security.krb5.realm`, which overrides the realm in the file.
     pub default_realm: Option<String>,
     /// `security.auth_to_local`
     pub name_rules: String,
@@ -38,9 +38,9 @@ pub struct Kerberos {
 /// `quorum.auth.*`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SaslOfMembers {
-    /// This server requires authentication on connections that it opens.
+    /// Authentication is required on outgoing connections.
     pub learner_requires: bool,
-    /// This server requires authentication on connections that it accepts.
+    /// Authentication is required on incoming connections.
     pub server_requires: bool,
     pub learner_section: String,
     pub server_section: String,

@@ -1,8 +1,8 @@
-//! Collects the keys and values of all sources: one value for each known key, with its origin, and a message for each
-//! key that is unknown, misspelled, refused or without effect.
+//! Merges the keys and values of all sources into one value per known key, with its origin. Reports each key that is
+//! unknown, misspelled, rejected or without effect.
 //!
-//! Knows spellings and precedence, not the meaning of a value. Answers to the routing of
-//! `QuorumPeerConfig.parseProperties`: the file has precedence over system properties.
+//! Knows spellings and precedence, but not what a value means. Corresponds to the dispatch in Java's
+//! `QuorumPeerConfig.parseProperties`: the file takes precedence over system properties.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -47,7 +47,7 @@ pub struct Settings {
     values: BTreeMap<String, Setting>,
 }
 
-/// One line of a file, or its equivalent.
+/// A raw key and value, from a file or from the arguments.
 #[derive(Debug, Clone)]
 pub struct Given {
     pub key: String,
@@ -81,7 +81,7 @@ impl Settings {
             .map(|(name, setting)| (name.as_str(), setting))
     }
 
-    /// All keys that begin with `prefix`, with the rest of their names.
+    /// All settings whose key starts with `prefix`, with the prefix stripped.
     pub fn family(&self, prefix: &str) -> impl Iterator<Item = (&str, &Setting)> {
         let from = self.values.range(prefix.to_owned()..);
         from.map_while(move |(name, setting)| Some((name.strip_prefix(prefix)?, setting)))
@@ -93,7 +93,7 @@ impl Settings {
             value,
             origin,
         } = line;
-        // Java ignores such a line, so it must not have an effect after moving to this server either.
+        // Java ignores such a line, so it must not take effect after a migration to this server.
         let unprefixed = spelling.strip_prefix("zookeeper.").and_then(keys::find);
         if let Some(Found { name, .. }) = unprefixed {
             let text = format!(
@@ -222,8 +222,8 @@ fn unknown_property(property: &str) -> Option<String> {
     Some(text)
 }
 
-/// Reads typed values. A bad value is an error if Java parses it strictly. If Java falls back to its default, this does
-/// so, too, but with a warning.
+/// Reads typed values. An invalid value is an error if Java parses the key strictly. Where Java falls back to the
+/// default, so does this reader, with a warning.
 pub struct Reader<'a> {
     pub settings: &'a Settings,
     pub diagnostics: &'a mut Diagnostics,
@@ -271,7 +271,7 @@ impl<'a> Reader<'a> {
         self.text(name).filter(|value| !value.is_empty())
     }
 
-    /// A whole number. `what` describes it in messages ("a number of milliseconds").
+    /// Reads an integer. `what` describes the value in messages ("a number of milliseconds").
     pub fn int(
         &mut self,
         name: &str,
@@ -289,7 +289,7 @@ impl<'a> Reader<'a> {
         self.parsed(name, default, what, values::decimal)
     }
 
-    /// A value that `parse` reads.
+    /// Reads a value with a custom parser.
     pub fn parsed<T: std::fmt::Display>(
         &mut self,
         name: &str,
@@ -329,7 +329,7 @@ impl<'a> Reader<'a> {
                 let message =
                     format!("Invalid option {value} for {name}. Choose 'true' or 'false.'");
                 self.diagnostics.error(&setting.origin, name, message);
-                // The error is reported. Guessing a value could only lead to misleading errors.
+                // Already reported. Guessing a value could only lead to misleading errors.
                 return default;
             } else {
                 let text = format!("{name}: '{value}' counts as false. Choose true or false");
@@ -339,7 +339,7 @@ impl<'a> Reader<'a> {
         false
     }
 
-    /// Whether the value is exactly `word`. For keys that are on or off with a word other than true and false.
+    /// Whether the value is exactly `word`. For switches that use a word other than true or false.
     pub fn is_word(&mut self, name: &str, word: &str) -> bool {
         let Some(setting) = self.setting(name) else {
             return false;

@@ -1,5 +1,5 @@
-//! The configuration without its passwords, for commands that show it. Java's AdminServer shows the passwords to
-//! anybody.
+//! Redacts passwords from the configuration, for the commands that display it. Java's AdminServer shows the passwords
+//! to anybody.
 
 use super::keys::{self, Property};
 use super::properties;
@@ -7,10 +7,10 @@ use super::settings::Settings;
 
 const HIDDEN: &str = "<hidden>";
 
-/// The text of a file with the values of secret keys hidden.
+/// The file's text with the values of secret keys redacted.
 ///
-/// A key may be escaped, or broken into several lines. If a secret is still there when the text is read as a server reads
-/// it, only the entries are shown.
+/// A key may be escaped or span several lines. If parsing the redacted text still finds a secret, only the parsed
+/// entries are shown.
 pub(super) fn text(text: &str) -> String {
     let shown = line_by_line(text);
     let entries = |text: &str| properties::parse(text.as_bytes()).unwrap_or_default();
@@ -25,7 +25,7 @@ pub(super) fn text(text: &str) -> String {
     }))
 }
 
-/// Keeps comments and layout. Values may have several lines.
+/// Preserves comments and layout. Handles multi-line values.
 fn line_by_line(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut hides = false;
@@ -37,13 +37,13 @@ fn line_by_line(text: &str) -> String {
             hides = continues;
             continue;
         }
-        // Secrets in comments are hidden as well, because they may be in use elsewhere.
+        // Redact commented-out secrets too, because they may be in use elsewhere.
         let key = content.trim_start_matches([' ', '\t', '\u{c}', '#', '!']);
         let key_end = key
             .find(['=', ':', ' ', '\t', '\u{c}'])
             .unwrap_or(key.len());
         let (key, value) = key.split_at(key_end);
-        // Backslashes in a key are ignored, so that they cannot prevent hiding.
+        // Ignore backslashes in a key, so that they cannot defeat redaction.
         if is_secret(&key.replace('\\', "")) && !value.is_empty() {
             let before = &content[..content.len() - key.len() - value.len()];
             out.push_str(&format!("{before}{key}={HIDDEN}\n"));
@@ -59,7 +59,7 @@ fn is_secret(key: &str) -> bool {
     keys::find(key).is_some_and(|found| found.key.secret) || sounds_secret(key)
 }
 
-/// Unknown keys are judged by their names.
+/// A name-based heuristic for unknown keys.
 fn sounds_secret(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
     !key.ends_with("passwordpath")

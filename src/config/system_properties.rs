@@ -1,8 +1,7 @@
-//! Java system properties, as they are passed to a ZooKeeper process: `-Dkey=value` arguments, JVMFLAGS and
-//! SERVER_JVMFLAGS.
+//! Java system properties as passed to a ZooKeeper process: `-Dkey=value` arguments, JVMFLAGS and SERVER_JVMFLAGS.
 //!
-//! Knows no key and reads no environment: the strings are arguments. Answers to the part of `zkEnv.sh` that builds the
-//! java command line.
+//! Knows no keys and does not read the environment: the caller passes in the strings. Corresponds to the part of
+//! `zkEnv.sh` that builds the java command line.
 
 use std::collections::BTreeMap;
 

@@ -1,35 +1,35 @@
-//! The settings for TLS. Answers to the properties of `X509Util`.
+//! TLS settings. Corresponds to the properties of Java's `X509Util`.
 
 use std::path::PathBuf;
 
 use super::Secret;
 
-/// One set of settings. There is one for clients, and one for connections between servers.
+/// One set of TLS settings. Client and quorum connections each have their own.
 #[derive(Debug, Clone)]
 pub struct Tls {
     pub key_store: TlsStore,
-    /// `None` only if no certificate of the other side is checked against it.
+    /// `None` only if no peer certificate is verified against this store.
     pub trust_store: Option<TlsStore>,
-    /// Replaces `key_store` for connections that this server opens.
+    /// Overrides `key_store` for outgoing connections.
     pub client_key_store: Option<TlsStore>,
-    /// Replaces `trust_store` for connections that this server accepts.
+    /// Overrides `trust_store` for incoming connections.
     pub server_trust_store: Option<TlsStore>,
     pub protocols: TlsProtocols,
-    /// Names from [`CIPHER_SUITES`], the best first; empty: all.
+    /// Names from [`CIPHER_SUITES`], in order of preference; empty: all.
     pub cipher_suites: Vec<String>,
     pub client_auth: ClientAuth,
-    /// The server's certificate has to contain the host that was connected to.
+    /// The server's certificate must match the host that was dialled.
     pub verify_server_host: bool,
-    /// The client's certificate has to contain the client's address.
+    /// The client's certificate must match the client's address.
     pub verify_client_host: bool,
-    /// If a certificate does not contain the address, it may contain the name that the address has in DNS.
+    /// If a certificate does not match the address, it may match the address's reverse DNS name.
     pub reverse_lookup: bool,
-    /// Certificates are checked against the revocation lists that they name.
+    /// Certificates are checked against the CRLs that they reference.
     pub crl: bool,
-    /// How long a port that also accepts plaintext waits for the first bytes, which show what it is.
+    /// How long a unified port waits for the first bytes, which distinguish TLS from plaintext.
     pub detection_ms: u32,
-    /// Whether clients can resume TLS sessions without sending their certificate again. Between servers this is off:
-    /// they stay connected, and it would only cost time.
+    /// Whether clients can resume TLS sessions without resending their certificate. Off for quorum connections, which
+    /// are long-lived, so resumption would only cost time.
     pub resumes: bool,
     /// Changed stores are loaded without a restart.
     pub reload: bool,
@@ -44,10 +44,10 @@ impl Tls {
     }
 }
 
-/// A file with keys or certificates.
+/// A key store or trust store file.
 #[derive(Debug, Clone)]
 pub struct TlsStore {
-    /// The beginning of its keys: `ssl.keyStore`.
+    /// The prefix of the store's configuration keys, such as `ssl.keyStore`.
     pub key: &'static str,
     pub path: PathBuf,
     pub password: Secret,
@@ -76,31 +76,31 @@ pub enum ClientAuth {
     Need,
 }
 
-/// The settings for TLS connections of clients.
+/// TLS settings for client connections.
 #[derive(Debug, Clone)]
 pub struct ClientTls {
     pub tls: Tls,
-    /// No port uses TLS until a reconfiguration adds one, so the server starts even if the stores cannot be used.
+    /// No port uses TLS until a reconfiguration adds one, so the server starts even if the stores are unusable.
     pub is_spare: bool,
     /// `client.portUnification`: the plaintext port also accepts TLS.
     pub unified: bool,
-    /// The most handshakes at a time; further connections are closed. `None`: no limit.
+    /// The maximum number of concurrent handshakes; further connections are closed. `None`: no limit.
     pub handshakes_max: Option<u32>,
-    /// While the server does not serve clients, it closes connections before their handshake.
+    /// Close connections before the handshake while the server is not serving clients.
     pub early_drop: bool,
 }
 
-/// The settings for connections between servers.
+/// TLS settings for connections between servers.
 #[derive(Debug, Clone)]
 pub struct QuorumTls {
     pub tls: Tls,
-    /// `sslQuorum`: this server uses TLS for connections that it opens.
+    /// `sslQuorum`: this server uses TLS for outgoing connections.
     pub dials: bool,
     /// `portUnification`: this server also accepts plaintext.
     pub unified: bool,
 }
 
-/// Java's names of the supported cipher suites, the best first.
+/// Java's names of the supported cipher suites, in order of preference.
 pub const CIPHER_SUITES: [&str; 9] = [
     "TLS_AES_256_GCM_SHA384",
     "TLS_AES_128_GCM_SHA256",

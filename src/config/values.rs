@@ -1,6 +1,7 @@
-//! Reads single values: numbers, durations, lists.
+//! Parses individual values: numbers, durations, lists.
 //!
-//! Knows no key. Answers to `Integer.parseInt`, `Integer.decode` and `org.apache.zookeeper.server.util.ConfigUtils`.
+//! Knows no keys. Corresponds to Java's `Integer.parseInt`, `Integer.decode` and
+//! `org.apache.zookeeper.server.util.ConfigUtils`.
 
 use nom::branch::alt;
 use nom::bytes::complete::tag_no_case;
@@ -15,7 +16,7 @@ pub fn integer(text: &str) -> Option<i64> {
     complete(signed, text)
 }
 
-/// A number of hours, or a number with one of the units `ms s m h d`, in milliseconds.
+/// Parses a number of hours, or a number with one of the units `ms s m h d`, into milliseconds.
 pub fn hours_or_duration_ms(text: &str) -> Option<i64> {
     complete(duration, text)
 }

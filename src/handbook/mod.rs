@@ -1,7 +1,8 @@
-//! What operators read, a page for each subject. GitHub shows the files, and `ferrokeeper help <page>` prints them where
-//! the server runs. `compat-tests/operations/handbook` runs the examples that are marked `sh run`.
+//! The operator's handbook, one page per topic. GitHub renders the files, and `ferrokeeper help <page>` prints them on
+//! the server's machine. `compat-tests/operations/handbook` runs the examples marked `sh run`.
 
-/// Of two definitions of a link the first one counts: here it leads to a module, in a page to the file beside it.
+/// The first definition of a Markdown link wins. These make rustdoc link to modules, while each page's own definitions
+/// link to sibling files.
 macro_rules! links {
     () => {
         "[containers]: crate::handbook::containers\n\
@@ -12,7 +13,7 @@ macro_rules! links {
     };
 }
 
-/// A module for each page, so that `cargo doc` has it, and the list of them.
+/// Defines a module per page, for `cargo doc`, and the list of pages.
 macro_rules! pages {
     ($($name:ident)*) => {
         $(
@@ -33,7 +34,7 @@ pub fn names() -> Vec<&'static str> {
     PAGES.iter().map(|(name, _)| *name).collect()
 }
 
-/// The page for a terminal: examples are indented, and links are the names of pages.
+/// Renders a page for the terminal: indents examples and drops link definitions, which leaves page names.
 pub fn page(name: &str) -> Option<String> {
     let (_, markdown) = PAGES.iter().find(|(known, _)| *known == name)?;
     let mut text = String::new();

@@ -1,6 +1,7 @@
-//! The acceptor's side of the exchange: checks a token of RFC 2743 (3.1) and RFC 4121 (4.1) with an AP-REQ in it.
+//! The acceptor's side of the exchange: validates the initial context token (RFC 2743, 3.1; RFC 4121, 4.1), which
+//! contains an AP-REQ.
 //!
-//! Answers to the JDK's `InitSecContextToken`, `KrbApReq` and `Krb5Context.acceptSecContext`.
+//! Corresponds to the JDK's `InitSecContextToken`, `KrbApReq` and `Krb5Context.acceptSecContext`.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use super::replay::{Replays, Shown};
 use super::wrap::Context;
 use super::{Randomness, Refusal};
 
-/// Limit for a token. Tickets of large directories list the groups of a user, and stay below 64 KiB.
+/// Maximum token size. Tickets from large directories list the user's groups, but stay below 64 KiB.
 const TOKEN_BYTES_MAX: usize = 128 << 10;
 /// 1.2.840.113554.1.2.2
 const MECHANISM: [u8; 9] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x12, 0x01, 0x02, 0x02];
@@ -28,7 +29,7 @@ const TICKET_USAGE: u32 = 2;
 const AUTHENTICATOR_USAGE: u32 = 11;
 const REPLY_USAGE: u32 = 12;
 
-/// RFC 4121, 4.1.1: this "checksum" contains the flags of the context.
+/// RFC 4121, 4.1.1: this "checksum" carries the context flags.
 const GSS_CHECKSUM: i32 = 0x8003;
 const GSS_CHECKSUM_BYTES_MIN: usize = 24;
 const CHANNEL_BYTES: u32 = 16;
@@ -63,7 +64,7 @@ impl std::fmt::Debug for Acceptor {
 #[derive(Debug)]
 pub struct Accepted {
     pub client: Principal,
-    /// The server's proof for the client, if the client requested one.
+    /// The AP-REP token, if the client requested mutual authentication.
     pub reply: Option<Vec<u8>>,
     pub context: Context,
 }
@@ -78,7 +79,7 @@ impl Acceptor {
         }
     }
 
-    /// `now`: seconds since 1970.
+    /// `now` is in Unix seconds.
     pub fn accept(&self, token: &[u8], now: i64, fresh: &Randomness) -> Result<Accepted, Refusal> {
         let request = ApRequest::read(unframed(token)?)?;
         if request.uses_session_key {
@@ -109,7 +110,7 @@ impl Acceptor {
         }
         let flags = context_flags(&proof)?;
         self.check_times(&ticket, proof.time.seconds, now)?;
-        // Checked last, so that only tokens that are otherwise valid take a place in the replay cache.
+        // Checked last, so that only otherwise valid tokens enter the replay cache.
         let until = proof.time.seconds.saturating_add(self.clock_skew_seconds);
         match self
             .replays
@@ -165,9 +166,9 @@ impl Acceptor {
     }
 }
 
-/// Creates the context of the exchange. If the client requested a proof, the server chooses a new key for the context.
-/// Then no message of the context can be a replay, even if this server was restarted and has forgotten earlier tokens.
-/// Otherwise the client's key and sequence number are used.
+/// Creates the security context. With mutual authentication the server chooses a fresh subkey, so no message in the
+/// context can be a replay, even if a restart has emptied the replay cache. Otherwise the client's key and sequence
+/// number are used.
 fn established(
     ticket: TicketContent,
     proof: Authenticator,
@@ -190,7 +191,7 @@ fn established(
     let enctype = clients_key.enctype();
     let bytes = &fresh.subkey[..enctype.key_bytes()];
     let subkey = Key::new(enctype, bytes).expect("cut to the length of the type");
-    // Some implementations read the number as a signed one.
+    // Some implementations read the sequence number as signed.
     let sends = u32::from_be_bytes(fresh.sequence) >> 2;
     let content = messages::reply_content(&proof.time, &subkey, sends);
     let confounder: &[u8; CONFOUNDER_BYTES] = &fresh.confounder;
@@ -208,8 +209,8 @@ fn established(
     }
 }
 
-/// The context flags that the client sent. Channel bindings are not required, so they are ignored, and so are delegated
-/// credentials.
+/// Returns the context flags that the client sent. Channel bindings are not required, so they are ignored, as are
+/// delegated credentials.
 fn context_flags(proof: &Authenticator) -> Result<u32, Refusal> {
     let malformed = Refusal::Malformed("the checksum of the authenticator");
     let Some((GSS_CHECKSUM, bytes)) = &proof.checksum else {
@@ -238,7 +239,7 @@ fn known(enctype: EnctypeName, what: &'static str) -> Result<Enctype, Refusal> {
     Enctype::from_number(enctype.0).ok_or(Refusal::UnknownEnctype { what, enctype })
 }
 
-/// The message within the first token of a context.
+/// Strips the GSS-API framing from the initial context token and returns the AP-REQ.
 fn unframed(token: &[u8]) -> Result<&[u8], Refusal> {
     if token.len() > TOKEN_BYTES_MAX {
         return Err(Refusal::TooLong(token.len()));

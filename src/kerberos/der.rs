@@ -1,7 +1,7 @@
-//! Reads and writes the forms of DER (X.690) that Kerberos' messages use.
+//! Reads and writes the subset of DER (X.690) that Kerberos messages use.
 //!
-//! Reading borrows, and every length is checked against the bytes that are there. Unknown elements at the end of a
-//! sequence are skipped: later versions of the protocol add some.
+//! The reader borrows its input and bounds-checks every length. Unknown elements at the end of a sequence are skipped,
+//! because later protocol versions add some.
 
 use super::Refusal;
 use crate::timestamp::utc_seconds;
@@ -13,7 +13,7 @@ const OCTET_STRING: u8 = 0x04;
 const GENERALIZED_TIME: u8 = 0x18;
 const GENERAL_STRING: u8 = 0x1b;
 
-/// `YYYYMMDDHHMMSSZ`, the only form of a time (RFC 4120, 5.2.3).
+/// `YYYYMMDDHHMMSSZ`, the only permitted time format (RFC 4120, 5.2.3).
 pub(super) const TIME_BYTES: usize = 15;
 
 pub(super) const fn application(number: u8) -> u8 {
@@ -44,7 +44,7 @@ impl<'a> Reader<'a> {
         self.rest
     }
 
-    /// The content of the next element, which must have this tag.
+    /// Returns a reader for the content of the next element, which must have this tag.
     pub(super) fn enter(&mut self, tag: u8) -> Result<Reader<'a>, Refusal> {
         let (found, content, rest) = split(self.rest).ok_or_else(|| self.malformed())?;
         if found != tag {
@@ -54,7 +54,7 @@ impl<'a> Reader<'a> {
         Ok(Reader::new(content, self.what))
     }
 
-    /// As [`Reader::enter`], if the next element has this tag.
+    /// Like [`Reader::enter`], but returns `None` unless the next element has this tag.
     pub(super) fn enter_if(&mut self, tag: u8) -> Result<Option<Reader<'a>>, Refusal> {
         match self.rest.first() {
             Some(found) if *found == tag => self.enter(tag).map(Some),
@@ -69,7 +69,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A signed number of up to 64 bits.
+    /// Reads a signed integer of up to 64 bits.
     pub(super) fn integer(&mut self) -> Result<i64, Refusal> {
         let bytes = self.enter(INTEGER)?.rest;
         if bytes.is_empty() || bytes.len() > 8 {
@@ -85,7 +85,7 @@ impl<'a> Reader<'a> {
         i32::try_from(self.integer()?).map_err(|_| self.malformed())
     }
 
-    /// An unsigned number. Some implementations write large ones as negative numbers.
+    /// Reads an unsigned integer. Some implementations encode large values as negative numbers.
     pub(super) fn uint32(&mut self) -> Result<u32, Refusal> {
         let number = self.integer()?;
         let signed = || i32::try_from(number).map(|number| number as u32);
@@ -94,7 +94,7 @@ impl<'a> Reader<'a> {
             .map_err(|_| self.malformed())
     }
 
-    /// The first 32 flags. The first one is the highest bit (RFC 4120, 5.2.8).
+    /// Reads the first 32 flags. Flag 0 is the most significant bit (RFC 4120, 5.2.8).
     pub(super) fn flags(&mut self) -> Result<u32, Refusal> {
         let bytes = self.enter(BIT_STRING)?.rest;
         let Some((_unused, bits)) = bytes.split_first() else {
@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(bytes).map_err(|_| self.malformed())
     }
 
-    /// A time as it was sent, and in seconds since 1970.
+    /// Reads a time, and returns it both as sent and in Unix seconds.
     pub(super) fn time(&mut self) -> Result<([u8; TIME_BYTES], i64), Refusal> {
         let bytes = self.enter(GENERALIZED_TIME)?.rest;
         let text: [u8; TIME_BYTES] = bytes.try_into().map_err(|_| self.malformed())?;
@@ -146,7 +146,6 @@ fn split(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((*tag, content, rest))
 }
 
-/// An element with this content.
 pub(super) fn element(tag: u8, content: &[u8]) -> Vec<u8> {
     let length = content.len();
     let digits = length.to_be_bytes();
@@ -164,7 +163,7 @@ pub(super) fn element(tag: u8, content: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The content of a sequence, with its fields by number.
+/// Encodes a sequence whose fields have these context-specific tag numbers.
 pub(super) fn fields<const N: usize>(fields: [(u8, Vec<u8>); N]) -> Vec<u8> {
     let wrapped = fields.map(|(number, content)| element(field(number), &content));
     element(SEQUENCE, &wrapped.concat())
@@ -172,7 +171,7 @@ pub(super) fn fields<const N: usize>(fields: [(u8, Vec<u8>); N]) -> Vec<u8> {
 
 pub(super) fn number(number: u32) -> Vec<u8> {
     let bytes = u64::from(number).to_be_bytes();
-    // A leading bit that is set would make the number negative.
+    // Keeps a leading zero byte if the top bit is set, or the number would read as negative.
     let zeros = (u64::from(number).leading_zeros() / 8).min(7) as usize;
     let from = if bytes[zeros] & 0x80 == 0 {
         zeros

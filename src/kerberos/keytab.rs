@@ -1,4 +1,4 @@
-//! Keytab files of MIT Kerberos, versions 0x0501 and 0x0502: principals with their keys.
+//! Parses MIT Kerberos keytab files, versions 0x0501 and 0x0502: principals and their keys.
 //!
 //! ```text
 //! 05 02, then entries: length (i32; negative: a hole of that many bytes),
@@ -6,14 +6,14 @@
 //!   time (u32), version of the key (u8), its type (u16), its bytes (u16 length), version again (u32, may be missing)
 //! ```
 //!
-//! 0x0502 is big-endian; 0x0501 is in the order of the machine that wrote it, counts the realm as a component, and has
-//! no type of name. Answers to the JDK's `KeyTab` and `KeyTabInputStream`.
+//! 0x0502 is big-endian. 0x0501 uses the writer's native byte order, counts the realm as a component, and has no name
+//! type. Corresponds to the JDK's `KeyTab` and `KeyTabInputStream`.
 
 use super::Refusal;
 use super::crypto::{Enctype, EnctypeName, Key};
 use super::principal::Principal;
 
-/// Limit for the file, far above the size of real ones.
+/// Maximum file size, far above that of real keytabs.
 pub const KEYTAB_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,7 +26,7 @@ struct Entry {
     principal: Principal,
     kvno: u32,
     enctype: EnctypeName,
-    /// `None`: the type of the key is not supported.
+    /// `None` if the encryption type is unsupported.
     key: Option<Key>,
 }
 
@@ -78,7 +78,8 @@ impl Keytab {
         Ok(Keytab { entries })
     }
 
-    /// The keys that may have encrypted a message for this principal. `kvno`: the version of the key, if it was sent.
+    /// Returns the candidate keys for decrypting a message to this principal. `kvno` is the key version, if one was
+    /// sent.
     pub fn find(
         &self,
         principal: &Principal,
@@ -91,7 +92,7 @@ impl Keytab {
                 .filter(|entry| entry.principal == *principal)
         };
         let is_version = |entry: &&Entry| match kvno {
-            // 0 counts as unknown: KDCs without key versions send 0 or nothing.
+            // 0 means unknown: KDCs without key versions send 0 or nothing.
             None | Some(0) => true,
             // Some programs write only the lowest byte of the version.
             Some(kvno) => entry.kvno == kvno || entry.kvno == kvno & 0xff || entry.kvno == 0,
@@ -116,7 +117,7 @@ impl Keytab {
         })
     }
 
-    /// Whether it has a supported key for this principal.
+    /// Whether the keytab has a supported key for this principal.
     pub fn serves(&self, principal: &Principal) -> bool {
         let mut own = self
             .entries

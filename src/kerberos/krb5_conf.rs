@@ -1,14 +1,14 @@
-//! Reads the two settings of `krb5.conf` that a service needs: the realm of names without one, and how much clocks may
-//! differ. Included files are not read.
+//! Reads the two `krb5.conf` settings that a service needs: the default realm and the allowed clock skew. Included
+//! files are not read.
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Krb5Conf {
     pub default_realm: Option<String>,
-    /// `None`: not set, or not in seconds.
+    /// `None` if unset, or not a number of seconds within the limit.
     pub clock_skew_seconds: Option<i64>,
 }
 
-/// Limit for the clock skew, a quarter of an hour. If clocks differ more, they have to be repaired.
+/// Maximum accepted clock skew setting. Clocks that differ by more need fixing.
 const CLOCK_SKEW_SECONDS_MAX: i64 = 900;
 
 impl Krb5Conf {
@@ -28,7 +28,7 @@ impl Krb5Conf {
             };
             let value = value.trim().trim_matches('"');
             match (section, key.trim()) {
-                // Of several values the first one counts, as in MIT's library.
+                // The first value wins, as in MIT Kerberos.
                 ("libdefaults", "default_realm") if !value.is_empty() => {
                     found.default_realm.get_or_insert_with(|| value.to_owned());
                 }

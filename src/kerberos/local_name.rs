@@ -1,13 +1,13 @@
-//! Makes the id for ACL lists from a principal: applies the rules of `security.auth_to_local`, and removes host and
-//! realm if configured.
+//! Maps a principal to the id used in ACLs: applies the `security.auth_to_local` rules, and strips the host and realm
+//! if so configured.
 //!
 //! ```text
 //! DEFAULT                                     alice@R, alice/host@R -> alice, where R is the default realm
 //! RULE:[2:$1;$2](.*;admin)s/;admin/-root/g    alice/admin@R -> alice;admin -> alice-root
 //! ```
 //!
-//! The first rule that matches counts. Answers to `KerberosName`, and to the part of `SaslServerCallbackHandler` that
-//! builds the id. Patterns are those of the crate `regex-lite`: features of Java's patterns that it lacks are refused.
+//! The first matching rule wins. Corresponds to Java's `KerberosName` and the part of `SaslServerCallbackHandler` that
+//! builds the id. Patterns use the `regex-lite` crate; Java regex features that the crate lacks are rejected.
 
 use nom::branch::alt;
 use nom::bytes::complete::{is_not, tag, take_while};
@@ -20,7 +20,7 @@ use regex_lite::Regex;
 
 use super::principal::Principal;
 
-/// The settings for making ids.
+/// The configuration for mapping principals to ids.
 #[derive(Clone, Debug)]
 pub struct LocalNames {
     rules: Vec<Rule>,
@@ -39,7 +39,7 @@ enum Rule {
 struct Pattern {
     components: usize,
     format: Vec<Piece>,
-    /// Matches the whole text.
+    /// Must match the whole formatted name.
     fits: Option<Regex>,
     substitution: Option<Substitution>,
 }
@@ -54,7 +54,7 @@ struct Substitution {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
     Text(String),
-    /// A component of the name, where 0 is the realm; or a group of a match, where 0 is the whole match.
+    /// In a format, a name component (0 is the realm). In a replacement, a capture group (0 is the whole match).
     Number(usize),
 }
 
@@ -74,7 +74,7 @@ pub enum RuleError {
     Pattern { pattern: String, why: String },
 }
 
-/// A client wants to act for another one, which is not allowed.
+/// A client asked to act as another principal, which is not allowed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{client} may not act as {asserted:?}")]
 pub struct ActsAsOther {
@@ -85,7 +85,7 @@ pub struct ActsAsOther {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalName {
     pub id: String,
-    /// False if no rule matched. Then the id is the whole name.
+    /// False if no rule matched, in which case the id is the full principal name.
     pub by_a_rule: bool,
 }
 
@@ -104,8 +104,8 @@ impl LocalNames {
         })
     }
 
-    /// The id of a client. `asserted` is the name for which the client wants to act, which has to be its own. If no
-    /// rule matches, the id is the whole name.
+    /// Returns the client's id. `asserted` is the requested authorization id, which must be the client's own name. If
+    /// no rule matches, the id is the full principal name.
     pub fn of(&self, client: &Principal, asserted: Option<&str>) -> Result<LocalName, ActsAsOther> {
         let whole = client.to_string();
         if let Some(other) = asserted.filter(|other| *other != whole) {
@@ -132,7 +132,7 @@ impl LocalNames {
         })
     }
 
-    /// `None` also if the first rule that matches gives a name with a host or a realm. Later rules do not count then.
+    /// Also returns `None` if the first matching rule yields a name with a host or realm; later rules are not tried.
     fn short_name(&self, client: &Principal) -> Option<String> {
         let made = self
             .rules
@@ -195,7 +195,7 @@ fn filled<'a>(pieces: &[Piece], value_of: impl Fn(usize) -> Option<&'a str>) -> 
     pieces.iter().map(piece).collect()
 }
 
-/// A rule in the configuration.
+/// A parsed rule whose patterns are not compiled yet.
 enum Written<'a> {
     Default,
     Pattern {
@@ -291,8 +291,8 @@ fn template(text: &str, most: usize) -> Result<Vec<Piece>, RuleError> {
     in_range(pieces, most, text)
 }
 
-/// As Java's `Matcher.appendReplacement`: the character after a `\` has no special meaning, and the number in `$n` only
-/// has as many digits as make sense for the number of groups.
+/// Follows Java's `Matcher.appendReplacement`: `\` escapes the next character, and `$n` consumes further digits only
+/// while they form a valid group number.
 fn replacement(text: &str, groups: usize) -> Result<Vec<Piece>, RuleError> {
     let plain = map(recognize(is_not("$\\")), |text: &str| {
         Piece::Text(text.to_owned())
@@ -365,7 +365,7 @@ mod tests {
             let names = names("DEFAULT", removes_host, removes_realm);
             all.map(|client| id(&names, client))
         };
-        // No rule matches clients of the other realm, so their id is always the whole name.
+        // No rule matches clients of the other realm, so their id is always the full name.
         assert_eq!(
             made(false, false),
             ["alice@R", "alice/host@R", "alice@S", "alice/host@S"]
@@ -405,7 +405,7 @@ mod tests {
             ("RULE:[1:$1]s/(a)(l)/$2$1$10\\$/", "alice@S", "laa0$ice"),
             ("RULE:[1:$1]s/i|x*$//g", "alixx@S", "al"),
             ("  DEFAULT  RULE:[2:of-$0]  ", "a/b@S", "of-S"),
-            // The result of the first rule contains a realm. So the whole name is the id, and later rules do not count.
+            // The first rule's result contains a realm, so the id is the full name and later rules are not tried.
             ("RULE:[1:$1@$0] RULE:[1:later]", "alice@S", "alice@S"),
             ("", "alice@R", "alice@R"),
         ] {

@@ -10,9 +10,9 @@ const AP_REQUEST: u8 = 14;
 const AP_REPLY: u8 = 15;
 const USE_SESSION_KEY: u32 = 1 << 30;
 const MUTUAL_REQUIRED: u32 = 1 << 29;
-/// A flag of a ticket: it is postdated, and the KDC has not validated it yet.
+/// Ticket flag: the ticket is postdated and the KDC has not validated it yet.
 const INVALID: u32 = 1 << 24;
-/// Limit for the components of a name. Names of more than two are refused, but errors show them.
+/// Maximum number of name components parsed. Names with more than two are rejected later, but appear in errors.
 const COMPONENTS_MAX: usize = 16;
 
 pub(super) struct Sealed<'a> {
@@ -56,7 +56,7 @@ impl<'a> ApRequest<'a> {
     }
 }
 
-/// The KDC's part of a ticket for the service (EncTicketPart). Times are in seconds since 1970.
+/// The decrypted part of a ticket, written by the KDC. Times are Unix seconds.
 pub(super) struct TicketContent {
     pub is_invalid: bool,
     pub key: Key,
@@ -90,17 +90,17 @@ impl TicketContent {
     }
 }
 
-/// The client's proof that it has the key of the ticket.
+/// The client's proof that it holds the ticket's session key.
 pub(super) struct Authenticator {
     pub client: Principal,
-    /// The type and the bytes of the checksum.
+    /// Checksum type and value.
     pub checksum: Option<(i32, Vec<u8>)>,
     pub time: Time,
     pub subkey: Option<Key>,
     pub sequence: u32,
 }
 
-/// Seconds since 1970, and the fields as they were sent, for the reply.
+/// The authenticator's timestamp: in Unix seconds, and as sent, so that the AP-REP can echo it.
 pub(super) struct Time {
     pub seconds: i64,
     pub text: [u8; TIME_BYTES],
@@ -146,7 +146,7 @@ impl Authenticator {
     }
 }
 
-/// The service's proof that it could decrypt the ticket (EncAPRepPart).
+/// Encodes EncAPRepPart, the service's proof that it could decrypt the ticket.
 pub(super) fn reply_content(time: &Time, subkey: &Key, sequence: u32) -> Vec<u8> {
     let subkey = der::fields([
         (0, der::number(subkey.enctype().number() as u32)),
@@ -161,7 +161,7 @@ pub(super) fn reply_content(time: &Time, subkey: &Key, sequence: u32) -> Vec<u8>
     der::element(application(27), &content)
 }
 
-/// An AP-REP with this encrypted content.
+/// Encodes an AP-REP around the encrypted EncAPRepPart.
 pub(super) fn reply(enctype: Enctype, sealed: &[u8]) -> Vec<u8> {
     let sealed = der::fields([
         (0, der::number(enctype.number() as u32)),
@@ -184,7 +184,7 @@ fn version(message: &mut Reader<'_>, number: u8) -> Result<(), Refusal> {
 
 fn principal(reader: &mut Reader<'_>, realm: String) -> Result<Principal, Refusal> {
     let mut name = reader.enter(SEQUENCE)?;
-    // The type of the name is only a hint.
+    // The name type is only a hint.
     name.enter(field(0))?.int32()?;
     let mut parts = name.enter(field(1))?.enter(SEQUENCE)?;
     let mut components = Vec::new();

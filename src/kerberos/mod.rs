@@ -1,4 +1,4 @@
-//! Kerberos for a service: authenticates clients by tickets that the key distribution center (KDC) made for this
+//! Service-side Kerberos: authenticates clients by the tickets that the key distribution center (KDC) issued for this
 //! server.
 //!
 //! ```text
@@ -8,12 +8,12 @@
 //! tokens of the context, either way: Context::wrap, Context::unwrap
 //! ```
 //!
-//! Only the KDC and this server can make a valid ticket, because it is encrypted with the key of the keytab. So this
-//! server never asks the KDC, and has nothing to renew. Only AES is supported (RFC 3962, RFC 8009): RC4 and DES are
-//! refused. Checking the realms that a ticket came through is the KDC's job, as on the JVM.
+//! Tickets are encrypted with the key in the keytab, so only the KDC and this server can produce a valid one. The
+//! server therefore never contacts the KDC and has nothing to renew. Only AES is supported (RFC 3962, RFC 8009); RC4
+//! and DES are rejected. Checking a ticket's transited realms is left to the KDC, as on the JVM.
 //!
-//! Knows neither sockets nor files nor clocks: bytes, keys, times and random bytes are arguments. Answers to the
-//! accepting part of the JDK's `sun.security.krb5` and `sun.security.jgss.krb5`, and to ZooKeeper's `KerberosName`.
+//! Uses no sockets, files or clocks: tokens, keys, times and random bytes are passed in. Corresponds to the acceptor
+//! side of the JDK's `sun.security.krb5` and `sun.security.jgss.krb5`, and to ZooKeeper's `KerberosName`.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -32,7 +32,7 @@ mod replay;
 #[cfg(test)]
 mod tests;
 
-/// Why a token is refused. Contains no key and nothing from which one could be computed.
+/// Why a token was rejected. Contains no key material and nothing from which a key could be derived.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("the token has {0} bytes, too many for Kerberos")]

@@ -1,8 +1,7 @@
-//! Names of Kerberos: `primary/instance@REALM`.
+//! Kerberos principal names: `primary/instance@REALM`.
 
 use std::fmt;
 
-/// The components of the name, then the realm.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Principal {
     components: Vec<String>,
@@ -22,7 +21,7 @@ impl Principal {
         Principal { components, realm }
     }
 
-    /// Reads a name from a configuration file. A name without a realm gets the default one.
+    /// Parses a name from a configuration file. A name without a realm gets `default_realm`.
     pub fn parse(text: &str, default_realm: Option<&str>) -> Result<Principal, PrincipalError> {
         let malformed = || PrincipalError::Malformed(text.to_owned());
         let (name, realm) = match text.split_once('@') {
@@ -41,8 +40,8 @@ impl Principal {
         }
     }
 
-    /// Whether no other principal has the same text: a `/` or `@` within a part would make it ambiguous. Java also has
-    /// no names of more than two parts (`KerberosName`).
+    /// Whether the text form is unambiguous: a `/` or `@` inside a component could collide with another principal. Like
+    /// Java's `KerberosName`, this allows at most two components.
     pub fn is_nameable(&self) -> bool {
         let is_plain = |part: &String| {
             !part.is_empty() && !part.contains(|c: char| "/@\\".contains(c) || c.is_control())
@@ -70,7 +69,7 @@ impl Principal {
 }
 
 impl fmt::Display for Principal {
-    /// Escapes characters that could end a line of the log.
+    /// Escapes control characters, which could forge log lines.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = format!("{}@{}", self.components.join("/"), self.realm);
         match text.contains(char::is_control) {

@@ -1,8 +1,8 @@
-//! Remembers the proofs that clients have sent: each is accepted only once, as long as its time is valid.
+//! The replay cache: each authenticator is accepted only once while its timestamp is valid.
 //!
-//! The size is limited. Only proofs that are otherwise valid are stored, so strangers cannot fill it. When it is full,
-//! it forgets the proofs of the principals that have most, and accepts only newer proofs from those. The proofs are lost
-//! when the server ends, as on the JVM.
+//! The cache is bounded. Only otherwise valid authenticators are stored, so unauthenticated peers cannot fill it. When
+//! full, the cache evicts the entries of the principals that have the most, and accepts only newer authenticators from
+//! those principals. The cache does not survive a restart, as on the JVM.
 
 use std::collections::HashMap;
 
@@ -10,28 +10,28 @@ use sha2::{Digest, Sha256};
 
 use super::principal::Principal;
 
-/// About 28 MiB. Proofs stay for twice the allowed clock skew, so it holds 800 logins for each second.
+/// About 28 MiB. Entries live for up to twice the allowed clock skew, so this supports 800 logins per second.
 const PROOFS_MAX: usize = 1 << 19;
-/// How often expired proofs are removed.
+/// How often expired entries are removed.
 const SWEEP_SECONDS: i64 = 60;
 
-/// A part of the hash, long enough that nobody can find another proof with the same.
+/// A truncated hash of an authenticator, long enough that finding another with the same value is infeasible.
 type Mark = [u8; 16];
 
 #[derive(Debug, Default)]
 pub(super) struct Replays {
     shown: HashMap<Principal, Proofs>,
-    /// The proofs of all principals.
+    /// Total number of entries across all principals.
     count: usize,
     swept: i64,
 }
 
-/// The proofs of one principal.
+/// The cached authenticators of one principal.
 #[derive(Debug, Default)]
 struct Proofs {
-    /// Each proof with the time until which it would be valid (seconds since 1970).
+    /// Each authenticator with its expiry time in Unix seconds.
     marks: HashMap<Mark, i64>,
-    /// The latest such time of the proofs that were forgotten to make room.
+    /// The latest expiry time among evicted entries.
     forgotten: Option<i64>,
 }
 
@@ -114,7 +114,7 @@ mod tests {
         assert_eq!(replays.show(&user("a"), b"a", 1000, 1300), Shown::First);
         assert_eq!(replays.show(&user("a"), b"b", 1000, 1300), Shown::First);
         assert_eq!(replays.show(&user("a"), b"a", 1300, 1600), Shown::Again);
-        // The proof has expired by then, and its own time makes it invalid.
+        // By then the entry has expired, and the timestamp check rejects the authenticator instead.
         assert_eq!(replays.show(&user("a"), b"a", 1301, 1600), Shown::First);
     }
 

@@ -1,4 +1,5 @@
-//! The whole exchange, with a KDC and a client that use the same code; `recorded` has tokens of other implementations.
+//! Tests of the whole exchange, with a KDC and a client built from this module's own code. `recorded` has tokens from
+//! other implementations.
 #![allow(clippy::unwrap_used)]
 
 mod recorded;
@@ -21,7 +22,7 @@ const MUTUAL: u32 = 2;
 const MUTUAL_REQUIRED: u32 = 1 << 29;
 const SERVICE: &str = "zookeeper/localhost@R";
 
-/// The messages of a client and its KDC. Each test changes some of them.
+/// The fields of a client's ticket and authenticator. Each test overrides some of them.
 #[derive(Clone)]
 struct Trial {
     service: &'static str,
@@ -95,7 +96,7 @@ fn key_field(key: &Key) -> Vec<u8> {
     ])
 }
 
-/// Leaves out empty fields.
+/// Encodes a sequence, omitting empty fields.
 fn present(all: &[(u8, Vec<u8>)]) -> Vec<u8> {
     let there = all.iter().filter(|(_, content)| !content.is_empty());
     let content: Vec<u8> = there
@@ -380,7 +381,7 @@ fn finish(
     let mut client = trial.initiator();
     let mut server = server;
     if wants_reply {
-        // After the mechanism, 02 00 begins the server's proof, with a new key that the client uses from then on.
+        // 02 00 after the mechanism OID marks the AP-REP, whose subkey the client uses from then on.
         assert!(token.windows(5).any(|five| five == [1, 2, 2, 2, 0]));
         client.key = key(client.key.enctype(), 7);
         client.flags = 4;
@@ -463,7 +464,7 @@ fn the_exchange_has_its_order() {
     let gssapi::Step::Continue(server, _) = next(b"").unwrap() else {
         panic!("there is more to say");
     };
-    // A message that is protected with the client's own key could be a replay.
+    // A message protected with the client's key instead of the acceptor's subkey could be a replay.
     let own = trial.initiator().wrap(b"\x01\0\0\0", 0);
     let malformed = gssapi::Refusal::Kerberos(Refusal::Malformed("the token of the context"));
     assert_eq!(server.step(&own).unwrap_err(), malformed);
@@ -490,7 +491,7 @@ proptest! {
         }
     }
 
-    /// The content that is encrypted may also be anything: a client that has a key may still be malicious.
+    /// Fuzzes the decrypted content: a client that has a valid key may still be malicious.
     #[test]
     fn any_content_is_read_or_refused(
         which in 0..2_usize,

@@ -6,7 +6,7 @@
 //!   encrypted (plaintext, extra bytes, header)        confidentiality
 //! ```
 //!
-//! Answers to the JDK's `MessageToken_v2` and `WrapToken_v2`.
+//! Corresponds to the JDK's `MessageToken_v2` and `WrapToken_v2`.
 
 use super::Refusal;
 use super::crypto::Key;
@@ -22,18 +22,18 @@ const INITIATORS_USAGE: u32 = 24;
 
 const WHAT: &str = "the token of the context";
 
-/// The acceptor's side of a context.
+/// The acceptor's side of a security context.
 #[derive(Debug)]
 pub struct Context {
     pub(super) key: Key,
-    /// Whether the acceptor chose the key.
+    /// Whether `key` is a subkey chosen by the acceptor.
     pub(super) is_acceptors_key: bool,
     pub(super) sends: u32,
     pub(super) awaits: u32,
 }
 
 impl Context {
-    /// Protects a message against changes. It is not encrypted.
+    /// Wraps a message with integrity protection only, without encryption.
     pub fn wrap(&mut self, plain: &[u8]) -> Vec<u8> {
         let mut flags = BY_ACCEPTOR;
         if self.is_acceptors_key {
@@ -46,7 +46,7 @@ impl Context {
         [&header, plain, &checksum].concat()
     }
 
-    /// Returns the message of a token, whether it is encrypted or only protected. Refuses changed ones.
+    /// Verifies a token, encrypted or only integrity-protected, and returns its message.
     pub fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, Refusal> {
         let malformed = || Refusal::Malformed(WHAT);
         let (head, body) = token.split_at_checked(HEADER_BYTES).ok_or_else(malformed)?;
@@ -96,8 +96,8 @@ impl Context {
             let length = plain.len().checked_sub(extra).ok_or_else(malformed)?;
             plain[..length].to_vec()
         };
-        // Only the lower 32 bits of the sequence number are compared: Java uses no others, and other implementations
-        // may use them as they like.
+        // Only the low 32 bits of the sequence number are compared: Java uses no more, and other implementations may
+        // set the high bits as they like.
         if head[12..16] != self.awaits.to_be_bytes() {
             return Err(Refusal::OutOfOrder);
         }
@@ -117,7 +117,7 @@ fn header(flags: u8, extra: u16, rotation: u16, sequence: u32) -> [u8; HEADER_BY
     header
 }
 
-/// The client's side with the same key.
+/// The initiator's side of a context, for tests.
 #[cfg(test)]
 pub(super) mod initiator {
     use super::*;
@@ -153,7 +153,7 @@ pub(super) mod initiator {
             [&header, &*body].concat()
         }
 
-        /// Reads a token of the acceptor.
+        /// Verifies and unwraps a token from the acceptor.
         pub(crate) fn unwrap(&self, token: &[u8]) -> Vec<u8> {
             let (head, body) = token.split_at(HEADER_BYTES);
             assert_eq!(head[2], self.flags | BY_ACCEPTOR);
@@ -246,7 +246,8 @@ mod tests {
             let at = place.index(token.len());
             token[at] ^= 1 << bit;
             let damaged = context.unwrap(&token);
-            // Bytes 6 and 7 are the rotation. It is not protected, because some changes of it have no effect.
+            // Bytes 6 and 7 are the rotation count, which the checksum does not cover. Some changes to it have no
+            // effect.
             prop_assert!(damaged.is_err() || (6..8).contains(&at), "{at}: {damaged:?}");
             token[at] ^= 1 << bit;
             if damaged.is_err() {

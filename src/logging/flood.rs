@@ -1,6 +1,5 @@
-//! Limits how many lines each place in the code can log. Strangers can cause log lines, and would fill the disk by
-//! doing so again and again. Each place may log some lines at once, and some more every second. Further lines are left
-//! out, and counted.
+//! Rate-limits log lines per call site. Unauthenticated peers can trigger log lines, and could otherwise fill the disk.
+//! Each call site has a token bucket that is refilled every second. Excess lines are dropped and counted.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -8,10 +7,10 @@ use std::time::{Duration, Instant};
 
 const LINES_AT_ONCE: u64 = 300;
 const LINES_PER_SECOND: u64 = 10;
-/// Limit for a message, and for other parts of a line.
+/// Size limit for the message and for each field.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
-/// Its size is limited by the number of places in the code.
+/// Bounded by the number of call sites.
 pub(super) struct Flood<K>(HashMap<K, Place>);
 
 struct Place {
@@ -27,7 +26,7 @@ impl<K> Default for Flood<K> {
 }
 
 impl<K: Eq + Hash> Flood<K> {
-    /// How many lines of that place were left out before this one. `None`: this one has to be left out.
+    /// Returns how many lines of this call site were dropped before this one, or `None` if this one must be dropped.
     pub fn admit(&mut self, place: K, now: Instant) -> Option<u64> {
         let place = self.0.entry(place).or_insert(Place {
             left: LINES_AT_ONCE,
@@ -50,7 +49,7 @@ impl<K: Eq + Hash> Flood<K> {
     }
 }
 
-/// Cuts text that is too long, and ends it with dots.
+/// Truncates overlong text and appends an ellipsis.
 pub(super) fn cut(text: &mut String) {
     if text.len() > TEXT_BYTES_MAX {
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));

@@ -1,6 +1,6 @@
-//! Writes log lines to their destination. The program that reads them may hang, and every thread writes lines,
-//! sometimes while all other threads wait. So no thread waits long: lines are dropped then, and the next line that can
-//! be written tells how many.
+//! Writes log lines without blocking for long. The log's reader may hang, and every thread logs, sometimes while all
+//! other threads are waiting. Lines are dropped in that case, and the number of dropped lines is logged once writing
+//! resumes.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd};
@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use super::{Line, MY_ID, Said, Shape, now_ms};
 
-/// How long a line waits for the reader. A reader that works has read something by then.
+/// How long a write waits for the reader. A healthy reader has made progress by then.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
-/// A pipe that is ready takes so many bytes without blocking.
+/// A pipe that polls as writable accepts this many bytes without blocking.
 const PIECE_BYTES: usize = 4096;
 
 pub(super) struct Outlet<W> {
     out: W,
     shape: Shape,
     patience: Duration,
-    /// Lines that were dropped since the last one that was written.
+    /// Lines dropped since the last successful write.
     lost: u64,
 }
 
@@ -31,7 +31,7 @@ impl<W: Write + AsFd> Outlet<W> {
         }
     }
 
-    /// Writes a line. False if there is no room for it.
+    /// Writes a line. Returns false if the destination does not become writable.
     fn put(&mut self, line: &[u8]) -> io::Result<bool> {
         let patience = match self.lost {
             0 => self.patience,
@@ -70,7 +70,7 @@ fn has_room(out: &impl AsFd, patience: Duration) -> bool {
         revents: 0,
     };
     loop {
-        // SAFETY: the call gets one entry, which outlives it.
+        // SAFETY: the pointer refers to one `pollfd`, which outlives the call.
         let ready = unsafe { libc::poll(&mut asked, 1, patience.as_millis() as libc::c_int) };
         if ready >= 0 || io::Error::last_os_error().kind() != io::ErrorKind::Interrupted {
             return ready != 0;

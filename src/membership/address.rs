@@ -1,6 +1,6 @@
 //! Addresses in a configuration: `port`, `host:port`, IPv6 in brackets.
 //!
-//! Must not resolve a name. Answers to `org.apache.zookeeper.server.util.ConfigUtils`.
+//! Must not resolve names. Corresponds to Java's `org.apache.zookeeper.server.util.ConfigUtils`.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -21,7 +21,7 @@ pub fn listen_address(text: &str) -> Option<ListenAddress> {
         .map(|(_, address)| address)
 }
 
-/// An address to listen on. Its name is resolved when it is bound.
+/// An address to listen on. The host name is resolved at bind time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenAddress {
     /// None: every address of this machine, IPv4 and IPv6.
@@ -77,7 +77,7 @@ pub fn with_zone(host: &str) -> Option<(Ipv6Addr, Option<&str>)> {
     Some((address.parse().ok()?, zone))
 }
 
-/// A host as it is written before a colon: IPv6 in brackets, and whatever else can only be read in them.
+/// Formats a host for use before a colon. IPv6 addresses get brackets, as does any other host that needs them to parse.
 pub struct HostText<'a>(pub &'a str);
 
 impl fmt::Display for HostText<'_> {
@@ -97,8 +97,9 @@ pub(super) fn port(input: &str) -> IResult<&str, u16> {
     .parse(input)
 }
 
-/// A name, an IPv4 address, or an IPv6 address in brackets (returned without them). Java takes any text as a name, and its
-/// leader commits it. So only what could not be read back from a file is refused. No text is `localhost`.
+/// A name, an IPv4 address, or an IPv6 address in brackets (returned without them). Java accepts any text as a name,
+/// and a Java leader commits it. So only text that could not be read back from a file is rejected. An empty host means
+/// `localhost`.
 pub(super) fn host(input: &str) -> IResult<&str, &str> {
     let is_of_host = |c: char| !c.is_control() && !"[];|\\".contains(c);
     let bracketed = delimited(char('['), take_while(is_of_host), char(']'));

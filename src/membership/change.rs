@@ -1,8 +1,8 @@
-//! Computes the next members from the current ones and a request to change them.
+//! Computes the next membership from the current one and a reconfiguration request.
 //!
-//! Must not know whether the change may happen now. Clients see the error codes, so they differ as in the original:
-//! requests that it refuses have another code than those that make it fail. Answers to the middle of
-//! `PrepRequestProcessor`'s reconfiguration and to `QuorumPeerConfig.parseDynamicConfig`.
+//! Must not know whether the change is allowed right now. Clients see the error codes, so they match Java's: requests
+//! that Java rejects get a different code from those that cause an unexpected exception there. Corresponds to the core
+//! of the reconfiguration in Java's `PrepRequestProcessor`, and `QuorumPeerConfig.parseDynamicConfig`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,10 +11,10 @@ use super::server_line::{self, ServerLineError};
 use super::{HostText, Membership, MembershipError, PeerAddress, ServerLine, entries};
 use crate::ids::ServerId;
 
-/// The settings that decide which members are accepted.
+/// The settings that decide which memberships are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// False: at least two voters are required.
+    /// If true, at least two voters are required.
     pub standalone_enabled: bool,
     /// Whether a server may have several addresses.
     pub multiple_addresses: bool,
@@ -25,15 +25,15 @@ pub enum ChangeError {
     /// -8
     #[error("{0}")]
     BadArguments(String),
-    /// -5: the original does not expect such a request, and answers as if it could not be read.
+    /// -5: Java does not expect such a request, and reports a marshalling error.
     #[error("{0}")]
     Unreadable(String),
 }
 
 use ChangeError::{BadArguments, Unreadable};
 
-/// The longest list in a request, which is enough for several hundred members. All writes wait while it is read, and its
-/// sender needs no permission for that.
+/// The longest list in a request, enough for several hundred members. Parsing it blocks all writes, and the sender
+/// needs no permission to cause that.
 const LIST_BYTES_MAX: usize = 64 << 10;
 
 fn check_length(list: &str) -> Result<(), ChangeError> {
@@ -46,7 +46,7 @@ fn check_length(list: &str) -> Result<(), ChangeError> {
     }
 }
 
-/// Replaces all members. `text` has a line for each, separated by commas or line ends.
+/// Replaces all members. `text` has one entry per member, separated by commas or newlines.
 pub fn replace(text: &str, limits: Limits) -> Result<Membership, ChangeError> {
     check_length(text)?;
     let text = text.replace(',', "\n");
@@ -129,7 +129,7 @@ fn enough(next: Membership, limits: Limits) -> Result<Membership, ChangeError> {
     }
 }
 
-/// Splits text as the original does: parts are trimmed, and empty ones are left out.
+/// Splits text as Java does: parts are trimmed, and empty ones are dropped.
 fn parts(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let parts = text.split(separator).map(str::trim);
     parts.filter(|part| !part.is_empty())
@@ -144,7 +144,7 @@ fn of_line(error: MembershipError) -> ChangeError {
     let text = error.to_string();
     match error {
         MembershipError::Server { error, .. } => of_server(error),
-        // The original recognizes a group or weight by the beginning of the key, and then expects a number.
+        // Java recognises a group or weight by the key's prefix, and then expects a number.
         MembershipError::Key(key) if key.starts_with("group") || key.starts_with("weight") => {
             Unreadable(text)
         }
@@ -162,7 +162,7 @@ fn of_server(error: ServerLineError) -> ChangeError {
     }
 }
 
-/// Addresses and the servers that have them.
+/// Addresses in use, with the server that uses each.
 type Taken = BTreeSet<(String, ServerId)>;
 
 /// No two servers may share an address. Names are not resolved, so they are only compared as text. Loopback and

@@ -1,7 +1,7 @@
-//! The members of an ensemble, as plain data: in a configuration file, in messages between servers, and in the node
+//! The members of an ensemble, as plain data: in a configuration file, in messages between servers, and in the znode
 //! `/zookeeper/config`.
 //!
-//! Must not know where the text came from, resolve a name, or count votes. Answers to `QuorumVerifier` and
+//! Must not know where the text came from, resolve names, or count votes. Corresponds to Java's `QuorumVerifier` and
 //! `QuorumPeer.QuorumServer`.
 
 #![deny(clippy::disallowed_methods)]
@@ -18,10 +18,9 @@ use crate::ids::ServerId;
 pub use address::{HostText, ListenAddress, with_zone};
 pub use server_line::{PeerAddress, Role, ServerLine};
 
-/// The members and the weight of their votes. `Display` gives the text that servers exchange, as the original prints
-/// it.
+/// The members and the weights of their votes. `Display` gives the text that servers exchange, as Java prints it.
 ///
-/// `==` compares everything. The original's own comparison is [`Membership::agrees_with`].
+/// `==` compares everything. Java's comparison is [`Membership::agrees_with`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Membership {
     pub servers: BTreeMap<ServerId, ServerLine>,
@@ -34,7 +33,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Whether a line has a secure port for clients. ZooKeeper before 3.10 cannot read such members.
+    /// Whether any server has a secure client port. ZooKeeper before 3.10 cannot parse such a membership.
     pub fn has_secure_ports(&self) -> bool {
         let mut lines = self.servers.values();
         lines.any(|line| line.secure_client.is_some())
@@ -67,13 +66,13 @@ impl Membership {
         self.voters().count() > usize::from(standalone_enabled)
     }
 
-    /// The original's comparison: equal versions are enough, and so are equal members.
+    /// Java's comparison: equal versions are enough, and so are equal members.
     pub fn agrees_with(&self, other: &Membership) -> bool {
         self.version == other.version || self.has_same_members(other)
     }
 
     /// Whether both have the same servers with the same addresses, roles and weights. Hosts are compared as text: two
-    /// names of one address differ here, but are equal in the original.
+    /// names for one address differ here, but are equal in Java.
     pub fn has_same_members(&self, other: &Membership) -> bool {
         let alike = |(a, b): (&ServerLine, &ServerLine)| a.is_same_member(b);
         self.is_hierarchical() == other.is_hierarchical()
@@ -102,8 +101,8 @@ impl Membership {
         weights
     }
 
-    /// The lines of a dynamic configuration file, sorted by bytes. The version is not among them, because the file's
-    /// name contains it.
+    /// The lines of a dynamic configuration file, sorted bytewise. The version is omitted, because the file name
+    /// contains it.
     pub fn file_lines(&self) -> Vec<String> {
         let mut lines: Vec<String> = self.lines().collect();
         lines.sort();
@@ -141,8 +140,8 @@ impl fmt::Display for Membership {
     }
 }
 
-/// Sorts ids in the order of a Java `HashMap` with these keys. Readers do not need this order, but with it equal
-/// members have equal text on every server of an ensemble, also on Java's.
+/// Sorts ids in the iteration order of a Java `HashMap` with these keys. Parsers do not need this order, but it makes
+/// equal memberships print identically on every server of an ensemble, including Java servers.
 fn in_java_order(numbers: impl Iterator<Item = i64>) -> Vec<i64> {
     let mut numbers: Vec<i64> = numbers.collect();
     let mut buckets = 16;
@@ -179,8 +178,7 @@ pub enum MembershipError {
     OnlyObservers,
 }
 
-/// Reads the text that `Display` gives, with its lines in any order. Several addresses for a server are always
-/// accepted.
+/// Parses the output of `Display`, with its lines in any order. Multiple addresses per server are always accepted.
 impl std::str::FromStr for Membership {
     type Err = MembershipError;
 
@@ -191,7 +189,7 @@ impl std::str::FromStr for Membership {
     }
 }
 
-/// The servers in the text after `group.<id>=`. Java drops empty parts at the end.
+/// The servers in the text after `group.<id>=`. Java drops trailing empty parts.
 pub fn group_parts(text: &str) -> impl Iterator<Item = &str> {
     let listed = text.trim_end_matches(':');
     let has_parts = !listed.is_empty() || text.is_empty();
@@ -212,7 +210,7 @@ fn entries(text: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 impl Membership {
-    /// The same for some of the members. They need not be enough for an ensemble.
+    /// Parses a partial membership, which need not form a valid ensemble.
     pub fn part(text: &str) -> Result<Membership, MembershipError> {
         let mut membership = Membership::default();
         for (key, value) in entries(text) {

@@ -1,6 +1,6 @@
-//! `server.N=...`: reads and writes the line of one member.
+//! `server.N=...`: parses and prints the line of one member.
 //!
-//! Must not resolve a name. Answers to `QuorumPeer.QuorumServer`.
+//! Must not resolve names. Corresponds to Java's `QuorumPeer.QuorumServer`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -81,7 +81,7 @@ impl PeerAddress {
         format!("{}:{}", HostText(&self.host), self.quorum_port)
     }
 
-    /// `host:port` of the election port, to connect to and for greetings.
+    /// `host:port` of the election port, used for connecting and in the initial message.
     pub fn election(&self) -> String {
         format!("{}:{}", HostText(&self.host), self.election_port)
     }
@@ -92,8 +92,8 @@ impl ServerLine {
         self.client.is_some() || self.secure_client.is_some()
     }
 
-    /// Whether the addresses for servers, the address for clients and the role are the same. With several addresses,
-    /// those of the quorum and those of the election are each compared as a set.
+    /// Whether the ids, peer addresses, client addresses and roles are the same. With multiple addresses, the quorum
+    /// addresses and the election addresses are each compared as a set.
     pub fn is_same_member(&self, other: &ServerLine) -> bool {
         let set = |line: &ServerLine, address: fn(&PeerAddress) -> String| -> BTreeSet<String> {
             line.addresses.iter().map(address).collect()
@@ -106,7 +106,7 @@ impl ServerLine {
     }
 }
 
-/// Errors that tell the operator how to repair a line, in Java's words.
+/// Errors that tell the operator how to fix a line, in Java's wording.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ServerLineError {
     #[error(
@@ -151,7 +151,7 @@ pub fn parse(
     if members.len() > 1 && !multiple_addresses {
         return Err(ServerLineError::MultipleAddresses(id));
     }
-    // Only some addresses may have a role. Those that have one must agree.
+    // The role is optional on each address. Addresses that have one must agree.
     let mut roles = members.iter().filter_map(|(_, role)| *role);
     let role = roles.next().unwrap_or(Role::Participant);
     if roles.any(|other| other != role) {
@@ -182,7 +182,7 @@ type Parts = (
 fn grammar(input: &str) -> IResult<&str, Parts> {
     let client_part = || opt(preceded(semicolon, opt(address::listen)));
     let pipe = || delimited(space0, char('|'), space0);
-    // Java's split drops empty parts at the end, whatever separates them.
+    // Java's `split` drops trailing empty parts, for every separator.
     (
         terminated(separated_list1(pipe(), member), many0_count(pipe())),
         client_part(),
@@ -220,7 +220,7 @@ fn member(input: &str) -> IResult<&str, (PeerAddress, Option<Role>)> {
         .parse(input)
 }
 
-/// Finds the most precise error for a line that the grammar refused.
+/// Finds the most precise error for a line that the grammar rejected.
 fn diagnose(text: &str) -> ServerLineError {
     let form = || ServerLineError::Form(text.to_owned());
     let mut parts = text.split(';');
@@ -331,7 +331,7 @@ mod tests {
         }
     }
 
-    /// The results are Java's.
+    /// The expected results come from Java.
     #[test]
     fn odd_lines_that_java_takes() {
         let cases = [

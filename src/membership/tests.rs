@@ -10,8 +10,8 @@ fn parse(text: &str) -> Membership {
     text.parse().unwrap()
 }
 
-/// Lines of the form `membership INPUT OUTPUT`: a text that the original read, and the text that it printed; `|` is a
-/// line end.
+/// Lines have the form `membership INPUT OUTPUT`: the text that Java parsed, and the text that Java printed. `|` stands
+/// for a newline.
 #[test]
 fn text_is_that_of_the_original() {
     let lines = GOLDEN

@@ -1,5 +1,5 @@
-//! A client's connection: one task that reads what the socket has, handles all complete frames, and writes once. There
-//! is no channel and no second task. A read allocates nothing, and an idle connection has no buffer.
+//! A client connection: one task reads what the socket has, handles all complete frames, and writes once. There is no
+//! channel and no second task. A read allocates nothing, and an idle connection holds no buffer.
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
@@ -23,11 +23,11 @@ use crate::pipeline::serving::client::{Client, Next, Phase};
 use crate::pipeline::serving::line::{AwaitedTurn, InLine, Turn};
 use crate::pipeline::serving::outbox::Outbox;
 
-/// The most that one read takes from a socket.
+/// Maximum size of one socket read.
 const READ_BYTES: usize = 64 << 10;
-/// A connection with this many unhandled bytes is not read any more.
+/// Read-ahead stops once this many unhandled bytes are buffered.
 const UNREAD_BYTES_MAX: usize = 64 << 10;
-/// After handling this many bytes of requests from one client, the thread serves its other connections first.
+/// After handling this many request bytes from one client, the task yields to the thread's other connections.
 const TURN_BYTES: usize = 128 << 10;
 
 thread_local! {
@@ -39,38 +39,40 @@ struct Connection {
     client: Arc<Client>,
     pipeline: Arc<Pipeline>,
     words: Arc<dyn Words>,
-    /// Bytes that were read and not handled: the beginning of a frame, or frames after a handshake.
+    /// Receive buffer: a partial frame, or complete frames that cannot be handled yet, as after a handshake.
     unread: Vec<u8>,
-    /// `unread` is handled when it has at least this many bytes.
+    /// `unread` is handled once this many bytes are buffered.
     wanted: usize,
-    /// The frames in `unread` wait until fewer requests are in process.
+    /// Set while the frames in `unread` are blocked by the request throttle.
     stall: Option<Stall>,
-    /// The first frame in `unread` is a long write in the line, or may take long and is in the line of this thread.
+    /// Set while the first frame in `unread` is queued: a large write in the write queue, or a possibly slow request in
+    /// this thread's queue.
     line: Option<Box<Standing>>,
-    /// The answer to a word that another thread makes.
+    /// The pending response to a four-letter command that runs on another thread.
     asked: Option<JoinHandle<Option<(String, Held)>>>,
-    /// The place of a long answer, held until that is sent.
+    /// The permit for a large four-letter response, held until the response is sent.
     long_answer: Held,
-    /// Bytes of its requests that were handled since the other connections of this thread had their turn.
+    /// Request bytes handled since this task last yielded.
     handled: usize,
-    /// The last requests of this client were many or took long. The thread serves its other connections first.
+    /// The latest requests were many or slow, so the task must yield before handling more.
     had_its_turn: bool,
 }
 
-/// A connection is in one line at a time. Otherwise all of one line would wait for the whole other line, each in turn.
+/// A connection waits in one queue at a time. Otherwise each waiter in one queue would, in turn, block that queue while
+/// waiting through all of the other.
 enum Standing {
-    /// With what the connection has when its turn comes.
+    /// Queued. The first field is the position that the connection gets with the permit.
     Waits(InLine, AwaitedTurn),
     First(InLine, #[expect(dead_code)] Turn),
-    /// It had its turn in the line of its thread, and waits for the throttle. The line goes on meanwhile.
+    /// Has passed its thread's queue and waits for the throttle, without blocking that queue.
     Through,
 }
 
-/// The wait of a connection for a place among the requests in process.
+/// A connection's wait for a request throttle permit.
 struct Stall {
     waited: Waited,
     throttle: Arc<RequestThrottle>,
-    /// Set while the connection waits for nothing else.
+    /// The pending permit. Set only while nothing else blocks the connection.
     turn: Option<Pin<Box<dyn Future<Output = Option<Place>> + Send>>>,
     next_look: Pin<Box<Sleep>>,
 }
@@ -85,7 +87,7 @@ impl Stall {
         }
     }
 
-    /// Ready with a place, or when it is time to check whether the client is still there.
+    /// Ready when a permit is acquired, or when it is time to check whether the client has disconnected.
     fn poll(&mut self, socket: &Socket, cx: &mut Context<'_>) -> Poll<()> {
         let throttle = &self.throttle;
         let turn = self.turn.get_or_insert_with(|| throttle.enter());
@@ -103,9 +105,9 @@ impl Stall {
     }
 }
 
-/// Serves a connection until it ends. `proved` has the client's identities from its TLS handshake.
+/// Serves a connection until closed. `proved` holds the client's identities from the TLS handshake.
 ///
-/// This is no `async fn`, because that would keep each argument twice, and there are many idle connections.
+/// Not an `async fn`: that future would store each argument twice, and there are many idle connections.
 pub fn serve(
     socket: Socket,
     remote: SocketAddr,
@@ -126,8 +128,8 @@ pub fn serve(
     }
 }
 
-/// Removes the watches of a connection that has ended. Thousands may end at once. Of those that watch much, the thread
-/// removes about one piece between two looks at its sockets.
+/// Removes the watches of a closed connection. Thousands may close at once, so for connections with many watches the
+/// thread removes only about one batch between two socket polls.
 async fn forget(pipeline: &Pipeline, client: &Client) {
     let connections = &pipeline.connections;
     while let Some(bytes) = connections.watches_much(client) {
@@ -161,8 +163,8 @@ impl Connection {
         }
     }
 
-    /// Forgets its watches if they are few. Many may take seconds: then it gives up its turns and buffers, tells its
-    /// client, and returns that work.
+    /// Removes the connection's watches inline if there are few. Removing many may take seconds, so in that case this
+    /// releases the permits and buffers, shuts down the socket's write side, and returns the removal as a future.
     fn end(self) -> Option<Pin<Box<impl Future<Output = ()> + Send>>> {
         let (pipeline, client) = (self.pipeline, self.client);
         pipeline.leave(&client);
@@ -249,7 +251,7 @@ impl Connection {
         }
     }
 
-    /// Reads once and handles what came. Breaks at the end of the input.
+    /// Reads once and handles the input. Returns `Break` at EOF.
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<std::ops::ControlFlow<()>> {
         SCRATCH.with_borrow_mut(|scratch| {
             let Ok(n @ 1..) = ready!(self.socket.poll_read(cx, scratch)) else {
@@ -269,15 +271,15 @@ impl Connection {
                 }
             }
             if !self.unread.is_empty() {
-                // A long request may take longer to arrive than its client may be silent.
+                // A large request may take longer than the session timeout to arrive.
                 self.pipeline.heard(&self.client);
             }
             Poll::Ready(std::ops::ControlFlow::Continue(()))
         })
     }
 
-    /// Reads on while nothing can be handled. It keeps its place in a line or at the throttle: otherwise a client with
-    /// frequent events would never get to the front.
+    /// Keeps reading ahead while no request can be handled. The connection keeps its position in a queue or at the
+    /// throttle: otherwise a client with frequent watch events would never reach the front.
     fn wait(&mut self, cx: &mut Context<'_>) {
         let is_before_its_turn = match (&mut self.stall, self.line.as_deref_mut()) {
             (Some(stall), _) => {
@@ -293,7 +295,7 @@ impl Connection {
         self.listen(cx);
     }
 
-    /// Others get the turn that this connection cannot use.
+    /// Releases a permit or queue position that this connection cannot use now.
     fn give_up_turn(&mut self) {
         if let Some(stall) = &mut self.stall {
             stall.turn = None;
@@ -319,7 +321,8 @@ impl Connection {
         self.client.set_in_line(InLine::Waits);
     }
 
-    /// Holds its turn and the line of this thread until the thread has looked at its sockets, and handled what came.
+    /// Holds this connection's permit and blocks this thread's queue until the thread has polled its sockets and
+    /// handled their input.
     #[cold]
     fn let_others_pass(&mut self) {
         let turns = (self.line.take(), self.client.outbox().line.try_join());
@@ -330,8 +333,8 @@ impl Connection {
         });
     }
 
-    /// Reads ahead, because the pings of a client that waits for answers have to be noticed. It also counts a request's
-    /// waiting time from its arrival, not from the end of the one before.
+    /// Reads ahead, so that pings are noticed while the client waits for responses. This also lets a request's wait
+    /// time count from its arrival, not from the end of the previous request.
     fn listen(&mut self, cx: &mut Context<'_>) {
         let before = self.unread.len();
         SCRATCH.with_borrow_mut(|scratch| {
@@ -391,7 +394,8 @@ impl Connection {
         self.unread.extend_from_slice(&input[received.consumed..]);
         self.wanted = received.wanted;
         self.handled += received.consumed;
-        // Requests are left because the answers were long. The socket may take those at once, again and again.
+        // Requests may be left over because the responses were large. Yield then too, since the socket may accept such
+        // responses immediately, again and again.
         let has_more = self.unread.len() >= self.wanted.max(1);
         let waits = received.stalled || received.needs_turn || received.needs_thread;
         self.had_its_turn = received.took_long || self.handled >= TURN_BYTES || has_more && !waits;
@@ -401,7 +405,7 @@ impl Connection {
         if received.held_thread {
             self.let_others_pass();
         }
-        // A long write keeps its turn while it waits for the throttle.
+        // A large write keeps its queue permit while waiting for the throttle.
         if !received.stalled || received.consumed > 0 {
             self.leave_line();
         } else if let Some(standing @ Standing::First(InLine::HasThread, _)) =
@@ -429,7 +433,7 @@ impl Connection {
         self.client.finish_with(text.into_bytes());
     }
 
-    /// Ready when the other side has closed. Anything that it still sends is ignored.
+    /// Discards all input until the client closes the connection.
     fn drain(&self, cx: &mut Context<'_>) -> Poll<()> {
         SCRATCH.with_borrow_mut(|scratch| {
             while let Ok(1..) = ready!(self.socket.poll_read(cx, scratch)) {}

@@ -1,9 +1,9 @@
-//! Raises the limit of file descriptors, and reserves some for everything but clients. If connections could use up all
-//! of them, the log could not open its next file, and the server would end.
+//! Raises the file descriptor limit, and reserves some descriptors for everything but clients. If connections could use
+//! up all descriptors, the log could not open a new file and the server would stop.
 //!
-//! The system gives out the lowest free number. So the reserve is the highest numbers, and a client that gets one of
-//! those is refused. They stay free for files, links of members, and the few connections of other ports.
-//! With a low limit even those could use up the reserve, so they get only a part of it.
+//! The kernel allocates the lowest free number. So the reserve is the highest numbers, and a client that gets one of
+//! those is rejected. The reserve stays free for files, quorum links, and the few connections on other ports. With a
+//! low limit even those connections could exhaust the reserve, so they get only a share.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -13,23 +13,23 @@ use std::os::fd::AsRawFd;
 use socket2::Socket;
 use tokio::net::{TcpListener, TcpStream};
 
-/// Descriptors that clients do not get.
+/// Maximum number of descriptors withheld from clients.
 const RESERVE_MAX: u64 = 4096;
-/// If the limit is low, the reserve is this part of it: one in four.
+/// With a low limit, the reserve is a quarter of the limit.
 const RESERVE_PART: u64 = 4;
-/// Descriptors that no connection from outside gets. Log and state each keep up to 64 files open.
+/// Descriptors withheld from all inbound connections. The log and the state each keep up to 64 files open.
 const FILES_MAX: u64 = 256;
-/// If the reserve is small, the other ports still get this part of it: one in four.
+/// With a small reserve, the other ports still get a quarter of the reserve.
 const PORTS_PART: u64 = 4;
-/// The kernel's table of descriptors has room for this many from the start.
+/// The kernel's descriptor table is grown to this size at startup.
 const TABLE_MIN: u64 = 8192;
 
-/// Raises the limit as far as this process may. Returns the new limit.
+/// Raises the soft limit to the hard limit. Returns the new limit.
 pub fn raise_limit() -> io::Result<u64> {
     let mut limit = limit()?;
     if limit.rlim_cur < limit.rlim_max {
         limit.rlim_cur = limit.rlim_max;
-        // SAFETY: it only reads the struct that it gets.
+        // SAFETY: `setrlimit` only reads the given struct.
         if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) } != 0 {
             return Err(io::Error::last_os_error());
         }
@@ -37,10 +37,11 @@ pub fn raise_limit() -> io::Result<u64> {
     Ok(limit.rlim_cur)
 }
 
-/// The kernel pauses a thread for milliseconds each time it doubles the table. Clients should not wait for that.
+/// Grows the descriptor table up front. Each doubling of the table stalls a thread in the kernel for milliseconds, and
+/// clients should not see that latency.
 pub fn grow_table(limit: u64) {
     let last = limit.min(TABLE_MIN).saturating_sub(1) as libc::c_int;
-    // SAFETY: this closes only the descriptor that it has made.
+    // SAFETY: this closes only the descriptor that `fcntl` just created.
     unsafe {
         if let made @ 0.. = libc::fcntl(libc::STDERR_FILENO, libc::F_DUPFD_CLOEXEC, last) {
             libc::close(made);
@@ -53,7 +54,7 @@ fn limit() -> io::Result<libc::rlimit> {
         rlim_cur: 0,
         rlim_max: 0,
     };
-    // SAFETY: it only writes the struct that it gets.
+    // SAFETY: `getrlimit` only writes the given struct.
     match unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) } {
         0 => Ok(limit),
         _ => Err(io::Error::last_os_error()),
@@ -68,13 +69,14 @@ pub fn check_for_client(socket: &Socket) -> io::Result<()> {
     }
 }
 
-/// Makes a second descriptor of a client's socket. Fails if only the reserve is left.
+/// Duplicates a client socket's descriptor. Fails if only the reserve is left.
 pub fn another_for_client(socket: &Socket) -> io::Result<Socket> {
     let another = socket.try_clone()?;
     check_for_client(&another).map(|()| another)
 }
 
-/// Accepts a connection at a port that is not for clients. Closes it and fails if too few descriptors would be left for files.
+/// Accepts a connection on a non-client port. Closes the connection and fails if too few descriptors would be left for
+/// files.
 pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, remote) = listener.accept().await?;
     match is_one_too_many(stream.as_raw_fd() as u64, limit()?.rlim_cur) {
@@ -83,8 +85,8 @@ pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr
     }
 }
 
-/// Its number alone does not tell: files get the lowest free numbers too, so they may have the beginning of the reserve.
-/// Counting takes a system call for each descriptor, and is done only near the limit.
+/// The descriptor number alone is not enough: files also get the lowest free numbers, so they may occupy the start of
+/// the reserve. Counting sockets takes a system call per descriptor, and is done only near the limit.
 fn is_one_too_many(number: u64, limit: u64) -> bool {
     let reserve = reserve(limit);
     let sockets = (limit - reserve..limit).filter(|number| is_socket(*number));
@@ -94,7 +96,7 @@ fn is_one_too_many(number: u64, limit: u64) -> bool {
 
 fn is_socket(number: u64) -> bool {
     let mut about = MaybeUninit::<libc::stat>::uninit();
-    // SAFETY: it only writes the struct that it gets, and has filled it if it succeeds.
+    // SAFETY: `fstat` only writes the given struct, and has initialized the struct on success.
     unsafe {
         libc::fstat(number as libc::c_int, about.as_mut_ptr()) == 0
             && about.assume_init().st_mode & libc::S_IFMT == libc::S_IFSOCK
@@ -156,7 +158,7 @@ pub(super) mod tests {
     async fn accept_within_the_reserve() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let connect = || std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        // Files get the lowest free numbers too, so they may have those at the beginning of the reserve.
+        // Files also get the lowest free numbers, so they may occupy the start of the reserve.
         for files in [0, 30] {
             let _others: Vec<_> = (0..17).map(|_| connect()).collect();
             let _files = use_up_to(192 + files);

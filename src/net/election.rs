@@ -1,10 +1,10 @@
-//! The election port: each pair of servers has one connection, and exchanges notifications over it.
+//! The election port: each pair of servers exchanges notifications over one connection.
 //!
-//! Knows how connections are made and which one of a pair is kept, but not what a notification means. Messages may get
-//! lost: if several wait for a server, only the newest is kept. Answers to `QuorumCnxManager`.
+//! Knows how connections are made and which one of a pair is kept, but not what a notification means. Messages may be
+//! lost: if several are pending for a server, only the newest is kept. Corresponds to Java's `QuorumCnxManager`.
 //!
-//! Only the server with the larger id may open the connection that a pair uses. The other one connects as well, because
-//! it may be the one that noticed the loss. It tells its id, and the larger server connects back.
+//! Only the server with the larger id may open the connection that a pair uses. The smaller server dials too, because
+//! it may be the one that noticed the connection loss. It sends its id, and the larger server dials back.
 
 mod address;
 mod ask;
@@ -41,7 +41,7 @@ use peers::Peers;
 pub struct ElectionNetConfig {
     pub id: ServerId,
     pub committed: Membership,
-    /// Its addresses are tried after those of the committed configuration.
+    /// The last seen configuration. Its addresses are tried after those of the committed one.
     pub last_seen: Option<Membership>,
     /// Where to listen if neither configuration lists this server.
     pub unlisted: Option<ServerLine>,
@@ -49,16 +49,16 @@ pub struct ElectionNetConfig {
     pub listen_on_all_addresses: bool,
     /// `cnxTimeout`
     pub connect_timeout: Duration,
-    /// `quorumCnxnTimeoutMs`: how long the other side may take to tell its id.
+    /// `quorumCnxnTimeoutMs`: how long the peer may take to send its id.
     pub handshake_timeout: Duration,
     /// `tcpKeepAlive`
     pub tcp_keepalive: bool,
-    /// `electionPortBindRetry`. 0 means without end.
+    /// `electionPortBindRetry`. 0 means retry forever.
     pub bind_attempts_max: u32,
-    /// `multiAddress.enabled`: greetings contain all addresses, in a form that servers before 3.6 refuse.
+    /// `multiAddress.enabled`: greetings carry all addresses, in a format that servers before 3.6 reject.
     pub multiple_addresses: bool,
-    /// `multiAddress.reachabilityCheckTimeoutMs`: how long several addresses of a server are tried together. `None`
-    /// (`multiAddress.reachabilityCheckEnabled=false`): they are tried one after the other.
+    /// `multiAddress.reachabilityCheckTimeoutMs`: how long a server's addresses are tried in parallel. With `None`
+    /// (`multiAddress.reachabilityCheckEnabled=false`) they are tried sequentially.
     pub reachability_check: Option<Duration>,
     /// `sslQuorum`, `portUnification`
     pub security: PeerSecurity,
@@ -66,10 +66,10 @@ pub struct ElectionNetConfig {
     pub auth: Option<Arc<PeerAuth>>,
 }
 
-/// Connections that have not told an id yet. One more replaces another one.
+/// Limit on connections that have not sent an id yet. At the limit, a new connection evicts another.
 const HANDSHAKES_MAX: usize = 128;
 
-/// Sends notifications and keeps the connections. Clones share the same port.
+/// Sends notifications and maintains the connections. Clones share the same port.
 #[derive(Clone)]
 pub struct ElectionNet {
     shared: Arc<Shared>,
@@ -82,15 +82,15 @@ struct Shared {
     peers: Mutex<Peers>,
     inbox: Arc<inbox::Ring>,
     handshakes: Arc<Places>,
-    /// Stops the current listeners.
+    /// Stop signals for the current listeners.
     listening: Mutex<Vec<Arc<Notify>>>,
     is_stopped: AtomicBool,
     about: OnceLock<Arc<About>>,
-    /// The turns to call `about`.
+    /// Limits concurrent calls of `about`.
     answering: Turns,
-    /// The turns to look up host names from greetings.
+    /// Limits concurrent DNS lookups of host names from greetings.
     lookups: Arc<Turns>,
-    /// The runtime for all tasks here: messages may be sent from any thread.
+    /// The runtime on which all election tasks are spawned, since any thread may send a message.
     runtime: Handle,
 }
 
@@ -99,7 +99,7 @@ struct Configs {
     last_seen: Option<Membership>,
     /// The addresses where this server listens, or tries to.
     listens: Vec<PeerAddress>,
-    /// The own addresses in greetings.
+    /// The addresses that this server advertises in greetings.
     own_addresses: Vec<String>,
 }
 
@@ -117,7 +117,7 @@ pub enum ElectionNetError {
 }
 
 impl ElectionNet {
-    /// Listens. Returns the inbox where notifications arrive.
+    /// Binds the election port. Also returns the inbox for incoming notifications.
     pub async fn start(
         config: ElectionNetConfig,
     ) -> Result<(ElectionNet, ElectionInbox), ElectionNetError> {
@@ -151,8 +151,7 @@ impl ElectionNet {
         Ok((ElectionNet { shared }, inbox))
     }
 
-    /// Passes the notification to the server's connection. It replaces one that still waits. Connects if there is no
-    /// connection.
+    /// Queues a notification for a server, replacing any that is still pending. Dials if there is no connection.
     pub fn send(&self, to: ServerId, notification: &Notification) {
         let shared = &self.shared;
         if shared.is_stopped.load(Ordering::Relaxed) {
@@ -169,14 +168,15 @@ impl ElectionNet {
         }
     }
 
-    /// Sets new configurations. Listens anew if the own address changed.
+    /// Installs new configurations. Rebinds if this server's election address changed.
     pub fn reconfigure(&self, committed: &Membership, last_seen: Option<&Membership>) {
         let id = self.shared.config.id;
         self.shared.peers.lock().forget_what_was_said();
         let mut configs = self.shared.configs.lock();
         configs.committed = committed.clone();
         configs.last_seen = last_seen.cloned();
-        // A server that is not listed any more keeps its port: others may still ask it, and it may be listed again.
+        // A server that is no longer listed keeps its port open: others may still send queries, and the server may be
+        // listed again.
         let has_moved = |now: &Vec<PeerAddress>| {
             let before = configs.listens.iter().map(PeerAddress::election);
             !before.eq(now.iter().map(PeerAddress::election))
@@ -189,7 +189,7 @@ impl ElectionNet {
         }
     }
 
-    /// Ends all connections. Nothing is received or sent any more.
+    /// Closes all connections, and stops sending and receiving.
     pub fn stop(&self) {
         self.shared.is_stopped.store(true, Ordering::Relaxed);
         self.shared.accept_on(Vec::new());

@@ -1,7 +1,7 @@
-//! The threads for TLS handshakes. A stranger can send the same hello again and again, and each takes milliseconds for a
-//! signature. No thread that serves connections waits for that.
+//! Runs TLS handshakes on blocking threads, so that no I/O thread waits for them. An unauthenticated client can replay
+//! the same hello again and again, and each costs a signature that takes milliseconds.
 //!
-//! Must not know what kind of socket it is.
+//! Must not know the socket type.
 
 use std::io;
 use std::net::IpAddr;
@@ -11,15 +11,15 @@ use super::loops::Loops;
 use crate::tls::session::Handshake;
 use crate::turns::Turns;
 
-/// Handshakes that are computed at the same time, unless the machine has more than twice as many cores.
+/// Handshake steps computed concurrently, or half the cores if that is more.
 const STEPS_MAX: usize = 4;
-/// This many addresses get one more turn each.
+/// This many addresses get one spare permit each.
 const SPARE_STEPS_MAX: usize = 8;
 
 pub(super) struct Handshakes(LazyLock<Turns>);
 
 pub(super) static OF_CLIENTS: Handshakes = Handshakes::new();
-/// Of members and of HTTP. They do not wait behind clients, which may be thousands.
+/// For members and HTTP, which must not queue behind thousands of clients.
 pub(super) static OF_OTHERS: Handshakes = Handshakes::new();
 
 impl Handshakes {
@@ -29,7 +29,7 @@ impl Handshakes {
         }))
     }
 
-    /// `step` continues a handshake as far as its socket allows. It never waits for the other side.
+    /// Runs `step`, which advances a handshake as far as the socket allows and never waits for the peer.
     pub async fn step(
         &self,
         remote: IpAddr,
@@ -56,7 +56,7 @@ mod tests {
     use crate::net::peer_stream::PeerStream;
     use crate::net::socket::Socket;
 
-    /// Notes the threads that want to sign.
+    /// Records the threads on which a signing key is requested.
     #[derive(Debug, Default)]
     struct NoKeys(Mutex<Vec<ThreadId>>);
 
@@ -67,7 +67,7 @@ mod tests {
         }
     }
 
-    /// A connection on which a hello has come, and its other side.
+    /// Returns a socket with a ClientHello ready to read, and the remote end.
     fn greeted() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut other = TcpStream::connect(listener.local_addr().unwrap()).unwrap();

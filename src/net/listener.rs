@@ -1,4 +1,4 @@
-//! Accepts connections within their limits.
+//! Accepts client connections and enforces the connection limits.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -24,7 +24,7 @@ use crate::pipeline::Pipeline;
 #[derive(Clone, Debug)]
 pub struct ListenSettings {
     pub address: SocketAddr,
-    /// Connections that may wait to be accepted.
+    /// Length of the accept queue.
     pub backlog: u32,
     /// `maxClientCnxns`. 0 means no limit.
     pub per_ip_max: usize,
@@ -33,22 +33,22 @@ pub struct ListenSettings {
     pub keepalive: bool,
 }
 
-/// The default for connections that may wait to be accepted: Linux allows as many by default. Java's default is 50. A
-/// client that finds no room tries again after a second, and when another server has stopped, thousands come at once.
+/// The default accept queue length, equal to Linux's default maximum. Java's default is 50. A client that finds the
+/// queue full retries after a second, and when another server stops, thousands connect at once.
 pub const BACKLOG: u32 = 4096;
-/// After accepting this many connections, the thread serves its other ones first.
+/// After accepting this many connections, the task yields to the thread's existing connections.
 const ACCEPTED_AT_ONCE: usize = 32;
-/// Pause after a failed accept, when file descriptors or memory are missing.
+/// Delay after a failed accept, when descriptors or memory are exhausted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// The connections of one listener.
+/// Connection counts of one listener.
 #[derive(Default)]
 pub struct Counts {
     by_ip: Mutex<HashMap<IpAddr, usize, RandomState>>,
     total: AtomicUsize,
 }
 
-/// One connection's place in the counts.
+/// Counts one connection until dropped.
 struct Place {
     counts: Arc<Counts>,
     ip: IpAddr,
@@ -115,7 +115,7 @@ pub fn bind(settings: &ListenSettings) -> io::Result<Raw> {
     Ok(socket)
 }
 
-/// Opens an election port or a quorum port. As in Java, a wildcard stands for all addresses of IPv4 and of IPv6.
+/// Binds an election port or a quorum port. As in Java, a wildcard address covers both IPv4 and IPv6.
 pub(super) async fn for_members(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     let found = tokio::net::lookup_host(address).await?.next();
     let mut address = found.ok_or(io::ErrorKind::NotFound)?;
@@ -136,7 +136,7 @@ pub(super) fn has_ipv6() -> bool {
     std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()
 }
 
-/// Accepts connections until the runtime ends.
+/// Accepts connections until the runtime shuts down.
 pub async fn run(
     listener: Raw,
     settings: ListenSettings,
@@ -234,7 +234,7 @@ mod tests {
     use crate::net::{Heard, Held};
     use crate::pipeline::tests::Rig;
 
-    /// More than Java's 50, and fewer than any kernel's limit.
+    /// Uses more connections than Java's backlog of 50, and fewer than any kernel's limit.
     #[test]
     fn a_rush_of_clients_need_not_try_again() -> io::Result<()> {
         let listener = bind(&ListenSettings {
@@ -246,7 +246,7 @@ mod tests {
         })?;
         let address = listener.local_addr()?.as_socket();
         let address = address.expect("it is one of the loopback interface");
-        // Nothing accepts here. If there is no room, the kernel keeps a client waiting without an answer.
+        // Nothing calls accept here. If the queue were full, `connect` would hang.
         let rush: io::Result<Vec<_>> = (0..120).map(|_| TcpStream::connect(address)).collect();
         assert_eq!(rush?.len(), 120);
         Ok(())

@@ -1,5 +1,5 @@
-//! The threads that serve connections. Each waits for its own connections only, and a connection stays with its thread.
-//! If threads shared their work, they would wake each other for work that one of them would have done sooner.
+//! The I/O threads. Each polls only its own connections, and a connection stays on its thread. With work stealing,
+//! threads would wake each other for work that one of them would have finished sooner.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -19,9 +19,9 @@ use tokio::task::AbortHandle;
 use super::rest::{LOOK, Rest};
 use crate::pipeline::serving::outbox::Outbox;
 
-/// How many connections' outputs are sent before other tasks get their turn.
+/// How many connections are flushed before yielding to other tasks.
 const SENDS_AT_ONCE: usize = 64;
-/// The most threads that the configuration can ask for.
+/// Cap on the configured thread count.
 const ASKED_THREADS_MAX: usize = 64;
 
 pub struct Loops {
@@ -31,8 +31,8 @@ pub struct Loops {
 }
 
 impl Loops {
-    /// Half of the cores. The others are for the disk, for applying transactions, and for the kernel's work on sockets.
-    /// The configuration may ask for more, but not for fewer: in Java its number counts only threads that wait for sockets.
+    /// Half of the cores. The rest are for the disk, for applying transactions, and for the kernel's network stack. The
+    /// configuration may only raise the count: in Java that setting counts only selector threads.
     pub fn count(min: usize) -> usize {
         let half = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
         half.max(min.min(ASKED_THREADS_MAX))
@@ -68,7 +68,7 @@ impl Loops {
         Ok((Arc::new(Loops { loops, next, stop }), threads))
     }
 
-    /// Has no threads of its own. The connections are served by this runtime.
+    /// Serves connections on the given runtime, without dedicated threads.
     #[cfg(test)]
     pub fn inside(runtime: &Handle) -> Arc<Loops> {
         let outbox = Arc::<Outbox>::default();
@@ -81,12 +81,12 @@ impl Loops {
         })
     }
 
-    /// Runs a task beside the connections of the first thread.
+    /// Spawns a task on the first I/O thread.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         self.loops[0].0.spawn(task).abort_handle()
     }
 
-    /// Gives a new connection to the next thread in turn.
+    /// Assigns a new connection to a thread, round-robin.
     pub fn serve<F>(&self, connection: impl FnOnce(Arc<Outbox>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -102,7 +102,7 @@ impl Loops {
     }
 }
 
-/// Sends the outputs of this thread's connections whenever there are any.
+/// Flushes this thread's connections whenever they have output.
 async fn empty(outbox: Arc<Outbox>) {
     let mut clients = Vec::new();
     loop {
@@ -117,18 +117,18 @@ async fn empty(outbox: Arc<Outbox>) {
     }
 }
 
-/// Reports on request that this thread has read all its connections.
+/// On request, advances the poll watermark once this thread has read all its sockets.
 async fn listen(outbox: Arc<Outbox>) {
     loop {
         poll_fn(|cx| outbox.ear.poll_asked(cx)).await;
-        // Meanwhile the runtime looks at the sockets and handles what came.
+        // During the yield, the runtime polls the sockets and handles their input.
         tokio::task::yield_now().await;
         outbox.ear.has_listened();
     }
 }
 
-/// Wakes this task after the runtime has looked at the thread's sockets and handled what came. A task that simply wakes
-/// itself runs some sixty times before that.
+/// Wakes this task after the runtime has polled the thread's sockets and handled their input. A task that simply wakes
+/// itself runs about sixty times before that poll.
 pub(super) fn wake_after_others(cx: &mut Context<'_>) {
     let turn = std::pin::pin!(tokio::task::yield_now());
     let _ = turn.poll(cx);
@@ -138,17 +138,17 @@ thread_local! {
     static WORK: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Counts input for this thread.
+/// Counts a unit of work on this thread, for the spin-or-park policy.
 pub(super) fn worked() {
     WORK.set(WORK.get() + 1);
 }
 
-/// How this thread rests. Only the thread itself locks it.
+/// This thread's spin-or-park state. Only the thread itself takes the lock.
 struct Resting(Mutex<Rests>);
 
 struct Rests {
     rest: Rest,
-    /// The task `look` should look for work.
+    /// Tells the `look` task to spin.
     wanted: bool,
     waker: Option<Waker>,
 }
@@ -193,13 +193,13 @@ impl Resting {
     }
 }
 
-/// Keeps the thread awake when [`Rest`] says so: until work comes, but not longer than [`LOOK`].
+/// Spins instead of parking when [`Rest`] says so: until work arrives, but for at most [`LOOK`].
 async fn look(resting: Arc<Resting>) {
     loop {
         poll_fn(|cx| resting.poll_wanted(cx)).await;
         let (began, before) = (Instant::now(), WORK.get());
         let in_vain = loop {
-            // This polls all tasks and looks at the sockets.
+            // Runs all ready tasks and polls the sockets.
             tokio::task::yield_now().await;
             if WORK.get() != before {
                 break false;
@@ -214,13 +214,13 @@ async fn look(resting: Arc<Resting>) {
     }
 }
 
-/// The processor time that this thread has used.
+/// The CPU time that this thread has used.
 fn thread_cpu() -> Duration {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
-    // SAFETY: it only writes the struct that it gets. This clock always exists.
+    // SAFETY: `clock_gettime` only writes the given struct. This clock always exists.
     unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }

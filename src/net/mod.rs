@@ -1,5 +1,5 @@
-//! Sockets and what comes through them. Knows frames, and that a connection may begin with a four-letter word instead
-//! of one. What either means is decided elsewhere. Answers to `NIOServerCnxnFactory` and `NIOServerCnxn`.
+//! Sockets and framing. Knows that a connection may begin with a four-letter command instead of a frame, but not what
+//! either means. Corresponds to Java's `NIOServerCnxnFactory` and `NIOServerCnxn`.
 
 pub mod client;
 pub mod descriptors;
@@ -21,32 +21,32 @@ use std::sync::Arc;
 
 use crate::turns::Turns;
 
-/// Whether the first bytes of a connection are a four-letter word.
+/// Whether the first bytes of a connection are a four-letter command.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Heard {
     NoWord,
-    /// Unknown before this many bytes have come.
+    /// Undecided until this many bytes have arrived.
     More(usize),
-    /// A complete word.
+    /// A complete command.
     Word,
 }
 
-/// Dropped when the answer it belongs to is sent, or will never be.
+/// A guard that is dropped once its response is sent or abandoned.
 pub type Held = Option<Box<dyn Send>>;
 
-/// Answers to four-letter words.
+/// Handler for four-letter commands.
 pub trait Words: Send + Sync {
     fn hear(&self, first: &[u8]) -> Heard;
 
-    /// Whether the answer to this word may take long. Then it is asked for on another thread.
+    /// Whether this command may be slow. Slow commands run on a blocking thread.
     fn takes_long(&self, first: &[u8]) -> bool;
 
-    /// For a word that is never refused, but is too much work for a thread that serves clients: it is asked for on another
-    /// thread, in one of these turns.
+    /// For a command that is never rejected but is too expensive for an I/O thread: the semaphore under which the
+    /// command runs on a blocking thread.
     fn turns(&self, _first: &[u8]) -> Option<Arc<Turns>> {
         None
     }
 
-    /// The text to send before closing, and what to hold until it is sent. `first` was a word.
+    /// Returns the text to send before closing, and a guard to hold until then. `first` must be a complete command.
     fn answer(&self, first: &[u8], asker: std::net::SocketAddr) -> (String, Held);
 }

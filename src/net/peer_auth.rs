@@ -1,8 +1,8 @@
-//! Authentication between members, before anything else is sent on a connection.
+//! SASL authentication between members, before any packet is sent on a connection.
 //!
-//! The side that connects proves its identity, and the other one checks it. It is the same on the election port and on
-//! quorum ports. Knows how the exchange travels, not what the connection is for. Answers to `SaslQuorumAuthLearner` and
-//! `SaslQuorumAuthServer`.
+//! The dialling side proves its identity, to the accepting side. The exchange is the same on the election port and on
+//! quorum ports. Knows the wire format, not what the connection is for. Corresponds to Java's `SaslQuorumAuthLearner`
+//! and `SaslQuorumAuthServer`.
 
 use std::fmt;
 use std::io;
@@ -14,11 +14,11 @@ use crate::proto::quorum::QuorumAuthPacket;
 use crate::sasl::digest_md5::{Client, Refusal, Server, Service};
 use crate::sasl::{Accounts, Login, nonce};
 
-/// Longer than any token of DIGEST-MD5.
+/// Larger than any DIGEST-MD5 token.
 const TOKEN_BYTES_MAX: usize = 8192;
 const HEADER_BYTES: usize = 16;
 
-/// The own login, and the accounts of other members.
+/// This member's login, and the accounts of other members.
 #[derive(Clone, Debug, Default)]
 pub struct PeerAuth {
     /// `None`: this member does not authenticate (`quorum.auth.learnerRequireSasl`).
@@ -67,7 +67,7 @@ impl PeerAuth {
         }
     }
 
-    /// Authenticates the other side after accepting. `read` has bytes that were already read. Returns bytes that follow
+    /// Authenticates the peer after accepting. `read` holds bytes that were already read. Returns any bytes that follow
     /// the exchange.
     pub async fn ask<S>(
         &self,
@@ -132,7 +132,7 @@ where
     Ok(())
 }
 
-/// Returns the authenticated user. If it fails, the other side is told.
+/// Returns the authenticated user. On failure, sends an error status to the peer.
 async fn exchange_as_server<S>(
     stream: &mut S,
     read: &mut BytesMut,
@@ -180,7 +180,7 @@ where
     Ok((verified.user, verified.answer))
 }
 
-/// Whether the stream begins with an exchange, and not with what follows one. Consumes nothing.
+/// Whether the stream begins with an authentication exchange, or skips it. Consumes nothing.
 async fn is_exchange<S: AsyncRead + Unpin>(
     stream: &mut S,
     read: &mut BytesMut,
@@ -194,7 +194,7 @@ async fn is_exchange<S: AsyncRead + Unpin>(
         if known == magic.len() {
             return Ok(true);
         }
-        // Java also treats a closed connection as a failed exchange. The next read will report the end.
+        // Java also treats a closed connection as a failed exchange. The next read reports the EOF.
         if stream.read_buf(read).await? == 0 {
             return Ok(false);
         }
@@ -216,7 +216,7 @@ async fn send<S: AsyncWrite + Unpin>(
     stream.flush().await
 }
 
-/// Consumes no more than the message: bytes that follow the exchange may be there already.
+/// Consumes exactly one message: bytes that follow the exchange may have arrived already.
 async fn receive<S>(stream: &mut S, read: &mut BytesMut) -> Result<Message, AuthError>
 where
     S: AsyncRead + Unpin,

@@ -1,7 +1,7 @@
-//! A connection between two servers: a byte stream, encrypted or not. Its users need not know which.
+//! A byte stream between two servers, with or without TLS. Callers need not know which.
 //!
-//! Clones are the same connection. One of them reads. Any thread may write, but only one at a time. Answers to the
-//! sockets that `UnifiedServerSocket` and `X509Util.createSSLSocket` give.
+//! Clones share the connection. Only one of them reads. Any thread may write, but only one at a time. Corresponds to
+//! the sockets from Java's `UnifiedServerSocket` and `X509Util.createSSLSocket`.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -27,12 +27,12 @@ struct Inner {
     tls: Option<Session>,
 }
 
-/// The socket, read and written without waiting.
+/// Non-blocking reads and writes on the socket.
 struct Raw<'a>(&'a TcpStream);
 
 impl Raw<'_> {
-    /// `read` takes up to `room` bytes from the socket. If it got fewer, the socket is empty. Telling tokio so saves
-    /// the next read an attempt in vain.
+    /// `read` takes up to `room` bytes from the socket. A short read means that the socket is drained. Clearing tokio's
+    /// readiness then saves the next read a futile system call.
     fn read_with(
         &self,
         room: usize,
@@ -67,8 +67,7 @@ impl Write for Raw<'_> {
     }
 }
 
-/// Whether the other side closed without sending anything, as programs do that only check the port. Members always send
-/// first.
+/// Whether the peer closed without sending anything, as port probes do. A dialling member always sends first.
 pub async fn is_probe(tcp: &TcpStream) -> bool {
     matches!(tcp.peek(&mut [0]).await, Ok(0) | Err(_))
 }
@@ -78,7 +77,7 @@ impl PeerStream {
         PeerStream(Arc::new(Inner { tcp, tls: None }))
     }
 
-    /// The handshake of the accepting side. The caller checks the other side's certificates.
+    /// Does the server side of the TLS handshake. The caller checks the peer's certificates.
     pub async fn accept(tcp: TcpStream, config: Arc<ServerConfig>) -> io::Result<PeerStream> {
         PeerStream::shake_hands(tcp, Session::server(config)?).await
     }
@@ -131,7 +130,8 @@ impl PeerStream {
         self.0.tcp.peer_addr()
     }
 
-    /// Writes as many bytes as the socket takes now. After `WouldBlock` the same bytes have to come first.
+    /// Writes as many bytes as the socket accepts now. After `WouldBlock`, the next write must begin with the same
+    /// bytes.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self.tls() {
             None => self.0.tcp.try_write(bytes),
@@ -139,8 +139,8 @@ impl PeerStream {
         }
     }
 
-    /// Closes so that everything arrives that was sent. If unread input is left at the close, the other side loses what
-    /// it has not read yet, and a TLS server sends some after its handshake.
+    /// Lingering close, so that all sent data arrives. Closing with unread input makes the peer lose any data not read
+    /// yet, and a TLS server sends data after its handshake.
     pub async fn hang_up(mut self, limit: Duration) {
         if self.tls().is_none() || self.shutdown().await.is_err() {
             return;
@@ -149,16 +149,16 @@ impl PeerStream {
             let mut rest = [0; 1024];
             while let Ok(1..) = self.read(&mut rest).await {}
         };
-        // On a timeout the other side is only slow. Nothing gets lost any more.
+        // A timeout only means that the peer is slow. No data is lost by then.
         let _ = tokio::time::timeout(limit, drain).await;
     }
 
-    /// Ends both directions, even if other clones exist.
+    /// Shuts down both directions, even if other clones exist.
     pub fn close(&self) {
         if let Some(tls) = self.tls() {
             tls.end(&mut Raw(&self.0.tcp));
         }
-        // Fails if the other side has closed already.
+        // Fails if the peer has already closed.
         let _ = SockRef::from(&self.0.tcp).shutdown(std::net::Shutdown::Both);
     }
 
@@ -166,7 +166,7 @@ impl PeerStream {
         match self.tls() {
             None => {
                 let raw = Raw(&self.0.tcp);
-                // SAFETY: `recv` only writes to it.
+                // SAFETY: `recv` only writes to the buffer.
                 let room = unsafe { out.unfilled_mut() };
                 let n = raw.read_with(room.len(), || SockRef::from(raw.0).recv(room))?;
                 // SAFETY: `n` bytes were written.
@@ -189,7 +189,7 @@ impl AsyncRead for PeerStream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         loop {
-            // Bytes may be decrypted already. The socket does not become ready for those.
+            // Read first: decrypted bytes may be buffered, and those do not make the socket readable.
             match self.try_read(buf) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                     ready!(self.0.tcp.poll_read_ready(cx))?
@@ -232,11 +232,11 @@ impl AsyncWrite for PeerStream {
     }
 }
 
-/// Whether connections between servers use TLS: when connecting, and when accepting (there both may be allowed).
+/// Whether connections between servers use TLS. Inbound connections may be allowed both TLS and plaintext.
 #[derive(Clone, Default)]
 pub struct PeerSecurity(Option<Arc<dyn Securing>>);
 
-/// Does the handshakes.
+/// Does the TLS handshakes of outbound and inbound connections.
 pub trait Securing: Send + Sync {
     fn dialled<'a>(&'a self, tcp: TcpStream, host: &'a str) -> Securer<'a>;
     fn accepted(&self, tcp: TcpStream) -> Securer<'_>;

@@ -1,8 +1,8 @@
-//! Places for connections that anybody can open and keep silent. When all are taken, a new connection replaces another
-//! one: of the source with the most places, the connection that has kept this server waiting for longest. So a client
-//! that sends its request is served, however many others are silent.
+//! Bounded slots for connections that anybody can open and leave idle. When all slots are taken, a new connection
+//! evicts another: from the source with the most slots, the connection that has kept this server waiting longest. So a
+//! client that sends its request is served, however many others stay silent.
 //!
-//! Knows sources and waits. Must not know what is sent.
+//! Knows source addresses and waits. Must not know what is sent.
 
 use std::io;
 use std::net::IpAddr;
@@ -25,22 +25,22 @@ pub struct Places {
 #[derive(Default)]
 struct Taken {
     by_number: HashMap<u64, Entry, RandomState>,
-    /// Numbers the places and the beginnings of waits.
+    /// Logical clock for slot numbers and the start times of waits.
     clock: u64,
 }
 
 struct Entry {
     source: IpAddr,
-    /// When this server began to wait for the other side. `None`: the other side waits for this server.
+    /// When this server began to wait for the peer. `None` while the peer waits for this server.
     waits_since: Option<u64>,
     wanted: Arc<Notify>,
 }
 
-/// A connection holds its place until it ends.
+/// A slot, held until its connection closes.
 pub struct Place {
     places: Arc<Places>,
     number: u64,
-    /// Another connection gets this place.
+    /// Signals that this slot was evicted.
     wanted: Arc<Notify>,
 }
 
@@ -52,7 +52,7 @@ impl Places {
         })
     }
 
-    /// `None` if all places are taken and none of their connections keeps this server waiting.
+    /// Returns `None` if all slots are taken and none can be evicted, because no connection keeps this server waiting.
     pub fn enter(self: &Arc<Self>, source: IpAddr) -> Option<Place> {
         let mut taken = self.taken.lock();
         if taken.by_number.len() >= self.max {
@@ -95,7 +95,7 @@ impl Taken {
 }
 
 impl Place {
-    /// Waits for the other side. Fails after `limit`, or when another connection gets the place.
+    /// Waits for the peer. Fails after `limit`, or when the slot is evicted.
     pub async fn wait<T>(
         &self,
         limit: Duration,
@@ -114,8 +114,8 @@ impl Place {
         ended.map_err(io::Error::from)?
     }
 
-    /// Lets other tasks run. Meanwhile another connection may get the place, and then this fails: otherwise a connection
-    /// that always has more to say would keep it for ever.
+    /// Yields to other tasks. Meanwhile the slot can be evicted, and then this fails: otherwise a connection that
+    /// always has more input would keep its slot forever.
     pub async fn pause(&self) -> io::Result<()> {
         self.waits(true);
         tokio::task::yield_now().await;
@@ -132,12 +132,12 @@ impl Place {
         }
     }
 
-    /// Waits until another connection gets the place.
+    /// Waits until the slot is evicted.
     pub async fn lost(&self) {
         self.wanted.notified().await;
     }
 
-    /// From now on no other connection can get the place.
+    /// Protects the slot from eviction.
     pub fn keep(&self) {
         self.waits(false);
     }
@@ -173,7 +173,7 @@ mod tests {
         IpAddr::from([10, 0, 0, n])
     }
 
-    /// For each place, whether it was lost.
+    /// For each slot, whether it was evicted.
     fn lost(places: &[&Place]) -> Vec<bool> {
         let mut lost = Vec::new();
         for place in places {
@@ -189,7 +189,7 @@ mod tests {
         let places = Places::new(2);
         let first = places.enter(source(1)).unwrap();
         let second = places.enter(source(1)).unwrap();
-        // It sends something, and is silent again.
+        // The first connection sends something, and goes idle again.
         first.wait(LONG, ready(Ok(()))).await.unwrap();
         first.waits(true);
         let third = places.enter(source(1)).unwrap();

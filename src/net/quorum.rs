@@ -1,9 +1,9 @@
-//! Connections between learners and their leader, both ends: packets over TCP.
+//! Both ends of the links between learners and their leader: quorum packets over TCP.
 //!
-//! The thread that sends a packet writes it directly while the socket takes it. The link's own task writes the rest.
-//! Data that is too long to be queued (a snapshot, a history) is made piece by piece as the socket takes it. Must not
-//! know what a packet means, except for SNAP, which a snapshot's stream follows. Answers to `LearnerHandler`,
-//! `LearnerSender` and the sockets of `Learner`.
+//! The sending thread writes directly as long as the socket accepts data. The link's own task writes the rest. Data too
+//! large to queue (a snapshot, a history) is generated chunk by chunk as the socket drains. Must not know what a packet
+//! means, except that a snapshot stream follows SNAP. Corresponds to Java's `LearnerHandler`, `LearnerSender` and the
+//! sockets of `Learner`.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -28,63 +28,65 @@ use crate::logging::Trouble;
 use crate::proto::quorum::{PacketKind, Progress, QuorumPacket};
 use crate::turns::Turns;
 
-/// Bytes that may wait for a slow learner, beside [`Link::allow`]. With more, it is disconnected and has to sync anew.
+/// Limit on bytes queued for a slow learner, on top of [`Link::allow`]. Beyond that, the learner is disconnected and
+/// has to resync.
 const UNSENT_BYTES_MAX: usize = 256 << 20;
 const READ_BYTES: usize = 64 << 10;
-/// After reading this many bytes from a link, the thread serves its other connections first.
+/// After reading this many bytes from a link, the task yields to the thread's other connections.
 const TURN_BYTES: usize = 64 << 10;
-/// After this many bytes of clients' requests, other packets get their turn.
+/// Forwarded requests are sent in batches of about this size, so that other packets can go in between.
 const ASKED_BYTES: usize = 64 << 10;
-/// How much unsent data the kernel may hold, for the same reason.
+/// Limit on unsent data in the kernel, so that other packets do not wait behind requests there either.
 const NOT_SENT_BYTES: u32 = 256 << 10;
-/// A link that is not read looks for room this often.
+/// How often a link under backpressure checks whether reading may resume.
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
-/// How often the arrival of parts of a packet is reported.
+/// How often progress on a partial packet is reported.
 const PART_PAUSE: Duration = Duration::from_millis(250);
-/// Connections on the quorum port that have sent something: more than any ensemble has learners. One more replaces a
-/// learner that is not served yet.
+/// Limit on quorum port connections that have sent something: more than any ensemble has learners. At the limit, a new
+/// connection evicts a learner that is not served yet.
 const LEARNERS_MAX: usize = 1024;
-/// Connections that have sent nothing. One more replaces another one.
+/// Limit on connections that have sent nothing. At the limit, a new connection evicts another.
 const SILENT_MAX: usize = 128;
-/// The longest packet of a learner that is not served yet. It only tells its id and its position.
+/// Packet size limit for a learner that is not served yet, which only sends its id and position.
 const GREETING_BYTES_MAX: usize = 4096;
-/// Pieces of snapshots and histories that are made at the same time. As many sources get one more each. A piece that is
-/// begun keeps its thread and its memory, also after its link has ended.
+/// Limit on snapshot and history chunks generated concurrently. The same number of sources get one spare permit each. A
+/// chunk in progress holds a thread and memory, even after its link has closed.
 const PIECES_MAX: usize = 8;
-/// Pause after a failed accept, for example without free descriptors.
+/// Delay after a failed accept, for example when descriptors are exhausted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// A newly elected leader may not listen yet. Java makes four pauses of the configured length. Here shorter ones come
-/// first, because usually both servers decide at the same time. Together they are longer than the 200 ms that a Java
-/// server waits after its last message before it decides.
+/// A newly elected leader may not be listening yet. Java retries four times, after the configured delay. Here shorter
+/// delays come first, because both servers usually decide at the same time. Together they are longer than the 200 ms
+/// that a Java server waits after its last message before deciding.
 const DIAL_PAUSES: usize = 4;
 const SHORT_PAUSES_MS: [u64; 5] = [5, 10, 20, 40, 75];
 
-/// Gets the events of links. Called from the link's task, so it must not block for long.
+/// Callbacks for link events. They run on the link's task, so they must not block for long.
 pub trait Events: Send + Sync + 'static {
     fn up(&self, link: &Arc<Link>);
     /// The packets of one read, in order. A SNAP is always the last one. An error closes the link.
     fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String>;
-    /// More bytes came of a packet that is not complete yet.
+    /// More bytes of an incomplete packet have arrived.
     fn part(&self, link: &Arc<Link>);
-    /// More of the stream that follows a SNAP packet. Takes what it can use. Returns `true` at the end of the stream.
+    /// More of the stream that follows a SNAP packet. Consumes as much as possible. Returns `true` at the end of the
+    /// stream.
     fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> Result<bool, String>;
-    /// While this is false, the link is not read.
+    /// Backpressure: while this is false, the link is not read.
     fn has_room(&self) -> bool {
         true
     }
-    /// The last event of the link. `closing` is how long closing it took.
+    /// The link's last event. `closing` is how long the close took.
     fn down(&self, link: &Arc<Link>, closing: Duration);
 }
 
-/// Measures how long packets wait before they are sent. Must not block.
+/// Records how long packets are queued before they are sent. Must not block.
 pub trait Waits: Send + Sync {
-    /// `packets` were sent together. The first of them waited for this long.
+    /// A batch of `packets` was sent. The first of them was queued for `waited`.
     fn sent(&self, packets: usize, waited: Duration);
 }
 
-/// Data that is too long to be queued as bytes.
+/// Data that is too large to queue as bytes, and is generated in chunks.
 pub trait Pieces: Send {
-    /// Appends the next piece. Returns `false` after the last one. May block, because it runs on a blocking thread.
+    /// Appends the next chunk. Returns `false` after the last one. May block: runs on a blocking thread.
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool>;
 }
 
@@ -93,21 +95,21 @@ enum Item {
     Pieces(Box<dyn Pieces>),
 }
 
-/// Packets that are sent together.
+/// A batch of encoded packets.
 #[derive(Default)]
 struct Packets {
     bytes: BytesMut,
     count: usize,
-    /// Since when they wait. `None` if they have not had to.
+    /// When the batch began to wait. `None` if there was no wait.
     since: Option<Instant>,
 }
 
 #[derive(Default)]
 struct Queue {
     items: VecDeque<Item>,
-    /// Clients' requests. They are sent when nothing else waits.
+    /// Forwarded client requests. Sent only when `items` is empty.
     asked: VecDeque<Packets>,
-    /// How many entries have left `asked`.
+    /// How many batches have left `asked`.
     asked_before: i64,
     /// Bytes of all packets in both queues.
     bytes: usize,
@@ -127,7 +129,7 @@ impl Packets {
 }
 
 impl Queue {
-    /// Moves the next thing to send to the front of `items`, and returns it.
+    /// Returns the next item to send, first moving it to the front of `items` if necessary.
     fn next(&mut self) -> Option<&mut Item> {
         if self.items.is_empty() {
             let asked = self.asked.pop_front().map(Item::Packets);
@@ -158,13 +160,13 @@ pub struct Link {
     allowed: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
     /// The server at the other end, once it is known.
     server: OnceLock<ServerId>,
-    /// The place of a learner that connected to this server.
+    /// The connection slot, if a learner dialled this server.
     place: Option<Place>,
     is_served: AtomicBool,
 }
 
 impl Link {
-    /// The learner is served now. Until then other connections can replace it.
+    /// Marks the learner as served. Until then, other connections can evict the link.
     pub fn keep_place(&self) {
         self.is_served.store(true, Ordering::Relaxed);
         if let Some(place) = &self.place {
@@ -172,7 +174,7 @@ impl Link {
         }
     }
 
-    /// The limit for a whole packet, with its identities.
+    /// The size limit for a whole packet, including authinfo.
     fn whole_bytes_max(&self) -> usize {
         match self.place.is_some() && !self.is_served.load(Ordering::Relaxed) {
             true => GREETING_BYTES_MAX,
@@ -180,7 +182,7 @@ impl Link {
         }
     }
 
-    /// Sets the server at the other end. To be called once.
+    /// Sets the server at the other end. Call once.
     pub fn belongs_to(&self, server: ServerId) {
         let _ = self.server.set(server);
     }
@@ -192,12 +194,13 @@ impl Link {
         }
     }
 
-    /// Begins to measure. To be called once.
+    /// Starts recording queueing times. Call once.
     pub fn measure(&self, waits: Box<dyn Waits>) {
         let _ = self.waits.set(waits);
     }
 
-    /// So many more bytes may wait, because they have a bound elsewhere. `bytes` must take no lock. To be called once.
+    /// Raises the limit on queued bytes by `bytes()`, for data that is bounded elsewhere. `bytes` must not take a lock.
+    /// Call once.
     pub fn allow(&self, bytes: impl Fn() -> usize + Send + Sync + 'static) {
         let _ = self.allowed.set(Box::new(bytes));
     }
@@ -207,7 +210,7 @@ impl Link {
         self.put(|out| packet.encode(out));
     }
 
-    /// Like [`Link::send`], but `put` writes the packet itself.
+    /// Like [`Link::send`], but `put` encodes the packet.
     pub fn put(&self, put: impl FnOnce(&mut BytesMut)) {
         let mut queue = self.queue.lock();
         if queue.closed {
@@ -223,8 +226,8 @@ impl Link {
         self.check_unsent(&mut queue);
     }
 
-    /// Like [`Link::put`], for clients' requests to the leader. There may be many, and they must not delay the packets
-    /// that tell the leader who is alive and what is durable. Requests keep their order.
+    /// Like [`Link::put`], but at low priority, for client requests forwarded to the leader. There may be many, and
+    /// they must not delay the pings and acknowledgements. Requests keep their order.
     pub fn ask(&self, put: impl FnOnce(&mut BytesMut)) {
         let mut queue = self.queue.lock();
         if queue.closed {
@@ -243,7 +246,7 @@ impl Link {
         self.queue.lock().bytes
     }
 
-    /// The positions of the last request whose turn has come, and of the last one that was queued. Both only grow.
+    /// The sequence numbers of the last request batch dequeued for sending, and of the last one queued. Both only grow.
     pub fn asked_positions(&self) -> (i64, i64) {
         let queue = self.queue.lock();
         let before = queue.asked_before;
@@ -268,7 +271,8 @@ impl Link {
         }
     }
 
-    /// Sends what the socket takes now, and leaves the rest to the link's task. Returns how many packets there were.
+    /// Writes what the socket accepts now, and leaves the rest to the link's task. Returns how many packets were
+    /// queued.
     pub fn flush(&self) -> usize {
         let mut queue = self.queue.lock();
         if queue.closed {
@@ -294,7 +298,7 @@ impl Link {
                     }
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
-                // The reading task notices the error as well, and logs it.
+                // The reading task also sees and logs the error.
                 Err(_) => {
                     self.shut(&mut queue);
                     return 0;
@@ -309,7 +313,7 @@ impl Link {
         packets
     }
 
-    /// Reads the clock only now, when packets have to wait.
+    /// Timestamps the last batch. The clock is read only when packets have to wait.
     fn note_that_it_waits(&self, queue: &mut Queue) {
         if self.waits.get().is_some()
             && let Some(Item::Packets(last)) = queue.items.back_mut()
@@ -331,7 +335,7 @@ impl Link {
         self.more.notify_one();
     }
 
-    /// The task that writes.
+    /// The link's write loop.
     async fn write(
         &self,
         mut output: impl AsyncWriteExt + Unpin,
@@ -377,7 +381,7 @@ impl Link {
     }
 }
 
-/// The other end's name in the log.
+/// The peer's name in the log.
 impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.server.get() {
@@ -406,7 +410,7 @@ async fn write_pieces(
         buffer = filled;
         let more = more?;
         while buffer.has_remaining() {
-            // A slow receiver is fine as long as it takes something.
+            // A slow receiver is fine as long as there is progress.
             if within(silence, output.write_buf(&mut buffer)).await? == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
@@ -421,8 +425,9 @@ async fn write_pieces(
 pub struct LinkLimits {
     /// Limits the data of one packet.
     pub packet_bytes_max: usize,
-    /// While a snapshot or a history is sent, no packets show that the other side is alive. So within this time, some
-    /// bytes have to come (up to the packet after a snapshot), and some of ours have to be taken.
+    /// Progress timeout while a snapshot or a history is sent, when no packets show that the peer is alive. Within this
+    /// time the receiver must get some bytes (until the packet after a snapshot), and the sender must be able to write
+    /// some.
     pub snapshot_silence: Duration,
 }
 
@@ -439,7 +444,7 @@ async fn within<T>(limit: Duration, done: impl Future<Output = io::Result<T>>) -
 /// Creates links with unique ids.
 pub struct Links {
     next: AtomicU64,
-    /// The turns to make a piece.
+    /// Limits concurrent chunk generation.
     making: Turns,
 }
 
@@ -453,7 +458,7 @@ impl Default for Links {
 }
 
 impl Links {
-    /// Runs both directions of a connection until it ends. `received` has bytes that were already read.
+    /// Runs both directions of a connection until closed. `received` holds bytes that were already read.
     pub async fn run(
         &self,
         stream: PeerStream,
@@ -511,7 +516,7 @@ impl Links {
 
 /// Why reading ended.
 enum End {
-    /// The other side closed the connection, or the network failed.
+    /// The peer closed the connection, or the network failed.
     Left(String),
     Refused(String),
 }
@@ -531,9 +536,9 @@ async fn read(
 ) -> Result<(), End> {
     let mut packets = Vec::new();
     let mut progress = Progress::default();
-    // After a SNAP packet comes a stream without packets.
+    // A SNAP packet is followed by a raw stream, not by packets.
     let mut in_snapshot = false;
-    // Until the packet after that stream, the receiver of packets does not check the time. So it is checked here.
+    // The consumer of the packets applies no timeout until the packet after that stream, so this loop does.
     let mut limit = None;
     let mut told = Instant::now();
     let mut handled = 0;
@@ -609,13 +614,13 @@ fn decode_up_to_snapshot(
     Ok(last)
 }
 
-/// Listens at that address of this machine, or at all addresses.
+/// Listens on `host`, or on all addresses if `on_all` is set.
 pub async fn listen(host: &str, port: u16, on_all: bool) -> io::Result<TcpListener> {
     let host = if on_all { "0.0.0.0" } else { host };
     super::listener::for_members((host, port)).await
 }
 
-/// Limits the connections of all listeners together.
+/// Connection limits shared by all quorum listeners.
 pub struct Room {
     silent: Arc<Places>,
     learners: Arc<Places>,
@@ -631,14 +636,14 @@ impl Default for Room {
 }
 
 impl Room {
-    /// The place for a connection that has sent something, as long as it lasts.
+    /// Takes the slot that a connection holds from the first bytes until the close.
     pub fn enter(&self, remote: SocketAddr) -> io::Result<Place> {
         let place = self.learners.enter(remote.ip());
         place.ok_or_else(|| io::Error::other("there are too many learners"))
     }
 }
 
-/// Accepts connections without end.
+/// Accepts connections forever.
 pub async fn accept(
     listener: TcpListener,
     room: &Room,
@@ -663,19 +668,19 @@ pub async fn accept(
     }
 }
 
-/// How to connect to a server.
+/// Timeouts for dialling a server.
 #[derive(Clone, Copy, Debug)]
 pub struct Dialling {
-    /// For all attempts together.
+    /// Timeout for all attempts together.
     pub limit: Duration,
-    /// Between rounds of attempts.
+    /// Delay between rounds of attempts.
     pub pause: Duration,
-    /// How long several addresses of one server are tried together. `None`: they are tried one after the other.
+    /// How long a server's addresses are tried in parallel. With `None` they are tried sequentially.
     pub check: Option<Duration>,
 }
 
 impl Dialling {
-    /// One round of attempts. Each address gets its part of the time.
+    /// One round of attempts. Each address gets an equal share of the timeout.
     pub async fn once(
         &self,
         hosts: &[(String, u16)],

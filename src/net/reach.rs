@@ -1,9 +1,10 @@
-//! Tries the addresses of a server that has several, in the best order.
+//! Tries the addresses of a multi-homed server in the best order.
 //!
-//! With a limit (`multiAddress.reachabilityCheckTimeoutMs`) all are tried together, and the first one that answers
-//! comes first. If none answers in that time, or without a limit, they are tried one after the other, with more
-//! patience. An answer is a connection. Java sends an ICMP echo before it connects, which proves less and is often not
-//! permitted. Must not know what is sent on a connection. Answers to `MultipleAddresses`.
+//! With a timeout (`multiAddress.reachabilityCheckTimeoutMs`) all addresses are dialled in parallel, and the first to
+//! connect is used first. If none connects in time, or without that timeout, they are tried sequentially with a longer
+//! timeout. Reachable means that a TCP connection succeeds. Java sends an ICMP echo before connecting, which proves
+//! less and is often not permitted. Must not know what is sent on a connection. Corresponds to Java's
+//! `MultipleAddresses`.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -13,8 +14,8 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-/// Each address is tried this much before the next one. So if the first one answers, the others see no connection that
-/// ends at once.
+/// Each address gets this head start over the next. So if the first one connects, the others do not see a connection
+/// that closes immediately.
 const HEAD_START: Duration = Duration::from_millis(30);
 
 /// Something to connect to.
@@ -36,7 +37,7 @@ impl Address for (String, u16) {
     }
 }
 
-/// Goes through the addresses, each once.
+/// Iterates over the addresses, trying each once.
 pub struct Tries<'a, A> {
     addresses: &'a [A],
     patience: Duration,
@@ -45,7 +46,7 @@ pub struct Tries<'a, A> {
 }
 
 impl<'a, A: Address> Tries<'a, A> {
-    /// `check` is how long several addresses are tried together, `patience` how long to wait for a connection to one.
+    /// `check` is how long the addresses are tried in parallel. `patience` is the connect timeout for a single address.
     pub async fn begin(addresses: &'a [A], check: Option<Duration>, patience: Duration) -> Self {
         let answered = match check.filter(|_| addresses.len() > 1) {
             Some(limit) => first_to_answer(addresses, limit).await,
@@ -62,7 +63,7 @@ impl<'a, A: Address> Tries<'a, A> {
         }
     }
 
-    /// The next address, with the connection to it or the error. To be called until a connection works.
+    /// Returns the next address and the result of connecting to it. Call until a connection works.
     pub async fn next(&mut self) -> Option<(&'a A, io::Result<TcpStream>)> {
         let address = self.addresses.get(self.left.next()?)?;
         if let Some((_, tcp)) = self.answered.take() {
@@ -85,7 +86,7 @@ async fn first_to_answer<A: Address>(
         .iter()
         .enumerate()
         .map(|(place, address)| async move {
-            // Even a sleep of no time waits for the timer, and on a busy machine the head start may be over by then.
+            // Even a zero sleep waits for the timer, and on a busy machine the head start may be over by then.
             if place > 0 {
                 tokio::time::sleep(head_start * place as u32).await;
             }
@@ -96,7 +97,7 @@ async fn first_to_answer<A: Address>(
     tokio::time::timeout(limit, first).await.ok().flatten()
 }
 
-/// The first result of any attempt. `None` if all failed.
+/// The first successful result. `None` if all attempts failed.
 async fn first_of<T, F: Future<Output = Option<T>>>(attempts: Vec<F>) -> Option<T> {
     let mut attempts: Vec<Pin<Box<F>>> = attempts.into_iter().map(Box::pin).collect();
     poll_fn(|cx| {
@@ -138,7 +139,7 @@ pub(super) mod tests {
         }
     }
 
-    /// An address that exists and does not answer, because its queue of connections is full.
+    /// An address at which connecting hangs, because its accept queue is full.
     pub(in crate::net) struct Silent {
         pub(in crate::net) address: SocketAddr,
         _listener: TcpListener,
@@ -212,7 +213,7 @@ pub(super) mod tests {
         let (silent, refused) = (silent().await, reserved());
         let short = Duration::from_millis(50);
         let addresses = [silent.address, refused, good];
-        // The check has no time limit. That it ends shows that the silent address was not waited for.
+        // The check has practically no timeout, so finishing shows that it did not wait for the unresponsive address.
         let found = tried(&addresses, Some(LONG), short).await;
         assert_eq!(
             found,

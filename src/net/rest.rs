@@ -1,35 +1,35 @@
-//! Decides what a thread that serves connections does without work: sleep, or look for new work for a while. Waking a
-//! thread costs more than most requests, above all on a virtual machine. But looking costs processor time, too. So each
-//! thread measures what a request costs either way, and looks if that costs at most half as much again as sleeping. A
-//! thread whose requests come too rarely does not even try.
+//! Spin-or-park policy: decides whether an idle I/O thread parks at once, or first spins for new work. Waking a thread
+//! costs more than most requests, especially on a virtual machine. But spinning costs CPU time too. So each thread
+//! measures the CPU cost per request in both modes, and spins if that costs at most 1.5 times as much as parking. A
+//! thread whose requests are too infrequent does not even try.
 //!
 //! Knows no sockets and no clock: time is an argument.
 
 use std::time::{Duration, Instant};
 
-/// How long a thread looks for work before it sleeps.
+/// How long a thread spins before parking.
 pub const LOOK: Duration = Duration::from_micros(200);
-/// A thread tries to look if it sleeps for less than this on average: a good part of that time may be spent on waking,
+/// A thread tries spinning if the average idle period is shorter than this: much of that time may be wakeup latency,
 /// here and at the client.
 const TRIED_BELOW: Duration = Duration::from_micros(400);
-/// Costs are averaged over this many rests.
+/// Costs are averaged over this many idle periods.
 const WINDOW_RESTS: u32 = 64;
-/// How many looks of one window may find nothing.
+/// How many spins in one window may find no work.
 const IN_VAIN_MAX: u32 = WINDOW_RESTS / 4;
-/// What a request may cost with looking, in percent of its cost with sleeping. More than 100, because the client waits
-/// less.
+/// The acceptable cost of a request with spinning, in percent of the cost with parking. More than 100, because spinning
+/// lowers the client's latency.
 const WORTH_PERCENT: u128 = 150;
-/// How long a decision holds: at first, and at most. Each time it is confirmed, it holds twice as long.
+/// How long a decision holds: initially, and at most. The time doubles with each confirmation.
 const HOLDS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(16));
 
 /// The state of one thread.
 pub struct Rest {
     habit: Habit,
     window: Window,
-    /// When the current habit is tested again.
+    /// When the current mode is re-evaluated.
     doubted_at: Instant,
     holds: Duration,
-    /// The work count at the last look in vain. The thread does not look again before it has worked.
+    /// The work count at the last spin that found nothing. The thread does not spin again until that count grows.
     in_vain_at: Option<u64>,
     resting_since: Instant,
 }
@@ -37,12 +37,12 @@ pub struct Rest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Habit {
     Sleeps,
-    /// Tries looking, to compare with this cost of sleeping.
+    /// Spins on trial, to compare with this cost of parking.
     Tries(Cost),
     Looks,
 }
 
-/// Processor time, and the work done in it.
+/// CPU time, and the work done in that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cost {
     time: Duration,
@@ -61,7 +61,7 @@ struct Window {
     work: u64,
     rests: u32,
     in_vain: u32,
-    /// Time without work, asleep or looking.
+    /// Idle time, parked or spinning.
     rested: Duration,
 }
 
@@ -77,8 +77,8 @@ impl Rest {
         }
     }
 
-    /// The thread has no work. `work` counts what it has done so far, `cpu` returns its processor time. Returns true if
-    /// it should look before it sleeps.
+    /// Called when the thread goes idle. `work` counts the work done so far, and `cpu` returns the thread's CPU time.
+    /// Returns true if the thread should spin before parking.
     pub fn begins(&mut self, now: Instant, work: u64, cpu: impl FnOnce() -> Duration) -> bool {
         self.resting_since = now;
         self.window.rests += 1;
@@ -88,12 +88,12 @@ impl Rest {
         self.habit != Habit::Sleeps && self.in_vain_at != Some(work)
     }
 
-    /// The thread woke up.
+    /// Called when the thread wakes up.
     pub fn ends(&mut self, now: Instant) {
         self.window.rested += now - self.resting_since;
     }
 
-    /// The thread looked for this long. With `in_vain` nothing came, and `work` has not changed.
+    /// Records a spin that lasted `took`. `in_vain` means that nothing arrived, so `work` has not changed.
     pub fn looked(&mut self, took: Duration, work: u64, in_vain: bool) {
         self.window.rested += took;
         if in_vain {
@@ -155,14 +155,14 @@ mod tests {
 
     const MICROSECOND: Duration = Duration::from_micros(1);
 
-    /// A thread that gets each request `gap` after it has finished the one before.
+    /// A simulated thread that gets each request `gap` after finishing the previous one.
     struct Thread {
         rest: Rest,
         now: Instant,
         cpu: Duration,
         work: u64,
         gap: Duration,
-        /// The processor time that waking takes.
+        /// The CPU time that a wakeup costs.
         waking: Duration,
         looks: u32,
     }
@@ -186,7 +186,7 @@ mod tests {
             self.cpu += time;
         }
 
-        /// One rest, and the request that ends it.
+        /// One idle period, and the request that ends it.
         fn request(&mut self) {
             let mut left = self.gap;
             if self.rest.begins(self.now, self.work, || self.cpu) {
@@ -209,7 +209,7 @@ mod tests {
             self.busy(MICROSECOND * 5);
         }
 
-        /// Runs for this time. Returns in how many percent of the rests it looked first.
+        /// Runs for `time`. Returns the percentage of idle periods that began with a spin.
         fn run(&mut self, time: Duration) -> u32 {
             let end = self.now + time;
             let (mut requests, looks) = (0, self.looks);

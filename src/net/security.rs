@@ -1,6 +1,6 @@
-//! How connections of clients begin: with TLS or without, the handshake, and the client's identities by its
-//! certificate. Answers to the handlers of `NettyServerCnxnFactory`, and to `X509AuthenticationProvider` as far as it
-//! looks at connections.
+//! Client connection setup: TLS detection, the handshake, and the identities from the client's certificate. Corresponds
+//! to the handlers of Java's `NettyServerCnxnFactory`, and to the connection-related part of
+//! `X509AuthenticationProvider`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,33 +18,33 @@ use crate::tls::context::Context;
 use crate::tls::names;
 use crate::turns::Turns;
 
-/// Time for the client's first bytes, and again for the handshake, as in Netty.
+/// Timeout for TLS detection, the handshake and the certificate checks together. The value is Netty's.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-/// Certificates that are checked at the same time. As many sources get one more check each. Both together leave some of
-/// the 512 threads that tokio has for work that blocks.
+/// Limit on concurrent certificate checks. The same number of sources get one spare permit each. Together they leave
+/// some of tokio's 512 blocking threads free.
 pub const CHECKS_MAX: usize = 192;
 
 /// What a listener accepts.
 #[derive(Clone)]
 pub enum Security {
     Plain,
-    /// Both, decided by the first bytes.
+    /// TLS or plaintext, detected from the first bytes.
     Either(Arc<ClientSecurity>),
     Tls(Arc<ClientSecurity>),
 }
 
 pub struct ClientSecurity {
     pub context: Arc<Context>,
-    /// Places for handshakes under way. `None`: no limit. Java rejects new ones at the limit, so a few that never
-    /// finish lock out all other clients.
+    /// Slots for handshakes in progress. `None` means no limit. Java rejects new handshakes at the limit, so there a
+    /// few that never finish lock out all other clients.
     pub handshakes: Option<Arc<Places>>,
-    /// Counts the checks of certificates, which go on when their connection is closed.
+    /// Limits concurrent certificate checks, which keep running after their connection closes.
     pub checks: Turns,
-    /// While no clients are served, connections are closed before their handshake.
+    /// Close connections before their handshake while the server is not serving clients.
     pub early_drop: bool,
 }
 
-/// Counts as a handshake under way until it is dropped.
+/// Counts a handshake as in progress until dropped.
 struct UnderWay<'a>(&'a AtomicU64);
 
 impl Drop for UnderWay<'_> {
@@ -67,7 +67,7 @@ impl From<io::Error> for Refused {
 }
 
 impl Security {
-    /// The socket and the client's identities by its certificate. `None` if the connection is to be closed.
+    /// Returns the socket and the identities from the client's certificate, or `None` if the connection must be closed.
     pub async fn begin(
         &self,
         socket: Socket,
@@ -79,7 +79,7 @@ impl Security {
             Security::Either(security) => (security, true),
             Security::Tls(security) => (security, false),
         };
-        // Boxed, so that a connection does not keep the memory for its handshake.
+        // Boxed, so that the connection's task does not retain the handshake's memory.
         let began = Box::pin(security.begin(socket, remote, is_either, pipeline));
         let refused = match tokio::time::timeout(HANDSHAKE_LIMIT, began).await {
             Ok(Ok(begun)) => return Some(begun),
@@ -116,7 +116,7 @@ impl ClientSecurity {
                 return Ok(true);
             }
             let found = tokio::time::timeout(HANDSHAKE_LIMIT, socket.begins_with_tls()).await;
-            // A client that sends nothing at all is no failure to report.
+            // A client that sends nothing at all is not reported as a failure.
             found.map_err(|_| Refused::Quietly)?.map_err(Refused::Io)
         };
         if !speaks_tls.await? {

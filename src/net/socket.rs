@@ -1,5 +1,5 @@
-//! A connected socket, encrypted or not. The thread that serves it reads, and any thread may write. Knows readiness,
-//! and how to save system calls. Knows nothing of the data.
+//! A connected socket, with or without TLS. Its I/O thread reads, and any thread may write. Tracks readiness to save
+//! system calls. Knows nothing about the data.
 
 use std::io::{self, Read, Write};
 use std::mem::MaybeUninit;
@@ -24,22 +24,23 @@ use crate::tls::session::{Handshake, Session};
 /// How a TLS connection begins: the type of its first record, and the first byte of the version.
 const HANDSHAKE_RECORD: u8 = 0x16;
 const TLS_MAJOR: u8 = 3;
-/// How often a full socket is tried again if no descriptor is left to watch it.
+/// How often a write to a full socket is retried if no descriptor is left to watch for writability.
 const SEND_RETRY: Duration = Duration::from_millis(100);
 
 /// The half that a connection's task holds.
 pub struct Socket {
     fd: AsyncFd<Arc<Raw>>,
-    /// Only while its send buffer is full. Most connections never need it.
+    /// Set only while the send buffer is full. Most connections never need this.
     room: Option<Room>,
     tls: Option<Arc<Session>>,
 }
 
-/// How a connection waits for room in its send buffer.
+/// How a connection waits for its socket to become writable.
 enum Room {
-    /// With a second descriptor of the socket.
+    /// By watching a duplicate of the socket's descriptor.
     Watched(AsyncFd<Arc<Raw>>),
-    /// No descriptor was left. Its client could not come back if the connection ended for that.
+    /// By a retry timer, because no descriptor was left. If the connection were closed instead, the client could not
+    /// reconnect.
     Tried(Pin<Box<Sleep>>),
 }
 
@@ -57,20 +58,20 @@ impl Room {
 /// The half that any thread may send through.
 struct Output(Arc<Raw>);
 
-/// The same with TLS.
+/// Like `Output`, with TLS.
 struct TlsOutput {
     raw: Arc<Raw>,
     tls: Arc<Session>,
 }
 
-/// Reports to this thread when the socket is ready.
+/// Registers the socket with this thread's reactor.
 pub fn watch(raw: Raw, interest: Interest) -> io::Result<AsyncFd<Arc<Raw>>> {
-    // SAFETY: a socket keeps its descriptor until it is dropped, and this one is not taken out before.
+    // SAFETY: a socket owns its descriptor until dropped, and this one is not taken out of the `AsyncFd` earlier.
     Ok(unsafe { AsyncFd::register_with_interest(Arc::new(raw), interest) }?)
 }
 
 impl Socket {
-    /// `raw` must be non-blocking. To be called on the thread that will serve it.
+    /// `raw` must be non-blocking. Call this on the thread that will serve the socket.
     pub fn new(raw: Raw) -> io::Result<Socket> {
         Ok(Socket {
             fd: watch(raw, Interest::READABLE)?,
@@ -90,7 +91,7 @@ impl Socket {
         }
     }
 
-    /// Whether the other side closed without sending anything, as programs do that only check the port.
+    /// Whether the peer closed without sending anything, as port probes do.
     pub async fn is_probe(&self) -> bool {
         loop {
             let Ok(mut ready) = self.fd.readable().await else {
@@ -106,7 +107,7 @@ impl Socket {
         }
     }
 
-    /// Whether the first bytes are those of a TLS connection. They stay unread.
+    /// Peeks at the first bytes to detect a TLS handshake.
     pub async fn begins_with_tls(&self) -> io::Result<bool> {
         loop {
             let mut ready = self.fd.readable().await?;
@@ -115,10 +116,10 @@ impl Socket {
             let flags = libc::MSG_PEEK;
             match ready.get_inner().recv_with_flags(&mut first, flags) {
                 Ok(n) => {
-                    // SAFETY: both bytes were set above.
+                    // SAFETY: both bytes were initialized above.
                     let first = first.map(|byte| unsafe { byte.assume_init() });
                     match (n, first) {
-                        // A socket whose other side has closed stays ready, and no second byte comes.
+                        // If the peer has closed, the socket stays ready and no second byte will arrive.
                         (1, [HANDSHAKE_RECORD, _]) if !is_closed => ready.clear_ready(),
                         (0 | 1, _) => return Ok(false),
                         (_, [kind, major]) => {
@@ -172,12 +173,12 @@ impl Socket {
         self.tls.as_deref()
     }
 
-    /// The other side's certificates, if it sent any.
+    /// The peer's certificates, if any.
     pub fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
         self.tls.as_ref()?.peer_certificates()
     }
 
-    /// Zero at the end of the input.
+    /// Returns 0 at EOF.
     pub fn poll_read(&self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
         if let Some(tls) = &self.tls {
             return self.poll_read_tls(tls, cx, buf);
@@ -186,7 +187,7 @@ impl Socket {
             let mut ready = ready!(self.fd.poll_read_ready(cx))?;
             match (&**self.fd.get_ref()).read(buf) {
                 Ok(n) => {
-                    // The socket had fewer bytes than asked for, so it is empty now.
+                    // A short read means that the socket is drained.
                     if 0 < n && n < buf.len() {
                         ready.clear_ready();
                     }
@@ -211,7 +212,7 @@ impl Socket {
         };
         loop {
             let Poll::Ready(ready) = self.fd.poll_read_ready(cx) else {
-                // Bytes may be decrypted already. The socket does not become ready for those.
+                // Decrypted bytes may be buffered, and those do not make the socket readable.
                 return match tls.read_ahead(&mut raw, buf).transpose() {
                     Some(done) => Poll::Ready(done),
                     None => Poll::Pending,
@@ -234,12 +235,12 @@ impl Socket {
         }
     }
 
-    /// Tells the other side that nothing more comes. The socket itself is open as long as its output exists.
+    /// Shuts down the write side. The socket itself stays open as long as its `Output` exists.
     pub fn end(&self) {
         let _ = self.fd.get_ref().shutdown(Shutdown::Write);
     }
 
-    /// Whether the other side has closed. What it sent before may still be unread.
+    /// Whether the peer has closed. Data sent earlier may still be unread.
     pub fn is_peer_gone(&self, cx: &mut Context<'_>) -> bool {
         match self.fd.poll_read_ready(cx) {
             Poll::Ready(Ok(guard)) => guard.ready().is_read_closed(),
@@ -248,8 +249,8 @@ impl Socket {
         }
     }
 
-    /// Waits until what [`Output::try_send`] left over can be sent. `send` tries it, and returns whether everything was
-    /// sent.
+    /// Waits until the bytes that [`Output::try_send`] left over are sent. `send` retries them, and returns whether all
+    /// were sent.
     pub fn poll_send(
         &mut self,
         cx: &mut Context<'_>,
@@ -280,7 +281,7 @@ impl Socket {
     }
 }
 
-/// Notices when the socket is empty.
+/// Records whether the last read drained the socket.
 struct Metered<'a> {
     raw: &'a Raw,
     is_empty: bool,
@@ -307,10 +308,10 @@ impl Write for Metered<'_> {
     }
 }
 
-/// Bytes that were sent and that the other side has not acknowledged yet.
+/// Bytes in the kernel's send queue that the peer has not acknowledged yet.
 fn under_way(raw: &Raw) -> usize {
     let mut bytes: libc::c_int = 0;
-    // SAFETY: it only writes the integer that it gets.
+    // SAFETY: the ioctl only writes the given integer.
     match unsafe { libc::ioctl(raw.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) } {
         0 => bytes as usize,
         _ => 0,
@@ -324,7 +325,7 @@ impl Sink for TlsOutput {
 
     fn end(&self) {
         self.tls.end(&mut &*self.raw);
-        // Fails if the other side has closed already.
+        // Fails if the peer has already closed.
         let _ = self.raw.shutdown(Shutdown::Write);
     }
 
@@ -339,13 +340,13 @@ impl Sink for TlsOutput {
 
 impl Sink for Output {
     fn try_send(&self, bytes: &[u8], last: bool) -> io::Result<usize> {
-        // So the end of the stream goes into the same segment as the last bytes.
+        // `MSG_MORE` puts the FIN into the same segment as the last bytes.
         let flags = if last { libc::MSG_MORE } else { 0 };
         self.0.send_with_flags(bytes, libc::MSG_NOSIGNAL | flags)
     }
 
     fn end(&self) {
-        // Fails if the other side has closed already.
+        // Fails if the peer has already closed.
         let _ = self.0.shutdown(Shutdown::Write);
     }
 
@@ -417,7 +418,7 @@ mod tests {
         assert_eq!(received.len(), bytes.len());
     }
 
-    /// Before, whoever did this kept the thread busy forever, and with it everybody whom it serves.
+    /// Regression test: this input used to spin the I/O thread forever, which stalled all its connections.
     #[test]
     fn half_a_beginning_of_tls_has_an_end() {
         let (raw, mut other) = pair();

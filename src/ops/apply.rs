@@ -1,4 +1,4 @@
-//! Applies transactions to the tree, in the same way whether they were just committed or are read back from a log.
+//! Applies transactions to the tree. Newly committed transactions and log replay use the same code.
 
 use super::applying::{Applied, Apply, Observer};
 use super::{
@@ -10,7 +10,7 @@ use crate::proto::OpCode;
 use crate::proto::txn::{ErrorTxn, TxnDigest, TxnHeader};
 use crate::tree::Tree;
 
-/// Applies the bytes of one transaction. The only error is bytes that are not a transaction.
+/// Applies one encoded transaction. Fails only if the bytes are not a valid transaction.
 pub fn apply<'a>(
     tree: &mut Tree,
     bytes: &'a [u8],
@@ -32,17 +32,17 @@ pub fn apply<'a>(
     Ok((header, applied))
 }
 
-/// The path of a transaction on one node. "" for other transactions, and for bytes that are not understood.
+/// The path of a single-znode transaction. Empty for other transactions and for malformed input.
 pub fn path_of(txn: &[u8]) -> &[u8] {
     leading_bytes(txn.get(TxnHeader::LEN..).unwrap_or_default())
 }
 
-/// The string at the front of a record, if it is a path.
+/// The first string of a record if it is a path, otherwise "".
 pub fn leading_path(record: &[u8]) -> &str {
     std::str::from_utf8(leading_bytes(record)).unwrap_or_default()
 }
 
-/// The same, without checking that it is UTF-8.
+/// Like `leading_path`, without UTF-8 validation.
 pub fn leading_bytes(record: &[u8]) -> &[u8] {
     let path = || {
         let (length, rest) = record.split_first_chunk::<4>()?;
@@ -52,7 +52,7 @@ pub fn leading_bytes(record: &[u8]) -> &[u8] {
     path().unwrap_or_default()
 }
 
-/// Applies one operation and moves `body` behind its record: a digest may follow.
+/// Applies one operation and advances `body` past its record; a digest may follow.
 pub(super) fn apply_one<'a>(
     cx: &mut Apply<'_, impl Observer>,
     op: OpCode,
@@ -80,12 +80,13 @@ pub(super) fn apply_one<'a>(
     }
 }
 
-/// Marks the nodes that have quotas. To be called after a stored tree was read back.
+/// Rebuilds the index of paths with quotas. Call after loading a stored tree.
 pub fn retally_quotas(tree: &mut Tree) {
     quota::restore_marks(tree);
 }
 
-/// The same for a tree from elsewhere. Also counts the usage again, which may be older or newer than the nodes.
+/// Rebuilds the quota index of a tree from an external source, and recomputes the usage, which may be older or newer
+/// than the znodes.
 pub fn recount_quotas(tree: &mut Tree) {
     quota::restore_marks(tree);
     quota::recount_all(tree);

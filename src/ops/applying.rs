@@ -1,4 +1,4 @@
-//! What an operation changes in the tree, and what watchers are told.
+//! The context for applying a transaction, and the change events reported to watchers.
 
 use super::quota;
 use crate::ids::SessionId;
@@ -8,7 +8,7 @@ use crate::tree::acl::AclList;
 use crate::tree::{Kind, NodeId, Tree, path};
 use jute::{Buffer, Text};
 
-/// A change of a node, for its watchers. The ACL lists tell who may know of it.
+/// A znode change to report to watchers. The ACLs determine which clients may be notified.
 #[derive(Clone, Copy)]
 pub enum Change<'a> {
     Created {
@@ -30,15 +30,15 @@ pub enum Change<'a> {
 }
 
 pub trait Observer {
-    /// False if there are no watches. Then changes need not be reported.
+    /// Returns false if there are no watches, in which case changes need not be reported.
     fn is_watching(&self) -> bool;
     fn changed(&mut self, zxid: i64, change: Change<'_>);
-    /// These two are called with or without watches.
+    /// The two TTL callbacks are invoked even if there are no watches.
     fn ttl_node_created(&mut self) {}
     fn ttl_node_deleted(&mut self) {}
 }
 
-/// For replaying a log: nothing is watched.
+/// A no-op listener, for log replay.
 pub struct Unwatched;
 
 impl Observer for Unwatched {
@@ -62,7 +62,7 @@ pub enum Applied<'a> {
 }
 
 impl Applied<'_> {
-    /// Whether this error is the result, or one of the results of a multi.
+    /// Whether the result, or any result of a multi, is this error.
     pub fn says(&self, code: ErrorCode) -> bool {
         match self {
             Applied::Error(err) => *err == code,
@@ -106,9 +106,9 @@ impl<O: Observer> Apply<'_, O> {
         }
     }
 
-    /// Deletes a node and everything below it. In an exact tree the node has no children: prep refuses others. In a
-    /// tree that changed while a snapshot was taken the node may be gone already, or have children that later
-    /// transactions created. Those transactions create the children again.
+    /// Deletes a znode and its descendants. In a consistent tree there are no descendants, because prep rejects such a
+    /// delete. After a fuzzy snapshot the znode may already be gone, or have children from later transactions.
+    /// Replaying those transactions recreates the children.
     pub(super) fn delete(&mut self, path: &str) -> Result<(), ErrorCode> {
         let Some(id) = self.tree.find(path) else {
             if !makes(Mistake::ParentMissesDelete) {
@@ -117,7 +117,7 @@ impl<O: Observer> Apply<'_, O> {
             return Err(ErrorCode::NO_NODE);
         };
         if path::is_reserved(path::shown(path)) {
-            // Only a damaged log contains this.
+            // Only possible with a corrupt log.
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         if self.tree.node(id).child_count() > 0 {

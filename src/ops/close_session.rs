@@ -12,13 +12,13 @@ use crate::proto::{ErrorCode, OpCode};
 use crate::tree::path;
 use jute::Text;
 
-/// The length of a string or a list.
+/// Size of the length prefix of a string or list.
 const LENGTH_BYTES: usize = 4;
-/// The header, the number of paths and the digest.
+/// Size of the header, the path count and the digest.
 const BESIDE_PATHS_BYTES: usize = TxnHeader::LEN + LENGTH_BYTES + DIGEST_BYTES;
 
 pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpCode, ErrorCode> {
-    // Sorted, so that the same requests give the same bytes: the order of a hash table varies.
+    // Sort, so that the same requests produce the same bytes: hash table order varies.
     let mut paths = ctx.pending.ephemerals(ctx.tree, ctx.session);
     paths.sort_unstable();
     ctx.pending.reserve(paths.len());
@@ -35,8 +35,8 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpC
         }
     }
     if ctx.rules.close_session_lists_paths {
-        // Every member also removes ephemerals that are not listed, so the list may be cut to fit. It only tells
-        // members whose tree is of a later moment which nodes there were.
+        // The list may be truncated to fit, because every member also deletes unlisted ephemerals. The list only
+        // matters to members whose tree is ahead (a fuzzy snapshot) and no longer has the znodes.
         let mut room = match makes(Mistake::SessionEndsTooLong) {
             true => usize::MAX,
             false => ctx.rules.txn_bytes_max.saturating_sub(BESIDE_PATHS_BYTES),
@@ -57,8 +57,8 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpC
     Ok(OpCode::CLOSE_SESSION)
 }
 
-/// A snapshot may have a parent from before this transaction, and none of its ephemerals. Only a listed child gives that
-/// parent its pzxid.
+/// Moves one child of each parent to the front. A fuzzy snapshot may contain a parent from before this transaction but
+/// none of its ephemerals, and only a listed child then updates the parent's pzxid.
 #[cold]
 fn one_of_each_parent_first(paths: Vec<String>) -> Vec<String> {
     let mut parents = BTreeSet::new();
@@ -77,13 +77,13 @@ pub(super) fn apply<'a>(
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
     cx.tree.remove_session(cx.session);
-    // Servers before 3.6, or with the list switched off, write no list. Then nothing or a digest follows, which seldom
-    // reads as a list.
+    // Servers before 3.6, or with the list disabled, write no list. Then either nothing or a digest follows, and a
+    // digest rarely parses as a list.
     let mut rest = *body;
     if let Ok(txn) = jute::read::<CloseSessionTxn<'_>>(&mut rest) {
         *body = rest;
         for path in &txn.paths2_delete {
-            // The node may be deleted already.
+            // The znode may already be deleted.
             let _ = cx.delete(path.or_empty());
         }
     }

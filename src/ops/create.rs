@@ -1,4 +1,4 @@
-//! create, create2, createContainer and createTTL, alone and in a multi.
+//! create, create2, createContainer and createTTL, as single requests and in a multi.
 
 use super::applying::{Applied, Apply};
 use super::judging::{WriteContext, put_acl};
@@ -48,16 +48,16 @@ impl<'a> From<&'a CreateTtlRequest<'_>> for Request<'a> {
 
 pub(super) const FLAG_CONTAINER: i32 = 4;
 
-/// Limits for the ephemerals of one session. All of them are deleted in one transaction, and other requests wait for
-/// it. A Java ensemble fails earlier: its transaction lists every path, and becomes longer than its members read.
+/// Per-session limits on ephemerals. One transaction deletes all of them, and blocks other requests meanwhile. A Java
+/// ensemble fails earlier: its transaction lists every path, and exceeds the size that its members accept.
 const EPHEMERALS_MAX: usize = 200_000;
 const EPHEMERAL_PATH_BYTES_MAX: usize = 8 << 20;
 
-/// Limit for the depth of a node: about the total length of the paths above it, which the tree keeps. It allows hundreds of
-/// short names, or a few long ones.
+/// Limits the depth of a znode, as the approximate total length of its ancestors' paths, which the tree stores. Allows
+/// hundreds of short names, or a few long ones.
 const ABOVE_BYTES_MAX: usize = 4 << 20;
 
-/// Making an entry of an access list takes as long as so many comparisons.
+/// The cost of building one ACL entry, in comparisons.
 const MADE_TIMES: usize = 16;
 
 fn is_too_deep(path: &str) -> bool {
@@ -100,7 +100,7 @@ pub(super) fn check(
     } else {
         request.ttl < 0
     };
-    // Upstream accepts a negative ttl with a plain flag, and fails when it applies the transaction.
+    // Java accepts a negative TTL with a non-TTL flag, and then fails when applying the transaction.
     if !ttl_is_valid || (op == OpCode::CREATE_TTL && !is_ttl_flag(flags)) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
@@ -128,7 +128,8 @@ pub(super) fn check(
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
     if ctx.pending.get(ctx.tree, path).is_some() {
-        // A multi goes on behind a createIfNotExists, and the length of its transaction does not limit these lists.
+        // Charge for the ACL: a multi continues after a createIfNotExists, and discarded ACLs do not count towards the
+        // transaction size limit.
         ctx.compared.count_many(auth::weight(&acl) * MADE_TIMES)?;
         return Err(ErrorCode::NODE_EXISTS);
     }
@@ -175,7 +176,7 @@ pub(super) fn check(
     Ok(op)
 }
 
-/// Logs from before 3.4 have no counter of the parent at the end.
+/// Logs from before 3.4 lack the trailing parent cversion.
 pub(super) fn read_create<'a>(
     op: OpCode,
     body: &mut &'a [u8],
@@ -258,9 +259,8 @@ pub(super) fn apply<'a>(
         Ok(id) => id,
         Err(CreateError::NoParent) => return Ok(Applied::Error(ErrorCode::NO_NODE)),
         Err(CreateError::Exists(acl)) => {
-            // The tree comes from a snapshot that was taken while it changed. So it shows the node as later
-            // transactions left it, or a later node of the same path. Those transactions are applied again, and have to
-            // find this node as it was.
+            // The tree comes from a fuzzy snapshot, and holds a later version of this znode or a later znode with the
+            // same path. Recreate the znode: the later transactions will be replayed, and expect its original state.
             let again = node(acl);
             let made = match cx.delete(path) {
                 Ok(()) => cx.tree.create(again).ok(),
@@ -272,7 +272,7 @@ pub(super) fn apply<'a>(
             }
         }
     };
-    // The stat before the next step, which fills in the data of a usage node.
+    // Take the stat first: the next step overwrites the data of a quota stats znode.
     let stat = (op != OpCode::CREATE).then(|| cx.tree.stat(cx.tree.node(id)));
     quota::created(cx.tree, path, new.data.as_bytes());
     cx.created(id, path);

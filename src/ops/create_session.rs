@@ -1,4 +1,4 @@
-//! createSession: a request that the server makes for a client that connects.
+//! createSession: issued by the server on behalf of a connecting client.
 
 use super::applying::{Applied, Apply};
 use super::{Observer, put};

@@ -1,4 +1,4 @@
-//! delete, and the removal of empty containers and outdated TTL nodes.
+//! delete, and the removal of empty containers and expired TTL znodes.
 
 use super::applying::{Applied, Apply};
 use super::judging::{WriteContext, next_version};
@@ -31,7 +31,8 @@ pub(super) fn check(
     Ok(OpCode::DELETE)
 }
 
-/// A request of the server itself. The node may have changed since the server chose it, so it is checked again.
+/// Validates a server-issued deleteContainer. The znode may have changed since it was selected, so eligibility is
+/// checked again.
 pub(super) fn check_container(
     ctx: &mut WriteContext<'_>,
     body: &[u8],
@@ -64,7 +65,7 @@ pub(super) fn deletable(path: &str) -> Result<&str, ErrorCode> {
         .ok_or(ErrorCode::BAD_ARGUMENTS)
 }
 
-/// Lets later requests see that the node is deleted.
+/// Records the delete as an outstanding change, visible to later requests.
 pub(super) fn promise(
     ctx: &mut WriteContext<'_>,
     path: &str,

@@ -1,5 +1,6 @@
-//! `enableEagerACLCheck`: a member checks the permissions of its clients' writes before it sends them to the leader.
-//! The leader checks again, because the tree here may be behind. Answers to `ZooKeeperServer.authWriteRequest`.
+//! `enableEagerACLCheck`: a member checks the permissions for its clients' writes before forwarding them to the leader.
+//! The leader checks again, because the local tree may be stale. Corresponds to Java's
+//! `ZooKeeperServer.authWriteRequest`.
 
 use super::judging::fix_up;
 use super::{Rules, Write};
@@ -8,8 +9,8 @@ use crate::proto::client::{CreateRequest, DeleteRequest, SetAclRequest, SetDataR
 use crate::proto::{Acl, ErrorCode};
 use crate::tree::{Tree, path};
 
-/// The error with which the leader would refuse the request. `None` if the leader has to decide: when the request
-/// cannot be read, when the node is missing, and for all other operations.
+/// The error with which the leader would reject the request. `None` leaves the decision to the leader: for malformed
+/// requests, missing znodes and all other operations.
 pub fn refusal(
     tree: &Tree,
     rules: &Rules,
@@ -62,7 +63,7 @@ fn of_list(
     ids: &[Id],
     requested: Option<&Vec<Acl<'_>>>,
 ) -> Option<ErrorCode> {
-    // Only an invalid list is refused here. The leader reports all other errors.
+    // Only an invalid ACL is rejected here. The leader reports all other errors.
     fix_up(tree, rules, ids, requested)
         .err()
         .filter(|code| *code == ErrorCode::INVALID_ACL)

@@ -5,7 +5,7 @@ use super::reading::ReadContext;
 use jute::Text;
 
 pub(super) fn get(ctx: &ReadContext<'_>, prefix: Option<&str>, out: &mut Vec<u8>) {
-    // "Blank" in the sense of Java: no character above a space.
+    // "Blank" as Java defines it: no character above U+0020.
     let is_blank = |text: &str| text.chars().all(|c| c <= ' ');
     let prefix = prefix.filter(|p| !is_blank(p) && *p != "/").unwrap_or("");
     let count_at = out.len();

@@ -1,4 +1,4 @@
-//! What a learner has to know of a write before it sends it to the leader.
+//! Classifies a write before a learner forwards it to the leader.
 
 use super::multi::{self, Request};
 use super::{Write, keeper};
@@ -7,8 +7,8 @@ use crate::proto::Acl;
 use crate::proto::client::{CreateRequest, SetAclRequest};
 
 pub struct Forwarding {
-    /// The work and the memory that it may cost the leader beyond its own length, in bytes of plain writes. The tree does not
-    /// tell: the leader's may be another by then.
+    /// The work and memory that the request may cost the leader beyond its own size, in bytes of plain writes. Not
+    /// based on the local tree, because the leader's tree may differ by then.
     pub weight: usize,
     /// See [`keeper::is_extended`].
     pub is_extended: bool,
@@ -16,10 +16,12 @@ pub struct Forwarding {
 
 /// The weight of a recursive removal, which may fill a transaction.
 const REMOVAL_WEIGHT: usize = 2 << 20;
-/// No request weighs more. A multi with many removals may delete ten times as many nodes as one.
+/// Cap on a request's weight. A multi with many recursive removals may delete ten times as many znodes as a single
+/// removal.
 const WEIGHT_MAX: usize = 4 * REMOVAL_WEIGHT;
 
-/// Each part of a multi may meet the longest access list. After so many of those the multi is refused.
+/// The weight of each operation of a multi, which may hit the largest ACL. After `PARTS_MAX` such operations the multi
+/// is rejected.
 const PART_WEIGHT: usize = 1 << 10;
 const PARTS_MAX: usize = 512;
 
@@ -34,7 +36,7 @@ impl Forwarding {
                 weights.sum::<usize>() + parts.len().min(PARTS_MAX) * PART_WEIGHT
             }
             Write::RemoveRecursive => REMOVAL_WEIGHT,
-            // The only identity is the address, and `auth` does not stand for that.
+            // The only identity is the IP address, which `auth` does not expand to.
             _ if ids.len() < 2 => 0,
             Write::Create
             | Write::Create2
@@ -64,7 +66,7 @@ fn of_part(part: &Request<'_>, ids: &[Id]) -> usize {
     }
 }
 
-/// The bytes that take the place of `auth` in a list.
+/// The size of the entries that the `auth` entries of an ACL expand to.
 fn expanded(acl: Option<&[Acl<'_>]>, ids: &[Id]) -> usize {
     let bytes = |id: &Id| size_of::<Id>() + id.scheme.len() + id.id.len();
     let is_auth = |entry: &&Acl<'_>| entry.id.scheme == scheme::AUTH;

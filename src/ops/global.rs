@@ -1,4 +1,4 @@
-//! Which requests need a global session, which the whole ensemble knows. Answers to the first half of
+//! Determines which requests need a global (ensemble-wide) session. Corresponds to the first half of Java's
 //! `QuorumZooKeeperServer.checkUpgradeSession`.
 
 use super::Write;
@@ -8,7 +8,7 @@ use super::multi::{self, Request};
 use crate::proto::OpCode;
 use crate::proto::client::CreateRequest;
 
-/// Whether a request creates an ephemeral. False for a request that cannot be read, because it is refused later.
+/// Whether a request creates an ephemeral. False for a malformed request, which is rejected later.
 pub fn needs_global_session(op: Write, body: &[u8]) -> bool {
     match op {
         Write::Create | Write::Create2 | Write::CreateIfNotExists => {

@@ -1,4 +1,4 @@
-//! The input and the results of the check of a write.
+//! The context, helpers and error type for validating a write.
 
 use super::members::Members;
 use super::pending::{Change, Effect, Pending};
@@ -9,29 +9,29 @@ use crate::proto::{Acl, ErrorCode};
 use crate::tree::Tree;
 use crate::tree::acl::{self, AclList};
 
-/// The input of a check.
+/// The input for validating a write.
 pub struct WriteContext<'a> {
     pub tree: &'a Tree,
     pub pending: &'a mut Pending,
     pub rules: &'a Rules,
     pub session: SessionId,
-    /// Why the session is refused. Each check reports it at the same point as upstream.
+    /// The session's error, if any. Each operation reports it at the same point of validation as Java.
     pub session_error: Option<ErrorCode>,
-    /// Why the session is refused as the owner of an ephemeral: for that it has to be global.
+    /// The error if the session cannot own ephemerals, which requires a global session.
     pub ephemeral_error: Option<ErrorCode>,
     pub ids: &'a [Id],
     pub zxid: i64,
     /// Wall clock; the same for every part of a multi.
     pub time: i64,
-    /// From a learner, which waits for a transaction even if the request cannot be read.
+    /// Forwarded by a learner, which waits for a transaction even if the request is malformed.
     pub is_remote: bool,
-    /// Only on a leader. `None`: no ensemble.
+    /// Set only on a leader; `None` when standalone.
     pub members: Option<&'a mut Members>,
     pub compared: Compared,
 }
 
-/// Longer lists are checked again for each watcher of the node when the event is sent. They are counted as if there
-/// were so many watchers.
+/// ACLs longer than `SHORT_ACL` are rechecked for each watcher when a notification is sent, so they are charged as if
+/// the znode had `WATCHED_TIMES` watchers.
 const SHORT_ACL: usize = 8;
 const WATCHED_TIMES: usize = 16;
 
@@ -48,7 +48,7 @@ impl WriteContext<'_> {
         self.pending.get(self.tree, path).ok_or(ErrorCode::NO_NODE)
     }
 
-    /// Lets later requests see the node like this.
+    /// Records an outstanding change, so that later requests see the znode in this state.
     pub(super) fn promise(&mut self, path: &str, change: Change, effect: Effect<'_>) {
         self.pending.put(self.tree, self.zxid, path, change, effect);
     }
@@ -67,13 +67,13 @@ impl WriteContext<'_> {
         }
     }
 
-    /// The ACL list to store if a client requested this one.
+    /// Validates and expands a requested ACL into the ACL to store.
     pub(super) fn fix_up(&self, requested: Option<&Vec<Acl<'_>>>) -> Result<AclList, ErrorCode> {
         fix_up(self.tree, self.rules, self.ids, requested)
     }
 }
 
-/// The ACL list to store if a connection with these identities requested this one.
+/// Validates a requested ACL and expands it with the connection's identities. Returns the ACL to store.
 pub(super) fn fix_up(
     tree: &Tree,
     rules: &Rules,
@@ -111,26 +111,26 @@ pub(super) fn next_version(current: i32, expected: i32) -> Result<i32, ErrorCode
     if expected != -1 && expected != current {
         return Err(ErrorCode::BAD_VERSION);
     }
-    // -1 stands for "any", so no node has that version.
+    // -1 means "any version", so skip it on wraparound.
     Ok(match current.wrapping_add(1) {
         -1 => 0,
         next => next,
     })
 }
 
-/// Appends a stored ACL list in jute format.
+/// Appends a stored ACL in jute format.
 pub(super) fn put_acl(out: &mut Vec<u8>, acl: &[AclEntry]) {
     let list: Vec<Acl<'_>> = acl.iter().map(acl::to_wire).collect();
     put(out, &list);
 }
 
-/// Length of the digest behind a transaction's record.
+/// Size of the digest that follows a transaction's record.
 pub(super) const DIGEST_BYTES: usize = 12;
 
 pub(super) enum Refusal {
-    /// The request cannot be read. This takes a zxid if it is a multi or comes from a learner.
+    /// The request is malformed. Consumes a zxid if the request is a multi or comes from a learner.
     Undecodable,
-    /// The same, but it takes a zxid only if it comes from a learner.
+    /// The request is malformed. Consumes a zxid only if the request comes from a learner.
     UndecodableEarly,
     Code(ErrorCode),
 }

@@ -1,5 +1,5 @@
-//! All operations. On the wire an operation is a number, and any number may come ([`OpCode`]). From here on it is one
-//! of these types, so that the compiler names every place that a new operation needs.
+//! The set of operations. On the wire an operation is an arbitrary integer ([`OpCode`]). Converting it to these enums
+//! lets the compiler flag every match that a new operation must extend.
 
 use crate::proto::OpCode;
 
@@ -48,14 +48,14 @@ operations! {
         TryRemove = TRY_REMOVE,
         CreateSession = CREATE_SESSION,
         CloseSession = CLOSE_SESSION,
-        /// A learner forwarded an operation that clients may not request. It waits for a transaction all the same, and
-        /// gets an error.
+        /// An operation that clients may not request, forwarded by a learner. The learner still waits for a
+        /// transaction, and gets an error transaction.
         Unknown = ERROR,
     }
 }
 
 operations! {
-    /// Answered from the tree, after the session's own writes.
+    /// Operations served from the local tree, after the session's earlier writes.
     Read {
         Exists = EXISTS,
         GetData = GET_DATA,
@@ -85,7 +85,7 @@ operations! {
 pub enum Route {
     Write(Write),
     Read(Read),
-    /// Changes the identities of the connection, and is handled as soon as it is read.
+    /// Changes the connection's identities. Handled immediately on receipt.
     Identity,
     /// Unknown, or not allowed for clients.
     Refused,
@@ -104,7 +104,7 @@ pub fn route(code: OpCode) -> Route {
 }
 
 impl Route {
-    /// Whether the request may concern thousands of nodes.
+    /// Whether the request may touch thousands of znodes.
     pub fn may_take_long(self) -> bool {
         match self {
             Route::Write(write) => matches!(write, Write::Multi | Write::RemoveRecursive),

@@ -1,7 +1,7 @@
-//! What a leader has to know of its ensemble to check requests.
+//! The membership state that a leader needs to validate requests.
 //!
-//! Must not know how members learn of a change. Answers to the questions of `PrepRequestProcessor` to `QuorumPeer` and
-//! `Leader`.
+//! Must not depend on how a change is propagated to members. Corresponds to the queries that Java's
+//! `PrepRequestProcessor` makes to `QuorumPeer` and `Leader`.
 
 use crate::ids::ServerId;
 use crate::membership::Membership;
@@ -15,11 +15,11 @@ pub struct Members {
     committed: i64,
     /// The newest configuration, even if its transaction is not proposed yet.
     last_seen: Membership,
-    /// Followers that have the leader's history.
+    /// Followers that are synced with the leader.
     synced: Vec<ServerId>,
 }
 
-/// Whether the servers for which the predicate holds are a quorum of these members.
+/// Whether the servers matching the predicate form a quorum of the given membership.
 pub type QuorumRule = fn(&Membership, &dyn Fn(ServerId) -> bool) -> bool;
 
 impl Members {
@@ -43,23 +43,23 @@ impl Members {
         &self.last_seen
     }
 
-    /// Whether a configuration is not active yet. Until then the members cannot be changed again.
+    /// Whether a reconfig is in progress. No other reconfig is allowed until the new configuration is active.
     pub fn is_changing(&self) -> bool {
         self.last_seen.version != self.committed
     }
 
-    /// Whether a quorum of these members has the leader's history. Then the ensemble can change to them without losing
-    /// its quorum.
+    /// Whether a quorum of the given membership is synced with the leader, so that the ensemble can switch to it
+    /// without losing quorum.
     pub fn are_synced(&self, of: &Membership) -> bool {
         (self.is_quorum)(of, &|id| id == self.id || self.synced.contains(&id))
     }
 
-    /// To be called when a transaction changes the members to these.
+    /// Call when a reconfig transaction is created.
     pub fn propose(&mut self, next: Membership) {
         self.last_seen = next;
     }
 
-    /// To be called when this configuration is active.
+    /// Call when a configuration becomes active.
     pub fn commit(&mut self, committed: &Membership) {
         self.committed = self.committed.max(committed.version);
         if committed.version > self.last_seen.version {

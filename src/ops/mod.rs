@@ -1,9 +1,9 @@
-//! The operations that clients can request, one in each file. A write has a *check* (request to transaction bytes, or
-//! the error that refuses it), and an *apply* (transaction to tree); a read has one function that answers it. Answers
-//! to `PrepRequestProcessor`, `DataTree.processTxn` and `FinalRequestProcessor`.
+//! The client operations, one per file. A write has a *check* (validates the request, and produces transaction bytes or
+//! an error) and an *apply* (applies the transaction to the tree). A read has one function that builds the response.
+//! Corresponds to Java's `PrepRequestProcessor`, `DataTree.processTxn` and `FinalRequestProcessor`.
 //!
-//! Synchronous and pure: no socket, clock or disk. The check decides about every refusal; applying cannot fail, and
-//! gives the same tree on every server.
+//! Synchronous and pure: no socket, clock or disk. Only the check rejects requests; applying cannot fail, and produces
+//! the same tree on every server.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -66,9 +66,9 @@ pub struct Rules {
     /// Whether TTL nodes are enabled.
     pub extended_types: bool,
     pub enforce_quota: bool,
-    /// Whether the transaction that closes a session lists its ephemerals.
+    /// Whether a closeSession transaction lists the session's ephemerals.
     pub close_session_lists_paths: bool,
-    /// The longest string or buffer that all members accept, in a packet or in their log: `jute.maxbuffer` and its
+    /// The longest string or buffer that all members accept in a packet or in their log: `jute.maxbuffer` plus its
     /// `extrasize`.
     pub txn_bytes_max: usize,
     pub reconfig_enabled: bool,
@@ -79,7 +79,7 @@ pub struct Rules {
     pub extensions: keeper::Extensions,
 }
 
-/// Limits how often a warning is logged that would otherwise come with every request.
+/// Rate-limits a warning that would otherwise be logged for every request.
 #[derive(Default)]
 pub struct Seldom {
     last_ms: AtomicI64,
@@ -88,7 +88,7 @@ pub struct Seldom {
 impl Seldom {
     const PAUSE_MS: u64 = 1000;
 
-    /// The clock may have been set back.
+    /// Tolerates the wall clock going backwards.
     fn is_due(&self, now_ms: i64) -> bool {
         let is_due = now_ms.abs_diff(self.last_ms.load(Ordering::Relaxed)) >= Self::PAUSE_MS;
         if is_due {
@@ -99,7 +99,7 @@ impl Seldom {
 }
 
 impl Rules {
-    /// Whether the server removes a node that has no children.
+    /// Whether a childless container or TTL znode is due for removal.
     pub fn is_outdated(&self, kind: Kind, cversion: i32, age_ms: i64) -> bool {
         let never_used_ms = self.container_never_used_ms;
         match kind {
@@ -109,7 +109,7 @@ impl Rules {
         }
     }
 
-    /// Exceeding a soft limit only gives a warning, and not with every write.
+    /// Exceeding a soft limit only logs a rate-limited warning.
     fn soft_quota_exceeded(&self, path: &str, exceeded: &Exceeded, now_ms: i64) {
         if self.quota_warnings.is_due(now_ms) {
             tracing::warn!("{}", exceeded.message(path));
@@ -117,33 +117,33 @@ impl Rules {
     }
 }
 
-/// The error if a transaction or an answer would be too long for its readers, or would take too long.
+/// The error for a transaction or response that would be too large for its readers, or too expensive to produce.
 const TOO_MUCH: ErrorCode = ErrorCode::MARSHALLING_ERROR;
 
-/// Counts the work of one request: how often it compared an identity with an ACL entry, or looked at a node that is not
-/// in its answer. A request with many parts may use the same long ACL list in each.
+/// Meters the work of one request, in comparisons of an identity with an ACL entry. Znodes that are visited but not
+/// returned are charged too. Needed because every operation of a multi may hit the same large ACL.
 #[derive(Debug, Default)]
 pub struct Compared {
     times: Cell<usize>,
-    /// The weight of the access lists that a read has checked, and the identities for each.
+    /// The total weight of the ACLs that a read has checked, plus the number of identities for each check.
     entries: Cell<usize>,
-    /// Only in reads that have checked many entries.
+    /// Allocated only once a read has checked many ACL entries.
     checked: RefCell<Option<Checked>>,
 }
 
-/// For the address of a list in the tree and a permission: whether the list gives it, and its weight.
+/// Maps (address of an ACL in the tree, permission) to (whether granted, ACL weight).
 type Checked = HashMap<(usize, i32), (bool, usize), RandomState>;
 
-/// A read that has checked so many entries checks each further list only once: many nodes have the same one.
+/// After this many ACL entries, a read caches the results of its checks: many znodes share the same ACL.
 const REMEMBERED_FROM: usize = 1 << 10;
 
 const COMPARED_MAX: usize = 1 << 23;
 
-/// Checking an entry of an access list, or an identity, takes as long as making so many bytes of an answer.
+/// Checking one ACL entry or identity costs as much as producing this many response bytes.
 const ENTRY_BYTES: usize = 16;
 
 impl Compared {
-    /// The work of a read for access lists, as [`answer_bytes`] counts it.
+    /// The cost of a read's ACL checks, in the unit of [`answer_bytes`].
     pub fn acl_bytes(&self) -> usize {
         self.entries.get() * ENTRY_BYTES
     }
@@ -154,8 +154,8 @@ impl Compared {
         self.count_many(entries * ids.len())
     }
 
-    /// Counts the check of a list of the tree, and makes it unless this read knows the result. For
-    /// [`COMPARED_MAX`] it counts either way.
+    /// Checks an ACL of the tree, using this read's cached result if there is one. The work counts towards
+    /// [`COMPARED_MAX`] either way.
     fn check(
         &self,
         providers: &Providers,
@@ -181,7 +181,8 @@ impl Compared {
         Ok(may)
     }
 
-    /// Counts more work. An error if the limit was exceeded before, so that the first part may be as large as it likes.
+    /// Charges work. Fails only if the limit was already exceeded before this call, so the first operation may be
+    /// arbitrarily large.
     fn count_many(&self, times: usize) -> Result<(), ErrorCode> {
         let before = self.times.get();
         self.times.set(before + times);
@@ -192,19 +193,19 @@ impl Compared {
     }
 }
 
-/// Appends a record to a growing buffer, which cannot fail for the records of this server.
+/// Appends a record to a growable buffer. This cannot fail for the server's own records.
 pub(crate) fn put<T: serde::Serialize + ?Sized>(out: &mut Vec<u8>, record: &T) {
     if let Err(e) = jute::write(out, record) {
         panic!("a record of our own does not fit the format: {e}");
     }
 }
 
-/// A path, or another text that must not be null.
+/// Unwraps a path or other string that must not be null.
 pub(crate) fn required<'a>(text: &'a jute::Text<'_>) -> Result<&'a str, ErrorCode> {
     text.as_str().ok_or(ErrorCode::MARSHALLING_ERROR)
 }
 
-/// A path that a transaction may store. Null gives the same error as other invalid paths.
+/// Validates a path for use in a transaction. Null gives the same error as any other invalid path.
 fn valid_path<'a>(text: &'a jute::Text<'_>) -> Result<&'a str, ErrorCode> {
     text.as_str()
         .filter(|path| crate::tree::path::is_valid(path))

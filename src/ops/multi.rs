@@ -1,4 +1,4 @@
-//! multi: several writes as one transaction, all or nothing. (multiRead is in `read`: it writes nothing.)
+//! multi: several writes in one atomic transaction. (multiRead writes nothing, and is in `read`.)
 
 use super::apply::apply_one;
 use super::applying::{Applied, Apply};
@@ -43,11 +43,11 @@ pub(super) enum ReadRequest<'a> {
     Children(GetChildrenRequest<'a>),
 }
 
-/// The size of an operation, roughly.
+/// Approximate size of one operation.
 const PART_BYTES: usize = 128;
 
-/// Reads the operations up to the end mark. Anything that upstream's reader does not accept refuses the whole request,
-/// with the error for the first such place. `extended`: also accepts the operations that ClickHouse Keeper adds.
+/// Decodes the operations up to the end marker. Anything that Java's decoder rejects fails the whole request, and the
+/// first such problem determines the error. `extended` also accepts ClickHouse Keeper's operations.
 pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<Request<'_>>, Refusal> {
     let mut rest = body;
     let mut requests = Vec::with_capacity(body.len() / PART_BYTES);
@@ -117,7 +117,7 @@ pub(super) fn is_extended(requests: &[Request<'_>]) -> bool {
     requests.iter().any(is_extended)
 }
 
-/// Whether a multi only frees space: all its operations are deletes.
+/// Whether a multi can only free space: all its operations are deletes or checks.
 pub fn only_deletes(body: &[u8]) -> bool {
     let mut rest = body;
     loop {
@@ -152,7 +152,7 @@ fn read_request<'a>(
     }))
 }
 
-/// Reads the operations of a multiRead.
+/// Decodes the operations of a multiRead.
 pub(super) fn decode_reads(body: &[u8]) -> Result<Vec<ReadRequest<'_>>, ErrorCode> {
     let undecodable = |_| ErrorCode::MARSHALLING_ERROR;
     let mut rest = body;
@@ -173,7 +173,7 @@ pub(super) fn decode_reads(body: &[u8]) -> Result<Vec<ReadRequest<'_>>, ErrorCod
     }
 }
 
-/// The check ends with the first failure, and then takes back all promises of the multi.
+/// Validation stops at the first failing operation, and rolls back the multi's outstanding changes.
 pub(super) fn check(
     ctx: &mut WriteContext<'_>,
     requests: &[Request<'_>],
@@ -205,7 +205,7 @@ pub(super) fn check(
                 1
             }
         };
-        // Checked after each part, because a part may be far longer than its request.
+        // Checked after each operation, because a sub-transaction may be far larger than its request.
         if out.len() - began > ctx.rules.txn_bytes_max {
             return Err(TOO_MUCH);
         }
@@ -217,7 +217,7 @@ pub(super) fn check(
     Ok(OpCode::MULTI)
 }
 
-/// For operations that have no transaction of their own: makes a multi with this single operation.
+/// Wraps a single operation that has no transaction type of its own in a multi.
 pub(super) fn check_alone(
     ctx: &mut WriteContext<'_>,
     request: &keeper::Request<'_>,
@@ -230,7 +230,7 @@ pub(super) fn check_alone(
     Ok(OpCode::MULTI)
 }
 
-/// Appends a part: its type, its length and the record that `fill` writes. After an error nothing is appended.
+/// Appends a sub-transaction: type, length, and the record that `fill` writes. Appends nothing on error.
 pub(super) fn put_part(
     out: &mut Vec<u8>,
     fill: impl FnOnce(&mut Vec<u8>) -> Result<OpCode, ErrorCode>,
@@ -245,7 +245,7 @@ pub(super) fn put_part(
     Ok(())
 }
 
-/// Returns how many parts it appended.
+/// Returns the number of sub-transactions appended.
 fn check_one(
     ctx: &mut WriteContext<'_>,
     request: &Request<'_>,
@@ -272,7 +272,7 @@ fn check_one(
     Ok(1)
 }
 
-/// The operation and the path of each part of a multi transaction. A part that only reports an error has no path.
+/// The opcode and path of each sub-transaction of a multi. An error sub-transaction has an empty path.
 pub fn parts(txn: &[u8]) -> impl Iterator<Item = (OpCode, &str)> {
     let mut rest = txn.get(TxnHeader::LEN..).unwrap_or_default();
     let count: i32 = jute::read(&mut rest).unwrap_or(0);
@@ -283,15 +283,15 @@ pub fn parts(txn: &[u8]) -> impl Iterator<Item = (OpCode, &str)> {
     })
 }
 
-/// A multi with one failed entry changes nothing: every entry then reports an error, and those before the failed one
-/// report 0.
+/// A multi with a failed operation changes nothing. Every operation then returns an error result, with code 0 for those
+/// before the failure.
 pub(super) fn apply<'a>(
     cx: &mut Apply<'_, impl Observer>,
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
     let failed = has_failed(body)?;
     let count: i32 = jute::read(body)?;
-    // An entry has eight bytes at least.
+    // A sub-transaction is at least eight bytes.
     let mut results = Vec::with_capacity((count.max(0) as usize).min(body.len() / 8));
     let mut behind = false;
     for _ in 0..count {
@@ -316,7 +316,7 @@ pub(super) fn apply<'a>(
     Ok(Applied::Multi(results))
 }
 
-/// Checks that applying the parts will not fail.
+/// Checks that applying the sub-transactions cannot fail.
 pub(super) fn validate_parts(body: &mut &[u8]) -> Result<(), jute::Error> {
     let failed = has_failed(body)?;
     let count: i32 = jute::read(body)?;
@@ -331,7 +331,7 @@ pub(super) fn validate_parts(body: &mut &[u8]) -> Result<(), jute::Error> {
     Ok(())
 }
 
-/// An error for a multi within a multi: nesting could exhaust the stack.
+/// Rejects a nested multi, which could overflow the stack.
 fn refuse_nested(op: OpCode) -> Result<(), jute::Error> {
     match op {
         OpCode::MULTI => Err(serde::de::Error::custom("a multi in a multi")),
@@ -351,7 +351,7 @@ fn has_failed(mut body: &[u8]) -> Result<bool, jute::Error> {
     Ok(false)
 }
 
-/// The bytes of one entry, borrowed for as long as the transaction.
+/// The bytes of one sub-transaction, borrowed from the transaction.
 #[derive(serde::Deserialize)]
 struct Record<'a>(#[serde(borrow)] &'a [u8]);
 
@@ -389,7 +389,7 @@ mod tests {
         put(out, &request);
     }
 
-    /// Whether the refusal costs a zxid.
+    /// Whether rejecting the multi consumes a zxid.
     fn costs(parts: &[fn(&mut Vec<u8>)]) -> bool {
         let mut body = Vec::new();
         parts.iter().for_each(|part| part(&mut body));

@@ -1,5 +1,5 @@
-//! The changes that prep has promised and that are not applied yet. Later requests are checked as if these changes were
-//! in the tree. Answers to `ChangeRecord` and the outstanding changes of `ZooKeeperServer`.
+//! Outstanding changes: accepted by prep, but not yet applied. Later requests are validated as if these changes were
+//! already in the tree. Corresponds to Java's `ChangeRecord` and the outstanding changes of `ZooKeeperServer`.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::hash::BuildHasher;
@@ -14,13 +14,13 @@ use crate::tree::acl::AclList;
 use crate::tree::digest::{self, NodeDigest, Numbers};
 use crate::tree::{Kind, Tree, path};
 
-/// A node as it will be once all earlier transactions are applied.
+/// The state of a znode once all earlier transactions are applied.
 #[derive(Clone)]
 pub struct Change {
     pub exists: bool,
     pub kind: Kind,
     pub version: i32,
-    /// The raw counter.
+    /// The number of children ever created, not the cversion that clients see.
     pub cversion: i32,
     pub aversion: i32,
     pub children: u32,
@@ -54,7 +54,7 @@ impl Change {
         }
     }
 
-    /// The owner of the node, if it exists and is an ephemeral.
+    /// The owning session, if the znode exists and is ephemeral.
     fn lasting_owner(&self) -> Option<i64> {
         match self.kind {
             Kind::Ephemeral(owner) if self.exists => Some(owner),
@@ -99,31 +99,32 @@ impl Change {
 pub enum Effect<'a> {
     /// Path and data are new.
     Data(Option<&'a [u8]>),
-    /// Path and data stay as they are.
+    /// Path and data are unchanged.
     Numbers,
     Gone,
 }
 
-/// All promises, oldest first. The last one for a path can be found by that path.
+/// A FIFO queue of outstanding changes, with an index from each path to its latest change.
 ///
-/// Every write uses this twice, under the lock of prep. So nothing is hashed or compared a second time, and the memory
-/// of paths is reused.
+/// Every write accesses this twice under the prep lock, so paths are never hashed or compared twice, and path buffers
+/// are reused.
 #[derive(Default)]
 pub struct Pending {
     promises: VecDeque<Promise>,
-    /// Number of the oldest promise: they are numbered from the start of the process.
+    /// Sequence number of the oldest change. Numbering starts at process start.
     first: u64,
-    /// For each path the number of its last promise.
+    /// The sequence number of each path's latest change.
     newest: HashTable<u64>,
-    /// For each session the numbers of the promises about its ephemerals, so that ending a session looks at no others.
+    /// (session, sequence number) of each change to an ephemeral, so that closing a session scans only that session's
+    /// changes.
     ephemerals: BTreeSet<(i64, u64)>,
-    /// What the promises add to the number of a session's ephemerals, and to the length of their paths.
+    /// Per session, the outstanding deltas to the ephemeral count and the total path length.
     growth: HashMap<i64, (isize, isize), RandomState>,
     seed: RandomState,
     spare_paths: Vec<String>,
-    /// Set while a multi is checked.
+    /// Set while a request is being validated.
     undo: Option<Undo>,
-    /// The tree's digest once all promises are applied. Has no meaning without promises.
+    /// The tree's digest once all changes are applied. Meaningless while the queue is empty.
     digest: u64,
 }
 
@@ -132,25 +133,25 @@ struct Promise {
     hash: u64,
     path: String,
     node: Change,
-    /// Number of the promise before this one for the same path, if any.
+    /// Sequence number of the previous change to the same path, if any.
     before: Option<u64>,
 }
 
 struct Undo {
-    /// Number of the first promise that can be taken back.
+    /// Sequence number of the first change to roll back.
     from: u64,
     digest: u64,
 }
 
-/// How many promises may keep their memory when there are none.
+/// An empty queue with a larger capacity than this is deallocated.
 const SPARE_PROMISES_MAX: usize = 1 << 14;
-/// How many paths are kept to reuse their memory, and the limit for the length of one.
+/// Limits on the pool of reusable path buffers: their number, and the capacity of each.
 const SPARE_PATHS_MAX: usize = 4096;
 const SPARE_PATH_BYTES_MAX: usize = 256;
 
-/// Comparing so many bytes of two paths counts as one more comparison.
+/// Comparing this many path bytes is charged as one extra comparison.
 const COMPARED_BYTES: usize = 256;
-/// Finding a path in the tree takes as long as so many comparisons, and one more for so many of its bytes.
+/// A tree lookup is charged as `FOUND_TIMES` comparisons, plus one per `FOUND_BYTES` bytes of the path.
 const FOUND_TIMES: usize = 16;
 const FOUND_BYTES: usize = 16;
 
@@ -169,7 +170,7 @@ impl Pending {
         Some(self.promise(*number))
     }
 
-    /// The node as later requests see it; `None` if it does not exist.
+    /// The znode as later requests see it; `None` if it does not exist.
     pub fn get(&self, tree: &Tree, path: &str) -> Option<Change> {
         let path = path::shown(path);
         if !self.is_empty()
@@ -197,13 +198,13 @@ impl Pending {
         })
     }
 
-    /// The tree's digest once everything is applied; `None` if digests are switched off.
+    /// The tree's digest once all changes are applied; `None` if digests are disabled.
     pub fn digest(&self, tree: &Tree) -> Option<u64> {
         let now = tree.digest_sum()?;
         Some(if self.is_empty() { now } else { self.digest })
     }
 
-    /// The root has one entry, whether the path is "" or "/".
+    /// Records a change. The root has a single entry, whether the path is "" or "/".
     pub fn put(
         &mut self,
         tree: &Tree,
@@ -254,7 +255,7 @@ impl Pending {
         });
     }
 
-    /// Reserves memory for all of these promises at once, so that it does not have to grow and move several times.
+    /// Reserves capacity up front, to avoid repeated reallocation.
     pub fn reserve(&mut self, promises: usize) {
         self.promises.reserve(promises);
     }
@@ -270,7 +271,7 @@ impl Pending {
         self.undo = None;
     }
 
-    /// Takes back all promises since [`Pending::begin`].
+    /// Undoes all changes since [`Pending::begin`].
     pub fn roll_back(&mut self) {
         let Some(undo) = self.undo.take() else { return };
         self.digest = undo.digest;
@@ -289,7 +290,7 @@ impl Pending {
         }
     }
 
-    /// To be called when the tree has all transactions up to `zxid`.
+    /// Drops the changes up to `zxid`. Call once the tree has applied them.
     pub fn applied(&mut self, zxid: i64) {
         while self
             .promises
@@ -311,7 +312,7 @@ impl Pending {
         }
     }
 
-    /// Counts a promise if it creates or deletes an ephemeral. `sign` is -1 when it is forgotten.
+    /// Updates `growth` if the change creates or deletes an ephemeral. `sign` is -1 when the change leaves the queue.
     fn count_ephemeral(&mut self, zxid: i64, path: &str, node: &Change, sign: isize) {
         let Kind::Ephemeral(owner) = node.kind else {
             return;
@@ -330,7 +331,7 @@ impl Pending {
 
     /// The number of ephemerals that a session will have, and the total length of their paths.
     pub fn ephemerals_size(&mut self, tree: &Tree, session: SessionId) -> (usize, usize) {
-        // The tree may have some of the promises already.
+        // Some of the changes may already have been applied.
         self.applied(tree.applied_zxid().0);
         let (count, bytes) = tree.ephemerals_size(session);
         let (more, more_bytes) = self.growth.get(&session.0).copied().unwrap_or_default();
@@ -354,7 +355,7 @@ impl Pending {
 
     /// The ephemerals that a session will have.
     pub fn ephemerals(&self, tree: &Tree, session: SessionId) -> Vec<String> {
-        // A promise may have deleted the node, and another session may have created it again.
+        // Outstanding changes may have deleted the znode, and another session may have recreated it.
         let is_still_its = |path: &str| {
             let promise = self.last_word(self.hash(path), path);
             promise.is_none_or(|promise| promise.node.lasting_owner() == Some(session.0))
@@ -377,8 +378,8 @@ impl Pending {
         paths
     }
 
-    /// What [`Pending::from_top`] gives, without going through all promises. `None` as well if one of them is about these
-    /// nodes. That covers new nodes, because each comes with a promise about its parent.
+    /// Fast path for [`Pending::from_top`] that does not scan the queue. Also returns `None` if an outstanding change
+    /// touches the subtree. That includes creates, because each create also records a change to the parent.
     pub fn unchanged_from_top(
         &self,
         tree: &Tree,
@@ -400,8 +401,8 @@ impl Pending {
         Some(paths)
     }
 
-    /// The node and everything below it, with all promises applied, parents first. `None` if there are more than `max`
-    /// nodes, or if their paths take more bytes. Adds to `work` what that took, in comparisons.
+    /// The paths in a subtree with all outstanding changes applied, parents first. `None` if there are more than `max`
+    /// znodes, or their paths exceed `bytes_max`. Adds the cost, in comparisons, to `work`.
     pub fn from_top(
         &self,
         tree: &Tree,
@@ -433,7 +434,7 @@ impl Pending {
             }
         }
         let id = tree.find(top);
-        // The tree knows how many they are, so nothing is looked at in vain.
+        // The tree tracks subtree sizes, so an oversized subtree is rejected without a traversal.
         let stored = id.map_or(0, |id| 1 + tree.below(id).nodes as usize);
         if made.len() + stored > max + gone.len() {
             return None;

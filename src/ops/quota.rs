@@ -1,5 +1,5 @@
-//! Updates and enforces quotas. Limits and usage are znodes that clients read and write. Every server updates the usage
-//! in the same way when it applies a change, without a transaction.
+//! Tracks and enforces quotas. Limits and usage are stored in znodes that clients can read and write. Each server
+//! updates the usage deterministically when applying a change, without a separate transaction.
 
 use super::judging::WriteContext;
 use crate::proto::ErrorCode;
@@ -28,10 +28,10 @@ pub(super) fn check_set(
     check(ctx, path, 0, new_len as i64 - old_len as i64)
 }
 
-/// Limit for the data of a quota node. All of it is read and written again with every change below its path, and one
-/// multi may have thousands of changes. The numbers that have a meaning take a quarter of it.
+/// Size limit for a quota znode's data, which is parsed and rewritten on every change under the quota's path; one multi
+/// may contain thousands of changes. The meaningful entries need a quarter of this limit.
 const TEXT_BYTES_MAX: usize = 512;
-/// The same for its entries, which are sorted each time. Four have a meaning.
+/// Limit on the number of entries, which are sorted on every update. Only four are meaningful.
 const TEXT_ENTRIES_MAX: usize = 16;
 
 fn check_text(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCode> {
@@ -47,8 +47,8 @@ fn check_text(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCode> {
     }
 }
 
-/// Checks the usage in the tree. Writes that are not applied yet do not count, so the limit may be exceeded a little,
-/// as upstream.
+/// Checks against the usage in the tree. Outstanding writes are not counted, so the limit may be slightly exceeded, as
+/// in Java.
 fn check(ctx: &WriteContext<'_>, path: &str, count: i64, bytes: i64) -> Result<(), ErrorCode> {
     if !ctx.rules.enforce_quota {
         return Ok(());
@@ -110,13 +110,13 @@ fn charge(tree: &mut Tree, path: &str, count: i64, bytes: i64) {
     }
 }
 
-/// A new usage node gets the right numbers, whatever data its creator sent.
+/// Initializes a new stats znode with the actual usage, ignoring the data that the client sent.
 fn recount(tree: &mut Tree, tracked: &str) {
     let usage = usage(tree, tracked);
     put_usage(tree, tracked, &usage);
 }
 
-/// The data of a usage node for this path, which counts the node itself.
+/// The stats znode data for a subtree, including its root.
 fn usage(tree: &Tree, tracked: &str) -> Vec<u8> {
     let (count, bytes) = tree.find(tracked).map_or((0, 0), |top| {
         let (below, own) = (tree.below(top), tree.node(top).data_len());
@@ -131,7 +131,7 @@ fn put_usage(tree: &mut Tree, tracked: &str, usage: &[u8]) {
     }
 }
 
-/// Computes all usages before it writes any, because usage nodes count as data, too.
+/// Computes all usages before writing any, because stats znodes count as data too.
 pub(super) fn recount_all(tree: &mut Tree) {
     let tracked = tree.quotas.iter().map(str::to_owned);
     let usages: Vec<_> = tracked.map(|path| (usage(tree, &path), path)).collect();

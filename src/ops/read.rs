@@ -1,4 +1,4 @@
-//! Requests that change nothing in the tree. The answer is written directly to the connection's output.
+//! Read-only requests. Responses are encoded directly into the connection's output buffer.
 
 use std::sync::atomic::Ordering;
 
@@ -20,13 +20,13 @@ use crate::tree::first_names::FirstNames;
 use crate::tree::watch::Modes;
 use jute::Text;
 
-/// Decodes a body. If that fails, the client gets an error, and the connection stays open.
+/// Decodes a request body. On failure the client gets an error, and the connection stays open.
 fn decode<'a, T: serde::Deserialize<'a>>(body: &'a [u8]) -> Result<T, ErrorCode> {
     jute::from_slice(body).map_err(|_| ErrorCode::MARSHALLING_ERROR)
 }
 
-/// Appends the body of the answer to `out`. After an error `out` may hold a part of it, which the caller removes.
-/// `events` takes the frames that must be sent before the answer.
+/// Appends the response body to `out`. On error `out` may hold a partial response, which the caller removes. `events`
+/// receives the notification frames that must be sent before the response.
 pub fn read(
     ctx: &mut ReadContext<'_>,
     op: Read,
@@ -83,7 +83,7 @@ pub fn read(
             }
             let (id, node) = ctx.find(required(&request.path)?)?;
             ctx.allow(node, perm::READ)?;
-            // With the path "" upstream also counts the root itself.
+            // For the path "", Java also counts the root itself.
             let root = i32::from(request.path.or_empty().is_empty());
             put(out, &(ctx.tree.below(id).nodes as i32 + root));
             Ok(())
@@ -121,16 +121,16 @@ pub fn read(
     }
 }
 
-/// A read that counts this much is only answered by the task of its connection.
+/// A read with an estimated cost of at least this runs only on its connection's task.
 pub const LONG_READ_BYTES: usize = 1 << 20;
 
-/// A rough length of the answer to a read, if it can be told without computing the answer. Answers that may be long, or
-/// take long, get [`LONG_READ_BYTES`]. The check of the node's access list against `ids` counts as well.
+/// Estimates the size of a read's response without computing the response. Reads that may be large or slow are
+/// estimated at [`LONG_READ_BYTES`]. Includes the cost of checking the znode's ACL against `ids`.
 pub fn answer_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -> usize {
-    /// The most identities that a connection may have.
+    /// Upper bound on the size of a connection's identities.
     const IDENTITIES: usize = 16 << 10;
     const HEADER_AND_STAT: usize = 96;
-    /// If no node counts more, it is not worth looking for this one.
+    /// If no znode in the tree costs more than this, skip the lookup and use the upper bound.
     const SMALL_NODE_BYTES: usize = 1 << 10;
     let found = || {
         let id = tree.guess(leading_bytes(body))?;
@@ -166,7 +166,7 @@ pub fn answer_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -> usize {
     HEADER_AND_STAT + long
 }
 
-/// The length of the list of children that this read has to make because it is not cached.
+/// The size of the child list that this read has to build; 0 if the list is cached.
 pub fn new_list_bytes(tree: &Tree, op: Read, body: &[u8]) -> usize {
     if !matches!(op, Read::GetChildren | Read::GetChildren2) {
         return 0;
@@ -221,10 +221,10 @@ fn exists(
     Ok(())
 }
 
-/// The longest answer to a single read: no client accepts more.
+/// Size limit for the response to a single read. No client accepts more.
 pub(super) const ANSWER_BYTES_MAX: usize = 1 << 30;
 
-/// A child that is looked at for a list takes as long as so many comparisons.
+/// The cost of visiting one child for a listing, in comparisons.
 pub(super) const LISTED_TIMES: usize = 8;
 
 pub(super) fn children(
@@ -254,14 +254,14 @@ pub(super) fn children(
         return Err(TOO_MUCH);
     }
     if ctx.tree.kept_listing_bytes(id).is_none() {
-        // It is too long for that, and a multiRead may ask for it many times.
+        // The list is too large to cache, and a multiRead may request it many times.
         let times = node.child_count() as usize * LISTED_TIMES;
         ctx.compared.count_many(times)?;
     }
     Ok(stat)
 }
 
-/// Limits for a page. All clients accept answers of this size.
+/// Page limits. All clients accept responses of this size.
 const PAGE_NAMES_MAX: usize = 10_000;
 const PAGE_BYTES_MAX: usize = 512 << 10;
 
@@ -321,7 +321,7 @@ fn get_acl(ctx: &ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<(), E
 /// Limits for a multiRead, which may read the same node many times. 0: no limit.
 pub struct MultiReadLimits {
     pub ops_max: usize,
-    /// Counts data and the names of children.
+    /// Counts znode data and child names.
     pub bytes_max: usize,
 }
 
@@ -345,7 +345,7 @@ impl MultiReadLimits {
         self.allow_ops(ops.div_ceil(TIMES))
     }
 
-    /// The limit grows with the data of the tree, so that a small tree is not made into a longer answer.
+    /// The limit grows with the tree's data size, so that a small tree cannot be amplified into a larger response.
     pub(super) fn allow_extended_bytes(&self, bytes: usize, tree_bytes: usize) -> bool {
         const TIMES: usize = 4;
         let more = tree_bytes.min(self.bytes_max.saturating_mul(TIMES - 1));
@@ -357,11 +357,11 @@ impl MultiReadLimits {
     }
 }
 
-/// From this length on, the length of the rest is computed before the answer goes on. So an answer that is too long is
-/// refused before it takes memory, and others reserve their memory once.
+/// Once a multiRead response exceeds this size, the remaining size is computed up front. An oversized response is then
+/// rejected before memory is allocated, and any other needs only one allocation.
 const LONG_BYTES: usize = 1 << 20;
 
-/// How many bytes a read adds to the answer, if that is known beforehand.
+/// The number of bytes that a read adds to the response, or 0 if not known in advance.
 fn known_bytes(ctx: &ReadContext<'_>, request: &multi::ReadRequest<'_>) -> usize {
     let path = match request {
         multi::ReadRequest::Data(r) => &r.path,
@@ -379,7 +379,8 @@ fn known_bytes(ctx: &ReadContext<'_>, request: &multi::ReadRequest<'_>) -> usize
     }
 }
 
-/// Logs which limit a multiRead exceeds. The client learns no more than `BadArguments`.
+/// Logs which limit a multiRead exceeded, since ClickHouse shows its user only "Bad arguments". ZooKeeper has these
+/// limits only since 3.9.7, so a previously working client may hit them.
 #[cold]
 pub(super) fn refuse_multi_read(ctx: &ReadContext<'_>, key: &str) -> ErrorCode {
     let session = ctx.session;
@@ -389,7 +390,7 @@ pub(super) fn refuse_multi_read(ctx: &ReadContext<'_>, key: &str) -> ErrorCode {
     ErrorCode::BAD_ARGUMENTS
 }
 
-/// The length of data and of lists.
+/// Size of the length prefix of data and lists.
 const COUNT_BYTES: usize = 4;
 
 fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), ErrorCode> {

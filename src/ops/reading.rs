@@ -1,4 +1,4 @@
-//! The input of reads.
+//! The context for serving a read.
 
 use std::sync::atomic::AtomicBool;
 
@@ -9,7 +9,7 @@ use crate::proto::ErrorCode;
 use crate::tree::watch::{Full, Modes, Watches};
 use crate::tree::{Node, NodeId, Tree};
 
-/// The watches. Some implementations lock them first.
+/// Access to the watch table. Some implementations take a lock.
 pub trait WatchTable {
     fn with(&mut self, change: &mut dyn FnMut(&mut Watches));
 }

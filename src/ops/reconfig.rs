@@ -1,7 +1,7 @@
-//! reconfig: changes the members of the ensemble.
+//! reconfig: changes the ensemble's membership.
 //!
-//! The errors come in the original's order, which is part of the interface: a caller without permission learns whether
-//! the feature is on, and whether the new configuration is valid.
+//! Errors are checked in the same order as in Java. The order is part of the interface: a caller without permission
+//! learns whether the feature is enabled, and whether the new configuration is valid.
 
 use super::applying::{Applied, Apply};
 use super::judging::{DIGEST_BYTES, WriteContext};
@@ -15,7 +15,7 @@ use crate::proto::txn::{SetDataTxn, TxnHeader};
 use crate::proto::{ErrorCode, OpCode};
 use crate::tree::path;
 
-/// The data version of the node, which never changes.
+/// The config znode's data version, which never changes.
 const VERSION: i32 = -1;
 
 pub(super) fn check(
@@ -81,7 +81,7 @@ fn next_members(
             ChangeError::Unreadable(_) => ErrorCode::MARSHALLING_ERROR,
         }
     })?;
-    // A Java server does not tell its release. Older ones could no longer follow, and the quorum might go with them.
+    // A Java server does not report its version. An older one could no longer follow, which might cost the quorum.
     let may_be_old = ctx.rules.extensions.may_have_java_members() && !last.has_secure_ports();
     if may_be_old && next.has_secure_ports() {
         tracing::warn!(
@@ -102,7 +102,7 @@ fn next_members(
     })
 }
 
-/// As setData. The client gets the members that are active now.
+/// Applied like setData. The response contains the new configuration.
 pub(super) fn apply<'a>(
     cx: &mut Apply<'_, impl Observer>,
     body: &mut &'a [u8],

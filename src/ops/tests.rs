@@ -20,7 +20,7 @@ use jute::{Buffer, Text};
 use proptest::prelude::*;
 use std::collections::VecDeque;
 
-/// A server with prep, and a tree that applies the transactions later.
+/// A minimal server: prep, and a tree that applies transactions with a delay.
 struct Server {
     tree: Tree,
     pending: Pending,
@@ -84,7 +84,7 @@ impl Server {
     }
 }
 
-/// The digest of the tree, computed from all nodes.
+/// Recomputes the tree's digest from scratch.
 fn recount(tree: &Tree) -> u64 {
     tree.all()
         .map(|(id, node)| {
@@ -98,7 +98,7 @@ fn recount(tree: &Tree) -> u64 {
         .fold(0, u64::wrapping_add)
 }
 
-/// All nodes below a node, counted one by one.
+/// Computes a node's descendant totals by traversal.
 fn walked(tree: &Tree, top: NodeId) -> Below {
     let all = tree.all_below(top);
     Below {
@@ -127,7 +127,7 @@ fn create(path: &str, data: &[u8], flags: i32) -> Vec<u8> {
     .unwrap()
 }
 
-/// Makes a request from small numbers.
+/// Builds a request from proptest inputs.
 fn request(kind: u8, which: u8, data: &[u8]) -> (OpCode, Vec<u8>) {
     let paths = [
         "/a",
@@ -435,7 +435,7 @@ mod reconfig {
         assert_eq!(leader.code(&leaving("3")), 0);
     }
 
-    /// Followers do not tell such a leader of their observers, and one of those may be a Java server.
+    /// Followers do not report their observers to such a leader, and one of those observers may be a Java server.
     #[test]
     fn a_leader_without_the_extensions_refuses_the_first_secure_port() {
         let request = ReconfigRequest {
@@ -453,7 +453,7 @@ mod reconfig {
     #[test]
     fn refusals_come_in_the_order_of_the_original() {
         let mut leader = Leader::new(false);
-        // This request has every possible error. They are repaired one after the other.
+        // This request has every possible error. The test fixes them one at a time.
         let mut request = leaving("x");
         request.cur_config_id = 7;
         let pending = leader.members.take();
@@ -500,7 +500,7 @@ mod reconfig {
         };
         assert_eq!(data.or_empty(), two.as_bytes());
         assert_eq!((stat.mzxid, stat.version, stat.mtime), (header.zxid, -1, 5));
-        // The next change starts from these members, once they are active.
+        // The next reconfig starts from this membership, once it is active.
         leader.members.as_mut().unwrap().commit(&members(two));
         let all = ReconfigRequest {
             leaving_servers: None::<&str>.into(),

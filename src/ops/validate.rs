@@ -1,8 +1,8 @@
-//! Checks whether bytes from another member are a transaction, before they are logged: everything in the log will be
-//! applied, and applying cannot fail.
+//! Validates a transaction received from another member before it is logged. Everything in the log will be applied, and
+//! applying must not fail.
 //!
-//! Reads the same records as [`apply`](super::apply()). Answers to `SerializeUtils.deserializeTxn` as `Follower` calls
-//! it.
+//! Decodes the same records as [`apply`](super::apply()). Corresponds to Java's `SerializeUtils.deserializeTxn`, as
+//! called by `Follower`.
 
 use jute::Error;
 use serde::Deserialize;
@@ -27,7 +27,7 @@ pub enum Invalid {
     Record { op: OpCode, error: Error },
 }
 
-/// Checks that `bytes` are a transaction of this zxid that can be applied without an error.
+/// Checks that `bytes` encode a transaction with this zxid that can be applied without error.
 pub fn validate(zxid: Zxid, bytes: &[u8]) -> Result<(), Invalid> {
     let mut body = bytes;
     let header: TxnHeader = jute::read(&mut body).map_err(Invalid::Header)?;
@@ -187,7 +187,6 @@ mod tests {
     }
 
     proptest! {
-        /// The invariant: a valid transaction can be applied.
         #[test]
         fn what_is_valid_is_applied(
             which in any::<prop::sample::Index>(),
@@ -197,7 +196,7 @@ mod tests {
         ) {
             let examples = examples();
             let mut bytes = which.get(&examples).clone();
-            // Only bytes behind the zxid change, because another zxid is never valid.
+            // Mutate only bytes after the zxid, because a wrong zxid is always invalid.
             for (at, byte) in changes {
                 let at = 20 + at.index(bytes.len() - 20);
                 bytes[at] = byte;

@@ -72,8 +72,8 @@ impl<'a> From<SetWatches<'a>> for SetWatches2<'a> {
     }
 }
 
-/// Restores the watches that a client had on its last connection. If a node has changed since, the client gets the
-/// event at once, provided that it may read the node. Otherwise the watch is set again.
+/// Restores the watches from a client's previous connection. If a znode has changed since, the client is notified
+/// immediately, provided that it may read the znode. If the znode is unchanged, the watch is registered again.
 pub(super) fn set(
     ctx: &mut ReadContext<'_>,
     request: &SetWatches2<'_>,
@@ -124,7 +124,7 @@ pub(super) fn set(
     Ok(())
 }
 
-/// After too many checks the error is that of too many watches, with which the connection ends.
+/// Exceeding the work limit gives the same error as too many watches, which closes the connection.
 fn may_hear(ctx: &ReadContext<'_>, node: &Node) -> Result<bool, ErrorCode> {
     ctx.may_read(node).map_err(|_| ErrorCode::QUOTA_EXCEEDED)
 }
@@ -137,7 +137,7 @@ fn catch_up(events: &mut Vec<u8>, kind: EventType, path: &str) {
     put_event(events, -1, kind, path);
 }
 
-/// Appends a complete notification with its frame.
+/// Appends a framed watch notification.
 pub fn put_event(out: &mut Vec<u8>, zxid: i64, kind: EventType, path: &str) {
     let start = out.len();
     put(out, &0i32);

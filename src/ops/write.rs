@@ -14,17 +14,17 @@ use crate::tree::digest;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Written {
-    /// The buffer has a transaction, which may only report an error.
+    /// The buffer holds a transaction, possibly an error transaction.
     Txn,
-    /// The same, but the answer to the client also depends on the request.
+    /// Like `Txn`, but building the response also needs the request.
     Extended,
-    /// The body cannot be read, and it took no zxid.
+    /// The request is malformed, and consumed no zxid.
     Undecodable,
 }
 
 /// Offset of the type in a transaction header.
 const TYPE_AT: usize = 28;
-/// Checks a request and appends its transaction to `out`. A refused request leaves no promises.
+/// Validates a request and appends its transaction to `out`. A rejected request leaves no outstanding changes.
 pub fn write(
     ctx: &mut WriteContext<'_>,
     cxid: i32,
@@ -74,7 +74,7 @@ pub fn write(
         put(out, &ErrorTxn { err });
     }
     out[start + TYPE_AT..start + TYPE_AT + 4].copy_from_slice(&op.0.to_be_bytes());
-    // A closeSession without its list of paths gets no digest: readers would take it for the list.
+    // A closeSession without a path list gets no digest, because readers would parse the digest as the list.
     if let Some(sum) = ctx.pending.digest(ctx.tree)
         && (op != OpCode::CLOSE_SESSION || ctx.rules.close_session_lists_paths)
     {

@@ -1,10 +1,11 @@
-//! Requests on their way through the server. Answers to `ZooKeeperServer` and its chain of request processors.
+//! The request pipeline. Corresponds to Java's `ZooKeeperServer` and its chain of request processors.
 //!
-//! Three parts own what they work with, and are used by their methods alone:
-//! - [`serving`]: clients, what they ask and what they are told. Reads never leave their connection's task: they are answered from
-//!   the tree, under one shared lock for all the frames of a wake-up.
-//! - [`journal`]: requests become transactions, which are written, in an ensemble committed, and given back to be applied.
-//! - [`checkpoint`]: the tree on disk follows the tree in memory.
+//! Each of the three parts owns its data and is accessed only through its methods:
+//! - [`serving`]: client connections, requests and responses. Reads never leave their connection's task: they are
+//!   served from the tree, under one read lock for all the frames of a wake-up.
+//! - [`journal`]: turns requests into transactions, logs them, gets them committed in an ensemble, and hands them back
+//!   to be applied.
+//! - [`checkpoint`]: keeps the on-disk tree up to date with the in-memory tree.
 
 pub mod checkpoint;
 pub mod journal;
@@ -44,10 +45,10 @@ use serving::visitors::Visitors;
 use stats::Stats;
 use unheard::Unheard;
 
-/// What the configuration says about requests.
+/// The settings that affect request processing.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Top byte of the session ids that this server makes up: no two members of an ensemble have the same.
+    /// Top byte of the session ids that this server generates. Unique within an ensemble.
     pub session_id_byte: u8,
     pub tick_ms: i32,
     pub session_timeout_ms_min: i32,
@@ -56,22 +57,22 @@ pub struct Settings {
     pub frame_bytes_max: usize,
     /// `globalOutstandingLimit`.
     pub outstanding_max: usize,
-    /// Schemes of which a connection must have one; empty: anybody may ask.
+    /// A connection must authenticate with one of these schemes. Empty: no authentication is required.
     pub enforced_schemes: Vec<String>,
-    /// `None`: there is no SASL.
+    /// `None`: SASL is disabled.
     pub sasl: Option<SaslSettings>,
     pub gathering: Gathering,
     pub container_check_ms: u64,
     pub container_per_minute: u64,
     pub large_request_threshold: usize,
     pub large_request_bytes_max: usize,
-    /// `None`: off.
+    /// `None`: disabled.
     pub request_throttle: Option<RequestThrottleSettings>,
-    /// `None`: off.
+    /// `None`: disabled.
     pub connection_throttle: Option<ConnectionThrottleSettings>,
-    /// New sessions are known to this server alone.
+    /// New sessions are local sessions, known only to this server.
     pub local_sessions: bool,
-    /// Those that want an ephemeral are made known to all.
+    /// A local session that creates an ephemeral is upgraded to a global session.
     pub local_session_upgrades: bool,
     /// `audit.enable`.
     pub audit: bool,
@@ -79,8 +80,7 @@ pub struct Settings {
     pub leader_serves: bool,
     /// `enableEagerACLCheck`.
     pub eager_acl_check: bool,
-    /// What answers that connections do not take may have together, and requests that they do not finish, and watches, as much
-    /// again each.
+    /// Size of each of three server-wide memory budgets: unsent responses, partial requests, and watches.
     pub memory_share_bytes: usize,
 }
 
@@ -108,9 +108,9 @@ pub struct Pipeline {
     unrecorded: serving::audit::Unrecorded,
 }
 
-/// Work of the journal that ends with [`Final::finalize`](journal::Final).
+/// Journal operations that end in [`Final::finalize`](journal::Final).
 impl Pipeline {
-    /// Makes this the pipeline of a member, before anything runs.
+    /// Switches to ensemble mode. Call before anything runs.
     pub fn join(&self, quorum: Arc<dyn Quorum>, forward: Arc<dyn Forward>, log: LogHandle) {
         self.journal.join(quorum, log);
         self.upstream.join(forward);
@@ -132,7 +132,7 @@ impl Pipeline {
         self.journal.see_to_soon(wake, self);
     }
 
-    /// Writes checkpoints of this tree to `state`.
+    /// Returns a checkpointer that writes this tree to `state`.
     pub fn checkpointer<'a>(&'a self, state: &'a State, log: &'a LogHandle) -> Checkpointer<'a> {
         Checkpointer {
             checkpoints: &self.checkpoints,
@@ -143,7 +143,7 @@ impl Pipeline {
         }
     }
 
-    /// Committed: applies everything up to here.
+    /// Applies all transactions up to the committed zxid `up_to`.
     pub fn deliver(&self, up_to: Zxid) -> Result<(), StorageError> {
         self.journal.deliver(up_to, self)
     }
@@ -215,13 +215,13 @@ impl Pipeline {
         self.tree.read()
     }
 
-    /// The simulator must not wait for a server that it has frozen.
+    /// For the simulator, which must not block on a server that it has frozen.
     #[cfg(any(test, feature = "sim"))]
     pub fn try_tree(&self) -> Option<RwLockReadGuard<'_, Tree>> {
         self.tree.try_read()
     }
 
-    /// Milliseconds on the clock that sessions live by.
+    /// The session clock, in milliseconds.
     pub fn now_ms(&self) -> i64 {
         self.ms_at(Instant::now())
     }
@@ -234,20 +234,20 @@ impl Pipeline {
         self.journal.outstanding() + self.upstream.outstanding()
     }
 
-    /// The connection is gone; its session lives on.
+    /// Cleans up a closed connection. The session stays alive.
     pub fn disconnect(&self, client: &Client) {
         self.leave(client);
         while self.connections.forget_some(client) {}
     }
 
-    /// Ends the connection for both sides. [`Connections::forget_some`] does the rest.
+    /// Closes the connection and detaches it from its session. [`Connections::forget_some`] does the remaining cleanup.
     pub fn leave(&self, client: &Client) {
         client.give_up();
         self.count_abandoned(client);
         if let Some(session) = client.session() {
             session.detach(client.id);
             if session.has_ended_locally() {
-                // Its turn to be closed does not come any more.
+                // The queued close will never be processed now.
                 self.sessions.remove(session.id);
                 self.close_latecomer(&session);
             }
@@ -259,37 +259,37 @@ impl Pipeline {
         self.throttle.as_ref()
     }
 
-    /// The chance of a handshake to be refused before tokens are asked for.
+    /// Probability that a handshake is rejected before the token bucket is consulted.
     pub fn connection_drop_chance(&self) -> f64 {
         self.connection_throttle
             .as_ref()
             .map_or(0.0, |throttle| throttle.lock().drop_chance())
     }
 
-    /// Whether connections that already wait for an answer are not read for now.
+    /// Whether backpressure applies: connections that already have an outstanding request are not read.
     pub fn is_busy(&self) -> bool {
         self.outstanding() > self.settings.outstanding_max
             || self.has_made_too_much()
             || self.asks_too_much()
     }
 
-    /// Whether too many bytes of this server's transactions wait for the disk or the quorum.
+    /// Whether too many bytes of transactions prepared here are waiting for the disk or the quorum.
     fn has_made_too_much(&self) -> bool {
         self.journal.waiting_bytes() > GROUP_BYTES_MAX
             || self.journal.outstanding_bytes() > OUTSTANDING_BYTES_MAX
     }
 
-    /// Bytes of writes that this server has taken on and not applied: as transactions, or as requests to its leader.
+    /// Bytes of accepted writes that are not applied yet: prepared transactions plus requests forwarded to the leader.
     pub fn outstanding_bytes(&self) -> usize {
         self.journal.outstanding_bytes() + self.upstream.outstanding_bytes()
     }
 
-    /// Whether the leader has too many requests of this server to answer.
+    /// Whether too many bytes of forwarded requests are waiting for the leader.
     fn asks_too_much(&self) -> bool {
         self.upstream.outstanding_bytes() > GROUP_BYTES_MAX
     }
 
-    /// Submits a request of the server itself. False if this server makes no transactions.
+    /// Submits a server-generated request. Returns false if this server is neither leader nor standalone.
     fn submit_own(&self, session: SessionId, op: Write, body: &[u8]) -> bool {
         let tree = self.tree.read();
         let mut preparing = self.journal.prepare();

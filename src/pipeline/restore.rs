@@ -1,5 +1,5 @@
-//! Another tree for a server alone, while it runs: an operator's backup takes the place of what is there, on disk and in
-//! memory. Answers to `ZooKeeperServer.restoreFromSnapshot`, which changes the memory alone.
+//! Online restore for a standalone server: an operator's backup replaces the tree, on disk and in memory. Corresponds
+//! to Java's `ZooKeeperServer.restoreFromSnapshot`, which only replaces the in-memory tree.
 
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -15,12 +15,12 @@ use crate::ops::{self, Rules, Unwatched, Write, WriteContext};
 use crate::storage::{Install, Log, Places, State, StorageError, group};
 use crate::tree::Tree;
 
-/// Bytes of one group in a log that is written aside.
+/// Target size of a group in a log that is being staged for installation.
 pub const GROUP_BYTES: usize = 1 << 20;
 
 impl Pipeline {
-    /// Clients are sent away and come back to the other tree; what was acknowledged before is gone. Blocks. An error
-    /// says that nothing changed.
+    /// Replaces the tree with `new`, discarding earlier acknowledged writes. Clients are disconnected and reconnect to
+    /// the new tree. Blocks. An error means that nothing changed.
     pub fn restore(
         self: &Arc<Self>,
         mut new: Tree,
@@ -36,7 +36,7 @@ impl Pipeline {
         if !state.has_place_beside(new.data_bytes()) {
             return Err("the disk has no space for another tree beside the one in use".to_owned());
         }
-        // While everybody is served: until it is there, nothing has changed.
+        // Stage the new tree while still serving clients. Nothing changes until the switch.
         let mut install = write_aside(&new, zxid, &places).map_err(|e| e.to_string())?;
         self.rest();
         let (done, installed) = sync_channel(1);
@@ -54,12 +54,12 @@ impl Pipeline {
             result
         }));
         let result = installed.recv().map_err(|_| "the server is stopping")?;
-        // After an error with the tree that it had.
+        // After an error, this resumes with the old tree.
         self.resume_alone();
         result
     }
 
-    /// Waits until everything in the log is applied, and returns its last zxid. The next tree must not give these zxids again.
+    /// Waits until the whole log is applied, and returns its last zxid. The new tree must not reuse these zxids.
     fn settled(&self, log: &Log) -> Zxid {
         while self.tree().applied_zxid().0 < log.last_zxid() {
             std::thread::sleep(Duration::from_millis(1));
@@ -67,8 +67,8 @@ impl Pipeline {
         Zxid(log.last_zxid())
     }
 
-    /// If clients have seen more than the new tree has, it gets a new epoch before it takes effect. So whenever the server
-    /// stops, the next start finds the old tree, or one that lets these clients in.
+    /// If clients have seen a later zxid than the new tree has, starts a new epoch in that tree before the switch. So
+    /// after a crash at any point, a restart finds either the old tree or one that accepts these clients.
     fn go_beyond(
         &self,
         seen: Zxid,
@@ -83,10 +83,11 @@ impl Pipeline {
     }
 }
 
-/// Begins an epoch that no client has seen, for a tree that `install` has already, and ends all sessions. The transactions for
-/// this go to the new log; the first one changes nothing. Returns the zxid of the last one. Without the new epoch, no server
-/// would accept clients that have seen more than it has. And if such a client continued its session, it would believe in locks
-/// that are gone.
+/// Starts an epoch that no client has seen, and closes all sessions, in a tree that is already staged in `install`. The
+/// transactions for this go to the new log; the first is a no-op. Returns the zxid of the last one.
+///
+/// Without the new epoch, every server would reject clients that have seen a later zxid. And if such a client resumed
+/// its session, it would assume that it still holds locks that are gone.
 pub fn begin_epoch(
     tree: &mut Tree,
     rules: &Rules,

@@ -1,4 +1,4 @@
-//! Counters of what passes through. Written by many, in batches; read by those who watch the server.
+//! Request counters. Many threads update them, in batches; monitoring reads them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -14,7 +14,7 @@ pub struct Stats {
     pub latency_min_ms: AtomicI64,
     pub latency_max_ms: AtomicI64,
     pub auth_failed: AtomicU64,
-    /// TLS handshakes under way.
+    /// TLS handshakes in progress.
     pub handshakes: AtomicU64,
     pub non_mtls_local: AtomicU64,
     pub non_mtls_remote: AtomicU64,
@@ -24,7 +24,7 @@ pub struct Stats {
     pub stages: Stages,
 }
 
-/// How large proposals are, while leading; -1 before the first. Answers to `BufferStats`.
+/// Proposal sizes while leading; -1 before the first proposal. Corresponds to Java's `BufferStats`.
 pub struct ProposalBytes {
     pub last: AtomicI64,
     pub min: AtomicI64,
@@ -44,7 +44,7 @@ impl Default for ProposalBytes {
 const NOTHING_PROPOSED: i64 = -1;
 
 impl ProposalBytes {
-    /// Called by who writes the log alone.
+    /// Not safe for concurrent callers: call only while holding `proposing`.
     pub fn proposed(&self, sizes: impl Iterator<Item = usize>) {
         let (mut min, mut max) = (
             self.min.load(Ordering::Relaxed),
@@ -101,7 +101,7 @@ impl Stats {
         }
     }
 
-    /// `count` answers of which the slowest took `latency_ms`.
+    /// Records `count` responses, the slowest of which took `latency_ms`.
     pub fn answered(&self, count: u64, latency_ms: i64) {
         self.sent.fetch_add(count, Ordering::Relaxed);
         self.answered.fetch_add(count, Ordering::Relaxed);
@@ -119,7 +119,7 @@ impl Stats {
         self.metrics.fsynctime.record(took.as_millis() as i64);
         self.metrics.sync_processor_batch_size.record(txns as i64);
         self.stages.sync.record(took.as_micros() as i64);
-        // What a stage took on is what it is done with, a moment later.
+        // Requests leave a stage right after entering, so the per-stage counters are all updated here.
         for counter in [
             &self.metrics.commit_count,
             &self.metrics.prep_processor_request_queued,

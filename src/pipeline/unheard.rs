@@ -1,5 +1,5 @@
-//! Times in which this server could not hear who is alive, on the clock of sessions. Nobody's session pays for them, and none
-//! lives for ever because there are many.
+//! Records pauses, on the session clock, during which this server could not receive heartbeats. Each session is
+//! credited the time that it lost, and no more, so frequent pauses cannot keep a dead session alive.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -10,20 +10,20 @@ use crate::locks::Mutex;
 pub struct Unheard {
     /// Newest last.
     gaps: Mutex<VecDeque<Gap>>,
-    /// 0: never yet.
+    /// Time of the last check; 0 before the first.
     looked_at_ms: AtomicI64,
 }
 
 struct Gap {
     until_ms: i64,
     length_ms: i64,
-    /// The process stood still, or the machine; otherwise a thread that serves clients waited for the disk.
+    /// True if the whole process or machine was paused, false if only an I/O thread was blocked on the disk.
     is_of_all: bool,
 }
 
-/// More than the disk makes in the life of nearly every session.
+/// More than the disk causes during the lifetime of almost any session.
 const GAPS_MAX: usize = 1024;
-/// Sessions are looked at each second. When that was longer ago, the whole process stood still.
+/// Sessions are checked every second. A gap this long between checks means that the whole process was paused.
 const STOOD_STILL_MS: i64 = 2000;
 
 impl Unheard {
@@ -54,7 +54,7 @@ impl Unheard {
         gaps.push_back(gap);
     }
 
-    /// How much of the time since then was lost, for somebody with a connection of this server or for others.
+    /// Total pause time since `since_ms`. Disk stalls count only for a session that is connected to this server.
     pub fn since(&self, since_ms: i64, is_connected: bool) -> i64 {
         let gaps = self.gaps.lock();
         let newer = gaps.iter().rev().take_while(|gap| gap.until_ms > since_ms);

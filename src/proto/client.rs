@@ -1,6 +1,7 @@
 //! The records of the protocol between clients and servers.
 //!
-//! Records only: this file knows no operation, no session and no frame. Answers to `org.apache.zookeeper.proto`.
+//! Records only: this file knows nothing of operations, sessions or framing. Corresponds to Java's
+//! `org.apache.zookeeper.proto`.
 
 use jute::{Buffer, Text, Trailing};
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,7 @@ pub struct ConnectRequest<'a> {
     pub session_id: i64,
     #[serde(borrow)]
     pub passwd: Buffer<'a>,
-    /// Clients of 3.3 and some others leave it out. Then the response leaves it out, too.
+    /// Omitted by 3.3 clients and some others. The response then omits it too.
     pub read_only: Trailing<bool>,
 }
 
@@ -453,7 +454,7 @@ pub struct CheckStatRequest<'a> {
     #[serde(borrow)]
     pub path: Text<'a>,
     pub version: i32,
-    /// -1 stands for any value.
+    /// -1 matches any value.
     pub stat: Stat,
 }
 

@@ -1,7 +1,7 @@
-//! Named numbers of the protocol: operations, errors, events.
+//! The protocol's named constants: operations, errors, events.
 //!
-//! Each type is the integer of the wire with names for the known values. So an unknown value can be read, sent back and
-//! refused like any other. Answers to `org.apache.zookeeper.ZooDefs.OpCode`, `KeeperException.Code` and
+//! Each type wraps the wire integer and names the known values, so an unknown value can be decoded, echoed and rejected
+//! like any other. Corresponds to Java's `org.apache.zookeeper.ZooDefs.OpCode`, `KeeperException.Code` and
 //! `Watcher.Event`.
 
 use std::fmt;
@@ -82,7 +82,7 @@ named_numbers! {
         SET_WATCHES2 = 105,
         ADD_WATCH = 106,
         WHO_AM_I = 107,
-        // Extensions of ClickHouse Keeper, which Java's servers do not know.
+        // ClickHouse Keeper's extensions, which Java servers do not support.
         FILTERED_LIST = 500,
         CHECK_NOT_EXISTS = 501,
         CREATE_IF_NOT_EXISTS = 502,
@@ -99,7 +99,7 @@ named_numbers! {
 }
 
 impl OpCode {
-    /// Lists a page of a node's children, in order. An extension of this server.
+    /// Lists a page of a znode's children, in order. A Ferrokeeper extension.
     pub const GET_CHILDREN_PAGE: OpCode = OpCode(9001);
 }
 
@@ -149,7 +149,7 @@ impl ErrorCode {
 }
 
 named_numbers! {
-    /// The change of a watched node. Only the first four are ever sent.
+    /// The change to a watched znode. Only the first four are ever sent.
     EventType {
         NODE_CREATED = 1,
         NODE_DELETED = 2,

@@ -1,6 +1,6 @@
-//! Records that are parts of other records: ACL and stat.
+//! Records that are embedded in other records: ACL and stat.
 //!
-//! Answers to `org.apache.zookeeper.data`.
+//! Corresponds to Java's `org.apache.zookeeper.data`.
 
 use jute::Text;
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,7 @@ impl Acl<'_> {
     }
 }
 
-/// The stat of a node as clients see it. 68 bytes.
+/// The stat of a znode as clients see it. 68 bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stat {
     pub czxid: i64,
@@ -57,7 +57,7 @@ pub struct Stat {
 impl Stat {
     pub const BYTES: usize = 68;
 
-    /// Its encoding as an array, which is quick: nearly every answer ends with one.
+    /// Encodes into a fixed-size array. A fast path, because nearly every response ends with a stat.
     #[inline]
     pub fn to_bytes(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
@@ -76,7 +76,7 @@ impl Stat {
     }
 }
 
-/// The stat of a node as the server stores it. 60 bytes.
+/// The stat of a znode as the server stores it. 60 bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatPersisted {
     pub czxid: i64,

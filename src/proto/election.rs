@@ -1,26 +1,26 @@
-//! The protocol of the election port: a greeting by the server that connects, then frames with notifications.
+//! The election port's protocol: an initial message from the connecting server, then framed notifications.
 //!
-//! Bytes and records only. Answers to `QuorumCnxManager.InitialMessage` and to `FastLeaderElection.buildMsg` with the
-//! parsing in its `WorkerReceiver`.
+//! Bytes and records only. Corresponds to Java's `QuorumCnxManager.InitialMessage`, and `FastLeaderElection.buildMsg`
+//! with the parsing in its `WorkerReceiver`.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Longer frames end the connection, as in the original.
+/// Longer frames close the connection, as in Java.
 pub const FRAME_LEN_MAX: usize = 524_288;
 
 /// The id of an observer that has none of its own.
 pub const ANONYMOUS: i64 = i64::MAX;
 
-/// Sent instead of a greeting when a server asks another one for its status. Servers that do not know this see an
-/// unknown version.
+/// Sent instead of the initial message to query another server's status. Servers without this extension see an unknown
+/// protocol version.
 pub const QUESTION: [u8; 8] = *b"\xffhow are";
 
-/// The first bytes of a connection.
+/// The initial message of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Greeting {
     pub server_id: i64,
-    /// Where the sender listens, `host:port` with an IPv6 host in brackets. Empty in the form before 3.5. Addresses
-    /// that lead to no particular host, such as 0.0.0.0, are left out.
+    /// The sender's listen addresses, as `host:port` with IPv6 hosts in brackets. Empty in the format before 3.5.
+    /// Wildcard addresses such as 0.0.0.0 are left out.
     pub addresses: Vec<String>,
     pub version: GreetingVersion,
 }
@@ -30,7 +30,7 @@ pub enum GreetingVersion {
     /// The server id and nothing else.
     Legacy,
     V1,
-    /// Several addresses; sent only with `multiAddress.enabled`, because 3.5 refuses it.
+    /// Multiple addresses. Sent only with `multiAddress.enabled`, because 3.5 rejects this version.
     V2,
 }
 
@@ -51,8 +51,8 @@ const V2: i64 = -65535;
 const ADDRESS_LEN_MAX: usize = 2048;
 
 impl Greeting {
-    /// Takes the greeting at the front of `src`; `None` while it is incomplete. Never waits for more bytes than the
-    /// longest greeting has.
+    /// Consumes the initial message at the front of `src`, or returns `None` if it is incomplete. Never waits for more
+    /// bytes than the longest valid message has.
     pub fn decode(src: &mut BytesMut) -> Result<Option<Greeting>, GreetingError> {
         let mut rest = &src[..];
         let Ok(first) = rest.try_get_i64() else {
@@ -91,7 +91,7 @@ impl Greeting {
         }))
     }
 
-    /// The greeting has to be sent in one write, because the original reads it with one call.
+    /// The message has to be sent in one write, because Java reads it with one call.
     pub fn encode(&self, out: &mut BytesMut) {
         match self.version {
             GreetingVersion::Legacy => return out.put_i64(self.server_id),
@@ -175,8 +175,8 @@ pub enum NotificationError {
 impl Notification {
     pub const VERSION: i32 = 2;
 
-    /// Reads the payload of one frame. Before 3.4 the peer's epoch is missing and is taken from the zxid. A message of
-    /// exactly 40 bytes has no version, whatever its last four bytes are.
+    /// Decodes the payload of one frame. Servers before 3.4 omit the peer epoch, which is then taken from the zxid. A
+    /// message of exactly 40 bytes has no version, regardless of its last four bytes.
     pub fn decode(payload: &[u8]) -> Result<Notification, NotificationError> {
         let length = payload.len();
         if length < 28 {

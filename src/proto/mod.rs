@@ -1,10 +1,10 @@
-//! The records of the wire and of the disk, as in the schema: raw integers, the schema's fields in the schema's order,
-//! text and data borrowed from the input. Other modules decide what the values mean.
+//! Wire and disk records, as in the schema: raw integers, the schema's fields in the schema's order, and text and data
+//! borrowed from the input. Other modules decide what the values mean.
 //!
-//! Answers to `zookeeper.jute` of the original. A field named `type` there is `op` here if it holds an operation, and
-//! `kind` if it does not.
+//! Corresponds to Java's `zookeeper.jute`. A field named `type` there is `op` here if it holds an operation, and `kind`
+//! otherwise.
 //!
-//! A vector is an `Option<Vec<_>>` if null and empty have different consequences, and a `Vec<_>` if they do not.
+//! A vector is an `Option<Vec<_>>` if null and empty behave differently, and a `Vec<_>` otherwise.
 
 #![deny(clippy::disallowed_methods)]
 

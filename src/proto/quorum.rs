@@ -1,8 +1,8 @@
-//! The protocol of the quorum port, between a leader and its learners: packets without frames, one after the other, and
-//! the records in the data of some packets.
+//! The quorum port's protocol between a leader and its learners: a stream of unframed packets, and the records in the
+//! data of some packets.
 //!
-//! Bytes and records only; `zab` decides which packet may come when. Answers to `QuorumPacket`, `LearnerInfo` and
-//! `QuorumAuthPacket` of the original's schema, and to the data that `Learner` and `LearnerHandler` write by hand.
+//! Bytes and records only; `zab` decides which packet is valid when. Corresponds to `QuorumPacket`, `LearnerInfo` and
+//! `QuorumAuthPacket` in Java's schema, and to the data that `Learner` and `LearnerHandler` serialise by hand.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::codes::OpCode;
 use super::data::Id;
 
-/// The type of a packet. Unknown numbers are possible and are no error: receivers skip them.
+/// The type of a packet. Unknown values are not an error: receivers skip them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PacketKind(pub i32);
 
@@ -72,7 +72,7 @@ impl fmt::Debug for PacketKind {
     }
 }
 
-/// Why the bytes of a connection are not a packet. The next packet cannot be found then, so the connection has to end.
+/// A malformed packet. The start of the next packet cannot be found, so the connection has to be closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PacketError {
     #[error("{kind}: {field} claims a length of {length}, allowed are -1 to {max}")]
@@ -91,8 +91,8 @@ pub enum PacketError {
     },
 }
 
-/// Limit for the identities of one client, which are sent with its request. Java's followers have no limit for them.
-/// This one allows tens of thousands before the link is cut off.
+/// Limit for a client's identities, which are forwarded with its request. Java followers have no such limit. This one
+/// allows tens of thousands before the link is closed.
 const IDS_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -120,19 +120,19 @@ impl QuorumPacket {
         }
     }
 
-    /// The data, or no bytes if there is none.
+    /// The data, or an empty slice if it is null.
     pub fn data_or_empty(&self) -> &[u8] {
         self.data.as_deref().unwrap_or_default()
     }
 
-    /// The authinfo, or no identities if there is none.
+    /// The authinfo, or an empty slice if it is null.
     pub fn ids(&self) -> &[Id<'static>] {
         self.authinfo.as_deref().unwrap_or_default()
     }
 
-    /// Takes the packet at the front of `src`; `None` while it is incomplete, and then `src` has room for all that is
-    /// known to be missing. A string or data longer than `length_max` is refused as soon as its length is there. The
-    /// data shares the memory of `src`.
+    /// Consumes the packet at the front of `src`. If the packet is incomplete, returns `None` and reserves space in
+    /// `src` for the bytes known to be missing. A string or data longer than `length_max` is rejected as soon as its
+    /// length has arrived. The data shares memory with `src`.
     pub fn decode(
         src: &mut BytesMut,
         length_max: usize,
@@ -140,7 +140,8 @@ impl QuorumPacket {
         QuorumPacket::decode_on(src, length_max, &mut Progress::default())
     }
 
-    /// As [`QuorumPacket::decode`], for one who calls again whenever `src` has grown. It goes on where it stopped.
+    /// Like [`QuorumPacket::decode`], but resumes where the previous call stopped. For callers that retry whenever
+    /// `src` has grown.
     pub fn decode_on(
         src: &mut BytesMut,
         length_max: usize,
@@ -200,7 +201,7 @@ fn length_of(bytes: &[u8]) -> i32 {
     i32::try_from(bytes.len()).expect("data is held below the jute limit by whoever made it")
 }
 
-/// `BytesMut::put_i32` and its like are calls that are not inlined, and every transaction takes several packets.
+/// Avoids `BytesMut::put_i32` and similar calls: they are not inlined, and every transaction takes several packets.
 fn put_head(out: &mut BytesMut, kind: PacketKind, zxid: i64, length: i32) {
     out.extend_from_slice(&kind.0.to_be_bytes());
     out.extend_from_slice(&zxid.to_be_bytes());
@@ -211,7 +212,7 @@ fn put_ids(out: &mut BytesMut, ids: &[Id<'_>]) {
     jute::write(out, ids).expect("a growing buffer takes texts that came over the wire");
 }
 
-/// The zxid of packets that concern no transaction.
+/// The zxid of packets that do not refer to a transaction.
 pub const NO_ZXID: i64 = -1;
 
 type Range = std::ops::Range<usize>;
@@ -223,21 +224,23 @@ struct Shape {
     kind: PacketKind,
     zxid: i64,
     data: Option<Range>,
-    /// Where they begin, behind their count. They go up to the end.
+    /// The offset of the identities, after their count. They extend to the end of the packet.
     ids: Option<usize>,
     end: usize,
 }
 
-/// What the decoder of a connection remembers between two calls.
+/// A connection's decoder state between calls.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// The identities of an incomplete packet that have been checked, and their length. There may be half a million.
+    /// The count and byte length of the already validated identities of an incomplete packet. There may be half a
+    /// million.
     ids: usize,
     bytes: usize,
     last: LastIds,
 }
 
-/// The identities of the last request, and their bytes. A client's requests come in a row, and share them.
+/// Caches the identities of the last request, and their encoding. A client's requests tend to arrive consecutively, and
+/// can share them.
 #[derive(Debug, Default)]
 struct LastIds {
     bytes: Vec<u8>,
@@ -245,10 +248,10 @@ struct LastIds {
 }
 
 impl LastIds {
-    /// Longer ones are not remembered.
+    /// Longer encodings are not cached.
     const BYTES_MAX: usize = 1 << 10;
 
-    /// `bytes` are whole identities.
+    /// `bytes` must consist of complete identities.
     fn ids(&mut self, bytes: &[u8]) -> Arc<[Id<'static>]> {
         if self.bytes == bytes {
             return self.ids.clone();
@@ -272,12 +275,12 @@ impl LastIds {
 }
 
 enum Stop {
-    /// At least so many more bytes have to arrive.
+    /// At least this many more bytes are needed.
     Missing(usize),
     Wrong(PacketError),
 }
 
-/// Reads bytes that may end anywhere.
+/// A cursor over input that may be incomplete.
 struct Scan<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -321,7 +324,7 @@ impl<'a> Scan<'a> {
         let began = self.at;
         self.take(progress.bytes)?;
         for missing in (1..=count.saturating_sub(progress.ids)).rev() {
-            // An identity consists of two strings, which take at least the bytes of their lengths.
+            // An identity consists of two strings, so it takes at least their two length fields.
             let bytes = self.at - began + missing.saturating_mul(2 * NULL_LEN);
             if bytes > IDS_BYTES_MAX {
                 return Err(too_many);
@@ -388,7 +391,8 @@ pub const PROTOCOL_VERSION: i32 = 0x10000;
 impl LearnerInfo {
     pub const LEN: usize = 20;
 
-    /// Old learners send less: only their id, or their id and protocol. Without data the learner is unknown.
+    /// Old learners send less: only their id, or their id and protocol version. A learner that sends no data is
+    /// anonymous.
     pub fn decode(packet: &QuorumPacket) -> Result<Option<LearnerInfo>, PacketError> {
         let mut data = packet.data_or_empty();
         if data.is_empty() {
@@ -481,7 +485,7 @@ impl ForwardedRequest {
     }
 }
 
-/// A session whose client was active at a learner, as in its PING replies and its REVALIDATE.
+/// A session whose client was active on a learner, as sent in the learner's PING responses and REVALIDATE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Touch {
     pub session_id: i64,
@@ -491,7 +495,7 @@ pub struct Touch {
 impl Touch {
     const LEN: usize = 12;
 
-    /// Data of a PING reply.
+    /// Data of a PING response.
     pub fn decode_all(packet: &QuorumPacket) -> Result<Vec<Touch>, PacketError> {
         let (touches, rest) = packet.data_or_empty().as_chunks::<{ Touch::LEN }>();
         if !rest.is_empty() {
@@ -551,7 +555,8 @@ impl Revalidated {
     }
 }
 
-/// Data that is a single number: LEADERINFO (a protocol version), ACKEPOCH (an epoch, or -1 if it was promised before).
+/// Data that is a single number: LEADERINFO (a protocol version), ACKEPOCH (the current epoch, or -1 if the new epoch
+/// was already accepted).
 impl QuorumPacket {
     pub fn with_number(kind: PacketKind, zxid: i64, number: i32) -> Self {
         QuorumPacket::with_data(kind, zxid, number.to_be_bytes().to_vec())
@@ -596,7 +601,7 @@ impl QuorumPacket {
     }
 }
 
-/// Both directions of the SASL exchange that precedes a quorum or election connection. This is no quorum packet.
+/// Both directions of the SASL exchange that precedes a quorum or election connection. This is not a quorum packet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumAuthPacket<'a> {
     pub magic: i64,
@@ -606,7 +611,7 @@ pub struct QuorumAuthPacket<'a> {
 }
 
 impl QuorumAuthPacket<'_> {
-    /// Tells a listener that this is an exchange, and not a peer without authentication.
+    /// Lets a listener distinguish a SASL exchange from a peer that does not authenticate.
     pub const MAGIC: i64 = 0x5F24_3501_3501_EDCC;
     pub const IN_PROGRESS: i32 = 0;
     pub const SUCCESS: i32 = 1;
@@ -752,7 +757,7 @@ mod tests {
         let mut decode =
             |src: &mut BytesMut| QuorumPacket::decode_on(src, LENGTH_MAX, &mut progress);
         assert_eq!(decode(&mut src), Ok(None));
-        // Spoils the length of the first scheme.
+        // Corrupts the length of the first scheme.
         src[HEAD_LEN + NULL_LEN] = 1;
         QuorumPacket::decode(&mut src, LENGTH_MAX).unwrap_err();
         assert_eq!(decode(&mut src), Ok(None));

@@ -1,6 +1,6 @@
 //! Transactions, as the log stores them and servers replicate them.
 //!
-//! Records only. Answers to `org.apache.zookeeper.txn`.
+//! Records only. Corresponds to Java's `org.apache.zookeeper.txn`.
 
 use jute::{Buffer, Text};
 use serde::{Deserialize, Serialize};
@@ -52,7 +52,7 @@ pub struct CreateTxn<'a> {
     pub parent_c_version: i32,
 }
 
-/// A [`CreateTxn`] of logs written before 3.4. To be tried when a record does not decode as the newer one.
+/// A [`CreateTxn`] in logs written before 3.4. The fallback when a record does not decode in the newer format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTxnV0<'a> {
     #[serde(borrow)]
@@ -77,7 +77,7 @@ impl<'a> From<CreateTxnV0<'a>> for CreateTxn<'a> {
 }
 
 impl CreateTxnV0<'_> {
-    /// Means "one more than the parent has".
+    /// Means "increment the parent's cversion".
     pub const PARENT_C_VERSION: i32 = -1;
 }
 
@@ -140,14 +140,14 @@ pub struct CreateSessionTxn {
     pub time_out: i32,
 }
 
-/// Logs written before 3.6 have no record here. Then the paths are the session's ephemerals.
+/// Logs written before 3.6 omit this record. The paths are then the session's ephemerals.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloseSessionTxn<'a> {
     #[serde(borrow)]
     pub paths2_delete: Vec<Text<'a>>,
 }
 
-/// A request that failed but took a zxid.
+/// A request that failed but consumed a zxid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorTxn {
     pub err: ErrorCode,

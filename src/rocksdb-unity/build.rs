@@ -1,22 +1,22 @@
-//! Compiles RocksDB's sources as a few large files for the linker to find as `librocksdb.a`.
+//! Compiles RocksDB as a unity build and exposes the result to the linker as `librocksdb.a`.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, process, thread};
 
-/// Each part costs ten seconds for headers, so there are no more of them than cores, and than this.
+/// Each part spends ten seconds parsing headers, so the number of parts is capped by the core count and by this limit.
 const PARTS_MAX: u64 = 16;
 
-/// Larger parts take more memory: g++ takes 1.9 GB for a sixth of RocksDB. Clang takes 1.5 GB for three quarters.
+/// Larger parts need more memory: g++ uses 1.9 GB for a sixth of RocksDB, Clang 1.5 GB for three quarters.
 const GCC_PARTS_MIN: u64 = 6;
 
-/// The checksum of the part of `librocksdb-sys`'s build script that [`compiler`] repeats. A new version may compile
-/// with other settings: compare the two, then write down the new sum.
+/// Checksum of the section of `librocksdb-sys`'s build script that [`compiler`] mirrors. A new version may use
+/// different compiler settings: compare the two, then update this checksum.
 const SETTINGS_READ: u64 = 0xfbf2_3744_2378_1372;
 
-/// The checksum of its list of sources, which [`NOT_CORE`] and [`HOT`] divide.
+/// Checksum of `librocksdb-sys`'s source list, which [`NOT_CORE`] and [`HOT`] were chosen from.
 const SOURCES_READ: u64 = 0xdbc4_a715_a440_b063;
 
-/// The feature `core-only` leaves out the sources whose paths begin like this: a sixth of the library.
+/// Path prefixes of the sources that the `core-only` feature excludes: a sixth of the library.
 const NOT_CORE: &[&str] = &[
     "db/db_impl/db_impl_follower.cc",
     "db/experimental.cc",
@@ -48,8 +48,8 @@ const NOT_CORE: &[&str] = &[
     "utilities/transactions/write",
 ];
 
-/// The feature `hot-only` optimises just the sources whose paths begin like this. They run for each write, and for each key
-/// of a scan, a flush or a compaction. The others run once for a block, a file or a database.
+/// Path prefixes of the only sources that the `hot-only` feature optimises. This code runs for every write, and for
+/// every key of a scan, flush or compaction. The rest runs once per block, file or database.
 const HOT: &[&str] = &[
     "db/arena_wrapped_db_iter.cc",
     "db/builder.cc",
@@ -113,7 +113,7 @@ fn run() -> Result<(), String> {
     println!("cargo:rerun-if-changed=build.rs");
     println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo:rerun-if-env-changed=ROCKSDB_COMPILE");
-    // Clippy runs this script again in a directory of its own, and links nothing.
+    // Clippy reruns this script in a separate directory and links nothing.
     if cfg!(clippy) {
         return Ok(());
     }
@@ -140,7 +140,7 @@ fn run() -> Result<(), String> {
     check_settings(&package)?;
     let sources = sources(&package)?;
     let compiler = compiler(&package)?;
-    // From there and by their names alone: in this way ccache finds what was compiled for another target directory.
+    // Compile from `OUT_DIR` with relative file names, so that ccache hits across target directories.
     let directory = variable("OUT_DIR")?;
     env::set_current_dir(&directory).map_err(|error| format!("{directory}: {error}"))?;
     let compiler = with_clang(&compiler).unwrap_or(compiler);
@@ -153,7 +153,7 @@ fn run() -> Result<(), String> {
     };
     let part_bytes = bytes(&sources) / jobs.clamp(parts_min, PARTS_MAX);
     let (hot, cold) = sources.into_iter().partition(Source::is_hot);
-    // The levels are the same in every profile, so that ccache has one copy.
+    // Use the same optimisation levels in every profile, so that ccache needs only one copy.
     let (hot, cold) = thread::scope(|scope| {
         let hot = scope.spawn(|| compile(&compiler, 2, split(hot, part_bytes)));
         let cold = compile(&compiler, 0, split(cold, part_bytes));
@@ -164,8 +164,8 @@ fn run() -> Result<(), String> {
     Ok(())
 }
 
-/// Clang compiles code that is not optimised much faster than g++. It is taken if it works here, unless the user has
-/// chosen a compiler or its flags, or compiles for another machine.
+/// Clang compiles unoptimised code much faster than g++. Use Clang if it works on this machine, unless the user has
+/// chosen a compiler or compiler flags, or is cross-compiling.
 fn with_clang(compiler: &cc::Build) -> Option<cc::Build> {
     let is_chosen = ["CXX", "CXXFLAGS"]
         .iter()
@@ -173,7 +173,7 @@ fn with_clang(compiler: &cc::Build) -> Option<cc::Build> {
     if is_chosen || compiler.try_get_compiler().ok()?.path() != Path::new("c++") {
         return None;
     }
-    // The program is linked with libstdc++. An old Clang cannot read this header of a new one.
+    // The program links against libstdc++. An old Clang cannot parse this header from a newer libstdc++.
     let probe = Path::new("probe.cc");
     write_if_changed(probe, "#include <chrono>\nlong version = __GLIBCXX__;\n").ok()?;
     let probed = process::Command::new("clang++")
@@ -187,7 +187,7 @@ fn with_clang(compiler: &cc::Build) -> Option<cc::Build> {
         .then(|| compiler.clone().compiler("clang++").clone())
 }
 
-/// Compiles each part as one file, with this level of optimisation.
+/// Compiles each part as one translation unit at the given optimisation level.
 fn compile(
     compiler: &cc::Build,
     level: u32,
@@ -209,13 +209,14 @@ fn compile(
         .map_err(|error| format!("RocksDB does not compile (CXX=g++ chooses g++): {error}"))
 }
 
-/// Writes `librocksdb.a` as a linker script, because the order matters, and an archive has none:
+/// Writes `librocksdb.a` as a linker script, because link order matters and an archive does not define one:
 ///
-/// - Each object has its own copy of the functions in headers. The linker keeps the first, which must be the optimised one.
-/// - The linker meets this library after all crates, `lz4-sys` among them. GNU's linker does not go back to those.
+/// - Each object has its own copy of the functions defined in headers. The linker keeps the first, which must be the
+///   optimised copy.
+/// - The linker sees this library after all crates, including `lz4-sys`, and GNU ld does not rescan earlier libraries.
 fn write_library(hot: &[PathBuf], cold: &[PathBuf]) -> Result<(), String> {
-    // Without their directories, which the linker searches anyway: so the target directory may be moved. With quotes: a
-    // name may begin with a digit, which GNU's linker would drop.
+    // Omit the directories, which are on the search path anyway, so that the target directory can be moved. Quote the
+    // names, because GNU ld would drop a leading digit.
     let objects = hot.iter().chain(cold).filter_map(|file| file.file_name());
     let script: String = objects
         .chain(["liblz4.a".as_ref()])
@@ -240,7 +241,7 @@ fn bytes(sources: &[Source]) -> u64 {
     sources.iter().map(|source| source.bytes).sum()
 }
 
-/// The sources of the library, in the order of the list that the package brings.
+/// The library's sources, in the order of the package's source list.
 fn sources(package: &Path) -> Result<Vec<Source>, String> {
     let list = read(&package.join("rocksdb_lib_sources.txt"))?;
     let sum = checksum(&list);
@@ -258,7 +259,7 @@ fn sources(package: &Path) -> Result<Vec<Source>, String> {
     list.lines()
         .filter(|name| !is_left_out(name))
         .map(|line| match line.trim() {
-            // The package has this one ready made: RocksDB's own build generates it.
+            // RocksDB's own build generates this file. The package ships a pregenerated copy.
             "util/build_version.cc" => "build_version.cc".to_owned(),
             name => format!("rocksdb/{name}"),
         })
@@ -272,7 +273,8 @@ fn sources(package: &Path) -> Result<Vec<Source>, String> {
         .collect()
 }
 
-/// Neighbours stay together, since they include the same headers. Each part has about `part_bytes`.
+/// Splits the sources into parts of about `part_bytes`. Adjacent sources stay together, since they include the same
+/// headers.
 fn split(sources: Vec<Source>, part_bytes: u64) -> Vec<Vec<Source>> {
     let total = bytes(&sources);
     let parts = ((total + part_bytes / 2) / part_bytes).max(1);
@@ -286,7 +288,7 @@ fn split(sources: Vec<Source>, part_bytes: u64) -> Vec<Vec<Source>> {
     split
 }
 
-/// The settings of `build_rocksdb` in the build script of `librocksdb-sys`, for Linux and the feature `lz4`.
+/// Mirrors the settings of `build_rocksdb` in `librocksdb-sys`'s build script, for Linux with the `lz4` feature.
 fn compiler(package: &Path) -> Result<cc::Build, String> {
     let target = variable("TARGET")?;
     if !target.contains("linux") {
@@ -298,7 +300,7 @@ fn compiler(package: &Path) -> Result<cc::Build, String> {
     build
         .cpp(true)
         .std("c++20")
-        // With huge pages for its heap, Clang waits less for memory.
+        // Huge pages for the heap reduce Clang's memory stalls.
         .env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1")
         .debug(false)
         .warnings(false)
@@ -342,8 +344,8 @@ fn compiler(package: &Path) -> Result<cc::Build, String> {
                 }
             }
         }
-        // RocksDB looks at run time whether the processor has these instructions, so they need not be among the features.
-        // Without them checksums take 13 times as long.
+        // RocksDB detects these instructions at run time, so they need not be target features. Without them, checksums
+        // are 13 times slower.
         "aarch64" => {
             build.flag("-march=armv8-a+crc+aes+crypto");
         }
@@ -394,7 +396,7 @@ fn read(path: &Path) -> Result<String, String> {
     fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// A file with a new time would be compiled again by whoever compares times.
+/// Preserves the mtime of an unchanged file, so that timestamp-based tools do not recompile it.
 fn write_if_changed(path: &Path, text: &str) -> Result<(), String> {
     if fs::read_to_string(path).is_ok_and(|old| old == text) {
         return Ok(());

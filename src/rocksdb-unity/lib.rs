@@ -1,11 +1,10 @@
 //! RocksDB, compiled in a few large files.
 //!
-//! `librocksdb-sys` compiles 343 C++ files one by one, and three quarters of that time go into reading the same headers
-//! again. This crate's build script takes the same sources from where `librocksdb-sys` has them, includes them in a
-//! few large files (a "unity build"), and makes the library that `librocksdb-sys` then links. There is no fork
-//! and no copy of a source.
+//! `librocksdb-sys` compiles 343 C++ files one by one, and spends three quarters of that time reparsing the same
+//! headers. This crate's build script includes the sources shipped with `librocksdb-sys` in a few large files (a "unity
+//! build"), and builds the library that `librocksdb-sys` then links. No source is forked or copied.
 //!
-//! To use it in a project that has the crate `rocksdb` with the feature `lz4`:
+//! To use this crate in a project that depends on `rocksdb` with the `lz4` feature:
 //!
 //! 1. Depend on this crate.
 //! 2. Tell `librocksdb-sys` to compile nothing itself, in `.cargo/config.toml`:
@@ -18,10 +17,11 @@
 //! The feature `core-only` leaves out transactions, backups, checkpoints, repair and other utilities. If a program uses one
 //! of them, the linker names the missing function.
 //!
-//! The feature `hot-only` optimises just the code that runs for each write, and for each key of a scan, a flush or a
-//! compaction. That is a third of the sources. It is not for programs that read single keys often: those reads get slow.
+//! The feature `hot-only` optimises only the code that runs for every write, and for every key of a scan, flush or
+//! compaction: a third of the sources. Point lookups become slow, so avoid the feature if the program does many of
+//! them.
 //!
-//! `clang++` compiles if it is installed, because it is faster. `CXX` names another compiler.
+//! `clang++` is used if installed, because it is faster. Set `CXX` to choose another compiler.
 //!
-//! `ROCKSDB_LIB_DIR` may also name a directory that has a `librocksdb.a` or `librocksdb.so` of the same version: then
-//! that one is linked, and nothing is compiled. Without the variable, `librocksdb-sys` does all the work, as ever.
+//! If `ROCKSDB_LIB_DIR` names a directory with a `librocksdb.a` or `librocksdb.so` of the same version, that library is
+//! linked and nothing is compiled. If the variable is unset, `librocksdb-sys` builds RocksDB as usual.

@@ -8,8 +8,8 @@
 //! Reply::check
 //! ```
 //!
-//! Each exchange has its own nonce, and a client gets only one attempt with it. Answers to `DigestMD5Server` and
-//! `DigestMD5Client` of the JDK, down to the order of the fields.
+//! Each exchange has its own nonce, and a client gets only one attempt per nonce. Corresponds to the JDK's
+//! `DigestMD5Server` and `DigestMD5Client`, down to the field order.
 
 use md5::{Digest, Md5};
 
@@ -24,14 +24,14 @@ const NONCE_COUNT: &str = "00000001";
 const QOP: &str = "auth";
 const ALGORITHM: &str = "md5-sess";
 const CHARSET: &str = "utf-8";
-/// The buffer size that the JDK announces. It has no meaning without a security layer.
+/// The buffer size that the JDK announces, meaningless without a security layer.
 const MAXBUF: u32 = 65536;
 
-/// The service to which a client proves its identity.
+/// The service to which a client authenticates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Service {
     pub protocol: &'static str,
-    /// The name for all servers of this service, which is also the realm.
+    /// The host name shared by all servers of this service, which is also the realm.
     pub host: &'static str,
 }
 
@@ -52,7 +52,7 @@ impl Service {
     }
 }
 
-/// Why a proof is refused. Contains no password and nothing from which one could be computed.
+/// Why authentication failed. Contains no password and nothing from which one could be derived.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("the token is no list of directives of DIGEST-MD5")]
@@ -77,20 +77,20 @@ pub enum Refusal {
     Impostor(String),
 }
 
-/// The side that checks the proof.
+/// The server side of one exchange.
 #[derive(Debug)]
 pub struct Server {
     service: Service,
     nonce: String,
 }
 
-/// The result of a valid proof.
+/// The result of a successful authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     pub user: String,
-    /// The name for which the user wants to act, if it was sent.
+    /// The requested authorization id, if the client sent one.
     pub authorization: Option<String>,
-    /// Proves to the client that this server knows the password, too.
+    /// The `rspauth` token, which proves to the client that this server knows the password too.
     pub answer: Vec<u8>,
 }
 
@@ -155,7 +155,7 @@ impl Server {
 }
 
 impl Verified {
-    /// An error if the user wants to act for another user.
+    /// Fails if the authorization id names a different user.
     pub fn as_itself(self) -> Result<Verified, Refusal> {
         match self.authorization {
             Some(other) if other != self.user => Err(Refusal::MayNotActAs {
@@ -167,7 +167,7 @@ impl Verified {
     }
 }
 
-/// The side that proves its identity.
+/// The client side of one exchange.
 #[derive(Debug)]
 pub struct Client<'a> {
     service: Service,
@@ -175,7 +175,7 @@ pub struct Client<'a> {
     cnonce: String,
 }
 
-/// Checks the server's answer to a response, which proves that the server knows the password.
+/// Verifies the server's `rspauth` token, which proves that the server knows the password.
 pub struct Reply {
     user: String,
     rspauth: String,
@@ -255,7 +255,7 @@ impl Reply {
     }
 }
 
-/// The input of a proof.
+/// The inputs to the digest.
 struct Secret<'a> {
     user: &'a str,
     realm: &'a str,
@@ -267,7 +267,7 @@ struct Secret<'a> {
 }
 
 impl Secret<'_> {
-    /// `method` is AUTHENTICATE for the client's proof and empty for the server's (RFC 2831, 2.1.2.1 and 2.1.3).
+    /// `method` is AUTHENTICATE for the client's digest and empty for the server's (RFC 2831, 2.1.2.1 and 2.1.3).
     fn proof(&self, method: &str) -> String {
         let mut a1 = Md5::new();
         a1.update(self.login());
@@ -302,7 +302,7 @@ fn hex(hash: Md5) -> String {
     hash.finalize().into_iter().flat_map(digits).collect()
 }
 
-/// Takes the same time wherever the texts differ.
+/// Constant-time comparison: the duration does not depend on where the strings differ.
 fn is_same(given: &str, expected: &str) -> bool {
     let differences = given.bytes().zip(expected.bytes()).map(|(a, b)| a ^ b);
     given.len() == expected.len() && differences.fold(0, |all, one| all | one) == 0

@@ -46,7 +46,7 @@ impl Directives {
     }
 }
 
-/// The text in quotation marks, with the necessary escapes.
+/// Quotes and escapes the text.
 pub(super) fn quoted(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');

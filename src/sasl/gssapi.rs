@@ -1,4 +1,4 @@
-//! The server's side of GSSAPI (RFC 4752) with Kerberos. It only authenticates, without a security layer.
+//! The server side of GSSAPI (RFC 4752) with Kerberos. Authentication only: there is no security layer.
 //!
 //! ```text
 //! client                                   server
@@ -9,7 +9,7 @@
 //! which layer, as whom to act              ->  step
 //! ```
 //!
-//! Answers to `GssKrb5Server` of the JDK.
+//! Corresponds to the JDK's `GssKrb5Server`.
 
 use crate::kerberos::accept::Acceptor;
 use crate::kerberos::principal::Principal;
@@ -18,9 +18,9 @@ use crate::kerberos::{self, Randomness};
 
 /// The bit for "no security layer", in the offer and in the choice.
 const NO_LAYER: u8 = 1;
-/// Offers no security layer. The rest is the buffer size that the JDK announces, which has no meaning then.
+/// Offers no security layer. The other bytes are the buffer size that the JDK announces, meaningless without a layer.
 const OFFER: [u8; 4] = [NO_LAYER, 1, 0, 0];
-/// Limit for the client's choice and the name behind it.
+/// Maximum size of the token with the client's layer choice and authorization id.
 const CHOICE_BYTES_MAX: usize = 4096;
 
 #[derive(Debug)]
@@ -32,16 +32,16 @@ pub struct Server {
 
 #[derive(Debug)]
 enum Stage {
-    /// The client has got the proof that it requested.
+    /// The AP-REP has been sent.
     Replied,
-    /// The client has got the offer.
+    /// The security layer offer has been sent.
     Offered,
 }
 
 #[derive(Debug)]
 pub enum Step {
     Continue(Box<Server>, Vec<u8>),
-    /// `authorization` is the name for which the client wants to act, if it was sent.
+    /// `authorization` is the requested authorization id, if the client sent one.
     Proved {
         client: Principal,
         authorization: Option<String>,
@@ -67,7 +67,7 @@ pub enum Refusal {
 }
 
 impl Server {
-    /// `now`: seconds since 1970.
+    /// `now` is in Unix seconds.
     pub fn begin(
         acceptor: &Acceptor,
         token: &[u8],

@@ -7,9 +7,9 @@
 //! };
 //! ```
 //!
-//! Answers to the JDK's `ConfigFile`. It knows ZooKeeper's own login module, Kafka's `PlainLoginModule`, and the options of
-//! the JDK's `Krb5LoginModule` that a service needs for a keytab. `${...}` is not expanded: a section that has it cannot
-//! be used.
+//! Corresponds to the JDK's `ConfigFile`. Supports ZooKeeper's own login module, Kafka's `PlainLoginModule`, and those
+//! options of the JDK's `Krb5LoginModule` that a service needs for a keytab. `${...}` is not expanded: a section that
+//! contains it is unusable.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +26,7 @@ use nom::{IResult, Parser};
 use super::{Accounts, Login, Password};
 
 const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
-/// Kafka's guides name it in place of ZooKeeper's. It does the same, and the mechanism is still DIGEST-MD5.
+/// Kafka's guides use this module instead of ZooKeeper's. The two are equivalent: the mechanism is still DIGEST-MD5.
 const OF_KAFKA: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule";
 const ACCOUNT: &str = "user_";
@@ -134,7 +134,7 @@ impl Jaas {
         Ok(jaas)
     }
 
-    /// An empty section counts as none, as in the JDK.
+    /// An empty section is treated as missing, as in the JDK.
     pub fn section(&self, name: &str) -> Option<&Section> {
         let section = self.sections.get(name);
         section.filter(|section| !section.modules.is_empty())
@@ -153,13 +153,13 @@ pub enum Offer {
 pub struct KeytabLogin {
     pub keytab: String,
     pub principal: String,
-    /// Whether the section also has accounts. They have no effect, as on the JVM: clients do not say which mechanism
-    /// they use.
+    /// Whether the section also defines password accounts. These are ignored, as on the JVM, because clients do not
+    /// announce their mechanism.
     pub hides_accounts: bool,
 }
 
 impl Section {
-    /// An error if the JDK would put a property into the value of an option.
+    /// Fails if an option value contains `${`, which the JDK would expand as a property.
     pub fn check_values(&self) -> Result<(), SectionError> {
         let mut options = self.modules.iter().flat_map(|module| &module.options);
         match options.find(|(_, value)| value.contains("${")) {
@@ -168,7 +168,7 @@ impl Section {
         }
     }
 
-    /// The mechanism for clients: Kerberos if the section has its login module.
+    /// The mechanism offered to clients: Kerberos if the section has the Kerberos login module.
     pub fn offer(&self) -> Result<Offer, SectionError> {
         let Some(kerberos) = self.modules.iter().find(|module| module.name == KERBEROS) else {
             return self.accounts().map(Offer::DigestMd5);
@@ -181,7 +181,7 @@ impl Section {
         let option = |name: &str| kerberos.options.get(name).map(String::as_str);
         let uses_keytab = option("useKeyTab").is_some_and(|word| word.eq_ignore_ascii_case("true"));
         let keytab = option("keyTab").filter(|file| uses_keytab && !file.is_empty());
-        // In the JDK, * means any principal of the keytab. But then ZooKeeper expects DIGEST-MD5 in the section.
+        // In the JDK, `*` means any principal in the keytab, but with `*` ZooKeeper expects DIGEST-MD5 in the section.
         let principal = option("principal").filter(|name| !name.is_empty() && *name != "*");
         Ok(Offer::Gssapi(KeytabLogin {
             keytab: keytab.ok_or(SectionError::NoKeytab)?.to_owned(),
@@ -277,7 +277,7 @@ fn word(text: &str) -> IResult<&str, &str> {
         .parse(text)
 }
 
-/// A quoted string with the escapes of Java's `StreamTokenizer`. It has to end on the same line.
+/// A quoted string with the escapes of Java's `StreamTokenizer`. The string must end on the same line.
 fn string(text: &str) -> IResult<&str, String> {
     let plain = map(is_not("\"\\\r\n"), str::to_owned);
     let escape = preceded(

@@ -1,10 +1,11 @@
-//! Authentication without sending a password: the mechanisms DIGEST-MD5 (name and password) and GSSAPI (Kerberos), and
-//! JAAS files, which choose the mechanism and contain the accounts.
+//! SASL authentication, which sends no password: the mechanisms DIGEST-MD5 (user and password) and GSSAPI (Kerberos),
+//! and JAAS files, which select the mechanism and hold the accounts.
 //!
-//! DIGEST-MD5 has both sides, because members of an ensemble need both; clients use the same exchange. GSSAPI has only
-//! the server's side.
-//! Knows neither sockets nor packets nor files: the caller passes tokens and nonces. Answers to the JDK's
-//! `DigestMD5Server`, `DigestMD5Client` and `ConfigFile`, and to `DigestLoginModule`.
+//! DIGEST-MD5 implements both sides, because ensemble members need both; clients use the same exchange. GSSAPI
+//! implements only the server side.
+//!
+//! Uses no sockets, packets or files: the caller passes in tokens and nonces. Corresponds to the JDK's
+//! `DigestMD5Server`, `DigestMD5Client` and `ConfigFile`, and to ZooKeeper's `DigestLoginModule`.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -49,7 +50,7 @@ impl Accounts {
         self.0.get(user)
     }
 
-    /// Sets the password of a user, who need not exist yet.
+    /// Sets a user's password, adding the user if necessary.
     pub fn set(&mut self, user: &str, password: Password) {
         self.0.insert(user.to_owned(), password);
     }
@@ -61,7 +62,7 @@ impl FromIterator<(String, Password)> for Accounts {
     }
 }
 
-/// The name and password of this server, towards others.
+/// The credentials with which this process authenticates to a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
     pub user: String,
@@ -71,7 +72,7 @@ pub struct Login {
 /// The length of a nonce, as in the JDK.
 const NONCE_BYTES: usize = 30;
 
-/// Makes a nonce for one exchange.
+/// Generates a nonce for one exchange.
 pub fn nonce() -> Result<String, getrandom::Error> {
     let mut bytes = [0; NONCE_BYTES];
     getrandom::fill(&mut bytes)?;

@@ -1,5 +1,5 @@
-//! The ports for clients. A reconfiguration may open, move or close them while the server runs. Connections outlast a
-//! move. Answers to `QuorumPeer.processReconfig` and `ServerCnxnFactory.reconfigure`.
+//! The client ports. A reconfiguration can open, move or close them at runtime. Existing connections survive a move.
+//! Corresponds to Java's `QuorumPeer.processReconfig` and `ServerCnxnFactory.reconfigure`.
 
 use std::fmt;
 use std::io;
@@ -19,7 +19,7 @@ use crate::net::loops::Loops;
 use crate::net::security::Security;
 use crate::pipeline::Pipeline;
 
-/// Time between attempts to listen at a new address: another server may just be leaving it.
+/// Retry delay for binding a new address, which another server may still be releasing.
 const BIND_RETRY: Duration = Duration::from_millis(500);
 
 pub struct ClientPort {
@@ -36,12 +36,13 @@ pub struct ClientPort {
 struct State {
     /// `None` while the port is closed.
     address: Option<ListenAddress>,
-    /// Whether the address is from this server's line. One from zoo.cfg stays open without the line.
+    /// Whether the address comes from this server's `server.N` line. A port set in zoo.cfg stays open if the line has
+    /// none.
     is_of_line: bool,
     accepting: Option<AbortHandle>,
 }
 
-/// The addresses of this server.
+/// The addresses at which this server can be reached.
 #[derive(Default)]
 pub struct Doors {
     pub plain: Option<Arc<ClientPort>>,
@@ -51,7 +52,8 @@ pub struct Doors {
 }
 
 impl Doors {
-    /// Makes the ports those of this server's line. A line without any changes nothing, as in ZooKeeper 3.9.
+    /// Applies the client ports of this server's `server.N` line. A line without client ports changes nothing, as in
+    /// ZooKeeper 3.9.
     pub fn follow(&self, own: &ServerLine) {
         if !own.has_client_ports() {
             return;
@@ -89,7 +91,7 @@ impl fmt::Display for Doors {
 }
 
 impl ClientPort {
-    /// Listens, if there is an address. `settings` has its resolved form.
+    /// Starts listening if `address` is set. `settings` holds the resolved address.
     pub fn open(
         address: Option<ListenAddress>,
         settings: ListenSettings,
@@ -118,7 +120,8 @@ impl ClientPort {
         Ok(port)
     }
 
-    /// Moves to the address in this server's line, as soon as it is free. Closes if the line no longer has one.
+    /// Moves to the address from the `server.N` line as soon as that address is free. Closes the port if the line no
+    /// longer has an address.
     fn follow(self: &Arc<Self>, address: Option<&ListenAddress>) {
         let mut state = self.state.lock();
         state.is_of_line |= address.is_some();

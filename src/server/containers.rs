@@ -1,5 +1,5 @@
-//! Removes empty containers and nodes whose TTL is over. It removes them one by one, so that clients do not wait for
-//! all of them. Answers to `ContainerManager`.
+//! Deletes empty containers and expired TTL znodes, one at a time, so that clients do not wait for all of them.
+//! Corresponds to Java's `ContainerManager`.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use crate::pipeline::{Pipeline, Settings};
 pub(super) struct Containers {
     interval: Duration,
     pause: Duration,
-    /// Nodes that the last search found and that are not removed yet.
+    /// Candidates from the last scan that are not yet deleted.
     outdated: std::vec::IntoIter<String>,
     next_look: Instant,
     /// When to call [`Containers::act`] again.
@@ -44,7 +44,7 @@ impl Containers {
         if next.is_some_and(|path| pipeline.remove_outdated(&path)) {
             self.next = now + self.pause;
         } else {
-            // Nothing is left to remove, or another server leads.
+            // Nothing is left to delete, or this server is not the leader.
             self.outdated = Vec::new().into_iter();
             self.next = self.next_look.max(now);
         }

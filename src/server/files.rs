@@ -1,5 +1,5 @@
-//! For `config check`: opens the files that a configuration names as the server would. The check may run on another
-//! machine than the server, so a missing file is only a warning.
+//! For `config check`: opens the files that a configuration refers to, as the server would. The check may run on a
+//! different machine than the server, so a missing file is only a warning.
 
 use std::fs::File;
 use std::io;
@@ -15,7 +15,8 @@ pub fn check(config: &Config) -> Vec<Doubt> {
     let clients = config.client_tls.as_ref().filter(|tls| !tls.is_spare);
     let clients = clients.map(|clients| &clients.tls);
     let members = config.quorum_tls.as_ref().map(|members| &members.tls);
-    // The AdminServer uses the stores of the members, and does without them if they cannot be used.
+    // The AdminServer's stores are not checked: they are the quorum's, and the server starts even if the AdminServer
+    // cannot use them.
     let sets = [clients, members, config.metrics.tls.as_ref()]
         .into_iter()
         .flatten();
@@ -27,7 +28,7 @@ pub fn check(config: &Config) -> Vec<Doubt> {
 fn tls(settings: &Tls) -> Vec<Doubt> {
     let mut doubts: Vec<Doubt> = settings.stores().filter_map(cannot_be_opened).collect();
     if doubts.is_empty() {
-        // Does the key fit its certificate?
+        // Check that the key matches its certificate.
         let wrong = Context::new(settings.clone()).err();
         doubts.extend(wrong.map(|e| Doubt::Error(e.to_string())));
     } else if cannot_be_opened(&settings.key_store).is_none() {

@@ -1,7 +1,7 @@
-//! Keeps an idle server small.
+//! Reduces the resident memory of an idle server.
 
-/// Opening the store runs through megabytes of code that are not needed afterwards. This drops the memory pages of all
-/// code. They are copies of the file, and come back one by one when they are used again.
+/// Opening the store touches megabytes of code that is not needed afterwards. This drops all resident code pages. They
+/// are file-backed, and are faulted in again on demand.
 pub(super) fn drop_start_code() {
     let Ok(maps) = std::fs::read_to_string("/proc/self/maps") else {
         return;

@@ -1,7 +1,7 @@
-//! The server's keytab, which is read again when its file changes: keys are replaced while the server runs.
+//! The server's keytab, reloaded when the file changes, so that keys can be rotated at runtime.
 //!
-//! Answers to the JDK's `javax.security.auth.kerberos.KeyTab`, which checks the file in the same way. If the file
-//! becomes unusable, the old keys stay, and that is logged once.
+//! Corresponds to the JDK's `javax.security.auth.kerberos.KeyTab`, which checks the file in the same way. If the file
+//! becomes unusable, the old keys are kept and the error is logged once.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
@@ -21,11 +21,11 @@ pub struct KeytabFile {
 
 struct Current {
     keytab: Arc<Keytab>,
-    /// `None`: there is no file now.
+    /// `None` if the file is currently missing.
     state: Option<FileState>,
 }
 
-/// Attributes by which a changed file is recognised.
+/// The metadata used to detect that the file changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FileState {
     device: u64,
@@ -59,7 +59,7 @@ impl KeytabFile {
 
 impl Keys for KeytabFile {
     fn keytab(&self) -> Arc<Keytab> {
-        // Read before the file itself, so that a change in between is noticed next time.
+        // Stat before reading, so that a change in between is detected next time.
         let state = state(&self.path);
         let mut current = self.current.lock();
         if state != current.state {

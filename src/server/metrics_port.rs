@@ -1,7 +1,7 @@
-//! `/metrics`, for Prometheus: all metrics of this server, under the names that dashboards for ZooKeeper know, and some
-//! that only this server has. Metrics that nobody collects cost only the counting.
+//! The Prometheus `/metrics` endpoint: all metrics under the names that ZooKeeper dashboards expect, plus some that
+//! only Ferrokeeper has. Without scrapes, metrics cost only their updates.
 //!
-//! Answers to `PrometheusMetricsProvider`.
+//! Corresponds to Java's `PrometheusMetricsProvider`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,7 +38,7 @@ struct Exporter {
     windows: Mutex<Windows>,
 }
 
-/// Listens, if configured. If that fails, the server ends, as in Java.
+/// Opens the port, if configured. A failure is fatal, as in Java.
 pub(super) fn open(
     config: &Config,
     context: Option<Arc<Context>>,
@@ -153,8 +153,8 @@ impl Exporter {
     }
 }
 
-/// Makes one answer at a time, on another thread: the links between members share the threads of this port, and an
-/// answer takes longer with each connection of a client.
+/// Runs one scrape at a time, on a blocking thread. This port shares its threads with the quorum links, and a scrape
+/// takes longer the more client connections there are.
 struct Scrapes {
     text: Arc<dyn Fn(Vec<String>) -> String + Send + Sync>,
     turn: tokio::sync::Mutex<()>,
@@ -181,7 +181,7 @@ impl Site for Scrapes {
             if !matches!(&*head.method, "GET" | "HEAD") {
                 return Response::of_status(405).with("Allow", "GET, HEAD");
             }
-            // Made as one text: even all metrics together are short.
+            // Not streamed: even the full set of metrics is small.
             self.scrape(wanted(&head.query)).await
         })
     }

@@ -1,5 +1,5 @@
-//! The driver: opens the store, starts the threads and the listeners, and stops them in order. Answers to
-//! `ZooKeeperServerMain`.
+//! Server lifecycle: opens the store, starts the threads and listeners, and shuts them down in order. Corresponds to
+//! Java's `ZooKeeperServerMain`.
 
 mod admin;
 mod client_port;
@@ -61,7 +61,7 @@ pub enum ServerError {
     Storage(#[from] StorageError),
     #[error("invalid configuration: {0}")]
     Config(String),
-    /// A tool cannot do what it was asked for.
+    /// A tool cannot perform the requested operation.
     #[error("{0}")]
     Refused(String),
     #[error("cannot listen on {address}: {error}")]
@@ -121,22 +121,24 @@ impl ServerError {
     }
 }
 
-/// Time between checks for connections without a handshake, and for other things that are not urgent.
+/// Interval of housekeeping, such as closing connections that have not completed a handshake.
 const SWEEP: Duration = Duration::from_secs(1);
 
-/// How long a leader refuses writes because its disk is nearly full, before it leaves the lead to others. A checkpoint may
-/// free space in the meantime.
+/// How long a leader rejects writes on a nearly full disk before stepping down. A checkpoint may free space in the
+/// meantime.
 const WITHOUT_ROOM_MAX: Duration = Duration::from_secs(3);
 
-/// Runs a server until a signal tells it to stop, and ends the process. If the server cannot start, `explain` tells why,
-/// and returns the exit code.
+/// Runs a server until a stop signal arrives, then exits the process. If startup fails, `explain` reports the error and
+/// returns the exit code.
 pub fn run(config: &Config, explain: impl FnOnce(ServerError) -> u8) -> ! {
     let code = run_until(config, catch_signals).map_or_else(explain, |()| 0);
-    // The stores may still be open: a member and its pipeline hold each other, and a start that fails leaves its threads.
+    // The stores may still be open: a member and its pipeline form a reference cycle, and a failed start leaves threads
+    // running.
     end_process(code.into())
 }
 
-/// Runs a server until the future of `listen_for_stop` is ready. That is called before any port answers.
+/// Runs a server until the future returned by `listen_for_stop` completes. `listen_for_stop` is called before any port
+/// serves requests.
 pub(crate) fn run_until<Stop: Future<Output = ()>>(
     config: &Config,
     listen_for_stop: impl FnOnce() -> Result<Stop, ServerError>,
@@ -185,7 +187,7 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
     let log_handle = log.handle();
     pipeline.journal.look_at_space(&log);
     let mut runtime = match config.is_distributed() {
-        // Several threads, because one of them may wait for the disk.
+        // Multi-threaded, because one worker may block on the disk.
         true => tokio::runtime::Builder::new_multi_thread(),
         false => tokio::runtime::Builder::new_current_thread(),
     };
@@ -323,7 +325,7 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
     if config.audit_enabled {
         audit::of_server("serverStop", Outcome::Invoked);
     }
-    // Clients send no new requests from here on. Accepted ones are finished, then everything is closed.
+    // Stop reading client requests, finish the accepted ones, then close everything.
     loops.stop();
     for thread in threads {
         let _ = thread.join();
@@ -341,13 +343,14 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
         helper.thread().unpark();
         let _ = helper.join();
     }
-    // Commands of the AdminServer may wait for the log's thread or for a checkpoint, and neither comes any more.
+    // Do not wait for AdminServer commands: they may be blocked on the log thread or a checkpoint, and both have
+    // stopped.
     runtime.shutdown_background();
     tracing::info!("Exiting normally");
     Ok(())
 }
 
-/// Replaces the address that stands for all of this machine's with its name: a browser cannot open such an address.
+/// Replaces a wildcard address, which a browser cannot open, with the host name.
 fn for_people(url: &str) -> String {
     let named = ["//0.0.0.0:", "//[::]:"]
         .into_iter()
@@ -384,7 +387,7 @@ fn open_store(config: &Config, storage: &StorageConfig) -> Result<(Storage, Tree
         ));
     }
     let mut tree = restoring.finish();
-    // Until the next checkpoint the state is the leader's snapshot as it came.
+    // Until the next checkpoint, the on-disk state is the leader's fuzzy snapshot as received.
     if store.epochs.is_fuzzy() || store.epochs.exact_from() > Some(tree.applied_zxid().0) {
         tree.was_sent();
     }
@@ -392,7 +395,7 @@ fn open_store(config: &Config, storage: &StorageConfig) -> Result<(Storage, Tree
     Ok((store, tree))
 }
 
-/// SIGTERM and SIGINT do not end the process from here on. The future is ready when one has come.
+/// Installs handlers for SIGTERM and SIGINT. The future completes when either arrives.
 fn catch_signals() -> Result<impl Future<Output = ()>, ServerError> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut terminate = signal(SignalKind::terminate())?;
@@ -406,13 +409,13 @@ fn catch_signals() -> Result<impl Future<Output = ()>, ServerError> {
     })
 }
 
-/// Ends the process after an error of the disk: nothing may be acknowledged any more, and only a restart finds out what
-/// the store holds.
+/// Exits after a storage error. Nothing more may be acknowledged, and only a restart can determine what the store
+/// contains.
 fn fatal(error: &StorageError) -> ! {
     exit(error.exit_code(), error)
 }
 
-/// Ends the process, because going on would harm the rest of the ensemble.
+/// Exits because continuing would harm the rest of the ensemble.
 fn stop_at_once(why: &str) -> ! {
     exit(1, &why)
 }
@@ -423,8 +426,8 @@ fn exit(code: i32, why: &dyn std::fmt::Display) -> ! {
     end_process(code)
 }
 
-/// Ends the process while stores may be open. An ordinary exit would wait for RocksDB's merge of the state, with the
-/// other threads still serving, and would destroy objects that they use.
+/// Exits without running exit handlers, because stores may be open. A normal exit would wait for RocksDB's compaction
+/// of the state while other threads keep serving, and would destroy objects that they use.
 fn end_process(code: i32) -> ! {
     // SAFETY: no code runs after this.
     unsafe { libc::_exit(code) }
@@ -453,12 +456,13 @@ fn run_clock(
     }
 }
 
-/// Ends expired sessions and connections without a handshake, and removes outdated nodes.
+/// Periodic work: expires sessions, closes connections without a handshake, and deletes empty containers and expired
+/// TTL znodes.
 struct Clock {
     containers: Containers,
     never_spoke: Duration,
     next_sweep: Instant,
-    /// The code that only a start needs was dropped from memory.
+    /// Whether the startup code has been dropped from memory.
     settled: bool,
     had_room: Instant,
 }
@@ -496,7 +500,7 @@ impl Clock {
 
     fn sweep(&mut self, pipeline: &Pipeline, member: Option<&Arc<Member>>, now: Instant) {
         if !self.settled && !hooks::shares_process() {
-            // Not done earlier, because each thread runs some code only once, when it begins.
+            // Deferred until now, because each thread first runs its own startup code.
             self.settled = true;
             footprint::drop_start_code();
         }
@@ -516,7 +520,7 @@ impl Clock {
             && without_room >= WITHOUT_ROOM_MAX
             && pipeline.role() == Role::Leading
         {
-            // The next leader may have space. Members that are all full still serve reads.
+            // Another leader may have space. If all members are full, they still serve reads.
             member.is_out_of_space();
         }
     }
@@ -600,19 +604,18 @@ fn settings(config: &Config) -> Settings {
     }
 }
 
-/// A quarter of the memory.
+/// A quarter of the memory, but at least 128 MiB.
 fn memory_share_bytes() -> usize {
     const BYTES_MIN: u64 = 128 << 20;
     (Usage::read().memory_bytes_max / 4).max(BYTES_MIN) as usize
 }
 
-/// The first byte of session ids: the low byte of the member's id, as in Java. A standalone server has no id that
-/// counts.
+/// The top byte of session ids: the low byte of the server id, as in Java. A standalone server ignores its id.
 fn session_id_byte(member: Option<i64>) -> u8 {
     member.map_or(1, |id| id as u8)
 }
 
-/// Whether sessions are local at first. A standalone server has no other members to keep sessions from.
+/// Whether sessions start as local sessions. Never on a standalone server, which does not replicate sessions anyway.
 fn has_local_sessions(config: &Config) -> bool {
     config.is_distributed() && config.ensemble.local_sessions_enabled
 }
@@ -638,8 +641,8 @@ fn request_throttle(config: &Config) -> Option<RequestThrottleSettings> {
     })
 }
 
-/// The configuration counts tokens in new sessions. If a new session takes several tokens, the bucket holds and gets
-/// more.
+/// The settings count new sessions rather than tokens, so capacity and refill are multiplied by the weight of a new
+/// session.
 fn connection_throttle(config: &Config) -> Option<ConnectionThrottleSettings> {
     let throttle = &config.connection_throttle;
     let weights = &throttle.weights;
@@ -660,7 +663,7 @@ fn connection_throttle(config: &Config) -> Option<ConnectionThrottleSettings> {
     })
 }
 
-/// A port for clients.
+/// The settings of one client port.
 struct Listen {
     /// `None`: closed, until a reconfiguration opens it.
     address: Option<ListenAddress>,
@@ -727,7 +730,7 @@ fn status(
             .secure_client_address
             .as_ref()
             .map_or(-1, |a| i32::from(a.port)),
-        // With the subdirectory that Java uses, because tools expect it.
+        // Append Java's subdirectory, which tools expect.
         data_dir: data_dir.join("version-2").display().to_string(),
         data_log_dir: data_log_dir.join("version-2").display().to_string(),
         tick_time_ms: config.tick_ms as i32,

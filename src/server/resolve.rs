@@ -1,11 +1,11 @@
-//! Resolves the addresses of a configuration that the server listens at. Answers to `InetAddress.getByName`.
+//! Resolves the configured listen addresses. Corresponds to Java's `InetAddress.getByName`.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
 
 use super::ServerError;
 use crate::membership::{ListenAddress, with_zone};
 
-/// A wildcard stands for IPv6 and IPv4 if the machine has both.
+/// A wildcard means dual-stack if the machine has IPv6.
 pub(crate) fn resolve(address: &ListenAddress) -> Result<SocketAddr, ServerError> {
     let Some(host) = address.host.as_deref().filter(|_| !address.is_wildcard()) else {
         let v6 = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port));
@@ -17,7 +17,7 @@ pub(crate) fn resolve(address: &ListenAddress) -> Result<SocketAddr, ServerError
         });
     };
     let unresolved = |why: String| ServerError::Config(format!("cannot resolve {host}: {why}"));
-    // The system accepts an interface's name only after link-local addresses.
+    // The system resolver accepts an interface name only on link-local addresses.
     if let Some((ip, Some(zone))) = with_zone(host) {
         let interface = zone.parse().ok().or_else(|| interface_number(zone));
         let interface = interface.ok_or_else(|| unresolved(format!("no interface {zone}")))?;
@@ -32,7 +32,7 @@ pub(crate) fn resolve(address: &ListenAddress) -> Result<SocketAddr, ServerError
 
 fn interface_number(name: &str) -> Option<u32> {
     let name = std::ffi::CString::new(name).ok()?;
-    // SAFETY: the name ends with a zero.
+    // SAFETY: the name is NUL-terminated.
     let number = unsafe { libc::if_nametoindex(name.as_ptr()) };
     (number > 0).then_some(number)
 }

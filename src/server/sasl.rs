@@ -1,7 +1,8 @@
-//! Reads from the JAAS file how clients and members authenticate by SASL: accounts, or a Kerberos keytab.
+//! Loads the SASL credentials for clients and members from the JAAS file: accounts, or a Kerberos keytab.
 //!
-//! Answers to `ServerCnxnFactory.configureSaslLogin` and the constructors of `SaslQuorumAuthLearner` and
-//! `SaslQuorumAuthServer`. An unusable file stops the server. Without a section for clients it starts, and logs that.
+//! Corresponds to Java's `ServerCnxnFactory.configureSaslLogin` and the constructors of `SaslQuorumAuthLearner` and
+//! `SaslQuorumAuthServer`. An unusable file is fatal. If only the section for clients is missing, the server starts and
+//! logs a warning.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,9 +19,9 @@ use crate::pipeline::serving::sasl::Mechanism;
 use crate::sasl::jaas::{Jaas, KeytabLogin, Offer, Section, SectionError};
 use crate::sasl::{Accounts, Password};
 
-/// The user whose password the configuration may also set.
+/// The user whose password can be overridden in the configuration.
 const SUPER: &str = "super";
-/// The Kerberos configuration if none is named.
+/// The default Kerberos configuration file.
 const KRB5_CONF: &str = "/etc/krb5.conf";
 /// The default of the JDK and of MIT's library.
 const CLOCK_SKEW_SECONDS: i64 = 300;
@@ -107,7 +108,7 @@ fn digest_md5(mut accounts: Accounts, config: &Sasl) -> Mechanism {
         return Mechanism::RefusedByFips;
     }
     if let Some(password) = &config.super_password {
-        // As in Java: the password counts only if the file lists the user.
+        // As in Java, the override applies only if the file lists the user.
         if accounts.password_of(SUPER).is_some() {
             accounts.set(SUPER, Password::new(password.reveal().to_owned()));
         }
@@ -115,7 +116,7 @@ fn digest_md5(mut accounts: Accounts, config: &Sasl) -> Mechanism {
     Mechanism::DigestMd5(accounts)
 }
 
-/// `place` says where the login stands, for errors.
+/// `place` is the login's location in the JAAS file, for error messages.
 fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechanism, ServerError> {
     let unusable = |why: String| ServerError::Config(format!("{place}: {why}"));
     let conf = krb5_conf(config)?;
@@ -132,7 +133,7 @@ fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechani
             keys.listing()
         )));
     }
-    // Without any other setting, users belong to the server's own realm.
+    // If no default realm is configured, use the server's own realm.
     let default_realm = default_realm.unwrap_or_else(|| service.realm().to_owned());
     let Kerberos {
         name_rules,
@@ -155,7 +156,7 @@ fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechani
     })
 }
 
-/// A file that the configuration names must exist. The system's own may be missing.
+/// An explicitly configured file must exist. The default file may be missing.
 fn krb5_conf(config: &Kerberos) -> Result<Krb5Conf, ServerError> {
     let path = config.conf_file.as_deref().unwrap_or(Path::new(KRB5_CONF));
     match std::fs::read(path) {
@@ -168,7 +169,7 @@ fn krb5_conf(config: &Kerberos) -> Result<Krb5Conf, ServerError> {
     }
 }
 
-/// Both sections must exist, whether authentication is required yet or not.
+/// Both sections must exist, even if authentication is not required yet.
 fn peer_auth(
     jaas: &Jaas,
     path: &Path,
@@ -222,7 +223,7 @@ mod tests {
             is_expected_of_clients: false,
             super_password: Some(Secret::new("other".to_owned())),
             kerberos: Kerberos {
-                // So the configuration of this machine does not matter.
+                // Independent of this machine's Kerberos configuration.
                 conf_file: Some("/dev/null".into()),
                 default_realm: None,
                 name_rules: "DEFAULT".to_owned(),
@@ -321,7 +322,7 @@ mod tests {
         );
     }
 
-    /// Java's server starts, too, and tells clients that they have to log in.
+    /// The Java server also starts, and tells clients that they must authenticate.
     #[test]
     fn a_server_without_accounts_starts_though_clients_need_them() {
         let without = full().replacen("Server {", "Other {", 1);

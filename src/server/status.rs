@@ -1,4 +1,4 @@
-//! Gathers what the server tells about itself.
+//! Collects the server status for four-letter commands, the AdminServer and metrics.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -30,13 +30,14 @@ use crate::storage::{LogHandle, disk_space};
 use crate::tree::Tree;
 use crate::turns::Turns;
 
-/// Trace bits of a Java server after its start.
+/// The Java server's default trace mask.
 const TRACE_MASK: i64 = 306;
-/// With up to this many connections, a word that goes through all of them takes about a millisecond.
+/// Up to this many connections, a four-letter command that scans all of them takes about a millisecond.
 const FEW_CONNECTIONS_MAX: usize = 256;
-/// Commands of the AdminServer that are answered at the same time. The allocator keeps megabytes for each thread.
+/// Concurrent AdminServer commands. The allocator retains megabytes for each thread.
 const COMMANDS_MAX: usize = 2;
-/// Limit for the paths in `dump`. The tree has a long name once, and the list has it for each ephemeral below.
+/// Limit on the path bytes in `dump`. The tree stores a long name once, but the list repeats the name for every
+/// ephemeral below.
 const EPHEMERAL_LIST_BYTES_MAX: usize = 64 << 20;
 
 pub struct Status {
@@ -44,10 +45,10 @@ pub struct Status {
     pub config: ConfigView,
     pub whitelist: Whitelist,
     lists: Lists,
-    /// One word at a time goes through all connections, and one through the directories, whose disk may hang.
+    /// Only one command at a time scans all connections, and only one scans the data directories, whose disk may hang.
     at_connections: Arc<Turns>,
     pub(super) at_directories: Arc<Turns>,
-    /// For the AdminServer's commands that are no lists and do not go through the directories.
+    /// For AdminServer commands that neither build lists nor scan the directories.
     pub(super) at_commands: Turns,
     pub metrics: Arc<Metrics>,
     /// The directories whose sizes `dirs` and `conf` show.
@@ -57,19 +58,19 @@ pub struct Status {
     member: Option<Arc<Member>>,
     /// initLimit and syncLimit, for `conf`.
     limits: (u32, u32),
-    /// The configuration's file, without secrets.
+    /// The configuration file, with secrets redacted.
     source: ConfigSource,
     log: LogHandle,
-    /// `srst` does not reset the metrics: collectors expect that they only grow.
+    /// Whether `srst` leaves the metrics untouched: scrapers expect counters to be monotonic.
     keeps_metrics: bool,
     trace_mask: AtomicI64,
-    /// Digest mismatches of the tree that the metric counts already.
+    /// The tree's digest mismatches that are already counted in the metric.
     mismatches: AtomicU64,
-    /// The URL of the dashboard, if it is on.
+    /// The dashboard's URL, if enabled.
     pub dashboard: OnceLock<String>,
 }
 
-/// The parts of a status that the configuration gives.
+/// Further arguments of [`Status::new`].
 pub struct Told {
     /// initLimit and syncLimit.
     pub limits: (u32, u32),
@@ -80,7 +81,7 @@ pub struct Told {
 }
 
 impl Status {
-    /// The ports for clients, without TLS and with it; -1 for none. A reconfiguration may have changed them.
+    /// The plaintext and TLS client ports; -1 for none. A reconfiguration may have changed them.
     pub(super) fn client_ports(&self) -> [i32; 2] {
         match self
             .member
@@ -134,8 +135,8 @@ impl Status {
         crate::pipeline::wall_ms() + monotonic_ms - self.pipeline.now_ms()
     }
 
-    /// Length of the argument after the word. For a word that is not allowed it is zero, so that it is refused without
-    /// waiting for more.
+    /// Length of the argument that follows a four-letter command. Zero if the command is not whitelisted, so that the
+    /// command is rejected without waiting for more input.
     fn argument_len(&self, word: Word) -> usize {
         if self.whitelist.allows(word) {
             word.argument_len()
@@ -217,7 +218,7 @@ impl Words for Status {
         let word = Word::from_bytes(*first.first_chunk()?);
         match word.filter(|word| self.whitelist.allows(*word))? {
             Word::Conf | Word::Dirs => Some(self.at_directories.clone()),
-            // `mntr` counts their file descriptors.
+            // `mntr` counts the connections' file descriptors.
             Word::Cons | Word::Crst | Word::Stat | Word::Mntr => {
                 let are_many = self.pipeline.connections.count() > FEW_CONNECTIONS_MAX;
                 are_many.then(|| self.at_connections.clone())
@@ -290,7 +291,7 @@ impl StatusSource for Status {
             connections: self.pipeline.connections.count() as u64,
             requests_outstanding: self.pipeline.outstanding() as u64,
             zxid: tree.last_zxid().0,
-            // Java's table of nodes has the root under two names.
+            // Java's node table holds the root under two keys.
             nodes: tree.node_count() as u64 + 1,
             proposal_bytes: (self.pipeline.role() == Role::Leading).then(|| Sizes {
                 last: stats.proposal_bytes.last.load(Ordering::Relaxed),
@@ -326,7 +327,7 @@ impl StatusSource for Status {
         let tree = self.pipeline.tree();
         let seen = tree.digest().map_or(0, |digest| digest.mismatches());
         let told = self.mismatches.swap(seen, Ordering::Relaxed);
-        // A new tree counts from zero.
+        // The count restarts at zero when the tree is replaced.
         let new = seen.checked_sub(told).unwrap_or(seen);
         self.metrics.digest_mismatches_count.add(new);
         &self.metrics
@@ -435,7 +436,7 @@ impl StatusSource for Status {
 
     fn watches_by_path(&self, line: &mut dyn FnMut(WatchLine<'_>) -> ControlFlow<()>) {
         let mut by_path: Vec<(String, Vec<ConnId>)> = Vec::new();
-        // Stops at the greatest length of a list.
+        // Stop at the size limit of the list.
         let mut bytes = 0;
         self.pipeline.connections.each_data_watch(|path, conns| {
             let conns: Vec<ConnId> = conns.collect();
@@ -542,8 +543,8 @@ impl AdminSource for Status {
     }
 }
 
-/// Sessions with the paths of their ephemerals, until these have `bytes_max`. Read in pieces, so that no write waits for all
-/// of them.
+/// Each session's ephemeral paths, up to `bytes_max` in total. Reads in chunks, so that no write waits for the whole
+/// scan.
 fn ephemerals(pipeline: &Pipeline, bytes_max: usize) -> Vec<(i64, Vec<String>)> {
     const PIECE: usize = 4096;
     let owners = |tree: &Tree| Vec::from_iter(tree.ephemeral_owners().map(|(owner, _)| owner));
@@ -576,7 +577,7 @@ fn ephemerals(pipeline: &Pipeline, bytes_max: usize) -> Vec<(i64, Vec<String>)> 
     all
 }
 
-/// Connections with the paths whose data they watch, until these have `bytes_max`.
+/// The paths of each connection's data watches, up to `bytes_max` in total.
 fn watched_paths(pipeline: &Pipeline, bytes_max: usize) -> BTreeMap<ConnId, Vec<String>> {
     let mut by_conn: BTreeMap<ConnId, Vec<String>> = BTreeMap::new();
     let mut bytes = 0;

@@ -1,4 +1,4 @@
-//! How a server starts, refuses to start, and ends.
+//! Tests of startup, startup failures and shutdown.
 
 #![allow(clippy::unwrap_used)]
 use std::path::Path;
@@ -80,7 +80,7 @@ extern "C" fn clean_up() {
 #[test]
 fn after_an_error_no_library_cleans_up() {
     let code = exit_code_of(|_| {
-        // SAFETY: the function may be called at any time.
+        // SAFETY: `clean_up` is safe to call at any time.
         unsafe { libc::atexit(clean_up) };
         exit(10, &"the disk has failed");
     });
@@ -92,7 +92,7 @@ fn after_a_failed_start_no_library_cleans_up() {
     let code = exit_code_of(|dir| {
         let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let config = config_in(dir, other.local_addr().unwrap().port());
-        // SAFETY: the function may be called at any time.
+        // SAFETY: `clean_up` is safe to call at any time.
         unsafe { libc::atexit(clean_up) };
         run(&config, |error| match error {
             ServerError::Listen { .. } => 10,

@@ -1,5 +1,4 @@
-//! Sets up TLS as configured, for clients and for connections between servers, and again when a key or trust store
-//! changes.
+//! Sets up TLS for client and quorum connections, and reloads the contexts when a key store or trust store changes.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -19,9 +18,9 @@ use crate::net::security::{CHECKS_MAX, ClientSecurity};
 use crate::tls::context::{Context, Current};
 use crate::turns::Turns;
 
-/// Time between checks of the stores' files. Symbolic links to them and to their directories are followed each time.
+/// Interval for polling the store files. Symlinks to the files and their directories are resolved each time.
 const LOOK: Duration = Duration::from_secs(1);
-/// Certificates of other servers that are checked at the same time. As many sources get one more check each.
+/// Concurrent checks of other servers' certificates. The same number of sources get one spare permit each.
 const PEER_CHECKS_MAX: usize = 32;
 
 /// The TLS settings of all ports.
@@ -30,11 +29,11 @@ pub struct Securities {
     pub peers: PeerSecurity,
     /// `None`: the AdminServer speaks plaintext, or has no usable certificate.
     pub admin: Option<Arc<Context>>,
-    /// Decides whether a certificate names a user of the AdminServer. `None`: none does.
+    /// Verifies the client certificates that identify AdminServer users. `None`: no certificate identifies a user.
     pub admin_users: Option<Arc<Context>>,
-    /// `None`: the port for Prometheus speaks plaintext.
+    /// `None`: the Prometheus port speaks plaintext.
     pub metrics: Option<Arc<Context>>,
-    /// Contexts to renew when their files change, each with its name for the log.
+    /// Contexts to reload when their files change, each with a name for the log.
     reloaded: Vec<(&'static str, Arc<Context>)>,
 }
 
@@ -97,7 +96,7 @@ impl Securities {
                 }))
             }
         };
-        // As in Java, the server runs without the AdminServer then.
+        // As in Java, the server then runs without the AdminServer.
         let missed = |e: &ServerError| tracing::warn!("Problem starting AdminServer: {e}");
         let admin = config.admin.tls.as_ref();
         let admin = admin.and_then(|tls| context("the AdminServer", tls).inspect_err(missed).ok());
@@ -121,7 +120,7 @@ impl Securities {
         })
     }
 
-    /// Starts a thread that checks for changes until `stop` is set. `None` if no context is to be renewed.
+    /// Starts a thread that polls for changes until `stop` is set. Returns `None` if no context has reloading enabled.
     pub fn watch(&self, stop: Arc<AtomicBool>) -> io::Result<Option<JoinHandle<()>>> {
         let contexts = self.reloaded.clone();
         if contexts.is_empty() {
@@ -200,20 +199,20 @@ impl Securing for Peers {
     }
 }
 
-/// The types of TLS records, and the first byte of the version.
+/// The TLS record types, and the major version byte.
 const RECORDS: std::ops::RangeInclusive<u8> = 20..=24;
 const TLS_MAJOR: u8 = 3;
 
 impl Peers {
-    /// Decides by the first bytes, which stay unread. A peer that sends nothing for a while speaks plaintext.
+    /// Peeks at the first bytes to detect TLS. A peer that sends nothing until the timeout is assumed to speak
+    /// plaintext.
     async fn speaks_tls(&self, tcp: &TcpStream, remote: SocketAddr) -> io::Result<bool> {
         let limit = Duration::from_millis(self.context.settings().detection_ms.into());
         let look = async {
             let mut first = [0; 2];
             loop {
                 match tcp.peek(&mut first).await? {
-                    // One byte is already there, so waiting for the socket would return at once. The second byte has to
-                    // be polled.
+                    // With one byte buffered the socket stays readable, so poll for the second byte.
                     1 if RECORDS.contains(&first[0]) => tokio::time::sleep(PEEK_AGAIN).await,
                     0 | 1 => return Ok(false),
                     _ => return Ok(RECORDS.contains(&first[0]) && first[1] == TLS_MAJOR),
@@ -250,7 +249,7 @@ impl Peers {
     }
 }
 
-/// Time between checks of a connection that has sent one byte.
+/// Poll interval for a connection that has sent only one byte.
 const PEEK_AGAIN: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
@@ -280,8 +279,8 @@ mod tests {
         Securities::new(&config)
     }
 
-    /// A Java server starts all the same. But a server without its key would lock out all clients, so it is better that
-    /// the previous one stays in place.
+    /// The Java server starts regardless. But a server without a key would lock out all clients, so it is better to
+    /// fail and leave the previous server in place.
     #[test]
     fn a_key_that_is_not_there_is_missed_by_the_admin_server_and_stops_all_others() {
         let admin = "admin.forceHttps=true\nssl.quorum.keyStore.location=/nowhere/key.pem";
@@ -291,7 +290,7 @@ mod tests {
         assert!(securities(clients).is_err());
     }
 
-    /// Answers 200 to a user, 401 to others.
+    /// Responds with 200 to an identified user, otherwise with 401.
     struct ForUsers;
 
     impl Site for ForUsers {
@@ -305,7 +304,7 @@ mod tests {
         }
     }
 
-    /// Asks with the certificate of a member.
+    /// Sends a request with a member's certificate, and returns the HTTP status.
     async fn status_with(settings: &str) -> String {
         let settings = format!(
             "admin.forceHttps=true\nadmin.needClientAuth=true\nssl.quorum.keyStore.location=DATA/server.pem\n\

@@ -1,5 +1,6 @@
-//! Keeps a file of the clients that connected. The server writes it, `ferrokeeper log` reads it. It is not part of the
-//! data: if it is lost or full of newer clients, `ferrokeeper log` cannot name the clients of some sessions.
+//! The client log: a file that maps sessions to the clients that connected. Written by the server and read by
+//! `ferrokeeper log`. The file is not part of the data: if entries are lost or rotated out, `ferrokeeper log` cannot
+//! name the clients of some sessions.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -13,7 +14,7 @@ use std::time::Duration;
 
 use crate::pipeline::Pipeline;
 
-/// Bytes of one file. There are two, and the older one is deleted when the newer is full.
+/// Size limit per file. There are two files, and the older is deleted when the newer is full.
 const FILE_BYTES_MAX: u64 = 8 << 20;
 const CADENCE: Duration = Duration::from_secs(1);
 
@@ -33,7 +34,7 @@ fn older(file: &Path) -> PathBuf {
     file.with_extension("old")
 }
 
-/// Writes down new clients until `stop` is set.
+/// Starts a thread that appends new clients to the file until `stop` is set.
 pub fn write_down(
     data_dir: &Path,
     pipeline: Arc<Pipeline>,
@@ -67,7 +68,7 @@ fn append(path: &Path, lines: &str) -> io::Result<()> {
     }
     let open = || {
         let mut options = OpenOptions::new();
-        // Addresses and names are private.
+        // Addresses and user names are sensitive.
         options.append(true).create(true).mode(0o600).open(path)
     };
     let mut file = open()?;
@@ -75,7 +76,7 @@ fn append(path: &Path, lines: &str) -> io::Result<()> {
         fs::rename(path, older(path))?;
         file = open()?;
     }
-    // A line break first, because a crash may have cut the last line short.
+    // Start with a newline, because a crash may have left a partial last line.
     file.write_all(format!("\n{lines}").as_bytes())
 }
 
@@ -84,7 +85,7 @@ pub fn read(data_dir: &Path) -> HashMap<i64, Visitor> {
     let newer = file(data_dir);
     let mut visitors = HashMap::new();
     for path in [older(&newer), newer] {
-        // Without the file no client has a name.
+        // A missing file only leaves clients unnamed.
         let Ok(file) = File::open(path) else { continue };
         let lines = BufReader::new(file).lines().map_while(Result::ok);
         visitors.extend(lines.filter_map(|line| visitor(&line)));
@@ -92,7 +93,7 @@ pub fn read(data_dir: &Path) -> HashMap<i64, Visitor> {
     visitors
 }
 
-/// `None` for a line that a crash cut short.
+/// Returns `None` for a line that a crash left too short to parse.
 fn visitor(line: &str) -> Option<(i64, Visitor)> {
     let (session, rest) = line.strip_prefix("0x")?.split_once(' ')?;
     let session = u64::from_str_radix(session, 16).ok()? as i64;

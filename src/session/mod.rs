@@ -1,8 +1,8 @@
-//! The sessions that this server tracks: which are alive, and until when. Answers to `SessionTrackerImpl`,
-//! `ExpiryQueue` and the trackers of `quorum`: `LocalSessionTracker`, `LeaderSessionTracker`, `LearnerSessionTracker`.
+//! The sessions that this server tracks, and when they expire. Corresponds to Java's `SessionTrackerImpl`,
+//! `ExpiryQueue` and the trackers in `quorum`: `LocalSessionTracker`, `LeaderSessionTracker`, `LearnerSessionTracker`.
 //!
-//! Time is an argument, in milliseconds of one monotonic clock. A touch is a single store into the session, so a ping
-//! changes nothing that is shared. A session is moved to its right bucket when its old one is due.
+//! Time is an argument, in milliseconds on one monotonic clock. A touch is a single store into the session, so a ping
+//! does not modify the shared table. A session moves to its new expiry bucket lazily, when the old bucket is due.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -20,8 +20,8 @@ use hashbrown::HashMap;
 
 use crate::ids::{ConnId, LinkId, SessionId};
 
-/// The timeout that a restore for an ensemble gives to the sessions of the backup. Snapshots carry it to the other
-/// members, so each of them ends these sessions if it leads.
+/// The timeout that an ensemble restore assigns to the backup's sessions. Snapshots carry it to the other members, so
+/// whichever member leads expires these sessions.
 pub const RESTORED_TIMEOUT_MS: i32 = 0;
 
 #[derive(Debug)]
@@ -29,30 +29,30 @@ pub struct Session {
     pub id: SessionId,
     timeout_ms: AtomicI32,
     expires_at_ms: AtomicI64,
-    /// Extra time beyond the timeout, given since the client was last heard.
+    /// Extra time granted beyond the timeout since the client was last heard from.
     given_ms: AtomicI64,
-    /// The bucket in which it is checked next. Changed only while the table is locked.
+    /// The bucket in which the session is checked next. Changed only under the table lock.
     look_at_ms: AtomicI64,
-    /// It is being ended: later requests are refused.
+    /// The session is being closed, and later requests are rejected.
     closing: AtomicBool,
-    /// The session's connection, plus one. 0 means none.
+    /// The id of the session's connection, plus one. 0 means none.
     conn: AtomicU32,
-    /// On a leader: where its writes come from, see [`Owner`].
+    /// On a leader: where the session's writes come from, see [`Owner`].
     owner: AtomicU64,
-    /// On a learner: it is in the list of sessions that the leader will be told of.
+    /// On a learner: the session is queued for the next report to the leader.
     touched: AtomicBool,
-    /// A connection of it ended here while writes were unanswered.
+    /// One of the session's connections to this server closed with writes outstanding.
     left_writes: AtomicBool,
-    /// Which servers know it: a [`Reach`].
+    /// A [`Reach`].
     reach: AtomicU8,
 }
 
-/// Which servers know a session. It changes at most once, and only from [`Reach::Local`]. The thread that changes it
-/// decides what happens to the session. So a session cannot end here while the others are being told of it.
+/// Which servers know a session. Changes at most once, and only from [`Reach::Local`]. The thread that makes the change
+/// decides what happens to the session, so a session cannot end locally while it is being upgraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 enum Reach {
-    /// The whole ensemble, or it is being told.
+    /// The whole ensemble knows the session, or the upgrade is in progress.
     Global,
     /// This server only. No transaction mentions the session.
     Local,
@@ -63,7 +63,7 @@ enum Reach {
 /// Where a session's requests come from. A write from elsewhere means that the session has moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// A connection of this server.
+    /// A client connection to this server.
     Here,
     /// A learner.
     Link(LinkId),
@@ -88,7 +88,7 @@ impl Session {
         ![0, owner.code()].contains(&self.owner.load(Ordering::Acquire))
     }
 
-    /// Returns false if it has another owner.
+    /// Takes ownership if there is no owner yet. Returns false if the session has another owner.
     pub fn claim(&self, owner: Owner) -> bool {
         let mine = owner.code();
         let before = self.owner.load(Ordering::Acquire);
@@ -103,17 +103,18 @@ impl Session {
                 })
     }
 
-    /// Whether only this server knows it.
+    /// Whether only this server knows the session.
     pub fn is_local(&self) -> bool {
         self.reach.load(Ordering::Acquire) == Reach::Local as u8
     }
 
-    /// Makes a local session global. Returns true for the caller that has to tell the ensemble.
+    /// Makes a local session global. Returns true for the one caller that has to announce it to the ensemble.
     pub fn upgrade(&self) -> bool {
         self.leave_local(Reach::Global)
     }
 
-    /// Ends the session if it is local. Returns true for the caller that did so. No other server has to be told.
+    /// Ends the session if it is local. Returns true for the caller that ended it. No other server needs to be
+    /// notified.
     pub fn end_local(&self) -> bool {
         let ended = self.leave_local(Reach::Ended);
         if ended {
@@ -137,7 +138,7 @@ impl Session {
             .is_ok()
     }
 
-    /// Returns true for the first touch since the leader was told.
+    /// Returns true for the first touch since the last report to the leader.
     pub fn mark_touched(&self) -> bool {
         !self.touched.load(Ordering::Relaxed) && !self.touched.swap(true, Ordering::AcqRel)
     }
@@ -146,12 +147,12 @@ impl Session {
         self.touched.store(false, Ordering::Release);
     }
 
-    /// To be called when its connection ends while writes are unanswered.
+    /// Call when the session's connection closes with writes outstanding.
     pub fn leave_writes(&self) {
         self.left_writes.store(true, Ordering::Release);
     }
 
-    /// Whether [`Session::leave_writes`] was called since the last time.
+    /// Returns and clears the flag set by [`Session::leave_writes`].
     pub fn take_left_writes(&self) -> bool {
         self.left_writes.swap(false, Ordering::AcqRel)
     }
@@ -164,7 +165,7 @@ impl Session {
         self.closing.load(Ordering::Acquire)
     }
 
-    /// Returns true for the caller that closes it first.
+    /// Returns true for the first caller only.
     pub fn begin_closing(&self) -> bool {
         !self.closing.swap(true, Ordering::AcqRel)
     }
@@ -197,7 +198,7 @@ impl Session {
         self.given_ms.load(Ordering::Relaxed)
     }
 
-    /// Roughly when the client was last heard.
+    /// Roughly when the client was last heard from.
     pub fn silent_since_ms(&self) -> i64 {
         self.expires_at_ms() - i64::from(self.timeout_ms()) - self.given_ms()
     }
@@ -206,20 +207,20 @@ impl Session {
 #[derive(Default)]
 struct Table {
     by_id: HashMap<SessionId, Arc<Session>, RandomState>,
-    /// Sessions by the time of their next check, which is never later than they expire.
+    /// Sessions by the time of their next check, which is never later than their expiry.
     buckets: BTreeMap<i64, Vec<Arc<Session>>>,
     next_id: i64,
 }
 
 impl Table {
-    /// Moves the session to a bucket. An entry that it still has in another bucket does not count any more.
+    /// Moves the session to a bucket. Any entry for it in another bucket becomes stale.
     fn look_at(&mut self, at_ms: i64, session: Arc<Session>) {
         session.look_at_ms.store(at_ms, Ordering::Relaxed);
         self.buckets.entry(at_ms).or_default().push(session);
     }
 }
 
-/// Sessions that expire within this part of a tick end together. In Java they wait for the end of their tick.
+/// Sessions that time out within the same fraction of a tick expire together. Java rounds up to a whole tick.
 const BUCKETS_PER_TICK: i64 = 8;
 
 pub struct Sessions {
@@ -233,7 +234,7 @@ impl Sessions {
     /// `server` is the low byte of the server's id. `wall_ms` makes session ids differ after a restart.
     pub fn new(tick_ms: i32, server: u8, wall_ms: i64) -> Sessions {
         let first = (i64::from(server) << 56) | ((wall_ms << 16) & 0x00ff_ffff_ffff_0000);
-        // This value marks containers, so no session may have it.
+        // As an ephemeral owner this value marks containers, so no session may have it.
         let next_id = if first == i64::MIN { first + 1 } else { first };
         let table = Table {
             next_id,
@@ -264,15 +265,15 @@ impl Sessions {
         }
     }
 
-    /// Tracks a session that the ensemble knows. If it is tracked already, it is touched. If it was local, it becomes
-    /// global.
+    /// Tracks a global session. An already tracked session is touched, and a local one becomes global.
     pub fn track(&self, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
         let session = self.track_as(Reach::Global, id, timeout_ms, now_ms);
         session.upgrade();
         session
     }
 
-    /// The same for a session whose createSession is applied. It may have been resumed since, and keeps that timeout.
+    /// The same for a session whose createSession is being applied. If the session has been resumed in the meantime, it
+    /// keeps the renegotiated timeout.
     pub fn track_created(&self, id: SessionId, timeout_ms: i32, now_ms: i64) {
         let (session, _) = self.find_or_add(Reach::Global, id, timeout_ms, now_ms);
         self.touch(&session, now_ms);
@@ -327,7 +328,7 @@ impl Sessions {
         self.table.lock().by_id.get(&id).cloned()
     }
 
-    /// Forgets all sessions: the next leader says which are alive.
+    /// Forgets all sessions: the next leader determines which are alive.
     pub fn clear(&self) {
         let mut table = self.table.lock();
         table.by_id.clear();
@@ -349,7 +350,7 @@ impl Sessions {
         }
     }
 
-    /// Touches a session with a new timeout. If that is shorter, its next check may have to come earlier.
+    /// Touches a session with a new timeout. A shorter timeout may bring the next check forward.
     pub fn touch_with(&self, session: &Arc<Session>, timeout_ms: i32, now_ms: i64) {
         let shorter = timeout_ms < session.timeout_ms();
         session.timeout_ms.store(timeout_ms, Ordering::Relaxed);
@@ -372,7 +373,8 @@ impl Sessions {
         first.map_or(latest, |(at, _)| latest.min(*at))
     }
 
-    /// Adds the sessions whose time is over to `out`, in no order. They stay tracked until they are removed.
+    /// Adds the sessions that have timed out to `out`, in no particular order. They stay tracked until they are
+    /// removed.
     pub fn expired(&self, now_ms: i64, out: &mut Vec<Arc<Session>>) {
         let mut table = self.table.lock();
         while let Some(entry) = table.buckets.first_entry() {
@@ -400,19 +402,19 @@ impl Sessions {
         }
     }
 
-    /// Keeps a session that [`Sessions::expired`] returned, because another server decides about its end. It is checked
-    /// again later.
+    /// Keeps a session that [`Sessions::expired`] returned, because another server decides when it expires. The session
+    /// is checked again later.
     pub fn keep(&self, session: Arc<Session>, now_ms: i64) {
         self.touch(&session, now_ms);
         let expires = session.expires_at_ms();
         self.table.lock().look_at(expires, session);
     }
 
-    /// Gives a session that [`Sessions::expired`] returned more time, although its client was not heard.
+    /// Extends a session that [`Sessions::expired`] returned, although its client has not been heard from.
     pub fn prolong(&self, session: Arc<Session>, until_ms: i64) {
         let (before, until) = (session.expires_at_ms(), self.bucket(until_ms));
         let (at, order) = (&session.expires_at_ms, Ordering::Relaxed);
-        // Changes nothing if the client was heard in the meantime.
+        // Changes nothing if the session was touched in the meantime.
         if before < until && at.compare_exchange(before, until, order, order).is_ok() {
             session.given_ms.fetch_add(until - before, order);
         }
@@ -428,7 +430,7 @@ impl Sessions {
         self.len() == 0
     }
 
-    /// The first byte of all ids that this server gives.
+    /// The first byte of all session ids that this server assigns.
     pub fn server(&self) -> u8 {
         self.server
     }
@@ -438,7 +440,7 @@ impl Sessions {
         table.by_id.values().filter(|s| s.is_local()).count()
     }
 
-    /// All local sessions, or all others, with the time at which they expire.
+    /// All local or all other sessions, with their expiry times.
     pub fn snapshot(&self, local: bool) -> Vec<(SessionId, i64)> {
         self.table
             .lock()
@@ -460,7 +462,7 @@ mod tests {
         out.into_iter().map(|s| s.id.0).collect()
     }
 
-    /// Also if it is tracked when the clock begins, like all sessions after a restart.
+    /// Even if the session is tracked at time zero, like all sessions after a restart.
     #[test]
     fn expires_soon_after_its_timeout() {
         for began in [0, 1, 500, 999] {

@@ -4,7 +4,7 @@ use crate::ids::SessionId;
 
 const SECRET: i64 = 0xB341_5C00;
 
-/// Computed like `java.util.Random` with the id as its seed, because clients have passwords from Java servers.
+/// Computed like `java.util.Random` seeded from the id, because clients may hold passwords issued by Java servers.
 pub fn password(id: SessionId) -> [u8; 16] {
     const MULTIPLIER: u64 = 0x5_DEEC_E66D;
     const MASK: u64 = (1 << 48) - 1;

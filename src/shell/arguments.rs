@@ -1,4 +1,4 @@
-//! Parses the command line of `ferrokeeper cli`, and the lines that a user types. Answers to
+//! Parses the command line of `ferrokeeper cli`, and the lines that a user types. Corresponds to Java's
 //! `ZooKeeperMain.MyCommandOptions`.
 
 use std::io::BufRead;
@@ -17,7 +17,7 @@ pub struct Arguments {
     pub is_quiet: bool,
     /// `key=value` of each `-D` before the command.
     pub definitions: Vec<String>,
-    /// The command to run. If it is empty, commands are read from the input.
+    /// The command to run. If empty, commands are read from stdin.
     pub command: Vec<String>,
 }
 
@@ -97,9 +97,9 @@ impl Arguments {
     }
 }
 
-/// The command that a user may have meant by an unknown word.
+/// Suggests the command that a mistyped word may have meant.
 pub fn similar(word: &str, commands: impl IntoIterator<Item = clap::Command>) -> Option<String> {
-    // clap can only do this for its own subcommands.
+    // clap offers suggestions only for its own subcommands.
     let known = clap::Command::new("any")
         .disable_help_subcommand(true)
         .subcommands(commands);
@@ -118,7 +118,7 @@ pub fn lines(script: impl BufRead) -> impl Iterator<Item = String> {
     lines.map(|line| jute::decode_utf8(line.strip_suffix(b"\r").unwrap_or(&line)).into_owned())
 }
 
-/// Splits a line into words. A word may be in quotes if it begins with one. A quote that is never closed is ignored.
+/// Splits a line into words. A quote is special only at the start of a word. An unclosed quote is ignored.
 pub fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();

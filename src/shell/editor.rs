@@ -1,5 +1,5 @@
-//! Reads commands at a terminal: with editing, a history that is kept, and completion of commands, options and paths.
-//! Answers to `JLineZNodeCompleter`.
+//! Reads commands from a terminal, with line editing, persistent history, and completion of commands, options and
+//! paths. Corresponds to Java's `JLineZNodeCompleter`.
 
 use std::borrow::Cow;
 use std::io::{IsTerminal, Write};
@@ -19,11 +19,11 @@ use super::{Shell, all_commands, pages};
 use crate::client::{Client, State, path};
 
 const HISTORY_LINES: usize = 1000;
-/// The most completions of a path that are offered.
+/// Maximum number of path completions offered.
 const CHILDREN_MAX: usize = 1000;
-/// With more completions than this, the user is asked first.
+/// Above this many completions, the user is asked before they are listed.
 const CHILDREN_UNASKED_MAX: usize = 100;
-/// The characters of a name that a list of completions shows. `rustyline` counts its width in 16 bits.
+/// Maximum characters of a name shown in the completion list. `rustyline` stores widths in 16 bits.
 const OFFERED_CHARS_MAX: usize = 1000;
 const GREEN: &str = "32";
 const YELLOW: &str = "33";
@@ -82,7 +82,7 @@ pub(super) fn run(shell: &mut Shell) -> bool {
                     // If this fails, only a history entry is missing.
                     let _ = editor.add_history_entry(line.as_str());
                 }
-                // Otherwise the command could not end the session.
+                // Drops the completer's reference to the client, which would keep the command from closing the session.
                 *client.lock() = None;
                 shell.execute_line(line.trim_end());
             }
@@ -112,8 +112,8 @@ struct Edited {
 }
 
 impl Edited {
-    /// Prints `text` above the line, and then the line again. `rustyline` can do that itself, but then it loses keys
-    /// that arrive together.
+    /// Returns the output that prints `text` above the line and then redraws the line. `rustyline` can do this itself,
+    /// but then loses keys that arrive together.
     fn below(&self, text: &str, columns: usize) -> String {
         let cells = |text: &str| text.chars().count();
         let Edited { prompt, line, .. } = self;
@@ -124,7 +124,7 @@ impl Edited {
             rows => format!("\x1b[{rows}A"),
         };
         let to_begin = up(cursor / columns);
-        // A full line only continues on the next one when something is written there.
+        // After a full row, the terminal wraps only when the next character is written.
         let wrap = if end.is_multiple_of(columns) {
             "\n"
         } else {
@@ -176,7 +176,8 @@ impl Highlighter for Completions {
             line.clone_into(&mut edited.line);
             edited.position = position;
         }
-        // The whole line is always drawn again. So an event cannot be printed between the line and a single new key.
+        // Always redraws the whole line, so that an event cannot be printed between the line and a newly typed
+        // character.
         true
     }
 }
@@ -257,8 +258,8 @@ fn offered(name: &str) -> String {
     name.chars().take(OFFERED_CHARS_MAX).collect()
 }
 
-/// Drops some completions, but keeps the last one: whatever the first and the last begin with, all of them do, and that
-/// part is completed.
+/// Caps the completions but keeps the last one. The common prefix of the first and the last is then still that of the
+/// whole sorted list, and that prefix is what gets completed.
 fn some_of(mut sorted: Vec<String>) -> Vec<String> {
     if sorted.len() > CHILDREN_MAX {
         sorted.drain(CHILDREN_MAX - 1..sorted.len() - 1);
@@ -280,7 +281,7 @@ mod tests {
         let short = edited("ls /", 2).below("event", 10);
         assert!(short.starts_with("\r\x1b[Jevent\n"), "{short:?}");
         assert!(short.ends_with("ls /\r\x1b[4C"), "{short:?}");
-        // Two lines of ten characters and one of two. The cursor is at the end of the second.
+        // Two rows of ten characters and one of two. The cursor is at the end of the second row.
         let long = edited("0123456789abcdefghij", 17).below("event", 10);
         assert!(long.starts_with("\x1b[1A\r\x1b[Jevent\n"), "{long:?}");
         assert!(long.ends_with("hij\x1b[1A\r\x1b[9C"), "{long:?}");

@@ -1,7 +1,7 @@
-//! `ferrokeeper cli`: the commands of zkCli.sh with their names, options and messages. They come from a terminal, from
-//! a script on stdin, or from the command line. Output is text or JSON.
+//! `ferrokeeper cli`: the commands of zkCli.sh, with the same names, options and messages. Commands come from a
+//! terminal, a script on stdin, or the command line. Output is text or JSON.
 //!
-//! Must not know how a request is sent. Answers to `ZooKeeperMain`.
+//! Must not know how requests are sent. Corresponds to Java's `ZooKeeperMain`.
 
 pub mod arguments;
 mod commands;
@@ -29,12 +29,12 @@ use crate::sasl::Login;
 
 const WRONG_OPTIONS: u8 = 2;
 const NOT_FOUND: u8 = 127;
-/// How often a wait for the connection checks.
+/// Poll interval while waiting for a connection.
 const LOOK: Duration = Duration::from_millis(20);
-/// How long the first prompt waits, because it shows whether there is a connection.
+/// How long to wait for a connection before the first prompt, which shows the connection state.
 const FIRST_PROMPT: Duration = Duration::from_secs(1);
 
-/// Commands of the shell itself, with their arguments.
+/// The shell's built-in commands, with their argument syntax.
 const OWN: [(&str, &str); 7] = [
     ("connect", "host:port"),
     ("exit", ""),
@@ -45,7 +45,7 @@ const OWN: [(&str, &str); 7] = [
     ("redo", "cmdno"),
 ];
 
-/// Why a command has no result.
+/// The error from a failed command.
 #[derive(Debug)]
 pub struct Failed {
     text: String,
@@ -76,7 +76,7 @@ impl From<CallError> for Failed {
     }
 }
 
-/// The messages of zkCli.sh. For other errors, those of `KeeperException`.
+/// zkCli.sh's message for the error, falling back to `KeeperException`'s.
 fn failure_text(failure: &Failure) -> String {
     let path = failure.path.as_deref().unwrap_or("null");
     let said = match failure.code {
@@ -143,13 +143,13 @@ pub struct Shell {
     host: String,
     printer: Arc<Printer>,
     history: Vec<String>,
-    /// A user types the commands.
+    /// Whether a user types the commands at a terminal.
     is_typed: bool,
     exit_code: u8,
     is_done: bool,
 }
 
-/// Runs the shell from its arguments to its exit code.
+/// Runs the shell and returns its exit code.
 pub fn run(arguments: Arguments, properties: &Properties) -> ExitCode {
     let tls = match ClientTls::new(properties) {
         Ok(tls) => tls,
@@ -302,7 +302,7 @@ impl Shell {
         complain(&Json::object(vec![("error", Json::object(error))]).to_string());
     }
 
-    /// `None`: the command ran others, and their exit code counts.
+    /// `Ok(None)` leaves the exit code as an earlier or nested command set it.
     fn process(&mut self, words: &[String]) -> Result<Option<Json>, Failed> {
         let Some((name, rest)) = words.split_first() else {
             usage(&self.printer);
@@ -410,7 +410,7 @@ impl Shell {
     }
 }
 
-/// Waits until the client has a session or has failed to get one. Returns `false` at the limit.
+/// Waits until the client has a session or has failed for good. Returns `false` on timeout.
 fn is_decided(client: &Client, limit: Duration) -> bool {
     let limit = Instant::now() + limit;
     while client.state() == State::Connecting {
@@ -422,7 +422,7 @@ fn is_decided(client: &Client, limit: Duration) -> bool {
     true
 }
 
-/// The commands that send requests, with their arguments.
+/// The commands that send requests, with their argument syntax.
 pub fn commands() -> impl Iterator<Item = (&'static str, &'static str)> {
     commands::ALL.iter().map(|c| (c.name, c.syntax))
 }

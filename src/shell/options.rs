@@ -1,6 +1,6 @@
-//! Parses the options of a command like zkCli.sh does: options may stand anywhere, short ones may be written together,
-//! and a word that begins with a hyphen is an option unless the option before it needs a value. Answers to
-//! commons-cli's `DefaultParser`.
+//! Parses a command's options like zkCli.sh: options may appear anywhere, short options may be combined, and a word
+//! that begins with a hyphen is an option unless the preceding option needs a value. Corresponds to commons-cli's
+//! `DefaultParser`.
 
 /// An option, and whether a value follows it.
 pub struct Spec {
@@ -74,7 +74,7 @@ pub fn parse(specs: &'static [Spec], tokens: &[String]) -> Result<Parsed, String
     }
 }
 
-/// Parses an option. Returns it if its value is still missing.
+/// Parses an option token. Returns the option's name if its value must come from the next token.
 fn option(
     specs: &'static [Spec],
     token: &str,
@@ -99,7 +99,7 @@ fn option(
     if long.is_some() {
         return Err(unknown());
     }
-    // Several one-letter options in a word. After one that takes a value, the rest is the value.
+    // Combined one-letter options. After one that takes a value, the rest of the token is the value.
     for (at, letter) in text.char_indices() {
         let spec = find(specs, letter.encode_utf8(&mut [0; 4])).ok_or_else(unknown)?;
         let rest = &text[at + letter.len_utf8()..];
@@ -115,7 +115,8 @@ fn option(
     Ok(None)
 }
 
-/// Whether the word is an option. Negative numbers are not, and neither are words that begin like no known option.
+/// Whether the token is an option. Negative numbers are not, nor are tokens whose name and first letter are both
+/// unknown.
 fn is_option(specs: &'static [Spec], token: &str) -> bool {
     let text = token.trim_start_matches('-');
     let name = text.split('=').next().unwrap_or(text);

@@ -1,11 +1,11 @@
-//! Shows long lists at a terminal: in columns and in pages.
+//! Displays long lists on a terminal, in columns and through a pager.
 
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
 
 /// Space between two columns.
 const GAP: usize = 2;
-/// The size if the terminal does not tell it.
+/// The fallback if the terminal does not report its size.
 const SIZE: Size = Size {
     columns: 80,
     rows: 24,
@@ -34,7 +34,7 @@ pub(super) fn size() -> Size {
     }
 }
 
-/// Lines with as many names as fit. Names are sorted along the lines, so the order continues on the next page.
+/// Lays out as many names per line as fit. The order is row-major, so that it continues from page to page.
 pub(super) fn columns(names: &[String], width: usize) -> String {
     let longest = names.iter().map(|name| name.chars().count()).max();
     let cell = (longest.unwrap_or(0) + GAP).min(width);
@@ -47,7 +47,7 @@ pub(super) fn columns(names: &[String], width: usize) -> String {
     text
 }
 
-/// Shows the text with the user's pager, or with `less`. Without either, prints it at once.
+/// Shows the text in `$PAGER`, or else `less`. Prints the text directly if the pager cannot be started.
 pub(super) fn show(text: &str) -> io::Result<()> {
     let mut pager = match std::env::var("PAGER") {
         Ok(named) if !named.trim().is_empty() => {

@@ -1,4 +1,4 @@
-//! Formats nodes, times and bytes. Answers to `StatPrinter` and the formatters of zkCli.sh.
+//! Formats stats, times and bytes. Corresponds to Java's `StatPrinter` and the output formatters of zkCli.sh.
 
 use std::fmt::Write;
 
@@ -41,7 +41,7 @@ pub fn stat_json(stat: &Stat) -> Json {
     ])
 }
 
-/// A local time in the form of `Date.toString`.
+/// Formats a local time like Java's `Date.toString`.
 pub fn date(unix_ms: i64) -> String {
     match timestamp::local(unix_ms) {
         Some(tm) => {
@@ -61,7 +61,7 @@ pub fn date(unix_ms: i64) -> String {
     }
 }
 
-/// Data as text, or in base64 if it is no text.
+/// The data as text, or as base64 if it is not valid UTF-8.
 pub fn data_json(data: Option<&[u8]>) -> Vec<(&'static str, Json)> {
     match data.map(|data| (data, std::str::from_utf8(data))) {
         None => vec![("data", Json::Null)],
@@ -82,7 +82,7 @@ pub fn from_base64(text: &str) -> Option<Vec<u8>> {
         .ok()
 }
 
-/// A table in Netty's format. Empty for no data.
+/// A hex dump in Netty's format. Empty if there is no data.
 pub fn hex_dump(data: &[u8]) -> String {
     if data.is_empty() {
         return String::new();
@@ -123,7 +123,7 @@ pub fn permissions(bits: i32) -> String {
     set.map(|(letter, _)| *letter).collect()
 }
 
-/// Parses `scheme:id:perms,...`. Entries that are wrong are reported and left out, as in zkCli.sh.
+/// Parses `scheme:id:perms,...`. Malformed entries and unknown permissions are reported and skipped, as in zkCli.sh.
 pub fn parse_acl(text: &str, mut complain: impl FnMut(String)) -> Vec<Acl<'static>> {
     let mut list = Vec::new();
     for entry in text.split(',') {

@@ -1,5 +1,5 @@
-//! The shell's output: results and events on stdout, errors on stderr, as text or as JSON. Events have a thread of
-//! their own: the session's thread has to ping, also while nobody reads the output.
+//! The shell's output: results and events on stdout, errors on stderr, as text or as JSON. Events are printed by a
+//! separate thread, because the session thread must keep pinging even when nobody reads the output.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
@@ -13,16 +13,16 @@ use crate::json::Json;
 use crate::logging;
 use crate::proto::{EventType, KeeperState};
 
-/// The exit code of a process that was ended by a closed pipe.
+/// The exit code of a process killed by SIGPIPE.
 const PIPE_CLOSED: i32 = 141;
 
-/// Events that wait to be printed. With more, the session's thread waits too.
+/// Maximum number of queued events. At this limit the session thread prints them itself, and may block.
 const EVENTS_WAITING_MAX: usize = 100_000;
 
 const RED: &str = "31";
 const CYAN: &str = "36";
 
-/// Prints a text above the line that is being edited.
+/// A callback that prints text above the line being edited.
 pub type Above = Box<dyn FnMut(String) + Send>;
 
 pub struct Printer {
@@ -30,7 +30,7 @@ pub struct Printer {
     /// Prints only results.
     pub is_quiet: bool,
     pub shows_events: AtomicBool,
-    /// Held while events are printed, which keeps them in order.
+    /// Locked while events are printed, to keep them in order.
     above: Mutex<Option<Above>>,
     events: Mutex<Vec<String>>,
     event_came: Condvar,
@@ -61,7 +61,7 @@ impl Printer {
         }
     }
 
-    /// Prints a list of names. If it is longer than a line of the terminal, in columns.
+    /// Prints a list of names, in columns if the list is wider than the terminal.
     pub fn names(&self, names: &[String]) {
         let list = format!("[{}]", names.join(", "));
         if self.is_json || !io::stdout().is_terminal() {
@@ -88,7 +88,7 @@ impl Printer {
         }
     }
 
-    /// Prints on stderr, where the original does. Does nothing if results are JSON.
+    /// Prints a message that zkCli.sh prints on stderr. Does nothing if results are JSON.
     pub fn aside(&self, text: impl AsRef<str>) {
         self.print_events();
         if !self.is_json {
@@ -98,7 +98,7 @@ impl Printer {
         }
     }
 
-    /// Whether a user reads the messages, and not a script that expects the original's.
+    /// Whether a person reads the messages, rather than a script that expects zkCli.sh's.
     pub fn has_reader(&self) -> bool {
         !self.is_json && io::stderr().is_terminal()
     }
@@ -109,7 +109,7 @@ impl Printer {
         }
     }
 
-    /// Prints a greeting or something else that is no result.
+    /// Prints a greeting or another message that is not a result.
     pub fn remark(&self, text: &str) {
         self.print_events();
         if !self.is_json && !self.is_quiet {
@@ -137,7 +137,7 @@ impl Printer {
         }
     }
 
-    /// Prints the events that wait. No result overtakes them.
+    /// Prints the queued events. Called before each result, so that results never overtake events.
     pub fn print_events(&self) {
         let mut above = self.above.lock();
         let events = std::mem::take(&mut *self.events.lock());
@@ -192,8 +192,8 @@ fn out(text: &str) {
     }
 }
 
-/// Replaces control characters if the text goes to a terminal, because other clients may have written them. A pipe gets
-/// every byte.
+/// Escapes control characters in output to a terminal, because other clients may have written them. Output to a pipe is
+/// left unchanged.
 fn for_terminal(text: &str, is_terminal: bool) -> Cow<'_, str> {
     let tells = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
     if !is_terminal || !text.contains(tells) {

@@ -1,8 +1,8 @@
-//! A disk that promises exactly as much as the real storage. Writes are done in their order, several appends may share
-//! an fsync, and writes that were not synced at a crash are lost, all or in part. A checkpoint holds only what is
-//! durable in the log.
+//! A simulated disk with exactly the guarantees of the real storage. Writes complete in order, several appends may
+//! share an fsync, and a crash loses some or all unsynced writes. A checkpoint holds only transactions that are durable
+//! in the log.
 //!
-//! Knows nothing of time: the world says when a sync is done. Answers to `storage`.
+//! Has no notion of time: the world decides when an fsync completes. Stands in for `storage`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ impl Log {
         self.txns.truncate(keep);
     }
 
-    /// Up to where the log can be purged if the state is at `zxid` and `retain` transactions before that are kept.
+    /// The zxid up to which the log can be purged if the state is at `zxid` and `retain` earlier transactions are kept.
     pub fn purge_point(&self, zxid: Zxid, retain: usize) -> Zxid {
         let keep_from = self.after(zxid).saturating_sub(retain);
         keep_from
@@ -74,13 +74,13 @@ pub enum Write {
     CurrentEpoch(Epoch),
     Append(Vec<Txn>),
     Cut(Zxid),
-    /// A snapshot from the leader. The tree and an empty log replace everything.
+    /// A snapshot from the leader. Replaces the checkpoint and empties the log.
     Install(Arc<Image>),
     SeenConfig(Membership),
     CommittedConfig(Membership),
 }
 
-/// What survives a crash.
+/// The state that survives a crash.
 #[derive(Clone)]
 pub struct Stable {
     pub accepted: Epoch,
@@ -129,11 +129,11 @@ pub struct Disk<M> {
     pub stable: Stable,
     /// Writes that are not synced yet.
     queue: VecDeque<(Write, M)>,
-    /// How many of them the current fsync covers.
+    /// How many queued writes the current fsync covers.
     syncing: usize,
 }
 
-/// The most appends that share an fsync.
+/// The maximum number of appends that share an fsync.
 const GROUP_MAX: usize = 16;
 
 impl<M: Clone> Disk<M> {
@@ -161,7 +161,7 @@ impl<M: Clone> Disk<M> {
         self.queue.push_back((write, mark));
     }
 
-    /// Begins an fsync if there is something to write and no other one is running.
+    /// Starts an fsync if writes are queued and no fsync is in progress.
     pub fn begin(&mut self) -> bool {
         if self.syncing > 0 || self.queue.is_empty() {
             return false;
@@ -176,7 +176,8 @@ impl<M: Clone> Disk<M> {
         true
     }
 
-    /// The fsync is done. Returns the marks of its writes, in order. `look` sees each write before it takes effect.
+    /// Completes the fsync and returns the marks of its writes, in order. `look` is called before each write takes
+    /// effect.
     pub fn finish(&mut self, mut look: impl FnMut(&Stable, &Write)) -> Vec<M> {
         let done = self.queue.drain(..self.syncing);
         self.syncing = 0;
@@ -193,8 +194,8 @@ impl<M: Clone> Disk<M> {
         self.queue.is_empty()
     }
 
-    /// The process or the machine crashed. The first of the unsynced writes may have reached the disk, and the first
-    /// transactions of an append. A torn transaction is recognised and dropped when the log is opened.
+    /// Simulates a process or machine crash. A prefix of the unsynced writes may reach the disk, including a prefix of
+    /// the transactions of an append. A torn transaction is detected and dropped when the log is opened.
     pub fn crash(&mut self, rng: &mut Rng, mut look: impl FnMut(&Stable, &Write)) {
         let queue = std::mem::take(&mut self.queue);
         let reached = if rng.chance(700) {
@@ -255,7 +256,7 @@ mod tests {
 
     #[test]
     fn only_what_was_synced_survives_a_crash_that_leaves_nothing() {
-        // For every seed, synced writes survive, and of the others only the first ones do.
+        // For every seed, synced writes survive, and only a prefix of the unsynced writes does.
         let mut lost_all = 0;
         for seed in 0..200 {
             let mut disk = disk();

@@ -1,5 +1,5 @@
-//! The simulated counterpart of the driver in `server`. It passes inputs to the core and carries out its outputs in
-//! their order, on the simulated disk and network. It decides nothing.
+//! The simulated counterpart of the driver in `server`. Feeds inputs to the core and executes the core's outputs in
+//! order, on the simulated disk and network. Makes no protocol decisions.
 
 mod election_port;
 mod outputs;
@@ -25,8 +25,8 @@ impl World {
         }
         let (committed, last_seen) = self.configs_at_start(node);
         self.trace(|| configured(node, &committed, last_seen.as_ref()));
-        // If a server crashed after writing a configuration and before reporting it, this is the first time that it is
-        // in force.
+        // If the server crashed after writing a configuration but before reporting it, the configuration becomes active
+        // only now.
         let verdict = self.oracle.configs.configured(node, &committed);
         self.oracle.note(verdict);
         let scenario = &self.scenario;
@@ -101,7 +101,7 @@ impl World {
         self.input(node, Input::Tick);
     }
 
-    /// The process or the machine crashes in the middle of its work.
+    /// Crashes the process, or the whole machine, at an arbitrary point.
     pub fn crash(&mut self, node: NodeIx) {
         if self.servers[node].process.take().is_none() {
             return;

@@ -1,4 +1,4 @@
-//! The nemesis: which faults happen, when, and when they end.
+//! The nemesis: injects faults, and decides when they end.
 
 use super::network::NodeIx;
 use super::workload::MS;
@@ -110,7 +110,7 @@ impl World {
         }
     }
 
-    /// Leaders are hit more often than others.
+    /// Picks the server to hit, preferring the leader.
     fn victim(&mut self) -> NodeIx {
         let leader = self.servers.iter().position(|s| {
             s.process

@@ -1,5 +1,4 @@
-//! A whole tree as a value, for checkpoints and snapshots, and the digest by which two trees are compared. Knows no
-//! disk and no link.
+//! A whole tree as a value, for checkpoints and snapshots, and a digest for comparing two trees. Does no I/O.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -78,7 +77,7 @@ impl Image {
     }
 }
 
-/// Equal for equal trees and session tables, whatever order they were built in.
+/// Equal for equal trees and session tables, regardless of insertion order.
 pub fn digest(tree: &Tree) -> u64 {
     let mut sum = 0u64;
     for (id, node) in tree.all() {
@@ -92,7 +91,7 @@ pub fn digest(tree: &Tree) -> u64 {
     sum
 }
 
-/// Says where a tree differs from the right one.
+/// Describes where `tree` differs from the expected tree `right`.
 pub fn difference(tree: &Tree, right: &Tree) -> String {
     let paths = [tree, right].map(|tree| tree.all().map(|(id, _)| tree.path_of(id)));
     let hash = |tree: &Tree, path: &str| tree.get(path).map(|node| node_hash(tree, path, node));
@@ -105,7 +104,7 @@ pub fn difference(tree: &Tree, right: &Tree) -> String {
 }
 
 fn node_hash(tree: &Tree, path: &str, node: &Node) -> u64 {
-    // Members update their configuration's node themselves, without a transaction.
+    // Members update the config znode locally, without a transaction.
     if path == "/zookeeper/config" {
         return 0;
     }
@@ -129,7 +128,7 @@ fn node_hash(tree: &Tree, path: &str, node: &Node) -> u64 {
     hasher.finish()
 }
 
-/// FNV-1a: the standard hasher's keys are random.
+/// FNV-1a, because the standard hasher is randomly keyed.
 pub struct Fnv(u64);
 
 impl Default for Fnv {

@@ -1,9 +1,10 @@
-//! Two simulators. Each runs a whole ensemble from a seed. The one in this module runs the protocol alone: the peers of
-//! `zab`, the trees and the operations are real; network, disks, clocks and the driver are simulated. It runs thousands
-//! of worlds a minute. In [`real`] everything else is real as well, including clients' connections. A seed that fails
-//! is printed, and can be run again.
+//! Two deterministic simulators, each of which runs a whole ensemble from a seed. One run is called a world. The
+//! simulator in this module runs only the protocol: the `zab` peers, the trees and the operations are real; network,
+//! disks, clocks and the driver are simulated. It runs thousands of worlds a minute. [`real`] runs the rest of the
+//! server as well, including client connections. A failing seed is printed and can be replayed.
 //!
-//! Outside of [`real`], nothing here may depend on a clock, a thread, a source of randomness or the order of a hash table.
+//! Outside of [`real`], nothing here may depend on a clock, a thread, a source of randomness or the order of a hash
+//! table.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -38,17 +39,17 @@ pub use world::Outcome;
 /// The options of a run besides the seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// The number of voters. `None`: the seed decides.
+    /// The number of voters. If `None`, the seed decides.
     pub servers: Option<usize>,
-    /// In some worlds, the members change.
+    /// Allows reconfigurations, which then happen in some worlds.
     pub operator: bool,
     /// Prints every step.
     pub trace: bool,
-    /// The mistake that the core makes.
+    /// The bug to inject into the core.
     pub mistake: Option<Mistake>,
 }
 
-/// Runs one world to its end.
+/// Runs one world to completion.
 pub fn run(seed: u64, options: Options) -> Outcome {
     let (mut scenario, rng) = scenario::Scenario::of(seed, options.servers);
     scenario.reconfigures &= options.operator;

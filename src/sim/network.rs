@@ -1,8 +1,8 @@
-//! The network between servers: for each pair a lane of the election port, and the links of the quorum port. Data
-//! crosses it as bytes, as on a socket. Only a snapshot's stream crosses as a tree.
+//! The network between servers: a lane per pair for the election port, and links for the quorum port. Data is
+//! transferred as bytes, as on a socket. Only a snapshot stream is transferred as a tree.
 //!
-//! A blocked direction holds back its data, as TCP does, until it is open again or the link is given up. Knows nothing
-//! of time: the world says when something arrives. Answers to `QuorumCnxManager` and the sockets.
+//! Like TCP, a blocked direction holds back data until the direction is unblocked or the link is closed. Has no notion
+//! of time: the world decides when data arrives. Corresponds to Java's `QuorumCnxManager` and the sockets.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub type NodeIx = usize;
 #[derive(Clone)]
 pub enum Payload {
     Packet(Vec<u8>),
-    /// The stream after a SNAP packet, with its end mark.
+    /// The snapshot stream after a SNAP packet, including the end marker.
     Stream(Arc<Image>),
     /// The other end closed.
     Fin,
@@ -41,7 +41,7 @@ impl Side {
     }
 }
 
-/// The world's number for a link. Each end has a [`LinkId`] of its own.
+/// Identifies a link in the world. Each end has its own [`LinkId`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct WireId(pub u64);
 
@@ -70,7 +70,7 @@ pub struct End {
 #[derive(Default)]
 pub struct Pipe {
     pub in_flight: VecDeque<Payload>,
-    /// When the last of them arrives. Later ones do not overtake it.
+    /// The arrival time of the last payload in flight. Later payloads never arrive earlier.
     pub last_at: u64,
 }
 
@@ -94,13 +94,13 @@ impl Wire {
     }
 }
 
-/// One direction of an election connection. One message can wait, and a newer one replaces it.
+/// One direction of an election connection. At most one message is queued, and a newer one replaces the queued one.
 #[derive(Default)]
 pub struct Lane {
     pub waiting: Option<Vec<u8>>,
-    /// The last message. It is sent again if the connection comes back and no newer one waits.
+    /// The last message, which is resent after a reconnect unless a newer one is queued.
     pub last: Option<Vec<u8>>,
-    /// The waiting message is scheduled already.
+    /// Delivery of the queued message is already scheduled.
     pub busy: bool,
     pub broken: bool,
 }
@@ -166,7 +166,7 @@ impl Network {
             .retain(|_, wire| wire.ends.iter().any(|end| end.open));
     }
 
-    /// The open ends of a server, oldest first.
+    /// The open link ends of a server, oldest first.
     pub fn ends_of(&self, node: NodeIx) -> Vec<(WireId, Side)> {
         let mut found = Vec::new();
         for (id, wire) in &self.wires {

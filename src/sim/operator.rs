@@ -1,5 +1,5 @@
-//! The operator changes the members of the ensemble while everything else goes on. It also starts servers whose own
-//! configuration does not list them any more.
+//! The simulated operator: reconfigures the ensemble concurrently with the workload and the faults. Also starts servers
+//! that are no longer listed in their own configuration.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub const LIMITS: Limits = Limits {
     multiple_addresses: false,
 };
 
-/// The members, for a leader's prep.
+/// The membership as a leader's prep stage needs it.
 pub fn members_of(peer: &Peer, id: ServerId) -> Members {
     let mut members = Members::new(id, LIMITS, quorum::is_quorum, peer.committed_config());
     let learners = peer.learners().into_iter();
@@ -29,16 +29,16 @@ pub fn members_of(peer: &Peer, id: ServerId) -> Members {
 }
 
 impl World {
-    /// The configurations that this server starts with. A server that is not listed would not start, so the operator
-    /// adds it to the file that the server has. The file keeps its version: if the server forgot which configuration it
-    /// had acknowledged, it could form a quorum with others that never heard of that one. It is added as an observer,
-    /// because it has no vote until a reconfiguration adds it.
+    /// The configurations that this server starts with. An unlisted server would refuse to start, so the operator adds
+    /// the server to its local file. The file keeps its version: a server that forgot which configuration it had
+    /// acknowledged could form a quorum with others that never saw that configuration. The server is added as an
+    /// observer, because it has no vote until a reconfiguration adds it.
     pub fn configs_at_start(&mut self, node: NodeIx) -> (Membership, Option<Membership>) {
         let stable = &self.servers[node].disk.stable;
         let last_seen = stable.seen_config.clone();
         let own = &self.lines[node];
         let Some(mut committed) = stable.committed_config.clone() else {
-            // As installed: the first members, and this server.
+            // A fresh installation: the initial members plus this server.
             let mut first = self.membership.clone();
             first.servers.insert(own.id, own.clone());
             return (first, last_seen);
@@ -84,7 +84,8 @@ impl World {
         }
     }
 
-    /// Writes follow while the change is not committed, and a slow disk may get them much later than the change.
+    /// Schedules writes while the reconfiguration is uncommitted. A slow disk may persist the writes much later than
+    /// the reconfiguration.
     fn overlap(&mut self, leader: NodeIx) {
         let longest = 2 * self.scenario.disk_delay.1;
         for _ in 0..self.operator.below(6) {
@@ -98,7 +99,8 @@ impl World {
         }
     }
 
-    /// A random change: a server joins, leaves, or changes its role or address. Or all members are chosen anew.
+    /// A random reconfiguration: one server joins, leaves, or changes its role or address, or the whole membership is
+    /// replaced.
     fn wanted_change(&mut self, leader: NodeIx) -> Wanted {
         let Some(process) = &self.servers[leader].process else {
             return Wanted::default();
@@ -132,7 +134,8 @@ impl World {
         }
     }
 
-    /// The server's line, sometimes with another role or address. (Servers here find each other by id, not by address.)
+    /// The server's line, sometimes with a different role or address. (Simulated servers find each other by id, not by
+    /// address.)
     fn changed(&mut self, mut line: ServerLine) -> ServerLine {
         line.role = match self.operator.chance(200) {
             true => Role::Observer,

@@ -1,4 +1,4 @@
-//! Combines all checkers. The world reports what happens, and the first violation is kept.
+//! Combines all checkers. The world reports events, and the oracle keeps the first violation.
 
 use bytes::Bytes;
 
@@ -27,7 +27,6 @@ pub struct Oracle {
     digests: Digests,
     /// Committed transactions that a disk has removed since the last check.
     lost: Vec<Zxid>,
-    /// The first violation.
     pub violation: Option<Violation>,
 }
 
@@ -72,7 +71,8 @@ impl Oracle {
         }
     }
 
-    /// A server delivered a transaction. If it is the first one, a quorum's disks have to hold the transaction.
+    /// Checks a transaction that a server delivered. At the first delivery, the transaction must be on the disks of a
+    /// quorum.
     pub fn delivered<'a>(
         &mut self,
         node: NodeIx,
@@ -124,7 +124,7 @@ impl Oracle {
         }
     }
 
-    /// A disk finished writing. A quorum must still have the committed transactions that it removed.
+    /// Called after a disk write. A quorum must still have any committed transactions that the write removed.
     pub fn wrote<'a>(&mut self, disks: impl Iterator<Item = (ServerId, &'a Stable)> + Clone) {
         for zxid in std::mem::take(&mut self.lost) {
             let newest = std::iter::once(Quorum::new(self.configs.newest()));
@@ -133,8 +133,8 @@ impl Oracle {
         }
     }
 
-    /// A server sends a packet on a link of the quorum port. `asked` is the epoch that the leader on this link
-    /// announced.
+    /// Checks a packet that a server sends on a quorum link. `asked` is the epoch that the leader announced on this
+    /// link.
     pub fn sends(
         &mut self,
         node: NodeIx,
@@ -173,7 +173,7 @@ impl Oracle {
         }
     }
 
-    /// A voter sends a notification to a voter. Other servers are told the vote of the last election.
+    /// Checks a notification from one voter to another. Non-voters are sent the vote of the last election instead.
     pub fn notifies(&mut self, node: NodeIx, id: i64, stable: &Stable, vote: &Notification) {
         if vote.state == PeerState::Looking && vote.leader == id {
             let said = (Zxid(vote.zxid), Epoch(vote.peer_epoch));

@@ -1,4 +1,4 @@
-//! The bytes of the requests that simulated clients send, and the contents of the answers.
+//! Encodes the requests of simulated clients, and decodes the responses.
 
 use jute::{Buffer, Text};
 
@@ -9,7 +9,7 @@ use crate::proto::client::{
 };
 use crate::proto::{Acl, ErrorCode, Id, OpCode};
 
-/// A record is its fields in their order, so a tuple does as well.
+/// A jute record is just its fields in order, so a tuple works too.
 pub fn bytes<T: serde::Serialize>(record: &T) -> Vec<u8> {
     jute::to_vec(record).expect("a record of our own fits the format")
 }
@@ -20,7 +20,7 @@ pub const EPHEMERAL_SEQUENTIAL: i32 = 3;
 pub const CONTAINER: i32 = 4;
 const SEQUENTIAL_WITH_TTL: i32 = 6;
 
-/// An access list that gives all rights to one identity.
+/// An ACL that grants all permissions to one identity.
 fn acl(scheme: &'static str, id: &'static str) -> Option<Vec<Acl<'static>>> {
     let (scheme, id) = (Text::from(scheme), Text::from(id));
     Some(vec![Acl {
@@ -42,7 +42,7 @@ pub fn create_ttl(prefix: &str, ttl_ms: i64) -> Vec<u8> {
     [create(prefix, b"", SEQUENTIAL_WITH_TTL), bytes(&ttl_ms)].concat()
 }
 
-/// Only the identities of the connection have rights on this node.
+/// Creates a znode that only the connection's identities may access.
 pub fn create_own(path: &str, flags: i32) -> Vec<u8> {
     bytes(&(path, "", acl("auth", ""), flags))
 }
@@ -124,7 +124,7 @@ pub fn sync(path: &str) -> Vec<u8> {
     })
 }
 
-/// Sets the data of all these nodes, if the first one exists.
+/// A multi that checks that the first znode exists, then sets the data of all the znodes.
 pub fn multi(sets: &[(&str, &[u8])]) -> Vec<u8> {
     let check = sets
         .first()
@@ -145,7 +145,7 @@ pub fn multi_of(parts: impl IntoIterator<Item = (OpCode, Vec<u8>)>) -> Vec<u8> {
     out
 }
 
-/// The answer to the first part of a multiRead, unless that failed.
+/// The result of the first operation of a multiRead, unless that operation failed.
 pub fn first_part(mut body: &[u8]) -> Option<&[u8]> {
     let header: MultiHeader = jute::read(&mut body).ok()?;
     (header.err == ErrorCode::OK).then_some(body)
@@ -168,7 +168,7 @@ pub fn set_watches(last_zxid: i64, data: &[String], exist: &[String], child: &[S
     })
 }
 
-/// Data and version from the answer to a getData.
+/// The data and version in a getData response.
 pub fn data(body: &[u8]) -> Option<(Vec<u8>, i32)> {
     let response: GetDataResponse<'_> = jute::from_slice(body).ok()?;
     Some((response.data.or_empty().to_vec(), response.stat.version))

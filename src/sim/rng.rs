@@ -1,12 +1,12 @@
-//! The only source of randomness in a simulated world: SplitMix64. The same seed gives the same run, on every machine
-//! and with every release of the compiler.
+//! The only source of randomness in a simulated world: SplitMix64. The same seed gives the same run on every machine
+//! and with every compiler version.
 
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 
 impl Rng {
     pub fn new(seed: u64) -> Rng {
-        // So that neighbouring seeds do not begin alike.
+        // Keeps adjacent seeds from starting with similar output.
         let mut rng = Rng(seed ^ 0x5851_f42d_4c95_7f2d);
         rng.next();
         rng
@@ -20,7 +20,7 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number in `0..n`. 0 if that is empty.
+    /// A number in `0..n`, or 0 if `n` is 0.
     pub fn below(&mut self, n: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(n)) >> 64) as u64
     }
@@ -29,7 +29,7 @@ impl Rng {
         self.below(len as u64) as usize
     }
 
-    /// A number in this range, both ends included.
+    /// A number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low) + 1)
     }
@@ -42,7 +42,7 @@ impl Rng {
         &items[self.index(items.len())]
     }
 
-    /// Picks each item as often as its weight says.
+    /// Picks an item with a probability proportional to its weight.
     pub fn weighted<'a, T>(&mut self, items: &'a [(u64, T)]) -> &'a T {
         let number = self.below(items.iter().map(|(weight, _)| weight).sum());
         let mut sum = 0;
@@ -53,7 +53,7 @@ impl Rng {
         &picked.expect("the number is below the sum").1
     }
 
-    /// A generator of its own, so that one part of the world does not influence another.
+    /// An independent generator, so that one part of the world does not influence another.
     pub fn fork(&mut self) -> Rng {
         Rng::new(self.next())
     }

@@ -1,9 +1,9 @@
-//! Turns a seed into an experiment: how many servers, how fast the network and the disks, which faults and how often.
+//! Derives a scenario from a seed: the number of servers, network and disk latency, and the kinds and rates of faults.
 
 use super::rng::Rng;
 use super::workload::{MS, Time};
 
-/// How often, in a thousand, the nemesis chooses each fault.
+/// The probability, per mille, that the nemesis chooses each fault.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Faults {
     pub crash: u64,
@@ -22,38 +22,38 @@ pub struct Faults {
 pub struct Scenario {
     pub voters: usize,
     pub observers: usize,
-    /// The longest pause between two things that a member does.
+    /// The longest pause between a member's writes or syncs.
     pub pause_of_work: Time,
     pub tick_ms: u64,
     pub init_limit: u64,
     pub sync_limit: u64,
     pub faults_from: Time,
     pub faults_until: Time,
-    /// The pause between faults, from and to.
+    /// The minimum and maximum pause between faults.
     pub pause: (Time, Time),
     pub faults: Faults,
     pub link_delay: (Time, Time),
     pub disk_delay: (Time, Time),
-    /// In a thousand fsyncs.
+    /// Failure probability per fsync, per mille.
     pub fsync_fails: u64,
     pub clock_skew_ppm: u64,
-    /// In a thousand half ticks.
+    /// Checkpoint probability per half tick, per mille.
     pub checkpoint: u64,
     pub retain_max: usize,
     pub history_sent_max: u64,
     pub always_snapshot: bool,
-    /// How many learners may be brought up to date at a time, with a snapshot or without.
+    /// The maximum number of concurrent learner syncs, by snapshot or by diff.
     pub syncs_max: u64,
     pub epoch_wait_ms_max: Option<u64>,
-    /// The members change.
+    /// Whether the operator reconfigures the ensemble.
     pub reconfigures: bool,
-    /// Servers that run from the beginning and are no members.
+    /// The number of spare servers, which run from the start but are not initial members.
     pub guests: usize,
-    /// How many counters an epoch has.
+    /// The zxid counter at which an epoch is exhausted.
     pub counter_end: u32,
 }
 
-/// In how many worlds of a thousand the epochs run out of counters.
+/// The share of worlds, per mille, in which epochs exhaust their zxid counter.
 const SHORT_EPOCHS: u64 = 100;
 
 impl Scenario {
@@ -100,17 +100,17 @@ impl Scenario {
             },
             _ => all,
         };
-        // A generator of its own, so that the rest of the seed's world does not depend on it.
+        // A separate generator, so that these choices do not affect the rest of the seed's world.
         let mut operator = Rng::new(!seed);
         let reconfigures = operator.chance(400);
         let guests = operator.index(3);
-        // Another one, for the same reason.
+        // A second generator, for the same reason.
         let mut of_epochs = Rng::new(seed.rotate_left(32));
         let counter_end = match of_epochs.chance(SHORT_EPOCHS) {
             true => of_epochs.between(20, 200) as u32,
             false => u32::MAX,
         };
-        // And a third one, for limits that most ensembles leave at their defaults.
+        // A third generator, for limits that most ensembles leave at their defaults.
         let mut of_limits = Rng::new((!seed).rotate_left(32));
         let always_snapshot = of_limits.chance(50);
         let syncs_max = if of_limits.chance(200) { 1 } else { 100 };

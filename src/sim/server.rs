@@ -1,4 +1,4 @@
-//! A simulated server: its disk and, while it runs, its process.
+//! A simulated server: a disk and, while the server runs, a process.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,25 +16,25 @@ pub struct Server {
     pub id: ServerId,
     pub disk: Disk<Mark>,
     pub process: Option<Process>,
-    /// The number of its current or last process.
+    /// The number of the current or last process.
     pub incarnation: u32,
-    /// By how many millionths its clock is fast.
+    /// Clock drift in parts per million. Positive is fast.
     pub clock_ppm: i64,
     pub clock_offset_ms: u64,
-    /// Its disk is slow until this time.
+    /// The disk is slow until this time.
     pub slow_disk_until: Time,
-    /// It crashes after this many more outputs.
+    /// The server crashes after this many more outputs.
     pub crash_in: Option<u64>,
 }
 
 impl Server {
-    /// Milliseconds on its own clock.
+    /// Milliseconds on the server's own clock.
     pub fn clock_ms(&self, now: Time) -> u64 {
         let gained = (i128::from(now) * i128::from(self.clock_ppm) / 1_000_000) as i64;
         now.saturating_add_signed(gained) / 1000 + self.clock_offset_ms
     }
 
-    /// When its clock will show `clock_ms`.
+    /// The world's time at which the server's clock will show `clock_ms`.
     pub fn when(&self, clock_ms: u64) -> Time {
         let own = clock_ms.saturating_sub(self.clock_offset_ms) * 1000;
         let lost = (i128::from(own) * i128::from(self.clock_ppm) / 1_000_000) as i64;
@@ -52,10 +52,10 @@ pub struct Dial {
 pub struct Process {
     pub peer: Peer,
     pub tree: Tree,
-    /// Includes transactions that are still on their way to the disk.
+    /// Includes transactions that are not durable yet.
     pub log: Log,
     pub status: Status,
-    /// The number of its role, counted up with each change.
+    /// Incremented at each role change.
     pub term: u64,
     pub serving: Option<Serving>,
     pub upstream: Option<LinkId>,
@@ -63,7 +63,7 @@ pub struct Process {
     pub group: Vec<Txn>,
     /// Complete snapshots that are not installed yet.
     pub snapshots: BTreeMap<LinkId, Arc<Image>>,
-    /// Links on which nothing but a SNAP or a part of its stream has come since this time.
+    /// Links whose latest data was a SNAP or part of a snapshot stream, with the arrival time of that data.
     pub silent_since: BTreeMap<LinkId, Time>,
     pub dial: Option<Dial>,
     /// When the next tick is scheduled.

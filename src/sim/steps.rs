@@ -1,4 +1,5 @@
-//! For tests of a few threads: each stands still before every lock, and a seed chooses which one goes on.
+//! Deterministic interleaving for tests with a few threads: each thread pauses before every lock, and a seed chooses
+//! which thread continues.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -22,7 +23,7 @@ thread_local! {
     static OWN: OnceCell<Handover> = const { OnceCell::new() };
 }
 
-/// Tries to take the lock in each turn. Returns `None` in a thread that takes locks normally.
+/// Tries the lock once per turn. Returns `None` on a thread that is not run by [`interleave`] and so locks normally.
 pub fn lock_in_turn<G>(mut try_lock: impl FnMut() -> Option<G>) -> Option<G> {
     super::real::may_preempt();
     while OWN.try_with(|own| own.get().is_some_and(Handover::pass)) == Ok(true) {
@@ -33,7 +34,7 @@ pub fn lock_in_turn<G>(mut try_lock: impl FnMut() -> Option<G>) -> Option<G> {
     None
 }
 
-/// Runs all of these at the same time. Whenever one comes to a lock, the seed chooses which one continues.
+/// Runs the closures concurrently. Whenever one reaches a lock, the seed chooses which one continues.
 pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send>>) {
     let mistake = mistake::made();
     let start = |run: Box<dyn FnOnce() + Send>| {

@@ -1,4 +1,4 @@
-//! A few seeds of the protocol's simulator. `compat-tests/workspace/seeds.rs` runs many, and injects bugs.
+//! A few seeds of the protocol simulator. `compat-tests/workspace/seeds.rs` runs many, and injects bugs.
 
 use super::{Options, run};
 
@@ -23,7 +23,7 @@ fn a_few_seeds_pass_with_and_without_an_operator() {
     }
 }
 
-/// ZOOKEEPER-1277: leaders step down in time, again and again, and nothing is lost by that.
+/// ZOOKEEPER-1277: leaders repeatedly step down before the zxid counter overflows, and no data is lost.
 #[test]
 fn epochs_that_run_out_of_counters_are_followed_by_others() {
     let end = |seed: &u64| super::scenario::Scenario::of(*seed, None).0.counter_end;

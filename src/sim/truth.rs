@@ -1,7 +1,7 @@
-//! What really happened, which no server in the world can know: every proposed transaction, the one committed history,
-//! and every state that a client may have seen. The checkers compare with this.
+//! The ground truth, which no simulated server can know: every proposed transaction, the single committed history, and
+//! every state that a client may have seen. The checkers compare against this model.
 //!
-//! Knows servers and clients only by their numbers.
+//! Knows servers and clients only by number.
 
 use std::collections::BTreeMap;
 
@@ -24,13 +24,13 @@ pub struct Committed {
     pub session: SessionId,
     pub cxid: i32,
     pub op: OpCode,
-    /// The answer that the client must get.
+    /// The error code that the client must get.
     pub error: ErrorCode,
-    /// The path of a node that it created.
+    /// The path of the created znode, if any.
     pub path: Option<String>,
 }
 
-/// The state of a node from some zxid on.
+/// The state of a znode from some zxid on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
     pub version: i32,
@@ -51,10 +51,10 @@ pub struct Truth {
     pub sessions: BTreeMap<SessionId, Lifetime>,
     nodes: BTreeMap<String, Vec<(Zxid, Option<Version>)>>,
     events: BTreeMap<String, Vec<(Zxid, EventType)>>,
-    /// All events, in their order.
+    /// All watch events, in order.
     pub changes: Vec<(Zxid, String, EventType)>,
     by_request: BTreeMap<(SessionId, i32), usize>,
-    /// The numbers of a client's requests begin anew with each connection.
+    /// Whether a client's xids restart with each connection.
     pub numbers_anew: bool,
 }
 
@@ -92,33 +92,33 @@ impl Truth {
         self.committed.get(at)
     }
 
-    /// The session that the last transaction ended, if it expired.
+    /// The session that the last transaction closed, if the session expired.
     pub fn expired(&self) -> Option<SessionId> {
         let last = self.committed.last()?;
         (last.op == OpCode::CLOSE_SESSION && last.cxid == 0).then_some(last.session)
     }
 
-    /// The transaction that a request became, if it was committed.
+    /// The committed transaction for a request, if any.
     pub fn of_request(&self, session: SessionId, cxid: i32) -> Option<&Committed> {
         self.by_request
             .get(&(session, cxid))
             .and_then(|at| self.committed.get(*at))
     }
 
-    /// The state of a node when the tree was at `zxid`.
+    /// The state of a znode at `zxid`.
     pub fn node(&self, path: &str, zxid: Zxid) -> Option<&Version> {
         let history = self.nodes.get(path)?;
         let after = history.partition_point(|(at, _)| *at <= zxid);
         history.get(after.checked_sub(1)?)?.1.as_ref()
     }
 
-    /// The sorted names of a node's children when the tree was at `zxid`.
+    /// The sorted names of a znode's children at `zxid`.
     pub fn children(&self, parent: &str, zxid: Zxid) -> Vec<&str> {
         let names = self.below(parent, zxid).map(|(name, _)| name);
         names.filter(|name| !name.contains('/')).collect()
     }
 
-    /// All nodes below this one when the tree was at `zxid`, with their paths from there.
+    /// All descendants of `top` at `zxid`, with their relative paths.
     pub fn below(&self, top: &str, zxid: Zxid) -> impl Iterator<Item = (&str, &Version)> + use<'_> {
         let prefix = format!("{top}/");
         self.nodes
@@ -127,7 +127,7 @@ impl Truth {
             .filter_map(move |(path, name)| Some((name, self.node(path, zxid)?)))
     }
 
-    /// An operator restores the tree of the zxid `to`. Clients see it from the zxid `from` on.
+    /// Records that an operator restored the tree as of zxid `to`. Clients see the restored tree from zxid `from` on.
     pub fn go_back(&mut self, to: Zxid, from: Zxid) {
         self.tree = Tree::new(true);
         for txn in &self.committed[..self.position(to)] {
@@ -140,7 +140,7 @@ impl Truth {
         }
     }
 
-    /// The first change of a node after `since` that fires watches of these kinds.
+    /// The first change to a znode after `since` that fires an event of one of these kinds.
     pub fn first_event(
         &self,
         path: &str,
@@ -155,8 +155,8 @@ impl Truth {
             .find(|(_, kind)| kinds.contains(kind))
     }
 
-    /// Adds a transaction to the committed history. Fails if the bytes are no transaction, or if the request was
-    /// committed before.
+    /// Adds a transaction to the committed history. Fails if the bytes are not a transaction, or if the request was
+    /// already committed.
     pub fn commit(&mut self, zxid: Zxid, bytes: &Bytes) -> Result<(), String> {
         let mut changes = Changes::default();
         let (header, applied) =
@@ -225,7 +225,7 @@ impl Truth {
     }
 }
 
-/// The answer that the client gets: the code, and the path of a node that was created.
+/// The result that the client gets: the error code, and the path of the created znode, if any.
 pub fn outcome(applied: &Applied<'_>) -> (ErrorCode, Option<String>) {
     match applied {
         Applied::Error(code) => (*code, None),

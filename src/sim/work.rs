@@ -1,5 +1,5 @@
-//! What members do while they serve, so that the protocol has something to carry: a leader writes, and its learners
-//! send syncs. Only [`real`](super::real) serves clients, with the server's own code.
+//! The workload of the protocol simulator: a serving leader generates writes, and learners send syncs. Only
+//! [`real`](super::real) serves clients, with the server's own code.
 
 use std::collections::VecDeque;
 
@@ -21,11 +21,11 @@ use crate::proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
 use crate::tree::Tree;
 use crate::zab::{Input, Txn};
 
-/// A member that serves.
+/// The state of a member while it serves.
 pub struct Serving {
     pub epoch: Epoch,
     pub leader: Option<Leader>,
-    /// For each unanswered sync, how many transactions were committed when it was sent.
+    /// For each outstanding sync, the number of committed transactions when the sync was sent.
     syncs: VecDeque<usize>,
 }
 
@@ -63,7 +63,7 @@ impl Leader {
         }
     }
 
-    /// Makes a transaction from a request without a session. Returns `None` if the epoch has no counters left.
+    /// Turns a sessionless request into a transaction. Returns `None` if the epoch's zxid counter is exhausted.
     fn write(
         &mut self,
         tree: &Tree,
@@ -77,7 +77,7 @@ impl Leader {
         }
         self.last = zxid;
         let mut bytes = Vec::new();
-        // A transaction at the end is never used. It only shows the core that the epoch is over.
+        // The transaction at `end` is never used. It only signals to the core that the epoch is exhausted.
         if zxid != self.end {
             let mut context = WriteContext {
                 is_remote: true,
@@ -102,7 +102,7 @@ impl Leader {
     }
 }
 
-/// A random write to one of a few nodes. Some writes fail, and are transactions as well.
+/// A random write to one of a few znodes. Some writes fail, and become error transactions.
 fn something(rng: &mut Rng) -> (ops::Write, Vec<u8>) {
     let path = format!("/{}", rng.below(20));
     let data = rng.next().to_be_bytes();
@@ -117,7 +117,7 @@ fn something(rng: &mut Rng) -> (ops::Write, Vec<u8>) {
 }
 
 impl World {
-    /// Lets a member do something, and schedules the next time.
+    /// Makes a member write or sync, and schedules the member's next action.
     pub fn work(&mut self, node: NodeIx, incarnation: u32) {
         if !self.alive(node, incarnation) {
             return;
@@ -140,8 +140,8 @@ impl World {
         self.write(node, op, &body);
     }
 
-    /// Writes, if this server is a leader that serves. The transaction is proposed a little later, together with
-    /// others.
+    /// Prepares a write if this server is a serving leader. The transaction is proposed a little later, as part of a
+    /// group.
     pub fn write(&mut self, node: NodeIx, op: ops::Write, body: &[u8]) {
         let server = &mut self.servers[node];
         let (incarnation, time) = (server.incarnation, server.clock_ms(self.now) as i64);
@@ -177,7 +177,7 @@ impl World {
         }
     }
 
-    /// Handles packets for the driver: a learner sends a sync, or gets its answer.
+    /// Handles a packet that the core forwards to the driver: a learner's sync request, or the response to one.
     pub(super) fn upward(
         &mut self,
         node: NodeIx,
@@ -201,7 +201,7 @@ impl World {
                         format!("server {node} has the answer to a sync that it did not ask for");
                     return self.oracle.fail("sync", what);
                 };
-                // An old leader that does not know of a newer one answers with what it has.
+                // A deposed leader that does not know of its successor responds from stale state.
                 let is_newest = self.oracle.leadership.newest() == Some(epoch);
                 let has = self.oracle.delivery.position(node);
                 if is_newest && has < committed {

@@ -1,6 +1,6 @@
-//! The world: one queue of events ordered by (time, sequence), one thread, one seed. It owns the servers and the
-//! network, moves time, and handles one event after the other. `drive` has what a server does with an input, `work`
-//! what it writes, and `faults` what goes wrong.
+//! The world: one event queue ordered by (time, sequence), one thread, one seed. Owns the servers and the network,
+//! advances time, and handles one event at a time. `drive` processes a server's inputs, `work` generates writes, and
+//! `faults` injects faults.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -25,26 +25,26 @@ pub enum Event {
     Start(NodeIx),
     /// A peer's deadline is reached.
     Timer(NodeIx, u32),
-    /// An fsync is done.
+    /// An fsync completes.
     Disk(NodeIx, u32),
-    /// Time for a checkpoint, now and then.
+    /// A periodic chance of a checkpoint.
     HalfTick(NodeIx, u32),
     /// A member writes or sends a sync.
     Work(NodeIx, u32),
-    /// The transactions that a leader prepared go to the core.
+    /// A leader's prepared transactions are passed to the core.
     Flush(NodeIx, u32),
     /// Data arrives at the end of a link. The side is the sender's.
     Arrive(WireId, Side),
-    /// A lane's waiting message is sent.
+    /// A lane's queued message is sent.
     Lane(NodeIx, NodeIx),
-    /// An attempt to connect, with its number.
+    /// A connection attempt, with its number.
     Dial(NodeIx, u32, u64),
-    /// By now a snapshot's stream has come, or its link is given up.
+    /// The timeout of a snapshot stream. If the link is still silent, it is closed.
     StreamLimit(NodeIx, u32, LinkId),
     Nemesis,
-    /// The members may change.
+    /// The operator may reconfigure the ensemble.
     Operator,
-    /// A leader writes closely behind a change of the members.
+    /// A leader writes right after a reconfiguration.
     WriteBehind(NodeIx),
     /// A partition ends.
     Heal,
@@ -79,9 +79,9 @@ impl Ord for Scheduled {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Phase {
     Faults,
-    /// The faults are over. Something new has to be committed.
+    /// The faults are over. New transactions must be committed.
     Recovery,
-    /// Members write nothing any more. Every server has to get everything.
+    /// Writes have stopped. Every server must catch up.
     Settling,
     Over,
 }
@@ -93,9 +93,9 @@ pub struct World {
     pub rng: Rng,
     pub scenario: Scenario,
     pub rules: Rules,
-    /// The first members.
+    /// The initial membership.
     pub membership: Membership,
-    /// The line of every server, member or not.
+    /// The configuration line of every server, member or not.
     pub lines: Vec<ServerLine>,
     pub operator: Rng,
     pub servers: Vec<Server>,
@@ -111,14 +111,14 @@ pub struct World {
     pub events: u64,
 }
 
-/// From the last fault to new transactions. Elections, the loss of half-open connections and a discovery with the wrong
-/// leader can each take a limit of ten ticks, one after the other.
+/// The time limit from the last fault until new transactions commit. Elections, timeouts of half-open connections and a
+/// discovery with the wrong leader can each take ten ticks, one after the other.
 const RECOVERY_MS_MAX: u64 = 30_000;
-/// From then until all servers have them.
+/// The time limit from recovery until all servers have caught up.
 const SETTLING_MS_MAX: u64 = 20_000;
-/// Fewer new transactions may still be from the old leader.
+/// The number of new transactions that proves recovery. Fewer may all be from the old leader.
 const NEW_TXNS: usize = 20;
-/// The most events of one run. More would mean that something sends without end.
+/// The maximum number of events in a run. More would indicate an endless message loop.
 const EVENTS_MAX: u64 = 3_000_000;
 
 pub struct Outcome {
@@ -297,7 +297,7 @@ impl World {
         self.oracle.note(verdict);
     }
 
-    /// Names a server that does not serve or lacks something.
+    /// Describes a server that is not serving or has not caught up, if any.
     fn behind(&self) -> Option<String> {
         let all = self.oracle.truth.committed.len();
         let is_behind = |node: &NodeIx| {
@@ -312,8 +312,8 @@ impl World {
         Some(format!("server {node} has {has} of {all} transactions"))
     }
 
-    /// Whether a server without a vote has promised a later epoch than the current one. It cannot join before the next
-    /// election. A voter in this state causes one.
+    /// Whether a non-voting server has accepted a later epoch than the current one. Such a server cannot join before
+    /// the next election. A voter in this state triggers an election.
     fn is_out(&self, node: NodeIx) -> bool {
         let server = &self.servers[node];
         let newest = self.oracle.leadership.newest();

@@ -1,33 +1,32 @@
-//! Priorities of background work against requests, when both want the same processor. One of the files that name
-//! RocksDB.
+//! CPU priority of background work relative to request handling. One of the modules that use RocksDB directly.
 
 use crate::hooks;
 
-/// RocksDB's threads serve both stores. By default it starts one for flushes and one for merges. Then the log would
-/// wait while the state merges, and its writes would be stopped.
+/// Both stores share RocksDB's thread pools. With the default of one flush thread and one compaction thread, the log
+/// would wait for compactions of the state, and log writes would stall.
 const THREADS: usize = 2;
-/// About a third of the weight of a thread that serves requests: enough to go on beside any load.
+/// About a third of the scheduler weight of a request thread: enough to make progress under any load.
 const NICE: i32 = 5;
 
-/// To be called before the first store is opened.
+/// Sizes RocksDB's thread pools. Call before opening the first store.
 pub(super) fn make_room() {
     if !hooks::shares_process() {
         set_background_threads(THREADS);
     }
 }
 
-/// Gives RocksDB so many threads for flushes, and as many for merges.
+/// Gives RocksDB `count` flush threads and `count` compaction threads.
 pub fn set_background_threads(count: usize) {
-    // If this fails, everything still works, but less evenly.
+    // Failure is harmless, apart from less even latency.
     if let Ok(mut env) = rocksdb::Env::new() {
         env.set_low_priority_background_threads(count as i32);
         env.set_high_priority_background_threads(count as i32);
     }
 }
 
-/// Lowers the priority of this thread, of merges, and of the threads that write the log's tables. Otherwise those take
-/// a processor for several milliseconds from the thread whose fsync all clients wait for. To be called by the thread
-/// that writes checkpoints, when the stores are open.
+/// Lowers the priority of the calling thread and of RocksDB's compaction and flush threads. Otherwise they take the CPU
+/// for several milliseconds from the thread whose fsync all clients wait for. Call from the checkpoint thread once the
+/// stores are open.
 pub fn step_back() {
     if hooks::shares_process() {
         return;
@@ -47,7 +46,7 @@ pub fn step_back() {
 
 /// Thread 0 is the calling thread.
 fn set_nice(thread: libc::id_t) {
-    // SAFETY: a plain system call. On Linux it concerns a single thread; a failure does no harm.
+    // SAFETY: a plain system call. On Linux it affects a single thread, and failure is harmless.
     unsafe {
         libc::setpriority(libc::PRIO_PROCESS, thread, NICE);
     }

@@ -1,26 +1,26 @@
-//! Collects the changes of a checkpoint in memory, one part after the other, and sorts them by key.
+//! Buffers a checkpoint's changes in memory, one batch at a time, and sorts them by key.
 
 use std::cmp::Reverse;
 
 use super::record::NodeRecord;
 
-/// Order matters: a restart reads ACLs, then sessions, then nodes.
+/// Key prefixes. Order matters: startup reads ACLs, then sessions, then nodes.
 pub(super) const MARKER: &[u8] = &[0];
 pub(super) const ACL: u8 = 1;
 pub(super) const SESSION: u8 = 2;
 pub(super) const NODE: u8 = 3;
 
-/// Upper limit for most nodes, with their path.
+/// Upper bound on the encoded size of most nodes, including the path.
 const NODE_BYTES: usize = 2 << 10;
 const PAGE_BYTES: usize = 4 << 10;
 
-/// A part of what changed up to one zxid.
+/// A subset of the changes up to one zxid.
 pub struct CheckpointBatch {
     zxid: i64,
     installs: u64,
-    /// Keys and values, one after the other.
+    /// Keys and values, concatenated.
     bytes: Vec<u8>,
-    /// How much of its memory was written to already, so that the system has provided it.
+    /// Length of the prefix of `bytes` whose pages are already faulted in.
     resident: usize,
     changes: Vec<Change>,
 }
@@ -28,14 +28,14 @@ pub struct CheckpointBatch {
 struct Change {
     start: usize,
     key_end: usize,
-    /// `None` for a removal.
+    /// `None` for a delete.
     end: Option<usize>,
-    /// Bytes of the key, for sorting.
+    /// Eight bytes of the key, cached for sorting.
     word: u64,
 }
 
 impl CheckpointBatch {
-    /// A part of the checkpoint that brings the state to `zxid`.
+    /// Creates a batch for the checkpoint that advances the state to `zxid`.
     pub fn new(zxid: i64) -> Self {
         Self {
             zxid,
@@ -46,21 +46,21 @@ impl CheckpointBatch {
         }
     }
 
-    /// The same for a tree that `installs` other trees preceded since the start.
+    /// Tags the batch with the number of snapshot installs that preceded its tree since startup.
     #[must_use]
     pub fn behind(mut self, installs: u64) -> Self {
         self.installs = installs;
         self
     }
 
-    /// Makes this an empty batch for another checkpoint. It keeps its memory.
+    /// Clears the batch for reuse by another checkpoint, keeping the allocations.
     pub fn renew(&mut self, zxid: i64) {
         self.clear();
         self.zxid = zxid;
     }
 
-    /// Reserves memory for `nodes` nodes, up to `table_bytes` in all. That takes copies and new pages from the system,
-    /// which are better made now than later under the tree's lock. It is enough unless the nodes are large.
+    /// Reserves and pre-faults memory for `nodes` more nodes. When the buffer grows, it is sized for a table of
+    /// `table_bytes`. This keeps reallocation and page faults out of the tree lock, unless the nodes are large.
     pub fn make_room(&mut self, nodes: usize, table_bytes: usize) {
         self.changes.reserve(nodes);
         let (len, wanted) = (self.bytes.len(), nodes * NODE_BYTES);
@@ -151,14 +151,14 @@ impl CheckpointBatch {
         self.changes.clear();
     }
 
-    /// Sorts by key and keeps the last change of each.
+    /// Sorts by key and keeps only the last change per key.
     pub(super) fn sort(&mut self) {
         sort_behind(0, &mut self.changes, &self.bytes);
         let key = |change: &Change| &self.bytes[change.start..change.key_end];
         self.changes.dedup_by(|b, a| key(a) == key(b));
     }
 
-    /// Keys and values; a removal has none.
+    /// Iterates over keys and values. A delete has no value.
     pub(super) fn changes(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.changes.iter().map(|change| {
             let key = &self.bytes[change.start..change.key_end];
@@ -168,15 +168,15 @@ impl CheckpointBatch {
 }
 
 const WORD_BYTES: usize = size_of::<u64>();
-/// Fewer changes are compared directly.
+/// Smaller slices are sorted by comparing whole keys.
 const SORTED_BY_WORDS_MIN: usize = 32;
-/// Keys that agree in this many bytes are compared directly as well.
+/// Keys with a common prefix this long are also sorted by comparing whole keys.
 const DEPTH_MAX: usize = 1 << 10;
 
-/// Sorts changes whose keys begin with the same `depth` bytes. Of the same key the later change comes first.
+/// Sorts changes whose keys share the first `depth` bytes. For equal keys, the later change comes first.
 ///
-/// Keys are paths that begin alike and lie anywhere in memory. So one word of each key is read at a time, and the rest
-/// only of keys that agree in it.
+/// Keys are paths with long common prefixes, scattered in memory. So the sort loads one word of each key at a time, and
+/// reads further only for keys that tie on that word.
 fn sort_behind(depth: usize, changes: &mut [Change], bytes: &[u8]) {
     let rest = |change: &Change| &bytes[change.start + depth..change.key_end];
     if changes.len() < SORTED_BY_WORDS_MIN || depth >= DEPTH_MAX {
@@ -188,7 +188,7 @@ fn sort_behind(depth: usize, changes: &mut [Change], bytes: &[u8]) {
     for change in changes.iter_mut() {
         change.word = first_word(rest(change));
     }
-    // If two keys agree in a word that ends with zeros, the shorter key is a prefix of the other.
+    // If two keys tie on a zero-padded word, the shorter key is a prefix of the other.
     let known = |change: &Change| (change.word, rest(change).len().min(WORD_BYTES));
     changes.sort_unstable_by_key(known);
     for alike in changes.chunk_by_mut(|a, b| known(a) == known(b)) {
@@ -200,7 +200,7 @@ fn sort_behind(depth: usize, changes: &mut [Change], bytes: &[u8]) {
     }
 }
 
-/// The first bytes as a number that sorts as they do; padded with zeros.
+/// The first eight bytes, zero-padded, as an integer with the same sort order.
 fn first_word(bytes: &[u8]) -> u64 {
     let mut word = [0; WORD_BYTES];
     let len = bytes.len().min(WORD_BYTES);
@@ -216,7 +216,7 @@ mod tests {
 
     use super::*;
 
-    /// Keys that begin alike, are prefixes of one another, and hold zeros.
+    /// Keys that share prefixes, are prefixes of one another, and contain zero bytes.
     fn key() -> impl Strategy<Value = Vec<u8>> {
         let piece = prop_oneof![
             Just(b"/a-long-part-of-a-path".to_vec()),

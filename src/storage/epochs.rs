@@ -1,9 +1,8 @@
-//! What a member of an ensemble stores beside its log and its state. acceptedEpoch and currentEpoch are promises,
-//! durable before they are given. The third file is a hint, for a server that restarts: how much of its log was
-//! committed when it last noted that.
+//! Per-member metadata stored next to the log and the state. acceptedEpoch and currentEpoch are promises, made durable
+//! before they are sent. The commit mark is a hint for restarts: the last zxid recorded as committed.
 //!
-//! The epochs are two files of decimal text in the directory of the state, as in Java. They are apart from the stores
-//! because a member promises an epoch before it has any history of it. Answers to the epoch files of Java's
+//! As in Java, the epochs are two decimal text files in the state directory. They live outside the stores because a
+//! member accepts an epoch before it has any history from that epoch. Corresponds to the epoch files of Java's
 //! `QuorumPeer`.
 
 use std::path::{Path, PathBuf};
@@ -11,7 +10,7 @@ use std::path::{Path, PathBuf};
 use super::error::{ADVICE_DAMAGED, StorageError};
 use super::{mark, small};
 
-/// The two epochs of this server.
+/// This server's accepted and current epochs, with related marks and flags.
 #[derive(Debug)]
 pub struct Epochs {
     dir: PathBuf,
@@ -24,13 +23,13 @@ pub struct Epochs {
 }
 
 impl Epochs {
-    /// Reads both files. A missing file is `None`, not zero.
+    /// Reads the epoch files, marks and flags. A missing epoch file yields `None`, not zero.
     pub fn open(dir: &Path) -> Result<Self, StorageError> {
         let epochs = Self {
             dir: dir.to_path_buf(),
             accepted: read(&dir.join("acceptedEpoch"))?,
             current: read(&dir.join("currentEpoch"))?,
-            // A running server writes `exact-mark` before it removes this file.
+            // Read before `exact-mark`: a running server writes that mark before it removes this flag.
             is_fuzzy: dir.join(FUZZY).exists(),
             exact_from: mark::read_hint(&dir.join(EXACT)),
             committed: mark::read_hint(&dir.join(COMMITTED)),
@@ -57,12 +56,12 @@ impl Epochs {
         self.current
     }
 
-    /// The last zxid that is known to be committed, if one was ever noted. Later ones may be committed as well.
+    /// The last zxid known to be committed, if any was recorded. Later zxids may be committed too.
     pub fn committed(&self) -> Option<i64> {
         self.committed.max(self.exact_from)
     }
 
-    /// Not synced: without it, a restarted server only knows less.
+    /// Records the commit mark without an fsync. If the write is lost, a restarted server merely sees an older mark.
     pub fn note_committed(&mut self, zxid: i64) {
         if self.committed.unwrap_or(0) >= zxid {
             return;
@@ -73,38 +72,41 @@ impl Epochs {
         }
     }
 
-    /// Whether the data is from a backup and has not been served since.
+    /// Whether the data was restored from a backup and has not been served since.
     pub fn is_restored(&self) -> bool {
         self.is_restored
     }
 
-    /// Durable when it returns.
+    /// Durable on return.
     pub fn set_restored(&mut self, is_restored: bool) -> Result<(), StorageError> {
         self.set_flag(RESTORED, is_restored)?;
         self.is_restored = is_restored;
         Ok(())
     }
 
-    /// Whether the tree is from a leader's snapshot, and may lack the transactions that mend it.
+    /// Whether the tree came from a leader's fuzzy snapshot and may lack the transactions that make it consistent.
     pub fn is_fuzzy(&self) -> bool {
         self.is_fuzzy
     }
 
-    /// Durable when it returns.
+    /// Durable on return.
     pub fn set_fuzzy(&mut self, is_fuzzy: bool) -> Result<(), StorageError> {
         self.set_flag(FUZZY, is_fuzzy)?;
         self.is_fuzzy = is_fuzzy;
         Ok(())
     }
 
-    /// The transactions up to here mended the last snapshot of a leader. A state with an earlier zxid is not exact.
+    /// The zxid at which the last snapshot from a leader became consistent. A state with an earlier zxid is still
+    /// fuzzy.
     pub fn exact_from(&self) -> Option<i64> {
         self.exact_from
     }
 
-    /// The tree is not fuzzy any more. Durable when it returns, because the state stays fuzzy until the next checkpoint.
+    /// Records that the tree is consistent from `zxid` on. Durable on return, because the state on disk stays fuzzy
+    /// until the next checkpoint.
     pub fn set_exact_from(&mut self, zxid: i64) -> Result<(), StorageError> {
-        // A later zxid is of the history that the snapshot replaced. The leader may give it to a proposal.
+        // A later commit mark belongs to the history that the snapshot replaced. The leader may reuse that zxid for a
+        // proposal.
         if self.committed > Some(zxid) {
             mark::write_durably(&self.dir.join(COMMITTED), zxid)?;
             self.committed = Some(zxid);
@@ -123,14 +125,14 @@ impl Epochs {
         changed.map_err(|e| StorageError::io("changing", &path, e))
     }
 
-    /// Durable when it returns.
+    /// Durable on return.
     pub fn set_accepted(&mut self, epoch: i64) -> Result<(), StorageError> {
         write(&self.dir.join("acceptedEpoch"), epoch)?;
         self.accepted = Some(epoch);
         Ok(())
     }
 
-    /// Durable when it returns.
+    /// Durable on return.
     pub fn set_current(&mut self, epoch: i64) -> Result<(), StorageError> {
         write(&self.dir.join("currentEpoch"), epoch)?;
         self.current = Some(epoch);
@@ -221,7 +223,7 @@ mod tests {
         assert_eq!((open().is_fuzzy(), open().committed()), (false, Some(7)));
     }
 
-    /// A member that ran alone has used zxids that its leader has yet to propose.
+    /// A member that ran standalone has used zxids that its leader has yet to propose.
     #[test]
     fn what_was_committed_before_a_snapshot_says_nothing_of_what_follows_it() {
         let dir = tempfile::tempdir().unwrap();

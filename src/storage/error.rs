@@ -1,12 +1,12 @@
-//! The errors of a store, with advice for the operator.
+//! Storage errors, with advice for the operator.
 //!
-//! Every variant says what happened and where; those that an operator can act on end with what to do. This file must
-//! not know RocksDB: `log.rs` and `state.rs` translate. Answers to Java's `FileTxnSnapLog.DatadirException` (whose
-//! texts are kept word for word) and `IOException`.
+//! Every variant says what happened and where. Actionable errors end with what to do. This file must not depend on
+//! RocksDB: `log.rs` and `state.rs` translate RocksDB's errors. Corresponds to Java's `FileTxnSnapLog.DatadirException`
+//! (whose messages are kept verbatim) and `IOException`.
 
 use std::path::{Path, PathBuf};
 
-/// Why a store does not open or does not write.
+/// A failure to open or write a store.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     #[error(
@@ -155,7 +155,7 @@ impl std::fmt::Display for DirectoryKind {
 }
 
 impl StorageError {
-    /// The process's exit code for this error, as Java's `ExitCode` has it.
+    /// The process exit code for this error, matching Java's `ExitCode`.
     pub fn exit_code(&self) -> i32 {
         match self {
             Self::MissingDirectory { .. }
@@ -172,7 +172,7 @@ impl StorageError {
         }
     }
 
-    /// An error of the operating system. A full disk is a variant of its own.
+    /// Wraps an OS error. A full disk becomes `NoSpace`.
     pub(super) fn io(doing: &'static str, place: &Path, source: std::io::Error) -> Self {
         let place = place.to_path_buf();
         if source.kind() == std::io::ErrorKind::StorageFull {
@@ -183,8 +183,8 @@ impl StorageError {
         Self::Io { doing, place, why }
     }
 
-    /// An error of opening the store behind log or state. A missing file is damage here, not an I/O error. A file that the
-    /// server's user may not open is neither: a tool or a server that root ran may have made it.
+    /// Classifies an error from opening the log or state database. A missing file is corruption, not an I/O error. A
+    /// permission error is neither: a tool or server run as root may have created the file.
     pub(super) fn opening(kind: DirectoryKind, dir: &Path, is_io: bool, why: String) -> Self {
         if why.contains("Permission denied") {
             return Self::CannotWriteDirectory {
@@ -202,7 +202,7 @@ impl StorageError {
         }
     }
 
-    /// An error of the store behind log or state. It is text only: RocksDB gives no error numbers.
+    /// Classifies an error from the log or state database by its message, because RocksDB does not expose errno.
     pub(super) fn store(
         doing: &'static str,
         what: &'static str,

@@ -1,8 +1,8 @@
-//! RocksDB's own figures, for monitoring.
+//! RocksDB metrics, for monitoring.
 
 use rocksdb::{DB, properties};
 
-/// Units are in the names.
+/// Metrics of one RocksDB database. The field names include the units.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Figures {
     pub files_bytes: u64,
@@ -26,7 +26,7 @@ impl Figures {
         }
     }
 
-    /// All figures with their names.
+    /// All metrics as name-value pairs.
     pub fn named(&self) -> [(&'static str, u64); 6] {
         [
             ("files_bytes", self.files_bytes),

@@ -1,7 +1,7 @@
-//! The value of one key of the log: the transactions of one group commit, one after the other.
+//! The value stored under one log key: the concatenated transactions of one group commit.
 //!
-//! `[u32 big-endian length][transaction]`, repeated. A transaction begins with Java's `TxnHeader`, of which only the
-//! zxid is read. The same bytes are proposed and exported; nothing is encoded again.
+//! `[u32 big-endian length][transaction]`, repeated. A transaction starts with Java's `TxnHeader`, of which only the
+//! zxid is read here. The same bytes are proposed and exported without re-encoding.
 
 use crate::ids::Zxid;
 
@@ -22,7 +22,7 @@ pub fn zxid_of(txn: &[u8]) -> Option<i64> {
     Some(i64::from_be_bytes(*bytes))
 }
 
-/// Walks over the transactions of a group.
+/// Iterates over the transactions of a group.
 #[derive(Clone, Debug)]
 pub struct Txns<'a> {
     rest: &'a [u8],
@@ -50,13 +50,13 @@ impl<'a> Txns<'a> {
         Ok(Some((zxid_of(txn).ok_or(Malformed)?, txn)))
     }
 
-    /// How many bytes are still to be walked over.
+    /// The number of bytes not yet consumed.
     pub fn rest_len(&self) -> usize {
         self.rest.len()
     }
 }
 
-/// The bytes are not a group.
+/// The bytes are not a valid group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 

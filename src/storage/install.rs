@@ -1,14 +1,14 @@
-//! Replaces state and log by a whole new tree from elsewhere, at once or not at all.
+//! Snapshot install: atomically replaces the state and the log with a complete new tree.
 //!
 //! ```text
 //! <state>/generation        the number N of the stores in use; no such file: 0
 //! <state>/N/db/             the state; for generation 0 it is <state>/db/
 //! <log>/N/                  ack-mark purge-mark db/; for generation 0 all of it is in <log>/
 //! ```
-//! The new stores are written aside under the next number. Replacing the file `generation`, durably, switches both:
-//! before it a crash leaves the old ones, after it the new ones, and the next start removes the stores that are not in
-//! use. The new log begins behind the snapshot, so nothing of the old log can be sent as its continuation
-//! (ZOOKEEPER-2846). Answers to what `Learner` and `ZKDatabase` do with a snapshot from the leader.
+//! The new stores are built under the next generation number. Durably replacing the `generation` file switches both at
+//! once: a crash leaves either the old stores or the new ones, and the next startup removes the unused ones. The new
+//! log starts after the snapshot, so no entry of the old log can be sent as a continuation of the snapshot
+//! (ZOOKEEPER-2846). Corresponds to how Java's `Learner` and `ZKDatabase` handle a snapshot from the leader.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,10 +23,11 @@ use super::state::{Checkpoint, Pace, State};
 use super::{StorageConfig, mark, small};
 
 const GENERATION: &str = "generation";
-/// Files and directories of generation 0, which lie where later generations have one directory each.
+/// The files and directories of generation 0. They live directly in the root, whereas later generations each have a
+/// subdirectory.
 const FIRST: [&str; 5] = ["db", "tables", "ack-mark", "ack-mark.tmp", "purge-mark"];
 
-/// The directories of this server's stores. Needed to replace the stores.
+/// The root directories of this server's stores, needed to install new stores.
 #[derive(Clone)]
 pub struct Places {
     pub(super) log: PathBuf,
@@ -35,11 +36,11 @@ pub struct Places {
     pub(super) locks: Arc<Locks>,
 }
 
-/// The directories of the stores in use. Removes all others.
+/// Returns the directories of the current generation and removes all other generations.
 pub(super) fn current(log: &Path, state: &Path) -> Result<(PathBuf, PathBuf), StorageError> {
     let generation = read(state)?;
-    // If the stores in use are missing, the others may be all there is. Then nothing is removed, and opening fails with
-    // an error.
+    // If the current generation is missing, another one may hold the only copy of the data. In that case remove nothing
+    // and let the open fail.
     let is_there = store(log, generation).join("ack-mark").exists();
     for root in [log, state].into_iter().filter(|_| is_there) {
         if let Err(e) = remove_others(root, generation) {
@@ -52,7 +53,7 @@ pub(super) fn current(log: &Path, state: &Path) -> Result<(PathBuf, PathBuf), St
     Ok((store(log, generation), store(state, generation)))
 }
 
-/// The same for readers: removes nothing.
+/// Like `current`, but for readers: removes nothing.
 pub(super) fn in_use(log: &Path, state: &Path) -> Result<(PathBuf, PathBuf), StorageError> {
     let generation = read(state)?;
     Ok((store(log, generation), store(state, generation)))
@@ -101,7 +102,7 @@ fn remove_others(root: &Path, generation: u64) -> std::io::Result<()> {
     Ok(())
 }
 
-/// New stores that are being written.
+/// A new generation of stores under construction.
 pub struct Install {
     places: Places,
     generation: u64,
@@ -111,13 +112,13 @@ pub struct Install {
 }
 
 impl Places {
-    /// Begins new stores for a tree of this zxid. They take effect with [`Install::switch`].
+    /// Creates new stores for a tree at `zxid`. They take effect with [`Install::switch`].
     pub fn begin_install(&self, zxid: i64) -> Result<Install, StorageError> {
         let in_use = read(&self.state)?;
         let generation = in_use + 1;
         let (log_dir, state_dir) = (store(&self.log, generation), store(&self.state, generation));
         for dir in [&log_dir, &state_dir] {
-            // Left by an install that was given up.
+            // Remove leftovers of an aborted install.
             let removed = match fs::remove_dir_all(dir) {
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
                 removed => removed,
@@ -127,7 +128,7 @@ impl Places {
                 .and_then(|()| small::sync_parent(dir))
                 .map_err(|e| StorageError::io("creating", dir, e))?;
         }
-        // The new log is complete behind this zxid, and never had anything before it.
+        // The new log is complete after this zxid and holds nothing earlier.
         mark::write_purged(&log_dir, zxid)?;
         mark::AckMark::create(&log_dir, zxid)?;
         let (locks, room) = (Arc::clone(&self.locks), Room::of(&self.log));
@@ -154,7 +155,7 @@ impl Install {
         self.zxid
     }
 
-    /// Begins to write the tree, as a single checkpoint.
+    /// Starts writing the tree as a single checkpoint.
     pub fn begin(&self) -> Result<Checkpoint<'_>, StorageError> {
         match &self.stores {
             Some((_, state)) => state.begin(self.zxid, 0),
@@ -162,7 +163,7 @@ impl Install {
         }
     }
 
-    /// Appends a group to the new log, behind the tree; see `Log::append`.
+    /// Appends a group that follows the tree to the new log. See `Log::append`.
     pub fn append(&mut self, last_zxid: i64, group: &[u8]) -> Result<(), StorageError> {
         match &mut self.stores {
             Some((log, _)) => log.append(last_zxid, group).map(drop),
@@ -170,15 +171,15 @@ impl Install {
         }
     }
 
-    /// Switches to the new stores, durably, and removes the old ones. From then on `log`, `state` and all handles of
-    /// the log are the new ones. The caller takes `log` from the thread that writes it, so nothing is appended
-    /// meanwhile. After an error the next start finds either the old stores or the new ones: the process has to stop.
+    /// Durably switches to the new stores and removes the old ones. Afterwards `log`, `state` and all log handles refer
+    /// to the new stores. The caller borrows `log` from the log writer, so no append runs concurrently. After an error
+    /// the process must stop: the next startup finds either the old stores or the new ones.
     pub fn switch(mut self, log: &mut Log, state: &State) -> Result<(), StorageError> {
         let Some((new_log, new_state)) = self.stores.take() else {
             unreachable!("the stores are taken here only");
         };
         new_state.write(CheckpointBatch::new(self.zxid))?;
-        // It was opened to write fast. The one that stays open has to leave the disk to the log.
+        // The state was opened without a rate limit. Reopen it with one, so that it leaves disk bandwidth for the log.
         drop(new_state);
         let new_state = self
             .places
@@ -200,7 +201,7 @@ impl Install {
 }
 
 impl Drop for Install {
-    /// Removes the new stores if they were given up.
+    /// Removes the new stores if the install was aborted.
     fn drop(&mut self) {
         if self.stores.take().is_some() {
             for root in [&self.places.log, &self.places.state] {

@@ -1,15 +1,15 @@
-//! Where files are, and whether the two directories belong to this program.
+//! The on-disk layout, and checks that both data directories belong to this program.
 //!
 //! ```text
 //! <dataDir>/ferrokeeper/state/     FORMAT LOCK acceptedEpoch currentEpoch db/
 //! <dataLogDir>/ferrokeeper/log/    FORMAT LOCK ack-mark purge-mark ballast outgrown db/
 //! <dataDir>/ferrokeeper/taken-over the Java server's files that were read once, and how far
 //! ```
-//! `install` describes where the stores are after they were replaced.
+//! See `install` for the layout after a snapshot install.
 //!
-//! `FORMAT` names the product, the format and the store, so that a log and a state that do not belong together are
-//! recognized. Nothing is written before a directory is known to be ours or empty. `myid`, `initialize`, a pid file and
-//! an empty `version-2` beside it are ignored. Answers to the checks of Java's `FileTxnSnapLog` constructor.
+//! `FORMAT` records the product, the format version and the store id, so that a mismatched log and state are detected.
+//! Nothing is written until a directory is known to be ours or empty. `myid`, `initialize`, a pid file and an empty
+//! `version-2` are ignored. Corresponds to the checks in Java's `FileTxnSnapLog` constructor.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -32,7 +32,7 @@ pub(super) struct Layout {
     pub(super) locks: Locks,
 }
 
-/// Held as long as one of the two stores is open.
+/// Held while either store is open.
 #[derive(Debug)]
 pub(super) struct Locks {
     _state: DirectoryLock,
@@ -75,8 +75,8 @@ pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
                 advice: ADVICE_PAIR,
             });
         }
-        // Either the first start was cut short, or the state is lost. The purge mark tells which, and whether the log
-        // is enough to rebuild the state.
+        // Either the first startup was interrupted, or the state was lost. The purge mark shows whether the log is
+        // enough to rebuild the state.
         (None, Some(id)) => write_format(DirectoryKind::State, &state, &id)?,
         (None, None) => {
             let id = new_id().map_err(|e| StorageError::io("naming the store", &log, e))?;
@@ -92,7 +92,7 @@ pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
     Ok(Layout { state, log, locks })
 }
 
-/// The directories of log and state, for readers: creates and locks nothing.
+/// Locates the log and state directories for a reader, without creating or locking anything.
 pub(super) fn find(config: &StorageConfig) -> Result<(PathBuf, PathBuf), StorageError> {
     Importing::check_ended(&config.data_dir)?;
     let place = |kind, base: &Path| base.join("ferrokeeper").join(name(kind));
@@ -109,12 +109,12 @@ pub(super) fn find(config: &StorageConfig) -> Result<(PathBuf, PathBuf), Storage
     }
 }
 
-/// A file that exists while a Java server's files are taken over. While it exists, the stores are incomplete and no
-/// server starts from them.
+/// A marker file that exists while a Java server's data is being imported. It means that the stores are incomplete, and
+/// prevents a server from starting on them.
 #[derive(Debug)]
 pub struct Importing {
     path: PathBuf,
-    /// False if an earlier import, which was cut short, left the file.
+    /// False if an earlier, interrupted import left the file behind.
     is_new: bool,
 }
 
@@ -123,12 +123,12 @@ impl Importing {
         data_dir.join("ferrokeeper").join("importing")
     }
 
-    /// Whether there are no stores yet, or only incomplete ones of an import that was cut short.
+    /// Whether there are no stores yet, or only the incomplete stores of an interrupted import.
     pub fn has_free_place(data_dir: &Path) -> bool {
         Self::path(data_dir).exists() || !super::view::is_there(data_dir)
     }
 
-    /// An error if the stores are incomplete.
+    /// Fails if an import has left the stores incomplete.
     pub fn check_ended(data_dir: &Path) -> Result<(), StorageError> {
         if !Self::path(data_dir).exists() {
             return Ok(());
@@ -139,14 +139,14 @@ impl Importing {
         Err(StorageError::Foreign { dir, why })
     }
 
-    /// Lets one import run at a time. To be held from before the first file is written.
+    /// Allows one import at a time. Acquire before writing the first file.
     pub fn lock(data_dir: &Path) -> Result<DirectoryLock, StorageError> {
         let dir = data_dir.join("ferrokeeper");
         fs::create_dir_all(&dir).map_err(|e| StorageError::io("creating", &dir, e))?;
         DirectoryLock::take(&dir)
     }
 
-    /// Durable when it returns.
+    /// Creates the marker file. Durable on return.
     pub fn begin(data_dir: &Path) -> Result<Importing, StorageError> {
         let path = Self::path(data_dir);
         let is_new = !path.exists();
@@ -157,21 +157,21 @@ impl Importing {
         Ok(Importing { path, is_new })
     }
 
-    /// To be called if the import could not begin: another process has the directory, or it cannot be used.
+    /// Call if the import could not start, because the directory is unusable or locked by another process.
     pub fn give_up(self) {
         if self.is_new {
-            // The file would keep servers from starting, with the advice to import again.
+            // A leftover marker would stop servers from starting and tell the operator to import again.
             let _ = fs::remove_file(&self.path);
         }
     }
 
-    /// To be called when the import is complete.
+    /// Call when the import is complete.
     pub fn end(self) -> Result<(), StorageError> {
         small::remove(&self.path).map_err(|e| StorageError::io("removing", &self.path, e))
     }
 }
 
-/// An error if a Java server wrote transactions after its files were taken over: the stores lack them.
+/// Fails if a Java server has written transactions since the import, because the stores lack them.
 pub fn check_java_did_not_go_on(config: &StorageConfig) -> Result<(), StorageError> {
     let taken_over = TakenOver::read(&config.data_dir)
         .map_err(|e| StorageError::io("reading `taken-over`", &config.data_dir, e))?;
@@ -185,8 +185,8 @@ pub fn check_java_did_not_go_on(config: &StorageConfig) -> Result<(), StorageErr
     }
 }
 
-/// With two directories, each has its own kind of files. If somebody swaps the two lines of the configuration, the
-/// server must not start with a new, empty tree.
+/// With separate data and log directories, each holds one kind of store. If the two settings are swapped by mistake,
+/// the server must not start with a new, empty tree.
 fn check_swapped(config: &StorageConfig) -> Result<(), StorageError> {
     let canonical = |dir: &Path| dir.canonicalize().unwrap_or_else(|_| dir.to_path_buf());
     if canonical(&config.data_dir) == canonical(&config.data_log_dir) {
@@ -208,7 +208,7 @@ fn check_swapped(config: &StorageConfig) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// The directory of one store. Created if that is allowed.
+/// Returns the directory of one store, creating it if allowed.
 fn directory(
     kind: DirectoryKind,
     base: &Path,
@@ -216,7 +216,7 @@ fn directory(
 ) -> Result<PathBuf, StorageError> {
     let own = base.join("ferrokeeper");
     let dir = own.join(name(kind));
-    // An import that could not write anything leaves the directory without a store.
+    // An import that failed before writing anything leaves the directory without a store.
     if !config.beside_java
         && !dir.join("FORMAT").exists()
         && let Some(example) = java::files(base).into_iter().next()
@@ -229,7 +229,8 @@ fn directory(
     if dir.is_dir() {
         return Ok(dir);
     }
-    // Without automatic creation, a script of Java's distribution makes the directories. It only knows `version-2`.
+    // With autocreate off, a script from Java's distribution creates the directories, and that script only creates
+    // `version-2`.
     if !config.autocreate && !own.is_dir() && !base.join("version-2").is_dir() {
         return Err(StorageError::MissingDirectory { kind, dir: own });
     }
@@ -253,7 +254,7 @@ fn lock(kind: DirectoryKind, dir: &Path) -> Result<DirectoryLock, StorageError> 
         StorageError::Io { why, .. } => StorageError::CannotWriteDirectory {
             kind,
             dir: dir.to_path_buf(),
-            // The text of the error is not enough for advice.
+            // Advice for the operator needs the error kind, not just the message.
             source: match open_again(dir) {
                 Err(error) => error,
                 Ok(_) => io::Error::other(why),
@@ -268,7 +269,7 @@ fn open_again(dir: &Path) -> io::Result<fs::File> {
     options.append(true).create(true).open(dir.join("LOCK"))
 }
 
-/// The id of the store in `dir`; `None` if nothing was written there yet.
+/// The id of the store in `dir`, or `None` if nothing has been written there yet.
 fn read_format(kind: DirectoryKind, dir: &Path) -> Result<Option<String>, StorageError> {
     let path = dir.join("FORMAT");
     let foreign = |why: String| StorageError::Foreign {
@@ -308,7 +309,7 @@ fn read_format(kind: DirectoryKind, dir: &Path) -> Result<Option<String>, Storag
     }
 }
 
-/// The name of a file that a first start, cut short, cannot have left behind.
+/// Finds a file that an interrupted first startup could not have left behind.
 fn unexpected_file(dir: &Path) -> io::Result<Option<String>> {
     const LEFT_BEHIND: [&str; 4] = ["LOCK", "FORMAT.tmp", "ack-mark", "ack-mark.tmp"];
     let entries = match fs::read_dir(dir) {

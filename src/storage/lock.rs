@@ -1,7 +1,7 @@
-//! One process per directory.
+//! Restricts a directory to one process at a time.
 //!
-//! An advisory lock (flock) on a file `LOCK` that also names the holder. The lock ends with the process, so a stale
-//! file does no harm. Java takes no lock, and two servers on one directory destroy it.
+//! Uses an advisory lock (flock) on a `LOCK` file that also records the holder's PID. The lock is released when the
+//! process exits, so a stale file is harmless. Java takes no lock, and two servers on one directory destroy the data.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -13,12 +13,12 @@ use super::error::StorageError;
 #[derive(Debug)]
 pub struct DirectoryLock {
     file: File,
-    /// Locked as well, because somebody may delete the file `LOCK` as a stale one.
+    /// Also locked, because an operator may delete the `LOCK` file, thinking it stale.
     directory: File,
 }
 
 impl DirectoryLock {
-    /// Takes the lock of `dir`, or returns an error that names the holder.
+    /// Locks `dir`, or returns an error that names the holder.
     pub fn take(dir: &Path) -> Result<Self, StorageError> {
         let path = dir.join("LOCK");
         let failed = |source| StorageError::io("taking the lock", &path, source);
@@ -35,7 +35,7 @@ impl DirectoryLock {
         // Some network file systems cannot lock directories: only `WouldBlock` is an error.
         if is_taken(&locked) || is_taken(&directory.try_lock()) {
             let mut text = String::new();
-            // The holder may have taken the lock and not written its number yet.
+            // The holder may not have written its PID yet.
             let read = file.take(64).read_to_string(&mut text);
             let holder = match read {
                 Ok(_) if !text.trim().is_empty() => format!("pid {}", text.trim()),
@@ -47,7 +47,7 @@ impl DirectoryLock {
         if let Err(TryLockError::Error(source)) = locked {
             return Err(failed(source));
         }
-        // The number only serves the message above: a full disk must not keep the server from starting.
+        // The PID is only for the message above, so ignore errors: a full disk must not prevent startup.
         let _ = file
             .set_len(0)
             .and_then(|()| file.seek(SeekFrom::Start(0)))
@@ -58,8 +58,8 @@ impl DirectoryLock {
 
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
-        // Closing the file is not enough: if another thread starts a program at this moment, that has a copy of the
-        // descriptor for a while.
+        // Closing the file is not enough: a child process that another thread is spawning briefly holds a copy of the
+        // descriptor.
         let _ = self.file.unlock();
         let _ = self.directory.unlock();
     }

@@ -1,12 +1,12 @@
-//! The log of acknowledged transactions, with one key for each group commit.
+//! The transaction log, with one key per group commit.
 //!
-//! Key = last zxid of the group (big-endian), value = the group. An append is one write and one sync; when it returns,
+//! Key = last zxid of the group (big-endian), value = the group. An append is one write and one sync. Once it returns,
 //! the group survives a power failure. The options were chosen by measurement: recycled WAL files are overwritten in
-//! place, so a sync changes no inode. That needs point-in-time recovery, which silently drops everything behind a bad
-//! record; the ack mark and the tracked WALs turn that into an error.
+//! place, so a sync does not update an inode. Recycling requires point-in-time recovery, which silently drops
+//! everything after a bad record. The ack mark and WAL tracking turn such a loss into an error.
 //!
-//! After the first failed write nothing is appended any more: RocksDB does not recover while it is open, and it is
-//! unknown what is on the disk. One of the modules that name RocksDB. Answers to Java's `FileTxnLog`.
+//! The first failed write poisons the log: RocksDB does not recover while open, and the contents of the disk are
+//! unknown. One of the modules that use RocksDB directly. Corresponds to Java's `FileTxnLog`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,16 +28,16 @@ use super::room::{self, Left, Room};
 use crate::ids::Zxid;
 use crate::logging::Trouble;
 
-/// How long a write waits for flushes; the limit is for a disk that hangs.
+/// How long a stalled write waits for flushes. The timeout guards against a hung disk.
 const STALL_MAX: Duration = Duration::from_secs(60);
 const STALL_STEP: Duration = Duration::from_millis(1);
 const KEY_MAX: [u8; 9] = [0xff; 9];
-/// How much older than the log the ack mark on the disk may be.
+/// How far the ack mark on disk may lag behind the log.
 const MARK_AGE_MAX: Duration = Duration::from_secs(1);
 const MARK_STACK_BYTES: usize = 256 << 10;
-/// How much of the log the first append of an epoch writes again: four blocks of a WAL. See `Store::end_of_epoch`.
+/// How much of the log the first append of an epoch rewrites: four WAL blocks. See `Store::end_of_epoch`.
 const REPEATED_BYTES_MAX: usize = 128 << 10;
-/// An idle log writes a table once this part of a file's bytes was appended.
+/// An idle log flushes its memtable once `file_bytes / TIDIED_PART` bytes have been appended.
 const TIDIED_PART: u64 = 16;
 
 mod options;
@@ -49,13 +49,12 @@ pub use purge::Purge;
 pub use reader::{LogReader, Runs};
 pub(super) use space::Merge;
 
-/// The writing end of the log. There is only one.
+/// The log's single writer.
 pub struct Log {
     shared: Arc<Shared>,
     write: WriteOptions,
     force_sync: bool,
-    /// Whether an append is durable when it returns: not with `forceSync=no`, and not if this server acknowledges
-    /// nothing.
+    /// Whether an append is durable on return. False with `forceSync=no`, or if this server sends no acknowledgements.
     is_eager: bool,
     slow: Duration,
     slowness: Trouble,
@@ -63,48 +62,49 @@ pub struct Log {
     marking: Option<Marking>,
 }
 
-/// A thread that syncs the ack mark. It ends when its channel is closed.
+/// The thread that syncs the ack mark. Closing the channel stops the thread.
 struct Marking {
     stop: mpsc::Sender<()>,
     thread: JoinHandle<()>,
 }
 
-/// The part of the log that other threads may use: for reading, purging and figures.
+/// A shared handle to the log, for reading, purging and metrics on other threads.
 #[derive(Clone)]
 pub struct LogHandle {
     shared: Arc<Shared>,
 }
 
 struct Shared {
-    /// Replaced as a whole when a tree from elsewhere is installed.
+    /// Swapped out when a snapshot is installed.
     store: RwLock<Arc<Store>>,
     poisoned: AtomicBool,
     last: AtomicI64,
-    /// The ack mark that was synced last.
+    /// The most recently synced ack mark.
     marked: AtomicI64,
-    /// The state holds everything up to here, so the log cannot be truncated below it.
+    /// The state includes everything up to this zxid, so the log must not be truncated below it.
     in_state: AtomicI64,
     stopping: AtomicBool,
     appended_bytes: AtomicU64,
-    /// How many bytes were appended when [`LogHandle::tidy`] wrote a table last.
+    /// `appended_bytes` at the last flush by [`LogHandle::tidy`].
     bytes_at_tidy: AtomicU64,
-    /// How many of the appended bytes the state holds. Below zero if it lacks some from before the log was opened.
+    /// How many of the appended bytes have been checkpointed. Negative if the state lacks transactions logged before
+    /// the log was opened.
     bytes_in_state: AtomicI64,
-    /// How many bytes were appended when there was space for all writes last.
+    /// `appended_bytes` when the disk last had space for all kinds of writes, without using the reserve.
     bytes_before_reserve: AtomicU64,
     merge: Mutex<Merge>,
-    /// Whether the state is on the same disk.
+    /// Whether the state is on the same disk as the log.
     has_state_beside: AtomicBool,
-    /// If it is not: what was left on its disk when it looked last.
+    /// If the state is on another disk: that disk's headroom when last checked.
     left_for_state: Mutex<Option<Left>>,
     room: Room,
     slow_syncs: AtomicU64,
-    /// As `Log::is_eager`.
+    /// Mirrors `Log::is_eager`.
     is_eager: AtomicBool,
     file_bytes: u64,
     #[cfg(test)]
     fail_next: AtomicBool,
-    /// `None` for a reader.
+    /// `None` for a read-only view.
     _locks: Option<Arc<Locks>>,
 }
 
@@ -112,12 +112,12 @@ struct Store {
     db: DB,
     dir: PathBuf,
     mark: AckMark,
-    /// Everything up to here may be purged.
+    /// Transactions up to this zxid may have been purged.
     purged: AtomicI64,
 }
 
 impl Log {
-    /// Opens the log in `dir` and checks that nothing acknowledged is missing.
+    /// Opens the log in `dir` and checks that no acknowledged transaction is missing.
     pub(super) fn open(
         dir: &Path,
         config: &StorageConfig,
@@ -132,7 +132,7 @@ impl Log {
         let last = check_end(&db, &db_dir, purged, acknowledged)?;
         let mut write = WriteOptions::default();
         write.set_sync(config.force_sync);
-        // A write that would stall returns an error instead, see `stalled`.
+        // A write that would stall returns an error instead. See `stalled`.
         write.set_no_slowdown(true);
         let store = Store {
             db,
@@ -153,8 +153,8 @@ impl Log {
         })
     }
 
-    /// Starts the thread that syncs the ack mark. Appends never wait for it. Without it the kernel takes half a minute,
-    /// and damage by a power failure in that time would look like the end of the log.
+    /// Starts the thread that syncs the ack mark, so that appends never wait for that sync. Kernel writeback alone
+    /// takes half a minute, and corruption from a power failure in that window would look like the end of the log.
     pub(super) fn keep_mark(&mut self) {
         let shared = Arc::clone(&self.shared);
         let (stop, stopped) = mpsc::channel::<()>();
@@ -176,11 +176,11 @@ impl Log {
         self.marking = thread.ok().map(|thread| Marking { stop, thread });
     }
 
-    /// Makes the first WALs as quick as the later ones, in the background.
+    /// Pre-fills the first WALs in the background, so that early syncs are as fast as later ones.
     ///
-    /// A sync is quick (62 us against 84 us here) when it overwrites blocks that the file already has. That is so from
-    /// the third WAL on, when recycling begins. So the first two are filled with nothing and retired at once: about a
-    /// tenth of a second of background writing. Does nothing when space is short.
+    /// A sync is faster (measured: 62 us versus 84 us) when it overwrites already allocated blocks. That only happens
+    /// from the third WAL on, when recycling starts. So the first two WALs are filled with padding and retired
+    /// immediately, which takes about a tenth of a second. Does nothing when disk space is low.
     pub(super) fn warm(&mut self) {
         if !self.shared.room.is_ample() {
             return;
@@ -209,9 +209,9 @@ impl Log {
         self.shared.last.load(Ordering::Acquire)
     }
 
-    /// Appends one group and syncs it; see `group` for its bytes. Returns how long the disk took.
+    /// Appends and syncs one group, encoded as described in `group`. Returns the write latency.
     ///
-    /// Any error is final: the caller must not acknowledge the group and has to stop the process.
+    /// Any error is fatal: the caller must not acknowledge the group and must stop the process.
     pub fn append(&mut self, last_zxid: i64, group: &[u8]) -> Result<Duration, StorageError> {
         let shared = &*self.shared;
         assert!(
@@ -241,8 +241,8 @@ impl Log {
         Ok(took)
     }
 
-    /// Sets whether [`Log::append`] waits for the disk. An observer acknowledges nothing, so it need not wait. When
-    /// this returns after switching it on, everything that was appended before is durable.
+    /// Sets whether [`Log::append`] syncs. An observer sends no acknowledgements, so it need not sync. Turning syncing
+    /// on also makes all earlier appends durable before returning.
     pub fn set_eager(&mut self, is_eager: bool) -> Result<(), StorageError> {
         let is_eager = is_eager && self.force_sync;
         if is_eager == self.is_eager {
@@ -259,7 +259,7 @@ impl Log {
         Ok(())
     }
 
-    /// Java's words, because alert rules look for them. The missing blank is Java's, too.
+    /// Uses Java's exact message, including the missing space, because alert rules match on it.
     #[cold]
     fn warn_slow(&self, took: Duration) {
         tracing::warn!(
@@ -271,8 +271,8 @@ impl Log {
         );
     }
 
-    /// Removes all transactions after `zxid`, also from within a group. Durable when it returns. Transactions that the
-    /// state holds were committed and cannot be removed.
+    /// Removes all transactions after `zxid`, splitting a group if necessary. Durable on return. Checkpointed
+    /// transactions are committed and must not be removed.
     pub fn truncate(&mut self, zxid: i64) -> Result<(), StorageError> {
         let shared = &*self.shared;
         shared.check_poison()?;
@@ -303,7 +303,7 @@ impl Log {
         }
         drop(reader);
         if !self.is_eager {
-            // Otherwise the mark could be on the disk before the transactions that it covers.
+            // Otherwise the mark could reach the disk before the transactions it covers.
             self.handle().sync()?;
         }
         shared.guard(store.mark.lower(zxid))?;
@@ -317,7 +317,7 @@ impl Log {
         Ok(())
     }
 
-    /// Replaces this log by another one, for all its handles. Readers that exist read the old log to its end.
+    /// Replaces this log with `other`, for all handles. Existing readers continue to read the old log to its end.
     pub(super) fn replace(&mut self, other: Log) {
         self.stop_warming();
         let (shared, other) = (&*self.shared, &*other.shared);
@@ -334,7 +334,7 @@ impl Log {
     fn stop_warming(&mut self) {
         self.shared.stopping.store(true, Ordering::Relaxed);
         if let Some(thread) = self.warming.take() {
-            // The thread logs its errors itself.
+            // The thread logs its own errors.
             let _ = thread.join();
         }
         self.shared.stopping.store(false, Ordering::Relaxed);
@@ -352,20 +352,20 @@ impl Drop for Log {
 }
 
 impl LogHandle {
-    /// A read-only view of a log that another process may be writing, as of now.
+    /// Opens a read-only, point-in-time view of a log that another process may be writing.
     pub(super) fn view(dir: &Path, config: &StorageConfig) -> Result<LogHandle, StorageError> {
-        // The mark is read before the log: the writer raises it after each sync.
+        // Read the mark before the log, because the writer advances the mark after each sync.
         let (mark, acknowledged) = AckMark::open(dir, mark::Use::Read)?;
         let purged = mark::read_purged(dir)?;
         let db_dir = dir.join("db");
         let mut options = options::options(&db_dir, config.log_file_bytes);
         options.create_if_missing(false);
-        // With all tables open, they stay readable when the writer deletes them.
+        // Keep all tables open, so that they stay readable if the writer deletes them.
         options.set_max_open_files(-1);
         let db = DB::open_for_read_only(&options, &db_dir, false)
             .map_err(|e| open_failed(&db_dir, &e))?;
         let last = check_end(&db, &db_dir, purged, acknowledged)?;
-        // The writer may have purged more meanwhile, so a part may be missing already.
+        // The writer may have purged more while the database was being opened.
         let purged = mark::read_purged(dir)?.max(purged);
         let store = Store {
             db,
@@ -378,12 +378,12 @@ impl LogHandle {
         Ok(LogHandle { shared })
     }
 
-    /// The last zxid that `append` has returned for.
+    /// The last zxid of the most recent successful `append`.
     pub fn last_zxid(&self) -> i64 {
         self.shared.last.load(Ordering::Acquire)
     }
 
-    /// Everything up to here may be purged.
+    /// Transactions up to this zxid may have been purged.
     pub fn purged_zxid(&self) -> i64 {
         self.shared.store().purged.load(Ordering::Acquire)
     }
@@ -397,7 +397,7 @@ impl LogHandle {
         Figures::of(&self.shared.store().db)
     }
 
-    /// Syncs that took longer than `fsync.warningthresholdms`.
+    /// The number of syncs that took longer than `fsync.warningthresholdms`.
     pub fn slow_syncs(&self) -> u64 {
         self.shared.slow_syncs.load(Ordering::Relaxed)
     }
@@ -406,8 +406,8 @@ impl LogHandle {
         self.shared.in_state.fetch_max(zxid, Ordering::AcqRel);
     }
 
-    /// For an idle log: writes its memtable to a table. That frees memory, and a purge can then take all of the log.
-    /// Returns whether there was enough to do so.
+    /// Flushes the memtable of an idle log, which frees memory and makes the whole log purgeable. Returns false if the
+    /// memtable is too small to flush or the disk lacks space.
     pub(super) fn tidy(&self) -> Result<bool, StorageError> {
         let shared = &*self.shared;
         shared.check_poison()?;
@@ -415,7 +415,8 @@ impl LogHandle {
         let store = shared.store();
         let size = store.db.property_int_value(size).ok().flatten();
         let size = size.unwrap_or(0);
-        // The memtable counts a whole block for a few bytes, and small tables would pile up: nothing merges them.
+        // The memtable's size counts a whole block even for a few bytes. Avoid tiny tables: they are never compacted
+        // and would pile up.
         let appended = self.appended_bytes();
         let new = appended - shared.bytes_at_tidy.load(Ordering::Relaxed);
         if size.min(new) < shared.file_bytes / TIDIED_PART || !shared.room.has_place_for(size) {
@@ -432,7 +433,7 @@ impl LogHandle {
         self.shared.is_eager.load(Ordering::Acquire)
     }
 
-    /// Makes everything that was appended durable. Only needed if [`LogHandle::is_eager`] is false.
+    /// Makes all appends durable. Needed only if [`LogHandle::is_eager`] is false.
     pub fn sync(&self) -> Result<(), StorageError> {
         let shared = &*self.shared;
         shared.check_poison()?;
@@ -452,7 +453,7 @@ impl LogHandle {
             .expect("a healthy store");
     }
 
-    /// Makes a hole: removes the group that ends with `zxid`.
+    /// Creates a gap by removing the group that ends with `zxid`.
     #[cfg(test)]
     pub(crate) fn lose(&self, zxid: i64) {
         self.shared
@@ -462,7 +463,7 @@ impl LogHandle {
             .expect("a healthy store");
     }
 
-    /// Writes all memtables to tables.
+    /// Flushes all memtables.
     #[cfg(test)]
     pub(crate) fn flush(&self) {
         self.shared.store().db.flush().expect("a healthy store");
@@ -553,8 +554,8 @@ impl Shared {
         const WALS: usize = 2;
         let store = self.store();
         let nothing = vec![0; 256 << 10];
-        // RocksDB only retires a WAL together with a memtable that is not empty. This key never had a value, and no
-        // file with it overlaps another: it lies right above the last one.
+        // RocksDB only retires a WAL when flushing a non-empty memtable, so write a tombstone. Its key never had a
+        // value, and sorts just above the last key so that the resulting table overlaps no other.
         let last = self.last.load(Ordering::Acquire);
         let tombstone = [&key(last)[..], &[0]].concat();
         let mut write = WriteOptions::default();
@@ -583,7 +584,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Passes a result on, and blocks all writes after an error.
+    /// Passes `result` through, poisoning the log on error.
     fn guard<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if result.is_err() {
             self.poisoned.store(true, Ordering::Release);
@@ -601,10 +602,11 @@ impl Shared {
 }
 
 impl Store {
-    /// The last groups once more, to be written with the first group of an epoch.
+    /// Returns a batch that repeats the last groups, to be written with the first group of a new epoch.
     ///
-    /// Zxids jump between epochs, so they would not show a hole in a WAL that ends there. With these groups the hole is
-    /// filled, or ends within an epoch. Groups in tables need no WAL, and tables that overlap would be rewritten.
+    /// Zxids jump between epochs, so they would not reveal a WAL gap that ends at an epoch boundary. The repeated
+    /// groups either fill such a gap or make it end within an epoch. Flushed groups are not repeated: they do not
+    /// depend on the WAL, and overlapping tables would be rewritten by compaction.
     #[cold]
     fn end_of_epoch(&self) -> Result<WriteBatch, rocksdb::Error> {
         let mut read = ReadOptions::default();
@@ -625,8 +627,8 @@ impl Store {
         iter.status().map(|()| batch)
     }
 
-    /// To be called when RocksDB refused a write without writing any of it. Either flushes are behind, then waiting
-    /// helps; or a flush failed, then RocksDB itself would wait for ever.
+    /// Handles a write that RocksDB rejected because of a write stall. If flushes are merely lagging, waiting helps. If
+    /// a flush has failed, RocksDB itself would wait forever.
     #[cold]
     fn stalled(&self, waited: &mut Duration) -> Result<(), StorageError> {
         let failed = self
@@ -641,7 +643,7 @@ impl Store {
         Ok(())
     }
 
-    /// The error for a table that cannot be written: the usual cause is a full disk.
+    /// The error for a failed or stuck flush. The usual cause is a full disk.
     fn room_error(&self, why: String) -> StorageError {
         let place = self.dir.clone();
         if room::is_full(&place) {
@@ -673,7 +675,7 @@ fn last_key(db: &DB, dir: &Path) -> Result<Option<i64>, StorageError> {
     }
 }
 
-/// The last zxid of a log in which nothing acknowledged is missing.
+/// Returns the log's last zxid, or an error if the log ends before the last acknowledged zxid.
 fn check_end(db: &DB, dir: &Path, purged: i64, acknowledged: i64) -> Result<i64, StorageError> {
     let last = last_key(db, dir)?.unwrap_or(0).max(purged);
     if last < acknowledged {
@@ -683,7 +685,7 @@ fn check_end(db: &DB, dir: &Path, purged: i64, acknowledged: i64) -> Result<i64,
     Ok(last)
 }
 
-/// An iterator also ends at damage: this returns the error.
+/// An iterator also stops at corruption. Returns that error, if any.
 fn checked(iter: &DBRawIterator<'_>, dir: &Path) -> Result<(), StorageError> {
     iter.status()
         .map_err(|e| failed("reading the log", dir, &e))

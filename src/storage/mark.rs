@@ -1,9 +1,10 @@
-//! Two facts about the log that a damaged log cannot tell itself.
+//! Two zxids stored outside the log, to detect data that a damaged log has lost.
 //!
-//! The **ack mark** is a lower bound of the last acknowledged zxid, overwritten in place and synced once a second. A
-//! log that ends below it has lost acknowledged transactions. A WAL with recycling is read up to the first bad record,
-//! and the rest is taken for old bytes. So without the mark a flipped bit would be silent loss. The **purge mark** is
-//! the zxid up to which the log was purged: a state below it cannot be completed from this log.
+//! The **ack mark** is a lower bound on the last acknowledged zxid, overwritten in place and synced once a second. A
+//! log that ends below the mark has lost acknowledged transactions. RocksDB reads a recycled WAL up to the first bad
+//! record and treats the rest as stale data, so without the mark a flipped bit would cause silent data loss. The
+//! **purge mark** is the zxid up to which the log has been purged: an older state cannot be brought up to date from
+//! this log.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -15,7 +16,7 @@ use super::small;
 const LEN: usize = 16;
 const MAGIC: &[u8; 4] = b"FKzx";
 
-/// A reader may have no right to write, or the disk may be mounted read-only.
+/// Access mode. A reader may lack write permission, or the disk may be mounted read-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Use {
     Read,
@@ -54,14 +55,14 @@ impl AckMark {
         Ok((Self { path, file }, zxid))
     }
 
-    /// Not synced here, see `Log::keep_mark`. A write within one sector is never torn.
+    /// Does not sync: see `Log::keep_mark`. A write within one sector is never torn.
     pub(super) fn advance(&self, zxid: i64) -> Result<(), StorageError> {
         self.file
             .write_all_at(&encode(zxid), 0)
             .map_err(|e| StorageError::io("writing", &self.path, e))
     }
 
-    /// Lowers the mark durably. To be called before the log is truncated: the shorter log would look damaged.
+    /// Durably lowers the mark. Call before truncating the log, or the shorter log would look corrupt.
     pub(super) fn lower(&self, zxid: i64) -> Result<(), StorageError> {
         self.advance(zxid)?;
         self.sync()
@@ -79,12 +80,12 @@ pub(super) fn read_purged(dir: &Path) -> Result<i64, StorageError> {
     Ok(read(&dir.join("purge-mark"))?.unwrap_or(0))
 }
 
-/// To be called before the purge.
+/// Call before deleting any log file.
 pub(super) fn write_purged(dir: &Path, zxid: i64) -> Result<(), StorageError> {
     write_durably(&dir.join("purge-mark"), zxid)
 }
 
-/// Reads a mark that may be old, torn or missing.
+/// Reads a mark that may be stale. Returns `None` if the mark is torn or missing.
 pub(super) fn read_hint(path: &Path) -> Option<i64> {
     decode(&small::read(path).ok()??)
 }

@@ -1,15 +1,15 @@
-//! Keeps the memory of the process small.
+//! Allocator tuning that keeps the process's memory footprint small.
 //!
-//! Rust's allocations go to mimalloc; only RocksDB uses glibc's malloc. By default that keeps an arena for each thread
-//! and, after the first big block was freed, takes big blocks from arenas too, which are not given back to the system.
-//! mimalloc gives free memory back only when it is asked for more, so an idle server would keep it.
+//! Rust code allocates through mimalloc, and only RocksDB uses glibc's malloc. By default glibc keeps one arena per
+//! thread and, once a large block has been freed, serves large blocks from arenas too, which are not returned to the
+//! OS. mimalloc only releases free memory during later allocations, so an idle server would hold on to it.
 
-// Linked in any case, also where the allocator is the system's, as in a test.
+// Always link mimalloc, even when the global allocator is the system's, as in tests.
 use mimalloc as _;
 
 use crate::hooks;
 
-/// To be called before the first store is opened; calling it again does no harm.
+/// Tunes glibc's malloc. Call before opening the first store. Idempotent.
 pub(super) fn tame_malloc() {
     if hooks::shares_process() {
         return;
@@ -18,14 +18,14 @@ pub(super) fn tame_malloc() {
     // SAFETY: `mallopt` only sets parameters of the allocator.
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, 2);
-        // Memtables grow by blocks of 1 MiB: those are mapped, and unmapped after the flush. The batches of appends are
+        // Memtables grow in 1 MiB blocks, which should be mapped and then unmapped after the flush. Write batches are
         // smaller, and mapping them would be slow.
         libc::mallopt(libc::M_MMAP_THRESHOLD, 1 << 20);
         libc::mallopt(libc::M_TRIM_THRESHOLD, 1 << 20);
     }
 }
 
-/// After a big job (a restart, a checkpoint of a server at rest): returns free pages to the system.
+/// Returns free pages to the OS. Call after a large job, such as startup or a checkpoint on an idle server.
 pub fn give_back() {
     unsafe extern "C" {
         fn mi_collect(force: bool);
@@ -33,7 +33,7 @@ pub fn give_back() {
     if hooks::shares_process() {
         return;
     }
-    // SAFETY: part of the stable interface of the allocator; any thread may call it at any time.
+    // SAFETY: part of mimalloc's stable API, callable from any thread at any time.
     unsafe { mi_collect(true) };
     #[cfg(target_env = "gnu")]
     // SAFETY: `malloc_trim` has no precondition.

@@ -1,18 +1,19 @@
 //! Storage: makes the tree and its history durable.
 //!
-//! The tree in memory is the primary copy. Two stores make it durable: the **log** holds every acknowledged transaction
-//! since the last checkpoint, synced before the acknowledgement; the **state** holds the tree as of one exact zxid, the
-//! marker, brought up to date in the background. A restart reads the state, then the log after its marker. Rules that
-//! hold at every instant:
+//! The in-memory tree is the primary copy, backed by two stores. The **log** holds every acknowledged transaction since
+//! the last checkpoint, synced before the acknowledgement. The **state** holds the tree as of one exact zxid, the
+//! **marker**, and is updated by background checkpoints. A restart loads the state, then replays the log after the
+//! marker. Invariants:
 //!
-//! - What `Log::append` returned `Ok` for survives a power failure (with `force_sync`, and while the log is eager).
-//! - The state is never ahead of the log, and the log has no gap behind the state's marker.
-//! - Lost or damaged data is an error that says so, never a shorter log or a partial tree.
-//! - A tree from elsewhere replaces both stores at once, or not at all: see `install`.
-//! - After a failed write nothing is written any more; the process stops and starts again.
+//! - A successful `Log::append` survives a power failure (with `force_sync`, and while `Log::set_eager` is on).
+//! - The state is never ahead of the log, and the log has no gap after the marker.
+//! - Lost or corrupt data is reported as an error, never as a shorter log or a partial tree.
+//! - A snapshot install replaces both stores atomically: see `install`.
+//! - After a failed write nothing more is written, and the process must restart.
 //!
-//! All calls block: they belong on threads of their own. The stores know no tree, no session and no socket: to them a
-//! transaction is bytes with a zxid. Only `snapshot` and `java` know the tree. Answers to Java's `FileTxnSnapLog`.
+//! All calls block, so they belong on dedicated threads. The stores know nothing of trees, sessions or sockets: a
+//! transaction is opaque bytes with a zxid. Only `snapshot` and `java` depend on the tree. Corresponds to Java's
+//! `FileTxnSnapLog`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,7 +37,7 @@ mod record;
 mod room;
 pub(crate) mod small;
 
-/// Options of both stores: as few threads, files and log lines as RocksDB can do with.
+/// Options shared by both stores, which minimise RocksDB's threads, files and log output.
 macro_rules! quiet {
     ($options:ident) => {
         $options.set_log_level(LogLevel::Warn);
@@ -77,34 +78,34 @@ use crate::hooks;
 use crate::mistake::{Mistake, makes};
 pub use state::{Checkpoint, State};
 
-/// Where and how to store.
+/// Data directories and storage settings.
 #[derive(Clone, Debug)]
 pub struct StorageConfig {
     pub data_dir: PathBuf,
     pub data_log_dir: PathBuf,
-    /// `forceSync`: sync before `append` returns. Off is unsafe.
+    /// `forceSync`: sync before `append` returns. Turning this off is unsafe.
     pub force_sync: bool,
     /// `zookeeper.datadir.autocreate`.
     pub autocreate: bool,
     /// `fsync.warningthresholdms`.
     pub fsync_warning_threshold_ms: u64,
-    /// The size of one WAL and of one memtable of the log; also the unit in which the log is purged.
+    /// The size of one WAL and one memtable of the log, and the granularity of purges.
     pub log_file_bytes: usize,
-    /// Fill the first WALs ahead (twice `log_file_bytes`), so that a new server syncs as quickly as an old one. Not
-    /// done when space is short.
+    /// Pre-fill the first WALs (twice `log_file_bytes`), so that a new server syncs as fast as a long-running one.
+    /// Skipped when disk space is low.
     pub warm_log: bool,
     pub replay: Replay,
-    /// The directories may hold the files of a Java server, which are taken over.
+    /// Allow a Java server's files in the directories, as import and export require.
     pub beside_java: bool,
 }
 
-/// Which part of the log behind the state's marker is applied when a store is opened.
+/// How much of the log after the state's marker is replayed on open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replay {
-    /// For a server alone: everything that it logged is committed.
+    /// For a standalone server, where every logged transaction is committed.
     All,
-    /// For a member of an ensemble: it learns later what is committed. Until then the transactions stay in the log, to
-    /// be read from the marker on.
+    /// For an ensemble member, which learns later what is committed. Until then the transactions after the marker stay
+    /// in the log.
     None,
 }
 
@@ -126,8 +127,8 @@ impl StorageConfig {
     }
 }
 
-/// Receives what is read while opening. Calls come in this order: ACLs, sessions, nodes (parents before children), the
-/// marker, then the transactions after it. An error stops the start.
+/// Receives the stored data on open, in this order: ACLs, sessions, nodes (parents before children), the marker, then
+/// the transactions after the marker. An error aborts startup.
 pub trait Restore {
     fn acl(&mut self, id: u32, bytes: &[u8]) -> Result<(), String>;
     fn session(&mut self, id: i64, timeout_ms: i32);
@@ -136,8 +137,8 @@ pub trait Restore {
     fn txn(&mut self, zxid: i64, bytes: &[u8]) -> Result<(), String>;
 }
 
-/// An open store. Log and state go to threads of their own; the directories stay locked until the
-/// last of them is dropped.
+/// The opened stores. The log and the state move to separate threads. The directories stay locked until both are
+/// dropped.
 pub struct Storage {
     pub log: Log,
     pub state: State,
@@ -146,14 +147,15 @@ pub struct Storage {
     pub opened: Opened,
 }
 
-/// Figures of opening, for the log line and the metrics.
+/// Statistics from opening the stores, for logging and metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct Opened {
     pub marker: i64,
     pub last_zxid: i64,
     pub replayed: u64,
     pub took: Duration,
-    /// The server stopped because the leader sent more than the disk had space for: see [`LogHandle::check_room`].
+    /// The server previously stopped because the leader sent more than the disk could hold. See
+    /// [`LogHandle::check_room`].
     pub was_outgrown: bool,
 }
 
@@ -163,7 +165,7 @@ impl Storage {
     }
 }
 
-/// Opens the store, or creates a new one, and hands its content to `into`.
+/// Opens or creates the stores and passes their contents to `into`.
 pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, StorageError> {
     let begin = Instant::now();
     memory::tame_malloc();
@@ -231,7 +233,7 @@ pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, S
     })
 }
 
-/// A state ahead of the log, or a gap between them, means that one of them was replaced or is damaged.
+/// A state ahead of the log, or a gap between the two, means that one of them was replaced or is corrupt.
 fn check_pair(dir: &Path, log: &LogHandle, marker: i64) -> Result<(), StorageError> {
     let (purged, last) = (log.purged_zxid(), log.last_zxid());
     let why = if last < marker {
@@ -249,7 +251,7 @@ fn check_pair(dir: &Path, log: &LogHandle, marker: i64) -> Result<(), StorageErr
     })
 }
 
-/// An error if the log has a hole behind the state's marker.
+/// Fails if the log has a gap after the state's marker.
 fn check_whole(dir: &Path, log: &LogHandle, marker: i64) -> Result<(), StorageError> {
     match log.hole_after(marker)? {
         Some((last, next)) => Err(hole(dir, last, next)),
@@ -291,7 +293,7 @@ fn replay(
     Ok(replayed)
 }
 
-/// The directory of a store's own files; its name is durable before anything is written there.
+/// Returns a store's RocksDB directory. A new directory is made durable before anything is written to it.
 fn store_dir(dir: &Path) -> Result<PathBuf, StorageError> {
     let dir = dir.join("db");
     if !dir.is_dir() {
@@ -302,8 +304,8 @@ fn store_dir(dir: &Path) -> Result<PathBuf, StorageError> {
     Ok(dir)
 }
 
-/// Whether a store's directory holds nothing yet. RocksDB writes the file CURRENT before it creates a log or a table.
-/// So without any of those the creation of the store was cut short, and is done again.
+/// Whether a store's directory holds no data yet. RocksDB writes CURRENT before it creates a WAL or a table, so a
+/// directory with neither is at most a half-created store and can be created again.
 fn is_new_store(dir: &Path) -> bool {
     let Ok(entries) = std::fs::read_dir(dir) else {
         return false;

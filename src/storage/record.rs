@@ -1,9 +1,9 @@
-//! How the state stores a node: a few varints, then the data.
+//! The encoding of a node in the state: a few varints, then the data.
 //!
-//! Most nodes are written once and have no children: their three zxids are equal, both times are equal and all versions
-//! are zero. A flag byte tells which fields differ, and only those are stored, as differences. A persistent node of 100
-//! B then takes about 112 B. This file must not know where records are kept. Answers to Java's `DataNode` and
-//! `StatPersisted`.
+//! Most nodes are written once and have no children, so their three zxids are equal, both times are equal and all
+//! versions are zero. A flag byte says which fields differ, and only those are stored, as deltas. A persistent node
+//! with 100 B of data takes about 112 B. This file must not know where records are stored. Corresponds to Java's
+//! `DataNode` and `StatPersisted`.
 
 /// One node, borrowed from the tree or from the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub struct NodeRecord<'a> {
     pub version: i32,
     pub cversion: i32,
     pub aversion: i32,
-    /// The id under which the tree keeps the ACL list; see `put_acl`.
+    /// The id of the node's ACL in the tree's ACL table. See `put_acl`.
     pub acl: u32,
     /// `None` is Java's null data, which is not the same as empty data.
     pub data: Option<&'a [u8]>,
@@ -75,7 +75,7 @@ impl<'a> NodeRecord<'a> {
         }
     }
 
-    /// Reads what `encode` wrote. `None` for anything else.
+    /// Decodes the output of `encode`. Returns `None` for malformed input.
     pub fn decode(mut bytes: &'a [u8]) -> Option<Self> {
         let input = &mut bytes;
         let (&flags, rest) = input.split_first()?;
@@ -132,7 +132,7 @@ fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Zigzag, so that small negative numbers are short too.
+/// Zigzag encoding, so that small negative numbers are short too.
 fn put_signed(out: &mut Vec<u8>, value: i64) {
     put_varint(out, ((value << 1) ^ (value >> 63)) as u64);
 }

@@ -1,11 +1,12 @@
-//! Space on a store's disk: how much may still be written, and a ballast file that is deleted if a start needs space.
+//! Disk budget: how much may still be written to a store's disk, and a ballast file that is deleted if startup needs
+//! the space.
 //!
-//! After a failed write RocksDB does not recover while it is open, and opening it again needs space too (it turns the
-//! WAL into a table). So writes are refused long before the disk is full: `Room::left` tells how many bytes of
-//! transactions may still come, after subtracting all that these and earlier ones will still need. The ballast file
-//! lies beside the log in case something else fills the disk.
+//! After a failed write RocksDB does not recover while open, and reopening needs space too, because recovery flushes
+//! the WAL to a table. So writes are rejected long before the disk is full. `Room::left` reports how many more bytes of
+//! transactions fit, after subtracting all the space that they and earlier transactions will still need. The ballast
+//! file next to the log covers the case where something else fills the disk.
 //!
-//! All sizes are multiples of one file of the log, which is smaller on a small disk. Java has no such guard.
+//! All sizes are multiples of the log file size, which shrinks on a small disk. Java has no such guard.
 
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -18,8 +19,8 @@ use crate::mistake::{Mistake, makes};
 
 const MIB: u64 = 1 << 20;
 
-/// The size of one log file on a disk of `total` bytes. The log keeps seven: three that are written to tables, and four
-/// to be used again.
+/// The size of one log file on a disk of `total` bytes. The log keeps seven: three awaiting a flush and four for
+/// recycling.
 const fn file_bytes(total: u64) -> u64 {
     match total / 64 {
         0..MIB => MIB,
@@ -28,37 +29,37 @@ const fn file_bytes(total: u64) -> u64 {
     }
 }
 
-/// Space that transactions never get, in log files: RocksDB allocates files ahead of what it writes to them.
+/// Space that transactions may never use, in log files, because RocksDB preallocates files.
 const KEPT_FILES: u64 = 1;
-/// Further space, in log files, that only requests get that free space, and the sessions that make them.
+/// Additional space, in log files, reserved for requests that free space and for the sessions that send them.
 const RESERVED_FILES: u64 = 4;
 const BALLAST_FILES: u64 = 4;
-/// An empty file that tells the next starts that the log ran out of space.
+/// An empty marker file that tells later startups that the log ran out of space.
 const OUTGROWN: &str = "outgrown";
-/// A purge writes its mark and a record of RocksDB's manifest before it frees space.
+/// A purge writes its mark and a RocksDB manifest record before it frees any space.
 const PURGE_BYTES: u64 = 256 << 10;
-/// A transaction is written to the log, to a table of the log and to the state.
+/// Write amplification: a transaction is written to the WAL, to a log table and to the state.
 const TIMES_WRITTEN: i64 = 3;
 
-/// The disk of one directory.
+/// The space budget of the disk that holds one directory.
 #[derive(Clone, Debug)]
 pub(super) struct Room {
     dir: PathBuf,
     file_bytes: u64,
 }
 
-/// How many bytes of transactions may still come.
+/// How many more bytes of transactions fit on a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Left {
     pub bytes: i64,
-    /// The last of `bytes`, which only requests may use that free space.
+    /// The final portion of `bytes`, available only to requests that free space.
     pub reserved: i64,
-    /// The part of `reserved` that is kept for the next merge of the state.
+    /// The portion of `reserved` set aside for the next compaction of the state.
     pub for_merge: i64,
 }
 
 impl Left {
-    /// Sets `bytes` aside for a checkpoint, and as many for the merge of what it adds.
+    /// Reserves `bytes` for a checkpoint, and the same amount for compacting the checkpoint's tables.
     pub(super) fn before_checkpoint_of(self, bytes: u64) -> Left {
         let bytes = bytes as i64 / TIMES_WRITTEN;
         Left {
@@ -68,7 +69,7 @@ impl Left {
         }
     }
 
-    /// Whether `bytes` may be written to other files without writes being refused.
+    /// Whether `bytes` of other files fit without causing writes to be rejected.
     pub(super) fn has_place_beside(self, bytes: u64) -> bool {
         let free = (self.bytes - self.reserved).saturating_mul(TIMES_WRITTEN);
         free > 0 && free as u64 > bytes
@@ -77,7 +78,7 @@ impl Left {
 
 impl Room {
     pub(super) fn of(dir: &Path) -> Room {
-        // If the size of a disk is unknown, it counts as large.
+        // Treat a disk of unknown size as large.
         let total = space(dir).map_or(u64::MAX, |space| space.total);
         Room {
             dir: dir.to_path_buf(),
@@ -85,19 +86,19 @@ impl Room {
         }
     }
 
-    /// The size that a log file should have on this disk.
+    /// The log file size for this disk.
     pub(super) fn file_bytes(&self) -> usize {
         self.file_bytes as usize
     }
 
-    /// Notes for the next start that the log ran out of space.
+    /// Records for the next startup that the log ran out of space.
     pub(super) fn outgrown(&self) {
         if let Err(e) = File::create(self.dir.join(OUTGROWN)) {
             tracing::warn!("the next start does not know that the disk is full: {e}");
         }
     }
 
-    /// Whether the log ran out of space. Then the ballast is deleted as well, because nothing else frees space.
+    /// Whether the log ran out of space. If so, also deletes the ballast, because nothing else can free space.
     pub(super) fn was_outgrown(&self) -> bool {
         let was = self.dir.join(OUTGROWN).exists();
         if was {
@@ -106,14 +107,14 @@ impl Room {
         was
     }
 
-    /// To be called when the space of the ballast is used, for a snapshot or for the log. Opening the stores does not use
-    /// it. If the snapshot does not fit, the next start tries the log.
+    /// Clears the out-of-space marker. Call when a snapshot or the log starts to use the ballast's space, which merely
+    /// opening the stores does not. If the snapshot does not fit, the next startup tries catching up from the log.
     pub(super) fn forget_outgrown(&self) {
         let _ = fs::remove_file(self.dir.join(OUTGROWN));
     }
 
-    /// To be called before the stores are opened: deletes the ballast if they need its space. `log_bytes` is the size
-    /// of the files that may have to be written to tables.
+    /// Deletes the ballast if opening the stores needs the space. Call before opening them. `log_bytes` is the size of
+    /// the WALs that recovery may have to flush.
     pub(super) fn begin(&self, log_bytes: u64) {
         let path = self.ballast();
         let free = free_bytes(&self.dir).unwrap_or(u64::MAX);
@@ -130,7 +131,7 @@ impl Room {
         }
     }
 
-    /// Creates the ballast file if it is missing and there is space for it.
+    /// Creates the ballast file if it is missing and the disk has space.
     pub(super) fn keep_ballast(&self) {
         let path = self.ballast();
         let len = BALLAST_FILES * self.file_bytes;
@@ -147,8 +148,8 @@ impl Room {
         }
     }
 
-    /// How much may still be appended, if nobody may use `taken` bytes, `in_state` bytes are still to be written to the
-    /// state, and its next merge needs `in_merge` bytes. Takes about a microsecond.
+    /// Computes the headroom, given that `taken` bytes are unavailable, `in_state` bytes remain to be checkpointed, and
+    /// the next compaction needs `in_merge` bytes. Takes about a microsecond.
     pub(super) fn left(&self, taken: u64, in_state: u64, in_merge: u64) -> Left {
         let free = free_bytes(&self.dir).unwrap_or(i64::MAX as u64) as i64;
         let reserved = RESERVED_FILES * self.file_bytes + in_state + in_merge;
@@ -164,7 +165,7 @@ impl Room {
         free_bytes(&self.dir).is_none_or(|free| free >= bytes + self.kept())
     }
 
-    /// Whether the log can be opened again after `more` bytes were appended, with `in_log` bytes not yet in tables.
+    /// Whether the log can be reopened after appending `more` bytes, with `in_log` bytes not yet flushed.
     pub(super) fn is_startable(&self, in_log: u64, more: u64) -> bool {
         free_bytes(&self.dir).is_none_or(|free| free >= in_log + 2 * more + self.file_bytes / 2)
     }
@@ -174,7 +175,7 @@ impl Room {
         free_bytes(&self.dir).is_some_and(|free| free < PURGE_BYTES)
     }
 
-    /// Whether there is space for files that are useful but not needed.
+    /// Whether there is space for optional files.
     pub(super) fn is_ample(&self) -> bool {
         free_bytes(&self.dir).is_some_and(|free| free > 512 * MIB)
     }
@@ -188,7 +189,7 @@ impl Room {
     }
 }
 
-/// The size of all files in `dir` whose names end with `suffix`.
+/// The total size of the files in `dir` whose names end with `suffix`.
 pub(super) fn bytes_of(dir: &Path, suffix: &str) -> u64 {
     let Ok(entries) = fs::read_dir(dir) else {
         return 0;
@@ -213,18 +214,18 @@ pub(super) fn is_full(dir: &Path) -> bool {
     free_bytes(dir).is_some_and(|free| free < 8 * MIB)
 }
 
-/// Whether there is less space than `bytes`.
+/// Whether fewer than `bytes` are free.
 pub(super) fn is_scarce(dir: &Path, bytes: u64) -> bool {
     free_bytes(dir).is_some_and(|free| free < bytes)
 }
 
 struct Space {
     total: u64,
-    /// Bytes that the user of this process can still write.
+    /// Bytes available to this process's user.
     free: u64,
 }
 
-/// Free bytes of a directory's disk, and its size. `None` if the disk does not tell.
+/// The free and total bytes of a directory's disk, or `None` if the file system does not report them.
 pub fn disk_space(dir: &Path) -> Option<(u64, u64)> {
     let space = space(dir).ok()?;
     Some((space.free, space.total))
@@ -237,7 +238,7 @@ pub(super) fn free_bytes(dir: &Path) -> Option<u64> {
 fn space(dir: &Path) -> io::Result<Space> {
     let path = CString::new(dir.as_os_str().as_bytes())?;
     let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-    // SAFETY: the path ends with a NUL; the struct is only read when the call has filled it.
+    // SAFETY: the path is NUL-terminated, and the struct is read only after the call has filled it.
     let stat = unsafe {
         if libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) != 0 {
             return Err(io::Error::last_os_error());
@@ -245,10 +246,10 @@ fn space(dir: &Path) -> io::Result<Space> {
         stat.assume_init()
     };
     if stat.f_blocks == 0 {
-        // Some network and FUSE file systems do not tell their size.
+        // Some network and FUSE file systems do not report a size.
         return Err(io::ErrorKind::Unsupported.into());
     }
-    // Others report an endless one.
+    // Others report an unlimited size.
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize).min(i64::MAX as u64);
     Ok(Space {
         total: bytes(stat.f_blocks),
@@ -256,7 +257,7 @@ fn space(dir: &Path) -> io::Result<Space> {
     })
 }
 
-/// The file is allocated, because a sparse one would not take up space.
+/// Allocates the blocks, because a sparse file would not reserve any space.
 fn make_ballast(path: &Path, len: u64) -> io::Result<()> {
     let file = File::create(path)?;
     let len = libc::off_t::try_from(len).map_err(io::Error::other)?;
@@ -295,7 +296,7 @@ mod tests {
         assert!(!Left { bytes, ..left }.has_place_beside(0));
     }
 
-    /// Some network file systems do not tell their size, and neither does /proc.
+    /// Like some network file systems, /proc does not report a size.
     #[test]
     fn a_disk_that_does_not_know_its_size_is_not_full() {
         let room = Room::of(Path::new("/proc"));

@@ -1,7 +1,7 @@
-//! Small files that are replaced whole: either the old content or the new one is there.
+//! Atomic replacement of small files: a crash leaves either the old content or the new.
 //!
-//! `replace` writes a new file beside the old one, syncs it, renames it, and syncs the directory: when it returns, the
-//! new content survives a power failure. Answers to Java's `AtomicFileOutputStream`.
+//! `replace` writes a temporary file, syncs it, renames it over the old file and syncs the directory. On return, the
+//! new content survives a power failure. Corresponds to Java's `AtomicFileOutputStream`.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -31,13 +31,13 @@ fn write(
     file.write_all(content)?;
     file.sync_all()?;
     fs::rename(beside, path).inspect_err(|_| {
-        // The file may have secrets, and is not needed.
+        // The temporary file may hold secrets and is no longer needed.
         let _ = fs::remove_file(beside);
     })?;
     sync_parent(path)
 }
 
-/// Removes a file, durably. It may be missing.
+/// Durably removes a file. A missing file is not an error.
 pub fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Ok(()) => sync_parent(path),
@@ -46,7 +46,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Syncs the parent directory, so that a name that was created, renamed or removed there is durable.
+/// Syncs the parent directory, which makes the creation, rename or removal of `path` durable.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     match path.parent() {
         // A bare name is in the current directory.
@@ -56,7 +56,7 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Limit for reading: the file may have been replaced by anything.
+/// Size limit for reads, since the file may have been replaced with arbitrary content.
 const BYTES_MAX: usize = 4096;
 
 /// The content of `path`, `None` if there is no such file. A file that is too long is an error.

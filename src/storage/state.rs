@@ -1,13 +1,13 @@
-//! The state: the tree as of one exact zxid, brought up to date by checkpoints of what changed.
+//! The state: the tree as of one exact zxid, updated by incremental checkpoints.
 //!
-//! One column family holds ACL lists, sessions and nodes under a prefix each, and the marker, the zxid that the content
-//! is exact for. A checkpoint writes sorted tables beside the store, which then takes them over in one atomic and
-//! durable step. So the size of a checkpoint costs no memory, and a crash leaves the state at the old marker or at the
-//! new one; the log has the rest. The state is never ahead of the log, so TRUNC never touches it.
+//! One column family holds ACLs, sessions and nodes, each under its own prefix, plus the marker: the zxid that the
+//! content reflects. A checkpoint writes sorted tables (SST files) outside the database and ingests them in one atomic,
+//! durable step. So memory use is independent of the checkpoint's size, and a crash leaves the state at either the old
+//! or the new marker, with the rest in the log. The state is never ahead of the log, so TRUNC never affects the state.
 //!
-//! Keys are paths: parents sort first, and RocksDB stores only the difference from the key before. Many tables are
-//! merged at a time, so scattered changes in a big tree are rewritten a few times, not once for each level. One of the
-//! files that name RocksDB. Answers to Java's `FileSnap`.
+//! Keys are paths, so parents sort first and RocksDB's prefix compression applies. Universal compaction merges many
+//! tables at a time, so scattered changes in a large tree are rewritten a few times rather than once per level. One of
+//! the modules that use RocksDB directly. Corresponds to Java's `FileSnap`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,38 +29,40 @@ use super::record::NodeRecord;
 use super::room::Room;
 use super::{Restore, memory, room};
 
-/// How fast merges and checkpoints write, so that the log's syncs stay quick.
+/// Rate limit for compactions and checkpoints, which keeps the log's sync latency low.
 const BYTES_PER_SECOND: i64 = 40 << 20;
-/// How many tables are merged at once.
+/// The number of tables that triggers a compaction.
 const MERGED_TABLES: i32 = 12;
-/// All tables are merged once the later ones have so many percent of the bytes of the first.
+/// Size amplification limit: all tables are compacted once the newer ones reach this percentage of the oldest one's
+/// size.
 const ADDED_PERCENT_MAX: i32 = 100;
-/// Fewer bytes of overwritten and deleted nodes are not worth an early merge.
+/// Less garbage (overwritten and deleted nodes) than this does not justify an early compaction.
 const WASTED_BYTES_MIN: u64 = 1 << 20;
-/// On a tight disk a merge is due when this part of the tree is wasted.
+/// When disk space is tight, a compaction is due once garbage exceeds `1 / WASTED_PART` of the tree's size.
 const WASTED_PART: u64 = 4;
-/// A disk is tight if it has less space than so many trees: a checkpoint, the log before it, and a merge need one each.
+/// Disk space is tight below this multiple of the tree's size: a checkpoint, the log that precedes it and a compaction
+/// each need one.
 const TIGHT_TREES: u64 = 3;
-/// If more tables wait to be merged, checkpoints wait, too.
+/// Backpressure: checkpoints wait while more tables than this await compaction.
 const WAITING_TABLES_MAX: u64 = 96;
 
-/// How fast the state may write.
+/// Whether the state's writes are rate-limited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pace {
-    /// The log's syncs come first.
+    /// Rate-limited, so that the log's syncs take priority.
     Background,
-    /// For a start or an install: nothing is appended meanwhile, and something waits for the state.
+    /// Unlimited, for startup or an install: nothing is being appended, and the caller is waiting for the state.
     Fast,
 }
 
 /// The tree on disk.
 pub struct State {
-    /// Replaced as a whole when a tree from elsewhere is installed; locked while it is written to.
+    /// Swapped out when a snapshot is installed. Writers hold the lock while they write to the store.
     store: RwLock<Store>,
     log: LogHandle,
-    /// Space on the state's disk, which may be the log's disk as well.
+    /// The budget of the state's disk, which may also be the log's disk.
     room: Room,
-    /// The rough size of the tree, before compression.
+    /// The approximate uncompressed size of the tree.
     tree_bytes: AtomicU64,
     poisoned: AtomicBool,
     progress: Mutex<Progress>,
@@ -71,34 +73,35 @@ struct Store {
     db: DB,
     options: Options,
     dir: PathBuf,
-    /// Where tables are written before the store takes them over.
+    /// Where tables are written before ingestion.
     tables_dir: PathBuf,
-    /// How many stores this process replaced before this one.
+    /// The number of snapshot installs in this process that preceded this store.
     installs: u64,
 }
 
 struct Progress {
-    /// The marker of the store.
+    /// The zxid of the last durable checkpoint.
     marker: i64,
     log_bytes_at_tick: u64,
     merges: Merges,
-    /// A merge has begun that needs the space of a checkpoint.
+    /// Checkpoints must wait, because a running compaction needs the space.
     holds_checkpoints: bool,
-    /// The rough size of the tree at the marker. The tables have its nodes, even if they were deleted since.
+    /// The approximate size of the tree at the marker. The tables still hold those nodes, even if they have since been
+    /// deleted.
     stored_bytes: u64,
-    /// Bytes that were overwritten or deleted since all tables were merged, before compression. A start does not know them,
-    /// and counts all tables.
+    /// Uncompressed bytes overwritten or deleted since the last full compaction. Unknown at startup, where all tables
+    /// count as garbage.
     wasted_bytes: u64,
 }
 
-/// When RocksDB merges tables.
+/// When RocksDB compacts the state's tables.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Merges {
-    /// There is no space for a merge.
+    /// There is no space for a compaction.
     Never,
-    /// When [`MERGED_TABLES`] have gathered.
+    /// When [`MERGED_TABLES`] tables have accumulated.
     Rarely,
-    /// All of them, now: by the time that more have gathered, the merge would have no space.
+    /// Compact all tables now, because a later compaction would not fit on the disk.
     AtOnce,
 }
 
@@ -132,7 +135,7 @@ impl State {
         }
         let db_dir = super::store_dir(dir)?;
         let mut options = options(&db_dir, pace);
-        // Merges would begin as soon as the store is open.
+        // Decide before opening, because compactions start as soon as the database is open.
         let merges = room.has_place_for(room::bytes_of(&db_dir, ".sst"));
         options.set_disable_auto_compactions(!merges);
         let tables_dir = dir.join("tables");
@@ -175,7 +178,7 @@ impl State {
         })
     }
 
-    /// The zxid that the state on disk is exact for. The log may be purged up to here.
+    /// The zxid that the on-disk state reflects. The log may be purged up to this zxid.
     pub fn durable_zxid(&self) -> i64 {
         self.progress.lock().marker
     }
@@ -189,32 +192,32 @@ impl State {
         self.log.bytes_behind()
     }
 
-    /// Counts what this start has to replay. If starts are cut short repeatedly, the log to replay must not grow each
-    /// time.
+    /// Records the size of the log to replay at this startup. Otherwise repeated short runs would let that log grow
+    /// each time.
     pub(super) fn found_behind(&self, bytes: u64) {
         self.log.in_state(-(bytes as i64));
     }
 
-    /// Whether the next checkpoint should wait: tables come faster than they are merged, or a merge needs the space.
+    /// Whether the next checkpoint should wait, because compaction is lagging or needs the disk space.
     pub fn is_behind(&self) -> bool {
         let are_many = self.waiting_tables() > WAITING_TABLES_MAX;
         let progress = self.progress.lock();
         progress.holds_checkpoints || are_many && progress.merges != Merges::Never
     }
 
-    /// Allows merges while there is space for them; `tree_bytes` is the rough size of the tree. That space is set
-    /// aside, so that writes do not use it. To be called before a checkpoint and a few times a second.
+    /// Enables compactions while there is space for them, and reserves that space so that writes cannot use it.
+    /// `tree_bytes` is the approximate size of the tree. Call before each checkpoint and a few times per second.
     pub fn see_to_merges(&self, tree_bytes: u64) {
         self.tree_bytes.store(tree_bytes, Ordering::Relaxed);
         self.prepare_merge(&self.store.read(), 0);
     }
 
-    /// The rough size of the tree, as [`State::see_to_merges`] was told last.
+    /// The approximate size of the tree, as last passed to [`State::see_to_merges`].
     pub fn tree_bytes(&self) -> u64 {
         self.tree_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether other files of `bytes` fit on this disk without writes being refused.
+    /// Whether `bytes` of other files fit on this disk without causing writes to be rejected.
     pub fn has_place_beside(&self, bytes: u64) -> bool {
         let left = match self.log.has_state_beside() {
             true => self.log.left(),
@@ -227,7 +230,7 @@ impl State {
         left.has_place_beside(bytes)
     }
 
-    /// Bytes that the log still has to write to this disk.
+    /// Bytes that the log has yet to flush to the state's disk.
     fn log_bytes_unwritten(&self) -> u64 {
         match self.log.has_state_beside() {
             true => self.log.unwritten(),
@@ -235,13 +238,14 @@ impl State {
         }
     }
 
-    /// Decides when tables are merged, and sets the space for that aside. `added` bytes of tables are about to be added.
+    /// Chooses the compaction policy and reserves the space for a compaction. `added` bytes of tables are about to be
+    /// ingested.
     ///
-    /// Only a merge gives the space of deleted nodes back, and it writes all other nodes first. So its space is set aside
-    /// even if none is due.
+    /// Only a compaction reclaims the space of deleted nodes, and it must rewrite all live nodes first. So the space is
+    /// reserved even when no compaction is due.
     fn prepare_merge(&self, store: &Store, added: u64) {
         let files_bytes = store.int_property(properties::TOTAL_SST_FILES_SIZE);
-        // A merge writes no more than it reads, however large the tree is before compression.
+        // A compaction writes no more than it reads, however large the uncompressed tree is.
         let tree_bytes = self.tree_bytes().max(self.progress.lock().stored_bytes);
         let tree_bytes = tree_bytes.min(files_bytes + added);
         let set_aside = |has_begun| {
@@ -256,7 +260,7 @@ impl State {
             };
             self.log.set_aside(merge, &self.room);
         };
-        // This is asked first, because a merge that begins meanwhile is no longer pending.
+        // Query this first: a compaction that starts between the two queries is no longer pending.
         let is_pending = store.int_property(properties::COMPACTION_PENDING) > 0;
         if store.int_property(properties::NUM_RUNNING_COMPACTIONS) > 0 {
             let mut progress = self.progress.lock();
@@ -270,19 +274,19 @@ impl State {
         let wasted = progress.wasted_bytes.min(files_bytes);
         let trees = match wasted > tree_bytes / WASTED_PART {
             true => TIGHT_TREES,
-            // Little waste is merged only if as much again would leave no space for the merge.
+            // With little garbage, compact only if the same amount again would leave no space for the compaction.
             false => 1,
         };
         let is_urgent =
             wasted > WASTED_BYTES_MIN && !self.room.has_place_for(wasted + trees * tree_bytes);
         progress.holds_checkpoints = false;
-        // An urgent merge comes before the next checkpoint, so it leaves no space for that.
+        // An urgent compaction runs before the next checkpoint, so it need not leave space for that checkpoint.
         let needed = match is_urgent {
             true => tree_bytes + self.log_bytes_unwritten(),
             false => tree_bytes + self.log.bytes_behind(),
         };
         let was_off = progress.merges == Merges::Never;
-        // A margin, so that merges are not switched on and off around the limit.
+        // Hysteresis, so that compactions do not flap on and off near the limit.
         let wanted = needed + if was_off && !is_urgent { needed / 4 } else { 0 };
         let merges = match (self.room.has_place_for(wanted), is_urgent) {
             (false, _) => Merges::Never,
@@ -306,7 +310,7 @@ impl State {
         set_aside(merges == Merges::AtOnce);
     }
 
-    /// Waits until no merge runs or is due.
+    /// Waits until no compaction is running or pending.
     #[cfg(test)]
     pub(super) fn settle(&self) {
         let wait = rocksdb::WaitForCompactOptions::default();
@@ -314,7 +318,7 @@ impl State {
         store.db.wait_for_compact(&wait).expect("a healthy store");
     }
 
-    /// Waits until a merge has failed.
+    /// Waits until a compaction has failed.
     #[cfg(test)]
     pub(super) fn await_failed_merge(&self) {
         while self.failed_merges() == 0 {
@@ -328,15 +332,15 @@ impl State {
         store.int_property(properties::BACKGROUND_ERRORS)
     }
 
-    /// How many tables overlap others and have to be merged.
+    /// The number of level-0 tables, which overlap others and await compaction.
     pub fn waiting_tables(&self) -> u64 {
         let tables = properties::num_files_at_level(0);
         self.store.read().int_property(&tables)
     }
 
-    /// Begins the checkpoint that brings the state to `zxid`, which must be committed and synced in the log. For one
-    /// background thread. `installs` is how many trees were replaced before the tree of the checkpoint: if that tree
-    /// was replaced meanwhile, nothing is written.
+    /// Begins a checkpoint that advances the state to `zxid`, which must be committed and synced in the log. Call from
+    /// a single background thread. `installs` is the number of snapshot installs that preceded the checkpointed tree.
+    /// If that tree has since been replaced, the checkpoint writes nothing.
     pub fn begin(&self, zxid: i64, installs: u64) -> Result<Checkpoint<'_>, StorageError> {
         self.check_poison()?;
         let store = self.store.read();
@@ -367,15 +371,15 @@ impl State {
         }
     }
 
-    /// A checkpoint of a single batch. Returns whether it was written.
+    /// Writes a checkpoint that consists of a single batch. Returns `false` if the tree has since been replaced.
     pub fn write(&self, mut batch: CheckpointBatch) -> Result<bool, StorageError> {
         let mut checkpoint = self.begin(batch.zxid(), batch.installs())?;
         checkpoint.put(&mut batch)?;
         checkpoint.finish()
     }
 
-    /// Replaces the store, after `others` has replaced the rest. Because of the lock no checkpoint can begin in
-    /// between. Checkpoints of the old tree notice the change and write nothing.
+    /// Calls `others` to replace the log, then swaps in the store of `other`. The lock keeps checkpoints from starting
+    /// in between. Checkpoints of the old tree detect the swap and write nothing.
     pub(super) fn replace(&self, other: State, others: impl FnOnce()) {
         let mut store = self.store.write();
         others();
@@ -389,7 +393,7 @@ impl State {
         self.log.in_state(progress.log_bytes_at_tick as i64);
     }
 
-    /// To be called every few seconds. An idle server frees memory and disk space. Returns whether the log should be
+    /// Frees memory and disk space if the server is idle. Call every few seconds. Returns whether the log should be
     /// purged.
     pub fn tidy_if_idle(&self) -> Result<bool, StorageError> {
         let idle = {
@@ -405,12 +409,12 @@ impl State {
         Ok(tidied)
     }
 
-    /// Hands everything to `into`: ACLs, sessions, nodes (parents first), then the marker.
+    /// Passes the contents to `into`: ACLs, sessions, nodes (parents first), then the marker.
     pub(super) fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
         let store = self.store.read();
         let bytes = restore((&store.db, &store.dir), self.durable_zxid(), into)?;
         self.progress.lock().stored_bytes = bytes;
-        // Clients come before the first call of `see_to_merges`.
+        // Reserve compaction space now, because clients may write before the first call of `see_to_merges`.
         let bytes = bytes.min(store.int_property(properties::TOTAL_SST_FILES_SIZE));
         self.log.set_aside(Merge::Needs(bytes), &self.room);
         Ok(())
@@ -440,7 +444,7 @@ pub(super) struct StateView {
 }
 
 impl StateView {
-    /// Opens all tables at once, so that they stay readable when the writer deletes them.
+    /// Keeps all tables open, so that they stay readable if the writer deletes them.
     pub(super) fn open(dir: &Path) -> Result<StateView, StorageError> {
         let dir = dir.join("db");
         let mut options = options(&dir, Pace::Fast);
@@ -472,7 +476,7 @@ fn read_marker(db: &DB, dir: &Path) -> Result<i64, StorageError> {
     }
 }
 
-/// Returns how many bytes it has read.
+/// Returns the number of bytes read.
 fn restore(
     (db, dir): (&DB, &Path),
     marker: i64,
@@ -480,7 +484,7 @@ fn restore(
 ) -> Result<u64, StorageError> {
     let mut read = ReadOptions::default();
     read.fill_cache(false);
-    // This much for each of the tables that overlap.
+    // The readahead applies to each overlapping table.
     read.set_readahead_size(1 << 20);
     let mut iter = db.raw_iterator_opt(read);
     iter.seek([ACL]);
@@ -490,7 +494,7 @@ fn restore(
         restore_one(dir, key, value, into)?;
         iter.next();
     }
-    // Without this check a damaged block would look like the end of the tree.
+    // Without this check, a corrupt block would look like the end of the tree.
     iter.status()
         .map_err(|e| failed("reading the state", dir, &e))?;
     into.marker(marker);
@@ -537,21 +541,21 @@ impl Store {
     }
 }
 
-/// A checkpoint that is being written. If it is dropped before [`Checkpoint::finish`], nothing has changed.
+/// A checkpoint in progress. Dropping it before [`Checkpoint::finish`] leaves the state unchanged.
 pub struct Checkpoint<'a> {
     state: &'a State,
     zxid: i64,
     installs: u64,
     log_bytes: u64,
     tables: Vec<PathBuf>,
-    /// The size of the tables before compression.
+    /// The uncompressed size of the tables.
     put_bytes: u64,
 }
 
 impl Checkpoint<'_> {
-    /// Writes a part and empties the batch. If parts have the same key, the later one counts. Parts that do not overlap
-    /// are never merged. If the disk lacks space that the log or a merge under way may need, this returns an error, and
-    /// the same batch can be put again.
+    /// Writes `batch` as one table and clears the batch. If several batches contain a key, the last one wins. Tables
+    /// that do not overlap are never compacted. Fails if the table would use space that the log or a running compaction
+    /// may need, in which case the same batch can be retried.
     pub fn put(&mut self, batch: &mut CheckpointBatch) -> Result<(), StorageError> {
         let state = self.state;
         state.check_poison()?;
@@ -572,7 +576,7 @@ impl Checkpoint<'_> {
             let written = write_table(batch, is_first, &store.options, &table)
                 .map_err(|e| failed("writing a table of the state", &store.dir, &e));
             if let Err(StorageError::NoSpace { .. }) = written {
-                // The store does not have this table yet.
+                // The table has not been ingested, so the error need not poison the state.
                 let _ = std::fs::remove_file(&table);
                 return written;
             }
@@ -584,9 +588,9 @@ impl Checkpoint<'_> {
         Ok(())
     }
 
-    /// Brings the state to the checkpoint, at once and durably. Returns `false` if the tree was replaced meanwhile.
+    /// Atomically and durably applies the checkpoint. Returns `false` if the tree has since been replaced.
     ///
-    /// This fails after a merge has failed, unless the merge only lacked space: RocksDB tries that one again.
+    /// Fails after a failed compaction, unless the compaction merely ran out of space, which RocksDB retries.
     pub fn finish(mut self) -> Result<bool, StorageError> {
         if self.tables.is_empty() {
             self.put(&mut CheckpointBatch::new(self.zxid))?;
@@ -604,7 +608,7 @@ impl Checkpoint<'_> {
         state.prepare_merge(&store, added);
         let mut ingest = IngestExternalFileOptions::default();
         ingest.set_move_files(true);
-        // After an error the tables stay there, see `open_without_last`.
+        // On error the tables must stay on disk. See `open_without_last`.
         let tables = std::mem::take(&mut self.tables);
         let taken = store.db.ingest_external_file_opts(&ingest, tables);
         state.guard(taken.map_err(|e| failed("adding to the state", &store.dir, &e)))?;
@@ -622,7 +626,7 @@ impl Checkpoint<'_> {
 impl Drop for Checkpoint<'_> {
     fn drop(&mut self) {
         for table in &self.tables {
-            // If this fails, the next start empties the directory.
+            // If this fails, the next startup empties the directory.
             let _ = std::fs::remove_file(table);
         }
     }
@@ -667,9 +671,9 @@ fn misses_a_table(error: &rocksdb::Error) -> bool {
     text.contains("No such file") && text.contains(".sst")
 }
 
-/// Opens a store without its last checkpoint. If the disk fails while RocksDB adds tables, the manifest may name them
-/// although RocksDB then removes them, and the store does not open any more. The checkpoint before is complete, and the
-/// log has the rest. If the two do not fit together, opening fails.
+/// Opens the database without the last checkpoint. After a disk error during ingestion, the manifest may reference
+/// tables that RocksDB has removed, and the database no longer opens. The previous checkpoint is complete, and the log
+/// has the rest. If the state and the log do not line up, startup fails.
 fn open_without_last(options: &mut Options, dir: &Path) -> Result<DB, rocksdb::Error> {
     tracing::warn!(
         "the last checkpoint in {} was not completed: going back to the one before",
@@ -690,17 +694,17 @@ fn options(dir: &Path, pace: Pace) -> Options {
     table.set_block_cache(&Cache::new_lru_cache(1 << 20));
     table.set_format_version(6);
 
-    // Merges are rare and take many tables, and all of them once as much was added as there was.
+    // Compactions are rare and wide. A full compaction runs once the added data is as large as the original.
     let mut merge = UniversalCompactOptions::default();
     merge.set_max_size_amplification_percent(ADDED_PERCENT_MAX);
-    // Unless its limit for tables is far beyond the width of a merge, RocksDB leaves the newest tables out. Then a merge
-    // would write nodes again that those tables delete.
+    // Unless the maximum merge width is far above the usual number of tables, RocksDB leaves out the newest tables. The
+    // compaction would then rewrite nodes that those tables delete.
     merge.set_max_merge_width(1 << 10);
 
     let mut options = Options::default();
     options.create_if_missing(super::is_new_store(dir));
     options.set_paranoid_checks(true);
-    // Only small writes go through a memtable: tables are made by checkpoints.
+    // Checkpoints ingest tables directly, so only small writes go through a memtable.
     options.set_write_buffer_size(64 << 10);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_block_based_table_factory(&table);

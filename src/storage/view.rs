@@ -1,9 +1,9 @@
-//! A read-only view of the stores for another process. It takes no lock, and a server may be writing them meanwhile.
+//! A read-only view of the stores for another process. The view takes no lock, so a server may be writing concurrently.
 //!
-//! A view is consistent: the state is exact at its marker, and the log has everything after it. The state is opened
-//! first. If the log was purged beyond the marker meanwhile, or if the server deleted a file between two steps, opening
-//! starts again. The view may contain transactions that the server appended but did not sync yet. For a server alone, a
-//! crash would leave the same. For a member, the caller has to leave out what is not committed.
+//! A view is consistent: the state is exact at its marker, and the log has everything after the marker. The state is
+//! opened first. Opening is retried if the server purges the log past the marker or deletes a file between two steps.
+//! The view may include transactions that were appended but not yet synced. On a standalone server, a crash could leave
+//! the same data. On an ensemble member, the caller must exclude uncommitted transactions.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::room::{self, Room};
 use super::state::StateView;
 use super::{Restore, StorageConfig, StorageError, install};
 
-/// How often opening is tried. An attempt fails if the server purges or installs at that moment.
+/// Maximum number of attempts to open a view. An attempt fails if it races with a purge or a snapshot install.
 const ATTEMPTS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -32,7 +32,7 @@ impl View {
         loop {
             attempts += 1;
             match attempt(config) {
-                // Trying again does not help.
+                // Retrying does not help.
                 Err(error @ (StorageError::Foreign { .. } | StorageError::NewerFormat { .. })) => {
                     return Err(error);
                 }
@@ -42,29 +42,30 @@ impl View {
         }
     }
 
-    /// The zxid that the state is exact for.
+    /// The zxid that the state reflects.
     pub fn marker(&self) -> i64 {
         self.state.marker()
     }
 
-    /// Hands the state to `into`, up to and including the marker. The caller reads the log behind it.
+    /// Passes the state to `into`, ending with the marker. The caller reads the log after the marker.
     pub fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
         self.state.restore(into)
     }
 
-    /// Whether `bytes` may be written to `dir` without the server having to refuse writes.
+    /// Whether `bytes` can be written to `dir` without forcing the server to reject writes.
     pub fn has_place_beside(&self, dir: &Path, bytes: u64) -> bool {
         if !room::is_same_disk(dir, &self.state_dir) {
             return self.log.has_place_at(dir, bytes);
         }
-        // The server keeps the space for a checkpoint, and for a merge after it, which writes no more than it reads.
+        // The server reserves space for a checkpoint and for a subsequent compaction, which writes no more than it
+        // reads.
         let tables = room::bytes_of(&self.state_dir.join("db"), ".sst");
         let bytes = bytes + tables + 2 * self.log_bytes_behind();
         let left = Room::of(&self.state_dir).left(0, 0, 0);
         left.has_place_beside(bytes) && self.log.has_place_at(dir, bytes)
     }
 
-    /// Bytes of the log that the state does not hold, roughly.
+    /// Approximate log bytes not yet checkpointed.
     fn log_bytes_behind(&self) -> u64 {
         match self.log.last_zxid() > self.marker() {
             true => self.log.bytes_from(self.marker() + 1) + self.log.unwritten(),
@@ -82,7 +83,8 @@ fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
     let (log_root, state_root) = layout::find(config)?;
     let (log_dir, state_dir) = install::in_use(&log_root, &state_root)?;
     let state = StateView::open(&state_dir)?;
-    // Before the log: if these say that the tree is mended, the log has the transactions for that.
+    // Read before the log: if the marks say that the tree is no longer fuzzy, the log then has the necessary
+    // transactions.
     let epochs = Epochs::open(&state_root)?;
     let log = LogHandle::view(&log_dir, config)?;
     super::check_pair(&log_dir, &log, state.marker())?;
@@ -100,7 +102,7 @@ pub fn is_there(data_dir: &Path) -> bool {
     has_store(data_dir, "state")
 }
 
-/// Whether there is a state or a log. From a whole log the state can be made again.
+/// Whether a state or a log exists. The state can be rebuilt from a complete log.
 pub fn is_any_there(config: &StorageConfig) -> bool {
     is_there(&config.data_dir) || has_store(&config.data_log_dir, "log")
 }
@@ -162,7 +164,7 @@ mod tests {
             }
             assert_eq!(found, zxids);
         }
-        // While the view is open the writer goes on, and a new view shows that.
+        // The writer continues while the view is open, and a new view sees the append.
         let (zxid, txn) = &txns[5];
         let mut bytes = Vec::new();
         group::push(&mut bytes, txn);

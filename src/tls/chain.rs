@@ -1,11 +1,11 @@
-//! Finds the chain of certificates from a peer's own certificate to one in the trust store.
+//! Builds the certificate chain from a peer's leaf certificate to a trust anchor.
 //!
-//! The search begins at the trust store: a certificate that the peer sent counts as an authority only after a known
-//! authority is found to have issued it. So certificates of strangers lead nowhere, and each signature is checked at
-//! most once, however many certificates are sent.
+//! The search starts at the trust store: a certificate that the peer sent counts as a CA only once a known CA is found
+//! to have issued it. So untrusted certificates lead nowhere, and each signature is checked at most once, however many
+//! certificates are sent.
 //!
 //! The rules are those of the JDK (`PKIXValidator`, `ConstraintsChecker`, `EndEntityChecker`), which differ from those
-//! of `webpki`: clients, servers and authorities may have certificates of versions 1 and 2.
+//! of `webpki`: clients, servers and CAs may have version 1 and 2 certificates.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use rustls::{CertificateError, OtherError};
 use super::x509::Certificate;
 use super::{constraints, policies, signatures};
 
-/// As in Java. A longer chain is refused at once.
+/// As in Java. A longer chain is rejected immediately.
 pub const CERTIFICATES_MAX: usize = 10;
 
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +26,7 @@ struct TooManyCertificates {
     allowed: usize,
 }
 
-/// A certificate of the trust store.
+/// A certificate from the trust store.
 #[derive(Debug)]
 pub struct Trusted {
     pub der: CertificateDer<'static>,
@@ -47,43 +47,43 @@ impl Trusted {
         })
     }
 
-    /// The encoded name of its owner, a SEQUENCE.
+    /// The DER-encoded subject name, a SEQUENCE.
     pub fn subject(&self) -> &[u8] {
         &self.subject
     }
 
-    /// Whether a certificate has the same owner and the same key. Such a certificate needs no issuer.
+    /// Whether `certificate` has the same subject and key. Such a certificate needs no issuer.
     pub fn is_of(&self, certificate: &Certificate<'_>) -> bool {
         self.subject == certificate.subject.der() && self.key == certificate.key
     }
 }
 
-/// The certificates from the peer's own one up to the one that the trusted certificate issued.
+/// The certificates from the leaf up to the one that the trust anchor issued.
 #[derive(Debug)]
 pub struct Chain<'a> {
     pub certificates: Vec<&'a CertificateDer<'a>>,
     pub trusted: &'a Trusted,
 }
 
-/// A certificate that may issue others.
+/// A CA certificate.
 struct Authority<'a> {
     certificate: Certificate<'a>,
     source: Source<'a>,
-    /// How many authorities may follow below it.
+    /// The remaining path length: how many CAs may follow below this one.
     below_max: u32,
 }
 
 #[derive(Clone, Copy)]
 enum Source<'a> {
     Store(&'a Trusted),
-    /// Sent by the peer. `issuer` is the position of its issuer among the known authorities.
+    /// Sent by the peer. `issuer` is the index of its issuer among the known CAs.
     Shown {
         der: &'a CertificateDer<'a>,
         issuer: usize,
     },
 }
 
-/// `others` are the certificates that were sent with the peer's own one, in any order.
+/// `own` is the peer's leaf certificate. `others` are the certificates sent with it, in any order.
 pub fn find<'a>(
     own: &'a CertificateDer<'a>,
     others: &'a [CertificateDer<'a>],
@@ -171,8 +171,8 @@ fn chain_below<'a>(
     }
 }
 
-/// Whether an authority issued the certificate: the name and the signature match, and it and all authorities above it
-/// allow the names.
+/// Whether a CA issued the certificate: the issuer name and the signature match, and the name constraints of this CA
+/// and all CAs above it are met.
 fn has_issued(
     issuer: usize,
     authorities: &[Authority<'_>],
@@ -192,7 +192,7 @@ fn has_issued(
             return false;
         }
         match authorities[at].source {
-            // Java does not limit common names by a certificate of the trust store.
+            // Java does not apply a trust anchor's name constraints to common names.
             Source::Shown { .. } if !constraints::allow_common_name(above, certificate) => {
                 return false;
             }
@@ -202,8 +202,8 @@ fn has_issued(
     }
 }
 
-/// Whether the chain down to the peer's own certificate has a policy, if it needs one. Java does not look at the policies
-/// of the trust store.
+/// Whether the chain down to the leaf has a valid policy, if one is required. Java ignores the policies of trust
+/// anchors.
 fn has_policy<'a>(issuer: usize, authorities: &[Authority<'a>], own: &Certificate<'a>) -> bool {
     let (mut above, mut at) = (Vec::new(), issuer);
     while let Source::Shown { issuer, .. } = authorities[at].source {
@@ -217,7 +217,7 @@ fn parse(der: &[u8]) -> Result<Certificate<'_>, CertificateError> {
     Certificate::parse(der).ok_or(CertificateError::BadEncoding)
 }
 
-/// Whether the certificate says that its owner is an authority. Only version 3 can say so; older certificates have to
+/// Whether the certificate's extensions mark it as a CA. Only version 3 has extensions, so older CA certificates must
 /// be in the trust store.
 fn may_issue(certificate: &Certificate<'_>) -> bool {
     let usage = certificate.extensions.usage;
@@ -244,7 +244,7 @@ pub enum Purpose {
     Server,
 }
 
-/// Whether the certificate allows this use.
+/// Checks that the key usage extensions allow this purpose.
 pub fn check_purpose(
     certificate: &Certificate<'_>,
     purpose: Purpose,
@@ -268,7 +268,7 @@ pub fn check_purpose(
     }
 }
 
-/// Uses the chains that `compat-tests/security/tls/chains.sh` made.
+/// Uses the chains generated by `compat-tests/security/tls/chains.sh`.
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -280,7 +280,7 @@ mod tests {
         certificates(&format!("chains/{name}.pem"))
     }
 
-    /// Looks for a chain with the first certificates of the files `store` in the trust store. Returns its length.
+    /// Builds a chain, trusting the first certificate of each file in `store`. Returns the chain's length.
     fn judge_all(
         store: &[&str],
         shown: &[CertificateDer<'static>],
@@ -333,7 +333,7 @@ mod tests {
         assert_eq!(judge_all(&["authority"], &mixed), Ok(3));
         mixed.remove(1);
         assert_eq!(judge_all(&["authority"], &mixed), Ok(3));
-        // An authority in the middle can be trusted as well as one at the top.
+        // An intermediate CA can be a trust anchor, just like a root.
         assert_eq!(judge(&["third"], "below"), Ok(1));
         assert_eq!(
             judge(&["second"], "direct"),
@@ -351,7 +351,7 @@ mod tests {
                 "{name}"
             );
         }
-        // The issuer has the name of another authority.
+        // The issuer impersonates another CA by using its name.
         let mut forged = shown("below");
         forged[0] = shown("by-impostor").remove(0);
         assert_eq!(
@@ -365,7 +365,7 @@ mod tests {
         assert_eq!(judge(&["authority"], "old"), Ok(1));
         assert_eq!(judge(&["authority"], "old-below"), Ok(3));
         assert_eq!(judge(&["old-root"], "by-old-root"), Ok(1));
-        // Nothing in the certificate says that its owner is an authority.
+        // A version 1 intermediate cannot mark itself as a CA.
         assert_eq!(
             judge(&["authority"], "by-old-between"),
             Err(CertificateError::UnknownIssuer)

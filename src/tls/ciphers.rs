@@ -51,8 +51,8 @@ pub const SUITES: [(&str, SupportedCipherSuite); 9] = [
     ),
 ];
 
-/// A suite of TLS 1.2 without a limit for its records, as in Java and OpenSSL. That version cannot renew its keys, so
-/// rustls would close a connection after 2^24 records, however small. A busy leader sends as many within hours.
+/// Removes the record limit from a TLS 1.2 suite, as in Java and OpenSSL. TLS 1.2 has no key update, so rustls would
+/// close a connection after 2^24 records, however small. A busy leader sends that many within hours.
 const fn lasting(suite: SupportedCipherSuite) -> Tls12CipherSuite {
     let SupportedCipherSuite::Tls12(suite) = suite else {
         panic!("TLS 1.3 renews its keys");

@@ -1,6 +1,6 @@
-//! Checks name constraints: the certificate of an authority can limit the names in the certificates that it issues.
+//! Checks name constraints, by which a CA certificate limits the names in the certificates below it.
 //!
-//! Answers to `NameConstraintsExtension`. The subject is checked as well, because ACL lists contain it.
+//! Corresponds to Java's `NameConstraintsExtension`. The subject is checked too, because ACLs refer to subjects.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use super::x509::{
     ADDRESS, Certificate, DIRECTORY, DNS, GeneralName, MAIL, Name, NameConstraints, URI,
 };
 
-/// Whether the authority may issue a certificate with all of these names.
+/// Whether the CA's constraints allow the certificate's subject and all its alternative names.
 pub fn allow(authority: &Certificate<'_>, certificate: &Certificate<'_>) -> bool {
     let Some(constraints) = &authority.extensions.name_constraints else {
         return true;
@@ -21,8 +21,8 @@ pub fn allow(authority: &Certificate<'_>, certificate: &Certificate<'_>) -> bool
         && names.all(|name| is_allowed(name, constraints))
 }
 
-/// Whether the authority may issue a certificate with this common name. It counts as a host if it has the form of one,
-/// and the certificate has no alternative name of that kind.
+/// Whether the CA's constraints allow the certificate's common name. The common name is treated as a host if it looks
+/// like one and the certificate has no alternative name of that type.
 pub fn allow_common_name(authority: &Certificate<'_>, certificate: &Certificate<'_>) -> bool {
     let Some(constraints) = &authority.extensions.name_constraints else {
         return true;
@@ -48,7 +48,7 @@ pub fn allow_common_name(authority: &Certificate<'_>, certificate: &Certificate<
     names.any(|name| name.tag == tag) || is_allowed(&host, constraints)
 }
 
-/// Only subtrees of the same kind of name are compared.
+/// A name is compared only with subtrees of the same type.
 fn is_allowed(name: &GeneralName<'_>, constraints: &NameConstraints<'_>) -> bool {
     let is_of_kind = |subtree: &&GeneralName<'_>| subtree.tag == name.tag;
     let mut permitted = constraints.permitted.iter().filter(is_of_kind).peekable();
@@ -118,7 +118,7 @@ fn is_below(name: &str, domain: &str) -> bool {
     let Some(at) = name.len().checked_sub(domain.len()) else {
         return false;
     };
-    // Certificates of strangers may contain text that is not ASCII, so this compares bytes.
+    // Compare bytes, because untrusted certificates may contain non-ASCII text.
     let (before, end) = name.as_bytes().split_at(at);
     before.ends_with(b".") && end.eq_ignore_ascii_case(domain.as_bytes())
 }

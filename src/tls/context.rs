@@ -1,5 +1,5 @@
-//! Makes the configuration of connections from the settings. It is made again when a store changes; open connections
-//! keep theirs. Answers to `SSLContextAndOptions` and `FileChangeWatcher`.
+//! Builds the rustls configurations from the settings, and rebuilds them when a store changes. Open connections keep
+//! their old configuration. Corresponds to Java's `SSLContextAndOptions` and `FileChangeWatcher`.
 
 use std::net::{IpAddr, ToSocketAddrs};
 use std::os::unix::fs::MetadataExt;
@@ -27,25 +27,25 @@ use crate::config::{ClientAuth, Tls, TlsProtocols, TlsStore};
 pub struct Context {
     settings: Tls,
     current: RwLock<Arc<Current>>,
-    /// The files that were read last, even if they could not be used.
+    /// Stamps of the files at the last load, even if that load failed.
     stamps: Mutex<Vec<Stamp>>,
     lists: Arc<Lists>,
 }
 
 pub struct Current {
-    /// For connections that this server accepts.
+    /// For inbound connections.
     pub server: Arc<ServerConfig>,
-    /// For connections that this server opens; `None` without trusted certificates.
+    /// For outbound connections. `None` without a trust store.
     pub client: Option<Arc<ClientConfig>>,
-    /// For the certificates of clients.
+    /// Verifies client certificates.
     trust: Option<Arc<Trust>>,
     trust_in_servers: Option<Arc<Trust>>,
     resumable: Arc<Resumable>,
 }
 
 impl Current {
-    /// Checks the certificate of a client that resumes a TLS session: the handshake did so only when the session began, and
-    /// the certificate may have expired since.
+    /// Rechecks the certificate of a client that resumes a TLS session. Only the session's first handshake checked the
+    /// certificate, which may have expired since.
     pub fn check_resumed(&self, session: &Session, now: UnixTime) -> Result<(), String> {
         let (true, Some(trust)) = (session.is_resumed(), &self.trust) else {
             return Ok(());
@@ -56,7 +56,8 @@ impl Current {
         };
         let checked = trust.check(own, others, Purpose::Client, now);
         checked.map_err(|why| {
-            // The client would resume the session again. Without it, the next handshake tells why, or gets a new certificate.
+            // Otherwise the client would resume again. A full handshake reports the reason to the client, or gets a new
+            // certificate.
             self.resumable.forget_all();
             why.to_string()
         })
@@ -70,8 +71,8 @@ impl Current {
     }
 }
 
-/// Identifies a file and its content, after following links. A replaced file has another one, and so has one with
-/// another owner or mode, which may have become readable.
+/// Identifies a file and its content, after following symlinks. The stamp changes when the file is replaced, and also
+/// when its owner or mode changes, which may make the file readable.
 type Stamp = Option<(u64, u64, u64, i64, i64)>;
 
 impl Context {
@@ -94,8 +95,8 @@ impl Context {
         self.current.read().clone()
     }
 
-    /// Reads the stores again if one of them changed. If they cannot be used, the old ones stay in use. `Some` if there
-    /// was a change.
+    /// Reloads the stores if one of them changed. On failure the old ones stay in use. Returns `None` if nothing
+    /// changed.
     pub fn reload(&self) -> Option<Result<(), StoreError>> {
         let now = stamps(&self.settings);
         let mut stamps = self.stamps.lock();
@@ -106,8 +107,8 @@ impl Context {
         Some(load(&self.settings).map(|loaded| *self.current.write() = Arc::new(loaded)))
     }
 
-    /// The checks after the handshake: whether the certificate is revoked, and whether it belongs to that host. Blocks.
-    /// `host` is the host that this server connected to; `None` for a connection that it accepted.
+    /// The post-handshake checks: revocation and host name verification. Blocks. `host` is the host that this server
+    /// dialled, or `None` for an inbound connection.
     pub fn check_peer(
         &self,
         chain: &[CertificateDer<'static>],
@@ -119,7 +120,7 @@ impl Context {
             Some(_) => &trust.trust_in_servers,
             None => &trust.trust,
         };
-        // The handshake has decided whether a peer may come without a certificate.
+        // The handshake has already decided whether a peer without a certificate is allowed.
         if self.settings.crl
             && !chain.is_empty()
             && let Some(trust) = trust
@@ -136,7 +137,7 @@ impl Context {
         }
     }
 
-    /// Checks a client's certificate that was accepted in a handshake with other settings. Blocks.
+    /// Checks a client certificate that was accepted in a handshake with other settings. Blocks.
     pub fn check_client(&self, chain: &[CertificateDer<'static>]) -> Result<(), String> {
         let current = self.current();
         let trust = current.trust.as_ref().ok_or("there is no trust store")?;
@@ -155,7 +156,8 @@ impl Context {
         settings.crl || settings.verify_server_host || settings.verify_client_host
     }
 
-    /// Checks the address first, then the name: the host that was connected to, or the name of the address in DNS.
+    /// Checks the IP address first, then the name: the host that was dialled, or else the reverse DNS name of the
+    /// address.
     fn check_host(&self, own: &[u8], address: IpAddr, host: Option<&str>) -> Result<(), String> {
         let by_address = names::check_host(own, &address.to_string());
         let name = host.filter(|host| host.parse::<IpAddr>().is_err());
@@ -260,7 +262,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
     })
 }
 
-/// The configuration of a client, which may have no certificate itself. It needs a trust store.
+/// Builds a client configuration. The key store is optional, but the trust store is not.
 pub fn for_client(
     key_store: Option<&TlsStore>,
     trust_store: &TlsStore,
@@ -271,8 +273,8 @@ pub fn for_client(
     client_of(key_store, (trust_store, trusted), protocols, cipher_suites)
 }
 
-/// For a connection to the server that has these settings. It trusts only the certificate of the key store, and shows
-/// the same one, unless there is a key store for clients.
+/// Builds a client configuration for connecting to the server that has these settings. Trusts only the key store's
+/// certificate, and presents that same certificate unless there is a client key store.
 pub fn for_own_server(settings: &Tls) -> Result<Arc<ClientConfig>, StoreError> {
     let store = &settings.key_store;
     let own = store::read_keys(store)?
@@ -336,7 +338,7 @@ fn store_error(store: &TlsStore, reason: String) -> StoreError {
     }
 }
 
-/// The keys of a store. The one that is used depends on what the other side can verify.
+/// The keys of a store. Which one is used depends on the signature schemes that the peer supports.
 #[derive(Debug)]
 struct Keys(Vec<Arc<CertifiedKey>>);
 
@@ -367,7 +369,7 @@ impl Keys {
     }
 }
 
-/// Does what `CertifiedKey::from_der` does, which would refuse certificates below version 3.
+/// Like `CertifiedKey::from_der`, except that certificates below version 3 are accepted.
 fn certified(
     key: PrivateKeyDer<'static>,
     chain: Vec<CertificateDer<'static>>,
@@ -404,11 +406,11 @@ impl rustls::client::ResolvesClientCert for Keys {
     }
 }
 
-/// The name of an address in DNS. Blocks.
+/// Forward-confirmed reverse DNS lookup. Blocks.
 fn reverse_lookup(address: IpAddr) -> Option<String> {
     let raw = socket2::SockAddr::from(std::net::SocketAddr::new(address, 0));
     let mut name = [0u8; 1025];
-    // SAFETY: both pointers are valid for the lengths that are passed with them.
+    // SAFETY: both pointers are valid for the lengths passed with them.
     let failed = unsafe {
         libc::getnameinfo(
             raw.as_ptr().cast(),
@@ -425,7 +427,8 @@ fn reverse_lookup(address: IpAddr) -> Option<String> {
     (failed == 0 && resolves_to(name, address)).then(|| name.to_owned())
 }
 
-/// Who owns an address can give it any name. So the name has to lead back to it, as in `InetAddress.getHostName`. Blocks.
+/// The owner of an address can give it any reverse DNS name, so the name must resolve back to the address, as in
+/// `InetAddress.getHostName`. Blocks.
 pub(super) fn resolves_to(name: &str, address: IpAddr) -> bool {
     let found = (name, 0).to_socket_addrs();
     found.is_ok_and(|mut all| all.any(|one| one.ip().to_canonical() == address.to_canonical()))

@@ -1,7 +1,7 @@
-//! Reads revocation lists (RFC 5280, 5) of versions 1 and 2, and decides whether a list speaks for a certificate.
+//! Parses version 1 and 2 CRLs (RFC 5280, section 5), and decides whether a CRL covers a certificate.
 //!
-//! Only complete lists of the certificate's own issuer count: no deltas, and none for some reasons only. Answers to
-//! `X509CRLImpl` and `DistributionPointFetcher.verifyCRL`.
+//! Only complete CRLs from the certificate's own issuer count: no delta CRLs, and none limited to some revocation
+//! reasons. Corresponds to Java's `X509CRLImpl` and `DistributionPointFetcher.verifyCRL`.
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
 
@@ -9,19 +9,19 @@ use super::der::{Element, INTEGER, Reader, SEQUENCE, field, plain_field};
 use super::signatures;
 use super::x509::{self, Certificate, Signed, URI};
 
-/// The extension that counts the lists of an issuer (cRLNumber).
+/// The cRLNumber extension: an issuer's sequence number for its CRLs.
 const NUMBER: &[u8] = &[0x55, 0x1d, 20];
-/// The extension that limits a list to some certificates (issuingDistributionPoint), and two of its fields.
+/// The issuingDistributionPoint extension, which limits a CRL to some certificates, and two of its fields.
 const SCOPE: &[u8] = &[0x55, 0x1d, 28];
 const OF_USERS: u8 = plain_field(1);
 const OF_AUTHORITIES: u8 = plain_field(2);
-/// A list still counts for this long after its end, as in the JDK: clocks differ, and the next list has to be loaded.
+/// A CRL stays valid this long after nextUpdate, as in the JDK: clocks differ, and the next CRL has to be fetched.
 const GRACE_SECONDS: i64 = 15 * 60;
 
 pub struct List<'a> {
     signed: Signed<'a>,
     issuer: &'a [u8],
-    /// Both in seconds since 1970.
+    /// thisUpdate and nextUpdate, in Unix seconds.
     issued: i64,
     ends: i64,
     entries: Reader<'a>,
@@ -29,11 +29,11 @@ pub struct List<'a> {
 }
 
 impl<'a> List<'a> {
-    /// `None` also if the list does not tell when it expires.
+    /// Also returns `None` if the CRL has no nextUpdate.
     pub fn parse(der: &'a [u8]) -> Option<List<'a>> {
         let signed = Signed::parse(der)?;
         let mut inner = Reader::new(signed.body.contents);
-        // Version 1 has no number, and version 2 has the number 1.
+        // Version 1 omits the version field, and version 2 is encoded as 1.
         if inner.next_is(INTEGER) && inner.number()? != 1 {
             return None;
         }
@@ -58,12 +58,12 @@ impl<'a> List<'a> {
         })
     }
 
-    /// Whether this list was made before another one of its issuer. Within one second their numbers decide.
+    /// Whether this CRL was issued before another from the same issuer. Within one second, the CRL numbers decide.
     pub fn is_before(&self, other: &List<'_>) -> bool {
         (self.issued, self.number()) < (other.issued, other.number())
     }
 
-    /// Its length and its bytes, which compare as the number does: it may have 20 bytes.
+    /// The CRL number as (length, bytes), which compares numerically. The number may be 20 bytes long.
     fn number(&self) -> Option<(usize, &[u8])> {
         let extensions = self.extensions.iter().copied();
         let mut extensions = extensions.filter_map(x509::extension_of);
@@ -72,7 +72,8 @@ impl<'a> List<'a> {
         Some((digits.len(), digits))
     }
 
-    /// Whether the certificate is revoked. An error if this list cannot tell. `key` is that of the certificate's issuer.
+    /// Whether the certificate is revoked. Fails if this CRL is invalid or does not cover the certificate. `key` is the
+    /// public key of the certificate's issuer.
     pub fn has(
         &self,
         certificate: &Certificate<'_>,
@@ -126,7 +127,7 @@ fn is_in_scope(certificate: &Certificate<'_>, mut scope: Reader<'_>) -> Option<b
         _ => false,
     };
     let limits = scope.all()?;
-    // A limit that is written as false is none.
+    // A flag encoded as false imposes no limit.
     let mut limits = limits.iter().filter(|limit| limit.contents != [0]);
     Some(limits.all(fits))
 }

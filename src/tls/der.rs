@@ -1,5 +1,5 @@
-//! DER (X.690), as far as keys, certificates and stores need it. Reading borrows, and every length is checked against
-//! the bytes that are there.
+//! The subset of DER (X.690) that keys, certificates and stores need. Parsing is zero-copy, and every length is checked
+//! against the input.
 
 pub const BOOLEAN: u8 = 0x01;
 pub const INTEGER: u8 = 0x02;
@@ -9,12 +9,12 @@ pub const OBJECT_IDENTIFIER: u8 = 0x06;
 pub const SEQUENCE: u8 = 0x30;
 pub const SET: u8 = 0x31;
 
-/// The tag of a numbered field that contains elements.
+/// A context-specific constructed tag.
 pub const fn field(number: u8) -> u8 {
     0xa0 | number
 }
 
-/// The tag of a numbered field that contains text or bytes.
+/// A context-specific primitive tag.
 pub const fn plain_field(number: u8) -> u8 {
     0x80 | number
 }
@@ -27,7 +27,7 @@ pub struct Element<'a> {
     pub whole: &'a [u8],
 }
 
-/// Reads elements that follow one another.
+/// Reads consecutive elements.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a>(&'a [u8]);
 
@@ -44,7 +44,7 @@ impl<'a> Reader<'a> {
         self.0.first() == Some(&tag)
     }
 
-    /// The next element; `None` if there is none, or if it is damaged.
+    /// The next element. `None` if there is none, or if it is malformed.
     pub fn any(&mut self) -> Option<Element<'a>> {
         let (&tag, rest) = self.0.split_first()?;
         let (&first, rest) = rest.split_first()?;
@@ -53,7 +53,7 @@ impl<'a> Reader<'a> {
             0x81..=0x84 => {
                 let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
                 let length = digits.iter().fold(0, |sum, d| sum << 8 | usize::from(*d));
-                // Only the shortest form of a length is valid, so signed data can only be read in one way.
+                // Only the shortest encoding of a length is valid, so that signed data is unambiguous.
                 let is_shortest = digits[0] != 0 && length > 0x7f;
                 (is_shortest.then_some(length)?, rest)
             }
@@ -79,7 +79,7 @@ impl<'a> Reader<'a> {
         Some(Reader(self.take(tag)?.contents))
     }
 
-    /// As [`Reader::enter`], but the element may be missing.
+    /// Like [`Reader::enter`], for an optional element.
     pub fn enter_if(&mut self, tag: u8) -> Option<Option<Reader<'a>>> {
         match self.next_is(tag) {
             true => self.enter(tag).map(Some),
@@ -87,7 +87,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// All elements that are left; `None` if one of them is damaged.
+    /// All remaining elements. `None` if one of them is malformed.
     pub fn all(mut self) -> Option<Vec<Element<'a>>> {
         let mut all = Vec::new();
         while !self.is_empty() {
@@ -104,13 +104,13 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The element, if it is all of these bytes.
+/// Parses `bytes` as exactly one element with this tag.
 pub fn only(bytes: &[u8], tag: u8) -> Option<Element<'_>> {
     let mut reader = Reader(bytes);
     reader.take(tag).filter(|_| reader.is_empty())
 }
 
-/// An element with these contents.
+/// Encodes an element.
 #[cfg(test)]
 pub(super) fn written(tag: u8, contents: &[&[u8]]) -> Vec<u8> {
     let contents = contents.concat();

@@ -1,5 +1,5 @@
-//! Reads Java's own key store format. SHA-1 and the password protect the whole file with a digest, and private keys
-//! with a key stream. Answers to `sun.security.provider.JavaKeyStore`.
+//! Reads JKS, Java's own key store format. The file is protected by a digest, and private keys by a key stream, both
+//! derived from the password with SHA-1. Corresponds to Java's `sun.security.provider.JavaKeyStore`.
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha1::{Digest, Sha1};
@@ -13,14 +13,14 @@ pub const JCEKS_MAGIC: [u8; 4] = [0xce, 0xce, 0xce, 0xce];
 
 /// The length of the digest at the end of the file, and of the one at the end of a private key.
 const DIGEST_BYTES: usize = 20;
-/// The text that the original hashes between the password and the data.
+/// The text that Java hashes between the password and the data.
 const WHITENER: &[u8] = b"Mighty Aphrodite";
-/// The DER of the object identifier of the key protector, 1.3.6.1.4.1.42.2.17.1.1.
+/// The DER-encoded OID of the key protector, 1.3.6.1.4.1.42.2.17.1.1.
 const PROTECTOR: [u8; 12] = [
     0x06, 0x0a, 0x2b, 0x06, 0x01, 0x04, 0x01, 0x2a, 0x02, 0x11, 0x01, 0x01,
 ];
 
-/// Without a password only certificates are read, which are not secret, and nothing is checked.
+/// With an empty password the digest is not checked, and only certificates, which are not secret, can be read.
 pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     let password = utf16(password);
     let (content, digest) = file
@@ -144,7 +144,7 @@ mod tests {
     ];
 
     proptest! {
-        /// Without a password, so that the digest does not reject the changed bytes.
+        /// Uses no password, so that the digest does not reject the mutated bytes.
         #[test]
         fn anything_may_stand_in_a_store(
             at: prop::sample::Index,
@@ -154,7 +154,7 @@ mod tests {
         ) {
             for store in STORES {
                 let mut store = store.to_vec();
-                // One changed byte is anywhere, the other near the beginning, where the counts and lengths are.
+                // Mutate one byte anywhere, and one near the start, where the counts and lengths are.
                 for at in [at.index(store.len()), at.index(40)] {
                     store[at] = byte;
                 }

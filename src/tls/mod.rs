@@ -1,9 +1,9 @@
-//! TLS, for clients and between servers: makes connections from stores and settings.
+//! TLS for client and server-to-server connections, built from stores and settings.
 //!
-//! A handshake checks whether the other side has a trusted certificate. Further checks follow before any data is read:
-//! whether the certificate belongs to the address, and whether it is revoked.
+//! The handshake checks that the peer has a trusted certificate. Host name verification and revocation checks follow
+//! before any data is read.
 //!
-//! Must not know what is sent over a connection. Answers to `X509Util` and its subclasses.
+//! Must not know what is sent over a connection. Corresponds to Java's `X509Util` and its subclasses.
 
 mod chain;
 mod ciphers;

@@ -1,7 +1,7 @@
-//! Names in certificates: the owner as text, and the hosts that the certificate is valid for.
+//! Names in certificates: the subject as text, and the hosts that a certificate is valid for.
 //!
-//! The text is the same as that of Java's `X500Principal.getName()`, byte for byte, because ACL lists contain it. Hosts
-//! are matched as in `ZKHostnameVerifier`.
+//! The text matches Java's `X500Principal.getName()` byte for byte, because ACLs contain subjects. Hosts are matched as
+//! in `ZKHostnameVerifier`.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -30,7 +30,7 @@ const IA5: u8 = 22;
 const GENERAL: u8 = 27;
 const BMP: u8 = 30;
 
-/// The owner of a certificate, with the most specific part first.
+/// The certificate's subject in RFC 2253 form, with the most specific RDN first.
 pub fn subject_of(certificate: &[u8]) -> Result<String, String> {
     Ok(rfc2253(&parse(certificate)?.subject))
 }
@@ -119,7 +119,7 @@ fn put_escaped(text: &mut String, value: &str) {
     text.push_str(&ends(&rest[inner.len()..]));
 }
 
-/// The whole value in hexadecimal DER.
+/// Appends the value's whole DER encoding in hex.
 fn put_hex(text: &mut String, value: &Element<'_>) {
     text.push('#');
     for byte in value.whole {
@@ -128,7 +128,7 @@ fn put_hex(text: &mut String, value: &Element<'_>) {
     }
 }
 
-/// Whether a name is in the part of the directory that `part` names.
+/// Whether `name` is in the directory subtree rooted at `part`.
 pub fn begins_with(name: &Name<'_>, part: &Name<'_>) -> bool {
     let mut found = name.parts();
     part.parts().all(|wanted| {
@@ -137,7 +137,7 @@ pub fn begins_with(name: &Name<'_>, part: &Name<'_>) -> bool {
     })
 }
 
-/// A form for comparing. As in Java, upper and lower case, spaces, and the type of the string make no difference.
+/// Normalizes an RDN for comparison. As in Java, case, extra whitespace and the string type make no difference.
 fn comparable(part: &[Attribute<'_>]) -> Vec<(String, String)> {
     let comparable = |attribute: &Attribute<'_>| {
         let value = &attribute.value;
@@ -154,7 +154,7 @@ fn comparable(part: &[Attribute<'_>]) -> Vec<(String, String)> {
     attributes
 }
 
-/// Whether a certificate is valid for a host: by its alternative names, or by its common name if it has none.
+/// Checks that a certificate is valid for a host: by its alternative names, or by its common name if it has none.
 pub fn check_host(certificate: &[u8], host: &str) -> Result<(), String> {
     let certificate = parse(certificate)?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
@@ -190,7 +190,7 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), String> {
     ))
 }
 
-/// The most specific one.
+/// The most specific common name.
 pub(super) fn common_name(subject: &Name<'_>) -> Option<String> {
     let all = subject.parts().flatten();
     let common = all.filter(|one| kind_of(one) == COMMON_NAME);
@@ -209,7 +209,7 @@ fn printed(name: &GeneralName<'_>) -> String {
     }
 }
 
-/// A star matches a part of one label.
+/// A `*` matches only within one label.
 fn matches(host: &str, pattern: &str) -> bool {
     let (host, pattern) = (host.to_lowercase(), pattern.to_lowercase());
     let Some((before, after)) = pattern.split_once('*') else {

@@ -1,4 +1,4 @@
-//! Keys of the curve P-521, which `ring` does not support and `keytool` often makes.
+//! P-521 keys, which `ring` does not support and `keytool` often generates.
 
 use std::sync::{Arc, LazyLock};
 
@@ -15,10 +15,10 @@ use rustls::sign::{self, Signer, public_key_to_spki};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 use sha2::{Digest, Sha256, Sha384, Sha512};
 
-/// The algorithms of `ring`, and signatures of this curve. Made once for the process.
+/// The algorithms of `ring`, plus P-521 signatures. Built once per process.
 pub static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     let known = ring::default_provider().signature_verification_algorithms;
-    // In TLS 1.2 a scheme only names the hash, and openssl uses the first one that is offered for any curve.
+    // In TLS 1.2 a scheme names only the hash, and openssl uses the first offered scheme with any curve.
     let with_curve = |(scheme, algorithms): &(SignatureScheme, Verifiers)| {
         let own: Verifiers = match *scheme {
             SignatureScheme::ECDSA_NISTP384_SHA384 => &VERIFIERS[1..2],

@@ -1,20 +1,19 @@
-//! Decrypts data that is protected by a password with PBES2 (RFC 8018): keys, and the parts of stores.
+//! Decrypts keys and store contents that are password-protected with PBES2 (RFC 8018).
 //!
-//! The file itself tells how much work and memory this needs, and it may be replaced while the server runs. So both are
-//! limited here, before the work begins.
+//! The file itself specifies the CPU and memory cost, and may be replaced while the server runs. So both costs are
+//! checked against limits before key derivation starts.
 
 use pkcs8::pkcs5::EncryptionScheme;
 use pkcs8::pkcs5::pbes2::Kdf;
 
-/// Limit for the hash rounds that make a key from a password. As in Java, which has the same limit for the older
-/// algorithms.
+/// Limit on key derivation iterations. As in Java, which applies the same limit to the legacy algorithms.
 pub const ROUNDS_MAX: u32 = 5_000_000;
 /// Memory limit for scrypt. OpenSSL uses 16 MiB.
 const SCRYPT_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// It would need more than the limits allow.
+    /// The key derivation would exceed the limits.
     TooMuchWork,
     WrongPassword,
 }
@@ -28,7 +27,7 @@ pub fn open(scheme: &EncryptionScheme, password: &str, sealed: &[u8]) -> Result<
 }
 
 fn is_bearable(scheme: &EncryptionScheme) -> bool {
-    // The older schemes are refused later, without any work.
+    // Older schemes are rejected later, without any work.
     let Some(parameters) = scheme.pbes2() else {
         return true;
     };

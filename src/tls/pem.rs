@@ -1,4 +1,4 @@
-//! Reads keys and certificates in text form. Answers to `PemReader`, and also reads older forms of keys.
+//! Reads PEM keys and certificates. Corresponds to Java's `PemReader`, and also reads legacy key formats.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -58,7 +58,7 @@ fn decrypt(der: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String>
     Ok(PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key)))
 }
 
-/// The decoded bytes between the lines BEGIN and END, with their labels. All other lines are comments.
+/// The decoded bytes of each BEGIN/END section, with its label. Lines outside a section are ignored.
 pub fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
     let mut found = Vec::new();
     let mut open: Option<(&str, String)> = None;
@@ -77,7 +77,7 @@ pub fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
             found.push((label, der));
         } else if let Some((_, base64)) = &mut open {
             if line.contains(':') {
-                // A header of the old form for encrypted keys.
+                // A header, as in the legacy format for encrypted keys.
                 if line.contains("ENCRYPTED") {
                     return Err(format!(
                         "line {place}: a private key in the old encrypted form; convert it with openssl pkcs8 -topk8"

@@ -1,4 +1,4 @@
-//! Reads PKCS12 stores (RFC 7292), in the current and the older forms of keytool and openssl. Answers to the JDK's
+//! Reads PKCS12 stores (RFC 7292), in the current and legacy formats of keytool and openssl. Corresponds to the JDK's
 //! `PKCS12KeyStore`.
 
 use cbc::Decryptor;
@@ -29,7 +29,7 @@ const UNKNOWN: Reason =
 const TOO_MUCH_WORK: Reason =
     "it takes too much work to open it; convert it with keytool -importkeystore";
 
-/// The part of an object identifier after 1.2.840.113549.1, the beginning of nearly all of them.
+/// Strips the prefix 1.2.840.113549.1, which nearly all OIDs in a store share.
 fn pkcs(identifier: &[u8]) -> &[u8] {
     const PKCS: [u8; 7] = [0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01];
     identifier.strip_prefix(&PKCS).unwrap_or_default()
@@ -130,7 +130,7 @@ fn decrypt(algorithm: Element<'_>, sealed: &[u8], password: &str) -> Result<Vec<
     opened.ok_or(WRONG_PASSWORD)
 }
 
-/// The input from which the older algorithms make their keys.
+/// Input to the legacy PKCS12 key derivation.
 struct Secret<'a> {
     password: Vec<u8>,
     salt: &'a [u8],
@@ -174,7 +174,7 @@ impl<'a> Secret<'a> {
                 hash = D::digest(&hash);
             }
             out.extend_from_slice(&hash);
-            // Each block is a number. The hash and one are added to it.
+            // Treat each block as a big-endian integer, and add the hash plus one.
             for block in input.chunks_mut(block) {
                 let mut carry = 1;
                 for (at, byte) in block.iter_mut().enumerate().rev() {
@@ -200,7 +200,7 @@ impl<'a> Secret<'a> {
     }
 }
 
-/// The checksum of the store, which shows whether the password and the file are right.
+/// The store's MAC, which verifies the password and the file's integrity.
 struct Seal<'a> {
     hash: &'a [u8],
     expected: &'a [u8],
@@ -256,7 +256,7 @@ impl<'a> Seal<'a> {
     }
 }
 
-/// The content of the bags of a store, each with its attributes.
+/// The contents of a store's bags, each with its attributes.
 #[derive(Default)]
 struct Found {
     keys: Vec<(Said, Vec<u8>)>,
@@ -266,7 +266,7 @@ struct Found {
 #[derive(Default)]
 struct Said {
     name: String,
-    /// The same for a key and its certificate.
+    /// The localKeyId, which pairs a key with its certificate.
     pair: Option<Vec<u8>>,
     is_trusted: bool,
 }
@@ -329,7 +329,7 @@ impl Found {
                         .push((said, certificate.contents.to_vec()));
                 }
             }
-            // Secret keys and revocation lists are ignored.
+            // Secret keys and CRLs are ignored.
             _ => {}
         }
         Ok(())
@@ -360,7 +360,7 @@ impl Found {
     }
 }
 
-/// The chain from a certificate upwards, by the names of the issuers.
+/// Builds the chain upwards from a certificate, by issuer name.
 fn chain(own: &[u8], all: &[(Said, Vec<u8>)]) -> Vec<CertificateDer<'static>> {
     let all: Vec<_> = all
         .iter()
@@ -407,7 +407,7 @@ mod tests {
         of_kind(&DATA, &written(OCTET_STRING, &[contents]), &[])
     }
 
-    /// A store with a key and its certificate that are not protected, so that the reader uses each of its bytes.
+    /// A store with an unencrypted key and its certificate, so that every byte reaches the parser.
     fn open_store(mac: &[u8]) -> Vec<u8> {
         let said = |kind: &[u8], tag, value: &[u8]| {
             let value = written(SET, &[&written(tag, &[value])]);
@@ -465,7 +465,7 @@ mod tests {
             let _ = read(&store, "");
             prop_assert!(read(&store[..cut.index(store.len())], "").is_err());
             let _ = read(&bytes, "");
-            // The same bytes within valid outer parts.
+            // The same bytes inside a valid envelope.
             let within = written(SEQUENCE, &[&written(INTEGER, &[&[3]]), &data(&written(SEQUENCE, &[&bytes]))]);
             let _ = read(&within, "");
             if let Some(algorithm) = Reader::new(&written(SEQUENCE, &[&bytes])).any() {

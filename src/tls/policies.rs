@@ -1,7 +1,7 @@
-//! Checks the policies of a chain. They matter only if an authority asks for one (`requireExplicitPolicy`): then all
-//! certificates of the chain need a policy in common.
+//! Checks certificate policies. They matter only if a CA sets `requireExplicitPolicy`: then all certificates in the
+//! chain need a common policy.
 //!
-//! Answers to `PolicyChecker`, without mappings: no policy passes an authority that maps policies.
+//! Corresponds to Java's `PolicyChecker`, without policy mappings: no policy stays valid below a CA that maps policies.
 
 use std::collections::BTreeSet;
 
@@ -9,35 +9,35 @@ use super::der::{OBJECT_IDENTIFIER, Reader, SEQUENCE, plain_field};
 
 const ANY: &[u8] = &[0x55, 0x1d, 32, 0];
 
-/// What a certificate says of policies.
+/// The policy extensions of one certificate.
 #[derive(Clone, Debug, Default)]
 pub struct Policies<'a> {
-    /// Object identifiers.
+    /// Policy OIDs.
     pub own: Vec<&'a [u8]>,
-    /// So many certificates may follow before the chain needs a policy.
+    /// `requireExplicitPolicy`: how many certificates may follow before the chain needs a policy.
     pub needed_after: Option<u32>,
-    /// So many certificates may follow in which `anyPolicy` counts.
+    /// `inhibitAnyPolicy`: for how many more certificates `anyPolicy` is honoured.
     pub any_counts_for: Option<u32>,
     pub is_mapping: bool,
-    /// Its issuer has the same name, as when an authority gets a new key. Such an authority is not counted.
+    /// Issuer and subject are the same, as in a CA key rollover. Such a CA does not count toward the two limits above.
     pub is_self_issued: bool,
 }
 
-/// The value of `certificatePolicies`.
+/// Parses the value of `certificatePolicies`.
 pub fn listed(mut value: Reader<'_>) -> Option<Vec<&[u8]>> {
     let policies = value.enter(SEQUENCE)?.all()?.into_iter();
     let names = policies.map(|policy| Reader::new(policy.contents).take(OBJECT_IDENTIFIER));
     names.map(|name| Some(name?.contents)).collect()
 }
 
-/// The `requireExplicitPolicy` among the fields of `policyConstraints`, if it has one.
+/// Parses `requireExplicitPolicy` from the fields of `policyConstraints`, if present.
 pub fn needed_after(mut fields: Reader<'_>) -> Option<u32> {
     let bytes = fields.take(plain_field(0))?.contents;
     let more = |sum: u32, byte: &u8| sum.saturating_mul(256).saturating_add(u32::from(*byte));
     Some(bytes.iter().fold(0, more))
 }
 
-/// `authorities` go down from the one that the trusted certificate issued.
+/// `authorities` is ordered top down, starting with the CA that the trust anchor issued.
 pub fn allow<'a>(authorities: &[&Policies<'a>], own: &Policies<'a>) -> bool {
     let mut common = BTreeSet::from([ANY]);
     let (mut needed_after, mut any_counts_for) = (u32::MAX, u32::MAX);
@@ -54,14 +54,14 @@ pub fn allow<'a>(authorities: &[&Policies<'a>], own: &Policies<'a>) -> bool {
     !is_needed || !narrowed(&common, own, any_counts_for > 0).is_empty()
 }
 
-/// A count behind one more certificate, which may have a limit of its own.
+/// Updates a counter for the next certificate, which may set a lower limit of its own.
 fn lowered(count: u32, is_counted: bool, limit: Option<u32>) -> u32 {
     count
         .saturating_sub(u32::from(is_counted))
         .min(limit.unwrap_or(u32::MAX))
 }
 
-/// What is left of the common policies behind one more certificate.
+/// Intersects the common policies with those of the next certificate.
 fn narrowed<'a>(
     common: &BTreeSet<&'a [u8]>,
     next: &Policies<'a>,

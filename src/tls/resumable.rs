@@ -1,11 +1,11 @@
-//! The TLS sessions that clients can resume without sending their certificate again.
+//! Cache of the TLS sessions that clients can resume without resending their certificate.
 
 use std::sync::Arc;
 
 use parking_lot::RwLock;
 use rustls::server::{ServerSessionMemoryCache, StoresServerSessions};
 
-/// One more replaces the oldest.
+/// At the limit, the oldest session is evicted.
 const SESSIONS_MAX: usize = 256;
 
 #[derive(Debug)]

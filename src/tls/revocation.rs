@@ -1,7 +1,7 @@
-//! Revocation lists, which are loaded from the places that certificates name, and kept for a while.
+//! Fetches and caches CRLs from the distribution points that certificates name.
 //!
-//! Only certificates that lead to the trust store are checked: others could name any host. Blocks, so it needs a thread
-//! of its own. Answers to the revocation checker that `X509Util` configures, without OCSP.
+//! Only certificates that chain to the trust store are checked: others could name any host. Blocks, so callers need a
+//! dedicated thread. Corresponds to the revocation checker that Java's `X509Util` configures, without OCSP.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -16,24 +16,24 @@ use super::crl::List;
 use super::trust::Trust;
 use super::x509::Certificate;
 
-/// A list is loaded again after this time, because it may have changed.
+/// A cached CRL is refetched after this time, to pick up changes.
 const FRESH: Duration = Duration::from_secs(30);
-/// Limit for loading one list, including every address and redirect. A handshake has time for two of these.
+/// Timeout for fetching one CRL, including all addresses and redirects. Two of these fit into the handshake timeout.
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// After this time a chain is refused, and no more of its lists are loaded. Nobody waits for its handshake any more.
+/// After this time a chain is rejected, and no more of its CRLs are fetched. The handshake has timed out by then.
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const LIST_BYTES_MAX: u64 = 16 << 20;
-/// How many places are tried for one certificate. The rest is ignored.
+/// How many distribution points are tried for one certificate. The rest are ignored.
 const PLACES_MAX: usize = 4;
-/// How often a host may name another place for a list.
+/// Limit on HTTP redirects for one CRL.
 const REDIRECTS_MAX: usize = 8;
-/// For how many places lists are kept. A new one replaces the one that was not used for longest.
+/// How many distribution points are cached. At the limit, the least recently used is evicted.
 const LISTS_MAX: usize = 32;
 
 const REVOKED: &str = "the certificate, or one above it, is revoked";
 const NO_LIST: &str = "it is no list";
 
-/// A list, or why there is none.
+/// A CRL, or the reason why there is none.
 type Loaded = Result<Arc<[u8]>, String>;
 
 #[derive(Default)]
@@ -44,11 +44,11 @@ pub struct Lists {
 #[derive(Clone)]
 struct Place {
     needed: Instant,
-    /// Locked while the list is loaded: others that need the same list wait for it.
+    /// Locked during a fetch, so that other checks that need the same CRL wait.
     list: Arc<Mutex<Kept>>,
-    /// The last list of this place that could tell about a certificate.
+    /// The CRL from this distribution point that most recently gave a valid verdict.
     believed: Option<Arc<[u8]>>,
-    /// Of those, the one that was made last.
+    /// The newest by issue time among the CRLs that gave a valid verdict.
     latest: Option<Arc<[u8]>>,
 }
 
@@ -56,12 +56,12 @@ struct Place {
 struct Kept {
     asked: Option<Instant>,
     list: Option<Arc<[u8]>>,
-    /// Why there is no list, or no newer one.
+    /// The error of the last failed fetch.
     why: String,
 }
 
 impl Lists {
-    /// An error if a certificate of the chain is revoked, or if no list covers it.
+    /// Fails if a certificate in the chain is revoked, or is not covered by any CRL.
     pub fn check(&self, shown: &[CertificateDer<'static>], trust: &Trust) -> Result<(), String> {
         let Some(chain) = trust.chain(shown).map_err(|e| e.to_string())? else {
             return Ok(());
@@ -71,7 +71,7 @@ impl Lists {
         let parse = |der| Certificate::parse(der).ok_or("a certificate cannot be read");
         let mut key = parse(&chain.trusted.der)?.key;
         let mut signs_lists = true;
-        // Authorities come first. So nothing is loaded that a revoked one names: it could be any host or file.
+        // Check top down, so that no URL named below a revoked CA is fetched: such a URL could be any host or file.
         for certificate in chain.certificates.iter().rev() {
             let certificate = parse(certificate)?;
             if !signs_lists {
@@ -89,7 +89,7 @@ impl Lists {
         Ok(())
     }
 
-    /// An error if a list at these places has the certificate, or if none can tell.
+    /// Fails if a CRL from these distribution points lists the certificate, or if none gives a verdict.
     fn judge(
         &self,
         places: &[&str],
@@ -101,7 +101,7 @@ impl Lists {
             return Err(unknown("it names no list of revoked certificates"));
         }
         let mut why = Vec::new();
-        // A host that has failed lately is asked again only if no other one can tell.
+        // A host that failed recently is retried only if no other host gives a verdict.
         for retries in [false, true] {
             why.clear();
             for (place, list) in places.iter().zip(self.get_all(places, began, retries)) {
@@ -118,9 +118,10 @@ impl Lists {
         Err(unknown(&why.join("; ")))
     }
 
-    /// Anybody on the way can send a list, also an old one with a good signature. So one from before speaks if the loaded
-    /// one cannot tell, and what the latest one revokes stays revoked. That one does not speak alone: the issuer's clock
-    /// may have been set back since.
+    /// Checks the fetched CRL and the cached ones. An on-path attacker can send any CRL, including an old one with a
+    /// valid signature. So an earlier CRL is used if the fetched one gives no verdict, and whatever the newest CRL
+    /// revokes stays revoked. The newest does not decide alone, because the issuer's clock may have been set back
+    /// since.
     fn ask(
         &self,
         place: &str,
@@ -149,7 +150,7 @@ impl Lists {
         Ok(told || told_later == Some(true))
     }
 
-    /// Asks all places at the same time, so a host that hangs takes no time from its mirrors.
+    /// Fetches from all distribution points in parallel, so that a hung host does not use up the time for the mirrors.
     fn get_all(&self, places: &[&str], began: Instant, retries: bool) -> Vec<Loaded> {
         let Some((first, others)) = places.split_first() else {
             return Vec::new();
@@ -169,8 +170,8 @@ impl Lists {
         })
     }
 
-    /// `began`: when the check of the chain began. Each attempt has all of `TIMEOUT`, because its result counts for other
-    /// chains too: one that had no time would keep an old list in use.
+    /// `began` is when the chain check started. Each fetch gets the full `TIMEOUT`, because other chains share the
+    /// result: a fetch that was cut short would keep an old CRL in use.
     fn get(&self, place: &str, began: Instant, retries: bool) -> Loaded {
         let until = began + CHAIN_TIMEOUT;
         let list = self.place(place, began);
@@ -178,14 +179,14 @@ impl Lists {
         let kept = kept.filter(|_| Instant::now() < until);
         let mut kept = kept.ok_or("it takes too long to come")?;
         let counts_a_while = kept.list.is_some() || !retries;
-        // Another thread may have loaded the list meanwhile.
+        // Another thread may have fetched the CRL meanwhile.
         let is_answered = kept
             .asked
             .is_some_and(|asked| asked >= began || (counts_a_while && began - asked < FRESH));
         if !is_answered {
             match fetch(place, Instant::now() + TIMEOUT) {
                 Ok(list) => kept.list = Some(list.into()),
-                // The old list stays in use until it expires.
+                // The old CRL stays in use until it expires.
                 Err(e) => kept.why = e,
             }
             kept.asked = Some(Instant::now());
@@ -224,7 +225,7 @@ fn unknown(why: &str) -> String {
 fn fetch(place: &str, until: Instant) -> Result<Vec<u8>, String> {
     let bytes = if let Some(path) = place.strip_prefix("file:") {
         let path = path.strip_prefix("//").unwrap_or(path);
-        // A device or a pipe could hold the thread for ever.
+        // A device or a pipe could block the thread forever.
         if std::fs::metadata(path).is_ok_and(|about| !about.is_file()) {
             return Err("it is no regular file".to_owned());
         }
@@ -244,7 +245,7 @@ fn fetch(place: &str, until: Instant) -> Result<Vec<u8>, String> {
             list.ok_or(NO_LIST)?.1
         }
     };
-    // An answer that broke off must not replace the list that is kept.
+    // A truncated response must not replace the cached CRL.
     List::parse(&list).ok_or(NO_LIST)?;
     Ok(list)
 }
@@ -259,7 +260,7 @@ fn bounded(from: impl Read) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Loads `host[:port]/path`. Follows redirects as Java does: only to places of HTTP.
+/// Fetches `host[:port]/path`. As in Java, follows redirects only to HTTP URLs.
 fn http(rest: &str, until: Instant) -> Result<Vec<u8>, String> {
     let mut rest = rest.to_owned();
     for _ in 0..=REDIRECTS_MAX {
@@ -282,7 +283,7 @@ fn http(rest: &str, until: Instant) -> Result<Vec<u8>, String> {
     Err("it moves too often".to_owned())
 }
 
-/// The place that a redirect names, as `host[:port]/path`.
+/// Resolves a redirect target to `host[:port]/path`.
 fn moved(authority: &str, path: &str, to: &str) -> Option<String> {
     if !to.bytes().all(|byte| byte.is_ascii_graphic()) {
         return None;
@@ -298,7 +299,7 @@ fn moved(authority: &str, path: &str, to: &str) -> Option<String> {
     Some(format!("{authority}{directory}{to}"))
 }
 
-/// The head and the body of the answer. Uses the oldest version of HTTP: one answer, then the connection ends.
+/// Returns the response head and body. Uses HTTP/1.0, so the connection closes after one response.
 fn exchange(authority: &str, path: &str, until: Instant) -> Result<(String, Vec<u8>), String> {
     let with_port = match authority.rsplit_once(':') {
         Some((_, port)) if port.parse::<u16>().is_ok() => authority.to_owned(),
@@ -319,11 +320,11 @@ fn exchange(authority: &str, path: &str, until: Instant) -> Result<(String, Vec<
     Ok((head.into_owned(), answer[end + 4..].to_vec()))
 }
 
-/// Resolves a name. The system may take longer than the limit, so this does not wait for it any more then.
+/// Resolves a name on a separate thread, because the system resolver may block past the deadline.
 fn resolve(name: String, until: Instant) -> io::Result<Vec<SocketAddr>> {
     let (tell, told) = mpsc::channel();
     let look = move || {
-        // The receiver may be gone, if that took too long.
+        // The receiver may have timed out.
         let _ = tell.send(name.to_socket_addrs().map(Vec::from_iter));
     };
     std::thread::Builder::new()
@@ -333,7 +334,7 @@ fn resolve(name: String, until: Instant) -> io::Result<Vec<SocketAddr>> {
         .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
-/// Tries one address after the other, and leaves time for the others.
+/// Tries the addresses sequentially, splitting the remaining time among them.
 fn connect(addresses: &[SocketAddr], until: Instant) -> io::Result<Timed> {
     let mut failed = io::Error::other("its host has no address");
     for (n, address) in addresses.iter().enumerate() {
@@ -346,7 +347,7 @@ fn connect(addresses: &[SocketAddr], until: Instant) -> io::Result<Timed> {
     Err(failed)
 }
 
-/// A connection that ends at a fixed time, however slowly the other side sends.
+/// A connection with a fixed deadline, however slowly the peer sends.
 struct Timed {
     stream: TcpStream,
     until: Instant,
@@ -397,7 +398,7 @@ mod tests {
     fn only_what_leads_to_the_store_is_asked_for_lists() {
         let trusted = vec![certificate("chains/authority")];
         let trust = Trust::new(trusted, *p521::ALGORITHMS).unwrap();
-        // The second certificate names a list, but does not belong to the chain of the first.
+        // The second certificate names a CRL, but is not in the chain of the first.
         let shown = [certificate("chains/direct"), certificate("bob")];
         let named = Certificate::parse(&shown[1]).unwrap().extensions;
         assert_eq!(named.revocation_lists.len(), 1);
@@ -413,7 +414,7 @@ mod tests {
     #[test]
     fn a_revoked_authority_cannot_name_the_list_that_judges_it() {
         let trust = Trust::new(vec![certificate("chains/revoking")], *p521::ALGORITHMS).unwrap();
-        // `root`: the list at the place that the authority's certificate names.
+        // `root` is the CRL at the distribution point in the CA's certificate.
         let judge = |root: Option<&str>| {
             let lists = Lists::default();
             let below = [("stolen", "stolen"), ("before", "before")];
@@ -452,7 +453,7 @@ mod tests {
         assert_eq!(kept.lock().asked, asked);
     }
 
-    /// Judges a certificate by the lists at its places: `first`, `mirror` and `below`.
+    /// Checks a certificate, with `files` as the CRLs at the distribution points `first`, `mirror` and `below`.
     fn judged(name: &str, files: &[&str]) -> Result<(), String> {
         let trust = Trust::new(vec![certificate("chains/listing")], *p521::ALGORITHMS).unwrap();
         let lists = Lists::default();
@@ -526,7 +527,7 @@ mod tests {
     fn an_older_list_takes_no_revocation_back() {
         let read = |name| std::fs::read(data(&format!("chains/{name}.crl"))).unwrap();
         let (old, new) = (read("before"), read("revoking"));
-        // The lists come in this order. Only `revoking` has the certificate.
+        // The CRLs arrive in this order. Only `revoking` lists the certificate.
         let told = |order: &[&Vec<u8>], revoking: &[u8]| {
             let lists = Lists::default();
             lists.place("test:root", Instant::now());
@@ -538,12 +539,12 @@ mod tests {
             told(&[&old, &new, &old, &old], &new),
             [false, true, true, true]
         );
-        // A later list may end a suspension, and an earlier one may revoke.
+        // A newer CRL may lift a certificate hold, and an older one may still revoke.
         assert_eq!(told(&[&old, &new, &old], &old), [true, false, true]);
     }
 
-    /// Loads `/a/b` from a host that names these places, one for each request, and then sends a list. Returns the paths
-    /// that the host was asked for.
+    /// Fetches `/a/b` from a host that redirects to each of `places` in turn, and then sends a CRL. Returns the
+    /// requested paths.
     fn redirected(places: &[&str]) -> Result<Vec<String>, String> {
         let host = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = host.local_addr().unwrap().to_string();
@@ -567,7 +568,7 @@ mod tests {
         });
         let until = Instant::now() + Duration::from_secs(3600);
         if let Err(why) = fetch(&format!("http://{address}/a/b"), until) {
-            // Ends the host.
+            // Stops the host's thread.
             drop(TcpStream::connect(&address));
             return Err(why);
         }
@@ -652,7 +653,7 @@ mod tests {
         let until = Instant::now() + TIMEOUT;
         assert!(connect(&[closed, open], until).is_ok());
         assert!(connect(&[closed], until).is_err());
-        // The other side accepts the connection, but sends nothing.
+        // The peer accepts the connection, but sends nothing.
         let mut silent = connect(&[open], Instant::now() + Duration::from_millis(50)).unwrap();
         let error = silent.read(&mut [0]).unwrap_err();
         assert!(

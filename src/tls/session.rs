@@ -1,7 +1,7 @@
-//! One TLS connection: converts between the application's bytes and TLS records. The socket is an argument, so any type
-//! of socket can be used, and any thread can write while another one reads.
+//! One TLS connection: converts between plaintext and TLS records. The socket is an argument, so any socket type works,
+//! and any thread can write while another reads.
 //!
-//! Must not know readiness, tasks or the content. Answers to Netty's `SslHandler` and Java's `SSLSocket`.
+//! Must not know about readiness, tasks or the content. Corresponds to Netty's `SslHandler` and Java's `SSLSocket`.
 
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
@@ -13,15 +13,15 @@ use rustls::{
     ClientConfig, ClientConnection, Connection, HandshakeKind, ServerConfig, ServerConnection,
 };
 
-/// How many bytes are made into records at once. The rest needs another call.
+/// Maximum plaintext encrypted per call.
 const WRITE_BYTES: usize = 64 << 10;
-/// How many bytes are read from a socket at once.
+/// Maximum size of one socket read.
 const READ_BYTES: usize = 32 << 10;
-/// After so many bytes of records that are not data, other connections of the thread have their turn. The other side
-/// may send key updates, padding and empty records without end.
+/// After this many received bytes that carry no plaintext, the reader yields to the thread's other connections. The
+/// peer may send endless key updates, padding and empty records.
 const OVERHEAD_BYTES_MAX: usize = 24 << 10;
-/// The most that the other side may send in a handshake: enough for a hello and the longest chain of certificates. It may
-/// send megabytes of empty records as early data, while other connections of the thread wait.
+/// Limit on bytes received during a handshake: enough for a hello and the longest certificate chain. Otherwise the peer
+/// could send megabytes of empty records as early data, while other connections wait for the thread.
 const HANDSHAKE_BYTES_MAX: usize = 128 << 10;
 
 thread_local! {
@@ -34,18 +34,18 @@ pub struct Session {
 
 struct State {
     connection: Connection,
-    /// Bytes of the application that were made into records, some of which are not sent yet. The caller is told that
-    /// they are written when all are sent. Until then it has to pass the same bytes again.
+    /// Plaintext bytes that were encrypted, but whose records are not all sent yet. They are reported as written only
+    /// once all are sent. Until then the caller must pass the same bytes again.
     unreported: usize,
     /// Received records that did not fit into the reader's buffer.
     ahead: Vec<u8>,
-    /// Received bytes that gave no data, since other connections had their turn.
+    /// Received bytes that produced no plaintext, since the reader last yielded.
     overhead: usize,
-    /// Bytes that were received in the handshake.
+    /// Bytes received during the handshake.
     handshake_bytes: usize,
 }
 
-/// The state of a handshake, or what it waits for.
+/// Whether a handshake is done, or which socket readiness it waits for.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Handshake {
     Done,
@@ -59,7 +59,7 @@ impl Session {
         Ok(Session::new(connection.into()))
     }
 
-    /// `name` is sent to the other side if it is a host name. The caller has to check the certificate's host.
+    /// `name` is sent as SNI if it is a host name. The caller must verify the certificate's host.
     pub fn client(config: Arc<ClientConfig>, name: ServerName<'static>) -> io::Result<Session> {
         let connection = ClientConnection::new(config, name).map_err(io::Error::other)?;
         Ok(Session::new(connection.into()))
@@ -110,8 +110,8 @@ impl Session {
         }
     }
 
-    /// Reads data of the other side: 0 at the end, `WouldBlock` if the socket has no more for now. After
-    /// `Interrupted` the caller serves its other connections before it reads on.
+    /// Reads plaintext. Returns 0 at EOF, and `WouldBlock` if the socket is drained. After `Interrupted` the caller
+    /// must yield to its other connections before reading on.
     pub fn read(&self, raw: &mut (impl Read + Write), out: &mut [u8]) -> io::Result<usize> {
         RECORDS.with_borrow_mut(|records| self.read_through(raw, records, out))
     }
@@ -131,7 +131,7 @@ impl Session {
                 state.overhead = 0;
                 return Err(io::ErrorKind::Interrupted.into());
             }
-            // Only one thread reads, so it can read the socket without the lock.
+            // Only one thread reads, so reading the socket needs no lock.
             drop(state);
             let n = match raw.read(records) {
                 Ok(0) => return Ok(0),
@@ -145,7 +145,7 @@ impl Session {
         }
     }
 
-    /// Reads data that was received before and did not fit; `None` if there is none.
+    /// Reads buffered data that did not fit into an earlier read. `None` if there is none.
     pub fn read_ahead(&self, raw: &mut impl Write, out: &mut [u8]) -> io::Result<Option<usize>> {
         self.state.lock().take_plain(raw, &[], out)
     }
@@ -168,22 +168,22 @@ impl Session {
         Err(io::ErrorKind::WouldBlock.into())
     }
 
-    /// Tells the other side that nothing more follows. If the socket is full, that is left out.
+    /// Sends close_notify, unless the socket is full.
     pub fn end(&self, raw: &mut impl Write) {
         let mut state = self.state.lock();
         state.connection.send_close_notify();
         let _ = send_records(&mut state.connection, raw);
     }
 
-    /// The certificates that the other side sent, its own one first.
+    /// The peer's certificate chain, leaf first.
     pub fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
         let state = self.state.lock();
         let chain = state.connection.peer_certificates()?;
         Some(chain.iter().map(|one| one.clone().into_owned()).collect())
     }
 
-    /// Whether this continues a TLS session of an earlier connection. Then no certificate was sent: those are known that
-    /// were sent first.
+    /// Whether this connection resumes an earlier TLS session. If so, the peer's certificates are those from the
+    /// session's first handshake.
     pub fn is_resumed(&self) -> bool {
         self.state.lock().connection.handshake_kind() == Some(HandshakeKind::Resumed)
     }
@@ -223,7 +223,7 @@ impl State {
         loop {
             let rest = &mut out[filled..];
             match self.connection.reader().read(rest) {
-                // The connection has ended, or `out` is full.
+                // EOF, or `out` is full.
                 Ok(0) if filled == 0 => return Ok(Some(0)),
                 Ok(0) => break,
                 Ok(n) => {
@@ -231,7 +231,7 @@ impl State {
                     continue;
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
-                // A socket that is closed without a closing message of TLS counts as closed in the normal way.
+                // A close without close_notify counts as a normal EOF.
                 Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => return Ok(Some(filled)),
                 Err(e) => return Err(e),
             }
@@ -249,7 +249,7 @@ impl State {
 
 fn process(connection: &mut Connection, raw: &mut impl Write) -> io::Result<()> {
     let processed = connection.process_new_packets();
-    // Sends an alert after an error, or an answer of the protocol. What does not fit is sent with the next write.
+    // Send the alert after an error, or a protocol response. Whatever does not fit goes out with the next write.
     if connection.wants_write() {
         let _ = send_records(connection, raw);
     }

@@ -1,6 +1,6 @@
-//! Checks signatures of certificates, of revocation lists and of handshakes.
+//! Verifies the signatures of certificates, CRLs and handshakes.
 //!
-//! Uses keys instead of certificates, because `webpki` only reads certificates of version 3.
+//! Takes keys instead of certificates, because `webpki` parses only version 3 certificates.
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
@@ -20,7 +20,7 @@ impl<'a> Key<'a> {
     fn parse(info: &'a [u8]) -> Option<Key<'a>> {
         let mut info = Reader::new(info).enter(SEQUENCE)?;
         let algorithm = info.take(SEQUENCE)?.contents;
-        // The first byte tells how many bits at the end are unused. That is 0, because keys are whole bytes.
+        // The first byte is the number of unused trailing bits, which must be 0, because keys are whole bytes.
         let bits = info.take(BIT_STRING)?.contents.strip_prefix(&[0])?;
         Some(Key { algorithm, bits })
     }
@@ -38,7 +38,7 @@ impl<'a> Key<'a> {
     }
 }
 
-/// Whether it is signed with this key, a SubjectPublicKeyInfo.
+/// Whether `signed` has a valid signature by `key`, a SubjectPublicKeyInfo.
 pub fn is_signed_by(signed: &Signed<'_>, key: &[u8], known: &WebPkiSupportedAlgorithms) -> bool {
     let mut algorithms = known.all.iter();
     Key::parse(key).is_some_and(|key| {
@@ -49,7 +49,7 @@ pub fn is_signed_by(signed: &Signed<'_>, key: &[u8], known: &WebPkiSupportedAlgo
     })
 }
 
-/// Checks that the other side has the key of the certificate that it sent.
+/// Checks that the peer holds the private key of the presented certificate.
 pub fn check_tls12(
     message: &[u8],
     key: &[u8],
@@ -61,7 +61,7 @@ pub fn check_tls12(
     let (_, algorithms) = schemes
         .find(|(scheme, _)| *scheme == signature.scheme)
         .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-    // The scheme does not name the curve of the key, so this tries all of them.
+    // A TLS 1.2 scheme does not name the key's curve, so try all curves.
     let is_right = |algorithm: &&dyn SignatureVerificationAlgorithm| {
         key.signed(message, signature.signature(), *algorithm)
     };

@@ -1,5 +1,5 @@
-//! Key and trust stores in three file formats. Every error names the file and the problem, and none contains a
-//! password. Answers to `FileKeyStoreLoader` and its subclasses.
+//! Key and trust stores in PEM, JKS and PKCS12 format. Every error names the file and the problem, and none contains a
+//! password. Corresponds to Java's `FileKeyStoreLoader` and its subclasses.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use super::x509::Certificate;
 use super::{jks, pem, pkcs12};
 use crate::config::{StoreFormat, TlsStore};
 
-/// Larger files are no key stores.
+/// A larger file cannot be a key store.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -31,11 +31,11 @@ pub struct Contents {
 pub struct KeyEntry {
     pub name: String,
     pub key: PrivateKeyDer<'static>,
-    /// The chain of the key, beginning with its own certificate.
+    /// The key's certificate chain, leaf first.
     pub chain: Vec<CertificateDer<'static>>,
 }
 
-/// The keys of a store with their certificates. An error if there is none.
+/// Reads a store's keys with their certificates. Fails if there is no key.
 pub fn read_keys(store: &TlsStore) -> Result<Vec<KeyEntry>, StoreError> {
     let keys = read(store)?.keys;
     if keys.is_empty() {
@@ -50,7 +50,7 @@ pub fn read_keys(store: &TlsStore) -> Result<Vec<KeyEntry>, StoreError> {
     Ok(keys)
 }
 
-/// The trusted certificates. An error if there is none. Certificates that cannot be read are left out.
+/// Reads the trusted certificates, skipping those that cannot be parsed. Fails if none is left.
 pub fn read_trusted(store: &TlsStore) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let mut trusted = read(store)?.trusted;
     let mut number = 0;
@@ -74,7 +74,7 @@ fn read(store: &TlsStore) -> Result<Contents, StoreError> {
     let file = read_file(&store.path).map_err(|reason| error(store, reason))?;
     let contents = match store.format {
         StoreFormat::Pem => pem::read(&file, &password),
-        // As in Java, the format is recognized by the content: Java's tools write PKCS12 into files called .jks.
+        // As in Java, the format is detected from the content: Java's tools write PKCS12 into files named .jks.
         StoreFormat::Jks | StoreFormat::Pkcs12 if file.starts_with(&jks::MAGIC) => {
             jks::read(&file, &password)
         }
@@ -98,7 +98,7 @@ fn password(store: &TlsStore) -> Result<String, StoreError> {
     };
     let bytes = read_file(path).map_err(fail)?;
     let text = String::from_utf8(bytes).map_err(|_| fail("it is no text".to_owned()))?;
-    // Editors add a line break at the end, so one is removed.
+    // Strip one trailing newline, because editors add one.
     let text = text.strip_suffix('\n').unwrap_or(&text);
     Ok(text.strip_suffix('\r').unwrap_or(text).to_owned())
 }

@@ -1,6 +1,7 @@
-//! Decides which certificates are trusted: those that authorities in the trust store issued, and those that are in it.
+//! Decides which certificates are trusted: those in the trust store, and those that chain to a CA in it.
 //!
-//! Does not check hosts: the caller knows the address. Answers to the trust manager that `X509Util` makes.
+//! Does not verify host names: the caller knows the address. Corresponds to the trust manager that Java's `X509Util`
+//! creates.
 
 use std::sync::Arc;
 
@@ -16,8 +17,8 @@ use super::signatures;
 use super::x509::Certificate;
 use crate::config::ClientAuth;
 
-/// Limit for the names of authorities that are sent to clients. If there are more, none are sent, and clients choose a
-/// certificate without them.
+/// Size limit for the CA names sent to clients. Above the limit none are sent, and clients choose a certificate without
+/// them.
 const HINT_BYTES_MAX: usize = 32 << 10;
 
 #[derive(Debug)]
@@ -52,14 +53,14 @@ impl Trust {
         })
     }
 
-    /// Whether the store has a certificate with the same owner and key. Java trusts each of these, whatever its purpose
-    /// is. So servers can exchange self-signed certificates.
+    /// Whether the store has a certificate with the same subject and key. Java trusts such a certificate for any
+    /// purpose, so servers can exchange self-signed certificates.
     pub fn stands_in_store(&self, certificate: &Certificate<'_>) -> bool {
         self.store.iter().any(|trusted| trusted.is_of(certificate))
     }
 
-    /// The chain of the certificates that a peer sent, without those that do not belong to it. `None` if its own
-    /// certificate is in the store.
+    /// Builds the chain from the certificates that a peer sent, dropping unrelated ones. Returns `None` if the leaf
+    /// itself is in the store.
     pub fn chain<'a>(
         &'a self,
         shown: &'a [CertificateDer<'a>],
@@ -93,7 +94,7 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Cer
     Certificate::parse(certificate).ok_or(CertificateError::BadEncoding)
 }
 
-/// Checks the certificates of clients.
+/// Verifies client certificates.
 #[derive(Debug)]
 pub struct Clients {
     pub trust: Arc<Trust>,
@@ -144,7 +145,7 @@ impl ClientCertVerifier for Clients {
     }
 }
 
-/// Checks the certificate of a server that this one connects to.
+/// Verifies the certificate of a server that this one dials.
 #[derive(Debug)]
 pub struct Servers {
     pub trust: Arc<Trust>,

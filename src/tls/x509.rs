@@ -1,5 +1,5 @@
-//! Reads certificates (RFC 5280), as far as checking them needs it. A certificate that cannot be read completely is
-//! refused: the unknown part might forbid its use. Answers to `X509CertImpl`.
+//! Parses certificates (RFC 5280), as far as validation needs. A certificate that cannot be parsed completely is
+//! rejected: the unknown part might forbid its use. Corresponds to Java's `X509CertImpl`.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -22,14 +22,14 @@ pub struct Certificate<'a> {
     pub signed: Signed<'a>,
     pub issuer: Name<'a>,
     pub subject: Name<'a>,
-    /// In seconds since 1970.
+    /// In Unix seconds.
     pub validity: RangeInclusive<i64>,
     /// A SubjectPublicKeyInfo.
     pub key: &'a [u8],
     pub extensions: Extensions<'a>,
 }
 
-/// The frame of a certificate, or of a revocation list.
+/// The signed envelope of a certificate or a CRL.
 #[derive(Clone, Copy, Debug)]
 pub struct Signed<'a> {
     /// What the issuer signed.
@@ -41,20 +41,20 @@ pub struct Signed<'a> {
 /// The fields that only version 3 has.
 #[derive(Clone, Debug, Default)]
 pub struct Extensions<'a> {
-    /// Set if the owner is an authority: how many authorities may follow below it.
+    /// Set for a CA: the path length constraint, that is, how many CAs may follow below it.
     pub authority: Option<u32>,
-    /// `None`: all uses are allowed.
+    /// Key usage. `None` allows all uses.
     pub usage: Option<Usage>,
-    /// Object identifiers; `None`: all purposes are allowed.
+    /// Extended key usage OIDs. `None` allows all purposes.
     pub purposes: Option<Vec<&'a [u8]>>,
-    /// The older form of purposes (nsCertType), as bits; `None`: all are allowed.
+    /// The legacy nsCertType bits. `None` allows all purposes.
     pub netscape_purposes: Option<u8>,
     pub alternative_names: Vec<GeneralName<'a>>,
     pub name_constraints: Option<NameConstraints<'a>>,
     pub policies: Policies<'a>,
-    /// The places of revocation lists.
+    /// URLs of the CRL distribution points.
     pub revocation_lists: Vec<&'a str>,
-    /// Whether there is an unknown extension that must not be ignored.
+    /// Whether there is an unrecognized critical extension.
     pub has_unknown: bool,
 }
 
@@ -65,15 +65,15 @@ pub struct Usage {
     pub signs_lists: bool,
 }
 
-/// The names in certificates that an authority may issue: if `permitted` has any, names must be within one of them, and
-/// never within an excluded one.
+/// Limits the names in certificates below a CA. A name must be within a permitted subtree, if there are any of its
+/// type, and not within an excluded one.
 #[derive(Clone, Debug)]
 pub struct NameConstraints<'a> {
     pub permitted: Vec<GeneralName<'a>>,
     pub excluded: Vec<GeneralName<'a>>,
 }
 
-/// The tag tells the kind of name.
+/// The tag identifies the type of name.
 pub type GeneralName<'a> = Element<'a>;
 
 pub const MAIL: u8 = plain_field(1);
@@ -82,7 +82,7 @@ pub const DIRECTORY: u8 = field(4);
 pub const URI: u8 = plain_field(6);
 pub const ADDRESS: u8 = plain_field(7);
 
-/// A directory name, with the most general part first.
+/// A distinguished name, with the most general RDN first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Name<'a>(Element<'a>);
 
@@ -114,7 +114,7 @@ impl<'a> Certificate<'a> {
             None => 1,
         };
         let serial = inner.take(INTEGER)?.contents;
-        // The certificate contains the algorithm twice, and only this one is signed.
+        // The certificate contains the algorithm twice, and only this copy is signed.
         if inner.take(SEQUENCE)?.contents != signed.algorithm {
             return None;
         }
@@ -123,7 +123,7 @@ impl<'a> Certificate<'a> {
         let validity = time(validity.any()?)?..=time(validity.any()?)?;
         let subject = Name::parse(inner.take(SEQUENCE)?)?;
         let key = inner.take(SEQUENCE)?.whole;
-        // Two optional identifiers that nobody uses.
+        // Skip the optional issuerUniqueID and subjectUniqueID, which nobody uses.
         for number in [1, 2] {
             if inner.next_is(plain_field(number)) {
                 inner.any()?;
@@ -186,8 +186,8 @@ impl<'a> Extensions<'a> {
     fn add(&mut self, kind: &'a [u8], is_critical: bool, mut value: Reader<'a>) -> Option<()> {
         match kind {
             [0x55, 0x1d, 15] => {
-                // The first byte tells how many bits at the end are unused. The first bit is the highest one of the
-                // next byte.
+                // The first byte is the number of unused trailing bits. Bit 0 is the most significant bit of the next
+                // byte.
                 let bits = value.take(BIT_STRING)?.contents;
                 let bits = bits.get(1).copied().unwrap_or(0);
                 self.usage = Some(Usage {
@@ -242,7 +242,7 @@ impl<'a> Extensions<'a> {
     }
 }
 
-/// The kind of an extension, whether it must not be ignored, and its value.
+/// Returns an extension's OID, critical flag and value.
 pub fn extension_of(element: Element<'_>) -> Option<(&[u8], bool, Reader<'_>)> {
     let mut extension = Reader::new(element.contents);
     let kind = extension.take(OBJECT_IDENTIFIER)?.contents;
@@ -263,7 +263,7 @@ fn subtrees(list: Option<Reader<'_>>) -> Option<Vec<GeneralName<'_>>> {
     names.collect()
 }
 
-/// The places that have an address.
+/// The URLs among the distribution points.
 fn lists(points: Reader<'_>) -> Option<Vec<&str>> {
     let mut found = Vec::new();
     for point in points.all()? {
@@ -279,7 +279,7 @@ fn lists(points: Reader<'_>) -> Option<Vec<&str>> {
 }
 
 impl<'a> Name<'a> {
-    /// Checks all parts here, so that reading them later cannot fail.
+    /// Validates all RDNs up front, so that reading them later cannot fail.
     fn parse(sequence: Element<'a>) -> Option<Name<'a>> {
         for part in Reader::new(sequence.contents).all()? {
             if part.tag != SET {
@@ -313,7 +313,7 @@ impl<'a> Name<'a> {
         self.0.contents
     }
 
-    /// The parts of the name. Each has one attribute, or several of equal rank.
+    /// The name's RDNs. Each has one or more attributes.
     pub fn parts(&self) -> impl DoubleEndedIterator<Item = Vec<Attribute<'a>>> + use<'a> {
         let parts = Reader::new(self.0.contents).all().unwrap_or_default();
         parts.into_iter().map(|part| {
@@ -330,7 +330,7 @@ fn attribute_of(element: Element<'_>) -> Option<Attribute<'_>> {
     attribute.is_empty().then_some(Attribute { kind, value })
 }
 
-/// An object identifier in the usual form: numbers with dots between them.
+/// Formats an OID in dotted notation.
 pub fn dotted(identifier: &[u8]) -> Option<String> {
     let mut text = String::new();
     let mut number: u128 = 0;
@@ -426,7 +426,7 @@ mod tests {
         }
     }
 
-    /// Java asks for them only in a peer's own certificate, so an authority stays usable.
+    /// Java checks nsCertType only in the leaf, so a CA with a malformed value stays usable.
     #[test]
     fn netscape_purposes_that_cannot_be_read_are_none() {
         let kind = [0x60, 0x86, 0x48, 0x01, 0x86, 0xf8, 0x42, 1, 1];

@@ -1,5 +1,5 @@
-//! Gives files to the server's user. Operators run the tools as root, and their servers as another user, who could not
-//! write to files of root.
+//! Changes the owner of new files to the server's user. Operators run the tools as root but the server as another user,
+//! which could not write to root's files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -7,7 +7,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, lchown};
 use std::path::{Path, PathBuf};
 
-/// When this is dropped, what root has made at `place` is given to the owner of the directory above.
+/// On drop, chowns the root-owned files under `place` to the owner of the parent directory.
 pub(super) struct Heir {
     place: PathBuf,
     uid: u32,
@@ -15,9 +15,9 @@ pub(super) struct Heir {
 }
 
 impl Heir {
-    /// `place` may exist already. `None` if nothing has to be given away.
+    /// `place` may already exist. Returns `None` if no chown is needed.
     pub fn of(place: &Path) -> Option<Heir> {
-        // SAFETY: it takes no arguments and cannot fail.
+        // SAFETY: `geteuid` takes no arguments and cannot fail.
         let is_root = unsafe { libc::geteuid() } == 0;
         let (place, around) = first_missing(place)?;
         (is_root && around.uid() != 0).then(|| Heir {
@@ -27,8 +27,8 @@ impl Heir {
         })
     }
 
-    /// The new owner could replace directories while this runs. So each one is opened once, and its entries are reached
-    /// through the open directory.
+    /// Chowns recursively. The new owner could swap directories concurrently, so each directory is opened once and its
+    /// entries are accessed through the descriptor.
     fn give(&self, path: &Path) -> io::Result<()> {
         let found = fs::symlink_metadata(path)?;
         if found.is_dir() {
@@ -51,7 +51,8 @@ impl Heir {
     }
 }
 
-/// What will have to be made for `place`, or is there already, and the directory that it lies in.
+/// The topmost missing ancestor of `place` (or `place` itself, if its parent exists), and the metadata of the directory
+/// that contains it.
 fn first_missing(mut place: &Path) -> Option<(&Path, fs::Metadata)> {
     loop {
         let parent = place.parent()?;

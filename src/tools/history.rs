@@ -1,5 +1,5 @@
-//! Lists who changed what, and when, from the transactions of a log. Reads the log of a server, running or not, or the
-//! files of a backup or of a Java server. Answers to `TxnLogToolkit`, which cannot filter.
+//! Lists who changed what, and when, from a transaction log. Reads the log of a running or stopped server, a backup or
+//! a Java server. Corresponds to Java's `TxnLogToolkit`, which cannot filter.
 
 use std::path::Path;
 
@@ -15,12 +15,12 @@ use crate::storage::java::{self, JavaError};
 use crate::storage::snapshot::Limits;
 use crate::storage::view::View;
 
-/// One change, from a transaction of its own or from a multi.
+/// One change: a whole transaction, or one operation of a multi.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub op: &'static str,
     pub path: Option<String>,
-    /// Details, but never data.
+    /// A description that never includes znode data.
     pub detail: String,
 }
 
@@ -64,7 +64,7 @@ impl Wanted {
     }
 }
 
-/// Reads the log of the server with this configuration. Returns the zxid after which the log begins.
+/// Reads the configured server's log. Returns the zxid after which the log starts.
 pub fn of_server(
     config: &Config,
     wanted: &Wanted,
@@ -79,7 +79,7 @@ pub fn of_server(
     Ok(view.log.purged_zxid())
 }
 
-/// Reads the logs in a directory with a Java server's files. Returns the zxid after which they begin.
+/// Reads the Java-format logs in a directory. Returns the zxid after which they start.
 pub fn of_files(
     dir: &Path,
     field_bytes_max: usize,
@@ -242,7 +242,7 @@ fn change(op: OpCode, body: &[u8]) -> Result<Change, jute::Error> {
     })
 }
 
-/// Ids of `digest` contain hashes of passwords, so only the user's name is shown.
+/// `digest` ids contain password hashes, so show only the user name.
 fn acl_text(acl: &[Acl<'_>]) -> String {
     let entry = |entry: &Acl<'_>| {
         let (scheme, id) = (entry.id.scheme.or_empty(), entry.id.id.or_empty());

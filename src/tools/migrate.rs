@@ -1,4 +1,4 @@
-//! Imports the data directory of a Java server, and exports one. Neither changes the files that it reads.
+//! Imports and exports data directories in Java's format. Neither direction changes the source data.
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
@@ -32,7 +32,7 @@ pub(super) fn storage_config(config: &Config) -> StorageConfig {
     }
 }
 
-/// What was imported or exported, for the operator.
+/// Summary of an import or export, for the operator.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Migrated {
     pub snapshot: Zxid,
@@ -40,7 +40,7 @@ pub struct Migrated {
     pub nodes: usize,
     /// Transactions after the snapshot.
     pub txns: u64,
-    /// Digests, in transactions or in the snapshot, that differ from those of the tree here.
+    /// The number of digests, in transactions or in the snapshot, that differ from the rebuilt tree's digest.
     pub mismatches: u64,
 }
 
@@ -54,8 +54,8 @@ impl std::fmt::Display for Migrated {
     }
 }
 
-/// Makes this server's stores from the Java server's files in the configured directories. The stores are built aside
-/// and put in place at once: a start before that finds a Java directory, and one after it finds complete stores.
+/// Builds this server's stores from the Java files in the configured directories. The stores are staged and then
+/// installed atomically, so a starting server finds either a Java directory or complete stores.
 pub fn import(config: &Config) -> Result<Migrated, ServerError> {
     check_java_has_stopped(config)?;
     let _heirs = heirs(config);
@@ -63,12 +63,12 @@ pub fn import(config: &Config) -> Result<Migrated, ServerError> {
     take_over(config, &config.data_dir, &config.data_log_dir, None, None)
 }
 
-/// The future owners of the stores.
+/// Guards that chown the stores to the server's user on drop.
 pub(super) fn heirs(config: &Config) -> [Option<Heir>; 2] {
     [&config.data_dir, &config.data_log_dir].map(|dir| Heir::of(&dir.join("ferrokeeper")))
 }
 
-/// Fails if a Java server still runs: what it writes from now on would be missing.
+/// Fails if a Java server is still running, because the import would miss its later writes.
 fn check_java_has_stopped(config: &Config) -> Result<(), ServerError> {
     const ADVICE: &str = "Stop the Java server, and import again";
     for dir in [&config.data_dir, &config.data_log_dir] {
@@ -89,8 +89,8 @@ fn check_java_has_stopped(config: &Config) -> Result<(), ServerError> {
     Ok(())
 }
 
-/// The same from other directories, and with `up_to` only up to that transaction. If that is not possible, it fails
-/// before the stores are put in place. `seen` is the last zxid that clients of the previous server may have seen.
+/// Imports from the given directories, stopping at transaction `up_to` if set. If that is impossible, fails before
+/// installing the stores. For a restore, `seen` is the last zxid that clients of the previous server may have seen.
 pub(super) fn take_over(
     config: &Config,
     data_dir: &Path,
@@ -114,7 +114,7 @@ pub(super) fn take_over(
     let java = java::read(data_dir, log_dir, limits, bare);
     let mut java = java.map_err(refused)?;
 
-    // A server that has data already keeps it, even if this is interrupted.
+    // Do not mark existing stores as incomplete: they must stay usable even if this run is interrupted.
     let importing = match Importing::has_free_place(&config.data_dir) {
         true => Some(Importing::begin(&config.data_dir)?),
         false => None,
@@ -132,7 +132,7 @@ pub(super) fn take_over(
     if store.opened.last_zxid != 0 || store.opened.marker != 0 {
         importing.map_or(Ok(()), Importing::end)?;
         let (dir, log_dir) = (config.data_dir.display(), config.data_log_dir.display());
-        // Both directories must be moved away, because either of them restores the data.
+        // Both directories must be moved away, because either one would bring the data back.
         let and_log = match config.data_log_dir == config.data_dir {
             true => String::new(),
             false => format!(" and {log_dir}/ferrokeeper"),
@@ -148,11 +148,11 @@ pub(super) fn take_over(
     let nodes = tree.node_count();
     let expected = java.snapshot.digest;
     let mut differs = differs(&tree, expected);
-    // The snapshot may contain parts of later transactions, but a state here has exactly one zxid. So those are applied
-    // first. They were committed, because they had been applied when the snapshot was taken.
+    // A fuzzy snapshot may contain parts of later transactions, but the state must be exact at one zxid, so apply those
+    // transactions first. They are committed, because they had been applied when the snapshot was taken.
     let is_wanted = |zxid| up_to.is_none_or(|up_to| Zxid(zxid) <= up_to);
-    // For an ensemble, a restored tree has all transactions, and the log begins after them: other members may have given
-    // their zxids to other transactions, so nobody may go on from the middle.
+    // When restoring an ensemble member, apply all transactions to the tree and start the log after them. Other members
+    // may have reused those zxids for other transactions, so no learner may sync from the middle.
     let is_whole = seen.is_some() && config.is_distributed();
     let (mut txns, mut last) = (0, java.zxid.0);
     while (is_whole || last < tree.exact_from().0)
@@ -180,7 +180,7 @@ pub(super) fn take_over(
             Zxid(last)
         );
         if !config.is_distributed() {
-            // Clients have seen these changes, so the zxid must not be lower.
+            // Clients have seen these changes, so the zxid must not go backwards.
             last = tree.exact_from().0;
         }
     }
@@ -191,8 +191,7 @@ pub(super) fn take_over(
     }
     let mut install = write_aside(&tree, Zxid(last), &store.places)?;
 
-    // The rest stays in the log, and an ensemble decides how much of it is committed. It is applied here only to check
-    // that it can be read.
+    // The rest stays in the log, and an ensemble decides how much is committed. It is applied here only for validation.
     let mut bytes = Vec::new();
     let mut progress = Progress::new("transactions", 0);
     while let Some((zxid, txn)) = java.log.next().map_err(refused)? {
@@ -242,8 +241,8 @@ pub(super) fn take_over(
     if is_import {
         java.log.check_ends().map_err(refused)?;
     }
-    // If the snapshot contains parts of the next transaction, its digest may be without them. Then the digest of that
-    // transaction counts.
+    // If the snapshot contains parts of the next transaction, the snapshot's digest may not cover them. In that case
+    // the next transaction's digest decides.
     let differs = differs && !tree.has_settled();
     if differs {
         tracing::error!("the tree differs from what the snapshot says it was");
@@ -253,9 +252,10 @@ pub(super) fn take_over(
     if let Some(seen) = seen {
         let epoch = unseen_epoch(seen.max(end), wall_ms());
         if config.is_distributed() {
-            // An ensemble elects the newest history. If others have served since the backup, that must be theirs. So this
-            // history stays as it is, and only the next leader's epoch has to be later.
-            // Only a voter may become that leader. An observer with such an epoch could not follow an earlier one.
+            // An ensemble elects the newest history, and members that have served since the backup must win. So leave
+            // this history unchanged and only raise the accepted epoch, which makes the next leader's epoch later. Do
+            // this for voters only: an observer cannot become leader, and with the raised epoch it could not follow a
+            // leader of an earlier epoch.
             if is_voter(config) {
                 promised = Some(epoch.0);
             }
@@ -263,9 +263,9 @@ pub(super) fn take_over(
             end = begin_epoch(&mut tree, &rules, epoch, &mut install)?;
         }
     }
-    // Also removes the flag of an earlier restore that was interrupted.
+    // Also clears the flag left by an interrupted restore.
     store.epochs.set_restored(is_whole)?;
-    // A backup has no epoch files. The epoch of its last transaction is used.
+    // A backup has no epoch files, so use the epoch of the last transaction.
     let of_end = (!is_import).then(|| end.epoch().0);
     let current = java.current_epoch.or(of_end);
     if let Some(epoch) = promised.or(current) {
@@ -274,7 +274,7 @@ pub(super) fn take_over(
     if let Some(epoch) = current {
         store.epochs.set_current(epoch)?;
     }
-    // Written before the stores are put in place, because a start compares them.
+    // Write the list before installing the stores, because startup checks Java's files against it.
     taken_over.write(&config.data_dir).map_err(refused)?;
     install.switch(&mut store.log, &store.state)?;
     importing.end()?;
@@ -294,13 +294,13 @@ fn is_voter(config: &Config) -> bool {
     own.is_some_and(|own| own.role == Role::Participant)
 }
 
-/// An epoch that no client has seen. The backup knows the epochs only up to its end. Later ones may have come from elections
-/// and from earlier restores of the same backup, so the epoch also grows with the time, faster than servers elect leaders.
+/// Picks an epoch that no client has seen. Elections and earlier restores of the same backup may have used epochs
+/// beyond the backup's end, so the epoch also grows with wall-clock time, faster than servers elect leaders.
 fn unseen_epoch(seen: Zxid, now_ms: i64) -> Epoch {
-    /// No ensemble elects leaders faster for long.
+    /// No ensemble sustains a higher election rate.
     const MS_PER_EPOCH: i64 = 1000;
     const YEAR_2020_MS: i64 = 1_577_836_800_000;
-    /// Java's epochs have 31 bits. Half of them are left for elections, whatever the clock says.
+    /// Java's epochs have 31 bits. Half of the range is left for elections, whatever the clock says.
     const BY_TIME_MAX: i64 = 1 << 30;
     let by_time = ((now_ms - YEAR_2020_MS) / MS_PER_EPOCH).min(BY_TIME_MAX);
     Epoch(by_time.max(seen.epoch().0 + 1))
@@ -313,8 +313,8 @@ pub(super) fn replay(tree: &mut Tree, zxid: i64, txn: &[u8]) -> Result<(), Serve
         .map_err(|e| refused(format!("transaction 0x{zxid:x} cannot be read: {e}")))
 }
 
-/// The state may still be a leader's snapshot. That can lack nodes that were deleted later, without a sign of it. Applies
-/// the transactions that are known to make it exact.
+/// Replays the transactions known to make a fuzzy state consistent. The state may still be a leader's snapshot, which
+/// can silently lack nodes that later transactions delete.
 pub(super) fn mend(tree: &mut Tree, log: &LogHandle, epochs: &Epochs) -> Result<(), ServerError> {
     let stored = tree.last_zxid().0;
     if epochs.is_fuzzy() {
@@ -331,7 +331,7 @@ pub(super) fn mend(tree: &mut Tree, log: &LogHandle, epochs: &Epochs) -> Result<
     Ok(())
 }
 
-/// Whether the tree is at the zxid of the snapshot's digest, and has another digest.
+/// Whether the tree is at the zxid of the snapshot's digest but has a different digest.
 fn differs(tree: &Tree, expected: Option<(Zxid, u64)>) -> bool {
     expected.is_some_and(|(at, sum)| {
         let is_there = at == tree.last_zxid() && at >= tree.exact_from();
@@ -339,10 +339,10 @@ fn differs(tree: &Tree, expected: Option<(Zxid, u64)>) -> bool {
     })
 }
 
-/// Writes this server's data to `to/version-2`, from which a Java server starts.
+/// Writes this server's data to `to/version-2`, from which a Java server can start.
 pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, ServerError> {
     if !storage::view::is_any_there(&storage_config(config)) {
-        // Opening them would make new ones, without data.
+        // Opening the stores would create new, empty ones.
         let dir = config.data_dir.display();
         return Err(refused(format!("there is no data of this server in {dir}")));
     }
@@ -350,9 +350,9 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     for dir in [to, log_to] {
         java::check_unused(dir).map_err(refused)?;
     }
-    // Otherwise the export would lack what Java has acknowledged since.
+    // Otherwise the export would lack writes that Java has acknowledged since the import.
     storage::check_java_did_not_go_on(&storage_config(config))?;
-    // The server's own stores too: opening them to write makes new files there.
+    // Chown the server's own stores too, because opening them for writing creates files.
     let _own = heirs(config);
     let _heirs = [to, log_to].map(|dir| Heir::of(&dir.join("version-2")));
     let mut restoring = Restoring::new(config.extended_types_enabled, config.tree_digest_enabled);
@@ -368,7 +368,7 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     mend(&mut tree, &handle, &store.epochs)?;
     let (mut txns, mut last) = (0, tree.last_zxid().0);
     let mut reader = handle.read_from(last + 1);
-    // The tree may come from a leader's snapshot that was taken while it changed.
+    // The tree may come from a leader's fuzzy snapshot.
     while last < tree.exact_from().0
         && let Some((zxid, txn)) = reader.next()?
     {
@@ -376,11 +376,12 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
         last = zxid;
     }
     let snapshot = tree.last_zxid();
-    // Neither this server nor another export would start beside some of the files.
+    // Stage the files: a partial export would block both this server's startup and another export.
     let (for_snapshot, for_log) = (Staging::begin(to)?, Staging::begin(log_to)?);
     let mut log = None;
     let mut progress = Progress::new("transactions", 0);
-    // Java can cut its log only behind a transaction that is in it, and a leader may cut it back to the snapshot.
+    // Include the snapshot's last transaction. Java can only truncate its log at a transaction that the log contains,
+    // and a leader may truncate back to the snapshot.
     reader = handle.read_from(snapshot.0);
     while let Some((zxid, txn)) = reader.next()? {
         progress.at(txns);
@@ -395,7 +396,8 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
         log.finish().map_err(refused)?;
     }
     java::write_snapshot(for_snapshot.dir(), &tree).map_err(refused)?;
-    // Java does not start with an epoch before that of its last transaction. Who has that one has all history of its leader.
+    // Java refuses to start with an epoch older than that of its last transaction. Raising the epoch is safe: a member
+    // with that transaction has the whole history of that epoch's leader.
     let raised = |epoch: Option<i64>| epoch.map(|epoch| epoch.max(Zxid(last).epoch().0));
     let [accepted, current] = [store.epochs.accepted(), store.epochs.current()].map(raised);
     java::write_epochs(for_snapshot.dir(), None, current).map_err(refused)?;

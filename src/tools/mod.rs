@@ -1,7 +1,7 @@
-//! The operator's tools beside a server: import and export, status, backup and restore, and the log of changes. Each
-//! takes arguments, prints lines and returns an exit code.
+//! Operator tools: import and export, status, backup and restore, and the change log. Each tool takes arguments, prints
+//! lines and returns an exit code.
 //!
-//! Answers to `zkServer.sh status` and `zkTxnLogToolkit.sh`. Java has no backup.
+//! Corresponds to Java's `zkServer.sh status` and `zkTxnLogToolkit.sh`. Java has no backup tool.
 
 pub mod backup;
 mod heir;
@@ -123,7 +123,7 @@ fn session(text: &str) -> Result<i64, String> {
     hex(text).ok_or_else(|| "a session is hexadecimal, as 0x100000abcdef0000".to_owned())
 }
 
-/// Checks the path. No node can have an invalid one, so the result would look as if nothing had changed.
+/// Validates a path filter. An invalid path matches no znode, so the output would suggest that nothing had changed.
 fn path(text: &str) -> Result<String, String> {
     crate::client::path::validate(text).map(|()| text.to_owned())
 }
@@ -138,7 +138,7 @@ fn zxids(text: &str) -> Result<(i64, i64), String> {
 }
 
 pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> ExitCode {
-    // `backup` and `log` keep all tables of a server open, which may be thousands.
+    // `backup` and `log` keep all of a server's tables open, and there may be thousands.
     if let Err(e) = descriptors::raise_limit() {
         tracing::warn!("cannot raise the limit of file descriptors: {e}");
     }
@@ -242,7 +242,7 @@ fn tell(arguments: &LogArgs, properties: &SystemProperties) -> Result<(), Stoppe
         true => None,
         false => Some(Config::load(source, properties)?.0),
     };
-    // For files of another server, the clients are unknown.
+    // Clients are unknown when reading another server's files.
     let visitors = config
         .as_ref()
         .map(|config| visitors::read(&config.data_dir));
@@ -254,8 +254,8 @@ fn tell(arguments: &LogArgs, properties: &SystemProperties) -> Result<(), Stoppe
         if written.is_ok() {
             let who = match visitors.get(&header.client_id) {
                 Some(visitor) => Who::Known(visitor),
-                // Each member only knows its own clients. The first byte of the id tells at which member the session
-                // began.
+                // Each member only knows its own clients. The top byte of the session id identifies the member that
+                // created the session.
                 None if is_member && header.client_id != 0 => {
                     Who::AtServer((header.client_id >> 56) as u8)
                 }
@@ -284,7 +284,7 @@ fn tell(arguments: &LogArgs, properties: &SystemProperties) -> Result<(), Stoppe
     Ok(())
 }
 
-/// For a log from elsewhere, the limit of its server is unknown.
+/// The field size limit for another server's log, whose own limit is unknown.
 const FIELD_BYTES_MAX: usize = 1 << 30;
 
 /// The client of a session.
@@ -334,7 +334,7 @@ fn line(header: &TxnHeader, change: &Change, who: Who<'_>, json: bool) -> String
         Who::AtServer(number) => format!(" by a client of server {number}"),
         Who::Unknown => String::new(),
     });
-    // Access lists contain text from clients. It must not begin a new line or control the terminal.
+    // ACLs contain client-supplied text, which must not inject newlines or terminal control sequences.
     let mut shown = String::with_capacity(text.len());
     let _ = logging::one_line(&mut shown, &text);
     shown

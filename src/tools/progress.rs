@@ -1,5 +1,4 @@
-//! Shows the progress of long work on a terminal. Shows nothing for work of less than a second, and nothing in files or
-//! pipes.
+//! A terminal progress bar. Shows nothing during the first second, or when stderr is a file or a pipe.
 
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -10,7 +9,7 @@ const WIDTH: usize = 30;
 
 pub struct Progress {
     what: &'static str,
-    /// Zero if it is unknown.
+    /// Zero if unknown.
     total: u64,
     begin: Instant,
     next: Instant,
@@ -42,7 +41,7 @@ impl Progress {
         self.next = now + STEP;
         self.is_shown = true;
         let line = line(self.what, done, self.total, now - self.begin);
-        // The work goes on even if the terminal is gone.
+        // Keep working even if the terminal is gone.
         let _ = write!(std::io::stderr(), "\r{line}\x1b[K");
     }
 }

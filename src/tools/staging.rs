@@ -1,5 +1,5 @@
-//! Snapshots and logs are written aside, and get their places when all of them are complete. So a tool that fails or is
-//! killed leaves no part of a file that a server would read.
+//! Snapshots and logs are written to a staging directory and moved into place once all are complete. So a tool that
+//! fails or is killed leaves no partial file for a server to read.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,12 +11,12 @@ use crate::storage::{java, small};
 pub(super) const STAGING: &str = "incoming";
 const CURRENT_EPOCH: &str = "version-2/currentEpoch";
 
-/// The place for incomplete files. It is removed at the end, because after a failed run it would take up space.
+/// The staging directory. Removed on drop, so that a failed run does not waste space.
 pub(super) struct Staging(PathBuf);
 
 impl Staging {
-    /// Removes what a run left in `dir` that was killed. The place lies in `version-2`: that may be a disk of its own, and
-    /// keeps other users out of a backup.
+    /// Clears the leftovers of a killed run in `dir`. The staging directory is inside `version-2`, which may be a
+    /// separate file system and, in a backup, is closed to other users.
     pub fn begin(dir: &Path) -> Result<Staging, ServerError> {
         let staging = java::version_dir(dir).map_err(refused)?.join(STAGING);
         clear(&staging)?;
@@ -27,8 +27,9 @@ impl Staging {
         &self.0
     }
 
-    /// Moves the files to `dir/version-2`, durably. The snapshot follows the log: Java does not start from a log alone.
-    /// The current epoch comes last: with it and an empty tree, a member could be elected.
+    /// Durably moves the files to `dir/version-2`. The log moves before the snapshot, because Java does not start from
+    /// a log alone. The current epoch moves last, because with that epoch a member with an empty tree could win an
+    /// election.
     pub fn move_to(self, dir: &Path) -> Result<(), ServerError> {
         let mut names = java::files(&self.0);
         names.sort_unstable();
@@ -47,7 +48,7 @@ impl Staging {
 
 impl Drop for Staging {
     fn drop(&mut self) {
-        // If this fails, the next run does it.
+        // If this fails, the next run cleans up.
         let _ = clear(&self.0);
     }
 }

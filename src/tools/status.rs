@@ -1,4 +1,4 @@
-//! `ferrokeeper status`: asks a server like `zkServer.sh status` does, and prints the same messages.
+//! `ferrokeeper status`: queries a server as `zkServer.sh status` does, and prints the same messages.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::client::word;
 use crate::config::{Config, SystemProperties};
 use crate::json::Json;
 
-/// A server's address, and TLS if it is used.
+/// A server's address and optional TLS settings.
 struct Server {
     host: String,
     port: u16,
@@ -42,7 +42,7 @@ pub(super) fn run(
     if down.is_empty() {
         return Ok(());
     }
-    // The text output has the reasons already, where zkServer.sh prints them.
+    // Text output has already printed the reasons to stdout, as zkServer.sh does.
     let said = if json { down.join("\n") } else { String::new() };
     Err(stopped(said, FAILED))
 }
@@ -74,8 +74,8 @@ fn of_address(server: &str, client: &Properties) -> Result<Vec<Server>, Stopped>
         .collect())
 }
 
-/// The client port of a configuration file. If there is only a TLS port and no client settings, the file's own stores
-/// are used.
+/// The client port from a configuration file. With only a TLS port and no client TLS settings, uses the server's own
+/// key store and trust store.
 fn of_file(
     file: &Path,
     properties: &SystemProperties,
@@ -105,7 +105,7 @@ fn of_file(
 }
 
 impl Server {
-    /// Prints the server's state. Returns why it does not serve, if so. Then nothing is printed as JSON.
+    /// Prints the server's status. If the server is not serving, returns the reason and prints no JSON.
     fn report(&self, json: bool) -> io::Result<Option<String>> {
         let Server { host, port, tls } = self;
         let mut out = io::stdout();
@@ -153,7 +153,7 @@ impl Server {
         Ok(None)
     }
 
-    /// The answer to `srvr` if the server serves. Otherwise the reason for the user.
+    /// Returns the response to `srvr` if the server is serving, or else a reason to show to the user.
     fn ask(&self) -> Result<String, String> {
         let address = (self.host.as_str(), self.port);
         let answer = match &self.tls {
@@ -183,7 +183,7 @@ impl Server {
         let mut stream = tls.blocking(tcp, &self.host)?;
         stream.write_all(b"srvr")?;
         let mut answer = String::new();
-        // Some servers close without ending TLS properly. The answer is complete all the same.
+        // Some servers close without a TLS close_notify. The response is still complete.
         match stream.take(1 << 20).read_to_string(&mut answer) {
             Err(e) if answer.is_empty() => Err(e),
             _ => Ok(answer),

@@ -1,11 +1,11 @@
-//! Parses points in time as users write them.
+//! Parses absolute and relative times from the command line.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const FORMS: &str = "write 2026-11-21T15:04:05 (with Z or +01:00 if not in local time), 15m, 2h or 3d ago, or \
                      milliseconds since 1970";
 
-/// Returns milliseconds since 1970.
+/// Returns milliseconds since the Unix epoch.
 pub fn parse(text: &str) -> Result<i64, String> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.map_or(0, |now| now.as_millis() as i64);
@@ -61,7 +61,7 @@ fn date(text: &str) -> Option<i64> {
         "" => 0,
         digits => format!("{digits:0<3}").parse().ok()?,
     };
-    // SAFETY: the structure may be all zeros.
+    // SAFETY: all zeros is a valid `tm`.
     let mut tm: libc::tm = unsafe { std::mem::zeroed() };
     (tm.tm_year, tm.tm_mon, tm.tm_mday) = (year - 1900, month - 1, mday);
     (tm.tm_hour, tm.tm_min, tm.tm_sec) = (hour, minute, second);
@@ -76,7 +76,7 @@ fn date(text: &str) -> Option<i64> {
     Some((seconds - offset.unwrap_or(0) * 60) * 1000 + ms)
 }
 
-/// Checked here, because the C library would turn the 31st of February into a day in March.
+/// The number of days in a month. Validated here, because libc would normalise 31 February to a day in March.
 fn days_of(year: i32, month: i32) -> i32 {
     match month {
         2 if year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) => 29,

@@ -1,4 +1,4 @@
-//! ACL lists. Each distinct list is stored once, under an id that nodes refer to. Answers to
+//! Interned ACLs: each distinct ACL is stored once, under an id that nodes refer to. Corresponds to Java's
 //! `ReferenceCountedACLCache`.
 
 use std::hash::BuildHasher;
@@ -27,7 +27,7 @@ pub fn from_wire(acl: &Acl<'_>) -> AclEntry {
     AclEntry::new(acl.perms, acl.id.scheme.or_empty(), acl.id.id.or_empty())
 }
 
-/// An entry is its permissions and two texts with their lengths.
+/// An entry is encoded as its permissions and two length-prefixed strings.
 fn encoded_bytes(list: &AclList) -> u64 {
     let bytes = |entry: &AclEntry| 3 * size_of::<i32>() + entry.scheme.len() + entry.id.len();
     list.iter().map(bytes).sum::<usize>() as u64
@@ -38,7 +38,8 @@ struct Slot {
     nodes: u64,
 }
 
-/// The id of a list with its hash. Keeping the hash makes it quick to grow the table while others wait.
+/// An ACL id with the ACL's hash. Caching the hash keeps resizing cheap, which matters because requests are blocked
+/// meanwhile.
 struct Known {
     hash: u64,
     id: u32,
@@ -50,11 +51,11 @@ pub struct AclTable {
     free: Vec<u32>,
     by_list: HashTable<Known>,
     seed: RandomState,
-    /// Of all lists, as they are encoded.
+    /// Total encoded size of all ACLs.
     bytes: u64,
-    /// The greatest weight that a list has or had.
+    /// High-water mark of an ACL's weight.
     pub(super) heaviest: usize,
-    /// Ids whose list changed since the last checkpoint.
+    /// Ids whose ACL changed since the last checkpoint.
     pub(super) dirty: Vec<u32>,
 }
 
@@ -92,7 +93,7 @@ impl AclTable {
             .map(|s| &s.list)
     }
 
-    /// Counts one more node with this list, and returns its id.
+    /// Interns the ACL, increments its reference count and returns its id.
     pub(super) fn take(&mut self, list: AclList) -> u32 {
         if let Some(id) = self.id_of(&list) {
             if let Some(Some(slot)) = self.slots.get_mut(id as usize) {
@@ -127,7 +128,7 @@ impl AclTable {
         self.slots[id as usize] = Some(Slot { list, nodes });
     }
 
-    /// Removes a list that no node has any more.
+    /// Removes an ACL that is no longer referenced.
     fn drop_list(&mut self, id: u32) {
         if let Some(slot) = self.slots[id as usize].take() {
             self.bytes -= encoded_bytes(&slot.list);
@@ -139,7 +140,7 @@ impl AclTable {
         }
     }
 
-    /// Counts one more node with the list of this id. For reading nodes back from disk.
+    /// Increments the reference count of an existing id. Used when loading nodes from disk.
     pub(super) fn take_id(&mut self, id: u32) -> Result<(), String> {
         match self.slots.get_mut(id as usize) {
             Some(Some(slot)) => {
@@ -164,7 +165,7 @@ impl AclTable {
         }
     }
 
-    /// Adds a list that was read back from disk. To be called before the nodes that use it.
+    /// Adds an ACL loaded from disk. Call before loading the nodes that refer to it.
     pub(super) fn restore(&mut self, id: u32, list: AclList) {
         let index = id as usize;
         if id == OPEN {
@@ -176,7 +177,7 @@ impl AclTable {
         self.put(id, list, 0);
     }
 
-    /// To be called after all nodes were read back. Ids that no node uses become free.
+    /// Call after all nodes are loaded. Frees unreferenced ids.
     pub(super) fn restored(&mut self) {
         for index in 1..self.slots.len() {
             if self.slots[index].as_ref().is_some_and(|s| s.nodes == 0) {
@@ -188,7 +189,7 @@ impl AclTable {
         }
     }
 
-    /// All lists but that of id 0.
+    /// All ACLs except id 0.
     pub(super) fn lists(&self) -> impl Iterator<Item = (u32, &AclList)> {
         let slots = self.slots.iter().enumerate().skip(1);
         slots.filter_map(|(id, slot)| slot.as_ref().map(|slot| (id as u32, &slot.list)))
@@ -229,7 +230,7 @@ mod tests {
         assert_eq!(table.take(list("b")), b);
     }
 
-    /// If id 0 went to another list, nodes with that list would be open to everybody.
+    /// If id 0 were reused for another ACL, nodes with that ACL would be open to everyone.
     #[test]
     fn the_open_list_keeps_its_number_when_no_node_has_it() {
         let mut table = AclTable::default();

@@ -1,8 +1,8 @@
-//! Records what changed since the last checkpoint, and gives a checkpoint its image of the tree.
+//! Tracks what changed since the last checkpoint, and provides a checkpoint with a consistent image of those changes.
 //!
-//! An image is exact at the zxid at which it began. Its nodes are taken little by little, under the shared lock, while
-//! the tree goes on changing: before a node changes that was not taken yet, its old content is saved. So beginning an
-//! image only swaps lists, however many nodes changed.
+//! An image is exact at the zxid at which it began. The checkpoint reads the nodes incrementally under the read lock
+//! while the tree keeps changing. This is copy-on-write: a node that the checkpoint has not read yet is saved before it
+//! is modified. So beginning an image only swaps lists, however many nodes are dirty.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,28 +15,28 @@ use crate::ids::{SessionId, Zxid};
 
 #[derive(Default)]
 pub(super) struct Changes {
-    /// A slot may be listed twice, for a deleted node and a new one.
+    /// Dirty nodes. A slab slot may be listed twice: for a deleted node and for the node that reused the slot.
     nodes: NodeList,
-    /// Paths of deleted nodes that a checkpoint has written.
+    /// Paths of deleted nodes that an earlier checkpoint had written.
     pub removed: Vec<Box<str>>,
     pub sessions: Set<SessionId>,
-    /// Which of a node's two marks means that it changed since the last image began. The other mark means that the
-    /// image still has to take it.
+    /// Selects which of a node's two dirty bits means "changed since the last image began". The other bit means "not
+    /// yet read by that image".
     turn: usize,
     under_way: AtomicBool,
     saved: Mutex<Vec<Saved>>,
 }
 
-/// A node as it was when the image began.
+/// A copy of a node as of the start of the image.
 struct Saved {
     path: Box<str>,
     data: Option<Box<[u8]>>,
-    /// All of the node but its data.
+    /// Every field except the data.
     rest: StoredNode<'static>,
 }
 
-/// Ids in blocks. The list grows while the tree is locked, and a large allocation takes long. So nothing is moved when
-/// it grows.
+/// A list of ids in blocks, so that growing never copies the whole list. The list grows under the tree lock, where a
+/// large allocation would add latency.
 #[derive(Default)]
 struct NodeList {
     blocks: Vec<Vec<NodeId>>,
@@ -57,7 +57,7 @@ impl NodeList {
         self.blocks.len().saturating_sub(1) * BLOCK_NODES + last
     }
 
-    /// Up to `count` consecutive ids from that place on; none at the end.
+    /// Up to `count` consecutive ids starting at index `from`; empty at the end.
     fn piece(&self, from: usize, count: usize) -> &[NodeId] {
         let rest = self.blocks.get(from / BLOCK_NODES);
         let rest = rest.map_or(&[][..], |block| &block[from % BLOCK_NODES..]);
@@ -65,8 +65,7 @@ impl NodeList {
     }
 }
 
-/// Everything that changed up to one zxid. Removals have to be written first, because a new node may have the path of a
-/// deleted one.
+/// All changes up to one zxid. Removals must be written first, because a new node may reuse the path of a deleted one.
 pub struct Image {
     pub zxid: Zxid,
     pub removed: Vec<Box<str>>,
@@ -79,20 +78,20 @@ pub struct Image {
 }
 
 impl Image {
-    /// How many nodes of the image were looked at, and how many it lists.
+    /// The number of nodes processed so far, and the total.
     pub fn progress(&self) -> (usize, usize) {
         (self.taken, self.nodes.len())
     }
 }
 
 impl Tree {
-    /// How many changes a checkpoint that begins now would write.
+    /// The number of changes that a checkpoint starting now would write.
     pub fn change_count(&self) -> usize {
         self.changes.nodes.len() + self.changes.removed.len() + self.changes.sessions.len()
     }
 
-    /// Begins the image of everything that changed since the last one. [`Tree::take_nodes`] has to take all of it
-    /// before the next one begins, or [`Tree::give_up`] has to return all of it.
+    /// Begins an image of everything that changed since the previous image. Before the next one begins, the image must
+    /// be fully consumed by [`Tree::take_nodes`] or fully returned by [`Tree::give_up`].
     pub fn begin_image(&mut self) -> Image {
         let changes = &mut self.changes;
         let was_under_way = std::mem::replace(changes.under_way.get_mut(), true);
@@ -119,7 +118,8 @@ impl Tree {
         }
     }
 
-    /// Passes up to `count` nodes of the image to `visit`, and all saved ones. `false` after the last node.
+    /// Passes all saved copies and up to `count` more nodes of the image to `visit`. Returns `false` after the last
+    /// node.
     pub fn take_nodes(
         &self,
         image: &mut Image,
@@ -152,8 +152,8 @@ impl Tree {
         more
     }
 
-    /// Leaves up to `count` nodes of an image that will not be stored to the next image. With the last node, all else of
-    /// the image is left to it as well, and this returns `false`.
+    /// Aborts an image incrementally: marks up to `count` of its nodes dirty again, for the next image. After the last
+    /// node, also returns the image's removals, sessions and ACLs to the tree, and returns `false`.
     pub fn give_up(&mut self, image: &mut Image, count: usize) -> bool {
         let next = image.nodes.piece(image.returned, count);
         for &id in next {
@@ -178,7 +178,7 @@ impl Tree {
         false
     }
 
-    /// To be called before a node changes.
+    /// Marks a node dirty. Call before modifying the node.
     pub(super) fn mark(&mut self, id: NodeId) {
         let turn = self.changes.turn;
         if !self.slab.get(id).has_changed(turn) {
@@ -188,7 +188,7 @@ impl Tree {
         }
     }
 
-    /// To be called before a node is deleted.
+    /// Copies the node if the current image has not read it yet. Call before deleting the node.
     pub(super) fn save(&mut self, id: NodeId) {
         let turn = 1 - self.changes.turn;
         let node = self.slab.get(id);
@@ -208,7 +208,7 @@ impl Tree {
         self.changes.saved.get_mut().push(saved);
     }
 
-    /// To be called when the store has the whole tree as it is.
+    /// Clears all dirty state. Call when the store matches the tree.
     pub(super) fn forget_changes(&mut self) {
         let changes = std::mem::take(&mut self.changes);
         for id in changes.nodes.blocks.into_iter().flatten() {
@@ -227,9 +227,9 @@ mod tests {
     use super::super::{Kind, NewNode};
     use super::*;
 
-    /// Data, version and child counter.
+    /// Data, version and cversion.
     type Content = (Vec<u8>, i32, i32);
-    /// The content that a store would have.
+    /// A model of the store's content.
     type Store = BTreeMap<String, Content>;
 
     fn live(tree: &Tree) -> Store {
@@ -240,7 +240,7 @@ mod tests {
         tree.all().map(entry).collect()
     }
 
-    /// An image that is being written, and the content that the store has to have afterwards.
+    /// An image in progress, and the content that the store must have afterwards.
     struct UnderWay {
         image: Image,
         nodes: Vec<(String, Content)>,
@@ -357,7 +357,7 @@ mod tests {
         ]
     }
 
-    /// The path of one of these nodes: ten below the root, and two below each of them.
+    /// The path of test node `n`: the root has ten children, each with two children.
     fn path(n: u8) -> String {
         match n {
             0..10 => format!("/{n}"),

@@ -1,9 +1,9 @@
-//! Walks over the nodes of a tree that may change between the steps.
+//! An incremental traversal of a tree that may change between steps.
 //!
-//! Nodes keep their place in the slab as long as they live. So the walk goes over places and remembers for each, in one
-//! bit, that its node was shown. A node that exists from the beginning of the walk until its turn is shown once, after
-//! its parent. Nodes that were created later are left out: whoever uses the result also applies the transactions after
-//! its zxid, which create them again.
+//! A node keeps its slab slot for its lifetime, so the cursor scans the slots and keeps a visited bit for each. A node
+//! that exists from the start of the traversal until the cursor reaches it is visited exactly once, after its parent.
+//! Nodes created later are skipped: the consumer also applies the transactions after the cursor's zxid, which recreate
+//! them.
 
 use super::{Node, NodeId, Tree};
 use crate::ids::Zxid;
@@ -11,10 +11,10 @@ use crate::ids::Zxid;
 pub struct Cursor {
     next: u32,
     end: u32,
-    /// Nodes that later transactions created are not shown.
+    /// Nodes created after this zxid are skipped.
     as_of: Zxid,
     shown: Vec<u64>,
-    /// A node that was not shown yet, and its parents that were not shown either.
+    /// A stack of an unvisited node and its unvisited ancestors.
     line: Vec<NodeId>,
 }
 
@@ -34,8 +34,8 @@ impl Cursor {
         self.as_of
     }
 
-    /// Shows at least one node, and goes on until `visit` returns false or all nodes were shown. The root's path is "".
-    /// Returns whether there may be more.
+    /// Visits nodes until `visit` returns false or the traversal is complete. The root's path is "". Returns whether
+    /// there may be more nodes.
     pub fn advance(&mut self, tree: &Tree, mut visit: impl FnMut(&str, &Node) -> bool) -> bool {
         let mut path = String::new();
         let mut more = true;
@@ -60,7 +60,7 @@ impl Cursor {
                 }
                 more = visit(&path, node);
             }
-            // Hundreds of large nodes may be above this one. Those that are left are found again in the next step.
+            // A node may have hundreds of large ancestors. If some remain, the next step resumes at the same slot.
             if self.line.is_empty() {
                 self.next += 1;
             }
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn a_step_ends_among_the_parents_of_a_node() {
         let mut tree = Tree::bare(false);
-        // The last place that became free is used first, so children come to lie before their parents.
+        // Free slots are reused in LIFO order, so the children end up before their parents in the slab.
         for id in ["/x", "/y", "/z"].map(|path| create(&mut tree, path)) {
             tree.delete(id, 0);
         }

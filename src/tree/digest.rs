@@ -1,8 +1,8 @@
-//! A checksum of the whole tree: the sum of a CRC-32 for each node, updated with every change. Servers that applied the
-//! same transactions have the same sum, and a transaction contains the sum that is right after it.
+//! A checksum of the whole tree: the sum of one CRC-32 per node, updated incrementally. Servers that applied the same
+//! transactions have the same sum, and each transaction carries the sum expected after applying it.
 //!
-//! Answers to `DigestCalculator`, `AdHash` and the digest log of `DataTree`. Nodes below "/zookeeper" do not count,
-//! because every server updates the usage of quotas there by itself. ACL lists do not count either.
+//! Corresponds to Java's `DigestCalculator`, `AdHash` and the digest log of `DataTree`. Nodes under "/zookeeper" are
+//! excluded, because each server updates quota usage there locally. ACLs are excluded too.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ use crc32fast::Hasher;
 
 use crate::proto::txn::TxnDigest;
 
-/// The only version of the digest that is in use.
+/// The only digest version in use.
 pub const VERSION: i32 = 2;
 const UNCOUNTED: &str = "/zookeeper/";
 
@@ -33,8 +33,8 @@ pub struct Numbers {
     pub owner: i64,
 }
 
-/// The two CRCs of a node: one of path and data, and one of the first CRC and the numbers. The first is kept because
-/// data may be long, while numbers change with every child. Both are zero for a node that does not count.
+/// A node's two CRCs: `body` covers path and data, and `whole` extends that with the stat fields. `body` is cached
+/// because data may be large, while the stat changes with every child. Both are zero for an excluded node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeDigest {
     body: u32,
@@ -48,7 +48,7 @@ impl NodeDigest {
         Self::of_pieces([path.as_bytes(), data.unwrap_or_default(), b""])
     }
 
-    /// The same, with path and data in three pieces.
+    /// Like `of_body`, with path and data given as three consecutive slices.
     pub(super) fn of_pieces(pieces: [&[u8]; 3]) -> NodeDigest {
         let mut hasher = Hasher::new();
         for piece in pieces {
@@ -60,7 +60,7 @@ impl NodeDigest {
         }
     }
 
-    /// The digest with the same path and data, and these numbers.
+    /// Returns the digest for the same path and data with these stat fields.
     pub fn with(self, numbers: &Numbers) -> NodeDigest {
         let mut bytes = [0; 60];
         let longs = [
@@ -85,7 +85,7 @@ impl NodeDigest {
         }
     }
 
-    /// The node's part of the tree's sum.
+    /// The node's contribution to the tree's sum.
     pub fn value(self) -> u64 {
         u64::from(self.whole)
     }
@@ -95,7 +95,7 @@ impl NodeDigest {
 const RECORDED_EVERY: i64 = 128;
 const RECORDS_MAX: usize = 1024;
 
-/// The tree's sum, its past values, and how often a transaction disagreed.
+/// The tree's sum, a history of past sums, and the mismatch count.
 #[derive(Debug, Default)]
 pub struct TreeDigest {
     pub(super) sum: u64,
@@ -104,7 +104,7 @@ pub struct TreeDigest {
 }
 
 impl TreeDigest {
-    /// To be called when a transaction is completely applied.
+    /// Call after a transaction is fully applied.
     pub(super) fn record(&mut self, zxid: i64) {
         if zxid % RECORDED_EVERY == 0 {
             self.records.push_back((zxid, self.sum));
@@ -114,13 +114,13 @@ impl TreeDigest {
         }
     }
 
-    /// Digests of another version cannot be compared, so they count as equal.
+    /// A digest of another version cannot be compared, and is treated as a match.
     pub(super) fn agrees(&self, expected: TxnDigest) -> bool {
         expected.version != VERSION || expected.tree_digest as u64 == self.sum
     }
 
-    /// Compares the sum with the one of a transaction. A difference means a bug, on this server or on the one that made
-    /// the transaction. Operators decide what to do about it.
+    /// Compares the sum with a transaction's digest. A mismatch indicates a bug, on this server or on the one that
+    /// created the transaction. Remediation is left to the operator.
     pub(super) fn compare(&mut self, zxid: i64, expected: TxnDigest) {
         if self.agrees(expected) {
             return;

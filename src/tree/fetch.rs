@@ -1,23 +1,23 @@
-//! Loads the nodes of several requests into the processor's caches. In a large tree a request waits for memory half a
-//! dozen times, one load after the other. Here the loads of many requests overlap.
+//! Prefetches the nodes of several requests into the CPU caches. In a large tree, a request incurs about half a dozen
+//! dependent cache misses. Prefetching overlaps the misses of many requests.
 
 use std::hint::black_box;
 
 use super::index::PathHash;
 use super::{NodeId, Tree};
 
-/// Trees with fewer nodes are assumed to be in the caches. So many take about the megabyte that a core has for itself.
+/// Smaller trees are assumed to be in cache. This many nodes take about 1 MB, the size of a core's private cache.
 const CACHED_NODES: usize = 1 << 12;
-/// How many nodes are fetched at once: no more than the nearest cache holds.
+/// Prefetch batch size: no more than fits in the L1 cache.
 const AT_ONCE: usize = 64;
 
 impl Tree {
-    /// Whether fetching nodes ahead is worth it also for a thread whose caches are warm.
+    /// Whether prefetching pays off even for a thread with warm caches.
     pub fn is_large(&self) -> bool {
         self.node_count() > CACHED_NODES
     }
 
-    /// Loads what finding the nodes of the first of these paths will need. Returns how many paths that were.
+    /// Prefetches the memory needed to look up one batch of these paths. Returns the number of paths consumed.
     pub fn fetch(&self, paths: impl Iterator<Item = impl AsRef<[u8]>>) -> usize {
         let mut hashes = [PathHash::default(); AT_ONCE];
         let mut count = 0;
@@ -27,7 +27,7 @@ impl Tree {
         }
         let hashes = &hashes[..count];
         if count < 2 {
-            // A single load has no other to overlap with.
+            // A single load has nothing to overlap with.
             return count;
         }
         for hash in hashes {
@@ -42,10 +42,9 @@ impl Tree {
         count
     }
 
-    /// The same for nodes whose ids are known.
+    /// Prefetches nodes by id.
     ///
-    /// The loads within each loop do not depend on one another and are few instructions apart, so the processor does
-    /// all of them at once.
+    /// The loads within each loop are independent and only a few instructions apart, so the CPU runs them in parallel.
     pub(super) fn fetch_nodes(&self, ids: &[NodeId]) {
         let nodes = || ids.iter().map(|id| self.slab.get(*id));
         let parents = || nodes().map(|node| self.slab.get(node.parent_or_root()));

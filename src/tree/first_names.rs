@@ -1,4 +1,4 @@
-//! Finds one page of a list of names that is not sorted.
+//! Selects one sorted page from an unsorted list of names.
 
 use std::collections::BTreeSet;
 

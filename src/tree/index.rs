@@ -1,8 +1,8 @@
-//! Finds nodes by path: small hash tables keyed by the hash of the whole path. A lookup costs one hash and one probe at
-//! any depth, and growing a single small table is quick.
+//! The path index: sharded hash tables keyed by the hash of the full path. A lookup costs one hash and one probe at any
+//! depth, and resizing a single small shard is quick.
 //!
-//! An entry has eight bytes, and probing is linear. So in a tree far larger than the processor's caches a lookup waits
-//! only once for memory here, and that memory can be loaded ahead ([`PathIndex::preload`]).
+//! Entries are eight bytes and probing is linear. So even in a tree far larger than the CPU caches, a lookup has only
+//! one cache miss here, which can be prefetched ([`PathIndex::preload`]).
 
 use std::hash::BuildHasher;
 
@@ -50,12 +50,12 @@ impl PathIndex {
         self.table(hash).find(hash.tag(), is_it).map(|(_, id)| id)
     }
 
-    /// The node that [`PathIndex::find`] will most likely find. The node itself is not read.
+    /// The node that [`PathIndex::find`] will most likely return. Does not read the node.
     pub(super) fn propose(&self, hash: PathHash) -> Option<NodeId> {
         self.find(hash, |_| true)
     }
 
-    /// Loads the memory where a lookup begins.
+    /// Prefetches the slot where probing starts.
     pub(super) fn preload(&self, hash: PathHash) -> u64 {
         let table = self.table(hash);
         let entry = table.entries.get(table.home(hash.tag()));
@@ -79,7 +79,7 @@ impl PathIndex {
     }
 }
 
-/// The upper half is the tag, the lower one the node's id.
+/// The upper 32 bits are the tag, the lower 32 bits the node id.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Entry(u64);
 
@@ -99,17 +99,17 @@ impl Entry {
     }
 }
 
-/// A hash table with open addressing: an entry is at its home or behind it, with no empty place between. Homes are in
-/// the order of tags. So a table can have any length, and one that grows is read and written from front to back.
+/// An open-addressing hash table: an entry is in its home slot or after it, with no empty slot in between. Home slots
+/// are ordered by tag, so a table can have any length, and resizing reads and writes sequentially.
 #[derive(Default)]
 struct Table {
     entries: Box<[Entry]>,
     used: usize,
 }
 
-/// The largest part of a table that may be in use: three quarters.
+/// Maximum load factor: 3/4.
 const FULL: (usize, usize) = (3, 4);
-/// A table grows by a quarter only, to save memory: all tables grow at about the same time.
+/// A table grows by only 25% to save memory, because all tables grow at about the same time.
 const GROWTH: (usize, usize) = (5, 4);
 const LENGTH_MIN: usize = 4;
 
@@ -125,7 +125,7 @@ impl Table {
         }
     }
 
-    /// How many places the second is behind the first, going round the end.
+    /// The number of slots from `from` to `to`, wrapping around.
     fn distance(&self, from: usize, to: usize) -> usize {
         match to.checked_sub(from) {
             Some(distance) => distance,
@@ -136,7 +136,7 @@ impl Table {
     fn find(&self, tag: u32, mut is_it: impl FnMut(NodeId) -> bool) -> Option<(usize, NodeId)> {
         let mut at = self.home(tag);
         loop {
-            // An empty table has no places at all.
+            // An empty table has no slots.
             let entry = *self.entries.get(at)?;
             if entry == Entry::EMPTY {
                 return None;
@@ -175,7 +175,7 @@ impl Table {
         }
     }
 
-    /// Removes an entry. The entries behind it move up, but not before their home.
+    /// Removes an entry by backward shifting: later entries move up, but never before their home slot.
     fn remove(&mut self, at: usize) {
         self.used -= 1;
         let (mut hole, mut next) = (at, self.behind(at));
@@ -199,7 +199,7 @@ mod tests {
 
     use super::*;
 
-    /// Few different tags, so that they collide, and some at the very end, so that probing goes round.
+    /// Few distinct tags, to force collisions, and some at the very end, so that probing wraps around.
     fn tag() -> impl Strategy<Value = u32> {
         prop_oneof![
             (0..40u32).prop_map(|n| n << 26),

@@ -1,8 +1,8 @@
-//! The data of the server at one zxid, and the basic changes to it: nodes, their ACLs, the owners of ephemerals,
-//! sessions and quotas. Answers to `DataTree`.
+//! The in-memory data tree at one zxid, and its primitive mutations: znodes, ACLs, ephemeral owners, sessions and
+//! quotas. Corresponds to Java's `DataTree`.
 //!
-//! Knows no socket, clock, disk or watcher. An impossible change returns an error ([`Missing`] and others) and never
-//! stops the server: such changes occur when a log is replayed over a newer tree.
+//! Has no dependency on sockets, clocks, disks or watchers. An impossible mutation returns an error ([`Missing`] and
+//! others) and never stops the server, because such mutations occur when a log is replayed over a newer tree.
 
 #![deny(clippy::disallowed_methods)]
 
@@ -46,17 +46,17 @@ pub struct Missing;
 #[derive(Debug, PartialEq, Eq)]
 pub enum CreateError {
     NoParent,
-    /// Returns the ACL list that the new node would have had.
+    /// Hands back the ACL of the node that was not created.
     Exists(AclList),
 }
 
-/// A node to create. All checks were made before.
+/// A node to create. The request has already been validated.
 pub struct NewNode<'a> {
     pub path: &'a str,
     pub data: Option<&'a [u8]>,
     pub acl: AclList,
     pub kind: Kind,
-    /// The parent's counter after this creation; -1 means one more than before.
+    /// The parent's cversion after the create; -1 increments the current value.
     pub parent_cversion: i32,
     pub zxid: i64,
     pub time: i64,
@@ -79,26 +79,26 @@ pub struct Tree {
     sessions: Map<SessionId, i32>,
     pub(crate) quotas: QuotaIndex,
     last: Zxid,
-    /// Where the current leader's epoch began.
+    /// The zxid at which the current leader's epoch began.
     epoch_began: Zxid,
     /// `extendedTypesEnabled`.
     extended_types: bool,
     bytes: u64,
-    /// The longest data that a node has or had.
+    /// High-water mark of a node's data length.
     longest_data: usize,
     /// `None` if `digest.enabled` is off.
     digest: Option<TreeDigest>,
-    /// A tree from elsewhere may already show transactions up to here, which are applied again. Before this its digest
-    /// has no meaning.
+    /// A fuzzy snapshot may already reflect transactions up to this zxid, which are then replayed. The digest is
+    /// meaningless before this zxid.
     exact_from: i64,
-    /// A tree that changed while it was sent may also lack nodes that were deleted meanwhile, and nothing in it shows
-    /// that. Before this zxid, digests count only once one of them was right.
+    /// A fuzzy snapshot may also lack nodes that were deleted while it was taken, and leaves no trace of that. Before
+    /// this zxid, digest mismatches are ignored until one digest has matched.
     settles_until: i64,
     changes: Changes,
 }
 
 impl Tree {
-    /// The tree of a new server: the root and the reserved nodes.
+    /// The initial tree: the root and the reserved nodes.
     pub fn new(extended_types: bool) -> Tree {
         let mut tree = Tree::bare(extended_types);
         let config_acl: AclList =
@@ -123,7 +123,7 @@ impl Tree {
                 Err(e) => panic!("a new tree has no room for {path}: {e:?}"),
             }
         }
-        // Upstream's constructor counts the children of "/zookeeper" but not "/zookeeper" itself.
+        // Java's constructor bumps no cversion for the reserved nodes.
         tree.dir_mut(NodeId::ROOT).cversion = 0;
         tree.rehash(NodeId::ROOT);
         if let Some(id) = tree.find("/zookeeper") {
@@ -133,14 +133,14 @@ impl Tree {
         tree
     }
 
-    /// The same tree without a digest, for `digest.enabled=false`.
+    /// Disables the digest, for `digest.enabled=false`.
     #[must_use]
     pub fn without_digest(mut self) -> Tree {
         self.digest = None;
         self
     }
 
-    /// Only the root. A stored tree is read into this.
+    /// A tree with only the root, for loading a stored tree into.
     pub fn bare(extended_types: bool) -> Tree {
         let mut root = Node::new("", Some(b""));
         root.dir = Some(Box::new(Dir {
@@ -183,7 +183,7 @@ impl Tree {
 
     // --- reading -------------------------------------------------------------------------------------------
 
-    /// The node of a stored path: "/" and "" are both the root. All other paths have to be exact.
+    /// Looks up a node by path. "/" and "" both mean the root; no other normalization is done.
     pub fn find(&self, path: &str) -> Option<NodeId> {
         let path = path.as_bytes();
         if matches!(path, b"" | b"/") {
@@ -196,8 +196,8 @@ impl Tree {
         })
     }
 
-    /// The node that [`Tree::find`] finds, unless two paths have the same hash. It compares no names, so it is quicker, and
-    /// good enough for an estimate.
+    /// Like [`Tree::find`], but skips the path comparison, so a hash collision may return the wrong node. Faster, and
+    /// good enough for estimates.
     pub fn guess(&self, path: &[u8]) -> Option<NodeId> {
         match path {
             b"" | b"/" => Some(NodeId::ROOT),
@@ -205,7 +205,7 @@ impl Tree {
         }
     }
 
-    /// No node has longer data than the first, or an access list of more [`crate::auth::weight`] than the second.
+    /// Upper bounds on any node's data length and ACL [`crate::auth::weight`].
     pub fn largest_node(&self) -> (usize, usize) {
         let root = self.slab.get(NodeId::ROOT).data_len();
         (self.longest_data.max(root), self.acls.heaviest)
@@ -219,7 +219,7 @@ impl Tree {
         self.slab.get(id)
     }
 
-    /// The node of this id; `None` if it was deleted.
+    /// Returns `None` if the node was deleted.
     pub fn live_node(&self, id: NodeId) -> Option<&Node> {
         let is_known = id.0 < self.slab.places();
         is_known
@@ -233,7 +233,7 @@ impl Tree {
         path
     }
 
-    /// As [`Tree::path_of`], into memory that can be used again.
+    /// Like [`Tree::path_of`], but writes into a reusable buffer.
     pub fn path_into(&self, id: NodeId, path: &mut String) {
         if id == NodeId::ROOT {
             "/".clone_into(path);
@@ -295,19 +295,19 @@ impl Tree {
         Children { tree: self, next }
     }
 
-    /// The length of [`Tree::listing`].
+    /// The encoded length of [`Tree::listing`].
     pub fn listing_bytes(&self, id: NodeId) -> usize {
         let Some(dir) = self.dir(id) else { return 4 };
         4 + 4 * dir.count as usize + dir.name_bytes
     }
 
-    /// The length of the same list, if it is cached.
+    /// The encoded length of the child list, if the list is cached.
     pub fn kept_listing_bytes(&self, id: NodeId) -> Option<usize> {
         Some(self.dir(id)?.listing.get()?.len())
     }
 
-    /// Appends the names of a node's children in jute format; false if that is longer than `bytes_max`. Many clients
-    /// list the same node again and again, so lists of moderate size are cached until they change.
+    /// Appends the jute-encoded names of a node's children. Returns false if an uncached list would exceed `bytes_max`.
+    /// Many clients list the same node repeatedly, so lists of moderate size are cached until they change.
     pub fn listing(&self, id: NodeId, out: &mut Vec<u8>, bytes_max: usize) -> bool {
         const KEPT_BYTES_MAX: usize = 2 << 20;
         let Some(dir) = self.dir(id) else {
@@ -336,12 +336,12 @@ impl Tree {
         true
     }
 
-    /// Count and size of all nodes below this one.
+    /// Count and total data size of the node's descendants.
     pub fn below(&self, id: NodeId) -> Below {
         self.dir(id).map_or(Below::default(), |dir| dir.below)
     }
 
-    /// A node and everything below it, parents first.
+    /// Iterates over a subtree in pre-order.
     pub fn from(&self, top: NodeId) -> impl Iterator<Item = NodeId> {
         let next_of = move |id: &NodeId| {
             let (mut at, mut next) = (*id, self.children(*id).next);
@@ -357,7 +357,7 @@ impl Tree {
         std::iter::successors(Some(top), next_of)
     }
 
-    /// A node and everything below it, parents first, without recursion.
+    /// Visits a subtree in pre-order, without recursion.
     pub fn walk(&self, from: NodeId, visit: &mut impl FnMut(NodeId, &Node)) {
         let mut stack = vec![from];
         while let Some(id) = stack.pop() {
@@ -366,7 +366,7 @@ impl Tree {
         }
     }
 
-    /// All nodes below a node, children before their parents.
+    /// All descendants of a node, children before their parents.
     pub fn all_below(&self, id: NodeId) -> Vec<NodeId> {
         let mut nodes = Vec::new();
         self.walk(id, &mut |node, _| nodes.push(node));
@@ -379,7 +379,7 @@ impl Tree {
         self.slab.live()
     }
 
-    /// The nodes in the next `places` places of the slab, and where to continue; `None` at the end.
+    /// Returns the nodes in the next `places` slab slots, and the id to resume from (`None` at the end).
     pub fn some(
         &self,
         from: NodeId,
@@ -400,22 +400,23 @@ impl Tree {
         self.bytes
     }
 
-    /// Bytes of the access lists. A list that many nodes have counts once.
+    /// Total encoded size of all ACLs. An ACL shared by several nodes counts once.
     pub fn acl_bytes(&self) -> u64 {
         self.acls.bytes()
     }
 
-    /// The highest zxid that a client may have seen: that of the last transaction, or the beginning of an epoch without any.
+    /// The highest zxid that a client may have seen: the last transaction's, or the start of the epoch if the epoch has
+    /// no transactions yet.
     pub fn last_zxid(&self) -> Zxid {
         self.last.max(self.epoch_began)
     }
 
-    /// The zxid of the last transaction that was applied.
+    /// The zxid of the last applied transaction.
     pub fn applied_zxid(&self) -> Zxid {
         self.last
     }
 
-    /// To be called when the tree has the whole history of its leader.
+    /// Call once the tree has caught up with the leader's history.
     pub fn begin_epoch(&mut self, at: Zxid) {
         self.epoch_began = at;
         self.settles_soon();
@@ -425,18 +426,17 @@ impl Tree {
         self.last = zxid;
     }
 
-    /// `None` if digests are switched off.
+    /// `None` if digests are disabled.
     pub fn digest(&self) -> Option<&TreeDigest> {
         self.digest.as_ref()
     }
 
-    /// The sum over all nodes; `None` if digests are switched off.
+    /// The sum of all node digests; `None` if digests are disabled.
     pub fn digest_sum(&self) -> Option<u64> {
         self.digest.as_ref().map(|d| d.sum)
     }
 
-    /// To be called when a transaction is completely applied. `expected` is the digest that the transaction contains,
-    /// if any.
+    /// Call after a transaction is fully applied. `expected` is the digest carried by the transaction, if any.
     pub fn finish_txn(&mut self, zxid: Zxid, expected: Option<TxnDigest>) {
         self.last = zxid;
         if let Some(digest) = &mut self.digest
@@ -502,7 +502,7 @@ impl Tree {
         self.sessions.get(&session).copied()
     }
 
-    // --- changing ------------------------------------------------------------------------------------------
+    // --- writing -------------------------------------------------------------------------------------------
 
     pub fn create(&mut self, new: NewNode<'_>) -> Result<NodeId, CreateError> {
         let (parent_path, name) = path::split(new.path).ok_or(CreateError::NoParent)?;
@@ -580,8 +580,8 @@ impl Tree {
         }
     }
 
-    /// To be called when a transaction deletes a child that does not exist. A snapshot that was taken while the tree
-    /// changed may have the parent as it was before, but not the child.
+    /// Updates the parent's pzxid when a transaction deletes a child that does not exist. A fuzzy snapshot may contain
+    /// the parent from before the delete, but not the child.
     pub fn child_is_gone(&mut self, path: &str, zxid: i64) {
         let parent = path::split(path).and_then(|(parent, _)| self.find(parent));
         if let Some(parent) = parent.filter(|id| self.slab.get(*id).pzxid() < zxid) {
@@ -608,7 +608,7 @@ impl Tree {
         self.rehash(id);
     }
 
-    /// Replaces the data and nothing else: the usage of a quota changes without a change of its stat.
+    /// Replaces the data without touching version, mzxid or mtime. Used for quota usage updates.
     pub fn replace_data(&mut self, id: NodeId, data: Option<&[u8]>) {
         self.put_data(id, data);
         self.rehash(id);
@@ -628,7 +628,7 @@ impl Tree {
         self.hash_body(id);
     }
 
-    /// Adds to the counts of this node and of all nodes above it.
+    /// Adjusts the descendant totals of this node and all its ancestors.
     fn resize(&mut self, mut id: NodeId, nodes: i32, bytes: i64) {
         while id != NodeId::NONE {
             let below = &mut self.dir_mut(id).below;
@@ -658,7 +658,7 @@ impl Tree {
         self.changes.sessions.insert(session);
     }
 
-    /// The counter only rises: replaying a create over a newer tree must not lower it.
+    /// The cversion only increases: replaying a create over a newer tree must not lower it.
     fn raise_cversion(&mut self, parent: NodeId, cversion: i32, zxid: i64) {
         self.mark(parent);
         let dir = self.dir_mut(parent);
@@ -674,7 +674,7 @@ impl Tree {
         }
     }
 
-    /// To be called when the path or the data of a node has changed.
+    /// Recomputes the CRC of path and data. Call after either has changed.
     fn hash_body(&mut self, id: NodeId) {
         let node = self.slab.get(id);
         if self.digest.is_none() || !node.counts() {
@@ -696,7 +696,7 @@ impl Tree {
         self.slab.get_mut(id).digest = body;
     }
 
-    /// To be called when any field has changed that the node's digest covers.
+    /// Updates the node's digest and the tree's sum. Call after any field covered by the digest has changed.
     fn rehash(&mut self, id: NodeId) {
         let Some(digest) = &mut self.digest else {
             return;
@@ -713,7 +713,7 @@ impl Tree {
         node.digest = new;
     }
 
-    /// Links a complete node below its parent and adds it to every index.
+    /// Links a fully initialized node to its parent and adds the node to every index.
     fn insert(&mut self, parent: NodeId, path: &str, mut node: Node) -> NodeId {
         let (name_len, data_len) = (node.name().len(), node.data_len());
         let kind = self.kind(&node);

@@ -1,16 +1,17 @@
-//! Nodes in memory: a slab of entries of fixed size, in chunks. So the slab grows without moving entries, which would
-//! take long.
+//! In-memory nodes, in a chunked slab of fixed-size entries. The slab grows without moving entries, which would be
+//! slow.
 //!
-//! Answers to `DataNode`. Data that only a parent needs (its path, its children, their counters) is in a [`Dir`]. A
-//! node gets one with its first child and then keeps it: most nodes are leaves and only need eight bytes for it.
+//! Corresponds to Java's `DataNode`. Fields that only a parent needs (path, children, child counters) are in a [`Dir`],
+//! which is allocated with the first child and then kept. Most nodes are leaves, and pay only for an eight-byte
+//! pointer.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use super::digest::{NodeDigest, Numbers};
 
-/// Index into the slab. It is reused after the node is deleted, so it is only valid under the lock under which it was
-/// found.
+/// Index into the slab. Ids are reused after deletion, so an id is only valid while the lock used for the lookup is
+/// held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub(super) u32);
 
@@ -23,7 +24,7 @@ impl NodeId {
 pub const CONTAINER_OWNER: i64 = i64::MIN;
 /// Bits 63 to 56 of the stored owner of a TTL node; bits 39 to 0 hold the milliseconds.
 const TTL_MARK: u64 = 0xff << 56;
-/// The longest time to live that the 40 bits can hold.
+/// The largest TTL that fits in 40 bits.
 pub const TTL_MS_MAX: i64 = 0xff_ffff_ffff;
 
 /// The type of a node, from its stored `ephemeralOwner`.
@@ -46,7 +47,8 @@ impl Kind {
         }
     }
 
-    /// Whether a stored owner marks a TTL node and is no session: the ids of sessions have the time in those bits.
+    /// Whether a stored owner is a TTL marker rather than a session id. Session ids have a timestamp in the bits that
+    /// are zero in the marker.
     pub fn is_ttl(owner: i64) -> bool {
         const BEHIND_MARK_BITS: u32 = 40;
         owner as u64 >> BEHIND_MARK_BITS == TTL_MARK >> BEHIND_MARK_BITS
@@ -87,10 +89,10 @@ pub struct Node {
     pub(super) dir: Option<Box<Dir>>,
 }
 
-/// The part of a node that has or had children.
+/// State of a node that has or had children.
 #[derive(Debug)]
 pub struct Dir {
-    /// Without a final slash. The root's path is empty, so `path + "/" + name` is right for every child.
+    /// No trailing slash. The root's path is empty, so `path + "/" + name` works for every child.
     pub path: Box<str>,
     pub(super) first: NodeId,
     pub count: u32,
@@ -100,11 +102,11 @@ pub struct Dir {
     pub cversion: i32,
     pub pzxid: i64,
     pub(super) below: Below,
-    /// The cached list of names in jute format, until the list changes.
+    /// The jute-encoded child list, cached until the children change.
     pub(super) listing: OnceLock<Box<[u8]>>,
 }
 
-/// Count and size of everything below a node. Updated with each change, because counting would take long.
+/// Count and size of a node's descendants. Maintained incrementally, because a traversal would be slow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Below {
     pub nodes: u32,
@@ -115,16 +117,16 @@ pub struct Below {
 const NULL_DATA: u8 = 1;
 /// The slot is in use.
 const LIVE: u8 = 2;
-/// A checkpoint has written the node, so its deletion has to be written, too.
+/// A checkpoint has written the node, so deleting the node must be checkpointed too.
 const STORED: u8 = 4;
-/// One of these means that the node changed since the last checkpoint began, the other that it changed before that.
-/// They change roles with every checkpoint, so beginning one touches no node.
+/// Dirty bits: one for changes since the last checkpoint began, the other for earlier changes. They swap roles at every
+/// checkpoint, so starting a checkpoint touches no node.
 const CHANGED: [u8; 2] = [8, 16];
-/// The node is part of the tree's digest.
+/// The node is included in the tree's digest.
 const COUNTS: u8 = 32;
 
-/// Atomic because a checkpoint changes flags under the shared lock. Only one thread does so, and all other changes are
-/// made under the exclusive lock.
+/// Atomic because a checkpoint updates flags under the read lock. Only one thread does so, and all other updates hold
+/// the write lock.
 #[derive(Debug)]
 struct Flags(AtomicU8);
 
@@ -240,14 +242,14 @@ impl Node {
         self.digest
     }
 
-    /// Loads all cache lines of the node.
+    /// Prefetches all cache lines of the node.
     pub(super) fn preload(&self) -> i64 {
         let bytes = self.name_len ^ u32::from(self.flags.0.load(Ordering::Relaxed));
         let links = self.parent.0 ^ self.buf.len() as u32;
         self.czxid ^ self.owner ^ self.mtime ^ i64::from(bytes ^ links ^ self.dir.is_some() as u32)
     }
 
-    /// The same for name and data, or for their beginning if they are long.
+    /// Prefetches name and data, or only their first cache lines if they are long.
     pub(super) fn preload_bytes(&self) -> u8 {
         const LINE: usize = 64;
         const LINES: usize = 3;
@@ -280,7 +282,7 @@ impl Node {
         self.flags.has(STORED)
     }
 
-    /// Whether the node changed in the period of that turn, and no checkpoint has taken it since.
+    /// Whether the node changed in the given checkpoint generation and has not been read by a checkpoint since.
     pub(super) fn has_changed(&self, turn: usize) -> bool {
         self.flags.has(CHANGED[turn])
     }
@@ -289,12 +291,12 @@ impl Node {
         self.flags.set(CHANGED[turn], true);
     }
 
-    /// To be called when a checkpoint has taken the node as it was in that turn.
+    /// Call when a checkpoint has read the node's state for the given generation.
     pub(super) fn set_taken(&self, turn: usize) {
         self.flags.swap(CHANGED[turn], STORED);
     }
 
-    /// Marks the node as written to the store without changes.
+    /// Marks the node as stored and clean.
     pub(super) fn set_clean(&self) {
         self.flags.swap(CHANGED[0] | CHANGED[1], STORED);
     }
@@ -348,7 +350,7 @@ impl Slab {
         self.live
     }
 
-    /// All ids are below this, whether or not their place is in use.
+    /// The number of slots, including free ones. All ids are below this.
     pub(super) fn places(&self) -> u32 {
         let last = self.chunks.last().map_or(0, |chunk| chunk.len());
         (self.chunks.len().saturating_sub(1) * CHUNK + last) as u32

@@ -1,4 +1,4 @@
-//! The rules for paths. Answers to `PathUtils`.
+//! Path validation and manipulation. Corresponds to Java's `PathUtils`.
 
 use super::quota::QUOTA_ROOT;
 
@@ -9,7 +9,7 @@ pub fn is_reserved(path: &str) -> bool {
     matches!(path, "/" | "/zookeeper" | QUOTA_ROOT | CONFIG)
 }
 
-/// The full validation, for every path that a transaction stores.
+/// Full validation, required for every path stored in a transaction.
 pub fn is_valid(path: &str) -> bool {
     if path == "/" {
         return true;
@@ -26,9 +26,9 @@ pub fn is_valid(path: &str) -> bool {
         && path.chars().all(is_allowed)
 }
 
-/// A quick test that most valid paths pass: only ASCII, and no part that is empty or begins with a dot.
+/// Fast path that accepts most valid paths: printable ASCII only, and no component that is empty or starts with a dot.
 fn is_plain(path: &str) -> bool {
-    /// Without a branch, so that the compiler tests all pairs at once.
+    /// Branch-free, so that the compiler can vectorize the loop.
     fn are_plain(before: &[u8], bytes: &[u8]) -> bool {
         before
             .iter()
@@ -57,17 +57,17 @@ fn is_plain(path: &str) -> bool {
         .all(|(before, bytes)| are_plain(before, bytes))
 }
 
-/// Java sees characters above U+FFFF as pairs of surrogates, which it refuses. So they are refused here.
+/// Java represents characters above U+FFFF as surrogate pairs and rejects those, so they are rejected here too.
 fn is_allowed(c: char) -> bool {
     !matches!(c as u32, 0..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0..=0xffff | 0x1_0000..)
 }
 
-/// The first validation, before the parent is looked up: the path has a parent and contains no NUL.
+/// Preliminary validation before the parent lookup: the path has a parent and contains no NUL.
 pub fn has_parent(path: &str) -> bool {
     path.contains('/') && !path.contains('\0')
 }
 
-/// Parent (without a final slash: the root's is "") and name. `None` if there is no slash.
+/// Splits a path into parent (no trailing slash, so the root is "") and name. `None` if there is no slash.
 pub fn split(path: &str) -> Option<(&str, &str)> {
     let at = path.bytes().rposition(|byte| byte == b'/')?;
     Some((&path[..at], &path[at + 1..]))
@@ -84,7 +84,7 @@ pub(super) fn is_joined(path: &[u8], parent: &str, name: &str) -> bool {
     }
 }
 
-/// `==` without its call of `memcmp`, which takes longer than comparing a short name.
+/// Like `==`, but avoids the `memcmp` call, which costs more than comparing a short name.
 #[inline]
 fn is_same(one: &[u8], other: &[u8]) -> bool {
     fn ends<const N: usize>(bytes: &[u8]) -> Option<(&[u8; N], &[u8; N])> {

@@ -1,6 +1,6 @@
-//! Quotas: their text format, the path whose quota counts a znode, and the check against limits.
+//! Quotas: the text format, finding the quota that applies to a znode, and checking usage against limits.
 //!
-//! The znodes under /zookeeper/quota belong to the tree; this file only knows paths and text. Answers to Java's
+//! The tree owns the znodes under /zookeeper/quota; this module only handles paths and text. Corresponds to Java's
 //! `Quotas`, `StatsTrack`, `PathTrie` and `ZooKeeperServer.checkQuota`.
 
 use std::fmt;
@@ -9,9 +9,9 @@ use super::tops::Tops;
 
 /// The parent of all quota nodes.
 pub const QUOTA_ROOT: &str = "/zookeeper/quota";
-/// The leaf that holds the limits of the path above it.
+/// Name of the leaf znode that holds a quota's limits.
 pub const LIMITS_NODE: &str = "zookeeper_limits";
-/// The leaf that holds the usage of the path above it.
+/// Name of the leaf znode that holds a quota's usage.
 pub const STATS_NODE: &str = "zookeeper_stats";
 
 const COUNT: &str = "count";
@@ -19,23 +19,23 @@ const BYTES: &str = "bytes";
 const COUNT_HARD_LIMIT: &str = "countHardLimit";
 const BYTE_HARD_LIMIT: &str = "byteHardLimit";
 
-/// The path of the limits of `path`.
+/// The path of the limits znode for `path`.
 pub fn limits_path(path: &str) -> String {
     format!("{QUOTA_ROOT}{path}/{LIMITS_NODE}")
 }
 
-/// The path of the usage of `path`.
+/// The path of the stats znode for `path`.
 pub fn stats_path(path: &str) -> String {
     format!("{QUOTA_ROOT}{path}/{STATS_NODE}")
 }
 
-/// The path whose quota a znode called `zookeeper_limits` sets, or `None` if `path` is no such
-/// znode. The root cannot have a quota.
+/// Maps a `zookeeper_limits` znode to the path that it limits; `None` for any other znode. The root cannot have a
+/// quota.
 pub fn limited_path(path: &str) -> Option<&str> {
     quota_of(path, LIMITS_NODE)
 }
 
-/// The path whose usage a znode called `zookeeper_stats` shows.
+/// Maps a `zookeeper_stats` znode to the path that it tracks.
 pub fn tracked_path(path: &str) -> Option<&str> {
     quota_of(path, STATS_NODE)
 }
@@ -45,11 +45,11 @@ fn quota_of<'a>(path: &'a str, leaf: &str) -> Option<&'a str> {
         .strip_prefix(QUOTA_ROOT)?
         .strip_suffix(leaf)?
         .strip_suffix('/')?;
-    // If nothing is before the leaf, the path is the root. A longer name than "quota" belongs to another znode.
+    // Rejects an empty prefix (the root), and siblings whose name merely starts with "quota".
     (of.len() > 1 && of.starts_with('/')).then_some(of)
 }
 
-/// Whether `path` may have `data`, which may be null. Only limits and usages are restricted.
+/// Whether `data`, which may be null, is valid for `path`. Only limits and stats znodes are restricted.
 pub fn may_hold(path: &str, data: Option<&[u8]>) -> bool {
     let below_quotas = path
         .strip_prefix(QUOTA_ROOT)
@@ -65,7 +65,7 @@ pub fn may_hold(path: &str, data: Option<&[u8]>) -> bool {
     !of.is_empty() && data.is_some_and(is_text)
 }
 
-/// The text of a limits or stats znode: names with numbers, of which only some have a meaning.
+/// The `name=number` pairs of a limits or stats znode, including unknown names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Entries<'a>(Vec<(&'a str, i64)>);
 
@@ -75,7 +75,7 @@ impl<'a> Entries<'a> {
         Entries(entries(text).flatten().collect())
     }
 
-    /// -1 if the name is missing. Of two entries with the same name the later one counts.
+    /// Returns -1 if the name is missing. For duplicate names, the last entry wins.
     fn get(&self, name: &str) -> i64 {
         self.0
             .iter()
@@ -85,11 +85,11 @@ impl<'a> Entries<'a> {
     }
 }
 
-/// The entries `name=number`, separated by commas and semicolons; `None` for an entry of another form.
+/// Parses `name=number` entries separated by commas or semicolons. Yields `None` for a malformed entry.
 fn entries(text: &str) -> impl Iterator<Item = Option<(&str, i64)>> {
     const SEPARATORS: [char; 2] = [',', ';'];
     let text = text.trim_end_matches(SEPARATORS);
-    // A separator at the front counts as an empty entry before it, as in Java's split.
+    // A leading separator yields an empty first entry, as in Java's split.
     let missing = text.starts_with(SEPARATORS).then_some(None);
     let parts = text.split(SEPARATORS).filter(|part| !part.is_empty());
     missing.into_iter().chain(parts.map(entry))
@@ -97,8 +97,7 @@ fn entries(text: &str) -> impl Iterator<Item = Option<(&str, i64)>> {
 
 /// Text after a second `=` is ignored: newer servers write `bytes=10=` to end the part that old ones read.
 fn entry(part: &str) -> Option<(&str, i64)> {
-    // Java's split drops empty parts at the end. So `count=` has no second part at all, while that of `count==3` is
-    // empty.
+    // Java's split drops trailing empty strings. So `count=` has no second part, while `count==3` has an empty one.
     let (name, rest) = part.trim_end_matches('=').split_once('=')?;
     let number = match rest.split('=').next() {
         None | Some("") => -1,
@@ -156,7 +155,7 @@ impl fmt::Display for QuotaLimits {
     }
 }
 
-/// The usage of a path, which counts the node itself.
+/// The usage of a subtree, including its root.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct QuotaUsage {
     pub count: i64,
@@ -174,13 +173,12 @@ impl QuotaUsage {
         }
     }
 
-    /// The data of a stats znode after a change. Entries that clients wrote beside the two numbers are kept, in the
-    /// order of their names.
+    /// Returns the updated data of a stats znode. Extra entries written by clients are preserved, sorted by name.
     pub fn charge(data: Option<&[u8]>, count_change: i64, bytes_change: i64) -> Vec<u8> {
         let usage = Self::parse(data);
         let text = String::from_utf8_lossy(data.unwrap_or_default());
         let entries = Entries::parse(&text);
-        // Of two entries with the same name the later one counts, so it has to come first.
+        // For duplicate names the last entry wins, so reverse before deduplicating.
         let others = entries.0.iter().rev();
         let mut others: Vec<(&str, i64)> = others
             .filter(|(name, _)| *name != COUNT && *name != BYTES)
@@ -214,7 +212,7 @@ impl fmt::Display for QuotaUsage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Exceeded {
     pub dimension: Dimension,
-    /// A hard limit refuses the write; a soft one is only logged.
+    /// A hard limit rejects the write; a soft limit is only logged.
     pub hard: bool,
     /// The usage after the write.
     pub usage: i64,
@@ -228,7 +226,7 @@ pub enum Dimension {
 }
 
 impl Exceeded {
-    /// The log line of Java's server.
+    /// The message that the Java server logs.
     pub fn message(&self, path: &str) -> String {
         let (dimension, limit) = match self.dimension {
             Dimension::Count => ("count", "CountLimit"),
@@ -242,7 +240,7 @@ impl Exceeded {
     }
 }
 
-/// The limits that a write with these changes would exceed, count before bytes. The check ends with the first hard
+/// The limits that a write with these deltas would exceed, count before bytes. Stops after the first exceeded hard
 /// limit.
 pub fn exceeds(
     usage: QuotaUsage,
@@ -320,7 +318,7 @@ impl QuotaIndex {
         self.marked.iter()
     }
 
-    /// The path whose quota counts `path`: the path itself or its nearest ancestor with a quota.
+    /// The path whose quota applies to `path`: the path itself or its nearest ancestor with a quota.
     pub fn deepest<'a>(&self, path: &'a str) -> Option<&'a str> {
         match self.marked.is_empty() {
             true => None,

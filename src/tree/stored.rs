@@ -1,4 +1,4 @@
-//! The tree as it is stored, and reading it back from disk.
+//! The on-disk representation of nodes, and loading a tree from it.
 
 use super::acl::AclList;
 use super::quota::QUOTA_ROOT;
@@ -6,10 +6,11 @@ use super::{Node, NodeId, Tree, path};
 use crate::auth::{AclEntry, perm};
 use crate::ids::{SessionId, Zxid};
 
-/// Number of transactions that the digest of a tree that was sent may still differ for, once the tree should be complete.
+/// Grace period, in transactions, during which the digest of a tree loaded from a snapshot may still mismatch after the
+/// tree should have converged.
 const SETTLES_WITHIN: i64 = 1 << 16;
 
-/// The stored fields of a node, including the counters that a parent has.
+/// A node's persistent fields, including the child counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StoredNode<'a> {
     pub czxid: i64,
@@ -35,7 +36,7 @@ impl<'a> StoredNode<'a> {
 }
 
 impl StoredNode<'static> {
-    /// All but the data, which would have to be borrowed.
+    /// Every field except the data, which would have to be borrowed.
     pub fn without_data(node: &Node) -> StoredNode<'static> {
         StoredNode {
             czxid: node.czxid,
@@ -54,7 +55,7 @@ impl StoredNode<'static> {
 }
 
 impl Tree {
-    /// All ACL lists that have an id, except for that of id 0.
+    /// All interned ACLs except id 0.
     pub fn acl_lists(&self) -> impl Iterator<Item = (u32, &AclList)> {
         self.acls.lists()
     }
@@ -67,7 +68,8 @@ impl Tree {
         self.sessions.insert(session, timeout_ms);
     }
 
-    /// Parents come first. The error tells why this server cannot have written the store.
+    /// Parents must be restored before their children. The error describes why the store cannot have been written by
+    /// this server.
     pub fn restore_node(&mut self, path: &str, stored: StoredNode<'_>) -> Result<(), String> {
         self.acls
             .take_id(stored.acl)
@@ -104,25 +106,25 @@ impl Tree {
             dir.pzxid = stored.pzxid;
         }
         self.rehash(id);
-        // If a fuzzy snapshot shows changes of later transactions, their zxids are in it: those of deletions are in the
-        // parents. (ACL changes have no zxid, so this does not find everything.)
+        // Later transactions reflected in a fuzzy snapshot leave their zxids behind: in the mzxid, or for deletes in
+        // the parent's pzxid. (ACL changes leave no zxid, so this is incomplete.)
         self.shows(stored.mzxid.max(stored.pzxid));
         self.slab.get(id).set_clean();
         Ok(())
     }
 
-    /// Notes that the tree already shows changes of this transaction, because the snapshot was taken under load.
+    /// Records that the tree already reflects this transaction, because the snapshot was fuzzy.
     pub fn shows(&mut self, zxid: i64) {
         self.exact_from = self.exact_from.max(zxid);
     }
 
-    /// Notes that the tree comes from a snapshot, which may have been taken while the tree changed.
+    /// Records that the tree was loaded from a snapshot, which may be fuzzy.
     pub fn was_sent(&mut self) {
         self.settles_until = i64::MAX;
     }
 
-    /// Notes that nothing changed during the snapshot but what the tree has or shows. Its nodes do not tell when that is:
-    /// all of them may be epochs older than the snapshot.
+    /// Starts the digest grace period. Call once the tree has applied or reflects every transaction that ran during the
+    /// snapshot. That point cannot be derived from the nodes: all of them may be epochs older than the snapshot.
     pub fn settles_soon(&mut self) {
         let complete = self.exact_from.max(self.last_zxid().0);
         let until = complete.saturating_add(SETTLES_WITHIN);
@@ -134,19 +136,19 @@ impl Tree {
         self.settles_until == 0
     }
 
-    /// The log has to be replayed up to here before the tree is exact at one zxid.
+    /// The zxid up to which the log must be replayed before the tree is consistent.
     pub fn exact_from(&self) -> Zxid {
         Zxid(self.exact_from)
     }
 
-    /// To be called after the last node, before the log is replayed.
+    /// Call after restoring the last node, before replaying the log.
     pub fn restored(&mut self, zxid: Zxid) {
         self.acls.restored();
         self.forget_changes();
         self.set_last_zxid(zxid);
     }
 
-    /// Adds the nodes that every tree has, if they are missing: servers before 3.5 had no configuration.
+    /// Adds any missing reserved nodes: servers before 3.5 had no config node.
     pub fn add_reserved(&mut self) {
         let config_acl = AclList::from([AclEntry::world(perm::READ)]);
         for (path, acl) in [
@@ -165,7 +167,7 @@ impl Tree {
         }
     }
 
-    /// Ephemerals without a session: nothing would ever delete them.
+    /// Ephemerals whose session does not exist. Nothing would ever delete them.
     pub fn orphans(&self) -> Vec<NodeId> {
         self.ephemerals
             .iter()

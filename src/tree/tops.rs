@@ -1,5 +1,5 @@
-//! Paths with a quota or a recursive watch, which concern everything below them. One pass over a path finds all of them above
-//! it, however deep the path is.
+//! A prefix index for paths that apply to a whole subtree: quotas and recursive watches. One pass over a path finds all
+//! of its indexed ancestors, at any depth.
 
 use std::hash::BuildHasher;
 
@@ -34,7 +34,7 @@ impl<T, S: Default> Default for Tops<T, S> {
 const ROOT: u64 = 0;
 
 impl<T, S: BuildHasher> Tops<T, S> {
-    /// `path` has to begin with a slash: its first character is not hashed.
+    /// `path` must start with a slash: the first character is not hashed.
     pub fn insert(&mut self, path: &str, value: T) {
         let hash = self.hash(path);
         let is_it = |top: &Top<T>| *top.path == *path;
@@ -65,13 +65,14 @@ impl<T, S: BuildHasher> Tops<T, S> {
         self.entries.iter().map(|top| &*top.path)
     }
 
-    /// Finds the paths of the table that are `path` or above it, from the top down.
+    /// Returns the entries for `path` and its ancestors, from the root down.
     pub fn over<'a>(&'a self, path: &'a str) -> impl Iterator<Item = (&'a str, &'a T)> {
         self.likely_over(path)
             .filter(move |(top, _)| path.starts_with(top))
     }
 
-    /// The same without comparing names, so there may be others among them: `path` does not start with those.
+    /// Like `over`, but skips the string comparison. The caller must filter out false positives, which are not prefixes
+    /// of `path`.
     pub fn likely_over<'a>(&'a self, path: &'a str) -> impl Iterator<Item = (&'a str, &'a T)> {
         self.prefixes(path).flat_map(|(hash, end)| {
             let found = self.entries.iter_hash(hash);
@@ -80,7 +81,8 @@ impl<T, S: BuildHasher> Tops<T, S> {
         })
     }
 
-    /// The last one of [`Tops::over`]. The others are not compared by their names: there may be one at each level.
+    /// The last item of [`Tops::over`]. Avoids string comparisons for the other items, since there may be one at each
+    /// level.
     pub fn nearest<'a>(&self, path: &'a str) -> Option<&'a str> {
         let is_likely = |(hash, end): &(u64, usize)| {
             let found = self.entries.find(*hash, |top| top.path.len() == *end);
@@ -98,7 +100,8 @@ impl<T, S: BuildHasher> Tops<T, S> {
         self.prefixes(path).last().map_or(ROOT, |(hash, _)| hash)
     }
 
-    /// The root, and `path` up to the end of each name in it: the hash, which continues the one before, and the length.
+    /// Yields the hash and length of each prefix of `path` that ends a component, starting with the root. Each hash is
+    /// chained from the previous one.
     fn prefixes(&self, path: &str) -> impl Iterator<Item = (u64, usize)> {
         let (path, seed) = (path.as_bytes(), &self.seed);
         let (mut hash, mut end) = (ROOT, 0);
@@ -148,7 +151,7 @@ mod tests {
         static HASHED: Cell<usize> = const { Cell::new(0) };
     }
 
-    /// Counts the bytes that it is given.
+    /// A hasher that counts its input bytes.
     #[derive(Default)]
     struct Counting(DefaultHasher);
 
@@ -163,7 +166,7 @@ mod tests {
         }
     }
 
-    /// For each node above it the whole path was read before: a write a thousand levels deep took a millisecond.
+    /// Regression test: rehashing the path for each ancestor made a write at depth 1,000 take a millisecond.
     #[test]
     fn a_deep_path_is_read_once() {
         let mut tops = Tops::<(), std::hash::BuildHasherDefault<Counting>>::default();

@@ -1,7 +1,7 @@
-//! All watches. Answers to `WatchManager`, with both of its tables in one: an entry for each connection at each path,
-//! with a few bits for the kinds of watches.
+//! The watch table. Corresponds to Java's `WatchManager`, with the data and child tables merged: there is one entry per
+//! connection and path, with a bitmask of watch modes.
 //!
-//! Knows connections by number only. The caller sends the events.
+//! Connections are known only by id. The caller sends the notifications.
 
 use hashbrown::HashMap;
 
@@ -11,7 +11,7 @@ use super::tops::Tops;
 use crate::hashing::RandomState;
 use crate::ids::ConnId;
 
-/// The kinds of watches that one connection has on one path, for both of upstream's tables.
+/// The watch modes that one connection has on one path, across both of Java's tables.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Modes(u8);
 
@@ -23,9 +23,9 @@ impl Modes {
     pub const PERSISTENT: Modes = Modes(4 | 8);
     pub const RECURSIVE: Modes = Modes(16);
     pub const ANY: Modes = Modes(31);
-    /// The kinds of watches that an event at exactly this path triggers through the data table.
+    /// The modes triggered by a data-table event on exactly this path.
     const DATA_TABLE: Modes = Modes(1 | 4 | 16);
-    /// The same for the child table.
+    /// The modes triggered by a child-table event.
     const CHILD_TABLE: Modes = Modes(2 | 8);
 
     pub fn intersects(self, other: Modes) -> bool {
@@ -59,11 +59,11 @@ pub enum Table {
 #[derive(Debug)]
 struct Watched {
     path: Box<str>,
-    /// The first watch of the path; `NONE`: this entry is free.
+    /// Head of the path's watch list; `NONE` if this slot is free.
     first: u32,
-    /// How many of its watches events of the data table reach.
+    /// The number of watches here that data-table events trigger.
     data: u32,
-    /// The same for the child table.
+    /// The number of watches here that child-table events trigger.
     child: u32,
 }
 
@@ -93,18 +93,18 @@ const NONE: u32 = u32::MAX;
 /// The watches of a connection.
 #[derive(Debug)]
 struct Held {
-    /// Its place in [`Watches::conns`].
+    /// Index into [`Watches::conns`].
     number: u32,
     first: u32,
     count: u32,
     bytes: usize,
 }
 
-/// Some connections, by their numbers: for each 64 numbers of which it has any, which 64 they are and a bit for each.
-/// Sorted. Each connection may have a recursive watch at hundreds of levels, and a change looks at all of these.
+/// A sparse bitmap of connection indexes: (word index, 64 bits) for each non-zero word, sorted. Compact because each
+/// connection may have recursive watches at hundreds of levels, and a change scans all of them.
 type Conns = Vec<(u32, u64)>;
 
-/// Adds a connection, or removes it if it is there.
+/// Adds a connection, or removes it if present.
 fn toggle(conns: &mut Conns, number: u32) {
     let (word, bit) = (number / u64::BITS, 1 << (number % u64::BITS));
     match conns.binary_search_by_key(&word, |(word, _)| *word) {
@@ -114,23 +114,23 @@ fn toggle(conns: &mut Conns, number: u32) {
     }
 }
 
-/// The most memory that the watches of one connection may take: enough for millions of paths.
+/// Per-connection memory limit for watches: enough for millions of paths.
 const CONN_BYTES_MAX: usize = 256 << 20;
-/// The memory for a watch, without its path.
+/// Memory per watch, excluding the path.
 const WATCH_BYTES: usize = size_of::<Watch>() + size_of::<Watched>() + 2 * INDEXED_BYTES;
 const INDEXED_BYTES: usize = 12;
-/// How many watches of a closed connection are removed at once, and how many are listed, with the rest of the last path.
-/// Events wait no longer than that takes.
+/// Batch size for removing a closed connection's watches, and for listing watches (rounded up to a whole path). Bounds
+/// how long notifications are blocked.
 const PIECE_WATCHES: usize = 4096;
-/// Fewer are removed if their paths have this many bytes together.
+/// A removal batch ends early once its paths total this many bytes.
 const PIECE_PATH_BYTES: usize = 256 << 10;
 
-/// The connection has as many watches as it may.
+/// The connection has reached its watch limit.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Full;
 
-/// The watches of all connections. Adding or removing a watch costs the same however many there are: each is in an
-/// index and in two lists. All tables consist of small pieces, so growing never moves much at once.
+/// The watches of all connections. Adding and removing are O(1): each watch is in a hash index and two linked lists.
+/// All tables are chunked or sharded, so growing never copies much at once.
 pub struct Watches {
     paths: Slots<Watched>,
     watches: Slots<Watch>,
@@ -138,34 +138,34 @@ pub struct Watches {
     /// Finds a watch by connection and path.
     by_both: PathIndex,
     by_conn: HashMap<ConnId, Held, RandomState>,
-    /// The connections that watch. Their numbers here are used again, so they are close together.
+    /// Connections that have watches. Indexes are reused, so they stay dense.
     conns: Slots<ConnId>,
-    /// Paths with recursive watches, and the connections that have them there.
+    /// Paths with recursive watches, and the connections watching each.
     recursive: Tops<Conns>,
     above: Above,
     here: Here,
     total: usize,
-    /// The memory for the watches of all connections.
+    /// Total memory charged for all watches.
     bytes: usize,
     bytes_max: usize,
 }
 
-/// Connections with recursive watches at a path or above it. Changes one after the other are often below the same node, and
-/// thousands of connections may watch it.
+/// Caches the connections with recursive watches on a path or its ancestors. Consecutive changes often have the same
+/// parent, which thousands of connections may watch.
 #[derive(Default)]
 struct Above {
     path: String,
     conns: Vec<ConnId>,
-    /// The same connections: a bit for each number.
+    /// The same connections, as a bitmap of their indexes.
     seen: Vec<u64>,
     is_known: bool,
 }
 
-/// The connections that the last event reached at its own path, as long as no watch has changed since. Changes one after the
-/// other are often of the same node.
+/// Caches the connections that the last event triggered on its exact path, until any watch changes. Consecutive changes
+/// often hit the same node.
 #[derive(Default)]
 struct Here {
-    /// The entry of the path, and the table.
+    /// The cache key: path slot and table.
     of: Option<(u32, Table)>,
     conns: Vec<ConnId>,
 }
@@ -177,8 +177,7 @@ impl Default for Watches {
 }
 
 impl Watches {
-    /// If all watches together would take more than `bytes_max`, connections that have more than their share get no
-    /// more.
+    /// Once the total would exceed `bytes_max`, connections above their fair share cannot add watches.
     pub fn new(bytes_max: usize) -> Watches {
         Watches {
             paths: Slots::default(),
@@ -206,7 +205,7 @@ impl Watches {
         Ok(())
     }
 
-    /// Removes kinds of watches. Returns whether any of them was there.
+    /// Removes the given watch modes. Returns whether any of them was set.
     pub fn remove(&mut self, conn: ConnId, path: &str, modes: Modes) -> bool {
         let found = self.find(path).and_then(|at| self.find_of(conn, at));
         found.is_some_and(|id| self.strip(id, modes))
@@ -217,8 +216,8 @@ impl Watches {
         found.is_some_and(|id| self.watches.get(id).modes.intersects(modes))
     }
 
-    /// Removes watches of a closed connection. Returns true if there are more: then it has to be called again, after
-    /// other requests had their turn.
+    /// Removes one batch of a closed connection's watches. Returns true if more remain; the caller should then yield to
+    /// other requests and call again.
     pub fn remove_some(&mut self, conn: ConnId) -> bool {
         let mut path_bytes = 0;
         for _ in 0..PIECE_WATCHES {
@@ -234,8 +233,8 @@ impl Watches {
         self.by_conn.contains_key(&conn)
     }
 
-    /// Finds the connections that get an event at `path` through `table`, and removes one-shot watches there. `above` are those
-    /// with a recursive watch above the path, `here` the others. Both are sorted.
+    /// Collects the connections to notify of an event on `path` in `table`, and removes the triggered one-shot watches.
+    /// `above` receives those with a recursive watch on an ancestor, `here` the others. Both are sorted.
     pub fn trigger(
         &mut self,
         path: &str,
@@ -264,7 +263,7 @@ impl Watches {
         }
     }
 
-    /// Finds the connections that an event reaches at a path, and removes their one-shot watches.
+    /// Collects the connections watching exactly this path, and removes their one-shot watches.
     fn look_here(&mut self, at: u32, table: Table) {
         let watched = self.paths.get(at);
         let (reach, once, reached) = match table {
@@ -272,7 +271,7 @@ impl Watches {
             Table::Child => (Modes::CHILD_TABLE, Modes::CHILD, watched.child),
         };
         let (mut next, mut has_passed) = (watched.first, false);
-        // Removing a watch resets this.
+        // Removing a watch invalidates this cache key.
         self.here.of = Some((at, table));
         self.here.conns.clear();
         while self.here.conns.len() < reached as usize {
@@ -285,7 +284,7 @@ impl Watches {
             }
             self.here.conns.push(watch.conn);
             if has_passed {
-                // Thousands of events may follow, and thousands of watches may be of the other table.
+                // Otherwise thousands of later events might each skip thousands of the other table's watches.
                 self.move_to_front(id);
             }
             if modes.intersects(once) {
@@ -295,7 +294,7 @@ impl Watches {
         self.here.conns.sort_unstable();
     }
 
-    /// Finds the connections with recursive watches above `path`.
+    /// Collects the connections with recursive watches on ancestors of `path`.
     fn look_above(&mut self, path: &str) {
         let parent = match path.rfind('/') {
             Some(0) if path.len() > 1 => "/",
@@ -331,7 +330,7 @@ impl Watches {
         self.above.is_known = true;
     }
 
-    /// Makes a watch the first of its path.
+    /// Moves a watch to the head of its path's list.
     fn move_to_front(&mut self, id: u32) {
         if self.watches.get(id).links[HERE].prev == NONE {
             return;
@@ -372,7 +371,7 @@ impl Watches {
         })
     }
 
-    /// `known`: the entry of the path, if it has watches already.
+    /// `known` is the path's slot, if the path is already watched.
     fn insert(&mut self, conn: ConnId, path: &str, known: Option<u32>) -> Result<u32, Full> {
         let bytes = WATCH_BYTES + path.len();
         let (number, before, count, own) = match self.by_conn.get(&conn) {
@@ -421,7 +420,7 @@ impl Watches {
         Ok(id)
     }
 
-    /// The limit for one connection if `more` bytes are added.
+    /// The per-connection limit that applies when adding `more` bytes.
     fn conn_bytes_max(&self, more: usize) -> usize {
         match self.bytes + more > self.bytes_max {
             true => CONN_BYTES_MAX.min(self.bytes_max / self.by_conn.len().max(1)),
@@ -437,7 +436,7 @@ impl Watches {
         before.intersects(modes)
     }
 
-    /// Changes the kinds of a watch. Returns those before and after.
+    /// Updates a watch's modes. Returns the old and the new modes.
     fn change(&mut self, id: u32, change: impl FnOnce(&mut Modes)) -> (Modes, Modes) {
         self.here.of = None;
         let watch = self.watches.get_mut(id);
@@ -449,7 +448,7 @@ impl Watches {
         let watched = self.paths.get_mut(at);
         watched.child = watched.child.wrapping_add_signed(more(Modes::CHILD_TABLE));
         watched.data = watched.data.wrapping_add_signed(more(Modes::DATA_TABLE));
-        // Clients may watch any text, but only a path is above a node.
+        // Clients may watch any string, but only one that starts with a slash can be an ancestor.
         if more(Modes::RECURSIVE) != 0
             && watched.path.starts_with('/')
             && let Some(held) = self.by_conn.get(&conn)
@@ -464,7 +463,7 @@ impl Watches {
         (before, now)
     }
 
-    /// Removes a watch that has no kinds left.
+    /// Removes a watch that has no modes left.
     fn forget(&mut self, id: u32) {
         let &Watch { conn, path, .. } = self.watches.get(id);
         self.by_both.remove(self.hash_of(conn, path), NodeId(id));
@@ -491,7 +490,7 @@ impl Watches {
         self.watches.free.push(id);
     }
 
-    /// Takes a watch out of a list. Returns the new first watch of the list if this one was the first.
+    /// Unlinks a watch from a list. Returns the new head if the watch was the head.
     fn cut(&mut self, list: usize, id: u32) -> Option<u32> {
         let Links { next, prev } = self.watches.get(id).links[list];
         if next != NONE {
@@ -508,7 +507,7 @@ impl Watches {
         self.total
     }
 
-    /// Paths with watches of any kind.
+    /// The number of paths with watches of any mode.
     pub fn path_count(&self) -> usize {
         self.paths.places() - self.paths.free.len()
     }
@@ -520,13 +519,13 @@ impl Watches {
             .map_or(0, |held| held.count as usize)
     }
 
-    /// The memory that counts for the watches of a connection.
+    /// The memory charged for a connection's watches.
     pub fn bytes_of(&self, conn: ConnId) -> usize {
         self.by_conn.get(&conn).map_or(0, |held| held.bytes)
     }
 
-    /// Paths with the connections that watch their data. They come in pieces, so that events do not wait until all of
-    /// them were read. `next` is 0 at first, and is set to where the next piece begins. `None`: there are no more pieces.
+    /// Returns the next batch of paths, each with the connections that watch its data, or `None` at the end. Batching
+    /// avoids blocking notifications for the whole listing. `next` is the cursor, and starts at 0.
     pub fn data_watches(
         &self,
         next: &mut usize,
@@ -550,7 +549,7 @@ impl Watches {
     }
 }
 
-/// Numbered entries, in chunks that never move.
+/// A slab, in chunks that never move.
 #[derive(Debug)]
 struct Slots<T> {
     chunks: Vec<Vec<T>>,
@@ -583,7 +582,7 @@ impl<T> Slots<T> {
         (before + chunk.len() - 1) as u32
     }
 
-    /// How many entries there are, with the free ones.
+    /// The number of slots, including free ones.
     fn places(&self) -> usize {
         self.chunks.iter().map(Vec::len).sum()
     }

@@ -1,7 +1,7 @@
-//! The committed configuration, the last one seen, and the rules by which a new one comes into force.
+//! The committed and the last seen configuration, and the rules for activating a new one.
 //!
-//! Must not know roles. While a newer configuration is known but not in force, everything needs quorums of both.
-//! Answers to `QuorumPeer.setLastSeenQuorumVerifier` and `QuorumPeer.processReconfig`.
+//! Must not know about roles. While a newer configuration is known but not yet active, decisions need a quorum of both.
+//! Corresponds to Java's `QuorumPeer.setLastSeenQuorumVerifier` and `QuorumPeer.processReconfig`.
 
 use crate::ids::ServerId;
 use crate::membership::{Membership, Role};
@@ -74,7 +74,7 @@ impl Configs {
         self.newer.as_ref().map(|newer| &newer.quorum)
     }
 
-    /// Whether the servers for which `agrees` holds are a quorum of every configuration that counts now.
+    /// Whether the servers for which `agrees` holds form a quorum of the committed configuration and of any newer one.
     pub(super) fn met(&self, agrees: impl Fn(ServerId) -> bool) -> bool {
         let newer = self.newer_quorum();
         self.quorum().met(&agrees) && newer.is_none_or(|quorum| quorum.met(&agrees))
@@ -87,13 +87,13 @@ impl Configs {
             .any(|members| members.servers.contains_key(&id))
     }
 
-    /// A server that is not listed follows without a vote, and is no observer.
+    /// An unlisted server is a non-voting follower, not an observer.
     pub(super) fn is_observer(&self) -> bool {
         let listed = self.committed().servers.get(&self.me);
         listed.is_some_and(|server| server.role == Role::Observer)
     }
 
-    /// Stores a newer configuration that was proposed. Does nothing if reconfiguration is off.
+    /// Persists a newer, proposed configuration. Does nothing if reconfiguration is disabled.
     pub(super) fn see(&mut self, config: Membership, disk: &mut Disk, out: &mut Vec<Output>) {
         if self.reconfig_enabled && config.version > self.last_seen().version {
             if !makes(Mistake::MembersForgotten) {
@@ -104,9 +104,9 @@ impl Configs {
         }
     }
 
-    /// Takes over the configuration that an elected leader knows. If this server has seen a newer one that the leader
-    /// does not know, that one is dropped: a quorum promised its epoch to the leader, so no quorum ever acknowledged
-    /// the newer configuration, and none ever will.
+    /// Adopts the configuration of an elected leader. If this server has seen a newer one that the leader does not
+    /// know, the newer one is dropped: a quorum has accepted the leader's epoch, so no quorum ever acknowledged the
+    /// newer configuration, and none ever will.
     pub(super) fn learn(&mut self, config: Membership, disk: &mut Disk, out: &mut Vec<Output>) {
         let known = self.last_seen().version;
         if self.reconfig_enabled && config.version != known {
@@ -117,7 +117,7 @@ impl Configs {
         }
     }
 
-    /// Puts a configuration in force. Returns true if this server becomes an observer or stops being one.
+    /// Activates a configuration. Returns true if this server becomes an observer or stops being one.
     pub(super) fn commit(
         &mut self,
         config: Membership,

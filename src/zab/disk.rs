@@ -1,8 +1,8 @@
-//! What this server's disk holds, and what is being written to it.
+//! Tracks what is durable on this server's disk and which writes are in flight.
 //!
-//! Must not know why something is written. Roles ask here what they may promise. Nothing is delivered before it is
-//! durable here (ZOOKEEPER-4646, 4785, 4882). Answers to the epoch files and the `SyncRequestProcessor` as the
-//! original's roles see them.
+//! Must not know why something is written. Roles consult it before they acknowledge anything. Nothing is delivered
+//! before it is locally durable (ZOOKEEPER-4646, 4785, 4882). Corresponds to Java's epoch files and
+//! `SyncRequestProcessor`, as the roles see them.
 
 use std::collections::VecDeque;
 
@@ -23,16 +23,16 @@ pub(super) struct Disk {
     /// The log is known to be committed up to here.
     committed: Zxid,
     delivered: Zxid,
-    /// Answers for the driver. Each goes out after its zxid is delivered, and before anything later is.
+    /// Sync responses for the driver. Each is emitted after its zxid is delivered, and before any later zxid is.
     upward: VecDeque<(Zxid, Output)>,
     may_have_lost_data: bool,
-    /// The end of a history that is from a backup.
+    /// The last zxid of a history that was restored from a backup.
     restored: Option<Zxid>,
-    /// The disk has no space for what follows the log.
+    /// The disk has no space to extend the log.
     is_outgrown: bool,
-    /// The log after this zxid has too many bytes for a DIFF.
+    /// The log after this zxid is too large for a DIFF.
     far_behind: Option<Zxid>,
-    /// Marks of the writes that the disk has not finished, in order.
+    /// Marks of the writes in flight, in order.
     pending: VecDeque<Mark>,
 }
 
@@ -89,7 +89,8 @@ impl Disk {
         self.may_have_lost_data
     }
 
-    /// Whether a zxid is of a history from a backup. Another server with this zxid may have other transactions.
+    /// Whether `zxid` belongs to a restored history. Another server may have different transactions under the same
+    /// zxid.
     pub(super) fn is_from_backup(&self, zxid: Zxid) -> bool {
         self.restored.is_some_and(|end| zxid <= end)
     }
@@ -98,12 +99,12 @@ impl Disk {
         self.far_behind = self.far_behind.max(Some(zxid));
     }
 
-    /// Whether a learner at `zxid` lacks too many bytes of the log, and a snapshot would take it further.
+    /// Whether a learner at `zxid` is missing too many bytes for a DIFF, and a snapshot would advance it.
     pub(super) fn is_far_behind(&self, zxid: Zxid) -> bool {
         Some(zxid) <= self.far_behind && zxid < self.delivered
     }
 
-    /// Whether this server wants a snapshot because its log has no space: the tree may be smaller.
+    /// Whether this server wants a snapshot because the log is out of space: the leader's tree may be smaller.
     pub(super) fn is_outgrown(&self) -> bool {
         self.is_outgrown
     }
@@ -112,12 +113,12 @@ impl Disk {
         self.is_outgrown = true;
     }
 
-    /// The log has the leader's whole history, so there is space again.
+    /// The log has the leader's whole history, so it is no longer out of space.
     pub(super) fn has_caught_up(&mut self) {
         self.is_outgrown = false;
     }
 
-    /// Whether the disk has finished every write.
+    /// Whether no write is in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty()
     }
@@ -135,7 +136,7 @@ impl Disk {
             Write::CurrentEpoch(epoch) => {
                 assert!(*epoch >= self.current_epoch && *epoch <= self.accepted_epoch);
                 self.current_epoch = *epoch;
-                // The epoch is written after everything that the leader sent.
+                // The epoch is written after all data that the leader sent.
                 self.may_have_lost_data = false;
             }
             Write::Append(txns) => {
@@ -176,7 +177,7 @@ impl Disk {
         self.write(Write::Snapshot { link, zxid }, out);
     }
 
-    /// Notes a finished write, and delivers what may be delivered now.
+    /// Records a completed write, and delivers what has become deliverable.
     pub(super) fn persisted(&mut self, mark: Mark, out: &mut Vec<Output>) {
         let Mark::Log(zxid) = mark else {
             let expected = self.pending.pop_front();
@@ -196,7 +197,7 @@ impl Disk {
         self.deliver(out);
     }
 
-    /// Notes that the log is committed up to `zxid`. Lower values change nothing.
+    /// Advances the commit point to `zxid`. Lower values are ignored.
     pub(super) fn commit(&mut self, zxid: Zxid, out: &mut Vec<Output>) {
         if zxid > self.committed {
             assert!(
@@ -230,14 +231,14 @@ impl Disk {
         }
     }
 
-    /// Passes on the answer to a sync. It goes out after everything that is committed now, and before what is committed
-    /// later: the client may have sent more requests behind its sync, and gets all answers in order.
+    /// Queues the response to a sync. It is emitted after everything committed so far and before any later commit: the
+    /// client may have pipelined more requests after the sync, and gets all responses in order.
     pub(super) fn upward(&mut self, answer: Output, out: &mut Vec<Output>) {
         self.upward.push_back((self.committed, answer));
         self.deliver(out);
     }
 
-    /// The role is over, so nobody waits for these answers any more.
+    /// Drops the queued sync responses when the role ends.
     pub(super) fn forget_upward(&mut self) {
         self.upward.clear();
     }

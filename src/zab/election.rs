@@ -1,8 +1,8 @@
-//! Finds a leader: by rounds of votes among servers that look for one, or by joining an ensemble that has one.
+//! Leader election: rounds of voting among LOOKING servers, or joining an ensemble that already has a leader.
 //!
-//! Lives as long as the peer, because servers in every state answer those that look for a leader. Must not know what
-//! leading and following mean, nor how messages travel: they may get lost, and only the last one for a server need
-//! arrive. Answers to `FastLeaderElection`, without the oracle of two-server ensembles.
+//! Lives as long as the peer, because servers in every state respond to LOOKING servers. Must not know what leading and
+//! following involve, nor how messages travel: they may be lost, and only the latest one for each server needs to
+//! arrive. Corresponds to Java's `FastLeaderElection`, without the oracle for two-server ensembles.
 //!
 //! ```text
 //!            look                 enough equal votes              silence
@@ -27,17 +27,16 @@ use crate::proto::election::{Notification, PeerState};
 #[derive(Clone, Copy, Debug)]
 pub struct ElectionSettings {
     pub id: ServerId,
-    /// Without an answer the proposal is repeated after this time, then after twice as long each time, up to the
-    /// maximum.
+    /// Without a response the proposal is resent after this time, with exponential backoff up to the maximum.
     pub min_notification_ms: u64,
     pub max_notification_ms: u64,
-    /// How long to wait for better votes once there are enough equal ones.
+    /// How long to wait for a better vote once a quorum agrees.
     pub finalize_wait_ms: u64,
     /// Whether to adopt newer configurations that other servers send.
     pub reconfig_enabled: bool,
 }
 
-/// What this server can offer as a leader. It is put into a vote only if its configuration makes it a candidate.
+/// This server's credentials as a leader. They go into a vote only if the configuration makes the server a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidacy {
     /// The end of the durable log, committed or not. [`Vote::LOST_DATA`] if it is unknown.
@@ -45,7 +44,6 @@ pub struct Candidacy {
     pub current_epoch: Epoch,
 }
 
-/// The result of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The election is over.
@@ -60,10 +58,10 @@ pub enum Outcome {
 pub struct Election {
     settings: ElectionSettings,
     configs: Configs,
-    /// The number of the round. It rises with each election, and to the number of other servers' rounds. Forgotten at a
-    /// restart.
+    /// The round number (logical clock). Incremented for each election, and raised to match other servers' rounds. Not
+    /// persisted.
     clock: i64,
-    /// The vote that won the last election here. [`Election::joined`] updates its epoch.
+    /// The vote that won this server's last election. [`Election::joined`] updates its epoch.
     vote: Vote,
     /// The servers that agreed with that vote when it won. Empty if there was no election.
     decided_by: BTreeSet<ServerId>,
@@ -72,7 +70,7 @@ pub struct Election {
 
 #[derive(Debug)]
 enum Phase {
-    /// No leader, and not asking for one yet.
+    /// No leader, and not looking for one yet.
     Waiting,
     Looking(Round),
     Settled(PeerState),
@@ -82,9 +80,9 @@ enum Phase {
 #[derive(Debug)]
 struct Configs {
     committed: Membership,
-    /// The text of the committed one, which is sent with each notification.
+    /// The committed configuration as text, sent with each notification.
     text: Bytes,
-    /// The voters of the committed configuration, and those of a newer one if it was proposed. Both decide.
+    /// The voters of the committed configuration and of a proposed newer one, if any. Both quorums are needed.
     quorums: Vec<Quorum>,
 }
 
@@ -117,49 +115,49 @@ impl Configs {
         self.quorums.iter().all(|quorum| quorum.met(&agrees))
     }
 
-    /// Compares by the committed configuration. A server without weight never wins, and any candidate is better than
-    /// none, or than such a server: one whose vote counts only in the newer configuration would otherwise wait for a
-    /// candidate with a log as long as its own. What only such a server has is not committed.
+    /// Compares votes under the committed configuration. A zero-weight server never wins, and any eligible candidate
+    /// beats such a server or no candidate. Otherwise a server that votes only in the newer configuration would wait
+    /// for a candidate with a log as long as its own. Entries that only such a server has are not committed.
     fn is_better(&self, vote: &Vote, than: &Vote) -> bool {
         let can_win = |vote: &Vote| self.quorums[0].has_weight(vote.leader);
         can_win(vote)
             && (than.leader == Vote::NOBODY || !can_win(than) || vote.is_better_than(than))
     }
 
-    /// A server that is not listed takes part, but without a vote.
+    /// An unlisted server is a non-voting participant.
     fn role(&self, id: ServerId) -> Role {
         let listed = self.committed.servers.get(&id);
         listed.map_or(Role::Participant, |server| server.role)
     }
 }
 
-/// One search for a leader. The round's number may rise meanwhile.
+/// One leader election. The round number may rise while it runs.
 #[derive(Debug)]
 struct Round {
-    /// The vote without knowledge of others.
+    /// This server's vote before it has heard from others.
     initial: Vote,
     proposal: Vote,
     /// Votes of the current round, from servers in any state.
     received: BTreeMap<ServerId, Received>,
     /// The last notification of each server that has a leader.
     established: BTreeMap<ServerId, Received>,
-    /// The leader that this server lost before this election. Its vote is not waited for.
+    /// The leader that this server lost before this election. The election does not wait for its vote.
     lost: Option<ServerId>,
-    /// After this time without news the proposal is sent again.
+    /// The proposal is resent after this long without a notification.
     patience_ms: u64,
     wake: Wake,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Wake {
-    /// Repeat the proposal.
+    /// Resend the proposal.
     Repeat(Timestamp),
-    /// There are enough equal votes. The proposal wins at this time.
+    /// A quorum agrees. The proposal wins at this time.
     Settle(Timestamp),
 }
 
 impl Election {
-    /// Does nothing before [`Election::look`].
+    /// The election is idle until [`Election::look`].
     pub fn new(
         settings: ElectionSettings,
         candidacy: Candidacy,
@@ -181,24 +179,24 @@ impl Election {
         }
     }
 
-    /// Sets the configurations. If the members changed, an election under way has to begin anew.
+    /// Sets the configurations. If the members changed, a running election has to be restarted.
     pub fn set_configs(&mut self, committed: &Membership, last_seen: Option<&Membership>) {
         self.configs = Configs::new(committed, last_seen);
     }
 
-    /// Resets the round's number, because other members decide from now on. The original creates a new election object
-    /// then. A server that has no candidate to propose could not tell the others about a round above theirs.
+    /// Resets the round number after a membership change, where Java creates a new election object. Otherwise a server
+    /// with no candidate to propose could be in a higher round than the others, and unable to tell them.
     pub fn begin_anew(&mut self) {
         self.clock = 0;
         self.phase = Phase::Waiting;
     }
 
-    /// Leaves a leader, without looking for another one yet.
+    /// Leaves the current leader without starting an election yet.
     pub fn pause(&mut self) {
         self.phase = Phase::Waiting;
     }
 
-    /// Begins an election. `lost` is the leader that this server lost.
+    /// Starts an election. `lost` is the leader that this server lost.
     pub fn look(
         &mut self,
         now: Timestamp,
@@ -239,24 +237,25 @@ impl Election {
         self.phase = Phase::Looking(round);
     }
 
-    /// Ends the search without an election, because the previous leader named the new one.
+    /// Settles without an election, because the previous leader designated the new one.
     pub fn designate(&mut self, vote: Vote, out_of: Status) {
         self.vote = vote;
         self.decided_by.clear();
         self.phase = Phase::Settled(peer_state(out_of));
     }
 
-    /// Whether this server's vote counted for the winner of the last election here.
+    /// Whether `voter` supported the winner of this server's last election.
     pub fn was_decided_by(&self, voter: ServerId) -> bool {
         self.decided_by.contains(&voter)
     }
 
-    /// Sets the epoch of the ensemble that this server leads or joined. New servers compare what its members tell them.
+    /// Sets the epoch of the ensemble that this server leads or has joined. Joining servers compare the epochs that
+    /// members report.
     pub fn joined(&mut self, epoch: Epoch) {
         self.vote.peer_epoch = epoch;
     }
 
-    /// The vote that this server sends to servers that look for a leader.
+    /// The vote that this server reports to LOOKING servers.
     pub fn vote(&self) -> Vote {
         self.vote
     }
@@ -285,7 +284,7 @@ impl Election {
         })
     }
 
-    /// Takes a notification of another server. Either server may be in any state.
+    /// Handles a notification from another server. Either server may be in any state.
     pub fn on_notification(
         &mut self,
         now: Timestamp,
@@ -297,7 +296,7 @@ impl Election {
             return Some(Outcome::NewerConfig(config));
         }
         if !self.configs.is_voter(from) {
-            // New servers and observers only want to know who leads, whatever they vote for.
+            // New servers and observers only want to learn who the leader is. Their votes are ignored.
             if self.answers_non_voter(notification) {
                 let round = self.clock;
                 self.tell(from, Vote { round, ..self.vote }, self.state(), out);
@@ -313,7 +312,7 @@ impl Election {
                 None
             }
             Phase::Looking(_) => self.with_round(|election, round| {
-                // A server without a vote must not answer here: it would get an answer in turn, without end.
+                // A non-voter must not respond here: the sender would respond in turn, forever.
                 if notification.state == PeerState::Looking
                     && notification.election_epoch < election.clock
                     && election.configs.is_voter(election.settings.id)
@@ -325,8 +324,8 @@ impl Election {
         }
     }
 
-    /// Whether a server without a vote gets an answer. Java always answers, but the notification may be an answer itself,
-    /// and then two servers go on without end.
+    /// Whether to respond to a non-voter. Java always responds, but the notification may itself be a response, and then
+    /// the two servers loop forever.
     fn answers_non_voter(&self, notification: &Notification) -> bool {
         let is_voter = self.configs.is_voter(self.settings.id);
         let is_outdated = |config: Membership| config.version < self.configs.committed.version;
@@ -367,7 +366,7 @@ impl Election {
         Some(Outcome::Decided(status))
     }
 
-    /// The notification's configuration, if this server has to adopt it. An unreadable one is ignored.
+    /// The notification's configuration, if this server has to adopt it. An unparsable one is ignored.
     fn newer_config(&self, notification: &Notification) -> Option<Membership> {
         let is_looking = !matches!(self.phase, Phase::Settled(_));
         let text = notification.config.as_ref()?;
@@ -413,7 +412,7 @@ impl Election {
         }
     }
 
-    /// Takes a vote, or a notification of a server that has a leader.
+    /// Handles a notification from a voter that is either LOOKING or has a leader.
     fn weigh(
         &mut self,
         now: Timestamp,
@@ -450,13 +449,12 @@ impl Election {
         joined
     }
 
-    /// Counts the vote of another server that looks for a leader.
+    /// Counts the vote of another LOOKING server.
     fn count(&mut self, round: &mut Round, from: ServerId, vote: Vote, out: &mut Vec<Output>) {
         if round.initial.zxid == Vote::LOST_DATA || vote.zxid == Vote::LOST_DATA {
             return;
         }
-        // A server without a candidate does not announce its round, so it takes over the round of any server that has
-        // one.
+        // A server without a candidate does not announce its round, so it adopts the round of any server that has one.
         if vote.round < self.clock && round.proposal.leader != Vote::NOBODY {
             return;
         }
@@ -487,9 +485,9 @@ impl Election {
         round.received.insert(from, looking(vote));
     }
 
-    /// Another server votes for this one because of a longer log than this server has. It had that log once, but a
-    /// leader cut it or the disk lost it. A new round makes all servers forget the old votes. Java adopts such a vote,
-    /// and may be elected for a log that it does not have.
+    /// Handles a vote for this server that claims a longer log than this server has. The log was that long once, but a
+    /// leader truncated it or the disk lost entries. A new round makes all servers discard the stale votes. Java adopts
+    /// such a vote, and may be elected for a log that it does not have.
     fn disown(&mut self, round: &mut Round, vote: Vote, out: &mut Vec<Output>) {
         self.clock = vote.round.saturating_add(1);
         round.received.clear();
@@ -500,8 +498,8 @@ impl Election {
         self.propose(round, out);
     }
 
-    /// Answers a worse vote with the proposal: that server may have missed it, perhaps because it had a leader at the
-    /// time. Java lets it wait until the proposal is repeated. The same vote is answered only once, because servers
+    /// Responds to a worse vote with the proposal, which the sender may have missed, perhaps because it still had a
+    /// leader. In Java the sender waits until the proposal is resent. Each vote gets only one response, because servers
     /// with different configurations may disagree about which vote is better.
     fn correct(&self, round: &mut Round, from: ServerId, vote: Vote, out: &mut Vec<Output>) {
         let counts = vote.zxid != Vote::LOST_DATA && vote.round == self.clock;
@@ -515,8 +513,7 @@ impl Election {
         }
     }
 
-    /// Takes a notification of a server that follows or leads, and returns the vote if this server can join that
-    /// ensemble.
+    /// Handles a notification from a follower or leader. Returns the vote if this server can join that ensemble.
     fn join(
         &mut self,
         round: &mut Round,
@@ -547,12 +544,12 @@ impl Election {
         None
     }
 
-    /// Whether enough servers support the leader of `heard`, and that server itself says that it leads. If the leader
-    /// is this server, only an election in which it takes part counts.
+    /// Whether a quorum supports the leader of `heard`, and that leader itself reports LEADING. If the leader is this
+    /// server, only its current round counts.
     ///
-    /// For another leader, the committed configuration decides alone. If a configuration was proposed and never
-    /// committed, servers that have seen it could otherwise wait for one another for ever. And if it was committed, the
-    /// leader knows it, because it has learned what a quorum of the committed configuration has.
+    /// For another leader, a quorum of the committed configuration is enough. Otherwise servers that have seen a
+    /// proposed configuration that was never committed could wait for each other forever. If the configuration was
+    /// committed, the leader knows it, having learned what a quorum of the committed configuration has.
     fn is_established(&self, votes: &BTreeMap<ServerId, Received>, heard: &Received) -> bool {
         let leader = heard.vote.leader;
         if leader == self.settings.id {
@@ -573,8 +570,8 @@ impl Election {
         }
     }
 
-    /// How long to wait for a better vote before the proposal wins. Java always waits. Here there is no wait if all
-    /// voters agree, because no better vote can come. The lost leader need not agree: it is dead, or will have to
+    /// How long to wait for a better vote before the proposal wins. Java always waits. Here the wait is skipped if all
+    /// voters agree, because no better vote can arrive. The lost leader need not agree: it is dead, or will have to
     /// follow.
     fn silence_ms(&self, round: &Round) -> u64 {
         let agrees = |id: &ServerId| {

@@ -1,6 +1,6 @@
-//! A follower in broadcast: logs proposals, acknowledges them when they are durable, and delivers what is committed.
+//! A follower in the broadcast phase: logs proposals, acknowledges them once durable, and delivers commits.
 //!
-//! For how it joined see `learner`. Answers to `Follower` and `SendAckRequestProcessor`.
+//! See `learner` for how it joins. Corresponds to Java's `Follower` and `SendAckRequestProcessor`.
 
 use std::collections::VecDeque;
 
@@ -16,7 +16,7 @@ use crate::mistake::{Mistake, makes};
 #[derive(Debug)]
 pub(super) struct Follower {
     epoch: Epoch,
-    /// Proposals that are not acknowledged yet, in the order of the log.
+    /// Proposals not yet acknowledged, in log order.
     unacked: VecDeque<Zxid>,
 }
 
@@ -29,7 +29,7 @@ impl Follower {
         self.epoch
     }
 
-    /// Sends one ACK per proposal, because the original's leaders count them one by one.
+    /// Sends one ACK per proposal, because Java leaders count them individually.
     pub(super) fn persisted(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
         let mut durable = ctx.disk.durable();
         if makes(Mistake::AckBeforeDurable) {
@@ -62,7 +62,7 @@ impl Follower {
                 }
                 take(txn, self.epoch, ctx).map_err(End::Look)?;
                 self.unacked.push_back(zxid);
-                // If the log had it already, it is acknowledged at once.
+                // A proposal that is already durable is acknowledged immediately.
                 self.persisted(link, ctx);
             }
             PacketKind::COMMIT => {
@@ -97,8 +97,8 @@ fn commit(zxid: Zxid, ctx: &mut Ctx<'_>) -> Result<(), End> {
     Ok(())
 }
 
-/// Puts a configuration in force. Ends the role if that makes another server lead, or changes whether this one
-/// observes.
+/// Activates a configuration. Ends the role if the leader changes, or if this server becomes an observer or stops being
+/// one.
 pub(super) fn activate(
     designated: ServerId,
     leader: ServerId,

@@ -1,17 +1,17 @@
-//! A leader: agrees on an epoch with a quorum, brings learners up to date, then proposes and commits.
+//! The leader: establishes an epoch with a quorum, synchronises learners, then proposes and commits.
 //!
-//! Must not know what a transaction does, nor how packets travel. This file has its phases, and `joining`, `broadcast`,
-//! `reconfig` and `watch` what happens in them. `learner_link` has the state of each learner, `proposals` the proposals
-//! that are not settled yet. Answers to `Leader`.
+//! Must not know what a transaction does, nor how packets travel. This file has the phases; `joining`, `broadcast`,
+//! `reconfig` and `watch` have the work done in them. `learner_link` has the state of each learner, and `proposals` the
+//! outstanding proposals. Corresponds to Java's `Leader`.
 //!
 //! ```text
 //! CollectingEpochs -> AcceptingEpoch -> CollectingPromises -> EnteringEpoch -> Synchronising -> Serving
 //!   quorum of FOLLOWERINFO  acceptedEpoch durable   ACKEPOCH    currentEpoch durable    ACKs of NEWLEADER
 //! ```
-//! Differences from the original: a learner gets no proposals and commits between NEWLEADER and UPTODATE
-//! (ZOOKEEPER-4394). The ACK of NEWLEADER is recognised by its zxid, not by being the first (ZOOKEEPER-4685). Learners
-//! are pinged from NEWLEADER on. A follower that lags too far is disconnected. A leader that serves puts the committed
-//! configuration into NEWLEADER, not a proposed one.
+//! Differences from Java: a learner gets no proposals or commits between NEWLEADER and UPTODATE (ZOOKEEPER-4394). The
+//! ACK of NEWLEADER is recognised by its zxid, not by being the first (ZOOKEEPER-4685). Learners are pinged from
+//! NEWLEADER on. A follower that lags too far is disconnected. A serving leader puts the committed configuration into
+//! NEWLEADER, not a proposed one.
 
 mod broadcast;
 mod joining;
@@ -39,34 +39,35 @@ pub(super) struct Leader {
     phase: Phase,
     /// When the phase began.
     since: Timestamp,
-    /// The new epoch, above every accepted epoch that is known. Fixed once a quorum has told its accepted epochs.
+    /// The new epoch, above every known accepted epoch. Fixed once a quorum has reported its accepted epochs.
     epoch: Epoch,
-    /// Current epoch and end of the log at the start. A learner that has more should lead instead.
+    /// The current epoch and last zxid when this leader started. A learner that is ahead of them should lead instead.
     credentials: (Epoch, Zxid),
-    /// Voters that told their accepted epoch, that promised the new epoch, and that have the history. Each set can
-    /// include this server.
+    /// Voters that reported their accepted epoch, that accepted the new epoch, and that have the initial history. Each
+    /// set can include this server.
     epochs_from: BTreeSet<ServerId>,
     promises_from: BTreeSet<ServerId>,
     history_at: BTreeSet<ServerId>,
-    /// When the first of the voters that elected this server took its vote back.
+    /// When a voter that elected this server first withdrew its vote.
     deserted_at: Option<Timestamp>,
-    /// When the first voter told of a more recent history than this server has.
+    /// When a voter first reported a more recent history than this server's.
     outdone_at: Option<Timestamp>,
     /// How long to wait for a quorum after either of these.
     grace_ms: u64,
     links: BTreeMap<LinkId, LearnerLink>,
-    /// Learners were synced or left since the last [`Output::Synced`].
+    /// Learners have synced or disconnected since the last [`Output::Synced`].
     links_changed: bool,
     proposals: Proposals,
     /// A configuration that is proposed and not committed yet.
     reconfig: Option<(Zxid, Membership)>,
     overlap: Option<Overlap>,
-    /// The next leader, if a committed configuration made another server lead. Then this server commits nothing more.
+    /// The next leader, if a committed configuration designated another server. Once set, this server commits nothing
+    /// more.
     successor: Option<ServerId>,
     syncs: Syncs,
-    /// The number of the last ping to live learners.
+    /// The sequence number of the last ping to live learners.
     pinged: u64,
-    /// When the learners are checked next, twice a tick.
+    /// When to check the learners next. Checks run twice per tick.
     next_pass: Timestamp,
     passes: u64,
     anonymous: i64,
@@ -82,12 +83,12 @@ enum Phase {
     Serving,
 }
 
-/// Why a link is closed.
 type Cut = String;
 
 impl Leader {
-    /// `floor` is the highest epoch that another server is known to have accepted. `attempts` is how often this server
-    /// began to lead since it last served. It waits twice as long each time, so voters on a slow line come in time at last.
+    /// `floor` is the highest epoch that another server is known to have accepted. `attempts` counts how often this
+    /// server started leading since it last served. The grace period doubles with each attempt, so that voters on a
+    /// slow network eventually join in time.
     pub(super) fn new(floor: Epoch, attempts: u32, ctx: &mut Ctx<'_>) -> Leader {
         let id = ctx.config.id;
         let mut history = ctx.disk.log().last();
@@ -155,8 +156,8 @@ impl Leader {
         gives_up_at.fold(self.next_pass, Timestamp::min)
     }
 
-    /// When to give up because a quorum is missing. `None` while this leader serves, and while a voter is being sent
-    /// what it lacks: a new election would not make that faster.
+    /// When to give up for lack of a quorum. `None` while serving, and while a voter is receiving a snapshot or
+    /// history: a new election would not speed that up.
     fn gives_up_at(&self, config: &PeerConfig) -> Option<Timestamp> {
         let receives = |learner: &LearnerLink| !learner.is_observer && learner.receiving > 0;
         let limit = self.since.after(config.tick_ms * config.init_limit);
@@ -229,7 +230,7 @@ impl Leader {
             LinkPhase::Live { .. } => match packet.kind {
                 PacketKind::ACK => self.acked_proposal(link, Zxid(packet.zxid), ctx),
                 PacketKind::REQUEST | PacketKind::REVALIDATE | PacketKind::PING => {
-                    // A PING without a zxid is no answer to a ping. It only tells which sessions are alive.
+                    // A PING without a zxid is not a ping response. It only reports live sessions.
                     if packet.kind == PacketKind::PING && packet.zxid != NO_ZXID {
                         self.received(link, Zxid(packet.zxid), ctx.now);
                         self.still_follows(link, ctx);
@@ -247,14 +248,14 @@ impl Leader {
         Ok(())
     }
 
-    /// A voter that elected this server votes for another one now, or in another round. The others probably find a leader
-    /// without this server, and nobody would tell it. So it only waits for voters that are on their way already.
+    /// A voter that elected this server now votes for another server, or in another round. The others will probably
+    /// elect a different leader without notifying this one, so it only waits for voters that are already connecting.
     pub(super) fn vote_is_taken_back(&mut self, now: Timestamp) {
         self.deserted_at.get_or_insert(now);
     }
 
-    /// A voter that elected this server looks for a leader again, so it will not join. Gives up if a quorum has been
-    /// missing for too long, because other voters may be waiting in vain. Answers to `Leader.reportLookingSid`.
+    /// A voter that elected this server is LOOKING again, so it will not join. Gives up if the quorum has been missing
+    /// for too long, because other voters may be waiting in vain. Corresponds to Java's `Leader.reportLookingSid`.
     pub(super) fn voter_looks(&self, voter: ServerId, ctx: &Ctx<'_>) -> Result<(), End> {
         let is_too_long = |max: u64| ctx.now > self.since.after(max);
         match self.phase == Phase::CollectingEpochs
@@ -315,7 +316,7 @@ impl Leader {
         links.map(|(link, _)| *link).collect()
     }
 
-    /// Enters the next phase if enough voters have agreed. A server that is the only voter does so at once.
+    /// Enters the next phase if a quorum has agreed. A sole voter does so immediately.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) {
         let enough = |set: &BTreeSet<ServerId>, ctx: &Ctx<'_>| {
             ctx.configs.quorum().met(|id| set.contains(&id))
@@ -339,7 +340,7 @@ impl Leader {
         }
     }
 
-    /// A quorum has the history that this leader began with. So that is committed, and the epoch is established.
+    /// A quorum has this leader's initial history, so that history is committed and the epoch is established.
     fn activate(&mut self, ctx: &mut Ctx<'_>) {
         self.enter(Phase::Serving, ctx);
         let history = self.proposals.last();
@@ -380,9 +381,9 @@ impl Leader {
         self.end(ctx)
     }
 
-    /// Hands over to the successor once no learner is connected and everything committed is applied here. The other
-    /// servers may have committed the change before it is on this disk, and the client that asked for it here has to
-    /// get its answer.
+    /// Hands over to the successor once no learner is connected and everything committed is applied locally. The other
+    /// servers may have committed the reconfiguration before it is durable here, and a local client that requested it
+    /// must still get its response.
     fn end(&self, ctx: &Ctx<'_>) -> Result<(), End> {
         let is_done = self.links.is_empty() && ctx.disk.delivered() >= ctx.disk.committed();
         match self.successor {

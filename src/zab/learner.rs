@@ -1,15 +1,15 @@
-//! A server that joins a leader and learns from it: discovery and synchronisation, until clients are served.
+//! A server joining a leader: discovery and synchronisation, up to the point where it serves clients.
 //!
-//! What comes then is in `follower` and `observer`. Must not know how packets travel or how the disk works. It holds
-//! back each promise until the disk has written it. Answers to `Learner`.
+//! The broadcast phase is in `follower` and `observer`. Must not know how packets travel or how the disk works. Each
+//! acknowledgement is held back until the matching write is durable. Corresponds to Java's `Learner`.
 //!
 //! ```text
 //! Dialling -> Greeting -> Promising -> Asking -> Syncing -> Entering -> Acknowledged -> Serving
 //!   FOLLOWERINFO  LEADERINFO  ACKEPOCH  |  ^   NEWLEADER   ACK         UPTODATE
 //!                                       +--+ SNAP: Receiving, and Comparing if the own log goes further
 //! ```
-//! It is stricter than the original: if a proposal does not continue the log, it asks for a snapshot (ZOOKEEPER-2846),
-//! and everything from the synchronisation is in the log before NEWLEADER is acknowledged (ZOOKEEPER-3911).
+//! Stricter than Java: a proposal that leaves a gap in the log triggers a snapshot request (ZOOKEEPER-2846), and
+//! everything received during synchronisation is logged before NEWLEADER is acknowledged (ZOOKEEPER-3911).
 
 mod greeting;
 mod syncing;
@@ -31,15 +31,15 @@ pub(super) use syncing::{next_committed, take, txn_of};
 pub(super) struct Learner {
     leader: ServerId,
     is_observer: bool,
-    /// Asks for a snapshot, because the local log is of no use for a DIFF or TRUNC.
+    /// Request a snapshot, because the local log cannot be used for a DIFF or TRUNC.
     wants_snapshot: bool,
     link: Option<LinkId>,
-    /// When the leader was last heard.
+    /// When the leader was last heard from.
     heard_at: Timestamp,
     phase: Phase,
     /// The configuration that the leader proposed last.
     reconfig: Option<(Zxid, Membership)>,
-    /// Serves observers, if this server follows and is configured to.
+    /// Present if this server is a follower and is configured to serve observers.
     observers: Option<ObserverMaster>,
 }
 
@@ -49,16 +49,16 @@ enum Phase {
     Greeting,
     /// The accepted epoch is being written.
     Promising(Epoch),
-    /// ACKEPOCH was sent. The leader answers with DIFF, TRUNC or SNAP.
+    /// ACKEPOCH was sent. The leader responds with DIFF, TRUNC or SNAP.
     Asking(Epoch),
     /// A snapshot is being received. The next packet means that it is complete.
     Receiving(Epoch, Zxid),
-    /// The snapshot is complete, but this server's log goes further, or did before it was lost. With the snapshot alone,
-    /// this server would vote without transactions that may be committed thanks to it. So it waits for those that follow
-    /// the snapshot.
+    /// The snapshot is complete, but the local log reaches at least as far, or may have before data was lost. With only
+    /// the snapshot, this server would vote without transactions whose commit may depend on its ACK. So it first waits
+    /// for the transactions that follow the snapshot.
     Comparing(Comparison),
     Syncing(Sync),
-    /// NEWLEADER came. History and current epoch are being written.
+    /// NEWLEADER arrived. The history and the current epoch are being written.
     Entering(Sync),
     Acknowledged(Sync),
     Serving(Broadcast),
@@ -117,7 +117,7 @@ impl Learner {
         }
     }
 
-    /// The leader answered the sync of an observer that this follower serves.
+    /// The leader responded to a sync from an observer that this follower serves.
     pub(super) fn synced(&mut self, observer: LinkId, ctx: &mut Ctx<'_>) {
         self.heard_at = ctx.now;
         if let Some(observers) = &mut self.observers {
@@ -163,11 +163,11 @@ impl Learner {
             _ => 0,
         };
         let ticks = match &self.phase {
-            // The driver gives up at its limit. This is longer, in case it does not.
+            // The driver enforces the connect limit. This longer timeout is a backstop.
             Phase::Dialling => {
                 1 + [ctx.connect_limit, ctx.init_limit][usize::from(ctx.connect_limit == 0)]
             }
-            // No packets come during a snapshot. The driver watches its bytes.
+            // No packets arrive during a snapshot. The driver monitors the transfer's progress.
             Phase::Receiving(..) => return None,
             Phase::Serving(_) => ctx.sync_limit,
             _ => ctx.init_limit,
@@ -274,7 +274,8 @@ impl Learner {
         match (&mut self.phase, mark) {
             (Phase::Promising(epoch), Mark::AcceptedEpoch(accepted)) if *epoch == accepted => {
                 let epoch = *epoch;
-                // The epoch before this promise: it tells which history the log belongs to.
+                // Report the current epoch, not the newly accepted one: it identifies the history that the log belongs
+                // to.
                 let Ok(current) = i32::try_from(ctx.disk.current_epoch().0) else {
                     return End::look("the epoch does not fit the protocol");
                 };

@@ -1,7 +1,8 @@
-//! One learner, as its leader sees it: how far it has joined.
+//! The leader's view of one learner: how far it has got in joining.
 //!
-//! Must not know other learners. The position of a learner is a zxid, not a queue: transactions that are held back for
-//! it stay in the log or among the proposals, and are read from there later. Answers to `LearnerHandler`.
+//! Must not know about other learners. A learner's position is a zxid, not a queue: transactions held back for the
+//! learner stay in the log or among the proposals, and are read from there later. Corresponds to Java's
+//! `LearnerHandler`.
 //!
 //! ```text
 //! Connected -> Greeted -> Promising -> Promised ----------> Syncing -> Synced -> Live
@@ -21,45 +22,47 @@ use super::{PeerConfig, Timestamp};
 
 #[derive(Debug)]
 pub(super) struct LearnerLink {
-    /// A learner that does not tell its id gets a negative one of its own.
+    /// A learner that sends no id is assigned a unique negative one.
     pub(super) server: ServerId,
     pub(super) is_observer: bool,
-    /// When it was last heard.
+    /// When the learner was last heard from.
     pub(super) heard: Timestamp,
     pub(super) accepted_at: Timestamp,
-    /// Parts of the log and snapshots that are being sent to it. It has nothing to say until they arrive. The driver
-    /// watches their bytes.
+    /// The number of log ranges and snapshots being sent to the learner, which is silent until they arrive. The driver
+    /// monitors their progress.
     pub(super) receiving: u32,
-    /// The number of the last ping that it answered. Pings before it went live count as answered.
+    /// The sequence number of the last ping that the learner answered. Pings from before it went live count as
+    /// answered.
     pub(super) answered: u64,
     pub(super) phase: Phase,
-    /// Its greeting and the time of that, while an older connection with the same server id may be alive.
+    /// The learner's FOLLOWERINFO or OBSERVERINFO and its arrival time, held while an older connection with the same
+    /// server id may be alive.
     pub(super) rival_since: Option<(Timestamp, QuorumPacket)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Connected,
-    /// Its id is known. This leader's epoch is not fixed yet.
+    /// The learner's id is known. The leader's epoch is not yet fixed and durable.
     Greeted,
     /// LEADERINFO was sent.
     Promising,
-    /// ACKEPOCH came, with the end of its log. A quorum has not sent it yet.
+    /// ACKEPOCH arrived, with the learner's last zxid. The leader is still waiting for a quorum of them.
     Promised(Zxid),
-    /// A snapshot is being sent. The transactions since its beginning will follow.
+    /// A snapshot is being sent. The transactions committed since it started will follow.
     Receiving,
     /// Everything up to `position` was sent, then NEWLEADER. Further proposals and commits are held back.
     Syncing {
         position: Zxid,
         by_snapshot: bool,
     },
-    /// It acknowledged NEWLEADER, and waits until this leader serves.
+    /// The learner acknowledged NEWLEADER, and waits for the leader to start serving.
     Synced {
         position: Zxid,
     },
     Live {
         acked: Zxid,
-        /// It has received everything up to this zxid, at this time, and has not acknowledged it yet.
+        /// By this time the learner had received everything up to this zxid, which it has not acknowledged yet.
         owes: Option<(Zxid, Timestamp)>,
     },
 }
@@ -78,7 +81,7 @@ impl LearnerLink {
         }
     }
 
-    /// Whether it is being brought up to date, with a snapshot or without.
+    /// Whether the learner is being synchronised, with or without a snapshot as given.
     fn is_syncing(&self, with_snapshot: bool) -> bool {
         match self.phase {
             Phase::Receiving => with_snapshot,
@@ -95,26 +98,26 @@ impl LearnerLink {
         self.server == server && !self.is_observer && self.is_greeted()
     }
 
-    /// Whether it is being sent, or was promised, transactions that may only be in the log.
+    /// Whether transactions that may exist only in the log are being sent to the learner, or held back for it.
     pub(super) fn needs_log(&self) -> bool {
         let is_half_way = matches!(self.phase, Phase::Syncing { .. } | Phase::Synced { .. });
         is_half_way || self.receiving > 0
     }
 
-    /// A part of the log or a snapshot was sent.
+    /// A log range or snapshot has been sent completely.
     pub(super) fn sent(&mut self, now: Timestamp) {
         self.receiving = self.receiving.saturating_sub(1);
         self.heard = now;
     }
 
-    /// Some bytes of a packet came. Before it is live its packets are short, so only complete ones count.
+    /// Part of a packet arrived. Until the learner is live its packets are short, so only complete ones count.
     pub(super) fn is_heard(&mut self, now: Timestamp) {
         if self.is_live() {
             self.heard = now;
         }
     }
 
-    /// Whether it has the history that this leader began with.
+    /// Whether the learner has the leader's initial history.
     pub(super) fn is_synced(&self) -> bool {
         matches!(self.phase, Phase::Synced { .. } | Phase::Live { .. })
     }
@@ -123,12 +126,12 @@ impl LearnerLink {
         matches!(self.phase, Phase::Live { .. })
     }
 
-    /// Whether NEWLEADER was sent. From then on the learner notices only by pings that this leader is alive.
+    /// Whether NEWLEADER was sent. From then on only pings tell the learner that the leader is alive.
     pub(super) fn is_pinged(&self) -> bool {
         self.is_synced() || matches!(self.phase, Phase::Syncing { .. })
     }
 
-    /// How much of its log is durable, as it told.
+    /// The last zxid that the learner has reported as durable.
     pub(super) fn acked(&self) -> Option<Zxid> {
         match self.phase {
             Phase::Synced { position } => Some(position),
@@ -137,12 +140,12 @@ impl LearnerLink {
         }
     }
 
-    /// Whether it follows, and has not acknowledged everything up to `committed`.
+    /// Whether this is a live follower that has not acknowledged everything up to `committed`.
     pub(super) fn is_behind(&self, committed: Zxid) -> bool {
         !self.is_observer && matches!(self.phase, Phase::Live { acked, .. } if acked < committed)
     }
 
-    /// It counts as alive if it was heard lately. While it joins it has more time.
+    /// Whether the learner was heard from recently. A joining learner gets more time.
     pub(super) fn is_alive(&self, now: Timestamp, config: &PeerConfig) -> bool {
         let lately = self.heard.after(config.tick_ms * config.sync_limit);
         let both = config.init_limit + config.sync_limit;
@@ -150,7 +153,8 @@ impl LearnerLink {
         now <= lately || (!self.is_live() && now <= at_first)
     }
 
-    /// When to give up on it if it stays silent. `None` while it waits for this server, or for data that is being sent.
+    /// When the learner times out if it stays silent. `None` while it waits for this server, or for a transfer to
+    /// finish.
     pub(super) fn silent_at(&self, config: &PeerConfig) -> Option<Timestamp> {
         let ticks = match self.phase {
             _ if self.receiving > 0 => return None,
@@ -164,7 +168,7 @@ impl LearnerLink {
     }
 }
 
-/// A learner whose id belonged to another connection, and about which it can now be decided.
+/// A learner whose server id was in use by another connection, once the conflict can be resolved.
 pub(super) struct Rival {
     pub(super) link: LinkId,
     pub(super) greeting: QuorumPacket,
@@ -177,8 +181,8 @@ impl Rival {
     pub(super) const WHY: &str = "another server with its number is alive: two have the same myid";
 }
 
-/// Usually a server that connects again has lost its older connection. But if the older one is heard again, two servers
-/// have the same id. Then the second is rejected, so that the first and its clients are not disturbed.
+/// A server that reconnects has usually lost its older connection. But if the older connection shows activity, two
+/// servers have the same id. Then the second is rejected, so that the first and its clients are not disturbed.
 pub(super) fn settled_rivals(
     links: &BTreeMap<LinkId, LearnerLink>,
     now: Timestamp,
@@ -208,7 +212,7 @@ pub(super) fn of_server(
     found.map(|(link, learner)| (*link, learner))
 }
 
-/// The learner's name in the log.
+/// The learner's name in log messages.
 impl fmt::Display for LearnerLink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.is_greeted() {
@@ -218,7 +222,7 @@ impl fmt::Display for LearnerLink {
     }
 }
 
-/// How many of these learners are being brought up to date, with a snapshot or without.
+/// How many of these learners are being synchronised, with or without a snapshot as given.
 pub(super) fn syncs_under_way<'a>(
     links: impl Iterator<Item = &'a LearnerLink>,
     with_snapshot: bool,
@@ -228,8 +232,8 @@ pub(super) fn syncs_under_way<'a>(
         .count() as u64
 }
 
-/// Whether `learner`, one of `links`, may be brought up to date now. The number of syncs is limited for observers only,
-/// because all other learners are needed. Answers to `LearnerSyncThrottler`.
+/// Whether `learner`, one of `links`, may be synchronised now. Only observers are throttled, because all other learners
+/// are needed. Corresponds to Java's `LearnerSyncThrottler`.
 pub(super) fn may_sync<'a>(
     learner: &LearnerLink,
     plan: SyncPlan,

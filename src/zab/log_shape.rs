@@ -1,7 +1,7 @@
 //! The zxids in the log, without the transactions: runs of contiguous zxids after a base.
 //!
-//! Must not touch a disk. It alone decides whether a learner can be brought up to date from the log. It cannot have a
-//! gap, because an installed snapshot starts a new log (ZOOKEEPER-2846). Answers to `committedLog` and
+//! Must not touch the disk. The shape alone decides whether a learner can be synchronised from the log. There are never
+//! gaps, because installing a snapshot starts a new log (ZOOKEEPER-2846). Corresponds to Java's `committedLog` and
 //! `TxnLogProposalIterator`.
 
 use crate::ids::Zxid;
@@ -23,11 +23,11 @@ impl Run {
 pub struct LogShape {
     /// The zxid of the state that the log continues.
     base: Zxid,
-    /// In rising order, at most one per epoch.
+    /// In ascending order, at most one per epoch.
     runs: Vec<Run>,
 }
 
-/// Why a transaction does not continue the log.
+/// The error for a transaction that does not continue the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{next} does not continue a log that ends at {last}")]
 pub struct Gap {
@@ -78,8 +78,8 @@ impl LogShape {
         Ok(())
     }
 
-    /// The shape of a log with these runs, beside a state with zxid `state`. If the state goes further than the first
-    /// entry, it is unknown what came before that entry.
+    /// The shape of a log with these runs, given an on-disk state at zxid `state`. If the state includes the first
+    /// entry, the zxid that preceded that entry is unknown.
     pub fn read(
         state: Zxid,
         runs: impl IntoIterator<Item = (Zxid, Zxid)>,
@@ -124,7 +124,7 @@ impl LogShape {
         self.runs.iter().map(above).sum()
     }
 
-    /// Drops all entries above `zxid`. Returns false if the log does not contain it.
+    /// Drops all entries above `zxid`. Returns false if the log does not contain `zxid`.
     pub fn cut(&mut self, zxid: Zxid) -> bool {
         if !self.contains(zxid) {
             return false;
@@ -136,8 +136,7 @@ impl LogShape {
         true
     }
 
-    /// Drops the entries up to `zxid`, because the state has them. If `zxid` is above the last entry, the last entry is
-    /// meant.
+    /// Drops the entries up to `zxid`, which the state already includes. `zxid` is clamped to the last entry.
     pub fn purge(&mut self, zxid: Zxid) {
         let Some(base) = self.floor(zxid) else { return };
         self.runs.retain(|run| run.last > base);
@@ -149,7 +148,7 @@ impl LogShape {
         self.base = base;
     }
 
-    /// The entry after this entry or base. `None` if it is the last one or not contained.
+    /// The entry after `zxid`, which is an entry or the base. `None` if `zxid` is the last entry or is not in the log.
     pub fn successor(&self, zxid: Zxid) -> Option<Zxid> {
         if !self.contains(zxid) {
             return None;
@@ -188,7 +187,7 @@ mod tests {
         }
     }
 
-    /// The server ran alone when its counter reached the end.
+    /// The counter overflowed while the server ran standalone.
     #[test]
     fn a_log_that_counts_on_into_the_next_epoch() {
         let runs = [(z(0, u32::MAX - 1), z(0, u32::MAX)), (z(1, 0), z(1, 3))];

@@ -1,6 +1,6 @@
-//! An observer in broadcast: logs and delivers what the leader has committed, and acknowledges nothing.
+//! An observer in the broadcast phase: logs and delivers what the leader has committed, and acknowledges nothing.
 //!
-//! For how it joined see `learner`. Answers to `Observer`.
+//! See `learner` for how it joins. Corresponds to Java's `Observer`.
 
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::proto::quorum::{PacketKind, QuorumPacket};
@@ -29,8 +29,8 @@ impl Observer {
         self.epoch
     }
 
-    /// Leaves if the disk is further behind than that of a follower may be (`syncLimit`). Nothing is applied before it is
-    /// durable, so clients would see no changes. The leader cannot notice that, because it gets no acknowledgements.
+    /// Ends the role if the local disk lags by more than a follower's may (`syncLimit`). Nothing is applied before it
+    /// is durable, so clients would see no changes. The leader cannot detect this, because observers send no ACKs.
     fn check_own_disk(&mut self, ctx: &Ctx<'_>) -> Result<(), End> {
         self.awaited
             .take_if(|(zxid, _)| *zxid <= ctx.disk.durable());

@@ -1,12 +1,14 @@
-//! A follower that serves observers, so that the leader has fewer learners. It brings them up to date from its own log,
-//! and passes on what the leader commits.
+//! A follower that serves observers to take load off the leader. It synchronises them from its own log and forwards the
+//! leader's commits.
 //!
-//! It only passes on what the leader has committed, so it needs no quorum. Must not know who the leader is or how its
-//! link works. Requests go to the driver, which passes them on. Answers to `ObserverMaster`.
+//! Only committed transactions are forwarded, so no quorum is needed. Must not know who the leader is or how the link
+//! to the leader works. Requests go to the driver, which forwards them. Corresponds to Java's `ObserverMaster`.
 //!
-//! Three differences from the original: it sends everything that is committed, not only what was proposed since it began,
-//! so no observer misses anything. NEWLEADER has the committed configuration, not a proposed one.
-//! And it keeps no queue of packets: what is not in memory any more is read from the log.
+//! Three differences from Java:
+//! - Everything committed is sent, including what was proposed before the observer master started, so observers miss
+//!   nothing.
+//! - NEWLEADER carries the committed configuration, not a proposed one.
+//! - There is no packet queue: transactions that are no longer in memory are read from the log.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,26 +27,26 @@ use super::{HistoryForm, LearnerStatus, Output, PeerConfig, Timestamp, Txn};
 pub(super) struct ObserverMaster {
     epoch: Epoch,
     links: BTreeMap<LinkId, LearnerLink>,
-    /// Proposals since this began. Each is kept until it was passed on and can be read from the log.
+    /// Proposals received since the observer master started. Each is kept until it has been forwarded and can be read
+    /// from the log.
     recent: Proposals,
     /// All proposals above this zxid are in `recent`.
     recent_after: Zxid,
-    /// Live observers were told everything up to here.
+    /// Everything up to this zxid has been forwarded to live observers.
     told: Zxid,
-    /// The transaction of a new configuration that was not passed on yet, and the leader from then on.
+    /// A committed reconfiguration that has not been forwarded yet, and its designated leader.
     activated: Option<(Zxid, ServerId)>,
-    /// Observers that get the answer to a sync after this zxid, in order.
+    /// Pending sync responses, in order: the zxid that each must follow, and the observer.
     syncs: VecDeque<(Zxid, LinkId)>,
-    /// When the observers are checked next, twice a tick.
+    /// When to check the observers next. Checks run twice per tick.
     next_pass: Timestamp,
     anonymous: i64,
 }
 
-/// Why a link is closed.
 type Cut = String;
 
 impl ObserverMaster {
-    /// For a follower that begins to serve.
+    /// Called when the follower starts serving.
     pub(super) fn new(epoch: Epoch, ctx: &Ctx<'_>) -> ObserverMaster {
         let last = ctx.disk.log().last();
         ObserverMaster {
@@ -97,22 +99,22 @@ impl ObserverMaster {
         ctx.out.push(Output::Close(link));
     }
 
-    /// A proposal of the leader, which is now in the log.
+    /// Records a proposal from the leader that is being appended to the log.
     pub(super) fn proposed(&mut self, txn: &Txn, now: Timestamp) {
         self.recent.propose(now, std::slice::from_ref(txn));
         // Observers acknowledge nothing.
         self.recent.acked_by_all(txn.zxid);
     }
 
-    /// Passes on what can be passed on. To be called when the leader committed something or the disk wrote more.
-    /// `activated` is the transaction of a configuration that is now in force, and the leader from then on.
+    /// Forwards the committed transactions that are available. Call after a commit or a completed log write.
+    /// `activated` is the zxid of a reconfiguration that was just committed, and its designated leader.
     pub(super) fn forward(&mut self, activated: Option<(Zxid, ServerId)>, ctx: &mut Ctx<'_>) {
         if let Some((at, _)) = activated {
             self.activated = activated;
             self.cut_who_would_miss(at, ctx);
         }
         let (committed, durable) = (ctx.disk.committed(), ctx.disk.durable());
-        // What was proposed before this began can only be read from the log.
+        // Proposals from before the observer master started can only be read from the log.
         let available = match durable >= self.recent_after {
             true => committed,
             false => committed.min(durable),
@@ -131,8 +133,8 @@ impl ObserverMaster {
         self.recent_after = self.recent_after.max(self.told.min(durable));
     }
 
-    /// A configuration is in force from this transaction on. Disconnects observers that would miss that: NEWLEADER told
-    /// them the old one, or they get the transaction from the log, where it looks like any other.
+    /// Disconnects observers that would miss the configuration activated at this zxid: NEWLEADER gave them the old one,
+    /// or they would get the transaction from the log, where it looks like any other.
     fn cut_who_would_miss(&mut self, activated: Zxid, ctx: &mut Ctx<'_>) {
         let is_in_log_alone = activated <= self.recent_after;
         let misses = |observer: &LearnerLink| {
@@ -153,8 +155,9 @@ impl ObserverMaster {
         }
     }
 
-    /// The leader answered an observer's sync. The answer comes after everything that is committed now, and before what
-    /// is committed later: the observer may have sent more requests behind its sync, and expects answers in order.
+    /// The leader responded to an observer's sync. The response is forwarded after everything committed so far and
+    /// before any later commit: the observer may have pipelined more requests after the sync, and expects responses in
+    /// order.
     pub(super) fn answered(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
         self.syncs.push_back((ctx.disk.committed(), link));
         if !makes(Mistake::ObserverSyncLate) {
@@ -170,7 +173,7 @@ impl ObserverMaster {
         }
     }
 
-    /// Sends the transactions (after, up_to]: from the log if they are not in memory any more.
+    /// Sends the transactions (after, up_to], reading from the log those that are no longer in memory.
     fn inform(&mut self, link: LinkId, after: Zxid, up_to: Zxid, ctx: &mut Ctx<'_>) {
         let from_memory = self.send_from_log(link, after, up_to, HistoryForm::Inform, ctx);
         for txn in self.recent.between(from_memory, up_to) {
@@ -290,7 +293,7 @@ impl ObserverMaster {
         Ok(())
     }
 
-    /// Decides about observers that wait because an older connection has the same server id.
+    /// Resolves conflicts where a new observer has the same server id as an older connection.
     fn settle_rivals(&mut self, ctx: &mut Ctx<'_>) {
         for rival in settled_rivals(&self.links, ctx.now, ctx.config) {
             if rival.is_sent_away {
@@ -334,7 +337,7 @@ impl ObserverMaster {
         Ok(())
     }
 
-    /// The snapshot was sent. The transactions since its beginning follow, as from a leader.
+    /// The snapshot was sent. The transactions committed since it started follow, as they would from a leader.
     pub(super) fn sent_snapshot(&mut self, link: LinkId, of: Zxid, ctx: &mut Ctx<'_>) {
         let is_receiving = |observer: &&LearnerLink| observer.phase == Phase::Receiving;
         if self.links.get(&link).filter(is_receiving).is_some() {
@@ -355,7 +358,7 @@ impl ObserverMaster {
             );
             ctx.send(link, simple(PacketKind::COMMIT, txn.zxid));
         }
-        // Java's observers put it in force. One that is only proposed follows when it is committed.
+        // Java observers activate this configuration. One that is only proposed follows when it is committed.
         let config = ctx.configs.committed().to_string().into_bytes();
         let zxid = Zxid::new(self.epoch, 0);
         ctx.send(
@@ -370,7 +373,7 @@ impl ObserverMaster {
         }
     }
 
-    /// Everything was sent. From now on the observer has to answer in time.
+    /// The transfer is complete. The observer's timeout applies from now on.
     pub(super) fn sent(&mut self, link: LinkId, now: Timestamp) {
         if let Some(observer) = self.links.get_mut(&link) {
             observer.sent(now);

@@ -1,8 +1,7 @@
-//! A member of an ensemble: its role, and what it keeps from one role to the next.
+//! A member of an ensemble: its current role, and the state that outlives roles.
 //!
-//! Must not know how a role works. Only this module ends a role and begins the next. In between it waits until the disk
-//! has finished every write, so that each role begins with a log that does not change any more (ZOOKEEPER-4712).
-//! Answers to `QuorumPeer`.
+//! Must not know how a role works. Only this module ends a role and starts the next. In between it waits for all disk
+//! writes to complete, so that each role starts with a stable log (ZOOKEEPER-4712). Corresponds to Java's `QuorumPeer`.
 
 use std::collections::BTreeMap;
 
@@ -35,23 +34,23 @@ pub struct Peer {
     lost: Option<ServerId>,
     /// The highest epoch that another server is known to have accepted.
     accepted_elsewhere: Epoch,
-    /// When this server last left the lead to others because its disk was full, and for how long it does not do so again.
+    /// When this server last stepped down because its disk was full, and the cooldown before it may do so again.
     gave_way: Option<(Timestamp, u64)>,
-    /// How often this server gave up leading because a voter that had elected it looked for another leader.
+    /// How often this server gave up leading because a voter that had elected it went back to LOOKING.
     deserted: u64,
-    /// How often this server began to lead since it last served.
+    /// How often this server started leading since it last served.
     attempts: u32,
 }
 
 type Unheard = BTreeMap<ServerId, Notification>;
 
-/// How long a server without space stays out of an election.
+/// How long a leader that stepped down with a full disk stays out of the election.
 const GIVES_WAY_MS: u64 = 2_000;
-/// The first and the longest time until it does so again.
+/// The initial and the maximum cooldown before it steps down again.
 const LEADS_ON_MS: (u64, u64) = (30_000, 600_000);
 
-/// How long a server goes on leading if it gives way now and is elected again. `None` if it gave way a short time ago: the
-/// disks of the others are probably full as well, and the lead should not change all the time.
+/// The cooldown that applies if the server steps down now and is re-elected. `None` during the previous cooldown: the
+/// other disks are probably full as well, and leadership should not flap.
 fn pause_after(before: Option<(Timestamp, u64)>, now: Timestamp) -> Option<u64> {
     let (first, longest) = LEADS_ON_MS;
     match before {
@@ -65,9 +64,9 @@ fn pause_after(before: Option<(Timestamp, u64)>, now: Timestamp) -> Option<u64> 
 
 #[derive(Debug)]
 enum Role {
-    /// The disk finishes the writes of the previous role. Notifications that come meanwhile are handled afterwards.
+    /// Waiting for the previous role's disk writes. Notifications are deferred until they complete.
     Settling(Next, Unheard),
-    /// Waits, to give the others time to find a leader.
+    /// Waiting to give the other servers time to elect a leader.
     Pausing(Timestamp, Unheard),
     Looking,
     Leading(Leader),
@@ -84,7 +83,7 @@ enum Next {
 }
 
 impl Peer {
-    /// A peer that looks for a leader. Nothing happens before the first [`Peer::step`].
+    /// Creates a peer in the LOOKING state. Nothing happens before the first [`Peer::step`].
     pub fn new(now: Timestamp, config: PeerConfig, durable: Durable) -> Peer {
         let disk = Disk::new(durable);
         let configs = Configs::new(
@@ -111,7 +110,7 @@ impl Peer {
             disk,
             configs,
             election,
-            // The pause is over already, so the first step begins the election.
+            // The pause has already expired, so the first step starts the election.
             role: Role::Pausing(now, Unheard::new()),
             status: Status::Looking,
             lost: None,
@@ -122,8 +121,8 @@ impl Peer {
         }
     }
 
-    /// The disk has no space for what follows the log. The next leader is asked for a snapshot: its tree may be smaller
-    /// by now, and the old tree and log are deleted.
+    /// The disk has no space to extend the log. The next leader is asked for a snapshot: its tree may have shrunk, and
+    /// installing the snapshot deletes the old tree and log.
     pub fn log_is_outgrown(&mut self) {
         self.disk.outgrown();
     }
@@ -132,7 +131,7 @@ impl Peer {
         self.disk.is_outgrown()
     }
 
-    /// Takes what happened at `now`, and appends what to do to `out`. Time never goes back.
+    /// Handles an input at time `now`, and appends the resulting actions to `out`. Time never goes backwards.
     pub fn step(&mut self, now: Timestamp, input: Input, out: &mut Vec<Output>) {
         let versions = self.config_versions();
         if let Err(end) = self.take(now, input, out) {
@@ -190,7 +189,7 @@ impl Peer {
         Ok(())
     }
 
-    /// This server leads, and has no space for writes.
+    /// Steps down because the disk is full, if the followers form a quorum and no cooldown applies.
     fn give_way(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
         let Some(pause_ms) = pause_after(self.gave_way, now) else {
             return Ok(());
@@ -229,7 +228,7 @@ impl Peer {
         }
     }
 
-    /// Takes inputs about links and proposals. They may come late, when their role is over.
+    /// Handles inputs about links and proposals. They may arrive after their role has ended.
     fn take_of_role(
         &mut self,
         now: Timestamp,
@@ -286,11 +285,11 @@ impl Peer {
         (&mut self.role, ctx)
     }
 
-    /// A notification came from the election port.
+    /// Handles a notification from the election port.
     fn heard(&mut self, now: Timestamp, from: ServerId, said: Notification, out: &mut Vec<Output>) {
         if let Role::Settling(_, unheard) | Role::Pausing(_, unheard) = &mut self.role {
-            // Anybody can pretend to be a new server, so only listed ones are remembered. A new server will repeat its
-            // notification.
+            // Anyone can claim to be a new server, so only notifications from listed servers are kept. A new server
+            // will resend its notification.
             if self.configs.lists(from) {
                 unheard.insert(from, said);
             }
@@ -306,8 +305,8 @@ impl Peer {
                 self.election.begin_anew();
                 self.look(now, out);
             }
-            // The vote in this notification still counts. Its sender does not repeat it as long as it hears from
-            // others.
+            // The vote in this notification still counts. The sender does not resend it while other notifications keep
+            // arriving there.
             outcome = self.election.on_notification(now, from, &said, out);
         }
         self.decide(now, outcome, out);
@@ -361,7 +360,7 @@ impl Peer {
         self.role = role;
     }
 
-    /// Ends the role and closes its links. The next role begins when the disk is done.
+    /// Ends the role and closes its links. The next role starts when the disk is idle.
     fn end_role(&mut self, end: End, out: &mut Vec<Output>) {
         let role = std::mem::replace(&mut self.role, Role::Stopped);
         self.lost = match &role {
@@ -410,7 +409,7 @@ impl Peer {
         self.role = Role::Settling(next, Unheard::new());
     }
 
-    /// Begins the next role once the disk has finished every write.
+    /// Starts the next role once all disk writes have completed.
     fn settle(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         if let Role::Pausing(until, unheard) = &mut self.role
             && *until <= now
@@ -474,9 +473,9 @@ impl Peer {
         self.become_role(now, status, wants_snapshot, out);
     }
 
-    /// If the log has a transaction of an epoch, it also has the history that the epoch began with. So the epoch was
-    /// entered, even if a crash kept its file from being written. Returns true if there is nothing to repair. A server that
-    /// may have lost data has no such history.
+    /// A log with a transaction of some epoch also has that epoch's initial history. So the epoch was entered, even if
+    /// a crash prevented the epoch file from being written. This does not hold for a server that may have lost data.
+    /// Returns true if there is nothing to repair.
     fn recover_epoch(&mut self, out: &mut Vec<Output>) -> bool {
         let (last, disk) = (self.disk.log().last().epoch(), &mut self.disk);
         if last <= disk.current_epoch() || disk.may_have_lost_data() {
@@ -523,7 +522,7 @@ impl Peer {
         }
     }
 
-    /// The accepted epoch. It may still be on its way to the disk.
+    /// The accepted epoch, which may not be durable yet.
     pub fn accepted_epoch(&self) -> Epoch {
         self.disk.accepted_epoch()
     }
@@ -549,7 +548,7 @@ impl Peer {
         self.configs.last_seen()
     }
 
-    /// How often this server gave up leading, before it served, because one of its voters looked for another leader.
+    /// How often this server gave up leading, before serving, because one of its voters went back to LOOKING.
     pub fn deserted(&self) -> u64 {
         self.deserted
     }
@@ -563,7 +562,7 @@ impl Peer {
         }
     }
 
-    /// Whether a learner is being brought up to date from the log.
+    /// Whether a learner is being synchronised from the log.
     pub fn needs_log(&self) -> bool {
         match &self.role {
             Role::Leading(leader) => leader.needs_log(),
@@ -572,7 +571,7 @@ impl Peer {
         }
     }
 
-    /// How many syncs wait at this leader.
+    /// How many sync requests are pending at this leader.
     pub fn syncs_that_wait(&self) -> usize {
         match &self.role {
             Role::Leading(leader) => leader.syncs_that_wait(),
@@ -580,7 +579,7 @@ impl Peer {
         }
     }
 
-    /// How many learners this server is bringing up to date, with a snapshot or without.
+    /// How many learners this server is synchronising, with or without a snapshot as given.
     pub fn syncs_under_way(&self, with_snapshot: bool) -> u64 {
         match &self.role {
             Role::Leading(leader) => leader.syncs_under_way(with_snapshot),

@@ -1,7 +1,7 @@
-//! A leader's proposals that it still needs, and how far its followers are behind.
+//! The proposals that a leader still needs in memory, and how far its followers lag.
 //!
-//! Works with batches to be cheap: an acknowledgement covers everything up to a zxid, and times and bytes are kept per
-//! batch. Answers to `Leader.outstandingProposals`, `toBeApplied` and `SyncLimitCheck`.
+//! Works on batches for efficiency: an ACK covers everything up to a zxid, and times and sizes are tracked per batch.
+//! Corresponds to Java's `Leader.outstandingProposals`, `toBeApplied` and `SyncLimitCheck`.
 
 use std::collections::VecDeque;
 
@@ -12,7 +12,8 @@ use super::{Timestamp, Txn};
 
 #[derive(Debug)]
 pub(super) struct Proposals {
-    /// Proposals of this epoch that are not yet both committed and durable here, so they cannot be read from the log.
+    /// Proposals of this epoch that are not yet both committed and locally durable, so they cannot be read from the
+    /// log.
     kept: VecDeque<Txn>,
     last: Zxid,
     committed: Zxid,
@@ -30,7 +31,7 @@ struct Batch {
 }
 
 impl Proposals {
-    /// No proposals yet, after a history that ends here.
+    /// No proposals yet, after a history that ends at `history`.
     pub(super) fn after(history: Zxid) -> Proposals {
         Proposals {
             kept: VecDeque::new(),
@@ -65,7 +66,7 @@ impl Proposals {
         self.committed = to;
     }
 
-    /// The kept proposals of (after, up_to].
+    /// The in-memory proposals in (after, up_to].
     pub(super) fn between(&self, after: Zxid, up_to: Zxid) -> impl Iterator<Item = &Txn> {
         let index = |zxid: Zxid| self.kept.partition_point(|txn| txn.zxid <= zxid);
         let first = index(after);
@@ -83,14 +84,14 @@ impl Proposals {
         while pop_if(&mut self.batches, |batch| batch.last <= zxid).is_some() {}
     }
 
-    /// When the oldest batch was proposed that a follower has not acknowledged, if it has acknowledged up to `acked`.
+    /// When the oldest batch that `acked` does not fully cover was proposed.
     pub(super) fn waits_since(&self, acked: Zxid) -> Option<Timestamp> {
         let first = self.batches.partition_point(|batch| batch.last <= acked);
         self.batches.get(first).map(|batch| batch.at)
     }
 
-    /// Bytes that are committed, and that such a follower has not acknowledged. Only whole batches count. What is not
-    /// committed does not: the quorum lacks it as well.
+    /// Committed bytes that a follower at `acked` has not acknowledged. Only whole batches count. Uncommitted bytes do
+    /// not count, because the quorum lacks them as well.
     pub(super) fn bytes_behind(&self, acked: Zxid) -> u64 {
         let after = |zxid| self.batches.partition_point(|batch| batch.last <= zxid);
         let bytes_before = |at| {

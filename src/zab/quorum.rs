@@ -1,7 +1,7 @@
-//! Decides whether enough voters agree, and what enough of them have reached.
+//! Decides whether a set of voters is a quorum, and finds the highest value that a quorum has reached.
 //!
-//! Pure functions, without messages or time. Answers to `QuorumMaj`, `QuorumHierarchical` and the ack sets of
-//! `SyncedLearnerTracker`.
+//! Pure functions, without messages or time. Corresponds to Java's `QuorumMaj`, `QuorumHierarchical` and the ack sets
+//! of `SyncedLearnerTracker`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,8 +54,8 @@ impl Quorum {
         self.voters.binary_search(&id).is_ok()
     }
 
-    /// Whether this server can lead. A server without weight never wins an election. An unknown server has weight 0 if
-    /// there are groups, and 1 if there are none.
+    /// Whether this server can lead. A zero-weight server never wins an election. An unknown server has weight 0 if
+    /// there are groups, and 1 otherwise.
     pub fn has_weight(&self, id: ServerId) -> bool {
         match &self.groups {
             Groups::None => true,
@@ -79,8 +79,8 @@ impl Quorum {
             Groups::Weighted(groups) => {
                 let mut of_groups = Vec::with_capacity(groups.len());
                 for group in groups {
-                    // If the voters of a group cannot reach more than half of its weight, the group never agrees. It
-                    // counts all the same, as a group that has reached nothing.
+                    // A group whose voters cannot exceed half of its weight never agrees. It still counts, as a group
+                    // that has reached nothing.
                     of_groups.push(group.horizon(&reached));
                 }
                 return enough_groups(of_groups);
@@ -113,7 +113,7 @@ impl Group {
     }
 }
 
-/// A negative weight counts as 0, but its group counts, as it does in Java. So each quorum here contains one of Java's.
+/// A negative weight counts as 0, but its group still counts, as in Java. So every quorum here contains a Java quorum.
 fn groups(membership: &Membership) -> Vec<Group> {
     let weights = membership.effective_weights();
     let mut groups: BTreeMap<i64, Group> = BTreeMap::new();
@@ -154,7 +154,7 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// The original's rule, taken literally and slow.
+    /// Reference implementation: Java's rule, literal and slow.
     fn twin_met(membership: &Membership, set: &BTreeSet<ServerId>) -> bool {
         if !membership.is_hierarchical() {
             return set.len() > membership.voters().count() / 2;

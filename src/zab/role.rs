@@ -1,4 +1,4 @@
-//! What all roles share: their context, and the reasons for their end.
+//! What all roles share: their context, and the reasons why they end.
 //!
 //! Only `peer` ends a role.
 
@@ -15,7 +15,7 @@ use super::disk::Disk;
 use super::sync_plan::{SyncPlan, plan_sync};
 use super::{Output, PeerConfig, Timestamp, Txn};
 
-/// What a peer keeps from one role to the next. It is lent to the role for one step.
+/// The peer's state that outlives roles, lent to the current role for one step.
 pub(super) struct Ctx<'a> {
     pub(super) now: Timestamp,
     pub(super) config: &'a PeerConfig,
@@ -29,7 +29,7 @@ impl Ctx<'_> {
         self.out.push(Output::Send(link, packet));
     }
 
-    /// How to bring a learner, whose log ends at `learner`, to `end`.
+    /// How to synchronise a learner whose log ends at `learner` up to `end`.
     pub(super) fn plan_sync(&self, learner: Zxid, end: Zxid) -> SyncPlan {
         let needs_snapshot = self.disk.is_from_backup(learner) || self.disk.is_far_behind(learner);
         match self.config.always_snapshot || needs_snapshot {
@@ -38,9 +38,10 @@ impl Ctx<'_> {
         }
     }
 
-    /// The same for a leader that does not serve yet. Its snapshot has no zxid of the new epoch, so it may be below the
-    /// learner's log. Java's learners keep that log, and apply its tail when they restart. So the tail is cut instead. A
-    /// learner with a transaction of a later epoch has `end`, because that epoch began with all of this leader's history.
+    /// The same for a leader that is not serving yet. Its snapshot has no zxid of the new epoch, so the snapshot may be
+    /// behind the learner's log. Java learners keep that log and replay its tail on restart, so the tail is truncated
+    /// instead. A learner with a transaction of a later epoch has `end`, because that epoch started with all of this
+    /// leader's history.
     pub(super) fn plan_first_sync(&self, learner: Zxid, end: Zxid) -> SyncPlan {
         let has_tail = learner > end && learner.counter() != 0 && end.counter() != 0;
         match has_tail && !self.config.always_snapshot && !self.disk.is_from_backup(end) {
@@ -49,8 +50,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// Sends DIFF, TRUNC or the snapshot. Returns the zxid from which the learner needs the transactions. `None` for a
-    /// snapshot: its zxid is known when it was sent.
+    /// Sends DIFF, TRUNC or the snapshot. Returns the zxid after which the learner needs transactions, or `None` for a
+    /// snapshot, whose zxid is only known once it has been sent.
     pub(super) fn open_sync(&mut self, link: LinkId, plan: SyncPlan, end: Zxid) -> Option<Zxid> {
         match plan {
             SyncPlan::Diff { after } => {
@@ -68,7 +69,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// The configuration that a transaction proposes, if it does. From now on it is the last one seen.
+    /// If the transaction proposes a configuration, records it as the last seen one and returns it.
     pub(super) fn see(&mut self, txn: &Txn) -> Option<Membership> {
         let config = reconfig_of(txn)?;
         self.configs.see(config.clone(), self.disk, self.out);
@@ -83,17 +84,17 @@ impl Ctx<'_> {
 /// Why a role ends, and what comes next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// An election.
+    /// Start an election.
     Look(String),
-    /// An election after a pause. Without the pause the same unsuitable leader would be found again.
+    /// Start an election after a pause. Without the pause the same unsuitable leader would be found again.
     LookLater(String),
-    /// Leaves the election to the other servers, if they are a quorum.
+    /// Leave the election to the other servers, which form a quorum.
     GiveWay,
-    /// An election. The next leader's epoch has to be above this one, which a voter has accepted.
+    /// Start an election. The next leader's epoch has to be above this one, which a voter has accepted.
     Outdated(Epoch),
-    /// Joining the same leader again, to get a snapshot from it.
+    /// Rejoin the same leader to get a snapshot.
     Resync(String),
-    /// The leader that a reconfiguration named, without an election.
+    /// Switch to the leader that a reconfiguration designated, without an election.
     Designated(ServerId),
 }
 
@@ -111,9 +112,9 @@ pub(super) fn simple(kind: PacketKind, zxid: Zxid) -> QuorumPacket {
     QuorumPacket::new(kind, zxid.0)
 }
 
-/// The configuration that a transaction proposes. `None` if it is no reconfiguration.
+/// The configuration that a transaction proposes. `None` if it is not a reconfiguration.
 pub(super) fn reconfig_of(txn: &Txn) -> Option<Membership> {
-    // The position of the type in the header. Looking at it saves decoding most transactions.
+    // The offset of the type in the header. Checking it first avoids decoding most transactions.
     const TYPE_AT: std::ops::Range<usize> = 28..32;
     if txn.bytes.get(TYPE_AT)? != OpCode::RECONFIG.0.to_be_bytes() {
         return None;
@@ -128,7 +129,7 @@ pub(super) fn membership(text: &[u8]) -> Option<Membership> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Handles a packet without a transaction, at a learner that serves.
+/// Handles a packet that carries no transaction, on a serving learner.
 pub(super) fn about_no_transaction(
     link: LinkId,
     packet: QuorumPacket,

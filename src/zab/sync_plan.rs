@@ -1,7 +1,7 @@
-//! Decides how a leader brings a learner up to date: learner's last zxid, own log -> DIFF, TRUNC or SNAP.
+//! Chooses how a leader synchronises a learner: learner's last zxid, leader's log -> DIFF, TRUNC or SNAP.
 //!
-//! A pure function with a table. If it is not certain that the log continues the learner's history, the plan is SNAP,
-//! which is always right. Answers to `LearnerHandler.syncFollower`.
+//! A pure function with table-driven tests. Unless the log certainly continues the learner's history, the plan is SNAP,
+//! which is always safe. Corresponds to Java's `LearnerHandler.syncFollower`.
 
 use crate::ids::Zxid;
 
@@ -9,13 +9,13 @@ use super::LogShape;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncPlan {
-    /// The learner's history is the beginning of this leader's. It lacks what comes after this zxid.
+    /// The learner's history is a prefix of the leader's, and ends at this zxid.
     Diff {
         after: Zxid,
     },
     /// The learner has `to`, and has to drop everything after it. No transactions may follow a TRUNC: until NEWLEADER,
-    /// Java's learners apply them in memory only. If the connection breaks then, they go on with that tree and a log
-    /// with a gap.
+    /// Java learners apply them only in memory. If the connection breaks at that point, they continue with that tree
+    /// and a gap in the log.
     Trunc {
         to: Zxid,
     },
@@ -23,7 +23,7 @@ pub enum SyncPlan {
 }
 
 impl SyncPlan {
-    /// The plan as the log describes it.
+    /// Describes the plan for a log message.
     pub fn told(self, end: Zxid) -> String {
         match self {
             SyncPlan::Diff { after } if after == end => format!("has all up to zxid {end}"),
@@ -34,8 +34,8 @@ impl SyncPlan {
     }
 }
 
-/// Only the part of `log` up to `end` counts. What was proposed later is sent as proposals. A learner that lacks more
-/// than `history_max` transactions gets a snapshot.
+/// Only the part of `log` up to `end` counts. Later entries are sent as proposals. A learner that lacks more than
+/// `history_max` transactions gets a snapshot.
 pub fn plan_sync(learner: Zxid, log: &LogShape, end: Zxid, history_max: u64) -> SyncPlan {
     let plan = place(learner, log, end);
     let after = match plan {
@@ -61,8 +61,8 @@ fn place(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
     };
     if learner.counter() == 0 {
         // The learner led an epoch, or got a snapshot from a leader, before anything was proposed in that epoch. That
-        // leader was established, so all history before its epoch is committed, and this leader has it.
-        // But if the log has only later epochs, it may continue a backup that lacks a part of that history.
+        // leader was established, so all history before the epoch is committed, and this leader has it. But a log with
+        // only later epochs may continue a restored backup that lacks part of that history.
         let may_be_restored = floor == log.base() && !log.contains(learner.next());
         return match learner < end && !may_be_restored {
             true => SyncPlan::Diff { after: floor },
@@ -70,7 +70,7 @@ fn place(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
         };
     }
     // Within an epoch, proposals reach a learner without gaps. So a learner with a later zxid of the same epoch has
-    // `floor`. If the epochs differ, nothing is certain. A counter of 0 is no transaction.
+    // `floor`. If the epochs differ, nothing is certain. A zxid with counter 0 is not a transaction.
     match floor == end && floor.epoch() == learner.epoch() && floor.counter() != 0 {
         true => SyncPlan::Trunc { to: floor },
         false => SyncPlan::Snap,

@@ -1,17 +1,17 @@
-//! Votes: which of two is better, and which support the same leader.
+//! Votes: how they are ordered, and when two support the same leader.
 //!
-//! Answers to `Vote` and to `FastLeaderElection.totalOrderPredicate`.
+//! Corresponds to Java's `Vote` and `FastLeaderElection.totalOrderPredicate`.
 
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::proto::election::{Notification, PeerState};
 
-/// The leader that a server votes for, and why.
+/// A proposed leader and its credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
     pub leader: ServerId,
-    /// The end of that server's log.
+    /// The last zxid in the proposed leader's log.
     pub zxid: Zxid,
-    /// The round in which the vote was given.
+    /// The round in which the vote was cast.
     pub round: i64,
     /// The epoch of that log. In a running ensemble, the epoch of the ensemble.
     pub peer_epoch: Epoch,
@@ -22,7 +22,7 @@ impl Vote {
     pub const NOBODY: ServerId = ServerId(i64::MIN);
     pub const NO_HISTORY: Zxid = Zxid(i64::MIN);
     pub const NO_EPOCH: Epoch = Epoch(i64::MIN);
-    /// The end of the log is unknown. The vote of such a server does not count.
+    /// The end of the log is unknown. A vote with this zxid does not count.
     pub const LOST_DATA: Zxid = Zxid(-1);
 
     pub fn of(notification: &Notification) -> Vote {
@@ -34,26 +34,26 @@ impl Vote {
         }
     }
 
-    /// The longer history wins. If they are equal, the larger server id.
+    /// The more recent history wins. Ties go to the larger server id.
     pub fn is_better_than(&self, other: &Vote) -> bool {
         let key = |vote: &Vote| (vote.peer_epoch, vote.zxid, vote.leader);
         key(self) > key(other)
     }
 }
 
-/// A vote that was received.
+/// A vote received from another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Received {
     pub vote: Vote,
     pub state: PeerState,
-    /// 0 from servers without versions.
+    /// 0 if the notification has no version field.
     pub version: i32,
 }
 
 impl Received {
-    /// Whether both support the same leader. For servers that have a leader, zxid and round are not compared: they are
-    /// of the election that found it, or of what such a server heard later (ZOOKEEPER-1805). Servers without versions
-    /// do not update the epoch of their vote either (ZOOKEEPER-1732).
+    /// Whether both support the same leader. For servers that have a leader, zxid and round are not compared: they come
+    /// from the election that found the leader, or from what the server heard later (ZOOKEEPER-1805). Servers that send
+    /// no version do not update the epoch of their vote either (ZOOKEEPER-1732).
     pub fn agrees_with(&self, other: &Received) -> bool {
         if self.state == PeerState::Looking || other.state == PeerState::Looking {
             return self.vote == other.vote;

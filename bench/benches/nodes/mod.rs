@@ -41,7 +41,7 @@ pub fn filled() -> (Tree, Vec<String>) {
     for path in &leaves {
         add(&mut tree, path);
     }
-    // A checkpoint has taken all changes, as in a server that has run for a while.
+    // Drains the changes as a checkpoint would, to resemble a server that has run for a while.
     let mut image = tree.begin_image();
     while tree.take_nodes(&mut image, usize::MAX, |_, _| ()) {}
     (tree, leaves)

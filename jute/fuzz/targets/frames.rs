@@ -1,5 +1,4 @@
-//! A stream that is cut at any place gives the same frames from both readers, and never takes more memory than the
-//! limit.
+//! However a stream is chunked, both decoders yield the same frames, and no frame exceeds the limit.
 
 #![no_main]
 

@@ -1,7 +1,6 @@
-//! Decodes any bytes as every record of the protocol. Decoding never panics, and a decoded record is encoded and
-//! decoded to itself.
+//! Decodes arbitrary bytes as every protocol record. Decoding must not panic, and a decoded record must round-trip.
 //!
-//! The records are included by path, because the server's package would bring its storage engine along.
+//! The records are included by path, because depending on the server crate would pull in the storage engine.
 
 #![no_main]
 
@@ -15,8 +14,7 @@ mod proto;
 #[path = "../../../compat-tests/protocol/golden/records/list.rs"]
 mod list;
 
-/// Whether text in `encoded` may hold the surrogates of a character above U+FFFF, which the original writes but does
-/// not read back.
+/// Whether `encoded` may contain the surrogates of a character above U+FFFF, which Java writes but does not read back.
 fn has_surrogates(encoded: &[u8]) -> bool {
     let mut pairs = encoded.windows(2);
     pairs.any(|pair| pair[0] == 0xed && pair[1] >= 0xa0)

@@ -1,7 +1,7 @@
-//! The AdminServer's commands: their names, requirements and answers. Text and figures only: the HTTP server checks
-//! permissions, runs the command and sends the answer.
+//! The AdminServer's commands: names, requirements and responses. Formatting only: the HTTP server checks permissions,
+//! runs the command and sends the response.
 //!
-//! Answers to Java's `Commands`.
+//! Corresponds to Java's `Commands`.
 
 mod replies;
 #[cfg(test)]
@@ -14,30 +14,30 @@ use std::collections::HashMap;
 
 use crate::json::{Json, Object};
 
-/// Arguments by name. If one occurs twice, the first one counts.
+/// Arguments by name. If a name is repeated, the first value wins.
 pub type Arguments = HashMap<String, String>;
 
 pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
-/// How a command is carried out.
+/// How a command is executed.
 #[derive(Clone, Copy)]
 pub enum Action {
-    /// The data of [`AdminSource`] is enough.
+    /// Needs only the data from [`AdminSource`].
     Reply(fn(&dyn AdminSource, &Arguments, &mut Object)),
-    /// The same, but clients can make the answer long.
+    /// Like `Reply`, but clients can make the response arbitrarily large.
     List(fn(&dyn AdminSource, &Arguments, &mut Object)),
-    /// These transfer binary data, and need the tree and the disk.
+    /// `Snapshot` and `Restore` transfer binary data and need the tree and the disk.
     Snapshot,
     Restore,
-    /// The answer depends on the client's permissions.
+    /// The response depends on the client's permissions.
     Children,
     Shed,
 }
 
 pub struct Command {
-    /// Answers contain the first name.
+    /// The primary name, which appears in responses, followed by aliases.
     pub names: &'static [&'static str],
-    /// Gives an error if this server does not serve clients.
+    /// The command fails while this server is not serving clients.
     pub needs_server: bool,
     pub action: Action,
 }
@@ -47,7 +47,7 @@ impl Command {
         self.names[0]
     }
 
-    /// Whether the client needs all permissions for the root.
+    /// Whether the client needs all permissions on the root znode.
     pub fn needs_auth(&self) -> bool {
         matches!(
             self.action,
@@ -55,7 +55,7 @@ impl Command {
         )
     }
 
-    /// Whether it goes through the directories, whose disk may hang.
+    /// Whether the command scans the data directories, and so may block on a hung disk.
     pub fn reads_directories(&self) -> bool {
         matches!(self.name(), "dirs" | "server_stats" | "stats")
     }
@@ -106,11 +106,10 @@ const fn binary(names: &'static [&'static str], action: Action) -> Command {
     }
 }
 
-/// Only this server has it: lists nodes that the client may read. It is not on the page of links, which is that of the
-/// original.
+/// An extension: lists the znodes that the client may read. Omitted from the index page, which matches Java's.
 static CHILDREN: Command = binary(&["children"], Action::Children);
 
-/// Sorted by the first name, as on the page of links.
+/// Sorted by primary name, as on the index page.
 pub const COMMANDS: &[Command] = &[
     command(&["configuration", "conf", "config"], replies::configuration),
     command(
@@ -159,12 +158,12 @@ pub fn find(name: &str) -> Option<&'static Command> {
         .find(|command| command.names.contains(&name))
 }
 
-/// An answer that only has the members of every answer.
+/// A response with only the common fields, `command` and `error`.
 pub fn bare(name: &str, error: Option<&str>) -> Object {
     finished(Object::default(), name, error)
 }
 
-/// Adds the members that every answer has. If the command has set an error, that is kept.
+/// Adds the common fields, `command` and `error`. An error set by the command is preserved.
 pub fn finished(mut members: Object, name: &str, error: Option<&str>) -> Object {
     let has_own = members.get("error").is_some();
     members.put("command", name);
@@ -174,7 +173,7 @@ pub fn finished(mut members: Object, name: &str, error: Option<&str>) -> Object 
     members
 }
 
-/// Runs a command that only needs the data of [`AdminSource`].
+/// Runs a command that needs only the data from [`AdminSource`].
 pub fn run(
     command: &Command,
     reply: fn(&dyn AdminSource, &Arguments, &mut Object),
@@ -186,7 +185,7 @@ pub fn run(
     finished(members, command.name(), None)
 }
 
-/// The page that links to every command.
+/// The index page, with a link to every command.
 pub fn links(command_url: &str) -> String {
     let lines = COMMANDS.iter().map(|command| {
         let name = command.name();

@@ -1,4 +1,4 @@
-//! The answers of the commands, with their members in Java's order.
+//! Builds each command's response, with the fields in Java's order.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -15,11 +15,11 @@ use crate::admin::{process, version};
 use crate::ids::Zxid;
 use crate::json::{Json, Object};
 
-/// Limit for lists of watches: a server may have millions, and anyone may request the list.
+/// Caps watch listings: a server may have millions of watches, and anyone may request the list.
 const WATCHES_MAX: usize = 500_000;
-/// Upstream's version of the digest.
+/// Java's digest version.
 const DIGEST_VERSION: i64 = 2;
-/// Upstream's name for the state of a member without a leader.
+/// Java's name for the state of a member without a leader.
 const LOOKING: &str = "leaderelection";
 
 pub(super) fn configuration(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
@@ -58,7 +58,7 @@ fn put_connections(
 }
 
 fn brief(connection: &ConnectionView) -> Object {
-    // The address in Java's format, without the slash that precedes an address without a host name.
+    // Java's address format, minus the leading slash of an address without a host name.
     let address = Address(connection.peer).to_string();
     Object::default()
         .with("remote_socket_address", address.trim_start_matches('/'))
@@ -70,7 +70,7 @@ fn brief(connection: &ConnectionView) -> Object {
 
 fn whole(connection: &ConnectionView) -> Object {
     let out = brief(connection);
-    // Before a session begins, Java shows the initial values of its fields.
+    // For a connection without a session, Java shows the initial field values.
     let none = ConnectionSession {
         id: 0,
         last_operation: "NA",
@@ -157,7 +157,7 @@ pub(super) fn hash(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
         Object::default()
             .with("zxid", zxid)
             .with("digest_version", DIGEST_VERSION)
-            // Java's long, which has a sign.
+            // Java prints a signed long.
             .with("digest", digest.cast_signed())
     });
     out.put("digests", digests.collect::<Vec<_>>());
@@ -203,7 +203,7 @@ pub(super) fn monitor(source: &dyn AdminSource, _: &Arguments, out: &mut Object)
     source.metrics().dump(&mut sink);
 }
 
-/// There are no figures about connections of observers, so there is nothing to reset.
+/// A no-op: this server keeps no statistics for observer connections.
 pub(super) fn observer_connection_stat_reset(_: &dyn AdminSource, _: &Arguments, _: &mut Object) {}
 
 pub(super) fn observers(source: &dyn AdminSource, _: &Arguments, out: &mut Object) {
@@ -299,7 +299,7 @@ pub(super) fn watch_summary(source: &dyn AdminSource, _: &Arguments, out: &mut O
     out.put("num_total_watches", summary.watches);
 }
 
-/// Headings, each with a list.
+/// Builds a JSON object that maps each heading to a list.
 #[derive(Default)]
 struct Groups {
     groups: Object,
@@ -364,7 +364,7 @@ pub(super) fn zab_state(source: &dyn AdminSource, _: &Arguments, out: &mut Objec
         return out.put("zabstate", "");
     };
     let address = |(host, port): (String, u16)| {
-        // Upstream prints all fields of a Java object; only these contain information.
+        // Java serializes all fields of the address object; only host and port are informative.
         Json::from(format!("{host}:{port}"))
     };
     let zxid = Zxid(zab.last_zxid);

@@ -1,5 +1,4 @@
-//! Tests the names of commands and the common members of answers. The test suite of the AdminServer compares all
-//! members with Java's.
+//! Tests command names and the common response fields. The AdminServer test suite compares all fields with Java's.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -1,27 +1,27 @@
-//! The data that only the AdminServer shows. The server provides it.
+//! Data that only the AdminServer shows, supplied by the server.
 
 use std::net::SocketAddr;
 
 use crate::admin::four_letter::{ConnectionView, StatusSource};
 
-/// The data of four-letter words, and more. The rules of [`StatusSource`] also hold for these methods.
+/// Extends the data source of the four-letter commands. The rules of [`StatusSource`] apply to these methods too.
 pub trait AdminSource: StatusSource {
     /// The whole text of the configuration file.
     fn initial_configuration(&self) -> String;
     /// The settings that would be Java system properties, by name. Passwords are hidden.
     fn system_properties(&self) -> Vec<(String, String)>;
-    /// `None` before the first one since the start.
+    /// `None` if no checkpoint has been taken since startup.
     fn last_snapshot(&self) -> Option<SnapshotView>;
-    /// How many syncs took longer than the threshold for warnings.
+    /// The number of fsyncs that exceeded the warning threshold.
     fn slow_syncs(&self) -> u64;
     /// All connections, and whether each is encrypted.
     fn all_connections(&self, each: &mut dyn FnMut(ConnectionView, bool));
-    /// `None`: there is no ensemble.
+    /// `None` in standalone mode.
     fn leader(&self) -> Option<LeaderView>;
     fn zab(&self) -> Option<ZabView>;
     /// Observers that get their transactions from this server.
     fn observers(&self) -> Vec<LearnerView>;
-    /// The voters; empty without an ensemble.
+    /// Empty in standalone mode.
     fn voters(&self) -> Vec<VoterView>;
 }
 
@@ -35,13 +35,13 @@ pub struct SnapshotView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderView {
     pub is_self: bool,
-    /// -1: none.
+    /// -1 if there is no leader.
     pub id: i64,
-    /// Empty if it is unknown.
+    /// Empty if unknown.
     pub address: String,
 }
 
-/// The state of a member in the protocol of its ensemble.
+/// A member's ZAB state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZabView {
     pub id: i64,
@@ -66,6 +66,6 @@ pub struct VoterView {
     pub id: i64,
     pub server_addresses: Vec<String>,
     pub election_addresses: Vec<String>,
-    /// Empty if it is unknown.
+    /// Empty if unknown.
     pub client_address: String,
 }

@@ -1,7 +1,7 @@
-//! Limits how many long lists, of watches or ephemerals, are made and sent at a time.
+//! Limits how many large listings of watches or ephemerals are built and sent concurrently.
 //!
-//! A list is made at once and then waits in the connection's output. So a few slow readers would hold several times the
-//! memory of the longest list. If too many are being sent, a client gets an error and has to ask again later.
+//! A listing is built in one piece and then sits in the connection's output buffer, so a few slow readers could pin
+//! several times the memory of the largest listing. Over the limit, the client gets an error and must retry later.
 
 use std::net::IpAddr;
 
@@ -10,12 +10,13 @@ use parking_lot::Mutex;
 use super::{Answer, StatusSource, Whitelist, Word, answer};
 use crate::turns::{Turn, Turns};
 
-/// Shorter lists do not count.
+/// Smaller listings do not count against `LONG_MAX`.
 const LONG_BYTES_MIN: usize = 1 << 20;
 const LONG_MAX: usize = 1;
-/// This many addresses may have one more long list each.
+/// Beyond `LONG_MAX`, this many client addresses may each have one large listing in flight.
 const SPARE_LONG_MAX: usize = 2;
-/// Requests whose list is being made, one at a time, or waits for its turn. As many addresses may ask for one more each.
+/// Limit on listing requests that are queued or being built (one at a time). Beyond the limit, the same number of
+/// client addresses may each add one request.
 const ASKED_MAX: usize = 8;
 
 pub struct Lists {
@@ -34,13 +35,13 @@ impl Default for Lists {
     }
 }
 
-/// Whether the answer may take long: then no thread that serves clients should make it.
+/// Whether the response may be slow to build, and so must not be built on a thread that serves clients.
 pub fn is_list(word: Word) -> bool {
     matches!(word, Word::Dump | Word::Wchc | Word::Wchp | Word::Wchs)
 }
 
 impl Lists {
-    /// As [`answer`]. The second value has to be kept as long as the text.
+    /// Like [`answer`], but subject to the limits. Hold the returned permit for as long as the text is buffered.
     pub fn answer(
         &self,
         asker: IpAddr,
@@ -55,7 +56,7 @@ impl Lists {
         let asked = self.asked.take(asker);
         let turn = asked.as_ref().map(|_| self.turn.lock());
         let long = turn.as_ref().and_then(|_| self.long.take(asker));
-        // `wchs` goes through all watches, but its answer is short.
+        // `wchs` scans all watches, but its response is short.
         let has_room = word == Word::Wchs || long.is_some();
         if turn.is_none() || !has_room {
             let name = word.name();

@@ -1,6 +1,6 @@
-//! Four-letter words: recognizing them, the permission to use them, and their answers.
+//! Four-letter commands: parsing, the whitelist, and the responses.
 //!
-//! The connection reads the word and writes the answer; a `StatusSource` provides the data. Answers to Java's
+//! The connection reads the command and writes the response; a `StatusSource` supplies the data. Corresponds to Java's
 //! `FourLetterCommands` and `server.command`.
 
 mod lists;
@@ -19,17 +19,16 @@ pub use view::{
 pub use whitelist::Whitelist;
 pub use word::Word;
 
-/// What the connection has to do after a word.
+/// What the connection must do after a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// Write this, then close.
     Text(String),
-    /// Close without an answer.
+    /// Close without a response.
     Close,
 }
 
-/// The answer to `word`. `argument` contains as many bytes as `Word::argument_len` says. A client that sent fewer gets
-/// no answer.
+/// Executes `word`. `argument` should hold `Word::argument_len` bytes; a client that sent fewer gets no response.
 pub fn answer(
     word: Word,
     argument: &[u8],
@@ -43,7 +42,7 @@ pub fn answer(
         ));
     }
     match word {
-        // Even if it is allowed, it is no command.
+        // Not a real command, even when whitelisted.
         Word::TelnetClose => Answer::Close,
         Word::Stmk => match argument.first_chunk() {
             Some(mask) => {

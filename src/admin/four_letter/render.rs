@@ -1,4 +1,4 @@
-//! The text of the answers.
+//! Formats the responses to four-letter commands.
 
 use std::fmt::{self, Write};
 use std::ops::ControlFlow;
@@ -12,10 +12,10 @@ use crate::admin::{process, version};
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
-/// Limit for lists of watches: a server may have millions, and anyone may request the list.
+/// Caps watch listings: a server may have millions of watches, and anyone may request the list.
 pub const WATCH_LIST_BYTES_MAX: usize = 64 << 20;
 
-/// The answer to an allowed word that is a command.
+/// The response to a whitelisted command.
 pub(super) fn reply(word: Word, source: &dyn StatusSource) -> String {
     let mut out = String::new();
     write_reply(word, source, &mut out).expect("a String takes everything");
@@ -31,7 +31,7 @@ fn write_reply(word: Word, source: &dyn StatusSource, out: &mut String) -> fmt::
         (Word::Isro, None) => out.write_str("null"),
         (Word::Isro, Some(super::ServerState::ReadOnly)) => out.write_str("ro"),
         (Word::Isro, Some(_)) => out.write_str("rw"),
-        // The only one of these answers without a line end.
+        // The only "not serving" response without a trailing newline.
         (Word::Hash, None) => out.write_str(NOT_SERVING),
         (_, None) => writeln!(out, "{NOT_SERVING}"),
         (Word::Stat | Word::Srvr, Some(state)) => status(word, state, source, out),
@@ -65,7 +65,7 @@ fn write_reply(word: Word, source: &dyn StatusSource, out: &mut String) -> fmt::
             source.reset_server();
             out.write_str("Server stats reset.\n")
         }
-        // These are answered before.
+        // Handled by the caller.
         (Word::Stmk | Word::TelnetClose, Some(_)) => Ok(()),
     }
 }
@@ -78,7 +78,7 @@ fn environment(out: &mut String) -> fmt::Result {
     Ok(())
 }
 
-/// A line of `srvr` that is only there if something is wrong.
+/// Label of an `srvr` line that appears only when such znodes exist.
 pub const LONG_NODES: &str = "Nodes nearly too long for clients";
 
 fn status(
@@ -137,7 +137,7 @@ fn for_each_connection(
     result
 }
 
-/// Ends without the closing parenthesis, because `cons` adds more.
+/// Omits the closing parenthesis, because `cons` appends more fields.
 fn brief(connection: &ConnectionView, out: &mut String) -> fmt::Result {
     let ConnectionView {
         peer,
@@ -226,7 +226,7 @@ fn config(source: &dyn StatusSource, out: &mut String) -> fmt::Result {
     let Some(membership) = ensemble.membership else {
         return Ok(());
     };
-    // The space at the end is needed: a tool searches for it.
+    // The trailing space is required: an external tool matches on it.
     writeln!(out, "membership: ")?;
     out.write_str(&membership)
 }
@@ -344,7 +344,7 @@ fn monitor(state: super::ServerState, source: &dyn StatusSource, out: &mut Strin
     result
 }
 
-/// The values of `mntr` that are not metrics, in its order.
+/// Emits the `mntr` values that do not come from `Metrics`, in `mntr` order.
 pub fn gauges(source: &dyn StatusSource, sink: &mut Sink<'_>) {
     server_gauges(source.server(), sink);
     other_gauges(source, sink);

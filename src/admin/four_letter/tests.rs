@@ -10,7 +10,7 @@ use crate::admin::stats::Sizes;
 use crate::admin::version;
 use crate::proto::OpCode;
 
-/// A server with the values of the expected texts.
+/// A fake server that supplies the values in the expected responses.
 struct Fake {
     state: Option<ServerState>,
     serves_clients: bool,
@@ -511,7 +511,7 @@ fn only_so_many_long_lists_of_watches_are_under_way() {
     assert!(is_list(Word::Wchs), "it goes through all watches");
     assert!(ask(&fake, Word::Wchs).0.contains("Total watches"));
     drop(held);
-    // Short lists do not count.
+    // Short listings do not count against the limit.
     fake.endless = false;
     let short: Vec<_> = (0..9).map(|_| ask(&fake, Word::Wchp)).collect();
     assert!(
@@ -580,7 +580,7 @@ fn mntr() {
             "{line}"
         );
     }
-    // An agent that reads lines with a pattern stops at the first line that does not match.
+    // A monitoring agent that parses lines with a regex stops at the first line that does not match.
     for line in text.lines() {
         let (key, value) = line.split_once('\t').unwrap();
         assert!(
@@ -632,7 +632,7 @@ fn envi() {
 
 #[test]
 fn the_version_suits_its_parsers() {
-    // Clients decide by the first two numbers; agents cut the text at ", " and at the first hyphen.
+    // Clients check the major and minor version; monitoring agents split the text at ", " and at the first hyphen.
     let (version, built) = version::FULL.split_once(", built on ").unwrap();
     let (numbers, revision) = version.split_once('-').unwrap();
     let numbers: Vec<u32> = numbers.split('.').map(|n| n.parse().unwrap()).collect();

@@ -1,4 +1,4 @@
-//! The data for the answers. The server provides it.
+//! The data behind the four-letter commands, supplied by the server.
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -7,25 +7,26 @@ use crate::admin::metrics::{Metrics, Sink};
 use crate::admin::stats::Sizes;
 use crate::proto::OpCode;
 
-/// Provides the data. Each method is called at most once for a word, only if the word needs it, and from the task of
-/// the connection that sent the word. So no method may wait for that connection.
+/// Supplies the data. A method is called only if the command needs it, and the requesting connection waits for the
+/// result, so no method may block on that connection.
 pub trait StatusSource {
-    /// `None`: the server does not serve clients (no leader, syncing, or shutting down). Then only the trace mask is
-    /// read.
+    /// `None` if the server is not serving clients (no leader, syncing, or shutting down). In that case only the trace
+    /// mask is read.
     fn state(&self) -> Option<ServerState>;
-    /// False for a leader that leaves clients to the other members. Then the words answer as if it did not serve.
+    /// False for a leader that leaves clients to the other members. Commands then respond as if the server were not
+    /// serving.
     fn serves_clients(&self) -> bool {
         true
     }
     /// For `stat`, `srvr` and `mntr`.
     fn server(&self) -> ServerView;
-    /// The number of nodes that are nearly too long for clients, for `stat` and `srvr`.
+    /// The number of znodes that are close to the size limit of clients, for `stat` and `srvr`.
     fn long_nodes(&self) -> usize {
         0
     }
     /// For `mntr`.
     fn gauges(&self) -> Gauges;
-    /// Further gauges, for the role of this server and for its quotas.
+    /// Role-specific and quota gauges.
     fn more_gauges(&self, _sink: &mut Sink<'_>) {}
     fn metrics(&self) -> &Metrics;
     /// For example `leading - broadcast`; only in an ensemble.
@@ -37,26 +38,26 @@ pub trait StatusSource {
     /// For `dirs` and `conf`: the size of the data directory and of the log directory in bytes.
     fn directory_sizes(&self) -> (u64, u64);
 
-    /// The connections of the same listener, including the one that sent the word.
+    /// The connections on the same listener, including the one that sent the command.
     fn connections(&self, each: &mut dyn FnMut(ConnectionView));
     /// The global sessions, which the whole ensemble knows.
     fn global_sessions(&self) -> GlobalSessions;
-    /// Local sessions by the time at which they expire, ascending; `None` if the server has no local sessions.
+    /// Local sessions bucketed by expiry time, ascending; `None` if local sessions are disabled.
     fn local_session_buckets(&self) -> Option<Vec<ExpiryBucket>> {
         None
     }
-    /// Connections by the time at which they are closed if they stay idle, ascending. May be empty.
+    /// Connections bucketed by idle deadline, ascending. May be empty.
     fn connection_buckets(&self) -> Vec<ConnectionBucket> {
         Vec::new()
     }
-    /// Sessions with ephemerals, and the paths of these. A very long list is cut.
+    /// Sessions that own ephemerals, with the paths. A very long list is truncated.
     fn ephemerals(&self) -> Vec<(i64, Vec<String>)>;
 
     /// Data and exists watches; child watches are not shown.
     fn watch_summary(&self) -> WatchSummary;
-    /// A `WatchLine::Session` and then its paths, for each session; stops when told to.
+    /// For each session, emits a `WatchLine::Session` and then the watched paths. Stops on `Break`.
     fn watches_by_session(&self, line: &mut dyn FnMut(WatchLine<'_>) -> ControlFlow<()>);
-    /// A `WatchLine::Path` and then its sessions, for each path; stops when told to.
+    /// For each path, emits a `WatchLine::Path` and then the watching sessions. Stops on `Break`.
     fn watches_by_path(&self, line: &mut dyn FnMut(WatchLine<'_>) -> ControlFlow<()>);
 
     /// Recorded digests of the tree: zxid and digest, oldest first.
@@ -64,9 +65,9 @@ pub trait StatusSource {
         Vec::new()
     }
 
-    /// `crst`: the figures of every connection.
+    /// `crst`: resets the statistics of every connection.
     fn reset_connections(&self);
-    /// `srst`: the figures of the server, its metrics included.
+    /// `srst`: resets the server statistics and metrics.
     fn reset_server(&self);
 
     fn trace_mask(&self) -> i64;
@@ -94,7 +95,7 @@ impl ServerState {
     }
 }
 
-/// Figures for `stat`, `srvr` and `mntr`.
+/// Statistics for `stat`, `srvr` and `mntr`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ServerView {
     pub latency_ms_min: i64,
@@ -112,7 +113,7 @@ pub struct ServerView {
     pub proposal_bytes: Option<Sizes>,
 }
 
-/// Figures that only `mntr` shows, for every server.
+/// Gauges that only `mntr` shows, in every role.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Gauges {
     pub uptime_ms: i64,
@@ -130,11 +131,12 @@ pub struct Gauges {
     pub non_mtls_local_connections: u64,
 }
 
-/// A connection of a client.
+/// A client connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionView {
     pub peer: SocketAddr,
-    /// 1 while the server reads from it, 4 while output waits, 0 for the connection that sent the word.
+    /// Java NIO's bits: 1 while the server is reading, 4 while output is pending; 0 for the connection that sent the
+    /// command.
     pub interest_ops: u32,
     pub queued: u64,
     pub received: u64,
@@ -147,15 +149,15 @@ pub struct ConnectionView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionSession {
     pub id: i64,
-    /// A result of [`last_operation`]; `NA` before the first one.
+    /// A name from [`last_operation`]; `NA` before the first request.
     pub last_operation: &'static str,
     pub established_unix_ms: i64,
     pub timeout_ms: i32,
-    /// -1 before the first one. Pings and similar requests do not count.
+    /// -1 before the first request. Pings and similar requests do not count.
     pub last_xid: i64,
-    /// -1 before the first.
+    /// -1 before the first request.
     pub last_zxid: i64,
-    /// By a monotonic clock.
+    /// Monotonic clock time.
     pub last_response_ms: i64,
     pub last_latency_ms: i64,
     pub latency_ms_min: i64,
@@ -209,7 +211,7 @@ pub fn last_operation(op: OpCode) -> &'static str {
 /// Data for `conf`, except for the sizes of the directories.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigView {
-    /// -1 if there is none. The same holds for the secure port.
+    /// -1 if there is no such port; likewise `secure_client_port`.
     pub client_port: i32,
     pub secure_client_port: i32,
     /// Absolute, and ends with `version-2`.
@@ -224,7 +226,7 @@ pub struct ConfigView {
     pub ensemble: Option<EnsembleView>,
 }
 
-/// The part of `conf` that only an ensemble has.
+/// The ensemble-only part of `conf`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EnsembleView {
     pub init_limit: i32,
@@ -232,17 +234,17 @@ pub struct EnsembleView {
     pub election_ports: Vec<u16>,
     pub quorum_ports: Vec<u16>,
     pub observer: bool,
-    /// The stored configuration: a line for each server, then `version=`, without a line end. A read-only server does
-    /// not show it.
+    /// The stored configuration: one line per server, then `version=`, with no trailing newline. `None` on a read-only
+    /// server.
     pub membership: Option<String>,
 }
 
 /// The global sessions, as far as this server knows them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GlobalSessions {
-    /// This server expires them: sessions by the time at which they expire, ascending.
+    /// This server tracks expiry: sessions bucketed by expiry time, ascending.
     Expiring(Vec<ExpiryBucket>),
-    /// Another server expires them: sessions with their timeouts in milliseconds, ascending.
+    /// Another server tracks expiry: session ids, ascending, with their timeouts in milliseconds.
     Known(Vec<(i64, i32)>),
 }
 
@@ -253,11 +255,11 @@ pub struct ExpiryBucket {
     pub sessions: Vec<i64>,
 }
 
-/// Connections that are closed at the same time if they stay idle.
+/// Connections with the same idle deadline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionBucket {
     pub expires_unix_ms: i64,
-    /// Each with its session, or 0.
+    /// Peer address and session id, or 0 if there is no session.
     pub connections: Vec<(SocketAddr, i64)>,
 }
 

@@ -1,15 +1,15 @@
-//! Which words this server answers.
+//! The four-letter commands that this server allows.
 
 use super::Word;
 
-/// The words of `4lw.commands.whitelist`, and those that are added automatically.
+/// The commands in `4lw.commands.whitelist`, plus those that are allowed implicitly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Whitelist {
     words: u32,
 }
 
 impl Whitelist {
-    /// Reads the setting: words between commas, `*` for all. Unknown words are ignored.
+    /// Parses the setting: comma-separated commands, or `*` for all. Unknown commands are ignored.
     pub fn new(setting: Option<&str>, read_only_mode_enabled: bool) -> Self {
         // The status script needs `srvr`, and clients that search for a writable server need `isro`.
         let mut whitelist = Whitelist { words: 0 };

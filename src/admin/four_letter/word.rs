@@ -1,6 +1,6 @@
-//! The words.
+//! The set of four-letter commands.
 
-/// A word of four bytes, sent in place of the length of a connection's first frame.
+/// A four-letter command, sent in place of the length prefix of a connection's first frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Word {
@@ -49,8 +49,8 @@ impl Word {
         Word::TelnetClose,
     ];
 
-    /// The word that these bytes are, if any. As a length, each of them is negative or larger than any frame, so the
-    /// meaning is clear.
+    /// Parses a command. There is no ambiguity with a length prefix: read as a length, every command is negative or
+    /// larger than any frame.
     pub fn from_bytes(bytes: [u8; 4]) -> Option<Word> {
         Some(match &bytes {
             b"conf" => Word::Conf,
@@ -101,7 +101,7 @@ impl Word {
         }
     }
 
-    /// The length of the word's argument. It is only needed if the word is allowed.
+    /// The length of the command's argument in bytes. Only relevant if the command is whitelisted.
     pub fn argument_len(self) -> usize {
         if self == Word::Stmk {
             size_of::<i64>()

@@ -1,4 +1,4 @@
-//! Counters and plain summaries, spread over several cache lines, so that threads do not slow each other down.
+//! Counters and plain summaries, sharded across cache lines to avoid contention between threads.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
@@ -6,15 +6,14 @@ use super::slot::{CELLS, Slot};
 use super::{Sink, Value};
 use crate::admin::java_text;
 
-/// A reset stores zeros while the owners of cells load and store. The second pass also clears values that an owner
-/// wrote back.
+/// A reset races with the load-then-store of each cell's owner thread. The second pass clears stale values that an
+/// owner wrote back.
 pub(super) const RESET_PASSES: usize = 2;
 
 #[derive(Default)]
 #[repr(align(64))]
 struct CounterCell(AtomicU64);
 
-/// Counts events.
 #[derive(Default)]
 pub struct Counter {
     cells: [CounterCell; CELLS],
@@ -63,18 +62,18 @@ impl Default for SummaryCell {
     }
 }
 
-/// Count, sum, smallest and largest of the recorded values.
+/// Count, sum, minimum and maximum of the recorded values.
 #[derive(Default)]
 pub struct Summary {
     cells: [SummaryCell; CELLS],
 }
 
-/// The values of a summary at one time.
+/// A snapshot of a summary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Totals {
     pub count: u64,
     pub sum: i64,
-    /// 0 if nothing was recorded. The same holds for `max`.
+    /// 0 if nothing was recorded; likewise `max`.
     pub min: i64,
     pub max: i64,
 }
@@ -90,13 +89,13 @@ impl Summary {
         self.record_many(value, value, value, 1);
     }
 
-    /// Records `count` values at once. The caller provides their sum, smallest and largest.
+    /// Records `count` values at once, given their sum, minimum and maximum.
     pub fn record_many(&self, sum: i64, min: i64, max: i64, count: u64) {
         let slot = Slot::of_this_thread();
         let cell = &self.cells[slot.index()];
         slot.add(&cell.count, count);
         slot.add(&cell.sum, sum.cast_unsigned());
-        // These rarely change, and a load is cheaper than a locked operation.
+        // The extremes rarely change, and a load is cheaper than an atomic read-modify-write.
         if min < cell.min.load(Relaxed) {
             cell.min.fetch_min(min, Relaxed);
         }

@@ -1,7 +1,7 @@
 //! Summaries with percentiles.
 //!
-//! Java keeps a random sample of 4096 values. Here every value is counted in a bucket, which is exact below 128 and
-//! otherwise at most 1/64 off. That is cheaper, and its results vary less.
+//! Java keeps a random sample of 4096 values. This server counts every value in a histogram, which is exact below 128
+//! and has a relative error of at most 1/64 above. That is cheaper and gives more stable results.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -10,11 +10,11 @@ use super::cells::{RESET_PASSES, Summary, Totals};
 use super::slot::{CELLS, Slot};
 use super::{Sink, Value};
 
-/// Each value below two to this power has its own bucket. Above, every power of two has half as many buckets.
+/// Each value below 2^`EXACT_BITS` has its own bucket. Above that, each power of two gets half as many buckets.
 const EXACT_BITS: u32 = 7;
 const EXACT: usize = 1 << EXACT_BITS;
 const PER_POWER: usize = EXACT / 2;
-/// Values from two to this power on (a year in milliseconds) share the last bucket.
+/// Values of 2^`BITS_MAX` (a year in milliseconds) and above share the last bucket.
 const BITS_MAX: u32 = 35;
 const BUCKETS: usize = EXACT + (BITS_MAX - EXACT_BITS) as usize * PER_POWER;
 
@@ -22,7 +22,7 @@ const BUCKETS: usize = EXACT + (BITS_MAX - EXACT_BITS) as usize * PER_POWER;
 #[derive(Default)]
 pub struct DetailedSummary {
     summary: Summary,
-    // Allocated with the first value: most summaries of a server stay unused.
+    // Allocated lazily, because most of a server's summaries are never used.
     buckets: [OnceLock<Box<[AtomicU64]>>; CELLS],
 }
 
@@ -56,14 +56,14 @@ impl DetailedSummary {
         counts
     }
 
-    /// For each of these fractions, the smallest value that at least this part of the recorded values does not exceed;
-    /// 0 if there are none.
+    /// For each fraction, the smallest value that is at least as large as that fraction of the recorded values; 0 if
+    /// nothing was recorded.
     pub fn percentiles<const N: usize>(&self, fractions: [f64; N]) -> [i64; N] {
         let (counts, max) = (self.counts(), self.totals().max);
         fractions.map(|fraction| percentile(&counts, max, fraction).unwrap_or(0))
     }
 
-    /// For each limit, how many values do not exceed it. The limits must be ascending.
+    /// Cumulative counts: for each limit, the number of values at or below it. The limits must be ascending.
     pub(super) fn at_most<const N: usize>(&self, limits: [i64; N]) -> [u64; N] {
         let counts = self.counts();
         limits.map(|limit| counts[..=bucket(limit)].iter().sum())
@@ -109,7 +109,7 @@ impl Recent {
         let now = summary.counts();
         self.before.resize(now.len(), 0);
         let both = now.iter().zip(&self.before);
-        // After a reset there may be fewer values than before.
+        // Counts can decrease after a reset.
         let new: Vec<u64> = both
             .map(|(now, then)| now.checked_sub(*then).unwrap_or(*now))
             .collect();
@@ -127,7 +127,7 @@ pub(super) fn percentile(counts: &[u64], max: i64, fraction: f64) -> Option<i64>
     for (at, count) in counts.iter().enumerate() {
         seen += count;
         if seen > 0 && seen >= wanted {
-            // The middle of a bucket may be above the largest value.
+            // A bucket's midpoint may exceed the largest recorded value.
             return Some(middle(at).min(max));
         }
     }

@@ -1,4 +1,4 @@
-//! Counters and summaries by key: names of top-level znodes, which clients create, and server ids.
+//! Keyed counters and summaries. A key is a server id or the name of a top-level znode, which clients control.
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use super::{Sink, Value};
 use crate::admin::prometheus::{Exposition, Kind};
 use crate::hashing::RandomState;
 
-/// Clients create keys, so their number is limited. Further keys are not recorded.
+/// Clients can create keys, so the number of keys is capped. Further keys are not recorded.
 const KEYS_MAX: usize = 1000;
-/// More than any ensemble has. A stranger that reaches the quorum port can use any id.
+/// Larger than any real ensemble. The cap is needed because anyone who can reach the quorum port can claim any id.
 const LEARNERS_MAX: usize = 255;
 
-/// Values by key. Finding a key takes a read lock; only a new key takes the write lock.
+/// Values by key. A lookup takes the read lock; only inserting a key takes the write lock.
 struct Keyed<T, S = RandomState> {
     entries: RwLock<HashMap<Box<str>, T, S>>,
 }
@@ -45,7 +45,7 @@ impl<T: Default, S: BuildHasher> Keyed<T, S> {
 }
 
 impl<T: Default, S: BuildHasher> Keyed<Arc<T>, S> {
-    /// The value of one learner. The caller keeps it, and records without looking up the key.
+    /// Returns one learner's value. The caller keeps the handle and records without further lookups.
     fn of(&self, key: &str) -> Arc<T> {
         let mut entries = self.entries.write();
         match entries.len() < LEARNERS_MAX || entries.contains_key(key) {
@@ -98,7 +98,7 @@ impl CounterSet {
 /// A summary for each key.
 #[derive(Default)]
 pub struct SummarySet {
-    // Pointers, because a table that grows would have to move the cache lines.
+    // Behind pointers, so that growing the table does not move the cache-line-sized cells.
     keyed: Keyed<Arc<Summary>>,
 }
 
@@ -111,7 +111,7 @@ impl SummarySet {
         self.record_many(key, value, value, value, 1);
     }
 
-    /// As `Summary::record_many`. Most of the time goes into finding the key, so values should be added up before.
+    /// Like `Summary::record_many`. The key lookup dominates the cost, so callers should aggregate values first.
     pub fn record_many(&self, key: &str, sum: i64, min: i64, max: i64, count: u64) {
         self.keyed
             .with(key, |summary| summary.record_many(sum, min, max, count));
@@ -131,7 +131,7 @@ impl SummarySet {
 }
 
 impl SummarySet {
-    /// A missing series breaks dashboards. So if there is no key, `always` is written with zeros.
+    /// If the set is empty, writes zeros under the key `always`, because a missing series breaks dashboards.
     pub(super) fn expose(&self, name: &str, always: Option<&str>, out: &mut Exposition) {
         out.family(name, Kind::Summary);
         let entries = self.keyed.entries.read();
@@ -141,7 +141,7 @@ impl SummarySet {
         let all = entries.iter().map(|(key, summary)| (&**key, summary));
         for (key, summary) in first.into_iter().chain(all) {
             let (totals, key) = (summary.totals(), ("key", key));
-            // Sets have no percentiles. Java's are also unknown if few values were recorded recently.
+            // Sets have no percentiles. Java also reports NaN when few values were recorded recently.
             out.sample(name, &[key, ("quantile", "0.5")], f64::NAN);
             out.sample(&format!("{name}_count"), &[key], totals.count as f64);
             out.sample(&format!("{name}_sum"), &[key], totals.sum as f64);
@@ -166,7 +166,7 @@ impl DetailedSummarySet {
         }
     }
 
-    /// As in Java, a key appears once a value was recorded for it.
+    /// As in Java, a key appears only after its first recorded value.
     pub(super) fn dump(&self, name: &str, sink: &mut Sink<'_>) {
         let entries = self.keyed.entries.read();
         let recorded = entries.iter().filter(|(_, s)| s.totals().count > 0);

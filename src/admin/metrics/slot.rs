@@ -1,15 +1,14 @@
-//! Selects the cell of a metric that a thread writes.
+//! Assigns each thread the metric cell that it writes to.
 //!
-//! Each of the first few threads owns a cell alone: it adds with a plain load and store, which takes a nanosecond,
-//! while a locked operation takes ten. All later threads share the last cell.
+//! The first few threads each own a cell exclusively and add with a plain load and store (about 1 ns, against 10 ns for
+//! an atomic read-modify-write). All later threads share the last cell.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-/// How many cells have a single writer: enough for the workers of the runtime, the thread that writes the log, and a
-/// few more.
+/// The number of single-writer cells: enough for the runtime's workers, the log writer thread, and a few more.
 const OWNED: usize = 8;
-/// The cell of all other threads.
+/// The cell shared by all other threads.
 const SHARED: usize = OWNED;
 pub(super) const CELLS: usize = OWNED + 1;
 
@@ -23,7 +22,7 @@ static TAKEN: AtomicU32 = AtomicU32::new(0);
 const UNSET: usize = usize::MAX;
 
 thread_local! {
-    // Two variables, because one with a destructor is slower to read.
+    // Two variables, because a thread-local with a destructor is slower to read.
     static MINE: Cell<usize> = const { Cell::new(UNSET) };
     static OWNERSHIP: Cell<Option<Ownership>> = const { Cell::new(None) };
 }
@@ -65,7 +64,7 @@ impl Slot {
 
 #[cold]
 fn claim() -> Slot {
-    // The thread uses the shared cell until it is certain that its own one will be released.
+    // Use the shared cell until the destructor that releases the owned cell is registered.
     MINE.set(SHARED);
     let taken = TAKEN.fetch_update(Ordering::Acquire, Ordering::Relaxed, |taken| {
         let free = (!taken).trailing_zeros();
@@ -80,7 +79,7 @@ fn claim() -> Slot {
         .try_with(|cell| cell.set(Some(ownership)))
         .is_err()
     {
-        // The thread is ending, and dropping `ownership` has released the cell.
+        // The thread is exiting, and dropping `ownership` has released the cell.
         return Slot(SHARED);
     }
     MINE.set(mine);

@@ -1,18 +1,18 @@
-//! Histograms of the time that the stages of a request take. Unlike quantiles of summaries, those of several servers
-//! can be added up. Recorded in microseconds and shown in seconds. Java has no such metrics.
+//! Latency histograms for the stages of a request. Unlike summary quantiles, histograms can be aggregated across
+//! servers. Recorded in microseconds, exposed in seconds. Java has no such metrics.
 
 use super::DetailedSummary;
 use crate::admin::prometheus::{Exposition, Kind};
 
 #[derive(Default)]
 pub struct Stages {
-    /// From receiving a batch of requests to the answers of its reads.
+    /// From receiving a batch of requests to the responses to its reads.
     pub read: DetailedSummary,
-    /// From receiving a write to its answer.
+    /// From receiving a write to its response.
     pub write: DetailedSummary,
     /// Writing a group of transactions to the log.
     pub sync: DetailedSummary,
-    /// Applying a group of transactions to the tree, and answering.
+    /// Applying a group of transactions to the tree and responding.
     pub apply: DetailedSummary,
 }
 

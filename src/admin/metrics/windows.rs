@@ -1,7 +1,7 @@
-//! Quantiles of the last few minutes: the earlier counts are subtracted from the current ones.
+//! Quantiles over the last few minutes, computed by subtracting earlier bucket counts from the current ones.
 //!
-//! The metrics themselves store nothing for this. Each reader remembers the counts that it has read. Answers to the age
-//! buckets of the Java client's summaries.
+//! The metrics hold no window state: each reader keeps its own earlier counts. Corresponds to the age buckets of
+//! summaries in the Prometheus Java client.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -10,16 +10,16 @@ use super::DetailedSummary;
 use super::histogram::percentile;
 use crate::admin::prometheus::{Exposition, Kind};
 
-/// Quantiles cover at least this time, and at most twice as much.
+/// Quantiles cover between one and two such windows.
 const WINDOW: Duration = Duration::from_secs(300);
 
-/// The counts of earlier readings.
+/// Bucket counts saved from earlier scrapes.
 pub struct Windows {
     older: HashMap<(&'static str, Box<str>), Vec<u64>>,
     newer: HashMap<(&'static str, Box<str>), Vec<u64>>,
-    /// When the counts of `newer` were read.
+    /// When the counts in `newer` were read.
     since: Instant,
-    /// Whether the counts of this reading are stored.
+    /// Whether the current scrape saves its counts.
     remembers: bool,
 }
 
@@ -33,7 +33,7 @@ impl Windows {
         }
     }
 
-    /// Begins a reading.
+    /// Begins a scrape, and rotates the windows if due.
     pub fn begin(&mut self, now: Instant) {
         self.remembers = now.saturating_duration_since(self.since) >= WINDOW;
         if self.remembers {
@@ -67,7 +67,7 @@ impl Windows {
         if totals.count > 0 {
             let counts = summary.counts();
             recent = match self.older.get(&remembered) {
-                // After a reset there may be fewer values than before.
+                // Counts can decrease after a reset.
                 Some(older) => counts
                     .iter()
                     .zip(older)

@@ -1,6 +1,6 @@
-//! Directories, listening addresses and session times.
+//! Directories, listen addresses and session timeouts.
 //!
-//! Answers to the middle of `QuorumPeerConfig.parseProperties` and to its `setupClientPort`.
+//! Corresponds to the middle of Java's `QuorumPeerConfig.parseProperties`, and to `setupClientPort`.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -35,7 +35,7 @@ fn listen_address(port_key: &str, host_key: &str, r: &mut Reader<'_>) -> Option<
     // As in Java, `clientPort=0` means any free port.
     let is_any = port_key == "clientPort" && r.setting(port_key).is_some();
     match (port, host) {
-        // The port has a wrong value, which is reported already.
+        // The port is invalid, which has already been reported.
         (0, _) if r.diagnostics.errors.len() > errors_before => None,
         (0, Some(host)) if !is_any => {
             let message = format!("{host_key} is set but {port_key} is not set");
@@ -50,7 +50,7 @@ fn listen_address(port_key: &str, host_key: &str, r: &mut Reader<'_>) -> Option<
     }
 }
 
-/// Java resolves names before it compares addresses. That is not possible here, so a name matches every address.
+/// Java resolves host names before comparing addresses. This module cannot resolve, so a name matches any address.
 fn agrees(from_file: &ListenAddress, line: &ListenAddress) -> bool {
     let is_name = |address: &ListenAddress| {
         let host = address.host.as_deref();
@@ -63,15 +63,15 @@ fn agrees(from_file: &ListenAddress, line: &ListenAddress) -> bool {
             || is_name(line))
 }
 
-/// The addresses for clients, without TLS and with it. Those in this server's own line come first. `only`: the only
-/// server line, for a server that does not know its id.
+/// The plaintext and TLS client addresses. Addresses in this server's own line take precedence. `only` is the sole
+/// server line, used if the server does not know its id.
 pub(super) fn for_clients(
     own: Option<&ServerLine>,
     only: Option<&ServerLine>,
     r: &mut Reader<'_>,
 ) -> (Option<ListenAddress>, Option<ListenAddress>) {
-    // `clientPort=0` means no port up to ZooKeeper 3.8, and any free port since. If clients have another port, the older
-    // meaning applies: a server that is meant for TLS only must not open a plaintext port.
+    // `clientPort=0` means no port up to ZooKeeper 3.8, and any free port in later releases. If another client port is
+    // configured, the older meaning applies: a TLS-only server must not open a plaintext port.
     let has_other_port = r
         .setting("secureClientPort")
         .is_some_and(|port| port.value != "0")
@@ -95,7 +95,7 @@ pub(super) fn for_clients(
         if from_file.is_some() {
             return from_file;
         }
-        // Java would start but listen on no port, because without myid it does not know its own line.
+        // Java would start without listening on any port, because without myid it cannot identify its own line.
         let (id, line) = (only?.id, part(only?)?);
         let text = format!("no {key} and no myid; {line} is taken from server.{id}, the only one");
         r.diagnostics.general(Level::Warn, text);

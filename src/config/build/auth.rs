@@ -1,6 +1,6 @@
-//! The authentication schemes of clients, and which of them are required.
+//! Client authentication schemes, and which of them are enforced.
 //!
-//! Answers to `ProviderRegistry` and `AuthenticationHelper`.
+//! Corresponds to Java's `ProviderRegistry` and `AuthenticationHelper`.
 
 use super::super::settings::Reader;
 use super::super::{Auth, EnforceAuth, Secret, values};
@@ -33,7 +33,7 @@ const PROVIDERS: &[&str] = &[
     "EnsembleAuthenticationProvider",
 ];
 
-/// `has_tls`: clients may connect by TLS. Then the scheme x509 is available.
+/// `has_tls`: clients may connect over TLS, which enables the x509 scheme.
 pub(super) fn auth(has_tls: bool, r: &mut Reader<'_>) -> Auth {
     let mut provider_classes = Vec::new();
     for (suffix, setting) in r.family("authProvider.") {
@@ -94,7 +94,7 @@ pub(super) fn auth(has_tls: bool, r: &mut Reader<'_>) -> Auth {
 }
 
 pub(super) fn enforce_auth(has_tls: bool, r: &mut Reader<'_>) -> EnforceAuth {
-    // Short for enforcing sasl and no other scheme.
+    // Shorthand for enforcing only the sasl scheme.
     if r.boolean("sessionRequireClientSASLAuth", false) {
         let schemes = vec!["sasl".to_owned()];
         check_schemes("sessionRequireClientSASLAuth", &schemes, has_tls, r);
@@ -125,7 +125,7 @@ pub(super) fn enforce_auth(has_tls: bool, r: &mut Reader<'_>) -> EnforceAuth {
     EnforceAuth { enabled, schemes }
 }
 
-/// An error if none of the schemes has a provider: then no client could do anything.
+/// Reports an error for each enforced scheme that has no provider, since no client could authenticate with it.
 fn check_schemes(key: &str, schemes: &[String], has_tls: bool, r: &mut Reader<'_>) {
     let digest_enabled = r.boolean("DigestAuthenticationProvider.enabled", true);
     let is_registered = |wanted: &str, r: &mut Reader<'_>| {

@@ -1,6 +1,6 @@
-//! The members, and the settings that only members of an ensemble use.
+//! The membership, and the ensemble-only settings.
 //!
-//! Answers to `QuorumPeerConfig.setupQuorumPeerConfig`.
+//! Corresponds to Java's `QuorumPeerConfig.setupQuorumPeerConfig`.
 
 use std::path::PathBuf;
 
@@ -14,11 +14,11 @@ use crate::ids::ServerId;
 pub(in crate::config) const MY_ID_IS_MISSING: &str = "myid file is missing";
 
 pub(super) fn membership(version: i64, standalone_enabled: bool, r: &mut Reader<'_>) -> Membership {
-    // Read here only for the test that every key is read.
+    // Marks these keys as read, only for the test that every key is read.
     for family in ["server.", "group.", "weight."] {
         let _ = r.family(family);
     }
-    // Java reads the system property in one place and the key of the file in another. Here both work.
+    // Java reads the system property in one place and the zoo.cfg key in another. Here either works.
     let multiple_addresses = r.boolean("multiAddress.enabled", false);
     let lines = release::membership_settings(r.settings);
     let mut membership = membership::read(lines, multiple_addresses, r.diagnostics);
@@ -29,7 +29,7 @@ pub(super) fn membership(version: i64, standalone_enabled: bool, r: &mut Reader<
             .iter()
             .any(|error| error.key.as_deref() == Some(name))
     });
-    // Lines with errors are missing, so further checks would only give misleading errors.
+    // Invalid lines were skipped, so further checks would only produce misleading errors.
     if !had_errors {
         membership::check(&membership, standalone_enabled, r.diagnostics);
     }
@@ -83,7 +83,7 @@ pub(super) fn ensemble(
     }
 }
 
-/// `None` if it is not set: in Java all numbers up to 0 mean that.
+/// `None` if unset. As in Java, zero or a negative number means unset.
 fn observer_master_port(r: &mut Reader<'_>) -> Option<u16> {
     let port = r.int(
         "observerMasterPort",
@@ -94,7 +94,7 @@ fn observer_master_port(r: &mut Reader<'_>) -> Option<u16> {
     u16::try_from(port).ok().filter(|port| *port > 0)
 }
 
-/// `None` if it is negative.
+/// `None` if the setting is negative.
 fn epoch_wait_ms_max(r: &mut Reader<'_>) -> Option<u32> {
     let ms = r.int("leader.maxTimeToWaitForEpoch", -1, INT, MILLISECONDS);
     u32::try_from(ms).ok()
@@ -138,7 +138,7 @@ fn milliseconds(name: &str, default: i64, r: &mut Reader<'_>) -> u32 {
     r.int(name, default, 0..=i64::from(i32::MAX), MILLISECONDS) as u32
 }
 
-/// A server alone does not use these limits, so it takes any number that Java takes.
+/// A standalone server does not use these limits, so it accepts any number that Java accepts.
 fn count_of(name: &str, is_distributed: bool, r: &mut Reader<'_>) -> u32 {
     let least = if is_distributed { 0 } else { i32::MIN };
     let ticks = r.int(name, 0, least.into()..=i32::MAX.into(), TICKS);
@@ -177,7 +177,8 @@ fn role(server_id: Option<i64>, membership: &Membership, r: &mut Reader<'_>) -> 
     listed
 }
 
-/// A session id begins with a server id. The stored owner of a TTL node begins with 255, so no server may have that id.
+/// A session id starts with the server id, and a TTL node's ephemeral owner starts with 255, so no server may have that
+/// id.
 pub(super) fn check_extended_server_ids(config: &Config, r: &mut Reader<'_>) {
     if config.extended_types_enabled
         && let Some(id) = config.server_id.filter(|id| *id > 254)

@@ -1,6 +1,7 @@
-//! Throttles, containers, and settings of Java's files.
+//! Throttles, container znodes, and settings for Java's file formats.
 //!
-//! Answers to `RequestThrottler`, `BlueThrottle`, `ContainerManager` and `FileTxnLog`, as far as they read properties.
+//! Corresponds to the property handling in Java's `RequestThrottler`, `BlueThrottle`, `ContainerManager` and
+//! `FileTxnLog`.
 
 use super::super::diagnostics::Level;
 use super::super::settings::Reader;
@@ -114,7 +115,7 @@ pub(super) fn check_ineffective(r: &mut Reader<'_>) {
     r.int("snapCount", 100_000, INT, COUNT);
     r.int("snapSizeLimitInKb", 4_194_304, LONG, KILOBYTES);
     r.int("txnLogSizeLimitInKb", -1, LONG, KILOBYTES);
-    // Java accepts any word.
+    // Java accepts any value.
     r.text("snapshot.compression.method");
     for key in ["snapshot.trust.empty", "serializeLastProcessedZxid.enabled"] {
         r.boolean(key, true);

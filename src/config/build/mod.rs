@@ -1,7 +1,7 @@
-//! Makes a `Config` from settings: all defaults, ranges and checks.
+//! Builds a `Config` from settings: all defaults, ranges and validation.
 //!
-//! Must not read a file or know the spellings of a key. Answers to the body of `QuorumPeerConfig.parseProperties` and
-//! to the static initialisers that read system properties.
+//! Must not read files or know a key's alternative spellings. Corresponds to the body of Java's
+//! `QuorumPeerConfig.parseProperties` and to the static initialisers that read system properties.
 
 mod addresses;
 mod auth;
@@ -77,7 +77,7 @@ pub(super) fn from_sources(
     finish(source, identity, version, last_seen, &settings, diagnostics)
 }
 
-/// The settings of both files and the system properties, before their values are checked.
+/// Merges zoo.cfg, the dynamic file and the system properties, without validating the values.
 pub(super) fn settings(
     sources: &Sources,
     properties: &SystemProperties,
@@ -120,7 +120,7 @@ pub(super) fn embedded(properties: &SystemProperties) -> Result<Loaded, Invalid>
         given.map(|(key, value)| (key, value.to_owned())),
         properties,
     )?;
-    // Whoever tries the program's name alone may have wanted its help.
+    // A user who runs the program without arguments may have been looking for help.
     let text = "no configuration file is given: this server keeps its data in ./data; \
                 `ferrokeeper --help` lists the other commands";
     notices.insert(0, Notice::general(Level::Info, text));
@@ -152,7 +152,7 @@ fn from_arguments<const N: usize>(
 #[derive(Default)]
 struct Identity {
     server_id: Option<i64>,
-    /// This server's line, if the members do not list it.
+    /// This server's line, if the membership does not list it.
     unlisted: Option<ServerLine>,
 }
 
@@ -208,8 +208,8 @@ fn lines_of(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<Given> {
     }
 }
 
-/// The usual spelling of a key such as `groups.1`. Java looks only at its beginning and at the number after the dot, and
-/// all members have to agree on what a quorum is.
+/// Normalizes a key such as `groups.1`. Java looks only at the prefix and at the number after the dot, and all members
+/// must agree on what a quorum is.
 fn of_group_or_weight(key: &str) -> Option<String> {
     let (name, number) = key.split_once('.')?;
     let mut families = ["group", "weight"].into_iter();
@@ -233,7 +233,7 @@ fn forbid_static_membership(given: &[Given], diagnostics: &mut Diagnostics) {
     }
 }
 
-/// Leaves out what a reconfiguration would have removed from zoo.cfg.
+/// Drops the settings that a reconfiguration would have removed from zoo.cfg.
 fn leave_out_older(
     given: &mut Vec<Given>,
     dynamic: &SourceFile,
@@ -247,7 +247,7 @@ fn leave_out_older(
     diagnostics.general(Level::Warn, text);
     let id = sources.my_id.as_ref();
     let id = id.and_then(|file| my_id(file, &mut Diagnostics::default()));
-    // Earlier lines count too: a port that a reconfiguration took out of the line stays closed.
+    // Earlier server lines count too: a port that a reconfiguration removed from the line stays closed.
     let first = given.iter().filter(|line| line.key.starts_with("server."));
     let first =
         first.filter_map(|line| Membership::part(&format!("{}={}", line.key, line.value)).ok());
@@ -329,7 +329,7 @@ fn warn_of_relative(
     }
 }
 
-/// Reads the whole configuration. Goes on after an error, so that one run reports all of them.
+/// Reads the whole configuration. Continues after an error, so that one run reports all errors.
 fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'_>) -> Config {
     let Identity {
         server_id,
@@ -343,7 +343,7 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
     let own = listed.or(unlisted
         .as_ref()
         .filter(|_| !makes(Mistake::RemovedMemberRefused)));
-    // If this server is not the single member, it must not run alone.
+    // A server that is missing from the membership must not run standalone, even if only one member is listed.
     let is_distributed = membership.is_distributed(standalone_enabled) || unlisted.is_some();
     if !is_distributed {
         let text = "Either no config or no quorum defined in config, running in standalone mode";
@@ -420,7 +420,7 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
     let reconfig_enabled = r.boolean("reconfigEnabled", false);
     let may_get_port = is_distributed && reconfig_enabled;
     let client_tls = tls::client(secure_client_address.is_some(), may_get_port, r);
-    // A leader checks the ACLs that clients of other members set.
+    // A leader validates the ACLs that clients of other members set, so their secure ports count too.
     let has_tls = client_tls.is_some() || membership.has_secure_ports();
     let enforce_auth = auth::enforce_auth(has_tls, r);
     let sasl_is_enforced =
@@ -503,7 +503,7 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
     config
 }
 
-/// A number for which all negative values mean 0.
+/// Reads a count, clamping negative values to 0.
 fn count(name: &str, default: u32, r: &mut Reader<'_>) -> u32 {
     r.int(name, i64::from(default), INT, COUNT).max(0) as u32
 }

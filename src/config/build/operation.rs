@@ -1,7 +1,7 @@
-//! Settings for operating the server: four-letter words, purging, admin server, metrics.
+//! Operational settings: four-letter commands, autopurge, AdminServer, metrics.
 //!
-//! Answers to `FourLetterCommands`, `DatadirCleanupManager`, `JettyAdminServer` and `MetricsProviderBootstrap`, as far
-//! as they read settings.
+//! Corresponds to the settings handling in Java's `FourLetterCommands`, `DatadirCleanupManager`, `JettyAdminServer` and
+//! `MetricsProviderBootstrap`.
 
 use super::super::diagnostics::Level;
 use super::super::settings::Reader;
@@ -169,7 +169,7 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
     let [http, https] = [HTTP_PORT, HTTPS_PORT].map(|key| {
         let port = match is_served {
             true => r.int(key, -1, -1..=65535, "a port number, -1 for none,"),
-            // Java does not read it then. Templates leave it empty.
+            // Java reads the port only for the Prometheus provider, and config templates leave it empty otherwise.
             false => values::integer(&r.text(key)?)?,
         };
         u16::try_from(port).ok()
@@ -203,7 +203,7 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
     }
 }
 
-/// Warns if a setting names a class that only a JVM could load. `instead` tells what happens without it.
+/// Warns if a setting names a class that only a JVM could load. `instead` describes the fallback behaviour.
 pub(super) fn check_known_class(key: &str, known: &[&str], instead: &str, r: &mut Reader<'_>) {
     let Some(setting) = r.setting(key).filter(|setting| !setting.value.is_empty()) else {
         return;

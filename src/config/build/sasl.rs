@@ -1,6 +1,6 @@
-//! SASL: `java.security.auth.login.config`, and `quorum.auth.*` of members.
+//! SASL settings: `java.security.auth.login.config` and `quorum.auth.*`.
 //!
-//! Answers to `ServerCnxnFactory.configureSaslLogin` and to the SASL checks of `QuorumPeerConfig`.
+//! Corresponds to Java's `ServerCnxnFactory.configureSaslLogin` and the SASL checks in `QuorumPeerConfig`.
 
 use std::path::PathBuf;
 
@@ -18,7 +18,7 @@ const PRINCIPAL: &str = "quorum.auth.kerberos.servicePrincipal";
 
 pub(super) fn sasl(sasl_is_enforced: bool, is_member: bool, r: &mut Reader<'_>) -> Sasl {
     let jaas_file = r.nonempty(FILE).map(|given| path(&given));
-    // A server alone has no other members to authenticate to.
+    // A standalone server has no peers to authenticate with.
     let members = members(r).filter(|_| is_member);
     if members.is_some() && jaas_file.is_none() {
         let message = format!(
@@ -81,8 +81,7 @@ fn members(r: &mut Reader<'_>) -> Option<SaslOfMembers> {
     ];
     let [learner_section, server_section] =
         sections.map(|(key, default)| r.nonempty(key).unwrap_or_else(|| default.to_owned()));
-    // Only used with Kerberos, which is not supported between members: sections of the JAAS file that need it are
-    // refused.
+    // Only used with Kerberos, which is not supported between members: JAAS sections that need Kerberos are rejected.
     let _ = r.text(PRINCIPAL);
     let rules = [
         (!enabled && server, ENABLE, SERVER),

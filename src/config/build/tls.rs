@@ -1,7 +1,6 @@
-//! The settings for TLS, for clients and between servers. Both sets have the same keys under different names, and share
-//! no values.
+//! Client and quorum TLS settings. The two sets have the same keys under different prefixes, and share no values.
 //!
-//! Answers to `X509Util`, `SSLContextAndOptions` and `KeyStoreFileType`, as far as they read settings.
+//! Corresponds to the settings handling in Java's `X509Util`, `SSLContextAndOptions` and `KeyStoreFileType`.
 
 use std::path::Path;
 
@@ -24,13 +23,13 @@ struct Names {
     client_key_store: Option<&'static str>,
     server_trust_store: Option<&'static str>,
     prefix: &'static str,
-    /// Whether the client's certificate is compared with its address by default.
+    /// The default of `clientHostnameVerification`.
     verifies_clients: bool,
     /// The default of `allowReverseDnsLookup`, as in ZooKeeper 3.9.
     looks_up: bool,
-    /// Whether this server also opens connections. Then it needs trusted certificates in any case.
+    /// Whether this server also opens connections, in which case a trust store is always required.
     dials: bool,
-    /// Replaces the value of `clientAuth`.
+    /// Overrides `clientAuth`.
     client_auth: Option<ClientAuth>,
 }
 
@@ -93,7 +92,7 @@ pub(super) fn client(
     })
 }
 
-/// Without a key store, Java's servers go on and accept only plaintext.
+/// Without a key store, Java still starts and accepts only plaintext.
 fn is_unified(key: &str, names: &Names, r: &mut Reader<'_>) -> bool {
     let is_wanted = r.boolean(key, false);
     let store = format!("{}.location", names.key_store);
@@ -109,7 +108,7 @@ fn is_unified(key: &str, names: &Names, r: &mut Reader<'_>) -> bool {
     is_wanted && has_store
 }
 
-/// `None` if servers only use plaintext.
+/// `None` if quorum connections are plaintext only.
 pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
     let dials = r.boolean("sslQuorum", false);
     let unified = is_unified("portUnification", &QUORUM, r);
@@ -136,8 +135,7 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
     })
 }
 
-/// The AdminServer uses the stores for connections between servers, but has its own rules. `user` is the key that
-/// enables TLS.
+/// The AdminServer uses the quorum stores, but has its own rules. `user` is the key that enables TLS.
 pub(super) fn admin(user: &str, needs_certificates: bool, r: &mut Reader<'_>) -> Option<Tls> {
     let names = Names {
         client_key_store: None,
@@ -160,10 +158,11 @@ pub(super) fn admin(user: &str, needs_certificates: bool, r: &mut Reader<'_>) ->
     })
 }
 
-/// A certificate names a user of the AdminServer only if it would name a client: the rights are those of the ACLs. If no
-/// trust store for clients is set, that of the AdminServer counts.
+/// The settings that decide whether a certificate identifies an AdminServer user. Permissions come from ACLs, so the
+/// certificate must also be trusted as a client's. Falls back to the AdminServer's trust store if no client trust store
+/// is set.
 pub(super) fn admin_users(admin: &Tls, r: &mut Reader<'_>) -> Option<Tls> {
-    // `client` has reported what is wrong with these keys.
+    // `client` has already reported any errors in these keys.
     let mut reported = Diagnostics::default();
     let r = &mut Reader::new(r.settings, &mut reported);
     let mut stores = CLIENT
@@ -182,7 +181,7 @@ pub(super) fn admin_users(admin: &Tls, r: &mut Reader<'_>) -> Option<Tls> {
     })
 }
 
-/// The port for Prometheus has stores of its own, and fewer keys. `user` is the key that enables TLS.
+/// The Prometheus port has its own stores and fewer keys. `user` is the key that enables TLS.
 pub(super) fn metrics(user: Option<&str>, r: &mut Reader<'_>) -> Option<Tls> {
     const KEYS: &str = "metricsProvider.ssl.keyStore";
     const TRUST: &str = "metricsProvider.ssl.trustStore";
@@ -242,7 +241,7 @@ pub(super) fn metrics(user: Option<&str>, r: &mut Reader<'_>) -> Option<Tls> {
     })
 }
 
-/// Reads one set. Every key is read even if the set is not used. `user` is the key that needs the set.
+/// Reads one set of TLS keys, even if the set is unused. `user` is the key that requires the set.
 fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> Option<Tls> {
     let before = r.diagnostics.errors.len();
     let is_used = user.is_some();
@@ -250,7 +249,7 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
     let trust_store = store(names.trust_store, is_used, r);
     let [client_key_store, server_trust_store] =
         [names.client_key_store, names.server_trust_store].map(|key| store(key?, is_used, r));
-    // If a location has a wrong value, that is reported already, so it counts as set.
+    // An invalid location has already been reported, so it counts as set.
     let is_set = |store: &str| r.settings.get(&format!("{store}.location")).is_some();
     let (has_key_store, has_trust_store) = (is_set(names.key_store), is_set(names.trust_store));
     let [
@@ -436,7 +435,7 @@ fn store_with(
     })
 }
 
-/// `enabledProtocols` lists them. Without it, `protocol` is the newest one.
+/// `enabledProtocols` lists the protocol versions. If that key is unset, `protocol` gives the highest version.
 fn protocols(protocol: &str, enabled: &str, is_used: bool, r: &mut Reader<'_>) -> TlsProtocols {
     let mut protocols = TlsProtocols {
         v1_2: false,

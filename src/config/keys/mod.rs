@@ -1,7 +1,7 @@
-//! The properties of a key, and finding a key by any of its spellings.
+//! Key metadata, and lookup of a key by any of its spellings.
 //!
-//! Contains no values and no defaults: those are in `build`, where a key is read. The keys themselves are in `table`.
-//! Answers to the routing by name in `QuorumPeerConfig.parseProperties`.
+//! Values and defaults are in `build`, where each key is read. The keys themselves are in `table`. Corresponds to the
+//! dispatch by name in Java's `QuorumPeerConfig.parseProperties`.
 
 mod table;
 
@@ -12,11 +12,11 @@ pub use table::KEYS;
 pub enum Verdict {
     /// Read into `Config`.
     Honour,
-    /// Read into `Config`, but a standalone server does not use it, as in Java.
+    /// Read into `Config`, but unused in standalone mode, as in Java.
     EnsembleOnly,
-    /// Accepted with a warning, for this reason.
+    /// Accepted with a warning that gives this reason.
     NoEffect(&'static str),
-    /// Accepted without a warning: it is for a JVM, or for a client.
+    /// Accepted without a warning: the key is meant for a JVM or a client.
     Silent,
 }
 
@@ -31,7 +31,7 @@ pub enum Property {
     Named(&'static [&'static str]),
 }
 
-/// The part of the server that a key belongs to. A release may lack some parts.
+/// The feature that a key belongs to. A release may lack some features.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Feature {
     Core,
@@ -49,11 +49,11 @@ pub struct Key {
     /// The spelling in zoo.cfg. `x.*` means every key that begins with `x.`.
     pub name: &'static str,
     pub property: Property,
-    /// Documented spellings that Java does not understand in zoo.cfg.
+    /// Documented spellings that Java does not recognize in zoo.cfg.
     pub aliases: &'static [&'static str],
     pub verdict: Verdict,
     pub feature: Feature,
-    /// The value is a password or its hash, so it is never printed.
+    /// The value is a password or password hash, and is never printed.
     pub secret: bool,
 }
 
@@ -65,13 +65,13 @@ impl Key {
         }
     }
 
-    /// The beginning of a family: `x.` for `x.*`.
+    /// The prefix of a key family: `x.` for `x.*`.
     pub fn family(&self) -> Option<&'static str> {
         self.name.strip_suffix('*')
     }
 
-    /// Whether a bad value stops the server. Java parses keys of the file strictly, but uses the default if a system
-    /// property has a bad value.
+    /// Whether an invalid value prevents startup. Java parses file-only keys strictly, but falls back to the default
+    /// for an invalid system property.
     pub fn is_strict(&self) -> bool {
         self.property == Property::None
     }
@@ -91,7 +91,7 @@ impl Key {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     pub key: &'static Key,
-    /// The spelling that `build` uses.
+    /// The canonical spelling, which `build` uses.
     pub name: String,
     pub is_alias: bool,
 }
@@ -149,7 +149,7 @@ fn longest_family(given: &str) -> Option<&'static Key> {
     families.max_by_key(|key| key.name.len())
 }
 
-/// The known spelling that is most similar to an unknown one, if any is similar enough.
+/// The known spelling closest to an unknown key, if any is close enough.
 pub fn nearest(given: &str) -> Option<&'static str> {
     let spellings = KEYS
         .iter()
@@ -161,7 +161,7 @@ pub fn nearest(given: &str) -> Option<&'static str> {
     (distance <= 1 + given.chars().count() / 3).then_some(best)
 }
 
-/// The number of insertions, deletions and substitutions. Upper and lower case count as equal.
+/// Case-insensitive Levenshtein distance.
 fn edit_distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.chars().take(200).flat_map(char::to_lowercase).collect();
     let b: Vec<char> = b.chars().flat_map(char::to_lowercase).collect();

@@ -1,7 +1,7 @@
-//! The table of all keys that ZooKeeper or its documentation knows.
+//! The table of all keys known to ZooKeeper or its documentation.
 //!
-//! Knows only spellings and how each key is handled. Answers to no Java class: there the names are spread over the
-//! classes that read them.
+//! Holds only the spellings and how each key is handled. Java has no counterpart: the names are spread over the classes
+//! that read them.
 
 use super::Feature::{Audit, JavaFiles, ResponseCache, ThrottleShutdown, Tls};
 use super::{Feature, Key, Property, Verdict};
@@ -56,12 +56,12 @@ impl Key {
     }
 }
 
-/// ZooKeeper parses the key itself: it only works in the file, and a bad value is an error.
+/// A key that ZooKeeper parses directly: it works only in the file, and an invalid value is an error.
 const fn direct(name: &'static str) -> Key {
     Key::new(name, Property::None)
 }
 
-/// Java makes the key a system property, `-Dzookeeper.<name>`.
+/// A key that Java turns into the system property `-Dzookeeper.<name>`.
 const fn prop(name: &'static str) -> Key {
     Key::new(name, Property::Prefixed)
 }
@@ -367,7 +367,7 @@ pub static KEYS: &[Key] = &[
     prop("admin.snapshot.enabled"),
     prop("admin.restore.enabled"),
     prop("admin.rateLimiterIntervalInMS"),
-    // Only this server has these.
+    // Ferrokeeper extensions
     prop("admin.dashboard.edit"),
     prop("admin.allowedHosts"),
     prop("clickhouse.extensions"),

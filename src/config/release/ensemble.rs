@@ -1,9 +1,9 @@
-//! The settings for members that this release does not support. A standalone server does not use them, as in Java, so
-//! there is no warning for it.
+//! The ensemble settings that this release does not support. As in Java, a standalone server ignores them, and so gets
+//! no warning.
 
 use super::super::settings::{Diagnostics, Settings};
 
-/// These settings have no effect. Each has a warning with the reason, unless its value is Java's default.
+/// Settings without effect: (key, Java's default, reason). A value other than the default causes a warning.
 const ABSENT: &[(&str, &str, &str)] = &[
     (
         "oraclePath",
@@ -32,7 +32,7 @@ pub(super) fn warn(settings: &Settings, diagnostics: &mut Diagnostics) {
     }
 }
 
-/// Whether this file warns of the key. For a test that every key is either read or named in a warning.
+/// Whether this module warns about the key. Used by the test that every key is either read or warned about.
 #[cfg(test)]
 pub(super) fn is_named(key: &str) -> bool {
     ABSENT.iter().any(|(absent, ..)| *absent == key)

@@ -24,7 +24,7 @@ fn client_port_0_yields_to_the_port_in_the_own_server_line() {
     assert_eq!(config.client_address, Some(ListenAddress::new(None, 2181)));
 }
 
-/// The file that the official container image creates.
+/// The zoo.cfg that the official container image generates.
 #[test]
 fn a_single_server_line_runs_standalone_on_its_client_port() {
     let text = "dataDir=/data\ndataLogDir=/datalog\ntickTime=2000\ninitLimit=5\nsyncLimit=2\n\
@@ -287,7 +287,7 @@ fn what_was_proposed_last_is_read_beside_a_dynamic_file() {
     );
 }
 
-/// The errors and the warnings for a member of an ensemble of three.
+/// The errors and notices for a member of a three-server ensemble.
 fn told_to_a_member(text: &str) -> (String, String) {
     let servers = "initLimit=5\nsyncLimit=2\nserver.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
     let mut sources = sources(&format!("{BASE}{servers}{text}"));
@@ -341,7 +341,7 @@ fn a_member_has_to_be_listed() {
     assert!(error.contains("My id 4 not in the peer list"), "{error}");
 }
 
-/// The members of a zoo.cfg with these lines.
+/// The membership of a zoo.cfg with these lines.
 fn members_with(lines: &str) -> Membership {
     let mut sources = sources(&format!("{BASE}initLimit=5\nsyncLimit=2\n{lines}"));
     sources.my_id = file("myid", "1");
@@ -355,7 +355,7 @@ fn a_group_may_end_with_a_colon() {
     assert_eq!(members.groups[&1], [1, 2].map(ServerId));
 }
 
-/// Java's members count these lines. Without them the others would be a quorum of their own.
+/// Java members honour these lines. Members that ignored them would form a separate quorum.
 #[test]
 fn the_beginning_of_its_key_makes_a_group_or_a_weight() {
     let with = |lines| members_with(&format!("server.1=a:1:2\nserver.2=b:1:2\n{lines}"));

@@ -1,5 +1,5 @@
-//! Checks what happens with every key that ZooKeeper's administrators know. The table has a row for each, with a valid
-//! value and the name of its system property. Exceptions from it are listed in `DIFFERENT`, with the reason.
+//! Checks the handling of every key that ZooKeeper administrators know. The table has one row per key, with a valid
+//! value and the name of the system property. Deviations are listed in `DIFFERENT`, with reasons.
 
 use std::iter;
 
@@ -8,16 +8,16 @@ use super::*;
 /// The expected effect of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// It works as in Java.
+    /// Works as in Java.
     Works,
-    /// It has no effect, and there is one warning, with its line.
+    /// No effect; causes one warning that gives the line number.
     Warns,
-    /// It has no effect and no warning, because nobody expects an effect.
+    /// No effect and no warning, because nobody expects an effect.
     Passes,
 }
 use Fate::*;
 
-/// The table, with one row in each line.
+/// The table, one row per line.
 const CONTRACT: &str = include_str!("contract.txt");
 
 struct Row {
@@ -26,7 +26,7 @@ struct Row {
     /// `None`: the key only works in the file.
     property: Option<String>,
     value: String,
-    /// Whether the key is checked in the file of a member.
+    /// Whether the key is checked only in an ensemble configuration.
     of_members: bool,
 }
 
@@ -50,7 +50,7 @@ const DIFFERENT: &str = "
     request_throttler.shutdownTimeout: what waits is not answered at the end
 ";
 
-/// Other settings that a key needs, so that there are no other messages about it. They have no messages themselves.
+/// Other settings that a key depends on, added to avoid unrelated messages. They cause no messages themselves.
 fn with(key: &str) -> &'static str {
     match key {
         "maxWriteQueuePollTime" => "flushDelay=5\n",
@@ -143,7 +143,7 @@ fn every_key_has_the_fate_that_administrators_expect() {
     {
         let Row { key, value, .. } = &row;
         let is_different = |line: &str| line.split(": ").next() == Some(key.as_str());
-        // A standalone server does not use the settings of members, as in Java.
+        // As in Java, a standalone server ignores ensemble settings.
         let is_of_use = members
             || keys::find(key).is_some_and(|known| known.key.verdict != Verdict::EnsembleOnly);
         let fate = match is_of_use && DIFFERENT.lines().map(str::trim).any(is_different) {

@@ -64,7 +64,7 @@ fn warnings(loaded: &Loaded) -> Vec<String> {
         .collect()
 }
 
-/// The only warning, which must have a single line.
+/// Asserts that there is exactly one warning, and returns it.
 fn only_warning(text: &str) -> String {
     let mut all = warnings(&read(text));
     assert_eq!(all.len(), 1, "{text}: {all:?}");
@@ -124,7 +124,7 @@ fn keys_of_absent_parts_warn_or_refuse() {
         .iter()
         .filter(|key| release::is_absent(key.feature) && key.verdict == Verdict::Honour);
     for key in absent {
-        // A part that is switched off needs no warning.
+        // A disabled feature gives no warning, so enable it.
         let switch = match key.feature {
             Feature::ThrottleShutdown => "request_throttle_max_requests=5",
             _ => "",
@@ -135,7 +135,7 @@ fn keys_of_absent_parts_warn_or_refuse() {
             _ => "true",
         };
         let text = match name.as_str() {
-            // These do not accept the value, and have tests of their own.
+            // These keys reject the value, and have their own tests.
             "secureClientPortAddress" | "audit.impl.class" => continue,
             _ if switch.starts_with(&name) => switch.to_owned(),
             _ => format!("{switch}\n{name}={value}"),

@@ -31,7 +31,7 @@ fn what_nobody_could_do_is_refused() {
     }
 }
 
-/// The file may come from a Java server that has these classes, so this server starts with it.
+/// The file may come from a Java server that has these classes, so this server must still start.
 #[test]
 fn classes_that_only_a_jvm_could_load_are_missed() {
     for key in [

@@ -1,4 +1,4 @@
-//! SASL: who has to authenticate, and which file has the accounts.
+//! SASL settings: which parties must authenticate, and the location of the JAAS file.
 
 use super::*;
 
@@ -70,7 +70,7 @@ fn members() {
     ))
     .unwrap_err();
     assert!(error.to_string().contains("set fips-mode=false"), "{error}");
-    // A server alone has no other members to authenticate to.
+    // A standalone server has no peers to authenticate with.
     let (config, _) = read("quorum.auth.enableSasl=true");
     assert_eq!(config.sasl.members, None);
 }

@@ -1,4 +1,4 @@
-//! Files, properties and arguments: which of them has precedence.
+//! Precedence of files, system properties and arguments.
 
 use super::*;
 

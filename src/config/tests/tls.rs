@@ -218,7 +218,7 @@ fn servers_have_a_set_of_their_own() {
         .expect("it is complete")
         .quorum_tls;
     assert!(tls.is_some_and(|tls| !tls.dials && tls.unified));
-    // A server alone does not use it.
+    // A standalone server ignores the setting.
     assert!(try_read(&format!("{BASE}sslQuorum=true"), "").is_ok());
 }
 
@@ -262,7 +262,7 @@ fn the_trust_store_for_servers_is_enough_for_a_secure_port() {
     );
 }
 
-/// The settings for Prometheus, given without their prefix and separated by blanks.
+/// Expands space-separated, unprefixed Prometheus settings into zoo.cfg lines.
 fn prometheus(settings: &str) -> String {
     let class = "className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
     let lines = settings.split_whitespace().chain([class]);
@@ -274,7 +274,7 @@ fn prometheus(settings: &str) -> String {
 #[test]
 fn metrics_have_one_port() {
     let stores = "ssl.keyStore.location=/k.pem ssl.trustStore.location=/t.jks";
-    // The port, whether it takes HTTP and HTTPS, and the number of warnings.
+    // Expected: the port, whether it accepts HTTP, whether it accepts HTTPS, and the number of warnings.
     for (ports, expected) in [
         ("", (7000, true, false, 0)),
         ("httpPort=1 httpsPort=-1", (1, true, false, 0)),

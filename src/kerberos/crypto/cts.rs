@@ -1,16 +1,16 @@
-//! AES in CBC mode with ciphertext stealing: the ciphertext is as long as the plaintext, which has at least one block
-//! (RFC 3962, 5).
+//! AES-CBC with ciphertext stealing (RFC 3962, 5). The plaintext must be at least one block long, and the ciphertext
+//! has the same length.
 //!
-//! The last two blocks are always swapped, and the last one is cut to the length of the rest.
+//! The last two blocks are always swapped, and the final one is truncated to the remaining length.
 
 use aes::cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
 use aes::{Aes128, Aes256};
 
 const BLOCK: usize = 16;
-/// The same for all messages of Kerberos: a random confounder makes them different.
+/// Kerberos uses a fixed IV: the random confounder makes ciphertexts differ.
 pub(super) const IV: [u8; BLOCK] = [0; BLOCK];
 
-/// The cipher for keys of this length.
+/// AES-128 or AES-256, depending on the key length.
 pub(super) enum Cipher {
     Short(Box<Aes128>),
     Long(Box<Aes256>),
@@ -88,7 +88,7 @@ pub(super) fn decrypt(key: &[u8], sealed: &[u8]) -> Vec<u8> {
     };
     let mut end = whole(last);
     cipher.decrypt(&mut end);
-    // The padding was zeros, so the bytes that were not sent are the same as in this decrypted block.
+    // The padding was zeros, so the truncated ciphertext bytes can be recovered from this decrypted block.
     let mut before = end;
     before[..stolen.len()].copy_from_slice(stolen);
     let mut middle = before;

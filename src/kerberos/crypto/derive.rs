@@ -1,4 +1,4 @@
-//! Derives keys for each purpose from the base key (RFC 3961, 5.1; RFC 8009, 3).
+//! Derives per-purpose keys from a base key (RFC 3961, 5.1; RFC 8009, 3).
 
 use hmac::Hmac;
 use sha2::{Sha256, Sha384};
@@ -41,7 +41,7 @@ fn counted(constant: &[u8], key_bytes: usize) -> (Vec<u8>, usize) {
     (input, key_bytes)
 }
 
-/// The function DR: encrypts the constant repeatedly.
+/// The DR function of RFC 3961: encrypts the n-folded constant repeatedly.
 fn folded(base: &[u8], constant: &[u8]) -> Vec<u8> {
     let cipher = Cipher::new(base);
     let mut block: [u8; 16] = fold(constant);
@@ -53,7 +53,7 @@ fn folded(base: &[u8], constant: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The function n-fold: adds copies of the input in ones' complement, each rotated right by 13 more bits.
+/// The n-fold function: sums copies of the input in ones' complement, each rotated right by 13 more bits.
 fn fold<const N: usize>(input: &[u8]) -> [u8; N] {
     let (bits, length) = (input.len() * 8, least_common_multiple(N, input.len()));
     let bit_of = |at: usize| {
@@ -66,7 +66,7 @@ fn fold<const N: usize>(input: &[u8]) -> [u8; N] {
     for at in 0..length {
         sums[at % N] += byte_of(at);
     }
-    // Carries go to the byte on the left, and from the first byte to the last.
+    // End-around carry: each carry moves one byte to the left, and wraps from the first byte to the last.
     while sums.iter().any(|sum| *sum > 0xff) {
         let carries = sums.map(|sum| sum >> 8);
         for (at, sum) in sums.iter_mut().enumerate() {

@@ -1,7 +1,7 @@
-//! Keys of Kerberos, encryption and checksums: AES with SHA-1 (RFC 3961, RFC 3962) and with SHA-2 (RFC 8009).
+//! Kerberos keys, encryption and checksums: AES with SHA-1 (RFC 3961, RFC 3962) and with SHA-2 (RFC 8009).
 //!
-//! From one key, three are derived for each purpose (a *usage*): for encryption, for checksums of encrypted data, and
-//! for checksums of plain data. Comparing checksums takes the same time wherever they differ (`hmac`).
+//! Three keys are derived from the base key for each key *usage*: one for encryption, one for the integrity of
+//! encrypted data, and one for checksums of plaintext. Checksums are compared in constant time (`hmac`).
 
 mod cts;
 mod derive;
@@ -26,7 +26,7 @@ pub enum Enctype {
     Aes256Sha384,
 }
 
-/// An encryption type that may be unknown, for messages.
+/// An encryption type number, possibly unsupported, that is displayed by name in error messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct EnctypeName(pub i32);
 
@@ -71,7 +71,7 @@ impl Enctype {
         }
     }
 
-    /// Whether the checksum covers the plaintext, as in the older types, or the ciphertext, as in the newer ones.
+    /// Whether the integrity checksum covers the plaintext (SHA-1 types) rather than the ciphertext (SHA-2 types).
     fn protects_plaintext(self) -> bool {
         matches!(self, Enctype::Aes128Sha1 | Enctype::Aes256Sha1)
     }
@@ -115,7 +115,7 @@ impl fmt::Debug for Key {
 }
 
 impl Key {
-    /// `None`: the length is wrong for this type.
+    /// Returns `None` if the length is wrong for the encryption type.
     pub fn new(enctype: Enctype, bytes: &[u8]) -> Option<Key> {
         (bytes.len() == enctype.key_bytes()).then(|| Key {
             enctype,
@@ -131,7 +131,7 @@ impl Key {
         &self.bytes
     }
 
-    /// `None`: another key or usage was used, or the data was changed.
+    /// Returns `None` if the key or usage is wrong, or the data was tampered with.
     pub fn decrypt(&self, usage: u32, sealed: &[u8]) -> Option<Vec<u8>> {
         let enctype = self.enctype;
         let body = sealed.len().checked_sub(enctype.checksum_bytes())?;
@@ -190,7 +190,7 @@ fn tag(enctype: Enctype, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
 }
 
 fn is_tag(enctype: Enctype, key: &[u8], parts: &[&[u8]], given: &[u8]) -> bool {
-    // A shorter checksum would only be compared up to its length.
+    // Without the length check, a truncated checksum would be accepted as a prefix.
     given.len() == enctype.checksum_bytes()
         && match enctype {
             Enctype::Aes128Sha1 | Enctype::Aes256Sha1 => begins::<Hmac<Sha1>>(key, parts, given),

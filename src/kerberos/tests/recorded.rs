@@ -1,5 +1,5 @@
-//! Tokens of MIT's library (1.20) and of the JDK (17), and the keytab of the server for which they were made, as
-//! `ktadd` wrote it. Their realm was made for these tests and does not exist any more.
+//! Tokens recorded from MIT Kerberos 1.20 and JDK 17, and the target service's keytab as `ktadd` wrote it. The realm
+//! was created for these tests and no longer exists.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ const KEYTAB: &str = "\
     00097a6f6f6b656570657200096c6f63616c686f7374000000016b01f9a902001300107d146fb06a4c23902420d2df8e7a234300000002";
 
 const MIT_TIME: i64 = 1795291564;
-/// The first token of MIT's library.
+/// The initial token from MIT Kerberos.
 const MIT_TOKEN: &str = "\
     608202bb06092a864886f71201020201006e8202aa308202a6a003020105a10302010ea20703050000000000a38201bf618201bb308201\
     b7a003020105a10d1b0b4558414d504c452e4f5247a221301fa003020103a11830161b097a6f6f6b65657065721b096c6f63616c686f73\
@@ -40,7 +40,7 @@ const MIT_CHOICE: &str = "\
     050400ff000c00000000000038df0ef901000000616c696365404558414d504c452e4f52473140e6ea6569cacadd266204";
 
 const MIT_SEALED_TIME: i64 = 1795291564;
-/// The first token of an exchange with an encrypted choice.
+/// The initial token of an exchange whose security layer choice is encrypted.
 const MIT_SEALED_TOKEN: &str = "\
     608202bb06092a864886f71201020201006e8202aa308202a6a003020105a10302010ea20703050000000000a38201bf618201bb308201\
     b7a003020105a10d1b0b4558414d504c452e4f5247a221301fa003020103a11830161b097a6f6f6b65657065721b096c6f63616c686f73\
@@ -61,7 +61,7 @@ const MIT_SEALED_CHOICE: &str = "\
     e392800cc67af9c16e2a2ad84c02935d08bc9b79e072a3b9454b";
 
 const JDK_TIME: i64 = 1795291608;
-/// The first token of the JDK.
+/// The initial token from the JDK.
 const JDK_TOKEN: &str = "\
     608202cf06092a864886f71201020201006e8202be308202baa003020105a10302010ea20703050000000000a38201d2618201ce308201\
     caa003020105a10d1b0b4558414d504c452e4f5247a221301fa003020100a11830161b097a6f6f6b65657065721b096c6f63616c686f73\
@@ -82,7 +82,7 @@ const JDK_CHOICE: &str = "\
     050400ff000c000000000000082ae72c01000000616c696365404558414d504c452e4f524721dfc6c486f4f84b81258138";
 
 const MUTUAL_TIME: i64 = 1795291564;
-/// A token of MIT's library for `kafka/broker1`, which requests a proof of the server.
+/// A token from MIT Kerberos for `kafka/broker1` that requests mutual authentication.
 const MUTUAL_TOKEN: &str = "\
     608202dd06092a864886f71201020201006e8202cc308202c8a003020105a10302010ea20703050020000000a38201d8618201d4308201\
     d0a003020105a10d1b0b4558414d504c452e4f5247a221301fa003020103a11830161b097a6f6f6b65657065721b096c6f63616c686f73\

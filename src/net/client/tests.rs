@@ -1,4 +1,4 @@
-//! Tests of a connection's task, with real sockets.
+//! Tests of the connection task, with real sockets.
 
 #![allow(clippy::unwrap_used)]
 
@@ -13,7 +13,7 @@ use crate::proto::client::{ExistsRequest, MultiHeader, SetDataRequest};
 use crate::proto::{Buffer, OpCode, Text};
 use crate::turns::Turns;
 
-/// Words that are answered with the thread that does so.
+/// Four-letter commands that respond with the id of the thread that runs them.
 struct ThreadWords;
 
 impl Words for ThreadWords {
@@ -41,7 +41,7 @@ fn this_thread() -> String {
     format!("{:?}", std::thread::current().id())
 }
 
-/// The other side of a connection that is served, with small socket buffers in between.
+/// Returns the client end of a connection and the future that serves it. The server's send buffer is small.
 fn served(rig: &Rig, outbox: Arc<Outbox>) -> (TcpStream, impl Future<Output = ()> + Send + use<>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let other = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -58,7 +58,7 @@ fn served(rig: &Rig, outbox: Arc<Outbox>) -> (TcpStream, impl Future<Output = ()
     (other, serve)
 }
 
-/// A socket at which these bytes have come, and its other side.
+/// Returns a socket with `input` ready to read, and the remote end.
 fn socket_with(input: &[u8]) -> (Socket, UnixStream) {
     let (near, mut far) = UnixStream::pair().unwrap();
     near.set_nonblocking(true).unwrap();
@@ -66,7 +66,7 @@ fn socket_with(input: &[u8]) -> (Socket, UnixStream) {
     (Socket::new(near.into()).unwrap(), far)
 }
 
-/// Serves a new connection that says this word. Returns its other side.
+/// Serves a new connection that sends a four-letter command. Returns the client end.
 fn says(rig: &Rig, remote: SocketAddr, word: &[u8], words: Arc<dyn Words>) -> UnixStream {
     let (socket, far) = socket_with(word);
     let (outbox, pipeline) = (Arc::default(), rig.pipeline.clone());
@@ -80,12 +80,12 @@ async fn until(done: impl Fn() -> bool) {
     }
 }
 
-/// The same, with a session.
+/// Serves a new connection and establishes a session.
 async fn established(rig: &Rig) -> (TcpStream, Arc<Client>, tokio::task::JoinHandle<()>) {
     established_at(rig, Arc::default()).await
 }
 
-/// Connections with the same outbox count as those of one thread.
+/// Connections that share an outbox count as being on the same thread.
 async fn established_at(
     rig: &Rig,
     outbox: Arc<Outbox>,
@@ -101,7 +101,7 @@ async fn established_at(
     (other, client, serving)
 }
 
-/// Sends two parts, and waits after each until the session is extended.
+/// Sends two pieces of input, and after each waits until the session is touched.
 async fn is_heard(rig: &Rig, client: &Client, other: &mut TcpStream, says: [&[u8]; 2]) {
     let session = client.session().unwrap();
     let (sessions, now) = (rig.pipeline.sessions(), rig.pipeline.now_ms());
@@ -117,7 +117,7 @@ async fn is_heard(rig: &Rig, client: &Client, other: &mut TcpStream, says: [&[u8
 async fn who_always_has_more_to_ask_lets_others_have_their_turn() {
     let rig = Rig::new();
     let (mut other, client, serving) = established(&rig).await;
-    // Long requests with short answers, which this client does not read.
+    // Large requests with small responses, which this client does not read.
     let long = ExistsRequest {
         path: Text::from(format!("/{}", "x".repeat(4000))),
         watch: false,
@@ -143,7 +143,7 @@ async fn who_always_has_more_to_ask_lets_others_have_their_turn() {
 #[tokio::test]
 async fn who_takes_long_answers_at_once_lets_others_have_their_turn() {
     let rig = Rig::new();
-    // Its answers do not go to the socket, so there is always room for them.
+    // This client's responses bypass the socket, so there is no backpressure.
     let peer = rig.connected();
     let long = ("/", Buffer::from(vec![7; 600_000]), -1);
     rig.send(&peer, &request(1, OpCode::SET_DATA, &long));
@@ -167,7 +167,7 @@ async fn sockets_are_read_between_the_long_requests_of_many_connections() {
         rig.send(&maker, &request(1, OpCode::CREATE, &record));
         rig.disk();
     }
-    // It takes far longer than a connection may hold the tree, on any machine.
+    // On any machine, this request takes far longer than a connection may hold the tree lock.
     let mut long = request(1, OpCode::MULTI_READ, &());
     for _ in 0..500 {
         let part = (MultiHeader::request(OpCode::LIST_RECURSIVE), "/", -1);
@@ -197,7 +197,7 @@ async fn sockets_are_read_between_the_long_requests_of_many_connections() {
     }
 }
 
-/// Twenty connections with one watch each end. Returns the most watches that go between two looks at the sockets.
+/// Closes twenty connections with one watch each. Returns the most watches removed between two socket polls.
 async fn most_forgotten_at_once(path_bytes: usize) -> usize {
     let (rig, outbox) = (Rig::new(), Arc::<Outbox>::default());
     let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(path_bytes), 1));
@@ -253,7 +253,7 @@ async fn an_ended_connection_holds_nothing_while_its_watches_are_forgotten() {
     other.read_to_end(&mut Vec::new()).unwrap();
 }
 
-/// Lets all tasks do what they can without a socket or a clock.
+/// Runs all tasks until they block on a socket or a timer.
 async fn settle() {
     for _ in 0..100 {
         tokio::task::yield_now().await;
@@ -288,14 +288,14 @@ async fn a_request_that_waits_for_the_throttle_does_not_hold_the_line_of_its_thr
     drop(turn);
     settle().await;
     let _next = line.try_join().unwrap();
-    // It has had its turn, and does not join the line again.
+    // The request has passed the queue, and is not queued again.
     let before = client.stats.received.load(Ordering::Relaxed);
     drop(place);
     settle().await;
     assert_eq!(client.stats.received.load(Ordering::Relaxed), before + 1);
 }
 
-/// As when its session has moved. Its client may take seconds to close.
+/// This happens when a session has moved. The client may take seconds to close.
 #[tokio::test]
 async fn who_was_told_its_end_takes_no_place_at_the_throttle() {
     let rig = Rig::throttled(1);
@@ -312,7 +312,7 @@ async fn who_was_told_its_end_takes_no_place_at_the_throttle() {
     assert!(throttle.try_enter().is_some());
 }
 
-/// Its socket is full for a moment, as with many events.
+/// The socket is briefly full, as during a burst of watch events.
 #[tokio::test]
 async fn who_has_output_keeps_its_place_in_the_line_but_does_not_hold_it_up() {
     let rig = Rig::new();
@@ -352,7 +352,7 @@ async fn a_word_that_takes_long_does_not_keep_the_thread() {
     }
 }
 
-/// Words whose answers are longer than a socket takes.
+/// Four-letter commands with responses larger than the socket buffer.
 struct LongWords;
 
 impl Words for LongWords {
@@ -386,7 +386,7 @@ async fn answers_to_words_do_not_pile_up_on_a_server_without_sessions() {
     assert_eq!(rig.pipeline.connections.count(), 3);
 }
 
-/// Words that note who has asked.
+/// Four-letter commands that record each requester's address.
 struct NotedWords(Arc<Turns>, parking_lot::Mutex<Vec<SocketAddr>>);
 
 impl Words for NotedWords {
@@ -445,7 +445,7 @@ async fn a_client_is_heard_while_it_takes_a_long_answer() {
     rig.send(&rig.connected(), &request(1, OpCode::SET_DATA, &long));
     rig.disk();
     let (mut other, client, serving) = established(&rig).await;
-    // More than the socket buffers of both sides hold.
+    // More than the socket buffers of both ends hold.
     let reads: Vec<u8> = (2..22).flat_map(|xid| get(xid, "/")).collect();
     other.write_all(&reads).unwrap();
     is_heard(&rig, &client, &mut other, [&ping(), &ping()]).await;
@@ -480,13 +480,13 @@ async fn long_writes_wait_for_room_and_short_ones_pass_them() {
     let before = rig.pipeline.outstanding();
     for (other, client, _) in &mut writers {
         other.write_all(&write(17_000)).unwrap();
-        // This keeps its session alive.
+        // Being queued keeps the session alive.
         until(|| client.is_kept_waiting()).await;
         assert_eq!(rig.pipeline.outstanding(), before);
     }
     short.write_all(&write(100)).unwrap();
     until(|| rig.pipeline.outstanding() > before).await;
-    // The first in the line leaves.
+    // The head of the queue disconnects.
     writers[0].1.kill();
     assert_eq!(rig.disk(), before + 1);
     let late = rig.pipeline.receive(&flooding.client, &write(17_000), None);

@@ -1,9 +1,9 @@
-//! Addresses for elections: from a configuration, and as a greeting contains them.
+//! Election addresses: taken from a configuration, and formatted for a greeting.
 
 use crate::ids::ServerId;
 use crate::membership::{Membership, PeerAddress};
 
-/// Where this server listens: by the committed configuration, or by a proposed one that it is to join.
+/// This server's listen addresses: from the committed configuration, or else from a proposed one that adds this server.
 pub(super) fn own(
     committed: &Membership,
     last_seen: Option<&Membership>,
@@ -34,7 +34,8 @@ pub(super) fn of(
     addresses
 }
 
-/// The addresses for a greeting. Names stay names: what they resolve to here and now may be wrong for others, or later.
+/// The addresses to advertise in a greeting. Host names are not resolved: the result could be wrong for other servers,
+/// or become stale.
 pub(super) fn told(own: &[PeerAddress], multiple: bool) -> Vec<String> {
     let count = if multiple { own.len() } else { 1 };
     own.iter().take(count).map(PeerAddress::election).collect()

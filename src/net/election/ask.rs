@@ -1,6 +1,6 @@
-//! Asks a member about its state on the election port. Every member has that port, whatever ports it has for clients,
-//! and if elections need authentication, so does this. A Java server does not know the question: it closes the
-//! connection and logs an error.
+//! Queries a member's status over the election port. Every member has that port, regardless of client ports, and the
+//! query requires authentication if elections do. A Java server does not understand the query: it closes the connection
+//! and logs an error.
 
 use std::io;
 use std::sync::Arc;
@@ -15,27 +15,27 @@ use crate::net::reach::Tries;
 use crate::proto::election::QUESTION;
 
 const ANSWER_BYTES_MAX: u64 = 4096;
-/// Answers that are made at the same time. Anybody may ask, and snapshots and histories for learners need the same
-/// threads.
+/// Limit on responses generated concurrently. Anybody may query, and the same blocking threads are needed to send
+/// snapshots and histories to learners.
 pub(super) const ANSWERING_MAX: usize = 1;
 
-/// Makes the text that this server answers about itself. May block.
+/// Generates this server's status text. May block.
 pub type About = dyn Fn() -> String + Send + Sync;
 
 impl ElectionNet {
-    /// Sets the answer for members that ask.
+    /// Sets the callback that answers status queries.
     pub fn answer_with(&self, about: Arc<About>) {
         let is_first = self.shared.about.set(about).is_ok();
         assert!(is_first, "a server has one answer");
     }
 
-    /// Whether there is an election connection to the member. It lasts as long as both servers run.
+    /// Whether there is an election connection to the member. The connection stays open as long as both servers run.
     pub fn is_connected(&self, member: ServerId) -> bool {
         self.shared.peers.lock().is_connected(member)
     }
 
-    /// Asks the member about itself. The answer is empty if it does not know the question. Uses only the addresses of
-    /// the configuration. The caller has to limit the time.
+    /// Queries a member's status. The response is empty if the member does not understand the query. Dials only
+    /// configured addresses. The caller must apply a timeout.
     pub async fn ask(&self, member: ServerId) -> io::Result<String> {
         let config = &self.shared.config;
         let addresses = self.shared.configs.lock().addresses(member);
@@ -63,7 +63,7 @@ impl ElectionNet {
     }
 }
 
-/// Answers a question. `read` begins with it.
+/// Responds to the status query at the start of `read`.
 pub(super) async fn answer(
     shared: &Shared,
     mut stream: PeerStream,

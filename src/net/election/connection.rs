@@ -1,4 +1,4 @@
-//! A connection in use: receives and sends frames until it breaks or is replaced.
+//! An established election connection: receives and sends frames until it fails or is replaced.
 
 use std::io;
 use std::sync::Arc;
@@ -13,21 +13,20 @@ use crate::ids::ServerId;
 use crate::net::peer_stream::PeerStream;
 use crate::proto::election::{FRAME_LEN_MAX, Notification};
 
-/// A server sends some ten messages in an election. After this many in a second, the connection is not read until the
-/// next second.
+/// After this many messages in a second, reading pauses until the next second. A server sends about ten in an election.
 const WORDS_MAX: u32 = 200;
-/// A longer message counts as several.
+/// A larger message counts as several.
 const WORD_BYTES_MAX: usize = 4096;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Limits how much the other side can send.
+/// Rate limit on incoming messages.
 struct Pace {
     since: Instant,
     words: u32,
 }
 
 impl Pace {
-    /// How long not to read.
+    /// Returns how long to pause reading.
     fn pause(&mut self, now: Instant) -> Duration {
         let passed = now - self.since;
         let pause = match self.words < WORDS_MAX {
@@ -59,20 +58,20 @@ pub(super) async fn run(
         Some(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
             tracing::warn!("closing the election connection to server {peer}: {error}");
         }
-        // Only at debug level: if the server left, its leader logs that, and so do failed attempts to reach it.
+        // Debug level only: a server's departure is already logged by its leader, and by failed dial attempts.
         Some(Err(error)) => tracing::debug!("election connection to server {peer} ends: {error}"),
         Some(Ok(())) => tracing::debug!("election connection to server {peer} was closed by it"),
         None => tracing::debug!("election connection to server {peer} is replaced"),
     }
     shared.peers.lock().end_connection(peer, &worker);
-    // The server may still run, and may have missed the last message.
+    // The peer may still be running, and may have missed the last message.
     let is_cut_off = matches!(&ended, Some(Err(error)) if error.kind() == io::ErrorKind::TimedOut);
     if is_cut_off && shared.configs.lock().is_listed(peer) {
         dial::configured(shared, peer);
     }
 }
 
-/// Reads until the other side closes.
+/// Reads until the peer closes the connection.
 async fn read(
     shared: &Shared,
     peer: ServerId,

@@ -1,4 +1,4 @@
-//! Connects to a server, and tells it this server's id.
+//! Dials a server's election port and sends this server's id.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -19,20 +19,20 @@ use crate::net::reach::{Address, Connecting, Tries};
 use crate::proto::election::{Greeting, GreetingVersion};
 use crate::turns::Turns;
 
-/// How long to wait before a member is tried again,
+/// Delay between attempts to reach a member.
 const PAUSE: Duration = Duration::from_secs(1);
-/// and for how long it is tried. By then an election has sent a new message.
+/// How long to keep retrying. By then an election has sent a new message.
 const TRIED_FOR: Duration = Duration::from_secs(60);
-/// So many of the addresses in a greeting are tried. Each attempt takes time, and a descriptor.
+/// How many addresses from a greeting are tried. Each attempt costs time and a descriptor.
 const TOLD_ADDRESSES_MAX: usize = 4;
-/// Host names from greetings that are looked up at the same time. As many sources get one more each. A lookup keeps its
-/// thread as long as name servers are silent, also after the attempt has ended.
+/// Limit on concurrent DNS lookups of host names from greetings. The same number of sources get one spare permit each.
+/// A lookup blocks a thread as long as the name servers do not respond, even after the dial attempt has ended.
 pub(super) const LOOKUPS_MAX: usize = 16;
 
 /// An election address, as `host:port`.
 struct Target {
     address: String,
-    /// For a host name that is in no configuration: the turns to look it up, and who has told it.
+    /// Set for a host name that is in no configuration: the lookup semaphore, and the address that advertised the name.
     told: Option<(Arc<Turns>, IpAddr)>,
 }
 
@@ -59,8 +59,8 @@ impl Address for Target {
     }
 }
 
-/// Tries to reach a member until it succeeds. An election repeats its messages more and more rarely. Without these
-/// attempts, members would find each other long after they are back.
+/// Dials a member, retrying for up to `TRIED_FOR`. An election resends messages with growing backoff, so without these
+/// retries members would find each other only long after they are back.
 pub(super) fn configured(shared: Arc<Shared>, peer: ServerId) {
     if !shared.configs.lock().is_listed(peer) {
         tracing::warn!("no election address of server {peer} is known");
@@ -81,8 +81,8 @@ pub(super) fn configured(shared: Arc<Shared>, peer: ServerId) {
     });
 }
 
-/// Tries the addresses of the configuration. Also returns true if another task is already connecting, or there is a
-/// connection.
+/// Tries the configured addresses. Returns true on success, and also if a connection exists or another task is
+/// dialling.
 async fn try_configured(shared: &Arc<Shared>, peer: ServerId) -> bool {
     if !shared.peers.lock().begin_dial(peer, true) {
         return true;
@@ -94,8 +94,8 @@ async fn try_configured(shared: &Arc<Shared>, peer: ServerId) -> bool {
     is_reached
 }
 
-/// Tries the addresses of a greeting once, then those of the configuration: a server may be wrong about its own. Does
-/// nothing if there is a connection or another attempt.
+/// Tries the addresses from a greeting once, then the configured ones: a server may advertise a wrong address. Does
+/// nothing if a connection exists or another task is dialling.
 pub(super) fn at(shared: Arc<Shared>, peer: ServerId, mut addresses: Vec<String>, teller: IpAddr) {
     addresses.truncate(TOLD_ADDRESSES_MAX);
     let mut listed = shared.configs.lock().addresses(peer);
@@ -118,12 +118,11 @@ pub(super) fn at(shared: Arc<Shared>, peer: ServerId, mut addresses: Vec<String>
     }
 }
 
-/// Returns true if the server knows now that this one is there. Names are resolved each time, because the server may
-/// have moved.
+/// Returns true if the peer was greeted. Names are resolved on each attempt, because the peer may have moved.
 async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bool {
     let config = &shared.config;
     let mut failures = Vec::new();
-    // There may be many servers that are in no configuration, so each of them gets one socket at a time.
+    // There may be many unlisted servers, so each gets only one socket at a time.
     let is_listed = shared.configs.lock().is_listed(peer);
     let check = config.reachability_check.filter(|_| is_listed);
     let mut tries = Tries::begin(targets, check, config.connect_timeout).await;
@@ -135,7 +134,7 @@ async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bo
                 shared.connected(peer, stream, BytesMut::new());
                 return true;
             }
-            // Its id is larger, so it connects back.
+            // The peer's id is larger, so the peer dials back.
             Ok(stream) => {
                 stream.hang_up(shared.config.handshake_timeout).await;
                 return true;
@@ -169,7 +168,7 @@ async fn greet(
     };
     let mut bytes = BytesMut::new();
     greeting.encode(&mut bytes);
-    // In one write, because the original reads the greeting with one call.
+    // A single write, because Java reads the greeting with one call.
     within(shared.config.handshake_timeout, stream.write_all(&bytes)).await?;
     // An unlisted peer is dialled only at the address in its own greeting. If that greeting may have been unauthenticated,
     // the address could be a stranger's, who must not get a response derived from the password. Java never authenticates
@@ -205,8 +204,9 @@ async fn within<T>(time: Duration, work: impl Future<Output = io::Result<T>>) ->
 pub(super) fn configure(stream: &TcpStream, config: &ElectionNetConfig) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    // If the other side takes nothing for this long, the connection ends and the message is sent over a new one. TCP
-    // alone would try for a quarter of an hour, more and more rarely, and notice late that the network works again.
+    // If sent data stays unacknowledged for this long, the connection fails and the message is resent over a new one.
+    // By default TCP would retransmit for 15 minutes with growing backoff, and be slow to notice that the network is
+    // back.
     socket.set_tcp_user_timeout(Some(config.handshake_timeout))?;
     if config.tcp_keepalive {
         socket.set_tcp_keepalive(&TcpKeepalive::new())?;

@@ -1,5 +1,5 @@
-//! Notifications that were not taken yet: the newest of each sender, and those of members first. So a server that sends
-//! without end cannot keep members from hearing one another.
+//! Pending incoming notifications. Only the newest of each sender is kept, and members have priority. So a server that
+//! floods the port cannot block notifications between members.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,9 +11,9 @@ use tokio::sync::Notify;
 use crate::ids::ServerId;
 use crate::proto::election::Notification;
 
-/// Waiting notifications of servers that are in no configuration. One more replaces the oldest.
+/// Limit on pending notifications from unlisted servers. At the limit, the oldest is evicted.
 const STRANGERS_MAX: usize = 100;
-/// Pause before each of those. They can wait, and there may be many.
+/// Delay before each notification from an unlisted server. These are not urgent, and there may be many.
 const STRANGER_PAUSE: Duration = Duration::from_millis(1);
 
 type Queue = VecDeque<(ServerId, Notification)>;
@@ -30,7 +30,7 @@ pub(super) struct Ring {
     wake: Notify,
 }
 
-/// Receives notifications. There is one reader.
+/// The receiving end of the inbox. There is a single consumer.
 pub struct ElectionInbox {
     ring: Arc<Ring>,
 }
@@ -41,7 +41,7 @@ pub(super) fn new() -> (Arc<Ring>, ElectionInbox) {
 }
 
 impl Ring {
-    /// Adds a notification. It replaces an earlier one of the same server.
+    /// Adds a notification, replacing any pending one from the same server.
     pub(super) fn put(&self, from: ServerId, notification: Notification, is_listed: bool) {
         let mut arrived = self.arrived.lock();
         let queue = match is_listed {
@@ -63,7 +63,7 @@ impl Ring {
 }
 
 impl ElectionInbox {
-    /// Waits for the next notification. The future may be dropped at any time.
+    /// Waits for the next notification. Cancel safe.
     pub async fn recv(&mut self) -> (ServerId, Notification) {
         loop {
             if let Some(first) = self.next_of_members() {

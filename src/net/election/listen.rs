@@ -1,4 +1,4 @@
-//! Listens on the election port, and finds out which server opened a connection.
+//! Listens on the election port, and identifies the server behind each inbound connection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,9 +20,9 @@ use crate::net::listener;
 use crate::net::peer_stream::is_probe;
 use crate::proto::election::{Greeting, QUESTION};
 
-/// Time between attempts to listen: the port of a server that has just ended may stay taken for a while.
+/// Delay between bind attempts: the port of a server that has just exited may stay in use for a while.
 const BIND_RETRY: Duration = Duration::from_secs(1);
-/// Pause after a failed accept, when file descriptors or memory are missing.
+/// Delay after a failed accept, when descriptors or memory are exhausted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 pub(super) async fn bind_all(
@@ -69,7 +69,7 @@ async fn bind(address: &str, config: &ElectionNetConfig) -> Result<TcpListener, 
     }
 }
 
-/// Listens at a new address. Tries without end: meanwhile the server can still connect to others.
+/// Rebinds to a new address. Retries forever: meanwhile this server can still dial others.
 pub(super) fn again(shared: Arc<Shared>, own: Vec<PeerAddress>) {
     shared.runtime.clone().spawn(async move {
         shared.accept_on(Vec::new());
@@ -160,7 +160,7 @@ async fn hear(shared: &Arc<Shared>, stream: TcpStream, remote: SocketAddr) -> io
             drop(stream);
             match greeting.addresses.is_empty() {
                 true => dial::configured(shared.clone(), peer),
-                // If the server is in no configuration, only its greeting tells its address.
+                // For an unlisted server, the greeting is the only source of an address.
                 false => dial::at(shared.clone(), peer, greeting.addresses, remote.ip()),
             }
         }

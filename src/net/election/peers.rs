@@ -1,4 +1,4 @@
-//! The other servers: the message that waits for each, and its connection. Decides without touching a socket.
+//! Per-peer election state: the pending message and the connection. Makes the decisions, and does no I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,51 +10,51 @@ use crate::ids::ServerId;
 use crate::logging::Trouble;
 use crate::proto::election::ANONYMOUS;
 
-/// Connected servers that are in no configuration. Anybody can pretend to be one. One more replaces the one that has
-/// been connected for longest.
+/// Limit on connected servers that are in no configuration, since anybody can claim to be one. At the limit, the oldest
+/// connection is evicted.
 const STRANGERS_MAX: usize = 128;
 
 pub(super) struct Peers {
     id: ServerId,
     slots: BTreeMap<ServerId, Slot>,
     connections: u64,
-    /// The id for the next observer without one.
+    /// The id to assign to the next anonymous observer.
     next_anonymous: i64,
 }
 
 #[derive(Default)]
 struct Slot {
-    /// The message that waits. A newer one replaces it.
+    /// The pending message. Replaced by any newer one.
     waiting: Option<Bytes>,
-    /// The last message that was sent. After a reconnection it is sent again, because it may have got lost.
+    /// The last message sent. Resent after a reconnect, in case of loss.
     last: Option<Bytes>,
     worker: Option<Worker>,
     is_dialled: bool,
     is_tried: bool,
-    /// Members keep their slot without a connection.
+    /// A listed member keeps its slot even without a connection.
     is_listed: bool,
-    /// For the log: whether it can be reached.
+    /// Suppresses repeated log messages about an unreachable peer.
     trouble: Trouble,
 }
 
-/// A connection that is in use.
+/// Handle to an established connection.
 #[derive(Clone)]
 pub(super) struct Worker {
     number: u64,
-    /// A message waits to be sent.
+    /// Signals that a message is pending.
     pub wake: Arc<Notify>,
-    /// Another connection replaces this one.
+    /// Signals the connection to close, as when another replaces it.
     pub stop: Arc<Notify>,
 }
 
-/// What to do with a connection that another server opened.
+/// What to do with an inbound connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Tie {
-    /// Its id is larger: keep the connection, under this id.
+    /// The peer's id is larger: keep the connection, under this id.
     Keep(ServerId),
-    /// Its id is smaller: close the connection, and connect back.
+    /// The peer's id is smaller: close the connection and dial back.
     DialBack,
-    /// It uses this server's id.
+    /// The peer claims this server's id.
     Myself,
 }
 
@@ -68,7 +68,7 @@ impl Peers {
         }
     }
 
-    /// Leaves a message for a server. Returns true if a connection has to be opened.
+    /// Queues a message for a server. Returns true if the caller has to dial.
     pub(super) fn post(&mut self, to: ServerId, frame: Bytes, is_listed: bool) -> bool {
         if !is_listed && !self.slots.contains_key(&to) {
             return false;
@@ -85,8 +85,8 @@ impl Peers {
         }
     }
 
-    /// The members changed. Old messages carry the old configuration, and a new server that takes over the id of an old
-    /// one would believe them. Servers that look for a leader will ask again.
+    /// Drops old messages after a membership change. They carry the old configuration, which a new server that reuses
+    /// an old id would believe. Servers in the looking state will ask again.
     pub(super) fn forget_what_was_said(&mut self) {
         for slot in self.slots.values_mut() {
             slot.last = None;
@@ -99,7 +99,7 @@ impl Peers {
         slot.is_some_and(|slot| slot.worker.is_some())
     }
 
-    /// Returns true if the caller may connect: there is no connection, and no other attempt.
+    /// Returns true if the caller may dial: there is no connection, and no other dial in progress.
     pub(super) fn begin_dial(&mut self, peer: ServerId, is_listed: bool) -> bool {
         let Some(slot) = self.slot_for(peer, is_listed) else {
             return false;
@@ -109,7 +109,7 @@ impl Peers {
         is_needed
     }
 
-    /// Returns true if no task is trying to reach this server repeatedly yet. One is enough.
+    /// Returns true if no retry task exists for this server yet. One is enough.
     pub(super) fn begin_trying(&mut self, peer: ServerId) -> bool {
         let slot = self.slots.get_mut(&peer);
         slot.is_some_and(|slot| !std::mem::replace(&mut slot.is_tried, true))
@@ -121,7 +121,7 @@ impl Peers {
         }
     }
 
-    /// The state of the server for the log: whether it can be reached.
+    /// The filter for log messages about this peer's reachability.
     pub(super) fn trouble(&mut self, peer: ServerId) -> Option<&mut Trouble> {
         self.slots.get_mut(&peer).map(|slot| &mut slot.trouble)
     }
@@ -133,8 +133,8 @@ impl Peers {
         self.forget_if_unused(peer);
     }
 
-    /// Decides about a connection that `peer` opened. If this server's id is larger, an existing connection is closed,
-    /// because the other side has obviously lost it.
+    /// Decides what to do with a connection that `peer` opened. If this server's id is larger, any existing connection
+    /// is closed, because the peer has evidently lost that connection.
     pub(super) fn break_tie(&mut self, peer: ServerId) -> Tie {
         if peer.0 == ANONYMOUS {
             self.next_anonymous -= 1;
@@ -156,7 +156,7 @@ impl Peers {
         Tie::DialBack
     }
 
-    /// Replaces the older connection. If no message waits, the last one is sent again.
+    /// Registers a connection, replacing any older one. If no message is pending, the last one is resent.
     pub(super) fn begin_connection(&mut self, peer: ServerId, is_listed: bool) -> Option<Worker> {
         self.connections += 1;
         let worker = Worker {
@@ -207,7 +207,8 @@ impl Peers {
         current.is_some_and(|current| current.number == worker.number)
     }
 
-    /// `None` if there is no room for another unlisted server, because this one is connecting to all of them.
+    /// Returns `None` if the limit on unlisted servers is reached and none can be evicted, because all are being
+    /// dialled.
     fn slot_for(&mut self, peer: ServerId, is_listed: bool) -> Option<&mut Slot> {
         if !is_listed && !self.slots.contains_key(&peer) {
             let strangers = self.slots.iter().filter(|(_, slot)| !slot.is_listed);
@@ -264,7 +265,7 @@ mod tests {
         let second = peers.begin_connection(PEER, true).unwrap();
         assert_eq!(peers.next_frame(PEER, &first), None, "it was replaced");
         assert_eq!(peers.next_frame(PEER, &second), Some(frame(1)));
-        // The end of the first connection does not affect the second.
+        // Closing the first connection does not affect the second.
         peers.end_connection(PEER, &first);
         assert!(!peers.post(PEER, frame(2), true));
         peers.end_connection(PEER, &second);

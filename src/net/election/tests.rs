@@ -20,7 +20,7 @@ fn notification(round: i64) -> Notification {
     }
 }
 
-/// Ports of 127.0.0.1 for this test alone.
+/// Reserves loopback ports for this test.
 fn ports<const N: usize>() -> [u16; N] {
     [(); N].map(|()| crate::net::reach::tests::reserved().port())
 }
@@ -55,7 +55,7 @@ async fn start(id: i64, committed: &Membership) -> (ElectionNet, ElectionInbox) 
     ElectionNet::start(config(id, committed)).await.unwrap()
 }
 
-/// Connects and greets like another server, which the test plays.
+/// Connects and sends a greeting, posing as another server.
 async fn greet(port: u16, id: i64, own_port: u16) -> TcpStream {
     greet_from(port, id, format!("127.0.0.1:{own_port}")).await
 }
@@ -96,14 +96,14 @@ async fn whoever_sends_first_both_hear_each_other() {
     }
 }
 
-/// Elections repeat their messages, but more and more rarely.
+/// Elections resend their messages, but with growing backoff.
 #[tokio::test]
 async fn who_can_be_reached_later_is_told_then() {
     for (sender, late) in [(1, 2), (2, 1)] {
         let committed = membership(&ports::<2>());
         let (net, _inbox) = start(sender, &committed).await;
         net.send(ServerId(late), &notification(7));
-        // Time for the first attempt, which is refused.
+        // Leave time for the first attempt, which is refused.
         tokio::time::sleep(Duration::from_millis(50)).await;
         let (_late, mut inbox) = start(late, &committed).await;
         assert_eq!(inbox.recv().await, (ServerId(sender), notification(7)));
@@ -245,7 +245,7 @@ async fn malformed_bytes_close_the_connection() {
         stream.write_i32(length).await.unwrap();
         assert!(is_closed(stream).await, "a frame of {length} bytes");
     }
-    // An unreadable frame is skipped, and the next one counts.
+    // An undecodable frame is skipped, and the next one is delivered.
     let mut stream = greet(own, 2, 1).await;
     stream.write_all(&[0, 0, 0, 3, 1, 2, 3]).await.unwrap();
     stream.write_all(&frame(&notification(3))).await.unwrap();
@@ -282,7 +282,7 @@ async fn a_new_address_is_listened_on_and_known_to_greetings() {
     let now = membership(&[moved, peer]);
     net.reconfigure(&now, None);
     let (other, mut other_inbox) = start(2, &now).await;
-    // Until it listens there, attempts fail. So this sends repeatedly, as an election does.
+    // Dialling fails until the server has rebound, so resend as an election does.
     loop {
         other.send(ServerId(1), &notification(1));
         let asked = tokio::time::timeout(Duration::from_millis(100), inbox.recv()).await;
@@ -407,7 +407,7 @@ async fn questions_whose_connections_are_gone_leave_no_work_behind() {
     assert!(made <= ask::ANSWERING_MAX + 1, "{made} answers");
 }
 
-/// Greets with several addresses, and waits until the server has taken the greeting.
+/// Sends a greeting with several addresses, and waits until the server has processed it.
 async fn greet_with(port: u16, id: i64, addresses: &[std::net::SocketAddr]) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let greeting = Greeting {
@@ -437,7 +437,7 @@ async fn only_the_first_addresses_of_a_greeting_are_dialled() {
     }
 }
 
-/// Each attempt takes a descriptor, and there may be many strangers.
+/// Each attempt takes a descriptor, and there may be many unlisted servers.
 #[tokio::test]
 async fn the_addresses_of_a_stranger_are_dialled_one_after_the_other() {
     let silent = crate::net::reach::tests::silent().await;
@@ -478,7 +478,7 @@ async fn what_one_read_brings_is_not_heard_at_once() {
     }
 }
 
-/// Whether a member that greets with a host name is dialled back there, and not at its address in the configuration.
+/// Whether a member that advertises a host name is dialled back at that name, and not at its configured address.
 async fn is_dialled_by_name(lookups_under_way: usize, connect_timeout: Duration) -> bool {
     let [listed, own, told] = ports();
     let at_listed = TcpListener::bind(("127.0.0.1", listed)).await.unwrap();

@@ -1,12 +1,12 @@
-//! Parses the head of a request: bytes to fields, or to the status that refuses them. No socket, no clock.
+//! Parses an HTTP request head into fields, or into an error status. No socket, no clock.
 
 use std::collections::HashMap;
 
-/// As much as Jetty's servers accept.
+/// The same limit as Jetty's.
 pub const HEAD_BYTES_MAX: usize = 8 << 10;
 const HEADERS_MAX: usize = 100;
 
-/// The status with which a request is refused.
+/// The HTTP status with which a request is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refused(pub u16);
 
@@ -18,13 +18,13 @@ const VERSION: Refused = Refused(505);
 #[derive(Debug, PartialEq, Eq)]
 pub struct Head {
     pub method: String,
-    /// Decoded. Begins with a slash.
+    /// Percent-decoded. Begins with a slash.
     pub path: String,
-    /// If an argument comes twice, the first one counts.
+    /// Query parameters. If one is repeated, the first value wins.
     pub arguments: HashMap<String, String>,
-    /// Not decoded.
+    /// The raw query string.
     pub query: String,
-    /// Names in lower case, in the order of the request.
+    /// In request order, with lowercase names.
     headers: Vec<(String, String)>,
     pub framing: Framing,
     /// The client waits for `100 Continue` before it sends the body.
@@ -40,20 +40,20 @@ pub enum Framing {
 }
 
 impl Head {
-    /// The first header with this name, which is in lower case.
+    /// The first header with this name. `name` must be lowercase.
     pub fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().find(|(other, _)| other == name);
         found.map(|(_, value)| value.as_str())
     }
 
-    /// The last header with this name: a proxy adds its own after those of the request.
+    /// The last header with this name: a proxy appends its own after the client's.
     pub fn last_header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().rfind(|(other, _)| other == name);
         found.map(|(_, value)| value.as_str())
     }
 }
 
-/// The head and its length, once it is complete.
+/// Returns the head and its length in bytes, or `None` if the head is incomplete.
 pub fn parse(bytes: &[u8]) -> Result<Option<(Head, usize)>, Refused> {
     // Clients may send empty lines between requests.
     let begin = bytes.iter().take_while(|b| matches!(b, b'\r' | b'\n'));
@@ -130,7 +130,7 @@ fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(is_token)
 }
 
-/// Method, target (relative form) and minor version.
+/// Returns the method, the target in origin form, and the minor version.
 fn request_line(line: &str) -> Result<(&str, &str, u8), Refused> {
     let mut parts = line.split(' ');
     let (Some(method), Some(target), Some(version), None) =
@@ -160,7 +160,7 @@ fn request_line(line: &str) -> Result<(&str, &str, u8), Refused> {
     }
 }
 
-/// Refuses continued lines, because not all programs read them in the same way.
+/// Rejects folded lines, because implementations parse them differently.
 fn header(line: &str) -> Result<(String, String), Refused> {
     let (name, value) = line.split_once(':').ok_or(BAD_REQUEST)?;
     let value = value.trim_matches([' ', '\t']);
@@ -171,7 +171,7 @@ fn header(line: &str) -> Result<(String, String), Refused> {
     Ok((name.to_ascii_lowercase(), value.to_owned()))
 }
 
-/// Refuses everything that could be read in two ways.
+/// Rejects any ambiguous framing.
 fn framing(headers: &[(String, String)], minor: u8) -> Result<Framing, Refused> {
     let values = |name: &str| {
         let all = headers.iter().filter(move |(other, _)| other == name);
@@ -179,7 +179,7 @@ fn framing(headers: &[(String, String)], minor: u8) -> Result<Framing, Refused> 
     };
     let (encodings, lengths) = (values("transfer-encoding"), values("content-length"));
     match (&encodings[..], &lengths[..]) {
-        // A proxy that speaks only HTTP/1.0 passes on encodings that it does not understand.
+        // An HTTP/1.0 proxy forwards transfer encodings that it does not understand.
         ([_, ..], _) if minor == 0 => Err(BAD_REQUEST),
         ([], []) => Ok(Framing::Length(0)),
         ([], [length]) if length.bytes().all(|b| b.is_ascii_digit()) => {
@@ -191,7 +191,7 @@ fn framing(headers: &[(String, String)], minor: u8) -> Result<Framing, Refused> 
     }
 }
 
-/// `%` and two digits are a byte. In a query, `+` is a blank.
+/// Percent-decodes `text`. In a query, `+` is a space.
 pub fn decode(text: &str, is_query: bool) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
@@ -218,7 +218,7 @@ fn arguments(query: &str) -> Option<HashMap<String, String>> {
     Some(arguments)
 }
 
-/// Parses the first line of a chunk. Returns the chunk's length and the line's length. `None` if more has to come.
+/// Parses a chunk-size line. Returns the chunk's length and the line's length, or `None` if the line is incomplete.
 pub fn chunk_line(bytes: &[u8]) -> Result<Option<(u64, usize)>, Refused> {
     const LINE_BYTES_MAX: usize = 256;
     let Some((line, len)) = crlf_line(bytes, LINE_BYTES_MAX)? else {
@@ -234,9 +234,9 @@ pub fn chunk_line(bytes: &[u8]) -> Result<Option<(u64, usize)>, Refused> {
     Ok(Some((chunk, len)))
 }
 
-/// Takes a line between chunks. Returns it and its length with the line end. `None` if more has to come. A line must
-/// end with carriage return and line feed, and have neither elsewhere: some programs accept a line feed alone and
-/// others do not, so a proxy and this server could see different requests.
+/// Parses a line between chunks. Returns the line and its length including the CRLF, or `None` if the line is
+/// incomplete. A bare CR or LF is an error: only some implementations accept a bare LF, so a proxy and this server
+/// could see different requests.
 pub fn crlf_line(bytes: &[u8], bytes_max: usize) -> Result<Option<(&[u8], usize)>, Refused> {
     let end = bytes.iter().position(|b| matches!(b, b'\r' | b'\n'));
     match end.map_or(&[][..], |end| &bytes[end..]) {

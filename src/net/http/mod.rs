@@ -1,7 +1,8 @@
-//! HTTP/1.1, as far as operators' tools need it: one request after the other, bodies in both directions, with or
-//! without TLS. The [`Site`] answers the requests. Everything has a bound: connections, heads, and all times.
+//! The subset of HTTP/1.1 that operators' tools need: sequential requests, request and response bodies, optional TLS. A
+//! [`Site`] handles the requests. Connections, head sizes and all waits are bounded.
 //!
-//! Must not know what is served. Answers to the Jetty servers of `JettyAdminServer` and `PrometheusMetricsProvider`.
+//! Must not know what is served. Corresponds to the Jetty servers of Java's `JettyAdminServer` and
+//! `PrometheusMetricsProvider`.
 
 pub mod head;
 #[cfg(test)]
@@ -25,48 +26,48 @@ use crate::tls::context::Context;
 use crate::turns::{Turn, Turns};
 use head::{Framing, HEAD_BYTES_MAX, Head, Refused};
 
-/// One more replaces one that is silent, or between two requests or two pieces of a body.
+/// At the limit, a new connection evicts one that is silent, between two requests, or between two reads of a body.
 const CONNECTIONS_MAX: usize = 64;
-/// Requests that are answered at the same time. Quick answers do not count, so that checks whether the server is alive
-/// always get through. Neither does a request while its body is waited for.
+/// Limit on requests handled concurrently. Trivial requests are exempt, so that liveness probes always get through. A
+/// request does not count while waiting for its body.
 const ANSWERED_MAX: usize = CONNECTIONS_MAX / 2;
-/// When that many are answered, this many sources get one more turn each. So one that asks a lot keeps nobody out.
+/// At that limit, this many sources get one spare permit each, so that one busy client cannot starve the others.
 const SPARE_TURNS_MAX: usize = CONNECTIONS_MAX / 4;
-/// Certificates that are checked at the same time. As many sources get one more check each.
+/// Limit on concurrent certificate checks. The same number of sources get one spare permit each.
 const CHECKS_MAX: usize = 16;
-/// Long answers that are kept until their clients have taken them. One more ends the oldest of the source with most.
+/// Limit on large responses buffered for slow clients. At the limit, the source with the most loses its oldest.
 const LONG_ANSWERS_MAX: usize = CONNECTIONS_MAX / 4;
 const LONG_BYTES_MIN: usize = 1 << 20;
 const PIECE_BYTES: usize = 64 << 10;
-/// How much of an unread body is skipped to keep the connection.
+/// How much of an unread body is discarded to keep the connection alive.
 const UNREAD_BYTES_MAX: u64 = 64 << 10;
-/// For the first byte and the TLS handshake.
+/// Timeout for the first byte and the TLS handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-/// Pause after a failed accept, when file descriptors or memory are missing.
+/// Delay after a failed accept, when descriptors or memory are exhausted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// Browsers that used TLS once keep using it.
+/// HSTS: a browser that has used TLS once keeps using it.
 const STRICT_TRANSPORT: &str = "max-age=86400; includeSubDomains";
 
 /// Whether a port speaks TLS.
 #[derive(Clone)]
 pub enum Transport {
     Plain,
-    /// Both, decided by the first byte.
+    /// TLS or plaintext, detected from the first byte.
     Either(Arc<Context>),
     Tls(Arc<Context>),
 }
 
-/// Answers requests.
+/// An HTTP request handler.
 pub trait Site: Send + Sync {
-    /// Anything that this leaves of the body is skipped.
+    /// Any part of the body that the handler does not read is discarded.
     fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> Answering<'a>;
 
-    /// Whether the answer takes no work, so that it does not count for the limit.
+    /// Whether the request is trivial, and so exempt from the concurrency limit.
     fn is_quick(&self, _: &Head) -> bool {
         false
     }
 
-    /// A client came without TLS at a port that speaks both.
+    /// Called when a client uses plaintext on a port that also accepts TLS.
     fn heard_plaintext(&self) {}
 }
 
@@ -76,7 +77,7 @@ pub struct Request {
     pub head: Head,
     pub remote: SocketAddr,
     pub is_secure: bool,
-    /// The certificates of the client, its own one first. Empty unless they name a user: see [`HttpPort::with_users`].
+    /// The client's certificate chain, leaf first. Empty unless it identifies a user: see [`HttpPort::with_users`].
     pub certificates: Vec<CertificateDer<'static>>,
 }
 
@@ -88,7 +89,7 @@ pub struct Response {
 
 pub enum Content {
     Bytes(Bytes),
-    /// This many bytes of a file from its current position, until another connection gets the place.
+    /// This many bytes of a file, from its current position. Sending is aborted if the slot is evicted.
     File(File, u64, Place),
 }
 
@@ -101,7 +102,7 @@ impl Response {
         }
     }
 
-    /// An answer that only explains the status.
+    /// A response whose body is just the status and its reason phrase.
     pub fn of_status(status: u16) -> Response {
         let text = format!("{status} {}\n", reason(status));
         Response::new(status, "text/plain;charset=utf-8", text)
@@ -136,23 +137,23 @@ fn reason(status: u16) -> &'static str {
     }
 }
 
-/// A port for HTTP.
+/// An HTTP listener.
 pub struct HttpPort {
     listener: TcpListener,
     transport: Transport,
     users: Option<Arc<Context>>,
-    /// A connection that is silent for this long is closed.
+    /// Idle timeout of a connection.
     idle: Duration,
     site: Arc<dyn Site>,
-    /// Counts the requests that are answered.
+    /// Limits the requests handled concurrently.
     turns: Turns,
-    /// Counts the checks of certificates, which go on when their connection is closed.
+    /// Limits concurrent certificate checks, which keep running after their connection closes.
     checks: Turns,
     long_answers: Arc<Places>,
 }
 
 impl HttpPort {
-    /// Listens. To be called inside the runtime.
+    /// Binds the port. Must be called inside the runtime.
     pub fn bind(
         address: SocketAddr,
         transport: Transport,
@@ -179,7 +180,8 @@ impl HttpPort {
         })
     }
 
-    /// The site gets the certificates that `users` trusts. Who has another one is served as if it had none.
+    /// Passes client certificates to the site if `users` trusts them. A client with any other certificate is served as
+    /// if it had none.
     pub fn with_users(self, users: Option<Arc<Context>>) -> HttpPort {
         HttpPort { users, ..self }
     }
@@ -188,7 +190,7 @@ impl HttpPort {
         self.listener.local_addr()
     }
 
-    /// Accepts connections until the runtime ends.
+    /// Accepts connections until the runtime shuts down.
     pub async fn run(self) {
         let port = Arc::new(self);
         let places = Places::new(CONNECTIONS_MAX);
@@ -233,14 +235,14 @@ impl HttpPort {
             idle: self.idle,
         };
         while connection.serve_one(self).await? {
-            // The client may have sent more requests already. Other connections of this thread come first.
+            // The client may have pipelined more requests. Yield to this thread's other connections first.
             connection.place.pause().await?;
         }
         connection.end().await;
         Ok(())
     }
 
-    /// The chain if it names a user, otherwise an empty one.
+    /// Returns the chain if it identifies a user, otherwise an empty one.
     async fn of_user(
         &self,
         chain: Vec<CertificateDer<'static>>,
@@ -256,7 +258,7 @@ impl HttpPort {
         Ok(checked.inspect_err(untrusted).unwrap_or_default())
     }
 
-    /// `None` if the client left without sending anything.
+    /// Does the TLS handshake, if any. Returns `None` if the client closed without sending anything.
     async fn begin(&self, tcp: TcpStream, remote: SocketAddr) -> io::Result<Option<PeerStream>> {
         let context = match &self.transport {
             Transport::Plain => return Ok(Some(PeerStream::plain(tcp))),
@@ -303,7 +305,7 @@ struct Connection {
     remote: SocketAddr,
     certificates: Vec<CertificateDer<'static>>,
     is_secure: bool,
-    /// Bytes that were read and not used yet.
+    /// Receive buffer.
     input: BytesMut,
     idle: Duration,
 }
@@ -361,7 +363,7 @@ impl Connection {
         }
     }
 
-    /// Skips the rest of the body, and sends the answer. Returns whether another request may follow.
+    /// Discards the rest of the body and sends the response. Returns whether another request may follow.
     async fn finish(head: &Head, mut body: Body<'_>, mut response: Response) -> io::Result<bool> {
         let keeps_alive = head.keeps_alive && body.skip().await;
         if head.method == "HEAD" && matches!(response.content, Content::File(..)) {
@@ -373,9 +375,9 @@ impl Connection {
         Ok(keeps_alive)
     }
 
-    /// Reads more input. Its end is an error.
+    /// Reads more input. EOF is an error.
     async fn read_more(&mut self) -> io::Result<()> {
-        // A body may be long, and come as quickly as it is read.
+        // Yield, because a large body may arrive as fast as this task reads.
         self.place.pause().await?;
         self.input.reserve(PIECE_BYTES);
         let read = self.stream.read_buf(&mut self.input);
@@ -428,7 +430,7 @@ impl Connection {
         head.push_str("\r\n");
         match response.content {
             Content::Bytes(bytes) if with_content => {
-                // A short answer goes into one packet, and a long one is not copied.
+                // A small response goes out in one packet, and a large one is not copied.
                 let (begin, rest) = bytes.split_at(bytes.len().min(PIECE_BYTES));
                 self.write(&[head.as_bytes(), begin].concat()).await?;
                 self.write(rest).await
@@ -459,7 +461,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Closes so that the last answer arrives: if unread input is left at the close, the client loses what it has not
+    /// Lingering close, so that the last response arrives: closing with unread input makes the client lose any data not
     /// read yet.
     async fn end(mut self) {
         if self.stream.shutdown().await.is_err() {
@@ -480,7 +482,7 @@ impl Connection {
     }
 }
 
-/// `None` at the end of the input.
+/// Returns `None` at EOF.
 async fn read_head(
     stream: &mut PeerStream,
     input: &mut BytesMut,
@@ -505,9 +507,9 @@ async fn read_head(
 pub struct Body<'a> {
     connection: &'a mut Connection,
     left: Left,
-    /// The client sends nothing before it gets `100 Continue`.
+    /// The client waits for `100 Continue` before sending the body.
     owes_continue: bool,
-    /// The request counts among those that are answered.
+    /// The request's permit under the concurrency limit.
     turn: Option<Turn>,
     turns: &'a Turns,
 }
@@ -515,10 +517,10 @@ pub struct Body<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Left {
     Bytes(u64),
-    /// The line that begins a chunk.
+    /// A chunk-size line.
     Chunk,
     ChunkBytes(u64),
-    /// The line end after a chunk.
+    /// The CRLF after a chunk.
     ChunkEnd,
     /// Lines after the last chunk, up to an empty one.
     Trailer,
@@ -530,7 +532,7 @@ impl Body<'_> {
         matches!(self.left, Left::Bytes(0) | Left::Nothing)
     }
 
-    /// The next bytes. `None` at the end. Another request may have this one's turn until they have come.
+    /// Returns the next bytes, or `None` at the end of the body. Releases the request's permit while waiting for them.
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let had_turn = self.turn.take().is_some();
         let piece = self.read().await?;
@@ -615,9 +617,9 @@ impl Body<'_> {
         Ok(Some(whole))
     }
 
-    /// Skips the rest of the body. Returns whether the next request can be found.
+    /// Discards the rest of the body. Returns whether the start of the next request is known.
     async fn skip(&mut self) -> bool {
-        // Without `100 Continue` the client may send the body or not, so the next request cannot be found.
+        // Without `100 Continue` the client may or may not send the body, so the start of the next request is unknown.
         if self.owes_continue && !self.is_empty() {
             return false;
         }

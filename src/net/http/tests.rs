@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
 
-/// A port that closes no connection for its silence, and its address.
+/// Returns a port that has practically no idle timeout, and its address.
 fn patient_port(site: Arc<dyn Site>) -> (HttpPort, SocketAddr) {
     let (any, idle) = (([127, 0, 0, 1], 0).into(), Duration::from_secs(3600));
     let port = HttpPort::bind(any, Transport::Plain, idle, site).unwrap();
@@ -13,7 +13,7 @@ fn patient_port(site: Arc<dyn Site>) -> (HttpPort, SocketAddr) {
     (port, address)
 }
 
-/// Answers with what it was asked.
+/// Echoes the request's method, path and body.
 struct Echo;
 
 impl Site for Echo {
@@ -37,12 +37,12 @@ impl Site for Echo {
     }
 }
 
-/// Sends these pieces, and returns everything that comes until the other side closes.
+/// Sends the pieces, and returns everything received until the server closes.
 async fn talk(pieces: &[&str]) -> String {
     talk_until(None, pieces).await
 }
 
-/// With `silence` the server has to end the connection after that time. Without, the client says that it has finished.
+/// With `silence`, the server must close the connection after that idle timeout. With `None`, the client half-closes.
 async fn talk_until(silence: Option<Duration>, pieces: &[&str]) -> String {
     let idle = silence.unwrap_or(Duration::from_secs(3600));
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -64,7 +64,7 @@ async fn talk_until(silence: Option<Duration>, pieces: &[&str]) -> String {
     answer
 }
 
-/// The bodies of the answers.
+/// Returns the response bodies.
 async fn contents(pieces: &[&str]) -> Vec<String> {
     let answer = talk(pieces).await;
     let mut rest = answer.as_str();
@@ -176,7 +176,7 @@ async fn refused_and_silent_connections_end() {
     );
 }
 
-/// Sends a long file for each request.
+/// Responds to each request with a large file.
 struct Files(Arc<Places>, File);
 
 const FILE_BYTES: u64 = 1 << 30;
@@ -215,7 +215,7 @@ async fn a_file_that_nobody_takes_ends_when_its_place_is_wanted() {
     server.abort();
 }
 
-/// Gives the same answer to all. No socket holds all of it.
+/// Responds to each request with the same body, too large for the socket buffers.
 struct Long(Bytes);
 
 impl Site for Long {
@@ -243,7 +243,7 @@ async fn long_answers_that_nobody_takes_are_few() {
     server.abort();
 }
 
-/// Works without end, except for quick requests.
+/// Never finishes a request, except for liveness probes.
 #[derive(Default)]
 struct Worker(AtomicUsize);
 
@@ -319,7 +319,7 @@ async fn who_asks_for_much_work_leaves_a_turn_to_others() {
     server.abort();
 }
 
-/// Counts what it is asked.
+/// Counts requests.
 #[derive(Default)]
 struct Counter(AtomicUsize);
 
@@ -350,7 +350,7 @@ async fn who_always_has_more_to_ask_lets_others_have_their_turn() {
     server.abort();
 }
 
-/// All places are taken by connections that say `first`, and then `more` again and again.
+/// Whether a request gets a response while all slots are held by connections that send `first`, then `more` forever.
 async fn is_answered_beside(first: &str, more: &str) -> bool {
     let (port, address) = patient_port(Arc::new(Echo));
     let mut tasks = tokio::task::JoinSet::new();

@@ -15,7 +15,7 @@ fn member(user: &str, password: &str, is_required: bool) -> PeerAuth {
     }
 }
 
-/// One side authenticates and sends `hello`. Returns the results of both sides.
+/// The dialler authenticates and sends `HELLO`. Returns the results of both sides.
 async fn meet(dialler: &PeerAuth, listener: &PeerAuth) -> (io::Result<()>, io::Result<Vec<u8>>) {
     let (mut near, mut far) = tokio::io::duplex(1 << 16);
     let dial = async move {
@@ -105,7 +105,7 @@ async fn a_connection_that_ends_at_once_is_like_one_that_says_nothing() {
     assert!(ask(&member("a", "b", true), &magic).await.is_err());
 }
 
-/// Bytes that came with the greeting are part of the exchange, or of what follows it.
+/// Bytes read along with the greeting belong to the exchange, or to what follows it.
 #[tokio::test]
 async fn what_was_read_ahead_counts() {
     let listener = member("test", "secret", false);

@@ -1,4 +1,4 @@
-//! Tests of links over loopback. The limits are short, because the tests wait until they are reached.
+//! Tests of links over loopback. The timeouts are short, because the tests wait for them.
 
 #![allow(clippy::unwrap_used)]
 
@@ -14,14 +14,14 @@ const LIMITS: LinkLimits = LinkLimits {
     snapshot_silence: Duration::from_millis(50),
 };
 
-/// Remembers what came. Refuses packets that begin with `X`.
+/// Records link events. Rejects packets whose data is `X`.
 #[derive(Default)]
 struct Heard {
     packets: Mutex<Vec<i64>>,
-    /// How many packets came together.
+    /// The size of each batch of packets.
     batches: Mutex<Vec<usize>>,
     parts: Mutex<usize>,
-    /// Bytes of a snapshot.
+    /// Snapshot bytes received so far.
     stream: Mutex<usize>,
     /// The snapshot's length.
     stream_len: usize,
@@ -161,7 +161,7 @@ fn who_always_has_more_to_say_lets_others_have_their_turn() {
                 assert!(at_once < 4 * READ_BYTES, "{at_once} bytes at once");
             }
         };
-        // In a random order the link could have two turns between two looks.
+        // With random polling order, the link could run twice between two checks.
         tokio::select! {
             biased;
             () = pair.link => panic!("it ended"),
@@ -182,14 +182,14 @@ fn a_snapshot_that_stops_coming_ends_the_link() {
         let mut bytes = bytes_of(&[QuorumPacket::new(PacketKind::SNAP, 1)]);
         bytes.put_bytes(0, 400);
         pair.far.write_all(&bytes).await.unwrap();
-        // Without a limit this would wait for ever.
+        // Without a timeout this would hang.
         pair.link.await;
         assert_eq!(*pair.heard.stream.lock(), 400);
         assert_eq!(*pair.heard.downs.lock(), 1);
     });
 }
 
-/// If the leader's machine failed at this point, the learner would otherwise wait for ever.
+/// Otherwise the learner would hang if the leader's machine failed at this point.
 #[test]
 fn a_complete_snapshot_without_the_packet_behind_it_ends_the_link() {
     test(async {
@@ -233,7 +233,7 @@ fn behind_a_snapshot_a_link_may_be_silent_again() {
     });
 }
 
-/// How many packets were sent together, and whether they had to wait.
+/// For each batch sent: its packet count, and whether it had to wait.
 #[derive(Clone, Default)]
 struct Sent(Arc<Mutex<Vec<(usize, bool)>>>);
 
@@ -332,7 +332,7 @@ fn a_snapshot_that_is_not_taken_ends_the_link() {
     });
 }
 
-/// A piece that takes as long as the sender lives.
+/// A chunk that blocks until the channel's sender is dropped.
 struct Slow(std::sync::mpsc::Receiver<()>);
 
 impl Pieces for Slow {
@@ -393,7 +393,7 @@ fn the_silent_make_room() {
     });
 }
 
-/// A learner that sent something and goes no further can lose its place. One that is served cannot.
+/// A learner that stalls after its first bytes can be evicted. One that is served cannot.
 #[test]
 fn learners_keep_their_place_once_they_are_served() {
     test(async {
@@ -445,7 +445,7 @@ fn a_packet_that_takes_long_is_heard_while_it_comes() {
     });
 }
 
-/// A leader gives up a learner that it does not hear in time.
+/// A leader drops a learner whose pings arrive late.
 #[test]
 fn what_clients_ask_keeps_nothing_else_waiting() {
     const ASKED: i64 = 640;
@@ -477,7 +477,7 @@ fn what_clients_ask_keeps_nothing_else_waiting() {
             () = &mut pair.link => panic!("it ended"),
             came = talk => came,
         };
-        // Requests that were in the sockets came before it.
+        // Requests that were already in the socket buffers arrive before the ping.
         let ping = came.iter().position(|zxid| *zxid == -1).unwrap();
         assert!(ping < came.len() - 1, "it came last");
         came.remove(ping);
@@ -485,7 +485,7 @@ fn what_clients_ask_keeps_nothing_else_waiting() {
     });
 }
 
-/// Anybody may connect, and each connection keeps the bytes that it has received.
+/// Anybody may connect, and each connection buffers the bytes that it has received.
 #[test]
 fn who_is_not_served_yet_has_little_to_say() {
     test(async {
@@ -561,7 +561,7 @@ fn a_leader_that_is_silent_at_one_address_is_found_at_another() {
         let listening = listen("127.0.0.1", 0, false).await.unwrap();
         let good = listening.local_addr().unwrap();
         let hosts = [silent.address, good].map(|at| (at.ip().to_string(), at.port()));
-        // If the silent address were waited for, the test would not end.
+        // The test would hang if the dial waited for the unresponsive address.
         let dialling = Dialling {
             limit: Duration::from_secs(6000),
             pause: Duration::ZERO,

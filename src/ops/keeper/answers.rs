@@ -1,11 +1,11 @@
-//! Answers to extended requests. Their transaction may have more parts than the request, and other operations.
+//! Responses to extension requests, whose transaction may contain more and different operations than the request.
 
 use super::super::applying::Applied;
 use super::super::multi;
 use super::{Request, covers};
 use crate::proto::OpCode;
 
-/// Whether the answer also depends on the request, not on the transaction alone.
+/// Whether building the response needs the request as well as the transaction.
 pub fn is_extended(op: OpCode, body: &[u8]) -> bool {
     match op {
         OpCode::MULTI => {
@@ -15,8 +15,8 @@ pub fn is_extended(op: OpCode, body: &[u8]) -> bool {
     }
 }
 
-/// One answer for each operation of a request; `txn` is its transaction. `None` if the results of the transaction are
-/// the answer.
+/// Builds one result per operation of the request, from its transaction `txn`. `None` if the transaction's results are
+/// already the response.
 pub fn answer<'a>(
     op: OpCode,
     body: &'a [u8],
@@ -44,7 +44,7 @@ pub fn answer<'a>(
 
 type Part<'p, 'a> = ((OpCode, &'a str), &'p (OpCode, Applied<'a>));
 
-/// Takes all parts of one operation.
+/// Consumes all sub-transactions of one operation.
 fn of_one<'p, 'a: 'p>(
     request: &Request<'a>,
     parts: &mut impl Iterator<Item = Part<'p, 'a>>,

@@ -1,4 +1,4 @@
-//! Lists of a node's children, filtered or with their data, and of all nodes below a node.
+//! Extended listings: filtered children, children with stats and data, and all descendants.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,7 @@ use crate::tree::watch::Modes;
 use crate::tree::{Kind, Node};
 use jute::Text;
 
-/// No client of ClickHouse reads a longer answer.
+/// The largest response that a ClickHouse client accepts.
 const LIST_BYTES_MAX: usize = 255 << 20;
 const _: () = assert!(LIST_BYTES_MAX <= ANSWER_BYTES_MAX);
 
@@ -46,7 +46,7 @@ impl Filter {
     }
 }
 
-/// Whether a filtered list has to look at each child and its access list, however short the answer is.
+/// Whether a filtered list must visit every child and check its ACL, regardless of the response size.
 pub fn looks_at_children(body: &[u8]) -> bool {
     jute::from_slice::<FilteredListRequest<'_>>(body)
         .is_ok_and(|request| Filter::of(request.filter) != Ok(Filter::All))
@@ -61,7 +61,7 @@ pub fn filtered(
     names(ctx, path, request.watch, Filter::of(request.filter)?, out)
 }
 
-/// The names and the parent's Stat. Without a filter, the client needs no rights to the children.
+/// Appends the child names and the parent's stat. Without a filter, the client needs no permission on the children.
 fn names(
     ctx: &mut ReadContext<'_>,
     path: &str,
@@ -75,7 +75,7 @@ fn names(
     let began = out.len();
     let stat = children(ctx, path, watch, out)?;
     if filter == Filter::Ephemeral {
-        // The nodes below `/keeper` are persistent.
+        // The virtual znodes under `/keeper` are persistent.
         out.truncate(began);
         put(out, &0i32);
     }
@@ -83,7 +83,7 @@ fn names(
     Ok(())
 }
 
-/// The paths of the children, if the node is one of those that are in no tree.
+/// The paths of the children, if `path` is a virtual znode.
 fn virtual_children(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<String>> {
     let names = nodes::children(ctx, path)?.iter();
     Some(names.map(|name| format!("{path}/{name}")).collect())
@@ -140,7 +140,7 @@ pub fn with_stats_and_data(
     Ok(())
 }
 
-/// If the client may not read one of the children, the whole list is refused.
+/// The whole request fails if the client may not read one of the children.
 fn list<'t>(
     ctx: &mut ReadContext<'t>,
     path: &str,
@@ -151,13 +151,13 @@ fn list<'t>(
     let tree = ctx.tree;
     let (id, parent) = ctx.find(path)?;
     ctx.allow(parent, perm::READ)?;
-    // Counts children that are not in the answer, because a multiRead may repeat the request many times.
+    // Charge for filtered-out children too, because a multiRead may repeat the request many times.
     ctx.compared.count_many(parent.child_count() as usize)?;
     let began = out.len();
     let mut nodes = Vec::new();
     put(out, &0i32);
     for (_, node) in tree.children(id) {
-        // Also for a child that is left out: that tells whether it is ephemeral.
+        // Check filtered-out children too: their absence reveals whether they are ephemeral.
         ctx.allow(node, perm::READ)?;
         if !filter.takes(tree.kind(node)) {
             continue;
@@ -176,7 +176,7 @@ fn list<'t>(
     Ok(nodes)
 }
 
-/// All nodes below a node, the nearest first. A node that the client may not read is left out with everything below it.
+/// Lists all descendants breadth-first. A znode that the client may not read is omitted along with its subtree.
 pub fn recursive(
     ctx: &ReadContext<'_>,
     request: &ListRecursiveRequest<'_>,

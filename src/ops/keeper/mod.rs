@@ -1,5 +1,5 @@
-//! ClickHouse Keeper's extensions of the protocol: conditions, removals and lists that ZooKeeper does not have. They
-//! become ordinary transactions of ZooKeeper, so that members that run Java can follow.
+//! ClickHouse Keeper's protocol extensions: checks, removals and listings that ZooKeeper lacks. Writes become ordinary
+//! ZooKeeper transactions, so Java members can still follow.
 
 mod answers;
 mod lists;
@@ -19,8 +19,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use super::Rules;
 use crate::proto::OpCode;
 
-/// ClickHouse reads a whole block of rows or a whole queue with one multiRead, and cannot split it. So that may be longer
-/// than `jute.maxbuffer`. It goes to no other member and into no log.
+/// ClickHouse reads a whole block of rows or a whole queue in one multiRead, and cannot split the request. So a
+/// multiRead may exceed `jute.maxbuffer`. It is never forwarded or logged.
 const MULTI_READ_BYTES_MAX: usize = 16 << 20;
 
 /// Whether clients can use the extensions.
@@ -30,23 +30,24 @@ pub struct Extensions {
     reach: AtomicU8,
     /// The other members have `extendedTypesEnabled`.
     others_have_ttl: AtomicBool,
-    /// This leader has never heard of a member. That does not limit the reach: it may be down for long.
+    /// This leader has never heard from some member. That does not limit `reach`, because the member may be down for a
+    /// long time.
     has_unknown_members: AtomicBool,
 }
 
 /// Which members support the extensions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
-    /// The server that makes transactions does not.
+    /// The server that creates transactions does not support them.
     #[default]
     Nowhere,
-    /// This server does, but other members may not. So clients are not told of the extensions.
+    /// This server supports them, but other members may not, so they are not advertised to clients.
     Here,
     Everywhere,
 }
 
 impl Reach {
-    /// Decodes what a member reports about itself. Members that report nothing do not have the extensions.
+    /// Decodes a member's announcement. A member that announces nothing does not support the extensions.
     pub fn of(told: Option<u8>) -> Reach {
         match told {
             Some(1) => Reach::Here,
@@ -57,7 +58,7 @@ impl Reach {
 }
 
 impl Extensions {
-    /// For a server alone. `frame_bytes_max` is `jute.maxbuffer`.
+    /// The initial state is that of a standalone server. `frame_bytes_max` is `jute.maxbuffer`.
     pub fn new(is_enabled: bool, frame_bytes_max: usize) -> Extensions {
         Extensions {
             is_enabled,
@@ -72,7 +73,8 @@ impl Extensions {
         self.is_enabled
     }
 
-    /// The longest multiRead of a client that knows the extensions. Clients are told of it, and send nothing longer.
+    /// The largest multiRead request from a client that uses the extensions. Advertised to clients, which stay within
+    /// it.
     pub fn request_bytes_max(&self) -> usize {
         self.request_bytes_max
     }
@@ -107,14 +109,14 @@ impl Extensions {
         self.reaches(Reach::Here)
     }
 
-    /// Whether clients are told that there are extensions.
+    /// Whether the extensions are advertised to clients.
     fn are_told(&self) -> bool {
         self.reaches(Reach::Everywhere)
     }
 }
 
 impl Rules {
-    /// Whether all members serve nodes with a TTL.
+    /// Whether all members support TTL znodes.
     pub fn all_have_ttl(&self) -> bool {
         self.extended_types && self.extensions.others_have_ttl.load(Ordering::Relaxed)
     }

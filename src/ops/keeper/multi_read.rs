@@ -1,4 +1,4 @@
-//! A multiRead for clients of ClickHouse: it accepts all reads, with their watches, and far more of them than Java.
+//! multiRead for ClickHouse clients: accepts more read types than Java, with watches, and far more operations.
 
 use super::super::read::refuse_multi_read;
 use super::super::reading::ReadContext;
@@ -40,11 +40,11 @@ pub fn multi_read(
             if err == TOO_MUCH {
                 return Err(err);
             }
-            // A list may fail at its last child, and has taken its time by then.
+            // A listing may fail at its last child, after the work is done, so discarded bytes count too.
             dropped_bytes += out.len() - start;
             out.truncate(start);
-            // Java answers with an error record. These clients expect the answer to this operation, with the error in
-            // its header.
+            // Java responds with an error record. ClickHouse expects the operation's own type, with the error in the
+            // header.
             let failed = MultiHeader {
                 err,
                 ..MultiHeader::success(header.op)
@@ -57,7 +57,8 @@ pub fn multi_read(
     }
 }
 
-/// The sum of [`answer_bytes`] for the parts of a multiRead, if they are few. ZooKeeper's own has the same records.
+/// The sum of [`answer_bytes`] over a multiRead's operations, or `None` if there are too many or one is malformed. Also
+/// handles ZooKeeper's multiRead, which has the same records.
 pub fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Option<usize> {
     const PARTS_MAX: usize = 128;
     let mut bytes = 0;
@@ -73,7 +74,7 @@ pub fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Option<usiz
     None
 }
 
-/// Skips the request at the front.
+/// Advances `rest` past one request.
 fn skip(op: Read, rest: &mut &[u8]) -> Result<(), jute::Error> {
     match op {
         Read::GetData | Read::Exists | Read::GetChildren | Read::GetChildren2 => {

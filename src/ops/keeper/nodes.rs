@@ -1,5 +1,5 @@
-//! Nodes that tell clients which extensions a server has. They are not in the tree: `ls /` and the digest are the same
-//! as Java's, and a real node `/keeper` replaces them.
+//! Virtual znodes that advertise the server's extensions. They are not in the tree, so `ls /` and the digest match
+//! Java's. A real `/keeper` znode hides them.
 
 use std::sync::atomic::Ordering;
 
@@ -11,7 +11,7 @@ use crate::proto::Stat;
 const TOP: &str = "/keeper";
 const NAMES: [&str; 3] = ["api_version", "feature_flags", "max_request_size"];
 
-/// One extension. Clients use all of it if its flag is set.
+/// One extension. If the flag is set, clients rely on the whole feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flag {
     FilteredList = 0,
@@ -67,10 +67,10 @@ impl Flag {
     }
 }
 
-/// For clients that do not know the flags. This version stands for the first three of them.
+/// For clients that do not know feature flags. This version implies the first three flags.
 const API_VERSION: &[u8] = b"3";
 
-/// Whether a request that tests or removes the path means one of these nodes, or a place below them.
+/// Whether a check or removal of `path` targets a virtual znode or a path below one.
 pub fn is_reserved(ctx: &mut WriteContext<'_>, path: &str) -> bool {
     let is_inside = path
         .strip_prefix(TOP)
@@ -78,7 +78,7 @@ pub fn is_reserved(ctx: &mut WriteContext<'_>, path: &str) -> bool {
     is_inside && ctx.rules.extensions.are_told() && ctx.node(TOP).is_err()
 }
 
-/// The data of a path that does not exist in the tree. A client that reads the flags knows the extensions.
+/// The data of a virtual znode. Reading the feature flags marks the client as aware of the extensions.
 pub fn data(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
     let data = content(ctx, path)?;
     if path == Flag::PATH {
@@ -112,8 +112,8 @@ pub fn stat(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
     })
 }
 
-/// The answer to `exists`. A client creates a node only if it does not exist, and `/keeper` can have no children before
-/// somebody has created it.
+/// The response to `exists`, which hides `/keeper` itself. A client creates a znode only if it does not exist, and
+/// `/keeper` must really be created before it can have children.
 pub fn exists(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
     stat(ctx, path).filter(|_| path != TOP)
 }

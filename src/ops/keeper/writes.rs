@@ -1,4 +1,4 @@
-//! Writes and conditions, alone or in a multi.
+//! Extended writes and checks, as single requests or in a multi.
 
 use super::super::judging::{WriteContext, next_version};
 use super::super::{create, delete, multi, put, valid_path};
@@ -54,9 +54,9 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Appends parts of a multi, and returns how many. Only the last one has the path of the request, so `answers` can tell
-/// which parts belong to the request. If there is nothing to do, the part is a check, which changes nothing.
-/// `bytes_before` is the length of the parts that the multi has already.
+/// Appends the request's sub-transactions and returns their count. Only the last one has the request's path, which lets
+/// `answers` map them back to the request. A no-op is encoded as a check. `bytes_before` is the size of the multi so
+/// far.
 pub fn check(
     ctx: &mut WriteContext<'_>,
     request: &Request<'_>,
@@ -65,7 +65,7 @@ pub fn check(
 ) -> Result<i32, ErrorCode> {
     ctx.check_session()?;
     let path = valid_path(request.path())?;
-    // A client may create a real node of that name.
+    // A client may create a real znode at a virtual znode's path.
     if !matches!(request, Request::CreateIfNotExists(_)) && nodes::is_reserved(ctx, path) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
@@ -119,7 +119,7 @@ pub fn check(
     Ok(1)
 }
 
-/// Whether a stat has the expected values. -1 stands for any value.
+/// Whether a stat has the expected values; -1 matches any value.
 fn matches(stat: &Stat, expected: &Stat) -> bool {
     let is = |value: i64, expected: i64| expected == -1 || value == expected;
     is(stat.czxid, expected.czxid)
@@ -135,16 +135,16 @@ fn matches(stat: &Stat, expected: &Stat) -> bool {
         && is(stat.pzxid, expected.pzxid)
 }
 
-/// Bytes of a transaction for each deleted node beside its path, and bytes for all of them together.
+/// Transaction overhead: per deleted znode (excluding the path), and fixed.
 const PART_BYTES: usize = 12;
 const REST_BYTES: usize = 64;
 
-/// How many nodes a recursive removal deletes. Other writes wait while these are judged, also if the removal is refused in
-/// the end.
+/// The most znodes that one recursive removal may delete. Validating them blocks other writes, even if the removal is
+/// then rejected.
 const REMOVED_MAX: usize = 10_000;
 
-/// Deletes a node and everything below it, children before their parents. If there are more than `limit` or [`REMOVED_MAX`]
-/// nodes, or more than fit into the transaction, none is deleted.
+/// Deletes a subtree, children first. Deletes nothing if the subtree has more than `limit` or [`REMOVED_MAX`] znodes,
+/// or does not fit in the transaction.
 fn remove(
     ctx: &mut WriteContext<'_>,
     top: &str,

@@ -1,4 +1,4 @@
-//! Nodes that the server removes by itself, and nodes that changed since the server chose them.
+//! Automatic removal of container and TTL znodes, including znodes that changed after they were selected.
 
 use super::*;
 use crate::proto::client::CreateTtlRequest;
@@ -6,7 +6,7 @@ use crate::proto::client::CreateTtlRequest;
 const WITH_TTL: i32 = 5;
 const CONTAINER: i32 = 4;
 
-/// Whether the server still removes the node.
+/// Submits a deleteContainer, and returns whether prep accepted it.
 fn is_removed(server: &mut Server, path: &str) -> bool {
     let body = jute::to_vec(&Text::from(path)).unwrap();
     server.submit(0, OpCode::DELETE_CONTAINER, &body);
@@ -60,7 +60,7 @@ fn a_container_that_was_made_anew_waits_for_its_first_child() {
     server.submit(1, OpCode::CREATE, &create("/c/a", b"", 0));
     delete(&mut server, "/c/a");
     server.apply(usize::MAX);
-    // The server chose the container for removal, and then it is deleted and created again.
+    // The container is deleted and recreated after the server has selected it for removal.
     delete(&mut server, "/c");
     make(&mut server);
     assert!(!is_removed(&mut server, "/c"));

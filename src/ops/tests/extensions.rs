@@ -1,4 +1,4 @@
-//! The extensions of ClickHouse Keeper: what they do, and that Java can read their transactions.
+//! ClickHouse Keeper's extensions: their behaviour, and that Java can read their transactions.
 
 use super::*;
 use crate::proto::client::{CheckStatRequest, RemoveRecursiveRequest};
@@ -42,7 +42,7 @@ const ANY: Stat = Stat {
     pzxid: -1,
 };
 
-/// The error codes of a multi's parts, or the error of a single request.
+/// The error codes of a multi's operations, or the error of a single request.
 type Heard = Result<Vec<ErrorCode>, ErrorCode>;
 
 impl Server {
@@ -54,7 +54,7 @@ impl Server {
         server
     }
 
-    /// The answer to the client, and the parts of the transaction.
+    /// Runs a request. Returns the client's response and the sub-transactions.
     fn told(&mut self, op: OpCode, body: &[u8]) -> (Heard, Vec<String>) {
         self.apply(usize::MAX);
         self.zxid += 1;
@@ -255,7 +255,7 @@ fn what_does_not_fit_into_a_transaction_stays() {
     assert_eq!(server.tree.get("/a").unwrap().child_count(), 100);
 }
 
-/// ClickHouse removes node by node after NotEmpty, and ends its session after a MarshallingError.
+/// After NotEmpty, ClickHouse falls back to deleting znodes one by one. After MarshallingError, it closes the session.
 #[test]
 fn what_does_not_fit_behind_the_other_parts_of_a_multi_stays() {
     let mut server = Server::of(&["/a", "/b"]);
@@ -272,7 +272,7 @@ fn what_does_not_fit_behind_the_other_parts_of_a_multi_stays() {
     assert_eq!(heard, Ok(vec![ErrorCode::OK]));
 }
 
-/// Each part has the promises of those before it in front of it, as it may have those of other clients.
+/// Each operation sees the outstanding changes of the earlier ones, just as it may see those of other clients.
 #[test]
 fn removals_are_not_refused_for_what_is_promised_elsewhere() {
     let paths: Vec<_> = (0..3000).map(|n| format!("/{n}")).collect();
@@ -285,7 +285,7 @@ fn removals_are_not_refused_for_what_is_promised_elsewhere() {
     assert!(paths.iter().all(|path| server.tree.get(path).is_none()));
 }
 
-/// Each of these removals meets the deletes of the first one, which are not applied yet.
+/// Each removal overlaps the outstanding deletes of the first one.
 #[test]
 fn a_multi_does_not_go_through_many_or_long_promises_again_and_again() {
     let long = vec![format!("/a/{}", "n".repeat(500_000))];
@@ -307,7 +307,7 @@ fn a_multi_does_not_go_through_many_or_long_promises_again_and_again() {
     }
 }
 
-/// Others would wait for that.
+/// A large removal would block other requests.
 #[test]
 fn a_small_request_does_not_delete_a_large_tree() {
     let mut server = Server::of(&["/a"]);
@@ -334,7 +334,7 @@ fn where_they_are_not_served_a_multi_with_one_is_refused_as_by_java() {
 }
 
 proptest! {
-    /// Whatever part of the earlier requests is not applied yet.
+    /// Holds no matter how many of the earlier requests are still outstanding.
     #[test]
     fn all_below_a_node_goes_and_nothing_else(
         steps in proptest::collection::vec((0..10usize, 0..12usize, 0..4usize), 1..80),

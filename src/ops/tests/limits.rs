@@ -1,4 +1,4 @@
-//! Limits for everything that a request can make large.
+//! Limits on the size and cost of requests.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -75,8 +75,7 @@ fn what_members_could_not_read_is_refused_and_promises_nothing() {
     assert!(server.pending.is_empty());
     assert_eq!(server.pending.digest(&server.tree), digest);
 
-    // The first of these transactions alone is short enough. Its node does not exist yet, because the refused multi
-    // changed nothing.
+    // The first create fits on its own. Its znode does not exist yet, because the rejected multi changed nothing.
     let txn = submit_as(&mut server, &ids, parts[0].0, &parts[0].1);
     apply(&mut server.tree, &txn, &mut Unwatched).unwrap();
     assert!(server.tree.get("/node-0").is_some());
@@ -100,7 +99,7 @@ fn the_end_of_a_session_can_always_be_written() {
     assert_eq!(server.tree.digest().unwrap().mismatches(), 0);
 }
 
-/// A snapshot may have a parent from before the end of the session, and none of its ephemerals.
+/// A fuzzy snapshot may contain a parent from before the closeSession, but none of its ephemerals.
 #[test]
 fn a_list_that_is_cut_tells_of_every_parent() {
     let mut server = Server::new(Tree::new(true));
@@ -149,7 +148,7 @@ fn a_session_owns_no_more_than_can_go_at_once() {
     }
     let txn = submit_as(&mut server, &[], OpCode::CREATE, &long(7));
     assert_eq!(error(&txn), ErrorCode::QUOTA_EXCEEDED);
-    // Other nodes do not count.
+    // Persistent znodes do not count towards the limit.
     let path = format!("/p{}", "x".repeat(1 << 20));
     server.submit(1, OpCode::CREATE, &create(&path, b"", 0));
     server.apply(1);
@@ -204,7 +203,7 @@ fn a_multi_read_has_an_end() {
     assert_eq!(read(OpCode::MULTI_READ, &times(1000)).0, Ok(()));
     let (outcome, bytes) = read(OpCode::MULTI_READ, &times(1001));
     assert_eq!((outcome, bytes), (Err(ErrorCode::BAD_ARGUMENTS), 0));
-    // Clients of ClickHouse may send more.
+    // ClickHouse clients have a higher limit.
     is_extended.store(true, Ordering::Relaxed);
     assert_eq!(read(OpCode::MULTI_READ, &times(100_000)).0, Ok(()));
     let (outcome, _) = read(OpCode::MULTI_READ, &times(100_001));
@@ -343,7 +342,7 @@ fn an_access_list_that_many_nodes_have_is_checked_once_for_a_read() {
     assert!(ctx.compared.acl_bytes() < 5000 * ENTRY_BYTES);
 }
 
-/// A multiRead that has the same part so many times.
+/// Runs a multiRead that repeats `part` the given number of times.
 fn read_for_clickhouse(
     server: &Server,
     part: &(OpCode, Vec<u8>),
@@ -364,7 +363,7 @@ fn read_for_clickhouse(
     read(&mut ctx, Read::MultiRead, &body, out, events)
 }
 
-/// Long lists are not cached, and each is made from all the children.
+/// Large child lists are not cached, so each request rebuilds the list from all children.
 #[test]
 fn long_lists_are_not_made_for_each_part_of_a_multi_read() {
     let mut server = Server::new(Tree::new(false));
@@ -376,7 +375,7 @@ fn long_lists_are_not_made_for_each_part_of_a_multi_read() {
         watch: false,
     };
     let list = jute::to_vec(&list).unwrap();
-    // Behind others that took as long as they may.
+    // Simulates a read after earlier operations have used `took` of the work budget.
     let read = |took: usize| {
         let compared = Compared::default();
         compared.count_many(took).unwrap();
@@ -395,7 +394,7 @@ fn long_lists_are_not_made_for_each_part_of_a_multi_read() {
     };
     assert_eq!(read(COMPARED_MAX + 1), Err(TOO_MUCH));
     assert_eq!(read(0), Ok(()));
-    // Now it is cached.
+    // The list is now cached.
     assert_eq!(read(COMPARED_MAX + 1), Ok(()));
 }
 
@@ -503,7 +502,7 @@ fn a_quota_has_few_entries() {
     }
 }
 
-/// If the log is written slowly, warnings would hold up all requests.
+/// If logging is slow, a warning per write would stall all requests.
 #[test]
 fn a_soft_limit_does_not_warn_with_every_write() {
     let warnings = Seldom::default();

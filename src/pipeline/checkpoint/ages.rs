@@ -1,13 +1,13 @@
-//! How old the log is, for who keeps it for some hours. Of what was logged since this process began a clock tells it that
-//! nobody sets. The time in the log may have been wrong for a while: it counts for what is older alone.
+//! Tracks the age of log entries for time-based retention. Entries written since startup are aged by the monotonic
+//! clock. Timestamps in the log may have been wrong for a while, so they are used only for older entries.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// Moments that are remembered within the time for which the log is kept.
+/// Samples kept per retention period.
 const NOTED_MAX: u32 = 64;
 
-/// Moments, and the zxid with which the log ended then.
+/// Samples of a time and the log's last zxid at that time.
 pub(super) struct Ages(VecDeque<(Instant, i64)>);
 
 impl Ages {
@@ -15,7 +15,8 @@ impl Ages {
         Ages([(now, last)].into())
     }
 
-    /// Up to where the log is older than `age`, if it ends with `last` now. `by_time` says it by the time in the log.
+    /// Returns the zxid up to which the log is older than `age`. `last` is the log's current last zxid. `by_time`
+    /// computes the result from the timestamps in the log.
     pub fn outdated<E>(
         &mut self,
         age: Duration,
@@ -23,7 +24,7 @@ impl Ages {
         now: Instant,
         by_time: impl FnOnce() -> Result<i64, E>,
     ) -> Result<i64, E> {
-        // The log may have been cut, or replaced.
+        // The log may have been truncated or replaced.
         self.0.retain(|(_, zxid)| *zxid <= last);
         let newest = self.0.back();
         if newest.is_none_or(|(at, _)| now.duration_since(*at) >= age / NOTED_MAX) {

@@ -1,9 +1,8 @@
-//! The tree on disk follows the tree in memory. A thread of its own takes what changed, exact at one zxid, while
-//! requests go on, and writes it. Nobody who serves requests does anything for it, and nobody waits for it longer
-//! than a few nodes take.
+//! Keeps the on-disk tree up to date. A background thread captures the changes as of one zxid and writes them while
+//! requests continue. Request threads do no checkpoint work, and never wait longer than it takes to copy a few znodes.
 //!
-//! How often is a question of what a restart has to replay: a checkpoint is due when the log behind it has grown
-//! by some measure, so that nodes that change again and again are written once.
+//! The frequency depends on how much a restart would have to replay: a checkpoint is due when the log has grown enough
+//! since the last one, so that frequently changed znodes are written only once.
 
 mod ages;
 pub mod recovery;
@@ -34,48 +33,48 @@ use crate::tree::stored::StoredNode;
 use ages::Ages;
 pub use whole::write_aside;
 
-/// Log behind the last checkpoint that makes one due: as many bytes as the tree holds, since a big one takes long to
-/// read back anyway, but not fewer or more than these.
+/// Bounds on the log growth that triggers a checkpoint. Within these, the threshold is the size of the tree, since a
+/// large tree is slow to load anyway.
 const LOG_BYTES: (u64, u64) = (64 << 20, 1 << 30);
-/// Age at which a checkpoint is due: of a server that came to rest, and of any.
+/// A checkpoint is also due after this long without writes, and at the latest after `AGE_MAX`.
 const AGE_AT_REST: Duration = Duration::from_secs(10);
 const AGE_MAX: Duration = Duration::from_secs(60);
-/// How often the thread looks whether one is due.
+/// How often the thread checks whether a checkpoint is due.
 const LOOK: Duration = Duration::from_millis(250);
-/// How often an idle server looks for memory and disk to give back.
+/// How often an idle server tries to release memory and disk space.
 const TIDY: Duration = Duration::from_secs(5);
-/// Less log than that makes no checkpoint due, however little space there is.
+/// Minimum log growth that triggers a checkpoint, however full the disk is.
 const LOG_BYTES_NEARLY_FULL: u64 = 1 << 20;
-/// Bytes of a stored node beside its path and its data, roughly.
+/// Approximate size of a stored znode, excluding path and data.
 const RECORD_BYTES: u64 = 100;
-/// A disk that hangs for longer stops the process.
+/// If the log's disk hangs for longer than this, the process stops.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(60);
-/// Nodes that are taken under one hold of the tree's lock.
+/// Znodes copied per acquisition of the tree's lock.
 const NODES_AT_ONCE: usize = 64;
-/// What is sorted and written together: memory, until the server is at rest. Each table is merged with the others
-/// later on, so the more a checkpoint will write, the larger they are.
+/// Bounds on the size of a table, which is sorted in memory and written at once. The buffer is kept until the server is
+/// idle. Every table is compacted with the others later, so larger checkpoints use larger tables.
 const TABLE_BYTES: (u64, u64) = (8 << 20, 32 << 20);
-/// Of all bytes of the tree.
+/// Within those bounds, a table is 1/`TABLE_PART` of the tree's size.
 const TABLE_PART: u64 = 16;
-/// A checkpoint that waits for space begins anew when this part of the tree was deleted meanwhile.
+/// A checkpoint that is waiting for disk space restarts once 1/`SHRUNK_PART` of the tree has been deleted.
 const SHRUNK_PART: u64 = 16;
 
-/// A checkpoint works so long and rests as long, unless it takes too long altogether.
+/// A checkpoint alternates between working and sleeping for this long, until it has run for `RESTING_MAX`.
 const WORK_AT_ONCE: Duration = Duration::from_millis(1);
 const RESTING_MAX: Duration = Duration::from_secs(20);
 
 pub struct Checkpoints {
-    /// Tells the background thread that the last transaction is done.
+    /// Tells the background thread that the last transaction is applied.
     stop: SyncSender<()>,
-    /// How often the tree was replaced; changes under the tree's lock.
+    /// Number of times the tree was replaced. Changes under the tree's lock.
     installs: AtomicU64,
-    /// A checkpoint was asked for.
+    /// A checkpoint was requested.
     asked: AtomicBool,
     last: Mutex<Option<LastCheckpoint>>,
     stats: Arc<Stats>,
 }
 
-/// Makes checkpoints of a tree and purges the log behind them.
+/// Writes checkpoints of a tree and purges the log that they cover.
 pub struct Checkpointer<'a> {
     pub(super) checkpoints: &'a Checkpoints,
     pub(super) tree: &'a RwLock<Tree>,
@@ -91,16 +90,16 @@ pub struct LastCheckpoint {
     pub unix_ms: i64,
 }
 
-/// How much of the log stays though no restart needs it.
+/// How much log to retain beyond what a restart needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Retained {
-    /// For members that lack only these.
+    /// For members that lag by no more than this.
     pub txns_min: u64,
-    /// For backups, while there is room; `None`: for ever.
+    /// For backups, as long as there is disk space. `None`: forever.
     pub ms_min: Option<u64>,
 }
 
-/// The background thread's end.
+/// The background thread's end of the stop channel.
 pub struct Pending(Receiver<()>);
 
 impl Pending {
@@ -122,9 +121,10 @@ pub(super) fn channel(stats: Arc<Stats>) -> (Checkpoints, Pending) {
 }
 
 impl Checkpoints {
-    /// For a clean stop, after the last transaction: the next start has nothing to replay.
+    /// Requests a final checkpoint. Call after the last transaction of a clean shutdown, so that the next start has
+    /// nothing to replay.
     pub fn make_last(&self) {
-        // The background thread may be gone after an error of its own, which it has reported.
+        // The background thread may have exited after an error, which it has already reported.
         let _ = self.stop.send(());
     }
 
@@ -132,21 +132,21 @@ impl Checkpoints {
         *self.last.lock()
     }
 
-    /// How often another tree took the place of this server's.
+    /// Number of times the tree was replaced.
     pub fn installs(&self) -> u64 {
         self.installs.load(Ordering::Relaxed)
     }
 
-    /// Has one made soon, of at least the tree of now.
+    /// Requests a checkpoint soon that covers at least the current tree.
     pub fn ask_for_one(&self) {
         self.asked.store(true, Ordering::Release);
     }
 }
 
 impl Checkpointer<'_> {
-    /// Another tree, which `install` has on disk, takes the place of this server's, on disk and in memory. For the log's
-    /// thread: the tree in use stays readable until the last step. A member may still be applying what was committed
-    /// before it lost its leader. After an error the process has to stop.
+    /// Replaces this server's tree, on disk and in memory, with the tree staged in `install`. Runs on the log writer;
+    /// the old tree stays readable until the last step. A member may still be applying transactions that were committed
+    /// before it lost its leader. After an error the process must stop.
     pub fn install(&self, new: Tree, install: Install, log: &mut Log) -> Result<(), StorageError> {
         let old = {
             let _no_delivery = self.journal.no_delivery();
@@ -156,7 +156,7 @@ impl Checkpointer<'_> {
             self.journal.forget_logged_after(Zxid::ZERO);
             std::mem::replace(&mut *tree, new)
         };
-        // Freeing a big tree takes long, so it happens outside the lock.
+        // Freeing a large tree is slow, so do it outside the lock.
         drop(old);
         Ok(())
     }
@@ -218,7 +218,7 @@ impl Checkpointer<'_> {
         self.journal.purge_log(self.log, zxid, retained_txns)
     }
 
-    /// When its disk is nearly full, all of the log goes that a restart does not need.
+    /// If the log's disk is nearly full, purges all of the log that a restart does not need.
     pub(super) fn free_space(&self) -> Result<(), StorageError> {
         match self.journal.is_log_out_of_space() {
             true => self.purge_up_to(self.state.durable_zxid(), 0),
@@ -233,7 +233,7 @@ impl Checkpointer<'_> {
             (tree.applied_zxid(), tree.change_count(), tree.data_bytes())
         };
         let is_new = last.0 > self.state.durable_zxid() || changes > 0;
-        // On a small disk the log makes room before it takes what there is.
+        // On a small disk, checkpoint and purge before the log uses up the remaining space.
         let space = (self.journal.space_left().max(0) as u64).max(LOG_BYTES_NEARLY_FULL);
         let log_bytes = data_bytes.clamp(LOG_BYTES.0, LOG_BYTES.1).min(space);
         let asked = self.checkpoints.asked.swap(false, Ordering::AcqRel);
@@ -247,7 +247,7 @@ impl Checkpointer<'_> {
         stored_bytes(&self.tree.read())
     }
 
-    /// Returns `false` if there is no space for it and the server stops.
+    /// Returns `false` if the checkpoint does not fit on disk and the server is stopping.
     fn checkpoint(
         &self,
         batch: &mut CheckpointBatch,
@@ -335,7 +335,7 @@ impl Checkpointer<'_> {
         }
     }
 
-    /// Leaves what the image has to the next checkpoint.
+    /// Abandons the image, leaving its changes to the next checkpoint.
     fn give_up(&self, image: &mut Image, installs: u64) {
         loop {
             let mut tree = self.tree.write();
@@ -346,14 +346,14 @@ impl Checkpointer<'_> {
     }
 }
 
-/// Why a checkpoint did not come to its end.
+/// Why a checkpoint did not complete.
 enum Unwritten {
-    /// Another tree took the place of the one that it was of.
+    /// The tree was replaced in the meantime.
     Replaced,
-    /// The disk has no space for it. Either nodes were deleted since it began, so a new one may fit, or deletes need the
-    /// space of its tables.
+    /// Out of disk space, and either znodes have been deleted since the start, so that a new checkpoint may fit, or
+    /// deletes need the space taken by this checkpoint's tables.
     GivenUp,
-    /// The disk has no space for it, and the server stops.
+    /// Out of disk space, and the server is stopping.
     Stopped,
     Failed(StorageError),
 }
@@ -364,12 +364,13 @@ impl From<StorageError> for Unwritten {
     }
 }
 
-/// The rough size of a tree on disk, in the state or as a snapshot.
+/// The approximate size of a tree on disk, in the state or as a snapshot.
 pub fn stored_bytes(tree: &Tree) -> u64 {
     tree.data_bytes() + tree.acl_bytes() + tree.node_count() as u64 * RECORD_BYTES
 }
 
-/// In an ensemble others may have made durable, and so committed, what the own disk still writes.
+/// Waits for the log to reach `zxid`. In an ensemble, other members may have committed transactions that the local disk
+/// is still writing.
 fn await_log(log: &LogHandle, zxid: i64) {
     let since = Instant::now();
     while log.last_zxid() < zxid && since.elapsed() < LOG_WAIT_MAX {
@@ -377,10 +378,10 @@ fn await_log(log: &LogHandle, zxid: i64) {
     }
 }
 
-/// Whether a checkpoint is due.
+/// Tracks whether a checkpoint is due.
 struct Due {
     since: Instant,
-    /// When the log was seen to grow.
+    /// When the log was last seen to grow.
     grew: Instant,
     log_bytes: u64,
     by_age: bool,
@@ -413,9 +414,9 @@ impl Due {
 }
 
 enum Pace<'a> {
-    /// The server stops: as fast as possible.
+    /// During shutdown: as fast as possible.
     Quick,
-    /// Requests come first: as long as there is time, rest as long as was worked.
+    /// Requests have priority: sleep as long as the work took, until `RESTING_MAX` has passed.
     Beside {
         worked: Duration,
         began: Instant,
@@ -432,7 +433,7 @@ impl Pace<'_> {
         }
     }
 
-    /// Returns `false` when there is no time for that.
+    /// Sleeps before a retry. Returns `false` if the server is stopping.
     fn waits_for_space(&self) -> bool {
         match self {
             Pace::Quick => false,
@@ -457,9 +458,9 @@ struct Writer<'a> {
     checkpoint: Checkpoint<'a>,
     batch: &'a mut CheckpointBatch,
     table_bytes: usize,
-    /// The size of the tree when the image began.
+    /// The size of the tree when the image was started.
     tree_bytes: u64,
-    /// Something was put.
+    /// At least one batch has been written.
     is_begun: bool,
 }
 
@@ -479,7 +480,8 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// The log has all of it, so a disk without space is no reason to end: deletes go on, and somebody may make room.
+    /// Writes the batch. A full disk is not fatal: the log still has all changes, deletes continue, and an operator may
+    /// free space.
     fn put(&mut self, pace: &Pace<'_>) -> Result<(), Unwritten> {
         let mut failures = 0;
         while let Err(error) = self.checkpoint.put(self.batch) {
@@ -564,7 +566,7 @@ mod tests {
             .collect()
     }
 
-    /// Creates, sets and deletes nodes here and there.
+    /// Creates, sets or deletes a random znode.
     fn change(pipeline: &Pipeline, random: &mut u32) {
         *random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         let (kind, parent, child) = (*random >> 28, *random >> 20 & 15, *random >> 12 & 63);

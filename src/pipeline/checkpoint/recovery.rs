@@ -1,4 +1,4 @@
-//! From disk to a tree: the stored state, then the log after it.
+//! Recovery: loads the stored state into a tree, then replays the log.
 
 use crate::ids::{SessionId, Zxid};
 use crate::ops::{self, Unwatched};
@@ -8,14 +8,14 @@ use crate::tree::acl::{AclList, from_wire};
 use crate::tree::stored::StoredNode;
 use crate::tree::{Kind, Tree};
 
-/// Takes what the storage reads while it opens.
+/// Builds a tree from the records that the storage reads on opening.
 pub struct Restoring {
     tree: Tree,
     nodes: u64,
 }
 
 impl Restoring {
-    /// `digest`: whether the tree keeps one.
+    /// `digest`: whether the tree maintains a digest.
     pub fn new(extended_types: bool, digest: bool) -> Restoring {
         let tree = Tree::bare(extended_types);
         Restoring {
@@ -24,7 +24,7 @@ impl Restoring {
         }
     }
 
-    /// The tree as the last transaction on disk left it.
+    /// Returns the tree as of the last transaction on disk.
     pub fn finish(self) -> Tree {
         self.tree
     }
@@ -64,7 +64,7 @@ impl Restore for Restoring {
 
     fn marker(&mut self, zxid: i64) {
         if self.nodes == 0 {
-            // Nothing was ever stored: the log, if there is one, begins with a new tree.
+            // No checkpoint exists: the log, if any, starts from a fresh tree.
             let new = Tree::new(self.tree.extended_types());
             let digest = self.tree.digest().is_some();
             self.tree = if digest { new } else { new.without_digest() };
@@ -87,8 +87,8 @@ impl Restore for Restoring {
     }
 }
 
-/// Without `extendedTypesEnabled` a TTL node is the ephemeral of a session that nobody knows, and would be removed. Java's
-/// server does that.
+/// Fails if the tree has TTL znodes while `extendedTypesEnabled` is off. Such a znode looks like an ephemeral of an
+/// unknown session and would be removed, which is what Java's server does.
 pub fn check_types(tree: &Tree) -> Result<(), String> {
     let orphans = tree.orphans().into_iter();
     let mut ttls = orphans.filter(|id| Kind::is_ttl(tree.node(*id).owner));
@@ -102,7 +102,7 @@ pub fn check_types(tree: &Tree) -> Result<(), String> {
     ))
 }
 
-/// Removes ephemeral nodes without a session: nobody would ever delete them.
+/// Removes ephemerals that have no session, since nothing else would ever delete them.
 pub fn remove_orphans(tree: &mut Tree) {
     let orphans = tree.orphans();
     if !orphans.is_empty() {

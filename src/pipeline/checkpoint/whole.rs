@@ -1,7 +1,7 @@
-//! A whole tree goes to the disk, in the order of keys: tables that do not overlap are never merged.
+//! Writes a whole tree to disk in key order, because tables that do not overlap never need compaction.
 //!
-//! Nodes lie in memory as they came. To sort all of them at once would take the memory of a second tree, so the keys are
-//! divided into parts of about as many bytes, and each part is sorted by itself.
+//! Znodes are in memory in arrival order. Sorting them all at once would take as much memory as a second tree, so the
+//! key space is split into ranges of similar size, and each range is sorted separately.
 
 use super::{acl_bytes, record, table_bytes};
 use crate::ids::Zxid;
@@ -9,20 +9,20 @@ use crate::storage::{CheckpointBatch, Install, Places, StorageError};
 use crate::tree::stored::StoredNode;
 use crate::tree::{Node, NodeId, Tree};
 
-/// Nodes that are looked at for each part, to find where it ends.
+/// Znodes sampled per range to find the range boundaries.
 const SAMPLES: usize = 64;
-/// Bytes of a stored node beside its path and its data.
+/// Size of a stored znode, excluding path and data.
 const RECORD_BYTES: usize = 64;
 
-/// Writes a tree from elsewhere, exact at `zxid`, beside the stores in use, for [`super::Checkpointer::install`]. An error
-/// changes nothing.
+/// Stages an external tree, consistent as of `zxid`, next to the live stores, for [`super::Checkpointer::install`]. An
+/// error changes nothing.
 pub fn write_aside(tree: &Tree, zxid: Zxid, places: &Places) -> Result<Install, StorageError> {
     let install = places.begin_install(zxid.0)?;
     write_whole(tree, &install)?;
     Ok(install)
 }
 
-/// Writes all of a tree into new stores.
+/// Writes the whole tree into new stores.
 fn write_whole(tree: &Tree, install: &Install) -> Result<(), StorageError> {
     let table_bytes = table_bytes(tree.data_bytes());
     let mut writer = install.begin()?;
@@ -37,7 +37,7 @@ fn write_whole(tree: &Tree, install: &Install) -> Result<(), StorageError> {
         for id in part {
             let node = record(&StoredNode::of(tree.node(id)));
             batch.put_node(&tree.path_of(id), &node);
-            // A part that is far larger than expected becomes tables that overlap.
+            // A range that is far larger than estimated is written as several overlapping tables.
             if batch.size_bytes() >= 2 * table_bytes {
                 writer.put(&mut batch)?;
             }
@@ -49,7 +49,7 @@ fn write_whole(tree: &Tree, install: &Install) -> Result<(), StorageError> {
     writer.finish().map(drop)
 }
 
-/// All nodes, by the part of the keys that they are in.
+/// Groups all znodes by key range.
 fn divided(tree: &Tree, part_bytes: usize) -> Vec<Vec<NodeId>> {
     let bytes = tree.data_bytes() as usize + tree.node_count() * RECORD_BYTES;
     let borders = borders(tree, bytes.div_ceil(part_bytes));
@@ -61,7 +61,7 @@ fn divided(tree: &Tree, part_bytes: usize) -> Vec<Vec<NodeId>> {
     parts
 }
 
-/// Where each part but the first begins.
+/// Returns the first key of each range except the first.
 fn borders(tree: &Tree, parts: usize) -> Vec<String> {
     let weight = |node: &Node| node.name().len() + node.data_len() + RECORD_BYTES;
     let stride = (tree.node_count() / (parts * SAMPLES)).max(1);
@@ -92,7 +92,7 @@ mod tests {
 
     const ZXID: i64 = (1 << 32) + 7;
 
-    /// In an order that is not that of keys, with names that sort before the separator.
+    /// Builds a tree out of key order, including names that sort before the path separator.
     fn tree(nodes: usize, bytes_of: impl Fn(usize) -> usize) -> Tree {
         let mut tree = Tree::new(true);
         for n in 0..nodes {
@@ -174,7 +174,7 @@ mod tests {
             let (mut storage, _) = open();
             let install = write_aside(&tree, Zxid(ZXID), &storage.places).unwrap();
             install.switch(&mut storage.log, &storage.state).unwrap();
-            // Of nothing but the end of the installation.
+            // Only the table that completes the installation.
             assert!(storage.state.waiting_tables() <= 1);
         }
         let (storage, found) = open();

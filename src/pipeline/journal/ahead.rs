@@ -1,9 +1,9 @@
-//! A member's disk is one of many, and nobody else waits while it stalls: what waits for a leader's disk is proposed all
-//! the same, and the others commit it. A follower goes on telling its leader which clients are alive.
+//! Keeps one member's stalled disk from stalling the ensemble. A leader proposes the transactions that are waiting for
+//! its disk anyway, and the followers commit them. A follower keeps reporting live sessions to its leader.
 //!
-//! Usually who writes the log proposes a group right before it writes it, so that groups grow while the disk is busy.
-//! Here a thread looks, as long as something is written, whether a write has taken too long for that. Answers to what
-//! `ProposalRequestProcessor` does without waiting for `SyncRequestProcessor`.
+//! Normally the log writer proposes a group just before writing it, so that groups grow while the disk is busy. While
+//! there are writes, a monitor thread checks whether the current one is taking too long for that. Corresponds to Java's
+//! `ProposalRequestProcessor`, which never waits for `SyncRequestProcessor`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -16,13 +16,13 @@ use super::prep::GROUP_BYTES_MAX;
 use super::queue::{Proposed, Queue, Sealed};
 use super::replication::Replication;
 
-/// When a write takes longer, the next group is proposed without waiting for it.
+/// If a write takes longer than this, the next group is proposed without waiting for the write.
 pub const PATIENCE: Duration = Duration::from_millis(20);
 
-/// When the thread looks.
+/// Controls when the monitor thread runs.
 #[derive(Default)]
 pub struct Ahead {
-    /// No write began since it looked last.
+    /// No write has started since the last check.
     is_quiet: AtomicBool,
     thread: Mutex<Thread>,
     changed: Condvar,
@@ -32,13 +32,13 @@ pub struct Ahead {
 enum Thread {
     #[default]
     Looks,
-    /// Until a write begins.
+    /// Parked until a write starts.
     Sleeps,
     Ends,
 }
 
 impl Ahead {
-    /// A write begins.
+    /// Called when a write starts.
     pub fn begins(&self) {
         if self.is_quiet.load(Ordering::Relaxed) {
             self.note();
@@ -60,7 +60,7 @@ impl Ahead {
         self.changed.notify_one();
     }
 
-    /// As after a while in which nothing was written.
+    /// Simulates a period without writes.
     #[cfg(test)]
     pub fn fall_asleep(&self) {
         self.is_quiet.store(true, Ordering::Relaxed);
@@ -72,7 +72,7 @@ impl Ahead {
         *self.thread.lock() == Thread::Sleeps
     }
 
-    /// Until it is time to look again. False at the end.
+    /// Blocks until the next check is due. Returns false on shutdown.
     fn wait(&self, log_is_busy: bool) -> bool {
         let mut thread = self.thread.lock();
         if self.is_quiet.swap(true, Ordering::Relaxed) && !log_is_busy && *thread != Thread::Ends {
@@ -89,7 +89,7 @@ impl Ahead {
 }
 
 impl Journal {
-    /// Until [`Ahead::close`].
+    /// The monitor thread. Runs until [`Ahead::close`].
     pub(super) fn run_ahead(&self, replication: &Replication) {
         let mut busy = Duration::ZERO;
         while self.ahead.wait(!busy.is_zero()) {
@@ -97,7 +97,7 @@ impl Journal {
         }
     }
 
-    /// For how long the log has been busy.
+    /// Checks for a stall. Returns how long the current write has taken so far.
     fn look_ahead(&self, replication: &Replication) -> Duration {
         let busy = self.is_busy_for();
         if busy >= PATIENCE {
@@ -107,7 +107,7 @@ impl Journal {
         busy
     }
 
-    /// Proposes the group that gathers, and leaves it in the queue for the thread that writes the log.
+    /// Proposes the open group and leaves it in the queue for the log writer.
     pub(super) fn propose_ahead(&self, replication: &Replication) {
         // Another thread is about to propose.
         let Some(_proposing) = self.disk.proposing.try_lock() else {
@@ -116,12 +116,12 @@ impl Journal {
         let group = self.take_unknown();
         if let Some(proposed) = group.and_then(|group| self.propose(replication, group)) {
             self.queue.lock().put_ahead(proposed);
-            // Maybe nobody writes any more.
+            // The stalled write may have finished by now, leaving the sync thread idle.
             self.work.notify_one();
         }
     }
 
-    /// The next group that is not proposed yet.
+    /// Takes the next group that has not been proposed yet.
     fn take_unknown(&self) -> Option<Group> {
         let mut queue = self.queue.lock();
         if queue.ahead_bytes() >= GROUP_BYTES_MAX {

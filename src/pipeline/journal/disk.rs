@@ -1,10 +1,11 @@
-//! The second stage: groups of transactions become durable, one write and one fsync each. Answers to
+//! The sync stage: makes groups of transactions durable, with one write and one fsync each. Corresponds to Java's
 //! `SyncRequestProcessor`.
 //!
-//! Who holds the log writes. Under load that is the disk's thread: what came while it was busy is the next group, so
-//! the slower the disk, the larger the groups. When only one connection has something to write, its own task writes,
-//! applies and answers: waking a thread takes about as long as the fsync of a quick disk. What a member brings is written
-//! in a task beside that of its link, which others wait for (see `ahead`).
+//! The thread that holds the log's lock is the log writer. Under load that is the sync thread: transactions that arrive
+//! during one write form the next group, so the slower the disk, the larger the groups. If only one connection is
+//! writing, its own task writes, applies and responds inline, because waking a thread takes about as long as an fsync
+//! on a fast disk. Inline writes for another member run in a separate task, so that they do not block the link's task
+//! (see `ahead`).
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -17,41 +18,41 @@ use super::queue::{Queue, Sealed};
 use super::{Final, Journal};
 use crate::storage::{Log, StorageError};
 
-/// The log, for whoever has something to write, and what went wrong with it.
+/// The log, shared by all potential writers, and its error state.
 #[derive(Default)]
 pub struct Disk {
-    /// `None` before the disk's thread began, after it ended, and after an error.
+    /// `None` before the sync thread starts, after it exits, and after an error.
     log: Mutex<Option<Log>>,
-    /// The log after an error. It is not dropped, which may take as long as a disk hangs.
+    /// Holds the log after an error. Dropping the log could block for as long as the disk hangs.
     given_up: Mutex<Option<Log>>,
-    /// Held from when a group is taken until others know of it: so there is one order. Asked for behind the log.
+    /// Held from taking a group until the group is proposed, to keep proposals in order. Acquired after the log's lock.
     pub proposing: Mutex<()>,
-    /// Since when the log is being written, on the pipeline's clock; 0: it is not.
+    /// Start of the current write, on the pipeline's clock; 0 if there is none.
     writing_since_us: AtomicU64,
-    /// By a thread that others wait for.
+    /// The current write is inline, on a thread that also serves connections.
     is_written_here: AtomicBool,
     failed: Mutex<Option<StorageError>>,
-    /// Groups that were applied, for their memory.
+    /// Applied groups, kept to reuse their buffers.
     spare: Mutex<Vec<Group>>,
-    /// How long it took of late.
+    /// Moving average of the write latency.
     usual_us: AtomicU64,
 }
 
 pub type Proposing<'a> = MutexGuard<'a, ()>;
 
-/// A thread that writes keeps its other connections waiting, so it writes only while the disk is at least this fast.
+/// An inline write blocks the thread's other connections, so it is allowed only while the disk is at least this fast.
 const WRITTEN_HERE_US_MAX: u64 = 250;
-/// A single write counts for no more than this: a machine that stalls once says nothing about the next writes.
+/// Cap on a single latency sample: one stall says nothing about the next writes.
 const COUNTED_US_MAX: u64 = 2 * WRITTEN_HERE_US_MAX;
 
-/// When the disk held up a thread for longer than this, its clients may have sent something that was not read.
+/// If an inline write blocks a thread for longer than this, heartbeats from the thread's clients may have gone unread.
 const UNHEARD_MIN: Duration = Duration::from_millis(100);
 
-/// How long a member waits for space, and how often it looks for some.
+/// How long a member waits for disk space, and how often it polls.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(3);
 const SPACE_LOOK: Duration = Duration::from_millis(20);
 
-/// Groups that are kept for their memory, and how much of it each.
+/// Limits on the number and the size of the groups that are kept for reuse.
 const SPARE_GROUPS_MAX: usize = 4;
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
@@ -61,13 +62,13 @@ impl Disk {
     }
 
     fn took(&self, time: Duration) {
-        // Written by who holds the log.
+        // Only the log writer updates this, so there is no race.
         let before = self.usual_us.load(Ordering::Relaxed);
         let now = (before * 7 + (time.as_micros() as u64).min(COUNTED_US_MAX)) / 8;
         self.usual_us.store(now, Ordering::Relaxed);
     }
 
-    /// The log, unless somebody writes it.
+    /// Locks the log, unless another thread is writing.
     pub fn try_log(&self) -> Option<MutexGuard<'_, Option<Log>>> {
         self.log.try_lock()
     }
@@ -82,12 +83,12 @@ impl Disk {
 }
 
 impl Journal {
-    /// Runs until [`Journal::stop`] and everything submitted before it is done. An error means that nothing may be
-    /// acknowledged any more: the process has to end.
+    /// The sync thread. Runs until [`Journal::stop`] is called and everything submitted before that is done. After an
+    /// error nothing may be acknowledged any more, and the process must exit.
     pub(in crate::pipeline) fn run(&self, log: Log, next: &dyn Final) -> Result<Log, StorageError> {
         *self.disk.log.lock() = Some(log);
         let written = std::thread::scope(|scope| {
-            // A member applies a transaction when it is committed, and on the thread that learns of it.
+            // A member needs no apply thread: the thread that learns of a commit applies the transactions.
             let replication = self.replication.get();
             let name = replication.map_or("apply", |_| "ahead");
             std::thread::Builder::new()
@@ -119,7 +120,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Waits for work; `false` when there is none and will be none.
+    /// Waits for work. Returns `false` once the journal is stopping and no work is left.
     fn await_work(&self) -> bool {
         let mut queue = self.queue.lock();
         while !queue.has_work() {
@@ -137,12 +138,13 @@ impl Journal {
         true
     }
 
-    /// Waits for more transactions, which share the next fsync: until none has come for a while, or the delay is over.
+    /// Waits for more transactions to share the next fsync, until none has arrived for a while or the flush delay is
+    /// over.
     fn gather(&self, queue: &mut MutexGuard<'_, Queue>) {
         let deadline = Instant::now() + Duration::from_millis(self.gathering.flush_delay_ms);
         let pause = Duration::from_millis(self.gathering.write_queue_poll_ms);
         let is_full = |group: &mut Group| group.txns.len() >= self.gathering.batch_max;
-        // A sealed group is complete, and clients wait for it.
+        // Do not delay a sealed group: it is complete, and clients are waiting for it.
         while queue.sealed.is_empty() && !queue.gathered().is_some_and(is_full) && !queue.stopping {
             let until = deadline.min(Instant::now() + pause);
             if self.work.wait_until(queue, until).timed_out() {
@@ -151,8 +153,8 @@ impl Journal {
         }
     }
 
-    /// Writes the next group, and applies it or hands it over. The log is held all the time, so groups keep their order. After an
-    /// error the log is gone for everybody.
+    /// Writes the next group, then applies it or hands it off. The log stays locked throughout, which keeps groups in
+    /// order. After an error the log is unavailable to all writers.
     fn write_group(
         &self,
         held: &mut Option<Log>,
@@ -172,7 +174,8 @@ impl Journal {
         proposing: Proposing<'_>,
         next: &dyn Final,
     ) -> Result<(), StorageError> {
-        // Held until it is clear what is next: what is sealed meanwhile comes before what gathers then.
+        // Hold the lock until the next item is chosen. Otherwise a group sealed in between could be overtaken by the
+        // open group.
         let mut queue = self.queue.lock();
         let group = match queue.sealed.pop_front() {
             Some(Sealed::Proposed(proposed)) => {
@@ -212,9 +215,9 @@ impl Journal {
         Ok(())
     }
 
-    /// On disk when it returns.
+    /// The group is durable when this returns.
     pub(super) fn append_group(&self, log: &mut Log, group: &Group) -> Result<(), StorageError> {
-        // Prep refuses writes when the disk is nearly full; transactions from a leader cannot be refused.
+        // Prep rejects writes when the disk is nearly full, but transactions from a leader cannot be rejected.
         if self.space.left() < 0 && !group.is_prepared {
             self.await_space(log, group.bytes.len())?;
         }
@@ -231,7 +234,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Transactions from a leader wait for space, while old parts of the log are purged.
+    /// Blocks transactions from a leader until purging old log files has freed enough space.
     fn await_space(&self, log: &Log, bytes: usize) -> Result<(), StorageError> {
         let began = Instant::now();
         let wait = || {
@@ -244,7 +247,7 @@ impl Journal {
         log.handle().check_room(bytes)
     }
 
-    /// Does some work on the disk. Others see how long it takes, and go on without this thread: see `ahead`.
+    /// Runs disk I/O and publishes its start time, so that other threads can detect a stall and proceed: see `ahead`.
     pub(super) fn on_disk<T>(&self, work: impl FnOnce() -> T) -> (T, Duration) {
         let began = Instant::now();
         let since_us = (began - self.epoch).as_micros() as u64;
@@ -261,7 +264,7 @@ impl Journal {
         (done, took)
     }
 
-    /// For how long the disk has kept a thread from reading what its clients send.
+    /// How long the current inline write has kept its thread from reading client sockets. Zero below `UNHEARD_MIN`.
     pub fn keeps_from_clients_for(&self) -> Duration {
         let busy = match self.disk.is_written_here.load(Ordering::Relaxed) {
             true => self.is_busy_for(),
@@ -302,7 +305,7 @@ impl Journal {
         self.gathering.flush_delay_ms == 0 && self.disk.is_quick()
     }
 
-    /// Has submitted transactions written, by the caller if that is quicker. The caller must hold no lock.
+    /// Flushes submitted transactions: inline or on the sync thread, as `wake` says. The caller must hold no lock.
     pub(in crate::pipeline) fn see_to(&self, wake: Wake, next: &dyn Final) {
         if wake == Wake::Nobody {
             return;
@@ -317,7 +320,7 @@ impl Journal {
             self.disk.is_written_here.store(false, Ordering::Relaxed);
             match written {
                 Ok(()) if self.replication.get().is_none() => return,
-                // Of a member, what was sealed went first.
+                // On a member a sealed item may have been written first, so there may be work left.
                 Ok(()) => {
                     drop(held);
                     if !self.queue.lock().has_work() {
@@ -330,7 +333,7 @@ impl Journal {
         self.work.notify_one();
     }
 
-    /// The same for a task that must not wait for the disk.
+    /// Like [`Journal::see_to`], for a task that must not block on the disk.
     pub(in crate::pipeline) fn see_to_soon(&self, wake: Wake, next: &dyn Final) {
         match (wake, self.replication.get()) {
             (Wake::WriteHere, Some(replication)) if !makes(Mistake::LinkWaitsForDisk) => {
@@ -357,7 +360,7 @@ impl Journal {
         Duration::from_micros(self.disk.usual_us.load(Ordering::Relaxed))
     }
 
-    /// Writes all groups and does all jobs.
+    /// Writes all groups and runs all jobs.
     pub(in crate::pipeline) fn write_all(&self, log: &mut Option<Log>, next: &dyn Final) {
         while self.queue.lock().has_work() {
             self.write_group(log, self.disk.proposing.lock(), next)
@@ -365,7 +368,7 @@ impl Journal {
         }
     }
 
-    /// Writes the next group or does the next job.
+    /// Writes the next group or runs the next job.
     pub(in crate::pipeline) fn write_one(
         &self,
         log: &mut Option<Log>,
@@ -374,7 +377,7 @@ impl Journal {
         self.write_group(log, self.disk.proposing.lock(), next)
     }
 
-    /// Until the disk's thread has the log.
+    /// Blocks until the sync thread has installed the log.
     pub fn await_disk(&self) {
         while self.disk.log.lock().is_none() {
             std::thread::yield_now();
@@ -382,7 +385,7 @@ impl Journal {
     }
 }
 
-/// Who writes the transactions that were submitted.
+/// Which thread flushes the submitted transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Wake {
     #[default]
@@ -391,7 +394,7 @@ pub enum Wake {
     WriteHere,
 }
 
-/// How often a thread without work looks around.
+/// How often the idle sync thread wakes up to check for work.
 const IDLE_CHECK: Duration = Duration::from_secs(1);
 const APPLY_STACK_BYTES: usize = 512 << 10;
 

@@ -1,7 +1,7 @@
-//! Between the disk and the tree: what is durable waits here to be applied, in order. Answers to `CommitProcessor`.
+//! The queue of durable groups that are waiting to be applied, in order. Corresponds to Java's `CommitProcessor`.
 //!
-//! Whoever made a group durable applies it as well when nothing else is to be done: no thread has to be woken. Where
-//! more waits to be written, a thread applies, so that the next fsync goes on beside it.
+//! If nothing else is waiting to be written, the log writer applies its group itself, which saves a thread wake-up.
+//! Otherwise the apply thread takes the group, in parallel with the next fsync.
 
 use std::collections::VecDeque;
 
@@ -10,24 +10,24 @@ use crate::locks::{Condvar, Mutex};
 use super::group::Group;
 use super::{Final, Journal};
 
-/// Groups that may wait to be applied. When they do, the disk waits, and the next groups become larger.
+/// Capacity of the queue. When the queue is full the log writer blocks, and the next groups grow larger.
 const DURABLE_GROUPS_MAX: usize = 2;
-/// Below this size, applying takes less than waking the thread that would do it.
+/// Below this size, applying a group is cheaper than waking the apply thread.
 const HANDED_OVER_BYTES_MIN: usize = 16 << 10;
 
 #[derive(Default)]
 pub struct Durable {
     state: Mutex<State>,
-    /// A group came, or the end.
+    /// Signalled when a group is added or the queue is closed.
     came: Condvar,
-    /// A group was taken.
+    /// Signalled when a group is removed.
     taken: Condvar,
 }
 
 #[derive(Default)]
 struct State {
     groups: VecDeque<Group>,
-    /// The thread has one that it took.
+    /// The apply thread is working on a group.
     applying: bool,
     closed: bool,
 }
@@ -72,7 +72,7 @@ impl Durable {
 }
 
 impl Journal {
-    /// To be called with the log held.
+    /// The caller must hold the log's lock.
     pub(super) fn apply_durable(&self, mut group: Group, next: &dyn Final) {
         let more_waits = self.waiting_bytes() > 0;
         let is_worth_it = more_waits && group.bytes.len() >= HANDED_OVER_BYTES_MIN;
@@ -83,7 +83,7 @@ impl Journal {
         self.disk.recycle(group);
     }
 
-    /// The thread that applies; until what is durable is applied after [`Durable::close`].
+    /// The apply thread. Runs until [`Durable::close`] is called and the queue is drained.
     pub(super) fn run_apply(&self, next: &dyn Final) {
         while let Some(mut group) = self.durable.take() {
             next.finalize(&mut group);

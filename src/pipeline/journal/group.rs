@@ -11,25 +11,25 @@ use crate::pipeline::serving::client::Client;
 use crate::proto::txn::TxnHeader;
 use crate::zab::Txn;
 
-/// Transactions that go to disk together.
+/// Transactions that share one log write and one fsync.
 #[derive(Default)]
 pub struct Group {
-    /// For each: its length, four bytes; then its bytes.
+    /// The transactions, each with a four-byte length prefix.
     pub bytes: Vec<u8>,
     pub txns: Vec<Queued>,
     pub last: Zxid,
-    /// Made here by prep, and not sent by a leader.
+    /// Prepared on this server, as opposed to received from a leader.
     pub is_prepared: bool,
     pub brought_by: BroughtBy,
 }
 
-/// Whose the transactions of a group are.
+/// Where the transactions of a group came from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BroughtBy {
     #[default]
     Nobody,
     One(ConnId),
-    /// A learner, of its clients.
+    /// A learner, on behalf of its clients.
     Link(LinkId),
     Many,
 }
@@ -45,7 +45,7 @@ impl BroughtBy {
 }
 
 pub struct Queued {
-    /// Where its bytes begin, behind their length.
+    /// Offset of the transaction in the group's bytes, after the length prefix.
     pub start: usize,
     pub end: usize,
     pub origin: Option<Arc<Client>>,
@@ -57,7 +57,7 @@ impl Group {
         self.txns.is_empty()
     }
 
-    /// Bytes of its transactions with their lengths, without those that were taken out.
+    /// Size of the transactions, including length prefixes. Excludes transactions that were split off.
     pub fn txn_bytes(&self) -> usize {
         let ends = self.txns.first().zip(self.txns.last());
         ends.map_or(0, |(first, last)| size_of::<u32>() + last.end - first.start)
@@ -69,7 +69,7 @@ impl Group {
         self.brought_by = BroughtBy::Nobody;
     }
 
-    /// Appends the next group, to be written with this one.
+    /// Appends the next group, so that both are written together.
     pub fn absorb(&mut self, next: Group) {
         let offset = self.bytes.len();
         self.bytes.extend_from_slice(&next.bytes);
@@ -81,7 +81,7 @@ impl Group {
         self.last = next.last;
     }
 
-    /// A transaction as it came from a leader or from the log.
+    /// Appends a transaction that was received from a leader or read from the log.
     pub fn push(&mut self, zxid: Zxid, txn: &[u8]) {
         self.bytes
             .extend_from_slice(&(txn.len() as u32).to_be_bytes());
@@ -97,7 +97,7 @@ impl Group {
         self.is_prepared = false;
     }
 
-    /// As others are to hear of them.
+    /// The transactions in the form in which they are proposed.
     pub fn proposals(&self) -> Vec<Txn> {
         let bytes = Bytes::copy_from_slice(&self.bytes);
         let txns = self.txns.iter();
@@ -114,11 +114,11 @@ impl Group {
         Zxid(i64::from_be_bytes(*bytes))
     }
 
-    /// How long ago its transactions were made, by the clock of whoever made them. Clocks differ: what is of the future
-    /// says nothing.
+    /// Records the age of each transaction, from the timestamp in its header. Negative ages are due to clock skew
+    /// between servers and are skipped.
     pub fn record_ages(&self, now: i64, summaries: &[&DetailedSummary]) {
         let made = |txn: &Queued| TxnHeader::time_of(&self.bytes[txn.start..txn.end]);
-        // Transactions of a burst have the same time.
+        // Transactions of a burst share a timestamp.
         for together in self.txns.chunk_by(|one, next| made(one) == made(next)) {
             let age = together.first().and_then(made).map(|made| now - made);
             if let Some(age) = age.filter(|age| *age >= 0) {
@@ -128,14 +128,14 @@ impl Group {
         }
     }
 
-    /// The transactions up to `zxid`, or none.
+    /// Splits off the transactions up to `zxid`, if there are any.
     pub fn take_up_to(&mut self, zxid: Zxid) -> Option<Group> {
         let count = self.txns.partition_point(|txn| self.zxid_of(txn) <= zxid);
         let (last, end) = {
             let last = self.txns.get(count.checked_sub(1)?)?;
             (self.zxid_of(last), last.end)
         };
-        // Bytes that were taken before are not copied again.
+        // Skip bytes that were split off earlier.
         let begin = self.txns.first()?.start;
         let moved = |txn: Queued| Queued {
             start: txn.start - begin,
@@ -152,5 +152,5 @@ impl Group {
     }
 }
 
-/// Offset of the zxid in a transaction: behind the session and the cxid.
+/// Offset of the zxid in a transaction, after the session id and the cxid.
 const ZXID_AT: usize = 12;

@@ -1,12 +1,13 @@
-//! Transactions on their way from requests to the tree: made in one order, written in groups with one fsync each, in an
-//! ensemble proposed and committed, and then applied. Answers to `PrepRequestProcessor`, `SyncRequestProcessor`,
-//! `ProposalRequestProcessor` and `CommitProcessor`.
+//! The write path from request to tree. Transactions are prepared in a total order, logged in groups with one fsync
+//! each, proposed and committed (in an ensemble), and then applied. Corresponds to Java's `PrepRequestProcessor`,
+//! `SyncRequestProcessor`, `ProposalRequestProcessor` and `CommitProcessor`.
 //!
-//! The journal owns all that lies on this way, and what the server's role is, which decides who makes transactions. It keeps
-//! for whom each of them is and asks nothing of clients; what is to be applied goes to [`Final`].
+//! The journal owns all state on this path, and the server's role, which determines whether this server prepares
+//! transactions. The journal remembers each transaction's client but never calls into a client; transactions are
+//! applied through [`Final`].
 //!
-//! Locks, in the order in which they are taken: the log ([`disk`]), `proposing`, the queue. A member's committed
-//! transactions have one of their own, which is taken before the tree ([`Journal::no_delivery`]).
+//! Lock order: the log ([`disk`]), `proposing`, the queue. On a member, delivering committed transactions has its own
+//! lock, which is taken before the tree's ([`Journal::no_delivery`]).
 
 mod ahead;
 mod disk;
@@ -43,20 +44,20 @@ use role::CurrentRole;
 pub use role::Role;
 use space::Space;
 
-/// Where transactions go that are durable, or committed: the last stage.
+/// The last stage, which receives transactions once they are durable (standalone) or committed (ensemble).
 pub(super) trait Final: Sync {
-    /// Applies them and answers who asked. How long it took is given back.
+    /// Applies the group and responds to its clients. Returns the time taken.
     fn finalize(&self, group: &mut Group) -> Duration;
-    /// The last one that is applied.
+    /// The zxid of the last applied transaction.
     fn applied(&self) -> Zxid;
 }
 
-/// How long a group may wait for more.
+/// Group commit settings: how long a group may wait for more transactions.
 #[derive(Clone, Copy, Debug)]
 pub struct Gathering {
-    /// 0: not at all.
+    /// 0 disables the wait.
     pub flush_delay_ms: u64,
-    /// When nothing has come for so long, it waits no more.
+    /// The wait ends early if no transaction arrives for this long.
     pub write_queue_poll_ms: u64,
     pub batch_max: usize,
 }
@@ -64,29 +65,29 @@ pub struct Gathering {
 pub struct Journal {
     role: CurrentRole,
     queue: Mutex<Queue>,
-    /// Told when there is something to write, for the disk's thread.
+    /// Wakes the sync thread when there is something to write.
     work: Condvar,
     gathering: Gathering,
-    /// Requests that wait for their transaction to be applied.
+    /// Number of requests whose transaction is not applied yet.
     outstanding: AtomicUsize,
-    /// Bytes of their transactions.
+    /// Total size of those transactions.
     outstanding_bytes: AtomicUsize,
-    /// Bytes that gather in the queue.
+    /// Size of the open group.
     group_bytes: AtomicUsize,
     disk: Disk,
     ahead: Ahead,
     durable: Durable,
     space: Space,
-    /// `None`: no ensemble.
+    /// Unset on a standalone server.
     replication: OnceLock<Replication>,
     stats: Arc<Stats>,
     unheard: Arc<Unheard>,
-    /// When the clock of sessions began.
+    /// Origin of the session clock.
     epoch: Instant,
 }
 
 impl Journal {
-    /// Of a server alone, behind a tree of this zxid.
+    /// Creates a journal in standalone mode, for a tree whose last zxid is `last`.
     pub(super) fn new(
         last: Zxid,
         gathering: Gathering,
@@ -117,29 +118,30 @@ impl Journal {
         self.role.get()
     }
 
-    /// Requests that wait for their transaction to be applied.
+    /// Number of requests whose transaction is not applied yet.
     pub(super) fn outstanding(&self) -> usize {
         self.outstanding.load(Ordering::Relaxed)
     }
 
-    /// Bytes of transactions that were made here and are not applied.
+    /// Bytes of transactions that were prepared here and are not applied yet.
     pub(super) fn outstanding_bytes(&self) -> usize {
         self.outstanding_bytes.load(Ordering::Relaxed)
     }
 
-    /// Bytes of transactions that wait for the log.
+    /// Bytes of transactions that are waiting to be logged.
     pub fn waiting_bytes(&self) -> usize {
         self.group_bytes.load(Ordering::Relaxed)
     }
 
-    /// All up to this one are applied.
+    /// Drops the outstanding changes up to `last`, which are applied now.
     pub(super) fn applied(&self, last: Zxid) {
         if let Some(prep) = &mut self.queue.lock().prep {
             prep.pending.applied(last.0);
         }
     }
 
-    /// These transactions, which were made here, are applied. Those of a role that ended are not counted any more.
+    /// Subtracts an applied group that was prepared here from the outstanding counters. Saturates, because a role
+    /// change resets the counters.
     pub(super) fn completed(&self, group: &Group) {
         let subtract = |from: &AtomicUsize, done| {
             let rest = |all: usize| Some(all.saturating_sub(done));

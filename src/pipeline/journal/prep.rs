@@ -1,9 +1,8 @@
-//! The first stage: requests become transactions, in one order, and gather in a group for the disk.
-//! Answers to `PrepRequestProcessor`.
+//! The prep stage: turns requests into transactions, in a total order, and collects them in a group for the log.
+//! Corresponds to Java's `PrepRequestProcessor`.
 //!
-//! There is no thread here. A connection's task that has writes takes the lock and judges them itself: a hop to
-//! another thread would cost more than the judging, and at depth one it would stand between a request and its
-//! fsync.
+//! This stage has no thread. A connection's task takes the lock and validates its own writes: a hop to another thread
+//! would cost more than the validation, and at queue depth one it would add latency ahead of the fsync.
 
 use std::sync::Arc;
 
@@ -19,21 +18,21 @@ use crate::proto::ErrorCode;
 use crate::session::{Owner, Session};
 use crate::tree::Tree;
 
-/// Makes transactions of requests, as long as this server leads or is alone.
+/// Turns requests into transactions. Exists only on a leader or a standalone server.
 pub struct Prep {
     pub(super) pending: Pending,
     last: Zxid,
-    /// Transactions that are neither proposed nor written yet.
+    /// The open group: transactions that are neither proposed nor written yet.
     pub(super) group: Group,
-    /// Of a leader.
+    /// Leader only.
     pub(super) members: Option<Members>,
-    /// Of a leader: the last zxid of its epoch, which no transaction gets (ZOOKEEPER-1277).
+    /// Leader only: the last zxid of the epoch, which is never assigned to a transaction (ZOOKEEPER-1277).
     pub(super) end: Option<Zxid>,
-    /// A request came for which no zxid was left.
+    /// A request arrived after the epoch's zxids ran out.
     is_used_up: bool,
 }
 
-/// A request that is to become a transaction.
+/// A write request to be prepared.
 pub struct Request<'a> {
     pub session: SessionId,
     pub session_error: Option<ErrorCode>,
@@ -43,19 +42,19 @@ pub struct Request<'a> {
     pub body: &'a [u8],
     pub ids: &'a [Id],
     pub origin: Option<Arc<Client>>,
-    /// A learner waits for a transaction, even if the request cannot be read.
+    /// Forwarded by a learner, which expects a transaction even if the request cannot be decoded.
     pub is_remote: bool,
     pub(in crate::pipeline) held: Held,
 }
 
-/// Bytes of a group beyond which no more is read from clients until it is on its way to the disk. The same of writes that
-/// are on their way to a leader.
+/// Backpressure limit: above this size of the open group, clients are not read until the log writer takes the group.
+/// Also limits the bytes of writes forwarded to a leader.
 pub const GROUP_BYTES_MAX: usize = 32 << 20;
-/// The same of all transactions that are not applied: a leader's disk may be faster than its quorum.
+/// Backpressure limit on all unapplied transactions: a leader's disk may be faster than its quorum.
 pub const OUTSTANDING_BYTES_MAX: usize = 4 * GROUP_BYTES_MAX;
 
 impl Prep {
-    /// Of a server alone, behind a tree of this zxid.
+    /// For a standalone server whose last zxid is `last`.
     pub(super) fn new(last: Zxid) -> Prep {
         Prep {
             pending: Pending::default(),
@@ -67,7 +66,7 @@ impl Prep {
         }
     }
 
-    /// Of a leader whose epoch begins.
+    /// For a leader at the start of its epoch.
     pub(super) fn of_epoch(epoch: Epoch, members: Option<Members>) -> Prep {
         Prep {
             members,
@@ -76,12 +75,12 @@ impl Prep {
         }
     }
 
-    /// The last transaction that was made, proposed or not.
+    /// The zxid of the last prepared transaction, proposed or not.
     pub fn last(&self) -> Zxid {
         self.last
     }
 
-    /// Bytes that wait for the log.
+    /// Bytes waiting to be logged.
     pub fn waiting_bytes(&self) -> usize {
         self.group.bytes.len()
     }
@@ -90,14 +89,14 @@ impl Prep {
         !self.group.is_empty() || self.is_used_up
     }
 
-    /// The zxid that ends the epoch, if a request asked for it: this leader has to go.
+    /// Returns the epoch's last zxid if a request has run into it. The leader must then step down.
     pub(super) fn take_end(&mut self) -> Option<Zxid> {
         let is_used_up = std::mem::take(&mut self.is_used_up);
         self.end.filter(|_| is_used_up)
     }
 
-    /// Why requests of this session are refused. To be asked in the turn of a request, which is why it is asked here: its
-    /// session may end, or move to another server, right before.
+    /// The error, if any, with which requests of this session fail. Must be checked under the prep lock, because the
+    /// session may expire or move to another server just before the request is prepared.
     pub fn refusal(&self, session: &Session, owner: Owner) -> Option<ErrorCode> {
         if session.is_closing() {
             return Some(ErrorCode::SESSION_EXPIRED);
@@ -114,7 +113,7 @@ impl Prep {
     ) -> Written {
         let zxid = self.last.next();
         if self.end == Some(zxid) {
-            // The client is disconnected with this leader, and asks the next one.
+            // The client is disconnected when this leader steps down, and retries with the next leader.
             self.is_used_up = true;
             return Written::Txn;
         }

@@ -1,8 +1,8 @@
-//! Transactions on their way to the log, in its order: those that this server makes, or those that its leader sent.
+//! The queue of transactions waiting for the log, in log order: either prepared here or received from the leader.
 //!
-//! Only a server that leads or is alone has a [`Prep`], and only a prep makes transactions. So nobody can write without
-//! the role, whether it is a client or the server itself, which ends sessions and removes containers. When the role
-//! ends its prep goes, with everything that was not proposed.
+//! Only a leader or a standalone server has a [`Prep`], and only a prep creates transactions. So no write is possible
+//! without that role, neither for a client nor for the server itself (session expiry, container removal). When the role
+//! ends, the prep is dropped along with everything not yet proposed.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -15,14 +15,14 @@ use super::replication::LogJob;
 use crate::locks::MutexGuard;
 use crate::ops::members::Members;
 
-/// A connection that was the only one to bring something, and how many groups long.
+/// Detects a single writer: counts consecutive groups that all came from one connection or link.
 #[derive(Default)]
 pub struct Lone {
     who: BroughtBy,
     groups: u32,
 }
 
-/// After so many groups in a row a connection looks as if it were the only one that writes.
+/// After this many consecutive groups, a connection is assumed to be the only writer.
 const LONE_GROUPS_MIN: u32 = 8;
 
 impl Lone {
@@ -42,27 +42,27 @@ impl Lone {
 }
 
 pub struct Queue {
-    /// `None`: there is nobody to submit a request to.
+    /// `None` unless this server is leader or standalone.
     pub prep: Option<Prep>,
-    /// Sent by the leader, and not written yet. Never in one group with what a prep made.
+    /// Received from the leader and not written yet. Never shares a group with transactions prepared here.
     pub received: Group,
-    /// To be done before what gathers, by whoever writes the log.
+    /// Items that the log writer handles before the open group.
     pub sealed: VecDeque<Sealed>,
     pub lone: Lone,
     pub stopping: bool,
-    /// Of the ensemble that the next prep belongs to.
+    /// The ensemble membership for the next prep.
     members: Option<Members>,
 }
 
-/// Work that comes before the groups that gather now.
+/// Work that precedes the open groups.
 pub enum Sealed {
-    /// Others know of it already, while the log was busy. Comes before all that they do not know of.
+    /// Proposed already, while the log was busy. Precedes everything that is not proposed yet.
     Proposed(Proposed),
     Received(Group),
     Job(LogJob),
 }
 
-/// A group that others know of, and what the quorum wants done before it is written.
+/// A proposed group, and the jobs that the quorum needs run before the group is written.
 pub struct Proposed {
     pub before: Vec<LogJob>,
     pub group: Group,
@@ -85,7 +85,7 @@ impl Queue {
         prepares || !self.received.is_empty() || !self.sealed.is_empty()
     }
 
-    /// The group that is written next, behind what is sealed.
+    /// The open group, which is written after the sealed items. `None` if empty.
     pub fn gathered(&mut self) -> Option<&mut Group> {
         let group = match &mut self.prep {
             Some(prep) if !prep.group.is_empty() => &mut prep.group,
@@ -94,7 +94,7 @@ impl Queue {
         (!group.is_empty()).then_some(group)
     }
 
-    /// Closes the group of transactions that the leader sent so far, so that other work can queue behind it.
+    /// Closes the group of transactions received so far, so that other work can queue behind it.
     pub fn seal(&mut self) {
         if !self.received.is_empty() {
             let group = std::mem::take(&mut self.received);
@@ -106,7 +106,7 @@ impl Queue {
         self.members = Some(members);
     }
 
-    /// The members that the next prep starts with.
+    /// Takes the membership that the next prep starts with.
     pub fn take_members(&mut self) -> Option<Members> {
         self.members.take()
     }
@@ -119,7 +119,7 @@ impl Queue {
     }
 }
 
-/// Requests become transactions as long as this is held, in one order. Taken behind the tree's lock.
+/// Guard for preparing transactions, which puts them in a total order. Acquired after the tree's lock.
 pub struct Preparing<'a> {
     journal: &'a Journal,
     queue: MutexGuard<'a, Queue>,
@@ -135,7 +135,7 @@ impl Journal {
 }
 
 impl Preparing<'_> {
-    /// `None`: this server makes no transactions.
+    /// `None` unless this server is leader or standalone.
     pub fn prep(&mut self) -> Option<&mut Prep> {
         self.queue.prep.as_mut()
     }
@@ -144,7 +144,7 @@ impl Preparing<'_> {
         self.queue.prep.as_ref().map_or(0, Prep::waiting_bytes)
     }
 
-    /// To be called after submitting. Returns what the caller has to do when it holds no lock any more.
+    /// Call after submitting. Returns the flush that the caller must schedule once it has released all locks.
     pub fn submitted(mut self, txns: usize, by: BroughtBy) -> Wake {
         let (journal, queue) = (self.journal, &mut *self.queue);
         let Some(prep) = queue.prep.as_mut().filter(|_| txns > 0) else {

@@ -1,8 +1,9 @@
-//! The pipeline of a member of an ensemble: the quorum hears of every group before and after it is written, and what
-//! it delivers is applied. Answers to `ProposalRequestProcessor` and `CommitProcessor`.
+//! The write path of an ensemble member: the quorum is notified before and after each group is written, and the
+//! transactions that the quorum delivers are applied. Corresponds to Java's `ProposalRequestProcessor` and
+//! `CommitProcessor`.
 //!
-//! What is written waits here until it is delivered. What is not here any more (after a restart, or in a long
-//! synchronisation) is read from the log.
+//! Logged groups stay in memory until they are delivered. Those that are not in memory (after a restart, or during a
+//! long synchronisation) are read back from the log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,56 +23,58 @@ use crate::mistake::{Mistake, makes};
 use crate::storage::{Log, LogHandle, Purge, StorageError};
 use crate::zab::Txn;
 
-/// The thread of a link writes up to so many proposals itself, while the disk is quick. When more came at once, even more are
-/// likely to follow, and the thread goes on reading.
+/// A link's thread writes up to this many proposals inline, if the disk is fast. A larger batch suggests that more are
+/// coming, so the thread keeps reading instead.
 const WRITTEN_HERE_TXNS_MAX: usize = 2;
-/// Bytes that are read from the log at once. Each read loads a whole group, so it must not take a tiny part of one.
+/// Bytes read from the log at once. Each read loads a whole group, so this must not be a tiny fraction of a group.
 const READ_BYTES_MAX: usize = GROUP_BYTES_MAX / 4;
-/// Bytes of a leader's transactions that stay in memory after they are written. Later ones are read from the log.
+/// Bytes of a leader's transactions that stay in memory after they are logged. Later ones are read back from the log.
 const LOGGED_BYTES_MAX: usize = 2 * GROUP_BYTES_MAX;
 
-/// Decides what is committed. Called with no lock held but the log's and `proposing`.
+/// Decides what is committed. Called with no locks held except the log's and `proposing`.
 pub trait Quorum: Send + Sync {
-    /// Proposes the transactions of a group before it is written. Returns jobs to do before the write, or `None` if this server
-    /// does not lead any more: then the group is dropped.
+    /// Proposes the transactions of a group before the group is written. Returns jobs to run before the write, or
+    /// `None` if this server is no longer the leader, in which case the group is dropped.
     fn propose(&self, txns: Vec<Txn>) -> Option<Vec<LogJob>>;
-    /// Everything up to here is on disk.
+    /// Reports that everything up to `zxid` is on disk.
     fn durable(&self, zxid: Zxid);
     /// Whether this server acknowledges what it logs. An observer does not.
     fn acknowledges(&self) -> bool;
-    /// Asked before the log is purged. False if a member still needs it: then it stays, unless space is short.
+    /// Called before the log is purged. Returns false if a member still needs that part, which is then kept unless disk
+    /// space is short.
     fn may_purge(&self, purge: Purge) -> bool;
-    /// Clients here asked for syncs: see `Upstream::take_syncs`.
+    /// Local clients have issued syncs: see `Upstream::take_syncs`.
     fn sync(&self);
-    /// Starts a task on the current thread that does what [`Wake::WriteHere`] says.
+    /// Spawns a task on the current thread that performs a [`Wake::WriteHere`] flush.
     fn write_soon(&self);
-    /// The current write takes long. If a task of [`Quorum::write_soon`] does it, the other tasks of its thread need another one.
+    /// The current write is stalled. If it runs in a [`Quorum::write_soon`] task, the other tasks of that thread must
+    /// move to another thread.
     fn log_is_late(&self);
 }
 
-/// Something to be done by whoever writes the log, in the order of what is written.
+/// A job that the log writer runs, in order with the writes.
 pub type LogJob = Box<dyn FnOnce(&mut Log) -> Result<(), StorageError> + Send>;
 
-/// The part of the journal that only a member of an ensemble has.
+/// The part of the journal that exists only on an ensemble member.
 pub struct Replication {
     pub quorum: Arc<dyn Quorum>,
     log: LogHandle,
-    /// Groups that are written and not delivered, in order.
+    /// Groups that are logged but not yet delivered, in order.
     logged: Mutex<VecDeque<Logged>>,
-    /// Held while something is applied.
+    /// Held while transactions are applied.
     pub(super) applying: Mutex<()>,
 }
 
 struct Logged {
-    /// Where the log ended before.
+    /// The log's last zxid before this group.
     after: Zxid,
-    /// [`LogHandle::appended_bytes`] before.
+    /// [`LogHandle::appended_bytes`] before this group.
     position: u64,
     group: Group,
 }
 
 impl Journal {
-    /// Makes this the journal of a member, before anything runs.
+    /// Switches to ensemble mode. Call before anything runs.
     pub fn join(&self, quorum: Arc<dyn Quorum>, log: LogHandle) {
         let replication = Replication {
             quorum,
@@ -83,7 +86,7 @@ impl Journal {
         assert!(is_first, "a server joins its ensemble once");
     }
 
-    /// Takes proposals of the leader for the log. [`Journal::see_to`] has them written.
+    /// Queues the leader's proposals for the log. Pass the result to [`Journal::see_to`] to flush them.
     pub fn append(&self, txns: &[Txn]) -> Wake {
         let mut queue = self.queue.lock();
         let is_alone = !queue.has_work() && txns.len() <= WRITTEN_HERE_TXNS_MAX;
@@ -106,7 +109,7 @@ impl Journal {
         }
     }
 
-    /// Bytes of the leader's transactions that wait for the log's writer.
+    /// Bytes of the leader's transactions that are waiting for the log writer.
     pub fn received_bytes(&self) -> usize {
         let queue = self.queue.lock();
         let sealed = queue.sealed.iter().map(|sealed| match sealed {
@@ -116,7 +119,7 @@ impl Journal {
         queue.received.bytes.len() + sealed.sum::<usize>()
     }
 
-    /// Behind everything appended before, and before everything appended later.
+    /// Queues a job to run after everything appended so far, and before everything appended later.
     pub fn log_job(&self, job: LogJob) {
         let mut queue = self.queue.lock();
         queue.seal();
@@ -124,7 +127,7 @@ impl Journal {
         self.work.notify_one();
     }
 
-    /// The jobs that wait, for who writes a group that was proposed behind them.
+    /// Removes and returns the queued jobs, for the writer of a group that was proposed after them.
     pub fn take_log_jobs(&self) -> Vec<LogJob> {
         let mut queue = self.queue.lock();
         let mut jobs = Vec::new();
@@ -137,7 +140,7 @@ impl Journal {
         jobs
     }
 
-    /// Proposes what prep made; writes a group and tells the quorum.
+    /// Proposes the group if it was prepared here, then writes it and notifies the quorum.
     pub(super) fn write_as_member(
         &self,
         replication: &Replication,
@@ -159,7 +162,8 @@ impl Journal {
         }
     }
 
-    /// `None` without the role: who asked for these is being sent away, to ask another leader.
+    /// Returns `None` if this server is no longer the leader. The group's clients are being disconnected and will retry
+    /// with the next leader.
     pub(super) fn propose(&self, replication: &Replication, group: Group) -> Option<Proposed> {
         let before = replication.quorum.propose(group.proposals())?;
         let sizes = group.txns.iter().map(|txn| txn.end - txn.start);
@@ -193,7 +197,8 @@ impl Journal {
         Ok(())
     }
 
-    /// If prep has no zxid left: the quorum is asked for the one that no leader may give, and ends the role.
+    /// If prep has run out of zxids, proposes the epoch's reserved last zxid, which makes the quorum end this
+    /// leadership.
     pub(super) fn end_epoch(&self) {
         let end = self.queue.lock().prep.as_mut().and_then(Prep::take_end);
         if let (Some(replication), Some(end)) = (self.replication.get(), end) {
@@ -206,7 +211,7 @@ impl Journal {
         }
     }
 
-    /// Committed: applies everything up to here.
+    /// Applies all transactions up to the committed zxid `up_to`.
     pub(in crate::pipeline) fn deliver(
         &self,
         up_to: Zxid,
@@ -251,26 +256,27 @@ impl Journal {
         }
     }
 
-    /// Whether transactions that are logged now were made a moment ago.
+    /// Whether the transactions being logged now are fresh, as opposed to catch-up traffic.
     fn is_up_to_date(&self) -> bool {
         matches!(self.role(), Role::Leading | Role::Learning)
     }
 
-    /// Nothing is delivered as long as this is held: what was for one tree must not get into the next. Taken before the tree.
+    /// Blocks delivery while the guard is held, so that transactions for the old tree are not applied to its
+    /// replacement. Acquired before the tree's lock.
     pub fn no_delivery(&self) -> Option<MutexGuard<'_, ()>> {
         self.replication
             .get()
             .map(|replication| replication.applying.lock())
     }
 
-    /// A client here asked for a sync.
+    /// Tells the quorum that a local client has issued a sync.
     pub fn asks_for_syncs(&self) {
         if let Some(replication) = self.replication.get() {
             replication.quorum.sync();
         }
     }
 
-    /// The log ends here from now on; for the one who cuts it.
+    /// Drops the in-memory groups after `zxid`. Call when truncating the log.
     pub fn forget_logged_after(&self, zxid: Zxid) {
         if let Some(replication) = self.replication.get() {
             replication
@@ -280,7 +286,7 @@ impl Journal {
         }
     }
 
-    /// Removes the log that neither a restart needs nor another member.
+    /// Removes the part of the log that is needed neither for a restart nor by another member.
     pub fn purge_log(
         &self,
         log: &LogHandle,
@@ -288,7 +294,7 @@ impl Journal {
         retained_txns: u64,
     ) -> Result<(), StorageError> {
         let may_purge = |mut purge: Purge| {
-            // A learner that lacks this part joins again. The alternative is that nobody can write.
+            // A learner that needs this part will have to rejoin. The alternative is to reject all writes.
             purge.is_pressing |= self.is_log_out_of_space();
             let replication = self.replication.get();
             replication.is_none_or(|replication| replication.quorum.may_purge(purge))
@@ -298,8 +304,8 @@ impl Journal {
 }
 
 impl Replication {
-    /// Keeps the group that was just written, if there is room. A group of prep is always kept: it names the clients
-    /// that wait.
+    /// Caches the group that was just written, if there is room. A group prepared here is always kept, because it
+    /// references the waiting clients.
     fn keep(&self, after: Zxid, group: Group) {
         let end = self.log.appended_bytes();
         let mut logged = self.logged.lock();
@@ -313,7 +319,8 @@ impl Replication {
         }
     }
 
-    /// The next transactions behind `applied`; or, if they are not here, up to where they have to be read.
+    /// Takes the next transactions after `applied` from memory. If they are not cached, `Err` is the zxid up to which
+    /// the log must be read.
     fn take_logged(&self, applied: Zxid, up_to: Zxid) -> Result<Group, Zxid> {
         let mut logged = self.logged.lock();
         while logged.front().is_some_and(|l| l.group.last <= applied) {

@@ -1,8 +1,8 @@
-//! What the server is at the moment: alone, leading, learning from a leader, or without one. What makes transactions begins
-//! and ends with the role.
+//! The server's current role: standalone, leader, learner, or without a leader. The prep stage is created and dropped
+//! with the role.
 //!
-//! It changes under the tree's write lock and is read under its read lock, so that a batch of requests sees one role. Must
-//! not know how a role is won.
+//! The role changes under the tree's write lock and is read under the read lock, so a batch of requests sees a single
+//! role. This module knows nothing about elections.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -15,15 +15,15 @@ use crate::tree::Tree;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// No ensemble: what is durable here is committed.
+    /// No ensemble: a transaction is committed once it is durable.
     Alone,
-    /// Requests of all members become transactions here.
+    /// Prepares the transactions for all members.
     Leading,
-    /// Writes go to the leader, reads are answered here.
+    /// Forwards writes to the leader and serves reads locally.
     Learning,
-    /// Without a leader nobody is served.
+    /// No leader, or a restore is in progress: no clients are served.
     Idle,
-    /// Without a leader for long: clients that said so before may read what is here. Answers to
+    /// No leader for some time: serves reads to clients that allow read-only mode. Corresponds to Java's
     /// `ReadOnlyZooKeeperServer`.
     ReadOnly,
 }
@@ -36,7 +36,7 @@ const ROLES: [Role; 5] = [
     Role::ReadOnly,
 ];
 
-/// A [`Role`] that many threads read.
+/// An atomic [`Role`].
 pub struct CurrentRole(AtomicU8);
 
 impl CurrentRole {
@@ -54,7 +54,7 @@ impl CurrentRole {
 }
 
 impl Journal {
-    /// Requests become transactions of this epoch.
+    /// Starts preparing transactions in this epoch.
     pub fn lead(&self, epoch: Epoch, tree: &mut Tree) {
         let mut queue = self.queue.lock();
         let members = queue.take_members();
@@ -63,23 +63,23 @@ impl Journal {
         self.role.set(Role::Leading, tree);
     }
 
-    /// From now on the leader sends all transactions.
+    /// From now on all transactions come from the leader.
     pub fn learn(&self, tree: &mut Tree) {
         self.role.set(Role::Learning, tree);
     }
 
-    /// From now on there are no transactions.
     pub fn serve_read_only(&self, tree: &mut Tree) {
         self.role.set(Role::ReadOnly, tree);
     }
 
-    /// Requests become transactions behind this one.
+    /// Switches to standalone mode, preparing transactions after zxid `at`.
     pub fn serve_alone(&self, at: Zxid, tree: &mut Tree) {
         self.queue.lock().prep = Some(Prep::new(at));
         self.role.set(Role::Alone, tree);
     }
 
-    /// Transactions that were made here and not proposed are dropped. Those that a leader sent are still written.
+    /// Ends the current role. Transactions that were prepared here but not proposed are dropped. Those received from a
+    /// leader are still written.
     pub fn rest(&self, tree: &mut Tree) {
         let keeps_prep = makes(Mistake::WritesDuringRestore)
             || (makes(Mistake::ExLeaderWrites) && self.role() != Role::Alone);
@@ -92,19 +92,19 @@ impl Journal {
         self.outstanding_bytes.store(0, Ordering::Relaxed);
     }
 
-    /// A leader's requests are judged by these from now on; to be told before it leads.
+    /// Sets the membership that a leader validates requests against. Call before [`Journal::lead`].
     pub fn set_members(&self, members: Members) {
         self.queue.lock().set_members(members);
     }
 
-    /// Something of what prep has to know of the ensemble is another now.
+    /// Updates prep's view of the ensemble.
     pub fn change_members(&self, change: impl FnOnce(&mut Members)) {
         if let Some(members) = self.queue.lock().members() {
             change(members);
         }
     }
 
-    /// The last transaction that was made, proposed or not; `None` where none are made.
+    /// The zxid of the last prepared transaction, proposed or not. `None` unless this server is leader or standalone.
     pub fn prepared(&self) -> Option<Zxid> {
         self.queue.lock().prep.as_ref().map(Prep::last)
     }

@@ -1,5 +1,5 @@
-//! How much may still be written before the disk is full. Who writes the log looks at the disk now and then, and more
-//! often the less is left; who takes on a request compares two numbers.
+//! Tracks how much can still be written before the disk is full. The log writer polls the free space periodically, and
+//! more often as it shrinks. Admitting a request only compares two numbers.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
@@ -8,38 +8,38 @@ use crate::mistake::{Mistake, makes};
 use crate::ops::{self, Write};
 use crate::storage::{Left, Log};
 
-/// How old a look at the disk may get: others write there, too.
+/// Maximum age of a free-space reading, since other processes write to the disk too.
 const LOOK_US: u64 = 100_000;
-/// And the part of what was left that may be written meanwhile.
+/// Poll again after 1/`LOOK_PART` of the remaining space has been written.
 const LOOK_PART: i64 = 16;
-/// With less than so many times the reserve, the log tells in time; with twice as much, it may tell again.
+/// An early warning is logged below this multiple of the reserve, and re-armed at twice as much.
 const SCARCE_TIMES: i64 = 8;
-/// A shortage ends when a disk has twice its reserve, or has refused nothing for so long.
+/// A shortage ends when the disk has twice its reserve free, or has not been below the reserve for this long.
 const RECOVERY_US: u64 = 1_000_000;
 
 pub struct Space {
-    /// Bytes of transactions that may still come, those included that gather now.
+    /// Bytes of transactions that still fit. The open group is not subtracted yet.
     left: AtomicI64,
-    /// The last of them are for what makes space.
+    /// The part of `left` that is reserved for requests that free space.
     reserved: AtomicI64,
     look_below: AtomicI64,
     look_at_us: AtomicU64,
     on_log_disk: Shortage,
-    /// If that is another one.
+    /// Used only if the state is on a separate disk.
     on_state_disk: Shortage,
 }
 
-/// How short of space one disk is.
+/// The low-space state of one disk.
 #[derive(Default)]
 struct Shortage {
     is_low: AtomicBool,
     is_scarce: AtomicBool,
-    /// When it was last seen to refuse writes.
+    /// When free space was last seen below the reserve.
     refused_at_us: AtomicU64,
 }
 
 impl Default for Space {
-    /// As long as there is no disk there is no end of it.
+    /// Unlimited until the disk is first polled.
     fn default() -> Space {
         Space {
             left: AtomicI64::new(i64::MAX),
@@ -64,12 +64,12 @@ impl Space {
         self.left.load(Ordering::Relaxed)
     }
 
-    /// Without what is reserved.
+    /// Remaining bytes, excluding the reserve.
     pub fn left_to_all(&self) -> i64 {
         self.left() - self.reserved.load(Ordering::Relaxed)
     }
 
-    /// Whether clients are refused what does not make space.
+    /// Whether writes that do not free space are rejected.
     pub fn is_low(&self) -> bool {
         self.on_log_disk.is_low() || self.on_state_disk.is_low()
     }
@@ -82,8 +82,8 @@ impl Space {
             || self.left() < self.look_below.load(Ordering::Relaxed)
     }
 
-    /// `for_state` is what is left on the state's disk, if that is another one. It refuses no deletes: the log has them until
-    /// their checkpoint fits.
+    /// Records a free-space reading. `for_state` is the reading for the state's disk, if that is a separate one. A full
+    /// state disk never blocks deletes: they stay in the log until their checkpoint fits.
     pub fn note(&self, now_us: u64, left: Left, for_state: Option<Left>) {
         let (mut reserved, mut step) = (left.reserved, look_step(left));
         if let Some(state) = for_state {
@@ -99,7 +99,7 @@ impl Space {
         }
     }
 
-    /// Returns what to tell, if a disk has room again.
+    /// Returns a message to log if a disk has recovered.
     fn note_shortages(
         &self,
         now_us: u64,
@@ -118,12 +118,13 @@ impl Space {
     }
 }
 
-/// The bytes that are left, and the reserve. Margins are multiples of this reserve, and do not grow with the tree.
+/// The remaining bytes and the reserve, both excluding the space set aside for compaction. Margins are multiples of
+/// this reserve, so they do not grow with the tree.
 fn without_merge(left: Left) -> (i64, i64) {
     (left.bytes - left.for_merge, left.reserved - left.for_merge)
 }
 
-/// How much may be written before the next look.
+/// How many bytes may be written before the next poll.
 fn look_step(left: Left) -> i64 {
     let (bytes, reserved) = without_merge(left);
     bytes.max(reserved) / LOOK_PART
@@ -141,7 +142,7 @@ impl Shortage {
         if bytes < reserved {
             self.refused_at_us.store(now_us, Ordering::Relaxed);
         }
-        // Not low again for every byte that comes and goes.
+        // Hysteresis, so that the state does not flap.
         let was_low = self.is_low();
         let lingers = was_low && now_us < self.refused_at_us.load(Ordering::Relaxed) + RECOVERY_US;
         let is_low = bytes < if lingers { 2 * reserved } else { reserved };
@@ -176,16 +177,16 @@ impl Shortage {
 }
 
 impl Journal {
-    /// To be called with the log held.
+    /// Polls the free space. The caller must hold the log's lock.
     pub fn look_at_space(&self, log: &Log) {
         let now_us = self.epoch.elapsed().as_micros() as u64;
         let log = log.handle();
         self.space.note(now_us, log.left(), log.left_for_state());
     }
 
-    /// To be called every second or so, for the time when nothing is written.
+    /// Call about once a second, to cover periods without writes.
     pub fn look_at_idle_space(&self) {
-        // A thread that writes looks as well.
+        // If the log is locked, its writer polls.
         if let Some(held) = self.disk.try_log()
             && let Some(log) = &*held
         {
@@ -193,7 +194,7 @@ impl Journal {
         }
     }
 
-    /// Bytes that may be written, but for what is reserved.
+    /// Bytes that may still be written, excluding the reserve.
     pub fn space_left(&self) -> i64 {
         self.space.left_to_all()
     }
@@ -202,18 +203,19 @@ impl Journal {
         self.space.is_low()
     }
 
-    /// Whether a purge of the log helps against that.
+    /// Whether the log's disk is low on space, in which case purging the log helps.
     pub fn is_log_out_of_space(&self) -> bool {
         self.space.on_log_disk.is_low()
     }
 
-    /// Whether the reserve is used up as well.
+    /// Whether even the reserve is used up.
     pub fn refuses_deletes(&self) -> bool {
         self.space.left() < 0
     }
 
-    /// Writes are refused long before the log cannot be written, so that what is acknowledged can still be put away;
-    /// who comes to delete something is let in, and may. `waiting` bytes gather for the log.
+    /// Whether to reject this write for lack of disk space. Writes are rejected well before the log becomes unwritable,
+    /// so that acknowledged transactions can still be persisted. Deletes, and new sessions for clients that want to
+    /// delete, may use the reserve. `waiting` is the size of the open group.
     pub fn refuses(&self, op: Write, body: &[u8], waiting: usize) -> bool {
         let left = self.space.left().saturating_sub_unsigned(waiting as u64);
         if left >= self.space.reserved.load(Ordering::Relaxed) {
@@ -262,7 +264,7 @@ mod tests {
         assert_eq!(lows, [true, true, false]);
     }
 
-    /// Otherwise a leader that accepts every write would leave the lead again and again.
+    /// Otherwise a leader that accepts every write would step down again and again.
     #[test]
     fn a_shortage_ends_when_no_write_was_refused_for_a_second() {
         let space = Space::default();

@@ -1,4 +1,4 @@
-//! What tests look at and hold in the journal.
+//! Test-only access to the journal's internals.
 
 use std::sync::atomic::Ordering;
 
@@ -19,7 +19,7 @@ impl Journal {
         self.queue.is_locked()
     }
 
-    /// What gathered, as if it were written.
+    /// Takes the open group, as if it had been written.
     pub fn take_prepared(&self) -> Group {
         let mut queue = self.queue.lock();
         self.group_bytes.store(0, Ordering::Relaxed);
@@ -27,7 +27,7 @@ impl Journal {
         prep.map_or_else(Group::default, |prep| std::mem::take(&mut prep.group))
     }
 
-    /// The epoch has room for so many more transactions.
+    /// Leaves room for only `txns` more transactions in the epoch.
     pub fn end_epoch_after(&self, txns: i64) -> Zxid {
         let mut queue = self.queue.lock();
         let prep = queue.prep.as_mut().expect("it leads");

@@ -1,9 +1,9 @@
-//! What requests hold while they are under way: a place among those in process, and their bytes if they are large.
-//! Both are given back by being dropped, so no way out of the pipeline can forget it. Must not know what a request
-//! asks for. Answers to `RequestThrottler` and to the accounting of large requests in `ZooKeeperServer`.
+//! Admission control: the resources that an in-flight request holds, namely a throttle permit and, for a large request,
+//! its bytes. Both are released on drop, so no exit path can leak them. This module knows nothing about request
+//! contents. Corresponds to Java's `RequestThrottler` and the large-request accounting in `ZooKeeperServer`.
 //!
-//! Places are handed out in the order in which connections began to wait. A place that a connection was given is
-//! one that nobody else gets: who cannot use it at once has to drop it, or to give up waiting for it.
+//! Permits are granted in FIFO order. A granted permit is unavailable to others, so a connection that cannot use a
+//! permit right away must drop it or stop waiting for it.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -19,18 +19,18 @@ use crate::proto::OpCode;
 #[derive(Clone, Debug)]
 pub struct RequestThrottleSettings {
     pub requests_max: usize,
-    /// How often a waiting request is looked at again.
+    /// How often a waiting request is rechecked.
     pub stall: Duration,
     pub drop_stale: bool,
-    /// Stale: its client is gone.
+    /// A request is stale if its client has disconnected.
     pub stale_connection_check: bool,
-    /// Stale: it waits longer than its session may live.
+    /// A request is stale if it has waited longer than the session timeout.
     pub stale_latency_check: bool,
-    /// Requests that waited longer are refused when their turn comes.
+    /// Requests that waited longer than this are rejected when they reach the front.
     pub op_wait: Option<Duration>,
 }
 
-/// A place among the requests in process.
+/// A permit for one in-flight request.
 pub struct Place(#[expect(dead_code)] OwnedSemaphorePermit);
 
 pub struct RequestThrottle {
@@ -51,13 +51,13 @@ impl RequestThrottle {
         self.places.clone().try_acquire_owned().ok().map(Place)
     }
 
-    /// A place when there is one; `None` when there never will be.
+    /// Waits for a permit. Yields `None` if the semaphore is closed.
     pub fn enter(&self) -> Pin<Box<dyn Future<Output = Option<Place>> + Send>> {
         let places = self.places.clone();
         Box::pin(async move { places.acquire_owned().await.ok().map(Place) })
     }
 
-    /// A close has to do its work even if nobody hears of it any more.
+    /// A closeSession is never stale: it must take effect even if the client is gone.
     pub fn is_stale(&self, op: OpCode, peer_gone: bool, age: Duration, timeout: Duration) -> bool {
         let settings = &self.settings;
         op != OpCode::CLOSE_SESSION
@@ -65,7 +65,7 @@ impl RequestThrottle {
                 || settings.stale_latency_check && age > timeout)
     }
 
-    /// Sessions are kept alive and ended even then. And a client takes it for granted that its watches are set again.
+    /// Exempts requests that open, keep alive or close a session, and setWatches, which clients assume to succeed.
     pub fn is_too_late(&self, op: OpCode, waited: Duration) -> bool {
         self.settings.op_wait.is_some_and(|max| waited > max)
             && !matches!(
@@ -79,15 +79,15 @@ impl RequestThrottle {
     }
 }
 
-/// How requests waited that come to the pipeline again.
+/// The wait state of throttled requests, for when they are retried.
 pub struct Waited {
-    /// How many of the bytes came when, from the oldest on.
+    /// Length and arrival time of each chunk of input, oldest first.
     arrivals: VecDeque<(usize, Instant)>,
     pub peer_gone: bool,
     pub place: Option<Place>,
 }
 
-/// Bytes that come in more pieces than these count as younger than they are.
+/// Further chunks are merged into the last one, which underestimates their age.
 const ARRIVALS_MAX: usize = 64;
 
 impl Waited {
@@ -107,7 +107,7 @@ impl Waited {
         }
     }
 
-    /// The oldest bytes wait no more.
+    /// Removes the oldest `bytes`.
     pub fn consumed(&mut self, mut bytes: usize) {
         while let Some(first) = self.arrivals.front_mut() {
             if first.0 > bytes {
@@ -119,7 +119,7 @@ impl Waited {
         }
     }
 
-    /// How long the frame waits that ends behind so many bytes.
+    /// How long the frame that ends at offset `end` has waited.
     pub fn age(&self, end: usize, now: Instant) -> Duration {
         let mut bytes = 0;
         let chunk = self.arrivals.iter().find(|(len, _)| {
@@ -130,14 +130,14 @@ impl Waited {
     }
 }
 
-/// The bytes of large requests under way.
+/// The byte budget for in-flight large requests.
 pub(in crate::pipeline) struct LargeRequests {
     threshold: usize,
     bytes_max: usize,
     bytes: Arc<AtomicUsize>,
 }
 
-/// The share of one large request.
+/// One large request's share of the budget.
 pub(super) struct Large {
     bytes: usize,
     all: Arc<AtomicUsize>,
@@ -158,14 +158,14 @@ impl LargeRequests {
         }
     }
 
-    /// Whether a request that is announced would be let in now.
+    /// Whether a request of this length would be admitted now.
     #[inline]
     pub(super) fn has_room(&self, len: usize) -> bool {
         len <= self.threshold
             || self.bytes.load(Ordering::Acquire).saturating_add(len) <= self.bytes_max
     }
 
-    /// `Err`: it does not fit beside the others.
+    /// Returns `Err` if the request does not fit in the budget.
     #[inline]
     pub(super) fn enter(&self, len: usize) -> Result<Option<Large>, ()> {
         if len <= self.threshold {
@@ -188,21 +188,21 @@ impl LargeRequests {
     }
 }
 
-/// Places and bytes that a request holds until it is answered.
+/// The permit and budget shares that a request holds until its response.
 pub(in crate::pipeline) struct Ticket {
     _place: Option<Place>,
     _large: Option<Large>,
     forwarded: Option<Forwarded>,
 }
 
-/// Writes that wait for their leader.
+/// Counts the requests that are waiting for the leader.
 #[derive(Default)]
 pub(super) struct AtLeader {
     pub requests: AtomicUsize,
     pub bytes: AtomicUsize,
 }
 
-/// One of them, for as long as it is held.
+/// Counts one forwarded request until dropped.
 pub(super) struct Forwarded {
     bytes: usize,
     all: Arc<AtLeader>,
@@ -225,7 +225,7 @@ impl Drop for Forwarded {
 }
 
 impl Ticket {
-    /// The bytes that it counts as on their way to the leader.
+    /// The bytes that this request counts as forwarded to the leader.
     pub(super) fn forwarded_bytes(&self) -> usize {
         self.forwarded
             .as_ref()
@@ -233,7 +233,7 @@ impl Ticket {
     }
 }
 
-/// Nothing to give back costs nothing to carry.
+/// `None` in the common case that nothing is held, which avoids an allocation.
 pub(in crate::pipeline) type Held = Option<Box<Ticket>>;
 
 #[inline]
@@ -248,7 +248,7 @@ pub(super) fn held(place: Option<Place>, large: Option<Large>) -> Held {
     }))
 }
 
-/// Of a learner's write, which only the leader can answer.
+/// For a write that a learner forwards to the leader.
 pub(super) fn held_forwarded(
     place: Option<Place>,
     large: Option<Large>,
@@ -306,7 +306,7 @@ mod tests {
         drop(place);
         assert!(throttle.try_enter().is_none());
         assert!(second.as_mut().poll(&mut cx).is_pending());
-        // It was given the place and never took it.
+        // This waiter was granted the permit but never took it.
         drop(patient);
         let Poll::Ready(Some(place)) = second.as_mut().poll(&mut cx) else {
             panic!("the place was lost");
@@ -413,7 +413,7 @@ mod tests {
         assert!(first.is_some());
         assert!(!large.has_room(101));
         assert!(large.enter(101).is_err());
-        // A refusal takes nothing.
+        // A rejected request holds no budget.
         let second = held(None, large.enter(100).unwrap());
         assert!(second.is_none());
         drop(first);

@@ -1,8 +1,8 @@
-//! The audit log: who changed what on this server's connections, as records of `key=value` between tabs. Made where
-//! a write is completed, written when no lock is held any more. Answers to `AuditHelper`, `AuditEvent` and
-//! `Slf4jAuditLogger`.
+//! The audit log: which client of this server changed what, as tab-separated `key=value` records. Records are built
+//! when a write completes, and written after all locks are released. Corresponds to Java's `AuditHelper`, `AuditEvent`
+//! and `Slf4jAuditLogger`.
 //!
-//! Hashes of passwords are left out of ACLs, which the original writes down.
+//! Unlike in Java, password hashes are omitted from ACLs.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -23,7 +23,7 @@ use crate::proto::client::{
 };
 use crate::proto::{Acl, OpCode};
 
-/// The logger of the original, which log pipelines select by.
+/// The name of Java's logger, which log pipelines filter on.
 pub const TARGET: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,13 +33,12 @@ pub enum Outcome {
     Invoked,
 }
 
-/// A record that waits to be written.
 pub(super) struct Record {
     text: String,
     outcome: Outcome,
 }
 
-/// Changes that the server makes by itself.
+/// Logs an operation of the server itself.
 pub fn of_server(operation: &str, outcome: Outcome) {
     write(&record(
         &[
@@ -50,14 +49,14 @@ pub fn of_server(operation: &str, outcome: Outcome) {
     ));
 }
 
-/// Who runs this process. Looked up once: records are made under the tree's lock.
+/// The user that runs this process. Cached, because records are built under the tree's lock.
 fn process_user() -> &'static str {
     static USER: OnceLock<String> = OnceLock::new();
     USER.get_or_init(look_up_user)
 }
 
 fn look_up_user() -> String {
-    // SAFETY: takes nothing and cannot fail.
+    // SAFETY: `getuid` takes no arguments and cannot fail.
     let uid = unsafe { libc::getuid() };
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     let name = users.lines().find_map(|line| {
@@ -68,7 +67,7 @@ fn look_up_user() -> String {
     name.unwrap_or_else(|| uid.to_string())
 }
 
-/// Whether requests of this kind are recorded.
+/// Whether this operation is audited.
 fn covers(op: Write) -> bool {
     match op {
         Write::Create
@@ -100,7 +99,7 @@ pub(super) fn write(record: &Record) {
     }
 }
 
-/// Ephemeral nodes that go with a session.
+/// Adds a record for each ephemeral that is deleted with the session.
 pub(super) fn session_ended(session: i64, paths: &[String], records: &mut Vec<Record>) {
     if paths.is_empty() {
         return;
@@ -120,12 +119,12 @@ pub(super) fn session_ended(session: i64, paths: &[String], records: &mut Vec<Re
     }));
 }
 
-/// Requests whose transactions are not applied yet. They are not kept with their connections: a write takes effect even if
-/// its client hangs up.
+/// Audited requests whose transactions are not applied yet. They are not stored with the connection, because a write
+/// takes effect even if its client disconnects.
 #[derive(Default)]
 pub(in crate::pipeline) struct Unrecorded(Mutex<HashMap<Key, Request>>);
 
-/// The session, and on a learner the number of the request, elsewhere the zxid of its transaction.
+/// The session, and the request number (on a learner) or the transaction's zxid (elsewhere).
 type Key = (SessionId, i64);
 
 struct Request {
@@ -136,7 +135,7 @@ struct Request {
 }
 
 impl Unrecorded {
-    /// To be called under the hold of the tree in which the request was submitted.
+    /// Call before releasing the tree lock under which the request was submitted.
     pub(super) fn add(&self, key: Key, client: &Client, ids: &Arc<[Id]>, op: Write, body: &[u8]) {
         if covers(op) {
             let request = Request {
@@ -149,7 +148,7 @@ impl Unrecorded {
         }
     }
 
-    /// Makes the records of a transaction, if a client of this server asked for it.
+    /// Builds the records for a transaction, if it came from a client of this server.
     pub(super) fn applied(&self, key: Key, done: (&[u8], &Applied<'_>), records: &mut Vec<Record>) {
         let Some(asked) = self.0.lock().remove(&key) else {
             return;
@@ -159,13 +158,13 @@ impl Unrecorded {
         completed(asked.address, asker, (asked.op, &asked.body), done, records);
     }
 
-    /// To be called when the role ends.
+    /// Call when the role ends.
     pub(super) fn forget(&self) {
         self.0.lock().clear();
     }
 }
 
-/// A request that was completed.
+/// Builds the records for a completed request.
 fn completed(
     address: IpAddr,
     (session, ids): (i64, &[Id]),
@@ -207,7 +206,7 @@ fn completed(
     }
 }
 
-/// Its parts if all of it was done; itself if not.
+/// One record per operation if the multi succeeded, otherwise a single failure record.
 fn multi(
     common: &Common,
     mut body: &[u8],
@@ -237,7 +236,7 @@ fn multi(
     }
 }
 
-/// A request with ClickHouse Keeper's extensions. Only its transaction tells which nodes it changed.
+/// For a request that uses ClickHouse Keeper's extensions. Only the transaction shows which znodes changed.
 fn extended(
     common: &Common,
     (op, mut body): (OpCode, &[u8]),
@@ -257,7 +256,7 @@ fn extended(
             if done != OpCode::CHECK {
                 records.push(asked.record(common, Some(path), Outcome::Success));
             }
-            // A recursive removal ends with its own node. All other operations have one part.
+            // A recursive removal ends with the requested znode. All other operations have a single part.
             if op != OpCode::REMOVE_RECURSIVE || path == asked.path {
                 return Some(());
             }
@@ -278,9 +277,9 @@ fn has_failed((_, result): &(OpCode, Applied<'_>)) -> bool {
     matches!(result, Applied::Error(_))
 }
 
-/// Of a request, what a record says.
+/// The fields of a request that appear in its record.
 struct Asked {
-    /// Empty: not recorded.
+    /// Empty if the operation is not audited.
     operation: &'static str,
     path: String,
     kind: Option<&'static str>,
@@ -288,7 +287,7 @@ struct Asked {
 }
 
 impl Asked {
-    /// Moves `body` behind the request.
+    /// Advances `body` past the request.
     fn read(op: OpCode, body: &mut &[u8]) -> Option<Asked> {
         let asked = |operation, path: &Text<'_>| Asked {
             operation,
@@ -356,13 +355,14 @@ impl Asked {
     }
 }
 
-/// Only the first record of a request has more of its users' names: a multi has thousands of records.
+/// The user list is truncated to this length in all but the first record of a request, since a multi can have thousands
+/// of records.
 const REPEATED_BYTES_MAX: usize = 512;
 
 struct Common {
     session: String,
     users: String,
-    /// The request has a record already.
+    /// The request's first record has been built.
     is_repeated: Cell<bool>,
     ip: String,
 }
@@ -401,7 +401,7 @@ fn record(fields: &[(&str, Option<&str>)], outcome: Outcome) -> Record {
     for (name, value) in fields {
         let Some(value) = value else { continue };
         let _ = write!(text, "{name}=");
-        // A path may hold what would look like the end of a field, or of the record.
+        // A path could contain a field or record separator.
         text.extend(value.chars().map(|c| if c.is_control() { '?' } else { c }));
         text.push('\t');
     }
@@ -413,7 +413,7 @@ fn record(fields: &[(&str, Option<&str>)], outcome: Outcome) -> Record {
     Record { text, outcome }
 }
 
-/// The names of all identities, without what proves them.
+/// The names of all identities, without password hashes.
 fn users(ids: &[Id]) -> String {
     fn name(id: &Id) -> &str {
         match &*id.scheme {

@@ -1,9 +1,10 @@
-//! The pipeline's side of a connection: what it waits for, in order, and what it is to be sent.
+//! The pipeline's side of a connection: the queue of pending requests, and the output buffers.
 //!
-//! A session's order is kept here. A read with no unfinished write before it is answered on the spot; one behind
-//! a write waits in the queue, and is answered by whoever applies that write, before anything later is applied.
+//! This is where per-session ordering is enforced. A read with no outstanding write before it is served immediately. A
+//! read behind a write is queued, and is served by the thread that applies that write, before any later transaction is
+//! applied.
 //!
-//! Its lock is one of those in [`super`].
+//! See [`super`] for the lock order.
 
 use std::collections::VecDeque;
 use std::io;
@@ -35,40 +36,40 @@ use crate::proto::ErrorCode;
 use crate::session::Session;
 use crate::tree::Tree;
 
-/// A way to send that may be used from any thread and never blocks.
+/// A non-blocking output that any thread may write to.
 pub trait Sink: Send + Sync {
-    /// After the `last` bytes comes [`Sink::end`].
+    /// `last`: these are the final bytes, and [`Sink::end`] follows.
     fn try_send(&self, bytes: &[u8], last: bool) -> io::Result<usize>;
 
-    /// The other side sees the end of what is sent.
+    /// Shuts down the sending side.
     fn end(&self);
 
-    /// Bytes on their way that the other side has not taken yet.
+    /// Bytes that were sent but that the peer has not received yet.
     fn under_way(&self) -> usize {
         0
     }
 
-    /// Whether nobody between the two can read along.
+    /// Whether the transport is protected against eavesdropping.
     fn is_secure(&self) -> bool {
         false
     }
 }
 
-/// Something whose answer is still to come.
+/// A request whose response is pending.
 pub(in crate::pipeline) enum Waiting {
-    /// The handshake, until its session exists.
+    /// The handshake, waiting for its session.
     Connect { timeout_ms: i32, legacy: bool },
     Write {
         xid: i32,
         op: Write,
-        /// A learner's: by this number the leader knows it, and its transaction has it.
+        /// Learner only: the number under which the request was forwarded, and which its transaction carries.
         number: i32,
         since: Instant,
-        /// A learner's; elsewhere the transaction has it.
+        /// Learner only. Elsewhere the queued transaction holds this.
         held: Held,
-        /// The error for the client if the leader refuses the request: the leader does not know every reason.
+        /// The error to return if the leader rejects the request, for reasons that only this server knows.
         refused_as: Option<ErrorCode>,
-        /// The request, if the answer needs it.
+        /// The request body, if it is needed to build the response.
         asked: Option<Box<[u8]>>,
         /// The length of the request.
         bytes: usize,
@@ -76,15 +77,15 @@ pub(in crate::pipeline) enum Waiting {
     Read {
         xid: i32,
         op: Read,
-        /// Most are short, and then need no allocation that another thread has to free.
+        /// Most reads are short and fit inline, which avoids an allocation that another thread would have to free.
         body: SmallVec<[u8; 64]>,
         ids: Arc<[Id]>,
         since: Instant,
         held: Held,
-        /// How much it counts towards `OUT_BYTES_HIGH`.
+        /// The estimated cost, counted towards `OUT_BYTES_HIGH`.
         bytes: usize,
     },
-    /// The leader's word that all before it is delivered here.
+    /// Waits for the leader's confirmation, and for all earlier transactions to be delivered here.
     Sync {
         xid: i32,
         body: Box<[u8]>,
@@ -92,25 +93,25 @@ pub(in crate::pipeline) enum Waiting {
         held: Held,
         synced: bool,
     },
-    /// An empty transaction behind the writes of the session's last connection. The client hears nothing of it.
+    /// A barrier: an empty transaction ordered after the writes of the session's previous connection. Has no response.
     EarlierWrites { number: i32 },
-    /// The end of a session that only this server knows.
+    /// A closeSession for a local session.
     CloseLocal { xid: i32, since: Instant },
-    /// Not even looked at, but answered in its turn.
+    /// Rejected without processing. The error is sent in request order.
     Refused {
         xid: i32,
         err: ErrorCode,
         since: Instant,
         held: Held,
     },
-    /// Bytes that were ready before their turn came.
+    /// An encoded response that waits for earlier responses.
     Ready(Box<[u8]>),
-    /// Nothing after this is answered.
+    /// Closes the connection. Later requests get no response.
     Close,
 }
 
 impl Waiting {
-    /// How much it counts towards `OUT_BYTES_HIGH`.
+    /// The bytes that this entry counts towards `OUT_BYTES_HIGH`.
     fn bytes(&self) -> usize {
         match self {
             Waiting::Read { bytes, .. } if !makes(Mistake::ReadsPileUp) => *bytes,
@@ -130,7 +131,8 @@ impl Waiting {
     }
 }
 
-/// How much more than they counted the reads cost that wait at the same time. Their nodes may grow meanwhile.
+/// By how much reads that were queued at the same time exceeded their estimated cost. Znodes may grow while a read is
+/// queued.
 #[derive(Default)]
 pub(super) struct Overrun {
     bytes: usize,
@@ -138,7 +140,7 @@ pub(super) struct Overrun {
 }
 
 impl Overrun {
-    /// Counts `more` for a read that came at `came`, and returns the sum.
+    /// Adds `more` for a read that arrived at `came`, and returns the total.
     pub fn add(&mut self, more: usize, came: Instant) -> usize {
         if self.since.is_none_or(|since| came > since) {
             (self.bytes, self.since) = (0, Some(Instant::now()));
@@ -148,18 +150,18 @@ impl Overrun {
     }
 }
 
-/// Output that waits before `out`.
+/// A chunk of output that is sent before `out`.
 enum Piece {
     Bytes(Vec<u8>),
     Events(Untaken),
 }
 
-/// How far the connection is.
+/// The connection's handshake phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// The first frame has not come.
+    /// The first frame has not arrived.
     New,
-    /// It waits for its session; nothing more is read until then.
+    /// Waiting for the session. No further requests are processed until then.
     Connecting,
     Established,
 }
@@ -167,116 +169,117 @@ pub enum Phase {
 pub(in crate::pipeline) struct State {
     pub phase: Phase,
     pub session: Option<Arc<Session>>,
-    /// The session's connection before this one, until this one has ended it.
+    /// The session's previous connection, until this connection has closed it.
     pub replaces: Option<ConnId>,
     pub ids: Arc<[Id]>,
     /// The last zxid that the client had seen when it connected.
     pub zxid_seen: Zxid,
-    /// A request that is being read past.
+    /// An oversized request that is being discarded.
     pub too_long: Option<TooLong>,
-    /// Its SASL exchange, while the next token is awaited.
+    /// The SASL exchange in progress, waiting for the next token.
     pub sasl: Option<Exchange>,
     pub queue: VecDeque<Waiting>,
     pub in_line: InLine,
-    /// Its requests were slow in its last turn.
+    /// The connection's last batch of requests was slow.
     pub was_slow: bool,
-    /// The next request is a read that is too long for the queue. It stays in the input until that is empty.
+    /// The next request is a read that is too expensive to queue. The read stays in the receive buffer until the queue
+    /// is empty.
     pub has_long_read: bool,
-    /// It is one of the few connections whose waiting reads may count more than `WAITING_BYTES_LOW`.
+    /// One of the few permits that let queued reads cost more than `WAITING_BYTES_LOW`.
     heavy_reader: Option<OwnedSemaphorePermit>,
     overrun: Overrun,
-    /// On a learner: the last number and the bytes of the writes that were dropped from the queue.
+    /// Learner only: the last request number and the total size of the writes that were dropped from the queue.
     pub abandoned: Option<(i32, usize)>,
-    /// Of the reads in the queue with their answers, and of syncs.
+    /// Estimated size of the queued reads with their responses, and of the queued syncs.
     waiting_bytes: usize,
-    /// The writes in the queue: their total length, and no less than the length of each.
+    /// Total length of the queued writes, and an upper bound on the length of each.
     writes_bytes: usize,
     longest_write_bytes: usize,
-    /// Output that the socket did not take, from `left_at` on. It is sent before `out`.
+    /// Output that the socket did not accept, starting at `left_at`. Sent before `out`.
     left: Vec<u8>,
     left_at: usize,
-    /// Output between `left` and `out`, if a long transaction had events for this connection.
+    /// Output between `left` and `out`. Used only when a large transaction has watch events for this connection.
     between: VecDeque<Piece>,
     between_bytes: usize,
     out: Vec<u8>,
-    /// Of the last read that was answered. Nothing else is handled while a long one is unsent.
+    /// Size of the last read response. No further request is handled while a large one is unsent.
     answer_bytes: usize,
     sent_bytes: u64,
     /// A thread is writing to the socket, outside the lock.
     sending: bool,
     /// The last flush left output for the connection's task.
     has_more: bool,
-    /// The unsent bytes that [`Kept`] was told of.
+    /// The unsent bytes currently charged to [`Kept`].
     untaken: usize,
-    /// The socket takes nothing. The connection's task waits for room, and nobody else tries.
+    /// The socket's send buffer is full. The connection's task waits for writability; no other thread tries to send.
     is_full: bool,
-    /// How much was sent and how much was under way when the full socket was last looked at.
+    /// Bytes sent and bytes in flight when the full socket was last checked.
     seen: (u64, usize),
-    /// The connection ends after the unsent output.
+    /// The connection closes once the output is sent.
     finishing: bool,
-    /// The client was told so.
+    /// The sending side has been shut down.
     ended: bool,
-    /// Since when it is seen to do nothing; anything that is sent sets it back.
+    /// When the connection was first seen idle. Reset whenever bytes are sent.
     still_since: Option<Instant>,
-    /// Nothing is sent or answered any more.
+    /// The connection is closed: no more output and no more responses.
     dead: bool,
-    /// In the list of those to flush after the current batch.
+    /// Already on the list of connections to flush after the current batch.
     pub is_to_flush: bool,
-    /// The task waits for something other than its socket, and has to be woken.
+    /// The task is waiting for something other than its socket, and needs an explicit wake-up.
     paused: bool,
     waker: Option<Waker>,
 }
 
-/// A reader that takes this many bytes without reading, beside one answer however long, is not served any further.
+/// A client is disconnected when its unsent output exceeds this, not counting one response of any size.
 const OUT_BYTES_MAX: usize = 64 << 20;
-/// With this many bytes unsent, or to be answered behind a write, nothing more of the connection is handled.
+/// Backpressure limit: no further requests are handled while unsent output plus queued reads exceed this.
 const OUT_BYTES_HIGH: usize = 1 << 20;
-/// Most requests are shorter, and are not looked at before all of them is there.
+/// Receive buffers up to this size are not charged to the budget. Most requests are shorter.
 const UNREAD_BYTES_HIGH: usize = 64 << 10;
-/// Requests of one connection that may wait for writes before it.
+/// Maximum length of a connection's request queue.
 const QUEUE_MAX: usize = 4096;
-/// Each connection may have reads that count this much behind its writes.
+/// Any connection may queue reads of this total cost behind its writes.
 const WAITING_BYTES_LOW: usize = 128 << 10;
-/// Waiting reads may cost so many times more than they may count. Work beyond that counts for a limit of all connections.
+/// Queued reads may cost this many times their allowance. Work beyond that is charged to a server-wide limit.
 const OVERRUN_TIMES: usize = 8;
-/// A buffer that grew beyond this is given back rather than kept.
+/// A buffer that has grown beyond this is freed instead of reused.
 const SPARE_BYTES_MAX: usize = 256 << 10;
-/// Sends of one flush. The connection's task may add answers as quickly as another thread sends them.
+/// Maximum sends per flush. The connection's task may add responses as fast as another thread sends them.
 const SENDS_MAX: usize = 4;
-/// For the other side to close after the last word.
+/// How long to wait for the peer to close after the last response.
 const LINGER: Duration = Duration::from_secs(1);
 
 pub struct Client {
     pub id: ConnId,
     pub remote: SocketAddr,
-    /// Wall clock at which it connected.
+    /// Wall-clock time of the connect.
     pub since_ms: i64,
-    /// When it last said something, on the clock of sessions.
+    /// When the client last sent something, on the session clock.
     heard_at_ms: AtomicI64,
     pub stats: ClientStats,
-    /// It asked which of ClickHouse Keeper's extensions there are, and reads answers in that way.
+    /// The client has read ClickHouse Keeper's feature flags, and expects responses in Keeper's format.
     pub is_extended: AtomicBool,
     sink: Box<dyn Sink>,
     outbox: Arc<Outbox>,
     untaken: Arc<Kept>,
     unread: Arc<Kept>,
-    /// The unread bytes that it was told of.
+    /// The bytes currently charged to `unread`.
     unread_bytes: AtomicUsize,
     state: Mutex<State>,
 }
 
-/// What the task of the connection has to do next.
+/// What the connection's task must do next.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
     Read,
-    /// Bytes are left that the socket does not take.
+    /// The socket is full and output remains.
     AwaitWritable,
-    /// There is more to send, after other connections had their turn.
+    /// There is more to send, after yielding to other connections.
     SendOn,
-    /// Too much is unanswered or unsent; a wake-up comes.
+    /// Backpressure: too many pending requests or unsent bytes. The task will be woken.
     Pause,
-    /// All was said: the other side closes next. Closing first, with input unread, would reset the connection and
-    /// could take the last answer along.
+    /// All output is sent; wait for the peer to close. Closing first with unread input would reset the connection and
+    /// could lose the last response.
     AwaitEnd,
     Close,
 }
@@ -359,7 +362,7 @@ impl Client {
         self.state.lock().session.clone()
     }
 
-    /// Its identities.
+    /// The connection's authenticated identities.
     pub fn ids(&self) -> Arc<[Id]> {
         self.state.lock().ids.clone()
     }
@@ -372,7 +375,7 @@ impl Client {
         self.heard_at_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    /// Of the thread that serves it.
+    /// The outbox of the connection's I/O thread.
     pub fn outbox(&self) -> &Arc<Outbox> {
         &self.outbox
     }
@@ -385,14 +388,14 @@ impl Client {
         self.state.lock().queue.len()
     }
 
-    /// Ends the connection without sending anything more.
+    /// Closes the connection without sending any more output.
     pub fn kill(&self) {
         let mut state = self.state.lock();
         state.dead = true;
         wake(state);
     }
 
-    /// The same, and drops the unsent output.
+    /// Like [`Client::kill`], and also frees the unsent output.
     pub(in crate::pipeline) fn give_up(&self) {
         let mut state = self.state.lock();
         state.kill();
@@ -401,7 +404,7 @@ impl Client {
         self.keeps_unread(0);
     }
 
-    /// Notes how many bytes of requests are kept unhandled. True if they are many, and more than before.
+    /// Charges the receive buffer to the budget. Returns true if the buffer is large and has grown.
     pub(super) fn keeps_unread(&self, bytes: usize) -> bool {
         let now = if bytes > UNREAD_BYTES_HIGH { bytes } else { 0 };
         if now == self.unread_bytes.load(Ordering::Relaxed) {
@@ -416,7 +419,7 @@ impl Client {
         wake(self.state.lock());
     }
 
-    /// Raw text, then the end: for four-letter words.
+    /// Sends raw text and then closes, for four-letter commands.
     pub fn finish_with(&self, text: Vec<u8>) {
         let mut state = self.state.lock();
         match state.out.is_empty() {
@@ -426,8 +429,8 @@ impl Client {
         state.finishing = true;
     }
 
-    /// Looked at by the connection's task before it waits; remembers whom to wake. `has_unread`: it holds input that
-    /// was not taken.
+    /// Called by the connection's task before it waits. Registers the waker. `has_unread`: the task holds unconsumed
+    /// input.
     pub fn next(&self, waker: &Waker, has_unread: bool) -> Next {
         let mut state = self.state.lock();
         if !state.waker.as_ref().is_some_and(|w| w.will_wake(waker)) {
@@ -446,7 +449,8 @@ impl Client {
         if state.finishing {
             return Next::AwaitEnd;
         }
-        // While its session begins a client says nothing, nearly always: then it need not be woken either.
+        // Clients almost never send while their session is being created, so usually the task need not pause and be
+        // woken.
         let connecting = state.phase == Phase::Connecting && has_unread;
         state.paused = !state.takes_requests() || connecting || state.has_enough();
         if state.paused {
@@ -456,15 +460,16 @@ impl Client {
         }
     }
 
-    /// The socket takes something again. False when that was not enough for all.
+    /// Call when the socket becomes writable. Returns false if the socket filled up again.
     pub fn flush_rest(&self) -> bool {
         self.state.lock().is_full = false;
         self.flush();
         !self.state.lock().is_full
     }
 
-    /// Asked from time to time. Of a connection with a session the session tells whether somebody is there; others
-    /// have this `patience`: to begin one, and after its end to take some more of the last answers.
+    /// Whether the connection has been idle for too long. Called periodically. An established connection is covered by
+    /// its session timeout instead. Others get `patience` to send their handshake or, when closing, to read more of the
+    /// remaining responses.
     pub fn outstays(&self, now: Instant, patience: Duration) -> bool {
         let mut state = self.state.lock();
         let patience = match state.ended {
@@ -476,7 +481,7 @@ impl Client {
         now - *state.still_since.get_or_insert(now) >= patience
     }
 
-    /// Waits for an answer before more is read, if there is one to wait for.
+    /// Pauses reading until the next response, if a request is pending. Returns whether the connection is paused.
     pub fn pause_if_waiting(&self) -> bool {
         let mut state = self.state.lock();
         state.paused = !state.queue.is_empty();
@@ -487,13 +492,14 @@ impl Client {
         self.state.lock().in_line = in_line;
     }
 
-    /// It is not read, and not for its own sake: requests of it wait.
+    /// Whether the server is not reading this connection because its requests are waiting, through no fault of the
+    /// client.
     pub fn is_kept_waiting(&self) -> bool {
         self.state.lock().keeps_waiting()
     }
 
-    /// Asked from time to time. What a client says may wait behind more than is read ahead: it is alive all the same while it
-    /// waits for answers, or takes them.
+    /// Called periodically. A client's pings may be stuck behind more input than the server reads ahead. The client
+    /// counts as alive anyway while it is waiting for responses or making progress reading them.
     pub fn waits_or_takes(&self) -> bool {
         let mut state = self.state.lock();
         if !state.is_full {
@@ -507,7 +513,7 @@ impl Client {
         self.state.lock().phase
     }
 
-    /// Sends what there is, unless another thread is sending. The connection's task is woken for what is left.
+    /// Sends pending output, unless another thread is sending. Wakes the connection's task if output remains.
     pub fn flush(&self) {
         let mut spare = SPARE.take();
         let mut state = self.state.lock();
@@ -586,14 +592,15 @@ impl Client {
         let bytes = state.own_bytes();
         let now = match bytes > hooks::scaled(OUT_BYTES_HIGH) {
             true => bytes,
-            // The memory of shared events counts once. These connections are listed as ones that keep much memory.
+            // Shared events are charged only once. Charge one byte, so that this connection is a candidate for
+            // eviction.
             false => usize::from(!state.between.is_empty()),
         };
         let before = std::mem::replace(&mut state.untaken, now);
         self.untaken.change(self.id, before, now);
     }
 
-    /// Notes memory that this connection shares with others.
+    /// Charges memory that this connection shares with others.
     pub(super) fn share(&self, bytes: usize) -> Share {
         self.untaken.share(bytes)
     }
@@ -621,7 +628,7 @@ impl Drop for Client {
     }
 }
 
-/// Wakes the connection's task, outside of the lock.
+/// Wakes the connection's task after releasing the lock.
 fn wake(mut state: MutexGuard<'_, State>) {
     let waker = state.waker.take();
     drop(state);
@@ -636,13 +643,13 @@ thread_local! {
 }
 
 impl State {
-    /// The zxid of an answer that has no transaction. Java's learners refuse a client that has seen the beginning of an
-    /// epoch without transactions. So only a client that has seen it elsewhere is told it.
+    /// The zxid for a response that has no transaction. Java's learners reject a client that has seen the start of an
+    /// epoch without transactions, so that zxid is sent only to a client that has already seen it elsewhere.
     pub(super) fn zxid_to_tell(&self, tree: &Tree) -> i64 {
         tree.applied_zxid().max(self.zxid_seen).0
     }
 
-    /// The oldest sync has what it waited for. False if none waits.
+    /// Marks the oldest pending sync as complete. Returns false if there is none.
     pub(super) fn sync_done(&mut self) -> bool {
         let oldest = self.queue.iter_mut().find_map(|waiting| match waiting {
             Waiting::Sync { synced, .. } if !*synced => Some(synced),
@@ -659,7 +666,7 @@ impl State {
         !self.dead && !self.finishing
     }
 
-    /// Nothing that is read after the frame that ends the connection counts.
+    /// False once a frame that closes the connection has been read: later input is ignored.
     pub(super) fn takes_requests(&self) -> bool {
         self.is_open()
             && !matches!(
@@ -668,7 +675,7 @@ impl State {
             )
     }
 
-    /// No more of its requests are taken on until some are answered, or some answers are sent.
+    /// Backpressure: whether to accept no more requests until some have completed or some output has been sent.
     pub(super) fn has_enough(&self) -> bool {
         self.unsent() + self.waiting_bytes > hooks::scaled(OUT_BYTES_HIGH)
             || self.queue.len() >= QUEUE_MAX
@@ -679,12 +686,12 @@ impl State {
         self.left.len() - self.left_at + self.between_bytes + self.out.len()
     }
 
-    /// The memory of the buffer that answers are appended to. An answer that was refused in the end leaves it as large.
+    /// Capacity of the response buffer. A response that ends up as an error still leaves the buffer grown.
     pub(super) fn buffer_bytes(&self) -> usize {
         self.out.capacity()
     }
 
-    /// The memory of its output, without events that it shares with others.
+    /// Memory used by the output, excluding events shared with other connections.
     pub(in crate::pipeline) fn own_bytes(&self) -> usize {
         let between = self.between.iter().map(|piece| match piece {
             Piece::Bytes(bytes) => bytes.capacity(),
@@ -693,8 +700,8 @@ impl State {
         self.left.capacity() + between.sum::<usize>() + self.out.capacity()
     }
 
-    /// Reads behind a write are all answered at once, before anything later is applied: so no more of them wait than
-    /// there is room for their answers.
+    /// Queues a request and accounts for its size. The reads behind a write are all served at once, before any later
+    /// transaction is applied, so the queue holds only as many as there is room for their responses.
     pub(super) fn wait_with(&mut self, request: Waiting) {
         self.waiting_bytes += request.bytes();
         if let Waiting::Write { bytes, .. } = request {
@@ -704,7 +711,7 @@ impl State {
         self.queue.push_back(request);
     }
 
-    /// Whether a read that counts `bytes` may wait in the queue. That may take one of the permits.
+    /// Whether a read with an estimated cost of `bytes` may be queued. May acquire one of the permits.
     pub(super) fn finds_room(&mut self, bytes: usize, permits: &Arc<Semaphore>) -> bool {
         if self.waiting_bytes + bytes <= WAITING_BYTES_LOW || self.heavy_reader.is_some() {
             return true;
@@ -713,7 +720,8 @@ impl State {
         self.heavy_reader.is_some()
     }
 
-    /// A read that came at `came` costs so much `more` than it counted. True if that is much by now.
+    /// Records that a read that arrived at `came` cost `more` than estimated. Returns true if the total is now beyond
+    /// this connection's allowance.
     pub(super) fn overruns(&mut self, more: usize, came: Instant) -> bool {
         let room = match self.heavy_reader {
             Some(_) => OUT_BYTES_HIGH,
@@ -722,14 +730,14 @@ impl State {
         self.overrun.add(more, came) > OVERRUN_TIMES * room
     }
 
-    /// A write of this length has left the queue.
+    /// Accounts for a write of this length leaving the queue.
     pub(super) fn write_done(&mut self, bytes: usize) {
         self.writes_bytes -= bytes;
         self.longest_write_bytes = self.longest_write_bytes.min(self.writes_bytes);
     }
 
-    /// What a read counts more because the writes before it may make its answer longer. They seldom do, so only a part
-    /// counts: enough to stay far below `OUT_BYTES_MAX`.
+    /// Extra cost charged to a read because earlier writes may enlarge its response. That is rare, so only a fraction
+    /// is charged: enough to stay far below `OUT_BYTES_MAX`.
     pub(super) fn growth_bytes(&self, op: Read) -> usize {
         match op {
             Read::GetChildren | Read::GetChildren2 | Read::FilteredList | Read::MultiRead => {
@@ -739,7 +747,7 @@ impl State {
         }
     }
 
-    /// The oldest that waits, unless it waits for something else than its turn.
+    /// Pops the head of the queue, unless it is waiting for a transaction or a sync.
     pub(super) fn next_in_turn(&mut self) -> Option<Waiting> {
         if self.waiting_bytes == 0 {
             self.heavy_reader = None;
@@ -750,11 +758,11 @@ impl State {
         Some(next)
     }
 
-    /// The output, for appending whole frames.
+    /// The output buffer, for appending whole frames.
     pub(super) fn out(&mut self) -> &mut Vec<u8> {
         if self.unsent() > hooks::scaled(OUT_BYTES_MAX) + self.answer_bytes {
             self.kill();
-            // Its task may be waiting for a socket that takes nothing any more.
+            // The task may be waiting for a socket that will never become writable.
             self.wake();
         }
         if self.out.capacity() == 0 {
@@ -763,7 +771,7 @@ impl State {
         &mut self.out
     }
 
-    /// Events of a long transaction. Later output comes behind them.
+    /// Queues the shared events of a large transaction. Later output is sent after them.
     pub(super) fn put_events(&mut self, events: Untaken) {
         let before = std::mem::take(self.out());
         if self.dead {
@@ -776,7 +784,7 @@ impl State {
         self.between.push_back(Piece::Events(events));
     }
 
-    /// Moves some of what waits before `out` to the empty buffer `to`.
+    /// Moves the next chunk of `between` into the empty buffer `to`.
     fn take_between(&mut self, to: &mut Vec<u8>) {
         let is_all = match self.between.front_mut() {
             Some(Piece::Bytes(bytes)) => {
@@ -795,7 +803,7 @@ impl State {
         self.between_bytes -= to.len();
     }
 
-    /// Wakes the connection's task where no flush would.
+    /// Wakes the connection's task in cases where no flush would.
     pub(super) fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
@@ -806,7 +814,7 @@ impl State {
         self.answer_bytes = bytes;
     }
 
-    /// Its writes take effect all the same, and the session's next connection waits for them.
+    /// The dropped writes still take effect, and the session's next connection waits for them.
     fn drop_queue(&mut self) {
         let is_write = |waiting: &Waiting| {
             matches!(
@@ -849,7 +857,7 @@ impl State {
         self.out = Vec::new();
     }
 
-    /// Bytes whose turn is now, or after what waits.
+    /// Sends `bytes` in request order: now, or after the queued requests.
     pub(super) fn answer_in_turn(&mut self, bytes: &[u8]) {
         if self.queue.is_empty() {
             self.out().extend_from_slice(bytes);

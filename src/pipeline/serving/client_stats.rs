@@ -24,7 +24,7 @@ impl ClientStats {
         self.last_zxid.store(zxid, Ordering::Relaxed);
         self.last_response_ms.store(now_ms, Ordering::Relaxed);
         self.last_latency_ms.store(latency_ms, Ordering::Relaxed);
-        // Most answers take less than a millisecond, and need none of these locked operations.
+        // Most responses take under a millisecond and can skip these atomic operations.
         if latency_ms > 0 {
             self.total_latency_ms
                 .fetch_add(latency_ms * count as i64, Ordering::Relaxed);

@@ -1,19 +1,18 @@
-//! How many sessions may begin or come back in a time: a bucket of tokens that fills as time passes, and a chance
-//! to be turned away early that grows while the bucket is found empty. Without that chance, clients that always
-//! come a moment later than the rest would never get a token. Must not know the clock or a random source: both are
-//! arguments. Answers to `BlueThrottle`.
+//! Rate limit for new and resumed sessions: a token bucket, plus an early-drop probability that rises while the bucket
+//! is empty. Without the early drop, clients that always arrive slightly later than the rest would never get a token.
+//! Time and randomness are passed in as arguments. Corresponds to Java's `BlueThrottle`.
 
-/// Tokens are counted in those of the lightest session.
+/// Token counts are in units of the cheapest kind of session.
 #[derive(Clone, Debug)]
 pub struct ConnectionThrottleSettings {
     pub tokens_max: i64,
     pub fill_interval_ms: i64,
     pub fill_tokens: i64,
-    /// Time between changes of the chance; `None`: it stays 0.
+    /// Time between adjustments of the drop probability. `None`: the probability stays 0.
     pub freeze_ms: Option<i64>,
     pub drop_increase: f64,
     pub drop_decrease: f64,
-    /// The chance shrinks while no more than this part of the tokens is missing.
+    /// The drop probability decreases while at most this fraction of the tokens is missing.
     pub decrease_ratio: f64,
     pub new_session_tokens: i64,
     pub renewed_session_tokens: i64,
@@ -38,7 +37,7 @@ impl ConnectionThrottle {
         }
     }
 
-    /// Takes the tokens of a session, if it may come in. `random` is in `0.0..1.0`.
+    /// Takes the tokens for a session, if the session is admitted. `random` is in `0.0..1.0`.
     pub fn admit(&mut self, is_new: bool, now_ms: i64, random: f64) -> bool {
         self.fill(now_ms);
         if let Some(freeze_ms) = self.settings.freeze_ms {
@@ -67,7 +66,7 @@ impl ConnectionThrottle {
         self.drop_chance
     }
 
-    /// The beginning of an interval is lost when the bucket is looked at in its middle, as upstream.
+    /// As in Java, a refill in the middle of an interval loses the elapsed part of that interval.
     fn fill(&mut self, now_ms: i64) {
         let settings = &self.settings;
         let passed_ms = now_ms - self.filled_at_ms;
@@ -128,7 +127,7 @@ mod tests {
     fn tokens_come_back_with_time_and_never_more_than_fit() {
         let mut throttle = ConnectionThrottle::new(settings(), 0);
         admitted(&mut throttle, 4, 0);
-        // An interval has to be over, not just reached.
+        // The interval must be exceeded, not just reached.
         assert_eq!(admitted(&mut throttle, 4, 100), 0);
         assert_eq!(admitted(&mut throttle, 4, 101), 1);
         assert_eq!(admitted(&mut throttle, 4, 301), 2);
@@ -183,11 +182,11 @@ mod tests {
         throttle.admit(true, 11, 0.999);
         throttle.admit(true, 22, 0.999);
         assert_eq!(throttle.drop_chance(), 0.5);
-        // Full again: the chance goes down a step, and decides before the tokens do.
+        // The bucket is full again: the probability drops one step, and is checked before the tokens.
         assert!(!throttle.admit(true, 1000, 0.3));
         assert_eq!((throttle.drop_chance(), throttle.deficit()), (0.375, 0));
         assert!(throttle.admit(true, 1000, 0.375));
-        // With more than half of the tokens missing it stays.
+        // With more than half of the tokens missing, the probability stays the same.
         admitted(&mut throttle, 2, 1000);
         throttle.admit(true, 1011, 0.0);
         assert_eq!(throttle.drop_chance(), 0.375);

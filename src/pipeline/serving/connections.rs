@@ -1,5 +1,5 @@
-//! All connections of clients: by number, with what they watch, and with what this server keeps for them. And who of them hears
-//! what when a transaction is applied.
+//! The table of all client connections, with their watches and memory budgets. Also dispatches watch events when a
+//! transaction is applied.
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
@@ -28,23 +28,24 @@ use crate::tree::watch::{Table, Watches};
 
 pub struct Connections {
     watchers: Mutex<Watchers>,
-    /// Answers that they do not take.
+    /// Budget for unsent responses.
     untaken: Arc<Kept>,
-    /// Requests of which the end does not come.
+    /// Budget for partial requests.
     unread: Arc<Kept>,
     /// Has [`HEAVY_READERS_MAX`] permits.
     pub(super) heavy_readers: Arc<Semaphore>,
-    /// What counts for [`OVERRUNS_BYTES_MAX`].
+    /// The work charged against [`OVERRUNS_BYTES_MAX`].
     overruns: Mutex<Overrun>,
-    /// The last count was beyond that limit.
+    /// The last charge exceeded that limit.
     is_overrun: AtomicBool,
 }
 
-/// So many connections at a time may have much to read behind their writes.
+/// How many connections at a time may queue expensive reads behind their writes.
 const HEAVY_READERS_MAX: usize = 32;
-/// Limits the unforeseen work for all reads that wait at the same time. No transaction is applied while it is done.
+/// Limits the work beyond the estimate for all reads that are queued at the same time. That work blocks applying
+/// transactions.
 const OVERRUNS_BYTES_MAX: usize = 128 << 20;
-/// Watches that take no more memory than this are forgotten at once when their connection ends.
+/// Watches that use at most this much memory are removed immediately when their connection closes.
 const FEW_WATCHES_BYTES: usize = 16 << 10;
 
 impl Connections {
@@ -60,7 +61,7 @@ impl Connections {
         }
     }
 
-    /// `proved` is who it is by what came before its first frame.
+    /// `proved`: the identities established before the first frame.
     pub fn add(
         &self,
         remote: SocketAddr,
@@ -72,7 +73,7 @@ impl Connections {
         self.add_as(remote, ids.collect(), sink, outbox)
     }
 
-    /// With these identities and no others.
+    /// Adds a connection with exactly these identities.
     pub fn add_as(
         &self,
         remote: SocketAddr,
@@ -95,8 +96,8 @@ impl Connections {
         client
     }
 
-    /// Forgets some of what a connection that left was watching; to be called until nothing is left. Transactions are not
-    /// applied meanwhile.
+    /// Removes some of a closed connection's watches. Call repeatedly until it returns false. Each call blocks applying
+    /// transactions.
     pub fn forget_some(&self, client: &Client) -> bool {
         let mut watchers = self.watchers.lock();
         let more = watchers.watches.remove_some(client.id);
@@ -107,7 +108,8 @@ impl Connections {
         more
     }
 
-    /// The memory for its watches, if others would notice the time that it takes to forget those of many such connections.
+    /// The memory used by the client's watches, if that is enough that cleaning up many such connections would delay
+    /// other clients.
     pub fn watches_much(&self, client: &Client) -> Option<usize> {
         let bytes = self.watchers.lock().watches.bytes_of(client.id);
         (bytes > FEW_WATCHES_BYTES).then_some(bytes)
@@ -133,12 +135,13 @@ impl Connections {
         self.watchers.lock().watches.path_count()
     }
 
-    /// Paths that a client watches.
+    /// Number of paths that a client watches.
     pub fn watch_count_of(&self, client: ConnId) -> usize {
         self.watchers.lock().watches.count_of(client)
     }
 
-    /// Calls `each` for every path with those who watch its data. Events happen in between: nobody waits for who asks.
+    /// Calls `each` for every path with the connections that watch its data. Yields the lock between batches, so that
+    /// watch events are not held up.
     pub fn each_data_watch(
         &self,
         mut each: impl FnMut(&str, &mut dyn Iterator<Item = ConnId>) -> ControlFlow<()>,
@@ -158,17 +161,18 @@ impl Connections {
         }
     }
 
-    /// For as long as transactions are applied: everybody hears of all of them, in their order.
+    /// Hold this while applying transactions, so that every watcher sees all events in order.
     pub(super) fn watchers(&self) -> MutexGuard<'_, Watchers> {
         self.watchers.lock()
     }
 
-    /// The watches, for a single request.
+    /// Access to the watch table for a single request.
     pub(super) fn watches(&self) -> Locked<'_> {
         Locked(&self.watchers)
     }
 
-    /// Counts unforeseen work for a read that came at `came`. False if its connection has to be closed.
+    /// Charges work beyond the estimate for a read that arrived at `came`. Returns false if the read's connection must
+    /// be closed.
     #[cold]
     pub(super) fn may_overrun(&self, more: usize, came: Instant) -> bool {
         let may = self.overruns.lock().add(more, came) <= OVERRUNS_BYTES_MAX;
@@ -180,12 +184,12 @@ impl Connections {
         self.is_overrun.load(Ordering::Relaxed)
     }
 
-    /// To be called before there are more answers.
+    /// Evicts slow clients while the response budget is exceeded. Call before producing more responses.
     pub fn make_room_for_answers(&self) {
         self.make_room(&self.untaken, "it does not take its answers");
     }
 
-    /// To be called when bytes of a client are kept for later. The whole buffer counts, not only its content.
+    /// Call when a client's input is buffered for later. Charges the buffer's capacity, not only its length.
     pub fn keeps_unread(&self, client: &Client, unread: &Vec<u8>) {
         if client.keeps_unread(unread.capacity()) {
             self.make_room(&self.unread, "its request is incomplete or has to wait");
@@ -202,7 +206,7 @@ impl Connections {
     }
 }
 
-/// The watches behind their lock.
+/// The watch table, locked on each access.
 pub(super) struct Locked<'a>(&'a Mutex<Watchers>);
 
 impl WatchTable for Locked<'_> {
@@ -216,7 +220,7 @@ pub(super) struct Watchers {
     pub watches: Watches,
     pub clients: HashMap<ConnId, Arc<Client>, RandomState>,
     next: u32,
-    /// Connections that get the same events next, sorted. Empty while no transactions are applied.
+    /// The recipients of the events batched in the dispatcher, sorted. Empty unless transactions are being applied.
     told: Vec<ConnId>,
 }
 
@@ -228,11 +232,11 @@ impl Watchers {
         }
     }
 
-    /// A number that no living connection has.
+    /// Returns an id that no live connection has.
     fn new_id(&mut self) -> ConnId {
         loop {
             let id = ConnId(self.next);
-            // The last one is kept free: sessions store the number plus one.
+            // Skip `u32::MAX`: sessions store the id plus one.
             self.next = if self.next == u32::MAX - 1 {
                 0
             } else {
@@ -245,45 +249,46 @@ impl Watchers {
     }
 }
 
-/// Sends notifications while transactions are applied.
+/// Sends watch notifications while transactions are applied.
 pub(super) struct Firing<'a> {
     pub watchers: &'a mut Watchers,
     pub metrics: &'a Metrics,
-    /// Clients with new output, for the flush after the batch.
+    /// Clients with new output, to be flushed after the batch.
     pub to_flush: &'a mut Vec<Arc<Client>>,
     pub sent: u64,
-    /// Memory of the events and of the answers to reads that were added to outputs.
+    /// Bytes of events and read responses added to output buffers.
     pub output_bytes: usize,
-    /// For the audit log, when no lock is held any more.
+    /// Audit records, written after the locks are released.
     pub audit: Vec<audit::Record>,
     readers: Readers<'a>,
     here: Vec<ConnId>,
     above: Vec<ConnId>,
     children: Vec<ConnId>,
-    /// Events that are not handed out yet, and how many there are.
+    /// Encoded events that are not yet copied to their recipients, and their count.
     frames: Vec<u8>,
     events: u64,
-    /// Events of this transaction, counted for each connection.
+    /// Event copies made for this transaction, summed over all connections.
     copies: usize,
-    /// Further events of this transaction, if these are many.
+    /// This transaction's remaining events, once `copies` exceeds `COPIES_MAX`.
     shared: Gathered,
-    /// What counts for [`SORTED_OUT_MAX`].
+    /// The work charged against [`SORTED_OUT_MAX`].
     sorted_out: usize,
 }
 
-/// Checks which connections may read a node, and so hear its events.
+/// Checks which connections may read a znode, and therefore receive its events.
 struct Readers<'a> {
     providers: &'a Providers,
-    /// Connections with many identities.
+    /// Cached lookups for connections with many identities.
     askers: HashMap<ConnId, Asker<Arc<[Id]>>, RandomState>,
-    /// Whether long access lists let everybody read, by their address. Keeping a list keeps its address taken.
+    /// Caches whether a long ACL is world-readable, keyed by its address. Holding the ACL keeps the address from being
+    /// reused.
     long_lists: HashMap<usize, (AclList, bool), RandomState>,
-    /// Watches, and entries of the access lists.
+    /// Work done so far, in watches and ACL entries.
     looked_at: usize,
 }
 
 impl Readers<'_> {
-    /// The end of a session may ask this of the same parent for each of its ephemerals.
+    /// Closing a session may repeat this check on the same parent for each ephemeral.
     fn all_may_read(&mut self, acl: &AclList) -> bool {
         let check = || self.providers.check(acl, perm::READ, &[]);
         if acl.len() <= FEW_ENTRIES {
@@ -311,24 +316,24 @@ impl Readers<'_> {
     }
 }
 
-/// With so few it takes longer to remember somebody.
+/// Up to this many identities, caching the ACL check costs more than repeating it.
 const FEW_IDS: usize = 8;
-/// The same for an access list.
+/// The same threshold for ACL entries.
 const FEW_ENTRIES: usize = 8;
-/// When so many were looked at, others have their turn before the next transaction.
+/// After this much work, the locks are released before the next transaction.
 const LOOKED_AT_MAX: usize = 1 << 18;
-/// The most copies of events that one transaction makes. Further events are kept once for all connections.
+/// Maximum event copies per transaction. Further events are stored once and shared by all connections.
 const COPIES_MAX: usize = 1 << 14;
 
-/// An event counts once more for so many bytes of its path.
+/// A copy counts once more for every this many bytes of path.
 const COPY_BYTES: usize = 256;
-/// And for so many entries of its access list, which is checked for each copy.
+/// A copy counts once more for every this many ACL entries, since the ACL is checked for each copy.
 const COPY_ENTRIES: usize = 32;
-/// Limits the groups of connections that hear the same events of one transaction: connections over all groups, times the
-/// entries of access lists. There are nearly always few groups. Beyond the limit, it is cheaper for a client to be
-/// disconnected and to read again what it watches.
+/// Limits the work of grouping connections by the events that they receive from one transaction: connections times ACL
+/// entries, summed over the groups. There are almost always few groups. Beyond the limit, it is cheaper to disconnect
+/// the clients and let them re-read what they watch.
 const SORTED_OUT_MAX: usize = 1 << 23;
-/// Groups up to this size do not count for [`SORTED_OUT_MAX`].
+/// Groups up to this size do not count towards [`SORTED_OUT_MAX`].
 const FEW_CONNS: usize = 16;
 
 impl<'a> Firing<'a> {
@@ -374,7 +379,7 @@ impl<'a> Firing<'a> {
             return self.share(to, acl, |out| put_event(out, zxid, kind, path));
         }
         if is_for_all {
-            // Many events in a row are often for the same connections. They get all of them at once.
+            // Consecutive events often have the same recipients. Batch them and copy them in one go.
             if self.watchers.told != to {
                 self.hand_out();
                 self.watchers.told.extend_from_slice(to);
@@ -405,7 +410,7 @@ impl<'a> Firing<'a> {
         self.frames.clear();
     }
 
-    /// Keeps an event once for all connections of `to` that `acl` lets read the node.
+    /// Stores one shared copy of an event for the connections in `to` that `acl` allows to read the znode.
     #[cold]
     fn share(&mut self, to: &[ConnId], acl: Option<&AclList>, put: impl FnOnce(&mut Vec<u8>)) {
         self.hand_out();
@@ -413,7 +418,7 @@ impl<'a> Firing<'a> {
             Some(known) => known,
             None => {
                 if to.len() > FEW_CONNS {
-                    // The first group has no limit.
+                    // The first group is never limited.
                     if self.sorted_out > SORTED_OUT_MAX {
                         return self.disconnect(to);
                     }
@@ -448,7 +453,7 @@ impl<'a> Firing<'a> {
         }
     }
 
-    /// To be called after each transaction.
+    /// Call after each transaction.
     pub fn end_txn(&mut self) {
         self.copies = 0;
         if !self.shared.is_empty() {
@@ -456,7 +461,8 @@ impl<'a> Firing<'a> {
         }
     }
 
-    /// The state of a connection that is about to get an answer. Its events so far come before that.
+    /// Locks the state of a connection that is about to get a response, after copying out its batched events, which
+    /// must precede the response.
     pub fn state_for_answer<'c>(&mut self, client: &'c Client) -> MutexGuard<'c, State> {
         if self.watchers.told.binary_search(&client.id).is_ok() {
             self.hand_out();
@@ -464,7 +470,7 @@ impl<'a> Firing<'a> {
         client.state()
     }
 
-    /// To be called before the tree is unlocked: then a connection can read what these events are about.
+    /// Call before unlocking the tree, so that no connection can read a change before its event is queued.
     pub fn end(&mut self) {
         self.hand_out();
     }
@@ -525,7 +531,7 @@ impl<'a> Firing<'a> {
         self.readers.looked_at > LOOKED_AT_MAX
     }
 
-    /// How many watches a change fires, if any.
+    /// Records how many watches a change fired, if any.
     fn count(&self, kind: EventType, watches: usize) {
         let fired = match kind {
             _ if watches == 0 => return,

@@ -1,8 +1,8 @@
-//! Until when the thread that serves a connection has heard all that was said. While it is busy with what others ask, pings
-//! wait in its sockets, and nobody may be taken for silent because of that.
+//! Records when each I/O thread last drained its sockets. While a thread is busy with other requests, pings sit unread
+//! in its sockets, and that must not expire a session.
 //!
-//! Who looks after sessions asks now and then, and the thread answers once it has looked at its sockets since. Knows no
-//! sockets.
+//! The session tracker periodically requests an update, and the thread responds after its next poll. This module does
+//! no I/O.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -12,10 +12,10 @@ use crate::locks::Mutex;
 use crate::pipeline::Pipeline;
 use crate::session::Session;
 
-/// Threads are asked each second: one that has not listened for so long is busy.
+/// Updates are requested every second. A thread whose watermark is this old is considered busy.
 const BUSY_MS: i64 = 2000;
 
-/// Of one thread. The times are those of the sessions' clock, and 0 is none.
+/// One per I/O thread. Times are on the session clock; 0 means none.
 #[derive(Default)]
 pub struct Ear {
     asked_at_ms: AtomicI64,
@@ -35,7 +35,7 @@ impl Ear {
         }
     }
 
-    /// Ready when somebody asks.
+    /// Ready when an update has been requested.
     pub fn poll_asked(&self, cx: &mut Context<'_>) -> Poll<()> {
         *self.waker.lock() = Some(cx.waker().clone());
         match self.asked_at_ms.load(Ordering::Acquire) {
@@ -44,13 +44,13 @@ impl Ear {
         }
     }
 
-    /// The answer: what had come when somebody asked is heard.
+    /// Advances the watermark: all input that had arrived by the time of the request has been read.
     pub fn has_listened(&self) {
         let asked_at_ms = self.asked_at_ms.swap(0, Ordering::AcqRel);
         self.heard_until_ms.store(asked_at_ms, Ordering::Release);
     }
 
-    /// `None` where no thread listens.
+    /// `None` if no thread has reported yet.
     pub fn heard_until_ms(&self) -> Option<i64> {
         let until_ms = self.heard_until_ms.load(Ordering::Acquire);
         (until_ms != 0).then_some(until_ms)
@@ -58,8 +58,8 @@ impl Ear {
 }
 
 impl Pipeline {
-    /// Whether the client may have said something that waits to be heard. What it did not say before counts all the same: who
-    /// is gone is found out by a busy thread as well, only later.
+    /// Whether the client may have sent a heartbeat that its busy thread has not read yet. Silence before the watermark
+    /// still counts, so a busy thread also detects dead clients, only later.
     pub(super) fn may_have_spoken(&self, client: &Client, session: &Session, now_ms: i64) -> bool {
         let until_ms = client.outbox().ear.heard_until_ms();
         until_ms.is_some_and(|until_ms| {

@@ -1,4 +1,4 @@
-//! Whether a request may enter now, where the number of requests in process is bounded.
+//! Applies the request throttle, which bounds the number of in-flight requests.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::frames::Batch;
 use crate::pipeline::Pipeline;
 use crate::proto::OpCode;
 
-/// Whether the throttle lets a request in.
+/// The throttle's decision for a request.
 pub(super) enum Entry {
     Now,
     Later,

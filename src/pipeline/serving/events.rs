@@ -1,6 +1,6 @@
-//! Watch events of one transaction, if there are thousands of them for thousands of connections. A copy for each connection
-//! would take gigabytes, and reads would wait while it is made. So the events are kept once. Each connection copies its own
-//! events piece by piece, as its socket takes them.
+//! Shared watch events, for a transaction that fires thousands of events at thousands of connections. A copy per
+//! connection would take gigabytes, and reads would be blocked during the copying. So the events are stored once, and
+//! each connection copies out its own in chunks as its socket drains.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -15,35 +15,35 @@ use crate::hashing::RandomState;
 use crate::ids::ConnId;
 use crate::tree::acl::AclList;
 
-/// A connection copies this many bytes at once. Then other connections have their turn.
+/// A connection copies this many bytes at once, then yields to other connections.
 const BYTES_AT_ONCE: usize = 64 << 10;
 
-/// The events of a transaction that is being applied.
+/// Collects the events of the transaction that is being applied.
 #[derive(Default)]
 pub struct Gathered {
     frames: Vec<u8>,
     list: Vec<Event>,
     audiences: Vec<Audience>,
-    /// Finds an audience: its hash and its index in `audiences`.
+    /// Lookup table for audiences: the hash and the index in `audiences`.
     numbers: HashTable<(u64, usize)>,
     hasher: RandomState,
 }
 
 struct Event {
-    /// In `frames`.
+    /// Offsets in `frames`.
     start: u32,
     end: u32,
-    /// The next one with the same audience, or 0.
+    /// Index of the next event with the same audience, or 0.
     next: u32,
 }
 
-/// Connections that hear the same events.
+/// Connections that receive the same events.
 struct Audience {
     /// Sorted.
     watching: Vec<ConnId>,
-    /// The access list of the node, if not everybody may read it.
+    /// The znode's ACL, unless the znode is world-readable.
     acl: Option<AclList>,
-    /// The connections of `watching` that may read the node.
+    /// The connections in `watching` that may read the znode.
     hearing: Vec<ConnId>,
     first: u32,
     last: u32,
@@ -57,15 +57,15 @@ impl Audience {
     }
 }
 
-/// Equal access lists are kept once.
+/// ACLs are interned, so pointer comparison is enough.
 fn pointer(acl: Option<&AclList>) -> Option<*const ()> {
     acl.map(|acl| Arc::as_ptr(acl).cast())
 }
 
-/// What a connection hears of all events.
+/// One connection's subset of the events.
 #[derive(Default)]
 pub struct Heard {
-    /// The next event of each audience that it belongs to.
+    /// The next event of each audience that the connection belongs to.
     next: BinaryHeap<Reverse<u32>>,
     pub events: u64,
     pub bytes: usize,
@@ -80,14 +80,14 @@ impl Gathered {
         self.hasher.hash_one((watching, pointer(acl)))
     }
 
-    /// Finds an audience that had events before.
+    /// Finds an existing audience.
     pub fn find(&self, watching: &[ConnId], acl: Option<&AclList>) -> Option<usize> {
         let is_it = |(_, number): &(u64, usize)| self.audiences[*number].is(watching, acl);
         let found = self.numbers.find(self.hash(watching, acl), is_it);
         found.map(|(_, number)| *number)
     }
 
-    /// Adds an audience. `hearing` are the connections that `acl` lets read the node.
+    /// Adds an audience. `hearing` are the connections that `acl` allows to read the znode.
     pub fn add(
         &mut self,
         watching: &[ConnId],
@@ -130,7 +130,7 @@ impl Gathered {
         audience.bytes += self.frames.len() - start;
     }
 
-    /// All connections that hear something, in their order.
+    /// All connections that receive an event, sorted by id.
     pub fn heard(&self) -> Vec<(ConnId, Heard)> {
         let mut all = HashMap::<ConnId, Heard, RandomState>::default();
         for audience in &self.audiences {
@@ -146,7 +146,7 @@ impl Gathered {
         all
     }
 
-    /// `share` counts the memory until the last connection has taken its events.
+    /// `share` charges the memory to the budget until the last connection has consumed its events.
     pub fn shared(self, share: impl FnOnce(usize) -> Share) -> Arc<Events> {
         let Gathered { frames, list, .. } = self;
         let bytes = frames.capacity() + list.capacity() * size_of::<Event>();
@@ -158,14 +158,14 @@ impl Gathered {
     }
 }
 
-/// The events of a transaction that was applied.
+/// The shared events of an applied transaction.
 pub struct Events {
     frames: Vec<u8>,
     list: Vec<Event>,
     _share: Share,
 }
 
-/// The events that a connection has not taken yet.
+/// The shared events that one connection has not consumed yet.
 pub struct Untaken {
     pub events: Arc<Events>,
     pub heard: Heard,
@@ -188,7 +188,7 @@ impl Untaken {
         self.heard.bytes -= out.len() - before;
     }
 
-    /// Memory of this connection alone.
+    /// Memory used by this connection only.
     pub fn own_bytes(&self) -> usize {
         self.heard.next.capacity() * size_of::<u32>()
     }
@@ -199,7 +199,7 @@ mod tests {
     use super::*;
     use crate::pipeline::serving::kept::Kept;
 
-    /// If each connection looked at all events, this would take hours.
+    /// If each connection scanned all events, this would take hours.
     #[test]
     fn a_connection_with_one_event_does_not_look_at_the_others() {
         const CONNS: u32 = 300_000;

@@ -1,5 +1,5 @@
-//! The last stage: durable transactions are applied in zxid order, watchers hear of them, requesters get their
-//! answers. Answers to `FinalRequestProcessor`.
+//! The last stage: applies durable transactions in zxid order, fires watches and sends responses. Corresponds to Java's
+//! `FinalRequestProcessor`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,23 +18,23 @@ use crate::proto::txn::TxnHeader;
 use crate::proto::{ErrorCode, OpCode};
 use crate::tree::Tree;
 
-/// Transactions that are applied under one hold of the tree's lock: readers wait for no more than these. Long ones may be
-/// about thousands of nodes.
+/// Limits on the transactions applied per acquisition of the tree's lock, which bound how long readers wait. One large
+/// transaction may touch thousands of znodes.
 const APPLY_MAX: usize = 256;
 const APPLY_BYTES_MAX: usize = 1 << 20;
-/// When a group has made this much output, it is sent before the next transaction is applied. Only then does output count
-/// as not taken.
+/// Once a group has produced this much output, the output is flushed before the next transaction is applied. Only a
+/// flush charges output to the response budget.
 const OUTPUT_BYTES_MAX: usize = 32 << 20;
 
-/// How many of these are applied next.
+/// How many of `txns` to apply in the next chunk.
 fn piece(txns: &[Queued]) -> usize {
     let end = txns.first().map_or(0, |txn| txn.start + APPLY_BYTES_MAX);
     let few = txns.iter().take(APPLY_MAX);
     few.take_while(|txn| txn.start < end).count()
 }
 
-/// Answers that the statistics do not have yet. Writes that came together from one connection have the same latency, and
-/// are counted together: each count takes a dozen atomic operations.
+/// Responses not yet recorded in the metrics. Writes that arrived together on one connection have the same latency and
+/// are recorded together, because each update takes a dozen atomic operations.
 struct Uncounted {
     client: Arc<Client>,
     came: Option<Instant>,
@@ -50,7 +50,7 @@ impl Final for Pipeline {
 
     fn finalize(&self, group: &mut Group) -> Duration {
         let mut to_flush: Vec<Arc<Client>> = Vec::new();
-        // One look at the clocks for all of them.
+        // Read the clocks once for the whole group.
         let (now, now_ms) = (Instant::now(), self.now_ms());
         let mut rest = &mut group.txns[..];
         let mut room = OUTPUT_BYTES_MAX;
@@ -68,7 +68,8 @@ impl Final for Pipeline {
             while done < chunk.len() && !firing.took_long() && firing.output_bytes < room {
                 let at = done;
                 done += 1;
-                // Also in a small tree: this thread has waited for the disk or the quorum, and its caches are cold.
+                // Prefetch even in a small tree: this thread has been waiting for the disk or the quorum, so its caches
+                // are cold.
                 if at == fetched {
                     fetched +=
                         tree.fetch(chunk[at..].iter().map(|txn| ops::path_of(bytes_of(txn))));
@@ -87,7 +88,7 @@ impl Final for Pipeline {
                     self.audit_request(&header, (bytes, &applied), &mut firing);
                 }
                 if header.op == OpCode::CREATE_SESSION {
-                    // Its client may be gone already. Then it expires like any other session.
+                    // The client may be gone already, in which case the session expires normally.
                     let id = SessionId(header.client_id);
                     let timeout_ms = tree.session_timeout(id).unwrap_or(0);
                     self.sessions.track_created(id, timeout_ms, now_ms);
@@ -102,7 +103,7 @@ impl Final for Pipeline {
                         txn.origin.as_ref(),
                     );
                 }
-                // Before the answer: a client that has it finds the room that it made.
+                // Release before responding, so that the client's next request finds the freed capacity.
                 txn.held = None;
                 if let Some(client) = &txn.origin
                     && let Some((answers, came)) =
@@ -181,8 +182,8 @@ impl Pipeline {
         }
     }
 
-    /// Answers the request that a transaction came from, and the reads that waited behind it. Returns the number of
-    /// answers, and when the oldest request came. `None` if the connection is closed.
+    /// Responds to the request behind a transaction, and to the reads queued after that request. Returns the number of
+    /// responses and the arrival time of the oldest request, or `None` if the connection is closed.
     fn complete(
         &self,
         client: &Arc<Client>,
@@ -227,7 +228,7 @@ impl Pipeline {
                 let applied = answer.as_ref().unwrap_or(applied);
                 answered += 1;
                 slowest = Some(since);
-                // Clients never hear of this error: the connection ends.
+                // This error is never sent to the client: the connection is closed instead.
                 let moved = applied.says(ErrorCode::SESSION_MOVED);
                 if !moved {
                     put_reply(state.out(), xid, header.zxid, |out| {
@@ -271,7 +272,7 @@ impl Pipeline {
         client.stats.answered(answers, took_ms, last_zxid, now_ms);
     }
 
-    /// Answers everything in the queue up to the next write.
+    /// Responds to all queued requests up to the next write.
     pub(super) fn answer_waiting(
         &self,
         client: &Client,
@@ -300,7 +301,8 @@ impl Pipeline {
                             || !state.overruns(work - bytes, since)
                             || self.connections.may_overrun(work - bytes, since)
                     };
-                    // Counting afterwards saves a look at the tree. But a multiRead may fail after much work.
+                    // Charging afterwards saves a tree lookup. But a multiRead may fail after much work, so it is
+                    // charged up front.
                     if op != Read::MultiRead && !self.connections.is_overrun() {
                         let work = self.answer(client, state, tree, watches, xid, op, &body, &ids);
                         may_cost(state, work);
@@ -358,7 +360,7 @@ impl Pipeline {
     }
 }
 
-/// Which ephemeral nodes go, while they are there.
+/// Audits the ephemerals that a closeSession is about to delete, while they still exist.
 #[cold]
 fn audit_end_of_session(txn: &[u8], tree: &Tree, firing: &mut Firing<'_>) {
     let Ok(header) = jute::from_slice::<TxnHeader>(txn) else {
@@ -371,7 +373,7 @@ fn audit_end_of_session(txn: &[u8], tree: &Tree, firing: &mut Firing<'_>) {
     }
 }
 
-/// The body of a write's answer.
+/// Encodes the body of a write's response.
 fn put_applied(out: &mut Vec<u8>, applied: &Applied<'_>) -> Result<(), ErrorCode> {
     match applied {
         Applied::Nothing => {}
@@ -396,14 +398,14 @@ fn put_applied(out: &mut Vec<u8>, applied: &Applied<'_>) -> Result<(), ErrorCode
     Ok(())
 }
 
-/// One result of a multi.
+/// Encodes one result of a multi.
 fn put_part(out: &mut Vec<u8>, op: OpCode, result: &Applied<'_>) {
     if let Applied::Error(err) = result {
         ops::put(out, &MultiHeader::failure(*err));
         ops::put(out, &ErrorResponse { err: *err });
         return;
     }
-    // Clients know one type of result for every create that returns a stat.
+    // Clients know only one result type for all creates that return a stat.
     let op = match op {
         OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => OpCode::CREATE2,
         other => other,

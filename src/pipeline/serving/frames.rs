@@ -1,4 +1,4 @@
-//! Bytes of a connection to frames, and the frames of a wake-up handled under one look at the tree.
+//! Splits a connection's input into frames, and handles all frames of a wake-up under one read lock on the tree.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,54 +20,55 @@ use crate::proto::OpCode;
 use crate::session::Session;
 use crate::tree::Tree;
 
-/// What happened to the bytes that a connection read.
+/// The result of processing a connection's input.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Received {
-    /// Bytes that are done with; the rest is the beginning of a frame.
+    /// Bytes consumed. The remainder starts at a frame boundary.
     pub consumed: usize,
-    /// The rest is read again when it has this many bytes.
+    /// Retry once the remainder has this many bytes.
     pub wanted: usize,
-    /// A complete frame is left that has to wait until fewer requests are in process.
+    /// A complete frame remains and is waiting for a throttle permit.
     pub stalled: bool,
-    /// A long write is left that has to wait for its turn: see [`Pipeline::join_line`].
+    /// A large write remains and must join the wait queue: see [`Pipeline::join_line`].
     pub needs_turn: bool,
-    /// Complete frames may be left, for when others had their turn.
+    /// The time slice is used up. Complete frames may remain; retry after yielding.
     pub took_long: bool,
-    /// A request that may take long, or that follows slow ones, is left, and has to wait in the line of its thread.
+    /// A request remains that is potentially slow, or follows slow ones, and must join its thread's wait queue.
     pub needs_thread: bool,
-    /// Such requests of this thread took long together. No more of them begin until the thread has looked at its sockets.
+    /// Such requests have used up the thread's time slice. No more of them start until the thread has polled its
+    /// sockets.
     pub held_thread: bool,
 }
 
-/// How long the requests of one connection may hold the tree before others have their turn. The clock is read only once for
-/// every few requests.
+/// How long one connection's requests may hold the tree's lock before yielding. The clock is read only every
+/// `LOOK_EVERY` requests.
 pub(in crate::pipeline) const HELD_MAX: Duration = Duration::from_millis(5);
 pub(in crate::pipeline) const LOOK_EVERY: usize = 8;
 
-/// The locks that a batch of requests goes through, taken when first needed.
+/// The state and locks of a batch of requests. The prep lock is acquired on first use.
 pub(in crate::pipeline) struct Batch<'a> {
     pub tree: RwLockReadGuard<'a, Tree>,
     pub preparing: Option<Preparing<'a>>,
     pub now: Instant,
-    /// How long its frames took, once they are handled.
+    /// Processing time, set once the frames are handled.
     took: Option<Duration>,
-    /// Wall clock for the transactions, read with the first.
+    /// Wall-clock time for the batch's transactions, read for the first one.
     pub wall_ms: Option<i64>,
     pub answered: u64,
     pub submitted: usize,
-    /// Something was queued on the way to the leader.
+    /// A request was queued for forwarding to the leader.
     pub forwarded: bool,
-    /// A leader's client asked for a sync.
+    /// A client of this leader issued a sync.
     pub syncs_here: bool,
-    /// The place that the throttle gave to the next request.
+    /// The throttle permit for the next request.
     pub place: Option<Place>,
-    /// One of the requests asked for many things at once, or had a long answer.
+    /// The batch had a bulk request or a large response.
     pub takes_long: bool,
-    /// The requests waited for the throttle before.
+    /// Set if these requests were throttled earlier.
     pub waited: Option<&'a mut Waited>,
-    /// The current request waited for too long.
+    /// The current request exceeded the throttle's wait limit.
     pub too_late: bool,
-    /// For the last reads and for the last other requests: the operation, and how many the metrics do not have yet.
+    /// The latest opcode and its count not yet added to the metrics: one entry for non-reads, one for reads.
     pub uncounted: [(OpCode, u64); 2],
 }
 
@@ -97,8 +98,8 @@ impl<'a> Batch<'a> {
 }
 
 impl Pipeline {
-    /// Where a request becomes a transaction: its turn has come, and lasts as long as the batch. `None` where this server
-    /// makes none.
+    /// Acquires the prep lock, which is then held for the rest of the batch. `None` unless this server is leader or
+    /// standalone.
     pub(super) fn prep<'a, 'b>(
         &'a self,
         preparing: &'b mut Option<Preparing<'a>>,
@@ -108,7 +109,7 @@ impl Pipeline {
             .prep()
     }
 
-    /// Takes the complete frames at the front of `input`, answers what can be answered, and queues the rest.
+    /// Consumes the complete frames at the front of `input`, responds where possible, and queues the other requests.
     pub fn receive(
         &self,
         client: &Arc<Client>,
@@ -252,7 +253,7 @@ impl Pipeline {
                 break;
             }
             if is_behind && is_slow && !state.was_slow {
-                // Ordinary requests are slow now and then, because of a lock or of other processes.
+                // Ordinary requests are occasionally slow too, because of lock contention or other processes.
                 took_long = true;
                 break;
             }
@@ -289,7 +290,7 @@ impl Pipeline {
                 is_heard = true;
                 let Some(session) = &state.session else { break };
                 if session.is_closing() {
-                    // Its end is on the way; what comes now is not answered.
+                    // The session is closing, so further requests get no response.
                     rest = &[];
                     break;
                 }
@@ -322,7 +323,7 @@ impl Pipeline {
                 .fetch_add(frames as u64, Ordering::Relaxed);
         }
         if !state.takes_requests() {
-            // Nothing that comes is looked at any more.
+            // Discard all further input.
             rest = &[];
         }
         let consumed = input.len() - rest.len();
@@ -339,10 +340,10 @@ impl Pipeline {
         }
     }
 
-    /// How many bytes `rest` needs before it is worth reading again.
+    /// How many bytes `rest` needs before it is worth parsing again.
     fn wanted(&self, client: &Client, state: &State, rest: &[u8]) -> usize {
         if state.too_long.is_some() {
-            // The rest is the middle of a frame, so its first bytes are no length.
+            // `rest` starts in the middle of a frame, so it has no length prefix.
             return 0;
         }
         let Some(length) = rest.first_chunk::<HEADER_LEN>() else {
@@ -358,7 +359,8 @@ impl Pipeline {
             }
     }
 
-    /// Something came of a client whose requests cannot be handled now. Its session must not pay for that.
+    /// Touches the session of a client that sent input which cannot be handled yet, so that the delay does not expire
+    /// the session.
     pub fn heard(&self, client: &Client) {
         let now_ms = self.now_ms();
         client.is_heard(now_ms);
@@ -372,7 +374,7 @@ impl Pipeline {
         self.touched(session);
     }
 
-    /// Whether the frame that is not complete yet will not fit beside the large ones under way.
+    /// Whether the incomplete frame's announced length exceeds the remaining large-request budget.
     fn announces_too_much(&self, rest: &[u8]) -> bool {
         jute::frame::length(rest, self.settings.frame_bytes_max)
             .is_ok_and(|len| len.is_some_and(|len| !self.large.has_room(len)))
@@ -386,7 +388,7 @@ impl Pipeline {
     }
 }
 
-/// For each complete frame at the front, the path that its request begins with, or "".
+/// For each complete frame at the front of `input`, the path that its request starts with, or "".
 fn paths_of(mut input: &[u8], bytes_max: usize) -> impl Iterator<Item = &[u8]> {
     const HEADER_BYTES: usize = 8;
     std::iter::from_fn(move || {
@@ -398,7 +400,7 @@ fn paths_of(mut input: &[u8], bytes_max: usize) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// For who speaks another protocol, where a frame's length should stand.
+/// Returns a hint for the log if the supposed length prefix looks like another protocol.
 #[cold]
 fn wrong_port(bytes: &[u8]) -> &'static str {
     match bytes.first_chunk() {

@@ -1,6 +1,6 @@
-//! The first frame of a connection. Answers to `ZooKeeperServer.processConnectRequest`.
+//! The first frame of a connection. Corresponds to Java's `ZooKeeperServer.processConnectRequest`.
 //!
-//! A refusal is a close without a word: clients take it as "try the next server".
+//! A handshake is rejected by closing without a response, which makes the client try the next server.
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use crate::proto::client::{ConnectRequest, ConnectResponse, MultiHeader};
 use crate::proto::{OpCode, Trailing};
 use crate::session::{Owner, Session, password};
 
-/// A session has a new connection, which is not served before [`Pipeline::take_over`].
+/// A session was resumed on a new connection, which is not served until [`Pipeline::take_over`].
 pub(in crate::pipeline) struct Resumed {
-    /// The connection that it had until now.
+    /// The session's previous connection.
     before: Option<ConnId>,
 }
 
@@ -149,13 +149,13 @@ impl Pipeline {
             Some(session) => {
                 session.set_owner(Owner::Here);
                 *resumed = Some(self.session_resumed(client, state, &session, timeout_ms, legacy));
-                // A local session expires without the tree's lock, and its end may have missed this connection.
+                // A local session expires without the tree's lock, so the expiry may have missed this connection.
                 if self.sessions.get(id).is_none() {
                     state.kill();
                 }
             }
             None if self.role() == Role::ReadOnly && !self.settings.local_sessions => {
-                // Without a leader nobody can say whether it is still valid.
+                // Without a leader there is no way to tell whether the session is still valid.
                 let session = self.sessions.track(id, timeout_ms, self.now_ms());
                 *resumed = Some(self.session_resumed(client, state, &session, timeout_ms, legacy));
             }
@@ -163,7 +163,7 @@ impl Pipeline {
         }
     }
 
-    /// A session that is alive goes on over this connection.
+    /// Attaches a live session to this connection.
     pub(super) fn session_resumed(
         &self,
         client: &Client,
@@ -182,12 +182,12 @@ impl Pipeline {
         Resumed { before }
     }
 
-    /// Ends the session's old connection, and serves the new one. To be called without a lock.
+    /// Closes the session's old connection and starts serving the new one. The caller must hold no lock.
     pub(super) fn take_over(&self, client: &Arc<Client>, resumed: Resumed) {
         let mut before = resumed.before;
         while let Some(old) = before.and_then(|id| self.connections.get(id)) {
             old.give_up();
-            // Its thread may not have ended the connection before it yet, whose writes count as well.
+            // The old connection may not have closed its own predecessor yet, and that one's writes count too.
             before = old.state().replaces;
         }
         let mut batch = Batch::new(self.tree.read(), Instant::now(), None);
@@ -199,15 +199,15 @@ impl Pipeline {
             && session.take_left_writes()
             && let Some(number) = self.submit_nothing(client, session.id, &mut batch)
         {
-            // A client that comes back reads to find out whether its last write took effect.
+            // A reconnecting client reads to find out whether its last write took effect.
             state.queue.push_back(Waiting::EarlierWrites { number });
         }
         drop(state);
         self.finish_batch(client, batch);
     }
 
-    /// Submits an empty multi, which is applied after all writes that came through this server. Returns its number, or
-    /// `None` if there is nothing to wait for.
+    /// Submits an empty multi as a barrier, which is applied after all writes that came through this server. Returns
+    /// its request number, or `None` if there is nothing to wait for.
     #[cold]
     fn submit_nothing<'a>(
         &'a self,
@@ -242,7 +242,7 @@ impl Pipeline {
         Some(0)
     }
 
-    /// The transaction of a new session is applied: its client may go on.
+    /// Completes the handshake once the createSession transaction is applied.
     pub(super) fn session_opened(
         &self,
         client: &Client,
@@ -260,7 +260,7 @@ impl Pipeline {
         self.welcome(client, state, id, timeout_ms, legacy);
     }
 
-    /// The handshake succeeds.
+    /// Sends a successful connect response.
     pub(super) fn welcome(
         &self,
         client: &Client,
@@ -300,7 +300,7 @@ impl Pipeline {
         admitted
     }
 
-    /// The answer to a handshake counts as a packet like any other.
+    /// The connect response counts as a packet like any other.
     fn greeted(&self, client: &Client) {
         self.stats.sent(1);
         client.stats.sent.fetch_add(1, Ordering::Relaxed);
@@ -311,13 +311,13 @@ impl Pipeline {
     }
 }
 
-/// From 0 up to 1, without either being predictable for clients.
+/// A number in `0.0..1.0` that clients cannot predict.
 fn random() -> f64 {
     let bits = std::hash::RandomState::new().hash_one(0);
     (bits >> 11) as f64 / (1u64 << 53) as f64
 }
 
-/// Old clients know nothing of `read_only`, and get nothing.
+/// `read_only` is omitted for old clients, which do not know the field.
 fn put_response(
     out: &mut Vec<u8>,
     session_id: i64,

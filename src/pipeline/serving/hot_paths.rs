@@ -1,10 +1,10 @@
-//! Which paths are asked for most, of the last minutes. Every few seconds some requests are counted, and stand for all others:
-//! however many there are, a busy server looks at one in sixteen of them for a moment, and at the paths of a few hundred.
-//! Otherwise it costs a batch of requests one look at a flag.
+//! Tracks the most requested paths of the last few minutes by sampling. Every few seconds a sample stands in for all
+//! requests: a busy server briefly considers one request in sixteen, and records the paths of a few hundred. Outside of
+//! sampling, the cost is one flag check per batch.
 //!
-//! Bounded: so many paths and no more, of which the one asked for least makes room for a new one and passes its count on
-//! (the "space saving" of Metwally, Agrawal and El Abbadi). So a count may be too high, by what is said beside it, and no
-//! path that is asked for more often than that is missing. There is nothing of the kind in Java but a line in its log.
+//! Memory is bounded by the Space-Saving algorithm (Metwally, Agrawal and El Abbadi): when the table is full, a new
+//! path evicts the least requested one and inherits its count. So a count may be too high by the reported error, and no
+//! path requested more often than that is missing. Java has no equivalent except a log line.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -16,19 +16,19 @@ use crate::proto::OpCode;
 use crate::proto::client::RequestHeader;
 
 const PATHS_MAX: usize = 256;
-/// Longer ones are not counted.
+/// Longer paths are not counted.
 const PATH_BYTES_MAX: usize = 512;
-/// How many requests are counted between two beats. They stand for all that come in this part of the time.
+/// Samples per interval. They are taken during about the first 1/`PART_OF_TIME` of the interval.
 const SAMPLES_MAX: u64 = 600;
 const PART_OF_TIME: u64 = 16;
 const EVERY_MAX: u64 = 1 << 20;
-/// After so many beats what was before counts half, and half again.
+/// Counts are halved every this many intervals.
 const HALF_LIFE_BEATS: u32 = 20;
 
 #[derive(Default)]
 pub struct HotPaths {
     is_counting: AtomicBool,
-    /// One request of so many is counted, a power of two.
+    /// One in this many requests is sampled. A power of two.
     every: AtomicU32,
     seen: Mutex<Seen>,
 }
@@ -38,7 +38,7 @@ pub struct HotPath {
     pub path: Box<str>,
     pub reads: u64,
     pub writes: u64,
-    /// By how much the two may be too high together.
+    /// Upper bound on the overestimate of `reads + writes`.
     pub excess: u64,
 }
 
@@ -51,7 +51,7 @@ impl HotPath {
 #[derive(Default)]
 struct Seen {
     paths: Vec<HotPath>,
-    /// So many more are counted until the next beat, each for so many.
+    /// Samples left in this interval, and the number of requests that each represents.
     left: u64,
     weight: u64,
     beats: u32,
@@ -61,7 +61,7 @@ thread_local! {
     static RANDOM: Cell<u32> = const { Cell::new(0x9e37_79b9) };
 }
 
-/// Not for secrets: a number of Marsaglia's xorshift.
+/// Marsaglia's xorshift. Not cryptographically secure.
 fn random() -> u32 {
     let mut x = RANDOM.get();
     x ^= x << 13;
@@ -76,7 +76,7 @@ impl HotPaths {
         self.is_counting.load(Ordering::Relaxed)
     }
 
-    /// A request of a client. Who finds the counts in use does not wait for them.
+    /// Samples a client request. Skips the sample rather than waiting if the counts are locked.
     #[cold]
     pub(super) fn note(&self, frame: &[u8]) {
         let every = self.every.load(Ordering::Relaxed);
@@ -98,8 +98,8 @@ impl HotPaths {
         seen.add(path, is_write, weight);
     }
 
-    /// To be called every few seconds, with the number of requests since the last time: about as many are expected until the
-    /// next one.
+    /// Starts a new interval. Call every few seconds with the number of requests since the last call, which serves as
+    /// the estimate for the next interval.
     pub fn beat(&self, requests: u64) {
         let mut seen = self.seen.lock();
         seen.beats += 1;
@@ -123,7 +123,7 @@ impl HotPaths {
 }
 
 impl Seen {
-    /// `count`: as many requests as this one stands for.
+    /// `count`: the number of requests that this sample represents.
     fn add(&mut self, path: &str, is_write: bool, count: u64) {
         let at = match self.paths.iter().position(|known| &*known.path == path) {
             Some(at) => at,
@@ -168,12 +168,12 @@ impl Seen {
     }
 }
 
-/// The path that a request begins with, and whether it writes there.
+/// The path that a request starts with, and whether the request is a write.
 fn path_of(frame: &[u8]) -> Option<(&str, bool)> {
     let mut body = frame;
     let header: RequestHeader = jute::read(&mut body).ok()?;
     let is_write = match header.op {
-        // Several paths, none, or none of a node.
+        // These have several paths, no path, or a path that does not name a znode.
         OpCode::MULTI
         | OpCode::MULTI_READ
         | OpCode::RECONFIG
@@ -251,7 +251,7 @@ mod tests {
         let paths = hot.top();
         assert_eq!(paths.len(), PATHS_MAX);
         assert_eq!(&*paths[0].path, "/often");
-        // Half of it was forgotten with the last beat.
+        // The last interval halved the count.
         let first = &paths[0];
         assert!(first.count() >= 250 && first.count() - first.excess <= 500);
     }

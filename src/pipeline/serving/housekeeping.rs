@@ -1,5 +1,5 @@
-//! What the server asks of itself as time passes: the end of sessions that fell silent, and of empty containers
-//! and outdated nodes. Answers to `SessionTrackerImpl.run` and `ContainerManager`.
+//! Periodic work: expires sessions, and removes empty containers and expired TTL znodes. Corresponds to Java's
+//! `SessionTrackerImpl.run` and `ContainerManager`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,11 +15,11 @@ use crate::session::Session;
 use crate::tree::{NodeId, Tree};
 use jute::Text;
 
-/// Containers and TTL nodes that are looked at under one hold of the tree.
+/// Container and TTL znodes checked per acquisition of the tree's lock.
 const LOOKED_AT_MAX: usize = 4096;
 
 impl Pipeline {
-    /// Milliseconds until [`Pipeline::expire_sessions`] may have something to do.
+    /// Time until [`Pipeline::expire_sessions`] may have work.
     pub fn until_expiry(&self) -> Duration {
         let now = self.now_ms();
         Duration::from_millis((self.sessions.next_deadline_ms(now) - now).max(1) as u64)
@@ -31,12 +31,13 @@ impl Pipeline {
         self.look_at_sessions(now_ms);
     }
 
-    /// No global session expires here from now on: this server stops, and does not hear any more which clients are alive.
+    /// Stops expiring global sessions, because this server is shutting down and no longer receives heartbeats.
     pub fn spare_sessions(&self) {
         self.spares_sessions.store(true, Ordering::Relaxed);
     }
 
-    /// Ends sessions whose time is over. Only their owner may: the leader, or this server for a local session.
+    /// Expires sessions that have timed out. Only the owner may do that: the leader, or this server for a local
+    /// session.
     pub(in crate::pipeline) fn look_at_sessions(&self, now_ms: i64) {
         let mut expired = Vec::new();
         self.sessions.expired(now_ms, &mut expired);
@@ -47,7 +48,7 @@ impl Pipeline {
                 self.expires(&session);
                 self.local_session_expired(&session);
             } else if self.role() == Role::ReadOnly {
-                // It is forgotten here, and lives on where there is a leader.
+                // Forget the session here. It may still be alive on servers that have a leader.
                 self.local_session_expired(&session);
             } else if !self.owns_sessions() || self.spares_sessions.load(Ordering::Relaxed) {
                 self.sessions.keep(session, now_ms);
@@ -58,7 +59,7 @@ impl Pipeline {
         }
     }
 
-    /// Ends the sessions whose timeout `is_over` accepts, on a leader that begins to serve. Returns them.
+    /// Closes the sessions whose timeout satisfies `is_over`, on a leader that is starting to serve. Returns their ids.
     pub fn end_sessions(&self, is_over: impl Fn(i32) -> bool) -> Vec<SessionId> {
         let ending = |(id, timeout_ms)| is_over(timeout_ms).then_some(id);
         let all: Vec<SessionId> = self.tree().sessions().filter_map(ending).collect();
@@ -72,12 +73,12 @@ impl Pipeline {
         all
     }
 
-    /// Its client may have said something that nobody heard. It gets back the time that was lost, and a moment for what waits
-    /// to be read by now.
+    /// Returns a later deadline if the server may have missed the client's heartbeats. The session is credited the lost
+    /// time, and at least one tick for the pending input to be read.
     fn may_speak_until(&self, session: &Session, now_ms: i64) -> Option<i64> {
         let soon_ms = now_ms + i64::from(self.settings.tick_ms);
         let conn = session.conn();
-        // A client that waits for answers is not read until it has them.
+        // A connection under backpressure is not read until its responses are ready.
         let client = conn.and_then(|conn| self.connections.get(conn));
         let is_unheard = |client: &Arc<Client>| {
             client.is_kept_waiting() || self.may_have_spoken(client, session, now_ms)
@@ -104,9 +105,9 @@ impl Pipeline {
         self.stats.metrics.stale_sessions_expired.increment();
     }
 
-    /// To be called every second. Closes connections that no session tells of, and that do nothing: before their handshake or
-    /// after their last request. And speaks for those whose words wait, because their answers do or their thread is busy: a
-    /// learner's leader would not know.
+    /// Call every second. Closes idle connections that no session timeout covers: those before their handshake or after
+    /// their last request. Also touches the sessions whose heartbeats are unread because of backpressure or a busy
+    /// thread, since a learner's leader would otherwise expire them.
     pub fn look_at_connections(&self, patience: Duration) {
         let (now, now_ms) = (Instant::now(), self.now_ms());
         for client in self.connections.all() {
@@ -128,7 +129,7 @@ impl Pipeline {
         }
     }
 
-    /// Paths of containers and TTL nodes that have had their time.
+    /// Paths of the container and TTL znodes that are due for removal.
     pub fn outdated_nodes(&self) -> Vec<String> {
         if !self.owns_sessions() {
             return Vec::new();
@@ -146,7 +147,7 @@ impl Pipeline {
         candidates.chunks(LOOKED_AT_MAX).flat_map(look).collect()
     }
 
-    /// Looked at again in its turn, before it is removed: by then the node may be another one.
+    /// Prep checks again before the removal, because the znode may have changed by then.
     fn is_outdated(&self, tree: &Tree, id: NodeId, now: i64) -> bool {
         tree.live_node(id).is_some_and(|node| {
             node.child_count() == 0
@@ -156,7 +157,7 @@ impl Pipeline {
         })
     }
 
-    /// False when that is another server's business by now.
+    /// Returns false if this server is no longer responsible for removals.
     pub fn remove_outdated(&self, path: &str) -> bool {
         let mut body = Vec::new();
         put(&mut body, &Text::from(path));

@@ -1,4 +1,4 @@
-//! Who a connection is: auth and sasl, handled the moment they are read.
+//! Client authentication: auth and sasl requests, which are handled as soon as they are read.
 
 use std::sync::atomic::Ordering;
 
@@ -14,7 +14,7 @@ use crate::proto::client::{AuthPacket, GetSaslRequest, RequestHeader, SetSaslRes
 use crate::proto::{ErrorCode, OpCode};
 
 impl Pipeline {
-    /// auth and sasl: what is read after them is judged by who the connection is then.
+    /// Handles an auth or sasl request. Requests read after it are checked against the new identities.
     pub(super) fn identify(
         &self,
         client: &Client,
@@ -36,7 +36,7 @@ impl Pipeline {
         };
         let has_certificate = || state.ids.iter().any(|id| &*id.scheme == scheme::X509);
         let outcome = match packet.scheme.as_str() {
-            // The handshake has given this identity already.
+            // The TLS handshake has already established this identity.
             Some(scheme::X509) if has_certificate() => AuthOutcome::Accepted,
             scheme => self.rules.providers.authenticate(
                 scheme,
@@ -60,10 +60,10 @@ impl Pipeline {
         }
     }
 
-    /// One token of a SASL exchange.
+    /// Handles one token of a SASL exchange.
     fn authenticate(&self, client: &Client, state: &mut State, xid: i32, token: &[u8]) {
         let Some(sasl) = &self.settings.sasl else {
-            // Clients take an answer without a token as a server without SASL.
+            // To clients, a response without a token means that the server has no SASL.
             return state.answer_in_turn(&sasl_frame(xid, ErrorCode::OK, None));
         };
         let token = match sasl.step(&mut state.sasl, token, wall_ms()) {
@@ -105,7 +105,7 @@ impl Pipeline {
     }
 }
 
-/// People look for these lines when they search for why somebody is not let in.
+/// Operators search for these lines when they debug authentication failures.
 fn log_success(state: &State, proved: &Proved) {
     let Proved {
         authentication,
@@ -123,11 +123,11 @@ fn log_success(state: &State, proved: &Proved) {
     );
 }
 
-/// What the identities of one connection may take together: hundreds of them. Each access list is compared with all, and
-/// a learner sends them along with every write.
+/// Limit on the total size of a connection's identities, enough for hundreds. Every ACL check compares against all of
+/// them, and a learner forwards them with every write.
 const IDS_BYTES_MAX: usize = 16 << 10;
 
-/// False if the connection would have too many. Most have what they ask for already, or ask for one.
+/// Returns false if the connection would exceed the limit. Most calls add no new identity, or a single one.
 fn add_ids(client: &Client, state: &mut State, proved: &[Id]) -> bool {
     let has = |id: &&Id| state.ids.contains(id);
     if proved.iter().all(|id| has(&id)) {
@@ -143,7 +143,7 @@ fn add_ids(client: &Client, state: &mut State, proved: &[Id]) -> bool {
     true
 }
 
-/// Clients expect a token beside an error, too: a null one.
+/// Clients expect a token field even with an error, so a null token is sent.
 fn sasl_frame(xid: i32, err: ErrorCode, token: Option<&[u8]>) -> Vec<u8> {
     let mut reply = header_frame(xid, 0, err);
     let token = jute::Buffer::from(token);
@@ -153,5 +153,5 @@ fn sasl_frame(xid: i32, err: ErrorCode, token: Option<&[u8]>) -> Vec<u8> {
     reply
 }
 
-/// In front of every frame.
+/// Size of a frame's length prefix.
 const LENGTH_BYTES: usize = 4;

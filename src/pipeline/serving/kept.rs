@@ -1,5 +1,5 @@
-//! What this server keeps because connections do not go on, of all of them together: answers that they do not take, and
-//! requests of which the end does not come. Each has a bound of its own, but there may be thousands.
+//! Server-wide memory budget, used for unsent responses and for partial requests. Each connection has its own limit,
+//! but there may be thousands of connections.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::ids::ConnId;
 pub struct Kept {
     bytes: AtomicUsize,
     bytes_max: usize,
-    /// Connections with many bytes, those first that have had them for longest.
+    /// Connections with large buffers, in eviction order: the longest-standing first.
     conns: Mutex<VecDeque<ConnId>>,
 }
 
@@ -25,7 +25,7 @@ impl Kept {
         }
     }
 
-    /// Notes the bytes of a connection: 0 unless they are many.
+    /// Updates a connection's charge. Pass 0 for a small buffer.
     pub fn change(&self, conn: ConnId, before: usize, now: usize) {
         self.bytes.fetch_add(now, Ordering::Relaxed);
         self.bytes.fetch_sub(before, Ordering::Relaxed);
@@ -36,7 +36,7 @@ impl Kept {
         }
     }
 
-    /// Notes memory that several connections keep together.
+    /// Charges memory that several connections share.
     pub fn share(self: &Arc<Self>, bytes: usize) -> Share {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         Share {
@@ -49,7 +49,7 @@ impl Kept {
         self.bytes.load(Ordering::Relaxed) > self.bytes_max
     }
 
-    /// The connection that has had many bytes for longest, if all together have too many.
+    /// If the budget is exceeded, returns the connection to evict: the one that has held a large buffer the longest.
     pub fn next_to_go(&self) -> Option<ConnId> {
         match self.is_too_much() {
             true => self.conns.lock().pop_front(),
@@ -58,7 +58,7 @@ impl Kept {
     }
 }
 
-/// Memory that several connections keep together, as long as one of them does.
+/// A charge for shared memory, released when the last connection drops it.
 pub struct Share {
     kept: Arc<Kept>,
     bytes: usize,

@@ -1,8 +1,9 @@
-//! A learner's side of requests: writes go to the leader, and are answered when their transaction is delivered here.
-//! Answers to `FollowerRequestProcessor`, `LearnerSessionTracker` and the sync and revalidation queues of `Follower`.
+//! Request handling on a learner: writes are forwarded to the leader, and get their response when their transaction is
+//! delivered here. Corresponds to Java's `FollowerRequestProcessor`, `LearnerSessionTracker` and the sync and
+//! revalidation queues of `Follower`.
 //!
-//! The leader commits the requests of one learner in the order in which they were sent, one transaction for each. So the
-//! transaction that answers a connection is that of the request at the head of its queue, told by its number.
+//! The leader commits a learner's requests in the order sent, one transaction each. So a transaction for a connection
+//! always belongs to the request at the head of that connection's queue, identified by the request number.
 
 use std::sync::Arc;
 
@@ -34,15 +35,15 @@ impl Pipeline {
         self.upstream.resume_session(client, session, timeout_ms);
     }
 
-    /// The leader's answer about a session. Gives back the observer that it is for, if it is for one.
-    /// Not to be called while transactions are applied: the end of the session would not find its new connection.
+    /// Handles the leader's response to a session revalidation. Returns the observer's link if an observer asked. Must
+    /// not run concurrently with applying transactions, or a closeSession could miss the session's new connection.
     pub fn revalidated(&self, id: SessionId, is_valid: bool) -> Option<LinkId> {
         let question = self.upstream.revalidated(id)?;
         let is_alive = is_valid && !question.has_ended;
-        // Its createSession may not be applied here yet.
+        // The session's createSession may not be applied here yet.
         let session = is_alive.then(|| self.sessions.track(id, question.timeout_ms, self.now_ms()));
         if let Some(session) = &session {
-            // A report with the old timeout may have followed the question.
+            // A ping response with the old timeout may have been sent after the revalidation request.
             self.touched(session);
         }
         match question.asker {
@@ -93,7 +94,8 @@ impl Pipeline {
         wait_for_sync(state, batch, xid, body, held);
     }
 
-    /// A leader's own client waits as well: others may have seen what is not applied here yet, and others may lead.
+    /// A sync waits on the leader too: other servers may have applied more than this one, and another server may have
+    /// become leader.
     pub(super) fn sync_here<'a>(
         &'a self,
         client: &Arc<Client>,
@@ -104,7 +106,7 @@ impl Pipeline {
         large: Option<Large>,
     ) {
         let Some(prep) = self.prep(&mut batch.preparing) else {
-            // The role ended, and the connection is about to.
+            // The role has ended, and the connection is about to be closed.
             return state.kill();
         };
         self.upstream.sync_here(client, prep.last());
@@ -113,21 +115,21 @@ impl Pipeline {
         wait_for_sync(state, batch, xid, body, held);
     }
 
-    /// All that the oldest of these waited for is delivered.
+    /// On a leader: everything that the oldest local sync waited for has been delivered.
     pub fn synced_here(&self) {
         if self.upstream.sync_answered().is_none() {
             self.synced();
         }
     }
 
-    /// All that the oldest answered sync waited for is delivered.
+    /// Everything that the oldest acknowledged sync waited for has been delivered.
     pub fn synced(&self) {
         if let Some(client) = self.upstream.next_synced() {
             self.answer_synced(&client);
         }
     }
 
-    /// An observer heard of a session.
+    /// An observer reported this session as alive.
     pub fn touched_at_observer(&self, id: SessionId) {
         if let Some(session) = self.sessions.get(id) {
             self.touched(&session);
@@ -148,19 +150,19 @@ impl Pipeline {
         client.wake();
     }
 
-    /// Writes of a connection that has ended are still on their way to the leader, and count until they are delivered.
+    /// A closed connection's forwarded writes are still in flight, and stay charged until they are delivered.
     pub(in crate::pipeline) fn count_abandoned(&self, client: &Client) {
         let Some((number, bytes)) = client.state().abandoned.take() else {
             return;
         };
-        // The role does not change while the tree is held.
+        // The role cannot change while the tree is locked.
         let _tree = self.tree.read();
         if self.role() == Role::Learning {
             self.upstream.weighs(number, bytes);
         }
     }
 
-    /// The connection that waits for this transaction, if it is one of ours.
+    /// The local connection that is waiting for this transaction, if any.
     pub(super) fn waits_here(
         &self,
         header: &TxnHeader,
@@ -187,7 +189,7 @@ impl Pipeline {
         is_its.then(|| client.clone())
     }
 
-    /// A session was heard of; the leader is told with the next answer to a ping.
+    /// Marks a session as alive, to be reported to the leader in the next ping response.
     pub(super) fn touched(&self, session: &Arc<Session>) {
         if self.role() == Role::Learning && !session.is_local() {
             self.upstream.touched(session);

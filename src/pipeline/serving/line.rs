@@ -1,17 +1,18 @@
-//! The lines in which costly work waits, so that other requests pass it.
+//! Wait queues for expensive work, which let cheap requests go first.
 //!
-//! Long writes wait in one line while too many bytes are under way.
-//! A busy server still takes one request of each connection, so that every client goes on. That is too much if many
-//! connections have a long write each. Such a write stays in its connection's input, and waits for its turn.
+//! Large writes wait in one server-wide queue while too many bytes are outstanding. A busy server still accepts one
+//! request per connection, so that every client makes progress, but that is too much if many connections each have a
+//! large write. Such a write stays in its connection's receive buffer until it reaches the head of the queue.
 //!
-//! Each thread has a line as well. After requests that took long it looks at its sockets, before it begins another request
-//! that may take long. So other requests wait for one of those, and not for one of each connection. A long write that
-//! has its turn passes the line of its thread. If it takes long, the next one waits for that look as well.
+//! Each I/O thread also has a queue. After slow requests, the thread polls its sockets before starting another
+//! potentially slow request. So other requests wait for one slow request, not for one per connection. A large write at
+//! the head of the server-wide queue bypasses the thread's queue. If that write is slow, the next one waits for the
+//! poll too.
 //!
-//! Not all that takes long can be told beforehand. So requests of any kind count if they turn out to be slow. If that
-//! happens to a connection twice in a row, its next requests join the line.
+//! Not every slow request can be predicted, so requests of any kind are charged if they turn out to be slow. If that
+//! happens to a connection twice in a row, its next requests join the queue.
 //!
-//! Ended connections with many watches have a third line, [`Leaving`].
+//! Closed connections with many watches have a third queue, [`Leaving`].
 
 use std::future::Future;
 use std::pin::Pin;
@@ -29,20 +30,20 @@ use crate::pipeline::journal::{GROUP_BYTES_MAX, Role};
 use crate::proto::client::RequestHeader;
 use crate::tree::Tree;
 
-/// A write that weighs no more than this never waits in the line.
+/// A write that weighs at most this never waits in the queue.
 const SHORT_BYTES_MAX: usize = 16 << 10;
-/// The first in the line looks for room this often, so applying a transaction has to wake nobody.
+/// The head of the queue polls for capacity at this interval, so that applying a transaction need not wake any task.
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
-/// Requests that are done within this time do not count for the line of their thread. Most multis are.
+/// Requests that finish within this time are not charged to their thread. That includes most multis.
 const QUICK_MAX: Duration = Duration::from_micros(200);
-/// Beyond that, requests of other kinds count if they take longer than this for each of their bytes.
+/// Beyond that, ordinary requests count as slow if they take longer than this per byte.
 const BYTE_TIME_MAX: Duration = Duration::from_nanos(100);
-/// A list of children that is not cached takes about [`QUICK_MAX`] at this length.
+/// Building an uncached child list of this size takes about [`QUICK_MAX`].
 const NEW_LIST_BYTES_MAX: usize = 64 << 10;
-/// The memory for the watches of all ended connections that have their turn together.
+/// Total watch memory of the closed connections that are cleaned up at the same time.
 const LEAVING_BYTES_MAX: usize = 1 << 20;
 
-/// The first in the line has the only permit.
+/// A FIFO queue. The head holds the only permit.
 pub struct Line(Arc<Semaphore>);
 
 impl Default for Line {
@@ -56,7 +57,7 @@ impl Line {
         self.0.available_permits() == 0
     }
 
-    /// `None` if the line is taken.
+    /// `None` if the queue is occupied.
     pub fn try_join(&self) -> Option<Turn> {
         let permit = self.0.clone().try_acquire_owned().ok()?;
         Some(Turn(Some(permit)))
@@ -67,7 +68,7 @@ impl Line {
     }
 }
 
-/// The line of a thread for ended connections that watch much. Each permit stands for a byte of their watches.
+/// A thread's queue for cleaning up closed connections with many watches. One permit per byte of watch memory.
 pub struct Leaving(Arc<Semaphore>);
 
 impl Default for Leaving {
@@ -77,19 +78,19 @@ impl Default for Leaving {
 }
 
 impl Leaving {
-    /// Connections have their turn together if their watches are few enough.
+    /// Several connections proceed together if their watches fit within the limit.
     pub async fn join(&self, watch_bytes: usize) -> Turn {
         let permits = watch_bytes.min(LEAVING_BYTES_MAX) as u32;
         Turn(self.0.clone().acquire_many_owned(permits).await.ok())
     }
 }
 
-/// Microseconds that a thread has spent on requests that may take long. Only that thread counts them.
+/// Microseconds that a thread has spent on potentially slow requests. Only that thread updates the value.
 #[derive(Default)]
 pub(super) struct Spent(AtomicU64);
 
 impl Spent {
-    /// True if the thread has to look at its sockets now. Then the count begins anew.
+    /// Returns true, and resets the total, if the thread must poll its sockets now.
     pub fn add(&self, time: Duration) -> bool {
         if time <= QUICK_MAX {
             return false;
@@ -102,12 +103,12 @@ impl Spent {
     }
 }
 
-/// Whether requests of this length took much longer than ordinary ones.
+/// Whether requests of this total size took much longer than usual.
 pub(super) fn are_slow(time: Duration, bytes: usize) -> bool {
     time > QUICK_MAX && time - QUICK_MAX > BYTE_TIME_MAX * bytes as u32
 }
 
-/// Whether this request may not pass the line of its thread.
+/// Whether this request must wait in its thread's queue.
 #[cold]
 pub(super) fn may_take_long(tree: &Tree, state: &State, mut frame: &[u8]) -> bool {
     let header = jute::read::<RequestHeader>(&mut frame);
@@ -126,36 +127,36 @@ pub(super) fn may_take_long(tree: &Tree, state: &State, mut frame: &[u8]) -> boo
         })
 }
 
-/// Where a connection's next request stands.
+/// The wait state of a connection's next request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum InLine {
     No,
     Waits,
-    /// It is the first in the line of its thread.
+    /// At the head of its thread's queue.
     HasThread,
     HasTurn,
 }
 
-/// The rest of the line waits until this is dropped.
+/// The rest of the queue waits until this is dropped.
 pub struct Turn(#[expect(dead_code)] Option<OwnedSemaphorePermit>);
 
-/// A place in the line. A connection that stops polling it has to drop it.
+/// A position in the queue. A connection that stops polling this future must drop it.
 pub type AwaitedTurn = Pin<Box<dyn Future<Output = Turn> + Send>>;
 
 impl Pipeline {
-    /// Whether a long write that comes now has to wait.
+    /// Whether a large write arriving now has to wait.
     pub(super) fn has_line(&self) -> bool {
         self.line.is_taken() || self.lacks_room()
     }
 
     fn lacks_room(&self) -> bool {
-        // Short writes pass the line, so they must not use up a learner's room.
+        // Small writes bypass the queue, so they must not use up a learner's capacity for large ones.
         let short = || self.upstream.outstanding() * SHORT_BYTES_MAX;
         self.has_made_too_much()
             || self.asks_too_much() && self.upstream.outstanding_bytes() > GROUP_BYTES_MAX + short()
     }
 
-    /// Whether this request may not pass the line.
+    /// Whether this request must wait in the large-write queue.
     #[cold]
     pub(super) fn has_to_wait(&self, state: &State, mut frame: &[u8]) -> bool {
         if state.phase != Phase::Established || state.in_line == InLine::HasTurn {
@@ -180,7 +181,8 @@ impl Pipeline {
     pub fn join_line(self: Arc<Self>) -> AwaitedTurn {
         Box::pin(async move {
             let turn = self.line.join().await;
-            // Learners and short writes may use up the room for ever. Then one long write is under way at a time.
+            // Learners and small writes could use up the capacity indefinitely. In that case, admit one large write at
+            // a time.
             let before = self.journal.prepared();
             while self.lacks_room() && before.is_none_or(|last| self.tree().last_zxid() < last) {
                 tokio::time::sleep(LOOK_PAUSE).await;

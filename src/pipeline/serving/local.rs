@@ -1,9 +1,9 @@
-//! Sessions that only this server knows: no transaction tells of them, they end here, and they become sessions like any
-//! other before they own an ephemeral. Answers to `LocalSessionTracker`, `UpgradeableSessionTracker` and
+//! Local sessions: known only to this server, opened and closed without a transaction, and upgraded to global sessions
+//! before they own an ephemeral. Corresponds to Java's `LocalSessionTracker`, `UpgradeableSessionTracker` and
 //! `QuorumZooKeeperServer.checkUpgradeSession`.
 //!
-//! Whether a session is upgraded or ends is decided at one place, [`Session`], and at the moment when a request is
-//! taken: what a client sent behind the request that upgrades its session finds it upgraded.
+//! [`Session`] alone decides whether a session is upgraded or closed, at the moment a request is accepted. So requests
+//! that follow the upgrading request always see a global session.
 
 use std::sync::Arc;
 
@@ -18,16 +18,16 @@ use crate::proto::{ErrorCode, OpCode};
 use crate::session::{Owner, Session};
 use crate::tree::Tree;
 
-/// Why a session stays what it is, although a request asks for more.
+/// Why a session was not upgraded although a request required it.
 pub(super) enum NoUpgrade {
-    /// Its ephemerals are refused with this.
+    /// Ephemerals are rejected with this error.
     Refused(ErrorCode),
-    /// It is over, and nobody waits for an answer.
+    /// The session has ended, and no response is needed.
     Ended,
 }
 
 impl Pipeline {
-    /// Whether sessions that begin now are known here alone.
+    /// Whether new sessions are local.
     pub(super) fn opens_local_sessions(&self) -> bool {
         self.settings.local_sessions && self.role() != Role::Alone
     }
@@ -49,20 +49,20 @@ impl Pipeline {
         state.phase = Phase::Established;
     }
 
-    /// A local session that is alive here.
+    /// Whether `id` is a live local session of this server.
     pub(super) fn knows_local(&self, id: SessionId) -> bool {
         self.sessions
             .get(id)
             .is_some_and(|session| session.is_local())
     }
 
-    /// On a leader: a session that it does not know may be one that its own server knows.
+    /// On a leader: whether an unknown session may be a local session of another server.
     pub(super) fn may_be_local_elsewhere(&self, id: SessionId) -> bool {
         let from = id.0.to_be_bytes()[0];
         self.settings.local_sessions && from != self.sessions.server()
     }
 
-    /// Makes a local session known to all if the request needs that, ahead of the request.
+    /// Upgrades a local session, ahead of the request, if the request needs a global session.
     #[cold]
     pub(super) fn upgrade_for<'a>(
         &'a self,
@@ -111,14 +111,14 @@ impl Pipeline {
         Ok(())
     }
 
-    /// On purpose: see [`Mistake`].
+    /// An injected bug: see [`Mistake`].
     pub(super) fn forgets_upgrade(&self, session: &Session, tree: &Tree) -> bool {
         makes(Mistake::StaleUpgrade)
             && self.settings.local_sessions
             && tree.session_timeout(session.id).is_none()
     }
 
-    /// The client ends its session, behind what it asked for before.
+    /// Closes a local session, after the client's earlier requests.
     pub(super) fn close_local(
         &self,
         client: &Arc<Client>,
@@ -138,7 +138,7 @@ impl Pipeline {
         }
     }
 
-    /// Its client has been silent for too long, and hears nothing more.
+    /// Removes an expired session and closes its connection without a response.
     pub(super) fn local_session_expired(&self, session: &Session) {
         self.sessions.remove(session.id);
         if let Some(client) = session.conn().and_then(|conn| self.connections.get(conn)) {
@@ -146,10 +146,11 @@ impl Pipeline {
         }
     }
 
-    /// Closes a connection that resumed a local session while an earlier one closed it. It would get no answers.
+    /// Closes a connection that resumed a local session while an earlier connection was closing the session. The new
+    /// connection would get no responses.
     pub(in crate::pipeline) fn close_latecomer(&self, session: &Session) {
         let client = session.conn().and_then(|conn| self.connections.get(conn));
-        // The connection that closes the session takes no more requests, and still gets its answers.
+        // Spare the connection that sent the close: it accepts no more requests, but must still get its responses.
         if let Some(client) = client.filter(|client| client.state().takes_requests()) {
             client.kill();
         }

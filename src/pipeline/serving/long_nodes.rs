@@ -1,18 +1,18 @@
-//! Nodes whose data or list of children comes near what clients take in one answer. A client loses its connection over a
-//! longer one, and asks again on the next, for ever: so they are told of before. There is nothing of the kind in Java.
+//! Warns about znodes whose data or child list is approaching the largest response that clients accept. A client that
+//! gets a larger response drops its connection, reconnects and retries forever. Java has no equivalent.
 
 use std::sync::Arc;
 
 use crate::pipeline::Pipeline;
 use crate::tree::NodeId;
 
-/// `jute.maxbuffer` of Java's clients where nobody sets it. It was 4 MB once.
+/// The default `jute.maxbuffer` of Java's clients. Older versions used 4 MB.
 const CLIENT_BYTES_MAX: usize = 0xf_ffff;
 const NEAR_BYTES: usize = CLIENT_BYTES_MAX / 4 * 3;
-/// Places in memory that are looked at under one hold of the tree, and how often one after the other.
+/// Node slots scanned per acquisition of the tree's lock, and acquisitions per call.
 const LOOKED_AT_MAX: u32 = 4096;
 const HOLDS: u32 = 4;
-/// The longest ones are known by their paths, unless those are long themselves.
+/// The paths of this many of the largest znodes are kept, except for very long paths.
 const NAMED_MAX: usize = 100;
 const PATH_BYTES_MAX: usize = 1024;
 const NAMED_IN_LOG_MAX: usize = 5;
@@ -21,26 +21,26 @@ const TELL_EVERY_MS: i64 = 3_600_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LongNode {
     pub path: String,
-    /// About as long is the answer to who asks for it.
+    /// Approximate size of the response.
     pub bytes: usize,
-    /// Otherwise its data is long.
+    /// True if the child list is large, false if the data is.
     pub has_long_list: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct LongNodes {
     pub count: usize,
-    /// Longest first.
+    /// Largest first.
     pub named: Vec<LongNode>,
 }
 
-/// One look at all nodes takes a minute for each million of them.
+/// An incremental scan of all znodes. Takes a minute per million znodes.
 #[derive(Default)]
 pub(in crate::pipeline) struct Look {
     next: Option<NodeId>,
     seen: LongNodes,
     told_at_ms: Option<i64>,
-    /// By the last look that came to its end.
+    /// The result of the last complete scan.
     found: Arc<LongNodes>,
 }
 
@@ -61,7 +61,7 @@ impl Pipeline {
         self.long_nodes.lock().found.clone()
     }
 
-    /// To be called every second.
+    /// Call every second.
     pub fn look_for_long_nodes(&self) {
         let mut look = self.long_nodes.lock();
         for _ in 0..HOLDS {

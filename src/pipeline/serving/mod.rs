@@ -1,8 +1,8 @@
-//! Clients are served: their connections and sessions, reads, what becomes of writes before and after the journal, watches, and
-//! who is held up when there is too much. Answers to `ZooKeeperServer`, `FinalRequestProcessor` and `NIOServerCnxn`.
+//! Client handling: connections, sessions, reads, writes before and after the journal, watches, and backpressure.
+//! Corresponds to Java's `ZooKeeperServer`, `FinalRequestProcessor` and `NIOServerCnxn`.
 //!
-//! Locks: the tree, then one connection's state, then all connections or the journal's queue. Nobody holds the states of two
-//! connections at once.
+//! Lock order: the tree, then one connection's state, then the connection table or the journal's queue. No thread holds
+//! the states of two connections at once.
 
 pub mod admission;
 pub mod audit;

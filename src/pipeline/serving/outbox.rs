@@ -1,5 +1,5 @@
-//! Who sends what the applying thread has put into the outputs of connections: itself when they are few, and the
-//! threads that serve them when they are many. Knows no sockets.
+//! Decides which thread flushes the output produced by applying transactions: the applying thread itself for a few
+//! connections, the connections' I/O threads for many. This module does no I/O.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -10,19 +10,19 @@ use super::client::Client;
 use super::ear::Ear;
 use super::line::{Leaving, Line, Spent};
 
-/// Up to so many connections are sent their answers by the thread that applies: they wait for no other.
+/// The applying thread flushes up to this many connections itself, which saves a thread hop.
 const DIRECT_SENDS_MAX: usize = 64;
 
-/// Connections of one thread that have something to send. While it is busy with some of them, further output of the
-/// others gathers, and leaves at once.
+/// One I/O thread's connections that have output to flush. While the thread is busy with some of them, further output
+/// for the others accumulates and is sent in one go.
 #[derive(Default)]
 pub struct Outbox {
     waiting: Mutex<Waiting>,
-    /// Of the same thread.
+    /// The thread's poll watermark.
     pub ear: Ear,
-    /// Of the same thread, for requests that may take long.
+    /// The thread's queue for potentially slow requests.
     pub line: Line,
-    /// Of the same thread, for connections that have ended and watch much.
+    /// The thread's queue for closed connections with many watches.
     pub leaving: Leaving,
     pub(super) spent: Spent,
 }
@@ -44,7 +44,7 @@ impl Outbox {
         }
     }
 
-    /// Ready with all of them in `clients`, which was empty.
+    /// Moves all waiting connections into `clients`, which must be empty. Pending if there are none.
     pub fn poll_take(&self, cx: &mut Context<'_>, clients: &mut Vec<Arc<Client>>) -> Poll<()> {
         let mut waiting = self.waiting.lock();
         if waiting.clients.is_empty() {
@@ -56,7 +56,7 @@ impl Outbox {
     }
 }
 
-/// Has the output of all these sent.
+/// Flushes these connections, directly or through their I/O threads.
 pub(super) fn deliver(clients: Vec<Arc<Client>>) {
     if clients.len() <= DIRECT_SENDS_MAX {
         for client in clients {

@@ -1,5 +1,5 @@
-//! A leader's side of what learners pass on: their clients' requests and sessions. Answers to `LearnerHandler.run`
-//! and the owners of `SessionTrackerImpl`.
+//! The leader's handling of requests and sessions forwarded by learners. Corresponds to Java's `LearnerHandler.run` and
+//! the session owners in `SessionTrackerImpl`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,10 +15,10 @@ use crate::proto::{ErrorCode, OpCode};
 use crate::session::{Owner, Session};
 use crate::tree::Tree;
 
-/// Requests that are judged under one hold of the locks.
+/// Requests prepared per acquisition of the locks.
 const REQUESTS_MAX: usize = 256;
 
-/// Why a session is refused, and why it is refused as the owner of an ephemeral.
+/// The result of a session check: the error for any request, and the error for creating an ephemeral.
 struct Claim {
     session_error: Option<ErrorCode>,
     ephemeral_error: Option<ErrorCode>,
@@ -34,10 +34,11 @@ impl Claim {
 }
 
 impl Pipeline {
-    /// Packets with requests of a learner. Each becomes one transaction, be it an error: its learner waits for exactly
-    /// one. Those before one that cannot be read count.
+    /// Prepares a learner's forwarded requests. Each becomes exactly one transaction, possibly an error, because the
+    /// learner waits for one. If a packet cannot be decoded, the packets before it still take effect.
     ///
-    /// Subtracts the time of the checks from `time_left`, and stops when none is left. Returns how many it took: at least one.
+    /// Subtracts the time spent from `time_left`, and stops when none is left. Returns the number of packets consumed,
+    /// at least one.
     pub fn remote_requests(
         &self,
         link: LinkId,
@@ -66,10 +67,10 @@ impl Pipeline {
         let Some(prep) = preparing.prep() else {
             return Ok(packets.len());
         };
-        // The wait for the locks does not count, because others caused it.
+        // Time spent waiting for the locks is not charged, because others caused it.
         let (began, allowed) = (Instant::now(), *time_left);
         let (mut submitted, mut decoded) = (0, Ok(()));
-        // Requests of one client in a row share their identities.
+        // Consecutive requests from one client share their identities.
         let (mut sent_ids, mut ids) = (&[][..], Vec::new());
         for packet in packets {
             let request = match ForwardedRequest::decode(packet) {
@@ -93,7 +94,8 @@ impl Pipeline {
                 }
             }
         }
-        // Of one that sends many at a time there is more to read while the disk writes.
+        // A learner that sends several requests at once will have more to read during the write, so do not write
+        // inline.
         let by = match packets {
             [_] => BroughtBy::Link(link),
             _ => BroughtBy::Many,
@@ -138,7 +140,7 @@ impl Pipeline {
         prep.submit(tree, &self.rules, time, request);
     }
 
-    /// Whether the session of a learner's request is refused.
+    /// Checks the session of a forwarded request.
     fn claim(&self, prep: &Prep, id: SessionId, owner: Owner, request: &ForwardedRequest) -> Claim {
         if request.op == OpCode::CREATE_SESSION {
             self.track_requested(request).set_owner(owner);
@@ -158,8 +160,8 @@ impl Pipeline {
         Claim::of_all(prep.refusal(&session, owner))
     }
 
-    /// Tracks the session of a learner's createSession. A follower does that for its observers as well: they may serve the
-    /// session, and report it, long before the follower's disk has its transaction.
+    /// Tracks the session of a learner's createSession. A follower does this for its observers too: they may serve and
+    /// report the session long before the follower has logged the transaction.
     pub fn track_requested(&self, request: &ForwardedRequest) -> Arc<Session> {
         let record = request.record.first_chunk();
         let timeout_ms = record.map_or(0, |bytes| i32::from_be_bytes(*bytes));
@@ -167,7 +169,7 @@ impl Pipeline {
         self.sessions.track(id, timeout_ms, self.now_ms())
     }
 
-    /// A client of that learner is back. False if its session is over.
+    /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
     pub fn revalidate_remote(&self, link: LinkId, id: SessionId, timeout_ms: i32) -> bool {
         let known = self.sessions.get(id);
         let Some(session) = known.filter(|s| !s.is_closing() && !s.is_local()) else {

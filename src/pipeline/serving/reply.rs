@@ -1,10 +1,10 @@
-//! The frame of a reply: its length, its header and its body.
+//! Encodes reply frames: length, header and body.
 
 use crate::ops::put;
 use crate::proto::ErrorCode;
 use crate::proto::client::ReplyHeader;
 
-/// Appends a reply frame; `body` gives the code, and after an error what it wrote is cut off.
+/// Appends a reply frame. If `body` returns an error code, the bytes that it wrote are discarded.
 pub(super) fn put_reply(
     out: &mut Vec<u8>,
     xid: i32,
@@ -31,7 +31,7 @@ pub(super) fn error_of(mut reply: &[u8]) -> Option<ErrorCode> {
     (header.err != ErrorCode::OK).then_some(header.err)
 }
 
-/// A reply of nothing but its header.
+/// A reply with only a header.
 pub(super) fn header_frame(xid: i32, zxid: i64, err: ErrorCode) -> Vec<u8> {
     let mut out = 16i32.to_be_bytes().to_vec();
     put(&mut out, &ReplyHeader { xid, zxid, err });

@@ -1,5 +1,5 @@
-//! What the server does when its role changes: who is served, whose sessions it looks after, and what its tree says of the
-//! members. Answers to the subclasses of `ZooKeeperServer`.
+//! Role transitions: which clients are served, which sessions are tracked, and what the tree says about the membership.
+//! Corresponds to the subclasses of Java's `ZooKeeperServer`.
 
 use crate::ids::{Epoch, LinkId, SessionId, Zxid};
 use crate::membership::Membership;
@@ -10,11 +10,11 @@ use crate::pipeline::{Pipeline, wall_ms};
 use crate::session::Owner;
 use crate::tree::{Tree, path};
 
-/// The data version of `/zookeeper/config`, for ever.
+/// The data version of `/zookeeper/config`, which never changes.
 const CONFIG_VERSION: i32 = -1;
 
 impl Pipeline {
-    /// Not every server that takes part has clients.
+    /// Whether the current role accepts clients.
     pub fn serves_clients(&self) -> bool {
         match self.role() {
             Role::Idle => false,
@@ -27,12 +27,12 @@ impl Pipeline {
         self.journal.role()
     }
 
-    /// Whether sessions end here when they fall silent.
+    /// Whether this server expires global sessions.
     pub(super) fn owns_sessions(&self) -> bool {
         matches!(self.role(), Role::Alone | Role::Leading)
     }
 
-    /// Elected, and the history is committed and applied: requests become transactions of this epoch.
+    /// Starts leading this epoch. Call after the election, once the history is committed and applied.
     pub fn lead(&self, epoch: Epoch) {
         let mut tree = self.tree.write();
         tree.begin_epoch(Zxid::new(epoch, 0));
@@ -41,7 +41,7 @@ impl Pipeline {
         self.journal.lead(epoch, &mut tree);
     }
 
-    /// Follows a leader, and has the leader's history.
+    /// Starts serving as a learner. Call once the leader's history has been received.
     pub fn learn(&self, epoch: Epoch) {
         let mut tree = self.tree.write();
         tree.begin_epoch(Zxid::new(epoch, 0));
@@ -49,7 +49,7 @@ impl Pipeline {
         self.journal.learn(&mut tree);
     }
 
-    /// Still without a leader: serves clients that only read. Nothing is written, neither to the tree nor to the disk.
+    /// Starts serving read-only clients while there is no leader. Neither the tree nor the disk is written.
     pub fn serve_read_only(&self) {
         let mut tree = self.tree.write();
         self.sessions.clear();
@@ -57,7 +57,7 @@ impl Pipeline {
         self.journal.serve_read_only(&mut tree);
     }
 
-    /// No leader any more: all clients are disconnected, and look for a server that has one.
+    /// Stops serving, as when the leader is lost. All clients are disconnected and look for another server.
     pub fn rest(&self) {
         {
             let mut tree = self.tree.write();
@@ -70,8 +70,8 @@ impl Pipeline {
         }
     }
 
-    /// The node that tells who the members are. Besides by the transaction of a reconfiguration it changes here, on every
-    /// server by itself, before clients are served: with the first version, and with what an election brought.
+    /// Updates `/zookeeper/config`. Apart from reconfig transactions, the znode changes only here, locally on each
+    /// server before clients are served: for the initial configuration, and for one learned in an election.
     pub fn set_configuration(&self, membership: &Membership) {
         let mut tree = self.tree.write();
         if let Some(node) = tree.find(path::CONFIG) {
@@ -86,7 +86,7 @@ impl Pipeline {
         }
     }
 
-    /// Alone again, with the tree that is there now.
+    /// Resumes standalone mode with the current tree.
     pub(in crate::pipeline) fn resume_alone(&self) {
         let mut tree = self.tree.write();
         let at = tree.applied_zxid();
@@ -107,7 +107,7 @@ impl Pipeline {
         }
     }
 
-    /// A learner heard of a session. If its client has moved since, the timeout of its new connection counts.
+    /// A learner reported a session as alive. If the client has moved since, the timeout of its new connection is kept.
     pub fn touch_remote(&self, link: LinkId, id: SessionId, timeout_ms: i32) {
         if let Some(session) = self.sessions.get(id) {
             if session.has_other_owner(Owner::Link(link)) {

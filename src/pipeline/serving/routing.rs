@@ -1,4 +1,4 @@
-//! A request goes where its opcode says: answered on the spot, judged for a transaction, or refused.
+//! Dispatches a request by opcode: served immediately, prepared as a transaction, or rejected.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,7 @@ use crate::proto::{ErrorCode, OpCode};
 use crate::session::Owner;
 use crate::tree::Tree;
 
-/// Requests that a server without a leader refuses. It can end its own local sessions.
+/// Requests that a read-only server rejects. Such a server can still close its own local sessions.
 fn asks_for_a_leader(op: OpCode) -> bool {
     match op {
         OpCode::SYNC | OpCode::CHECK => true,
@@ -79,7 +79,7 @@ impl Pipeline {
         }
         uncounted.1 += u64::from(route != Route::Refused);
         match route {
-            // Java's leader looks for the owner with reads as with writes.
+            // Java's leader checks the session owner for reads as well as writes.
             Route::Read(_) if self.role() == Role::Leading && has_moved(state) => {
                 state.close_in_turn();
             }
@@ -92,7 +92,7 @@ impl Pipeline {
             Route::Read(Read::Sync) if self.role() == Role::Learning => {
                 self.sync_at_leader(client, state, batch, header.xid, body, large);
             }
-            // A member without a leader must not answer it either.
+            // A member without a leader must not serve a sync as a plain read either.
             Route::Read(Read::Sync) if self.role() != Role::Alone => {
                 self.sync_here(client, state, batch, header.xid, body, large);
             }
@@ -105,7 +105,7 @@ impl Pipeline {
                 if bytes >= ops::LONG_READ_BYTES
                     || !state.finds_room(bytes, &self.connections.heavy_readers)
                 {
-                    // The thread that applies transactions has no time for it: that may be the one of a link.
+                    // Too expensive for the applying thread, which may be a link's thread.
                     state.has_long_read = true;
                     uncounted.1 -= 1;
                     return;
@@ -125,7 +125,7 @@ impl Pipeline {
                 self.submit(client, state, batch, (header.xid, op), body, large);
             }
             Route::Identity => self.identify(client, state, header, body),
-            // Only servers send it.
+            // Only servers may issue this.
             Route::Refused if header.op == OpCode::DELETE_CONTAINER => state.close_in_turn(),
             Route::Refused => {
                 state.answer_in_turn(&header_frame(header.xid, -1, ErrorCode::UNIMPLEMENTED));
@@ -165,7 +165,7 @@ impl Pipeline {
         self.refuse(state, batch, xid, ErrorCode::THROTTLED_OP);
     }
 
-    /// Answers with an error that needs no transaction, in the session's order.
+    /// Responds, in request order, with an error that needs no transaction.
     #[cold]
     pub(super) fn refuse(
         &self,
@@ -188,7 +188,7 @@ impl Pipeline {
         }
     }
 
-    /// A member refuses a write itself if the ACL forbids it (`enableEagerACLCheck`).
+    /// With `enableEagerACLCheck`, a member rejects a write locally if the ACL forbids it.
     fn refuses_early(
         &self,
         state: &State,
@@ -235,7 +235,7 @@ impl Pipeline {
             return self.refuse(state, batch, xid, ErrorCode::SYSTEM_ERROR);
         }
         if self.role() == Role::ReadOnly {
-            // All other writes were refused before.
+            // All other writes were rejected earlier.
             return self.refuse(state, batch, xid, ErrorCode::NOT_READ_ONLY);
         }
         if let Some(code) = self.refuses_early(state, batch, op, body) {
@@ -266,7 +266,7 @@ impl Pipeline {
             let forwarding = ops::Forwarding::of(op, body, &state.ids);
             self.upstream.weighs(number, forwarding.weight);
             let is_extended = forwarding.is_extended && self.rules.extensions.are_served();
-            // The identities are sent along with each request.
+            // The identities are forwarded with each request.
             let ids = state.ids.iter().map(|id| id.scheme.len() + id.id.len());
             let bytes = body.len() + ids.sum::<usize>();
             let forwarded = self.upstream.is_under_way(bytes);
@@ -276,7 +276,7 @@ impl Pipeline {
                 number,
                 since: batch.now,
                 held: held_forwarded(batch.place.take(), large, forwarded),
-                // Of a multi the client sees what the leader made of each part.
+                // For a multi, the client sees the leader's result for each operation.
                 refused_as: refused_as.filter(|_| op != Write::Multi),
                 asked: is_extended.then(|| body.into()),
                 bytes: body.len(),
@@ -286,7 +286,7 @@ impl Pipeline {
         let time = *batch.wall_ms.get_or_insert_with(wall_ms);
         let seemed_open = makes(Mistake::ClosingAskedEarly) && !session.is_closing();
         let Some(prep) = self.prep(&mut batch.preparing) else {
-            // The role ended, and the connection is about to.
+            // The role has ended, and the connection is about to be closed.
             return state.kill();
         };
         let session_error = match op {
@@ -298,7 +298,7 @@ impl Pipeline {
             session: session.id,
             session_error,
             ephemeral_error: refused_as.or(session_error),
-            // Learners would take a negative one for the number of a write that they sent.
+            // A learner would mistake a negative cxid for the number of one of its forwarded writes.
             cxid: xid & i32::MAX,
             op,
             body,
@@ -331,7 +331,7 @@ impl Pipeline {
         }
     }
 
-    /// Answers one read from the tree as it is. Returns its cost, as [`ops::answer_bytes`] counts it.
+    /// Serves one read from the current tree. Returns the cost, in the units of [`ops::answer_bytes`].
     #[expect(clippy::too_many_arguments)]
     pub(super) fn answer(
         &self,
@@ -370,10 +370,11 @@ impl Pipeline {
         if matches!(op, Read::SetWatches | Read::SetWatches2)
             && error_of(&out[start..]) == Some(ErrorCode::QUOTA_EXCEEDED)
         {
-            // Clients do not look at the answer, and would miss what they watch. Another server may have room for it.
+            // Clients ignore this response and would silently miss events. Another server may have room for the
+            // watches.
             tracing::warn!(remote = %client.remote, "closing a connection: it brings too many watches");
             out.truncate(start);
-            // The client does not bring these watches again.
+            // Still send the events that fired: the client will not register these watches again.
             out.extend_from_slice(&events);
             state.finish();
             return 0;

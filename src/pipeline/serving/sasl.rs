@@ -1,6 +1,6 @@
-//! SASL of clients: who may authenticate, and what becomes of those that fail.
+//! Client SASL: the accepted mechanism, and the handling of failed authentication.
 //!
-//! Answers to `ZooKeeperSaslServer`, `SaslServerCallbackHandler` and `ZooKeeperServer.processSasl`.
+//! Corresponds to Java's `ZooKeeperSaslServer`, `SaslServerCallbackHandler` and `ZooKeeperServer.processSasl`.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ use crate::sasl::{Accounts, gssapi, nonce};
 #[derive(Clone, Debug)]
 pub struct SaslSettings {
     pub mechanism: Mechanism,
-    /// Users that may do everything (`superUser.*`).
+    /// Users with all permissions (`superUser.*`).
     pub super_users: Vec<String>,
     /// A client that fails stays connected without an identity (`allowSaslFailedClients`).
     pub lets_failed_go_on: bool,
 }
 
-/// One for all clients, as on the JVM: they do not say which one they use.
+/// One mechanism for all clients, as in Java, because clients do not say which one they use.
 #[derive(Clone, Debug)]
 pub enum Mechanism {
     DigestMd5(Accounts),
@@ -29,20 +29,20 @@ pub enum Mechanism {
         acceptor: Arc<Acceptor>,
         names: Arc<LocalNames>,
     },
-    /// There are accounts, and `fips-mode` does not let them prove themselves by MD5.
+    /// Accounts are configured, but `fips-mode` forbids DIGEST-MD5.
     RefusedByFips,
 }
 
-/// That of a connection, between two tokens.
+/// A connection's SASL state between two tokens.
 #[derive(Debug)]
 pub(in crate::pipeline) enum Exchange {
     DigestMd5(Box<digest_md5::Server>),
     Gssapi(Box<gssapi::Server>),
 }
 
-/// The result of a token.
+/// The result of processing a token.
 pub(super) enum Step {
-    /// The next token is the other side's.
+    /// Send this challenge and wait for the client's next token.
     Challenge(Vec<u8>),
     Proved(Proved),
     Failed(Failure),
@@ -50,9 +50,9 @@ pub(super) enum Step {
 
 pub(super) struct Proved {
     pub answer: Option<Vec<u8>>,
-    /// Its identities.
+    /// The authentication id.
     pub authentication: String,
-    /// As whom it acts.
+    /// The authorization id: the user that the client acts as.
     pub user: String,
     pub ids: Vec<Id>,
 }
@@ -74,7 +74,8 @@ pub(super) enum Failure {
 }
 
 impl SaslSettings {
-    /// `exchange` is that of the connection: begun by a token, ended by a proof or a failure. `now_ms` since 1970.
+    /// Processes one token. `exchange` is the connection's state: set by the first token, cleared on success or
+    /// failure. `now_ms` is Unix time.
     pub(super) fn step(&self, exchange: &mut Option<Exchange>, token: &[u8], now_ms: i64) -> Step {
         let stepped = match (exchange.take(), &self.mechanism) {
             (Some(Exchange::DigestMd5(server)), Mechanism::DigestMd5(accounts)) => {
@@ -149,7 +150,7 @@ impl SaslSettings {
         ids
     }
 
-    /// How a client is told that it failed; `None`: it is not, and goes on.
+    /// The error to send after failed authentication. `None`: no error is sent, and the client stays connected.
     pub(super) fn error_for_failed(&self, enforced_schemes: &[String]) -> Option<ErrorCode> {
         if enforced_schemes.iter().any(|one| one == scheme::SASL) {
             Some(ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH)

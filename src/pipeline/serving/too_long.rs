@@ -1,5 +1,6 @@
-//! Requests that are longer than `jute.maxbuffer`. They are read past, and none of them is kept: a client whose connection
-//! closed would send the same again on its next one, for ever. There is nothing of the kind in Java.
+//! Requests longer than `jute.maxbuffer`. They are read and discarded without being buffered, and get an error
+//! response: if the connection were closed, the client would reconnect and resend the request forever. Java has no
+//! equivalent.
 
 use std::sync::atomic::Ordering;
 
@@ -12,19 +13,19 @@ use crate::pipeline::Pipeline;
 use crate::proto::client::{MultiHeader, RequestHeader};
 use crate::proto::{ErrorCode, OpCode};
 
-/// A longer one costs its connection all the same.
+/// A request longer than this closes the connection anyway.
 pub(super) const READ_PAST_MAX: usize = 128 << 20;
-/// How much of it is kept until the log has told which request it was.
+/// Bytes buffered from the start of the request, to identify it in the log.
 pub(super) const SEEN_BYTES: usize = 4096;
 
-/// How much of such a request is still to come.
+/// An oversized request and its bytes still to be discarded.
 pub(in crate::pipeline) struct TooLong {
     xid: i32,
     left: usize,
 }
 
 impl Pipeline {
-    /// The limit for the frame at the front of `input`: only a multiRead of ClickHouse has more than `jute.maxbuffer`.
+    /// The size limit for the frame at the front of `input`. Only ClickHouse's multiRead may exceed `jute.maxbuffer`.
     #[cold]
     pub(super) fn long_bytes_max(&self, client: &Client, input: &[u8]) -> usize {
         let mut frame = input.get(HEADER_LEN..).unwrap_or_default();
@@ -36,7 +37,7 @@ impl Pipeline {
         }
     }
 
-    /// `beginning` is what came of it: [`SEEN_BYTES`] or more, or all.
+    /// `beginning` is the part of the request received so far: at least [`SEEN_BYTES`], or the whole request.
     #[cold]
     pub(super) fn begin_too_long(
         &self,
@@ -72,7 +73,8 @@ impl Pipeline {
         }
     }
 
-    /// Gives back what is behind it in the input, and then answers it.
+    /// Discards the request's bytes and returns the input that follows them. Responds once the whole request is
+    /// consumed.
     pub(super) fn read_past<'a>(
         &self,
         client: &Client,
@@ -94,14 +96,14 @@ impl Pipeline {
         }
         if is_past {
             state.too_long = None;
-            // Clients tell their users of it, and do not try again.
+            // Clients report this error to the application and do not retry.
             self.refuse(state, batch, xid, ErrorCode::BAD_ARGUMENTS);
         }
         behind
     }
 }
 
-/// A client takes the answer to setWatches for granted, and would miss what it watches.
+/// Whether an error response is safe. Clients assume that setWatches succeeds, and would silently miss events.
 fn is_answered(op: OpCode) -> bool {
     match ops::route(op) {
         Route::Read(Read::SetWatches | Read::SetWatches2) => false,
@@ -110,7 +112,7 @@ fn is_answered(op: OpCode) -> bool {
     }
 }
 
-/// As people know it: setData.
+/// The opcode's name in camel case, such as setData.
 fn name_of(op: OpCode) -> String {
     let text = op.to_string().to_lowercase();
     let mut words = text.split('_');
@@ -123,7 +125,7 @@ fn name_of(op: OpCode) -> String {
     name
 }
 
-/// Of a multi the first one.
+/// The request's path. For a multi, the path of the first operation.
 fn path_of(op: OpCode, mut body: &[u8]) -> &str {
     if matches!(op, OpCode::MULTI | OpCode::MULTI_READ) {
         let _ = jute::read::<MultiHeader>(&mut body);

@@ -1,5 +1,5 @@
-//! What this server asks its leader, and who waits for the answers beside the queues of connections. A leader's own clients
-//! wait for their syncs here as well. All of it ends with the role.
+//! Requests forwarded to the leader, and the waiters that are not in a connection's queue. Syncs from a leader's own
+//! clients wait here too. All of this state is cleared when the role ends.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI32, AtomicU32, AtomicUsize, Ordering};
@@ -17,74 +17,76 @@ use crate::mistake::{Mistake, makes};
 use crate::proto::OpCode;
 use crate::session::Session;
 
-/// The way to the leader.
+/// The channel to the leader.
 pub trait Forward: Send + Sync {
-    // Called under the tree's read lock and a client's: must only queue.
+    // Called under the tree's read lock and a client's lock, so it must only enqueue.
     fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]);
     fn revalidate(&self, session: SessionId, timeout_ms: i32);
 
-    /// Sends what was queued. Called without a lock.
+    /// Sends the queued requests. Called with no lock held.
     fn flush(&self);
 }
 
 pub struct Upstream {
-    /// `None`: no ensemble.
+    /// Unset on a standalone server.
     forward: OnceLock<Arc<dyn Forward>>,
     numbers: Numbers,
-    /// Writes that wait for the leader.
+    /// Writes that are waiting for the leader.
     writes: Arc<AtLeader>,
-    /// The sum of [`Waiting::weights`], changed under their lock.
+    /// The sum of [`Waiting::weights`], updated under that lock.
     weight: AtomicUsize,
     waiting: Mutex<Waiting>,
 }
 
-/// Numbers for the requests that go to the leader. Their transactions carry them, and tell by them whose answer they are.
+/// Numbers for forwarded requests. A transaction carries the number, which matches it to its request.
 ///
-/// Those of clients do not tell: with a new connection they may begin anew, while what was asked over the one before is
-/// still under way, here or from another server. No two servers give the same number, and none is a client's own.
+/// Client xids cannot be used: they may restart on a new connection while requests from the previous connection are
+/// still in flight, through this server or another. No two servers assign the same number, and none collides with a
+/// client's xid.
 struct Numbers {
     server: u32,
     next: AtomicU32,
-    /// The leader is done with all numbers up to this one. Changed under the tree's write lock.
+    /// The leader has processed all numbers up to this one. Updated under the tree's write lock.
     done: AtomicI32,
 }
 
 #[derive(Default)]
 struct Waiting {
-    /// Handshakes whose new session the leader does not have yet.
+    /// Handshakes waiting for the leader to create their session.
     opening: HashMap<SessionId, Arc<Client>, RandomState>,
-    /// Handshakes whose old session the leader is asked about, in the order of asking.
+    /// Handshakes waiting for the leader to revalidate their session, in request order.
     resuming: HashMap<SessionId, VecDeque<Question>, RandomState>,
-    /// Syncs that the leader has not answered, oldest first.
-    /// Those of a learner's clients count as under way, even if their connection ends.
+    /// Syncs that the leader has not acknowledged, oldest first. Those from a learner's clients count as outstanding
+    /// even if their connection closes.
     syncing: VecDeque<(Asker, Option<Forwarded>)>,
-    /// Clients whose sync the leader has answered, until this server has applied everything before it.
+    /// Clients whose sync the leader has acknowledged, waiting for this server to apply all earlier transactions.
     synced: VecDeque<Arc<Client>>,
-    /// On a leader: for each sync that the quorum was not told of yet, the last transaction before it.
+    /// On a leader: for each sync not yet passed to the quorum, the last zxid prepared before the sync.
     asking: Vec<Zxid>,
-    /// Sessions heard of since the leader was last told.
+    /// Sessions touched since the last report to the leader.
     touched: Vec<Arc<Session>>,
-    /// Numbers and weights of writes that may cost the leader more than their length, or whose connection has ended.
+    /// Number and extra weight of each write that may cost the leader more than its length, or whose connection has
+    /// closed.
     weights: VecDeque<(i32, usize)>,
 }
 
-/// On whose behalf the leader was asked.
+/// The origin of a request to the leader.
 pub(super) enum Asker {
     Client(Arc<Client>),
-    /// An observer that is served here, for a client of its own.
+    /// An observer served by this follower, on behalf of one of the observer's clients.
     Observer(LinkId),
 }
 
-/// The leader is asked whether a session is valid.
+/// A pending session revalidation.
 pub(super) struct Question {
     pub asker: Asker,
     pub timeout_ms: i32,
-    /// The end of the session was applied here since, so it is over whatever the leader answers.
+    /// The session's close was applied here in the meantime, which overrides the leader's response.
     pub has_ended: bool,
 }
 
 impl Numbers {
-    /// Clients count from 0 up.
+    /// Client xids count up from 0, so server-assigned numbers have the top bit set.
     const OF_SERVERS: u32 = 1 << 31;
     const COUNTER_BITS: u32 = 23;
 
@@ -97,26 +99,27 @@ impl Numbers {
         (number as u32 ^ (Self::OF_SERVERS | self.server)) >> Self::COUNTER_BITS == 0
     }
 
-    /// The counter of the last number that was given.
+    /// The counter value of the last assigned number.
     fn last(&self) -> i32 {
         self.next.load(Ordering::Relaxed).wrapping_sub(1) as i32
     }
 
-    /// Whether this server gave the number, and the leader is not done with it.
+    /// Whether this server assigned the number and the leader has not processed it yet.
     fn is_under_way(&self, number: i32) -> bool {
         self.is_ours(number)
             && Self::is_up_to(number, self.last())
             && !Self::is_up_to(number, self.done.load(Ordering::Relaxed))
     }
 
-    /// Whether `number` was given no later than `other`. The counter goes round.
+    /// Whether `number` was assigned no later than `other`, allowing for wraparound.
     fn is_up_to(number: i32, other: i32) -> bool {
         other.wrapping_sub(number) & (1 << (Self::COUNTER_BITS - 1)) == 0
     }
 }
 
 impl Upstream {
-    /// `server` as in the ids of its sessions. The clock makes numbers differ over restarts.
+    /// `server` is the top byte of this server's session ids. Seeding from the clock makes numbers differ across
+    /// restarts.
     pub(in crate::pipeline) fn new(server: u8, wall_ms: i64) -> Upstream {
         Upstream {
             forward: OnceLock::new(),
@@ -136,7 +139,7 @@ impl Upstream {
         assert!(is_first, "a server joins its ensemble once");
     }
 
-    /// To be called when the role ends.
+    /// Call when the role ends.
     pub(super) fn forget(&self) {
         let mut waiting = self.waiting.lock();
         *waiting = Waiting::default();
@@ -145,7 +148,7 @@ impl Upstream {
         self.numbers.done.store(last, Ordering::Relaxed);
     }
 
-    /// To the leader; whoever asked waits in the queue of its connection.
+    /// Forwards a request to the leader. The caller tracks the pending response in the connection's queue.
     pub(super) fn request(
         &self,
         session: SessionId,
@@ -159,7 +162,7 @@ impl Upstream {
         }
     }
 
-    /// A write, and the number that its transaction will have.
+    /// Forwards a write. Returns the number that its transaction will carry.
     pub(super) fn write(
         &self,
         session: SessionId,
@@ -176,7 +179,7 @@ impl Upstream {
         number
     }
 
-    /// The write of this number counts as so many more bytes until it is delivered, even if its connection ends before.
+    /// Charges `weight` extra bytes for this write until it is delivered, even if its connection closes first.
     pub(super) fn weighs(&self, number: i32, weight: usize) {
         if weight > 0 && self.numbers.is_under_way(number) {
             let mut waiting = self.waiting.lock();
@@ -185,12 +188,12 @@ impl Upstream {
         }
     }
 
-    /// Whether a transaction with this number may be the write of a client here.
+    /// Whether a transaction with this number may belong to a local client's write.
     pub(super) fn may_have_asked(&self, number: i32) -> bool {
         self.numbers.is_ours(number) || makes(Mistake::NumbersOfClients)
     }
 
-    /// A transaction with this number is applied. The leader is done with earlier writes as well.
+    /// Call when the transaction with this number is applied. That implies that all earlier writes are done too.
     pub(super) fn delivered(&self, number: i32) {
         if !self.numbers.is_under_way(number) {
             return;
@@ -208,14 +211,14 @@ impl Upstream {
         }
     }
 
-    /// Sends all requests that were queued.
+    /// Sends all queued requests.
     pub(super) fn flush(&self) {
         if let Some(forward) = self.forward.get() {
             forward.flush();
         }
     }
 
-    /// Something of so many bytes waits for the leader as long as this is held.
+    /// Counts a request of this size as waiting for the leader until the guard is dropped.
     pub(super) fn is_under_way(&self, bytes: usize) -> Forwarded {
         Forwarded::new(&self.writes, bytes)
     }
@@ -236,7 +239,7 @@ impl Upstream {
         self.request(session, 0, OpCode::CREATE_SESSION, &body, &[]);
     }
 
-    /// Whose handshake this session was created for; none if it was a local one until now.
+    /// Takes the client whose handshake created this session. `None` for the upgrade of a local session.
     pub(super) fn opened(&self, session: SessionId) -> Option<Arc<Client>> {
         self.waiting.lock().opening.remove(&session)
     }
@@ -249,7 +252,7 @@ impl Upstream {
         });
     }
 
-    /// Asks the leader about the session of an observer's client.
+    /// Revalidates a session with the leader on behalf of an observer.
     pub fn revalidate_for_observer(
         &self,
         link: LinkId,
@@ -260,7 +263,7 @@ impl Upstream {
         self.revalidate(Asker::Observer(link), id, timeout_ms, pass_on);
     }
 
-    /// The lock keeps the order here that of the way to the leader.
+    /// Sends under the lock, so that the queue order matches the order on the wire.
     fn revalidate(&self, asker: Asker, id: SessionId, timeout_ms: i32, ask: impl FnOnce()) {
         let question = Question {
             asker,
@@ -272,7 +275,7 @@ impl Upstream {
         ask();
     }
 
-    /// The end of this session is applied. That may overtake the leader's answer that it is valid.
+    /// Call when a closeSession is applied. The close may overtake the leader's response that the session is valid.
     pub(super) fn session_ended(&self, id: SessionId) {
         let mut waiting = self.waiting.lock();
         for question in waiting.resuming.get_mut(&id).into_iter().flatten() {
@@ -280,7 +283,7 @@ impl Upstream {
         }
     }
 
-    /// The oldest question about this session.
+    /// Takes the oldest pending revalidation for this session.
     pub(super) fn revalidated(&self, id: SessionId) -> Option<Question> {
         let mut waiting = self.waiting.lock();
         let asked = waiting.resuming.get_mut(&id)?;
@@ -298,19 +301,20 @@ impl Upstream {
         });
     }
 
-    /// Passes an observer's sync on.
+    /// Forwards an observer's sync.
     pub fn sync_for_observer(&self, link: LinkId, pass_on: impl FnOnce()) {
         self.sync_for(Asker::Observer(link), None, pass_on);
     }
 
-    /// The lock keeps the order here that of the way to the leader.
+    /// Sends under the lock, so that the queue order matches the order on the wire.
     fn sync_for(&self, asker: Asker, under_way: Option<Forwarded>, ask: impl FnOnce()) {
         let mut waiting = self.waiting.lock();
         waiting.syncing.push_back((asker, under_way));
         ask();
     }
 
-    /// On a leader, whose quorum has to be asked: `last` was made before.
+    /// Registers a sync on a leader, which must confirm it with the quorum. `last` is the last zxid prepared before the
+    /// sync.
     pub(super) fn sync_here(&self, client: &Arc<Client>, last: Zxid) {
         let mut waiting = self.waiting.lock();
         waiting
@@ -319,14 +323,14 @@ impl Upstream {
         waiting.asking.push(last);
     }
 
-    /// Of each sync that a leader's own clients ask for, what was made before it. For the quorum, which has to know of them
-    /// before anything is proposed that was made behind them.
+    /// Takes, for each new sync from a leader's own clients, the last zxid prepared before that sync. The quorum must
+    /// learn of a sync before any later transaction is proposed.
     pub fn take_syncs(&self) -> Vec<Zxid> {
         std::mem::take(&mut self.waiting.lock().asking)
     }
 
-    /// The leader's answer to the oldest sync. Gives back the observer that it is for, if it is for one. For a client
-    /// [`super::Pipeline::synced`] follows.
+    /// Handles the leader's response to the oldest sync. Returns the observer's link if an observer asked. For a
+    /// client, [`super::Pipeline::synced`] follows.
     pub fn sync_answered(&self) -> Option<LinkId> {
         let mut waiting = self.waiting.lock();
         match waiting.syncing.pop_front()?.0 {
@@ -336,19 +340,19 @@ impl Upstream {
         None
     }
 
-    /// The client with the oldest answered sync.
+    /// Takes the client with the oldest acknowledged sync.
     pub(super) fn next_synced(&self) -> Option<Arc<Client>> {
         self.waiting.lock().synced.pop_front()
     }
 
-    /// The leader is told of it with the next answer to a ping.
+    /// Queues the session for the next ping response to the leader.
     pub(super) fn touched(&self, session: &Arc<Session>) {
         if session.mark_touched() {
             self.waiting.lock().touched.push(session.clone());
         }
     }
 
-    /// The sessions to list in the answer to the leader's ping.
+    /// Takes the sessions to list in the response to the leader's ping.
     pub fn take_touched(&self) -> Vec<(SessionId, i32)> {
         let touched = std::mem::take(&mut self.waiting.lock().touched);
         touched

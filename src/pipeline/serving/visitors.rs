@@ -1,5 +1,5 @@
-//! Whose sessions are whose: each client that has one, with its address and its identities, for whoever asks the log who
-//! changed something. Transactions do not tell it, and could not without being other than Java's.
+//! The client log: maps each session to its client's address and identities, so that an operator can tell from the
+//! transaction log which client made a change. Transactions cannot carry this without diverging from Java's format.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use crate::auth::Id;
 use crate::ids::SessionId;
 use crate::logging;
 
-/// The memory for clients that wait to be written down. While the disk takes nothing, more are not noted.
+/// Memory limit for entries waiting to be written. While the disk is stalled, further entries are dropped.
 const WAITING_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Default)]
@@ -18,10 +18,10 @@ pub struct Visitors {
     waiting: Mutex<Waiting>,
 }
 
-/// Their lines are made later, so that nobody waits for that.
+/// Lines are formatted later, off the request path.
 #[derive(Default)]
 struct Waiting {
-    /// Session, address, and the users that the client proved to be, if any.
+    /// Session, address, and the authenticated users, if any.
     clients: Vec<(SessionId, SocketAddr, String)>,
     bytes: usize,
 }
@@ -34,7 +34,7 @@ impl Visitors {
         }
         let mut users = String::new();
         for (n, Id { scheme, id }) in ids.iter().filter(|id| is_user(id)).enumerate() {
-            // Behind the name stands the hash of the password.
+            // Omit the password hash that follows the name.
             let user = match id.split_once(':') {
                 Some((user, _)) if **scheme == *"digest" => user,
                 _ => id,
@@ -47,7 +47,7 @@ impl Visitors {
         waiting.clients.push(client);
     }
 
-    /// A line for each client that was noted since the last call.
+    /// Returns one line for each client recorded since the last call.
     pub fn take(&self) -> String {
         let waiting = std::mem::take(&mut *self.waiting.lock());
         let mut lines = String::new();
@@ -58,7 +58,7 @@ impl Visitors {
     }
 }
 
-/// Every connection has an address.
+/// Excludes the `ip` identity, which every connection has.
 fn is_user(id: &Id) -> bool {
     *id.scheme != *"ip"
 }

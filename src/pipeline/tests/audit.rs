@@ -1,4 +1,4 @@
-//! What gets into the audit log.
+//! The contents of the audit log.
 
 use super::member::{LINK, Server, client_of};
 use super::*;

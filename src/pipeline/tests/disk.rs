@@ -1,4 +1,4 @@
-//! Who writes, and who applies: with a real log.
+//! Which thread writes and which applies, with a real log.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn log(dir: &std::path::Path) -> (Log, storage::State) {
         .split()
 }
 
-/// Runs the disk's thread beside `work`, and stops it. Returns what the log holds then.
+/// Runs the sync thread for the duration of `work`. Returns the zxids in the log afterwards.
 fn with_disk(rig: &Rig, work: impl FnOnce()) -> Vec<i64> {
     let dir = tempfile::tempdir().unwrap();
     let (log, _state) = log(dir.path());
@@ -43,7 +43,7 @@ fn with_disk(rig: &Rig, work: impl FnOnce()) -> Vec<i64> {
     zxids
 }
 
-/// A test that fails ends, too.
+/// Stops the journal on drop, so that a failing test does not hang.
 pub(super) struct Stop<'a>(pub &'a Pipeline);
 
 impl Drop for Stop<'_> {
@@ -52,7 +52,7 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// A session, and the answer to its handshake is taken off the wire: it may arrive some time after the phase changed.
+/// Opens a session and consumes the connect response, which may arrive some time after the phase changes.
 pub(super) fn opened(rig: &Rig) -> Peer {
     let peer = rig.peer();
     rig.send(&peer, &connect());
@@ -66,7 +66,7 @@ pub(super) fn wait_until(mut done: impl FnMut() -> bool) {
     }
 }
 
-/// What ends the wait is the other limit.
+/// So long that another limit always ends the wait.
 const FOR_EVER_MS: u64 = 3_600_000;
 
 #[test]
@@ -96,7 +96,7 @@ fn a_lone_writer_is_answered_before_its_task_goes_on() {
     let rig = Rig::new();
     let written = with_disk(&rig, || {
         let peer = opened(&rig);
-        // The disk's thread may hold the log still, or look at it once a second: then it is the one that writes.
+        // The sync thread may still hold the log, or take it in its once-a-second check. Then that write is not inline.
         let at_once = (0..200).filter(|xid| {
             rig.pipeline.journal.disk_takes(Duration::from_micros(10));
             rig.send(&peer, &create(*xid, "/n-", 2));
@@ -129,7 +129,7 @@ fn many_writers_get_one_history_and_their_answers_in_order() {
                         let burst: Vec<u8> =
                             (xid..xid + 10).flat_map(|x| create(x, "/n-", 2)).collect();
                         rig.send(&peer, &burst);
-                        // Sometimes alone with the log, sometimes not.
+                        // Alternate between being the only writer and competing with others.
                         if xid % 50 == 0 {
                             let due = xid as usize;
                             wait_until(|| {
@@ -162,7 +162,7 @@ fn what_was_accepted_is_finished_when_it_stops() {
     let before = rig.pipeline.tree().last_zxid().0;
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _state) = log(dir.path());
-    // The session of the rig never saw a disk: the log continues behind it.
+    // The rig's session was never logged, so add a placeholder for the log to continue from.
     log.append(before, &group_of(before, 0)).unwrap();
     let burst: Vec<u8> = (0..1000).flat_map(|x| create(x, "/n-", 2)).collect();
     rig.send(&peer, &burst);
@@ -219,7 +219,7 @@ fn a_nearly_full_disk_lets_in_who_deletes() {
     let after = rig.connected();
     let asked = [create(3, "/d", 0), get(4, "/a"), delete(5, "/a")].concat();
     rig.send(&after, &asked);
-    // As the clients' `deleteall` does.
+    // As the CLI's `deleteall` does.
     rig.send(&after, &delete_together(6, "/b"));
     rig.disk();
     let answers = [(3, REFUSED), (4, OK), (5, OK), (6, OK)];
@@ -238,7 +238,7 @@ fn a_nearly_full_disk_lets_in_who_deletes() {
     assert_eq!(rig.answers(&before), [(1, OK), (1, OK), (1, OK), (2, OK)]);
 }
 
-/// A multi of one part.
+/// A multi with a single delete.
 fn delete_together(xid: i32, path: &'static str) -> Vec<u8> {
     let record = DeleteRequest {
         path: Text::from(path),
@@ -270,7 +270,7 @@ fn what_gathers_for_the_disk_counts_as_written() {
     assert!((20..100).contains(&taken), "{taken}");
 }
 
-/// Members that are brought up to date need it; but without space nobody can write.
+/// Lagging members need the log, but on a full disk no write can succeed.
 #[test]
 fn a_disk_without_space_keeps_no_log_for_others() {
     let mut server = Server::leader();

@@ -1,4 +1,4 @@
-//! Events that are handed out together: those of a group, and thousands of one transaction for many connections.
+//! Batched watch events: those of one group, and thousands from one transaction to many connections.
 
 use std::task::Waker;
 
@@ -18,7 +18,7 @@ fn watching(rig: &Rig, path: &'static str, mode: i32) -> Peer {
     peer
 }
 
-/// One transaction that changes the data of these nodes in turn.
+/// A multi of `count` setData operations that cycles through `paths`.
 fn sets(xid: i32, paths: &[&'static str], count: usize) -> Vec<u8> {
     framed(|out| {
         let op = OpCode::MULTI;
@@ -36,7 +36,7 @@ fn sets(xid: i32, paths: &[&'static str], count: usize) -> Vec<u8> {
     })
 }
 
-/// Everything it is sent, and the paths of events; an answer is "".
+/// Drains the output. Returns its size and the path of each event, with "" for a response.
 fn told(peer: &Peer) -> (usize, Vec<String>) {
     peer.client.flush();
     while peer.client.next(Waker::noop(), false) == Next::SendOn {
@@ -123,7 +123,7 @@ const BELOW: [&str; 10] = [
     "/0/x", "/1/x", "/2/x", "/3/x", "/4/x", "/5/x", "/6/x", "/7/x", "/8/x", "/9/x",
 ];
 
-/// Each change is for another group of connections than the one before.
+/// Each change has a different audience than the previous one.
 #[test]
 fn who_watches_nearly_the_same_as_others_hears_of_everything() {
     let rig = Rig::new();
@@ -147,7 +147,7 @@ fn who_watches_nearly_the_same_as_others_hears_of_everything() {
     assert_eq!(told(&one).1, ["/3/x"].repeat(600));
 }
 
-/// It has to be found out for each of many long access lists who may hear.
+/// The recipients must be computed separately for each of many long ACLs.
 #[test]
 fn who_hears_of_too_much_is_disconnected() {
     let rig = Rig::new();
@@ -175,7 +175,7 @@ fn who_hears_of_too_much_is_disconnected() {
     rig.answers(&writer);
     let one = watching(&rig, "/0", PERSISTENT);
     let all: Vec<Peer> = (0..2000).map(|_| watching(&rig, "/", RECURSIVE)).collect();
-    // Of the first events each connection gets a copy.
+    // The first events are copied to each connection.
     let paths = [&["/open"; 10][..], &ABOVE].concat();
     rig.send(&writer, &sets(2, &paths, paths.len()));
     rig.disk();
@@ -184,7 +184,7 @@ fn who_hears_of_too_much_is_disconnected() {
     assert_eq!(told(&one).1, ["/0"]);
 }
 
-/// Creates "/a" with an access list of one entry, which takes long to read.
+/// Creates "/a" with an ACL whose single entry is slow to parse.
 fn with_long_entry(rig: &Rig) -> Peer {
     let peer = rig.connected();
     let id = Id {

@@ -1,4 +1,4 @@
-//! ClickHouse Keeper's extensions as their clients see them: byte by byte.
+//! ClickHouse Keeper's extensions as clients see them on the wire.
 
 use super::*;
 use crate::ops::keeper::Reach;
@@ -8,7 +8,7 @@ use crate::proto::client::{
 };
 
 impl Rig {
-    /// The bodies of the answers so far; each has to be a success.
+    /// The bodies of the responses so far. Each response must be a success.
     fn bodies(&self, peer: &Peer) -> Vec<Vec<u8>> {
         peer.client.flush();
         let sent = std::mem::take(&mut *peer.wire.0.lock());
@@ -67,7 +67,7 @@ fn a_client_finds_out_by_nodes_that_are_in_no_tree() {
         ["api_version", "feature_flags", "max_request_size"]
     );
 
-    // A node that somebody made is the only one of its name.
+    // A real znode shadows the virtual one of the same name.
     rig.send(&peer, &create(3, "/keeper", 0));
     rig.disk();
     rig.answers(&peer);
@@ -160,7 +160,7 @@ fn the_nodes_that_are_in_no_tree_are_neither_removed_nor_missing() {
     );
 }
 
-/// Curator and Kazoo make a path by creating those of its nodes that do not exist.
+/// Curator and Kazoo create a path by creating each ancestor that does not exist.
 #[test]
 fn an_application_can_make_its_path_below_a_node_keeper() {
     let rig = Rig::new();
@@ -358,7 +358,7 @@ fn who_does_not_ask_for_them_has_the_multi_read_of_java() {
             put(out, &MultiHeader::END);
         })
     };
-    // A client that only walks past the flags has not read them.
+    // Listing the flags znode does not count as reading the flags.
     rig.send(
         &peer,
         &request(
@@ -381,7 +381,7 @@ fn bytes(hex: &str) -> Vec<u8> {
     digits.chunks(2).map(byte).collect()
 }
 
-/// As an engine of ClickHouse 26.11 asks, and answers that it understands.
+/// Requests recorded from a table engine of ClickHouse 26.11, and responses that the engine accepts.
 #[test]
 fn what_was_recorded_of_clickhouse_is_answered_as_it_was() {
     let rig = Rig::new();
@@ -414,7 +414,7 @@ fn each_record_has_the_bytes_of_clickhouse_keeper() {
         "00000001 78 00000001 0000001f 00000005 776f726c64 00000006 616e796f6e65";
     const END: &str = "ffffffff 01 ffffffff";
     let (any, names) = ("ff".repeat(56), "00000001 00000001 62");
-    // The operation, its body, and the answer. A path in the answer stands for the Stat of that node.
+    // Opcode, request body and response. A path in the response stands for that znode's Stat.
     let records = [
         (501, format!("{A} ffffffff"), String::new()),
         (502, format!("{A} {DATA_AND_ACL} 00000000"), A.to_owned()),
@@ -461,7 +461,8 @@ fn each_record_has_the_bytes_of_clickhouse_keeper() {
             } else {
                 14
             };
-            // As in Java, each create with a Stat is answered as create2. ClickHouse reads it by its request.
+            // As in Java, every create with a Stat is reported as create2. ClickHouse parses the result by its own
+            // request.
             let answered = if *op < 500 { 15 } else { *op };
             let (asked, answer) = match is_part {
                 false => (format!("00000001 {op:08x} {body}"), answer.clone()),
@@ -534,7 +535,7 @@ fn who_has_no_right_to_a_part_of_a_tree_lists_the_rest_and_removes_nothing() {
     assert_eq!(rig.answers(&peer), expected);
 }
 
-/// Who watches is told of each node that goes, and of none that was there already.
+/// A watcher gets an event for each removed znode, and none for a createIfNotExists of an existing znode.
 #[test]
 fn watches_see_what_was_done() {
     let rig = Rig::new();

@@ -1,4 +1,4 @@
-//! What one thread cannot show: requests that overtake each other between two locks.
+//! Races that a single thread cannot show: requests that overtake each other between two locks.
 
 use super::member::LINK;
 use super::*;
@@ -58,7 +58,7 @@ fn no_ephemeral_outlives_its_session() {
     );
 }
 
-/// While a local session expires, an ephemeral makes it known to all: one of the two is first, and decides.
+/// A local session's expiry races with its upgrade. Exactly one of the two wins.
 #[test]
 fn a_local_session_expires_or_becomes_known() {
     let (mut expired, mut known) = (0, 0);
@@ -94,7 +94,7 @@ fn a_local_session_expires_or_becomes_known() {
     );
 }
 
-/// The last connection may be served before the second one has ended the first.
+/// The third connection may be served before the second has closed the first.
 #[test]
 fn a_read_waits_for_earlier_writes_if_two_connections_resume_at_once() {
     let mut answered = 0;
@@ -122,7 +122,7 @@ fn a_read_waits_for_earlier_writes_if_two_connections_resume_at_once() {
     assert_eq!(answered, SEEDS, "one connection is left each time");
 }
 
-/// The connection of a session that has ended would get no answers, and nothing would close it.
+/// A connection to an expired session would get no responses, and nothing would close it.
 #[test]
 fn a_local_session_that_expires_while_it_is_resumed_leaves_no_connection() {
     for seed in 0..SEEDS {

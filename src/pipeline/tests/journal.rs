@@ -1,4 +1,4 @@
-//! What a member proposes, writes and delivers, and by whom it is written.
+//! What a member proposes, logs and delivers, and which thread writes.
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ fn the_end_of_a_role_forgets_what_was_asked_and_keeps_what_is_logged() {
     assert!(leader.told.proposed.lock().is_empty());
     assert_eq!(leader.pipeline().outstanding(), 0);
     assert_eq!(leader.pipeline().role(), Role::Idle);
-    // Under the next leader it turns out to be committed.
+    // Under the next leader, the logged transaction turns out to be committed.
     leader.pipeline().learn(Epoch(2));
     leader.deliver(&logged[0]);
     assert!(leader.pipeline().tree().get("/logged").is_some());
@@ -113,7 +113,7 @@ fn who_brings_few_proposals_writes_them_while_the_disk_is_quick() {
         learner.pipeline().journal.append(&txns[..1]),
         Wake::WriteHere
     );
-    // There is something to write already, by whoever said that he would.
+    // A write is already pending, which the first caller has undertaken to flush.
     assert_eq!(learner.pipeline().journal.append(&txns[1..2]), Wake::Disk);
     learner.write();
     assert_eq!(
@@ -180,7 +180,7 @@ fn jobs_are_taken_out_from_among_groups() {
     assert_eq!(server.commit().len(), 1, "the group is left");
 }
 
-/// How often something was measured.
+/// The number of samples in each metric.
 fn counts(server: &Server) -> [u64; 4] {
     let metrics = &server.pipeline().stats.metrics;
     [
@@ -216,12 +216,12 @@ fn what_is_caught_up_with_is_not_measured() {
     leader.rig.send(&peer, &connect());
     let txns = leader.commit();
     let mut learner = Server::new();
-    // Sent by the leader before it says that this server is up to date.
+    // Sent by the leader before UPTODATE.
     learner.follow(&txns);
     assert_eq!(counts(&learner)[..3], [0, 0, 0]);
 }
 
-/// Notes the last counter of each group that is delivered.
+/// Records the last zxid of each delivered group.
 #[derive(Default)]
 struct Delivered(Mutex<Vec<i64>>);
 
@@ -243,7 +243,7 @@ fn a_long_history_is_written_in_groups_and_its_end_is_read_from_the_log() {
     let (pipeline, delivered) = (learner.rig.pipeline.clone(), Delivered::default());
     let mut receive = |zxids: std::ops::RangeInclusive<i64>| {
         for zxid in zxids.map(Zxid) {
-            // One MiB with its length.
+            // One MiB including the length prefix.
             let mut bytes = vec![0; (1 << 20) - 4];
             bytes[12..20].copy_from_slice(&zxid.0.to_be_bytes());
             let bytes = bytes.into();

@@ -1,4 +1,4 @@
-//! A leader and its clients: what is answered when, who is refused, and when it has to go.
+//! A leader and its clients: when responses are sent, which requests are rejected, and when the leader steps down.
 
 use super::member::*;
 use super::*;
@@ -41,7 +41,7 @@ fn a_leaders_own_sync_waits_for_what_others_may_have_seen() {
     leader.commit();
     assert_eq!(leader.rig.answers(&reader), [(1, OK)]);
     leader.rig.send(&writer, &create(1, "/a", 0));
-    // A quorum of the others may commit it before this server's own disk is done.
+    // The followers may commit the write before this server's own disk has finished.
     leader
         .rig
         .send(&reader, &[sync(2), get(3, "/a"), sync(4)].concat());
@@ -51,7 +51,7 @@ fn a_leaders_own_sync_waits_for_what_others_may_have_seen() {
     assert_eq!(answers, [(2, OK), (3, OK), (4, OK)]);
 }
 
-/// All in one write, and applied at once: each read sees what was written before it, and nothing that comes later.
+/// All requests are sent and applied together. Each read sees the earlier writes and none of the later ones.
 #[test]
 fn a_leaders_own_sync_may_have_writes_behind_it() {
     let mut leader = Server::leader();
@@ -122,7 +122,7 @@ fn a_late_report_from_its_old_place_leaves_a_session_its_new_timeout() {
     assert_eq!(peer.client.session().unwrap().timeout_ms(), 20_000);
 }
 
-/// As Java's leader refuses reads: whoever reads there could miss what the session did elsewhere.
+/// Java's leader rejects such reads too: the client could miss what the session did on another server.
 #[test]
 fn a_session_that_moved_reads_nothing_at_its_old_place() {
     let mut leader = Server::leader();
@@ -251,7 +251,7 @@ fn a_leader_does_not_run_far_ahead_of_its_quorum() {
         }
     }
     assert!(leader.pipeline().is_busy());
-    // A part of a group is committed first.
+    // Commit part of a group first.
     let second = leader.told.proposed.lock()[1].clone();
     leader.deliver(&second);
     assert!(!leader.pipeline().is_busy());

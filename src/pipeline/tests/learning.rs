@@ -1,4 +1,4 @@
-//! A learner and its clients: what it asks the leader, and which of the leader's transactions answers whom.
+//! A learner and its clients: what is forwarded to the leader, and how transactions are matched to requests.
 
 use super::member::*;
 use super::*;
@@ -43,7 +43,7 @@ fn others_transactions_answer_nothing() {
     leader.rig.send(&other, &connect());
     learner.follow(&leader.commit());
     leader.rig.answers_to_connect(&other);
-    // The same cxid, of another session.
+    // The same cxid, from another session.
     leader.rig.send(&other, &create(1, "/b", 0));
     learner.follow(&leader.commit());
     assert!(learner.rig.answers(&peer).is_empty());
@@ -126,7 +126,7 @@ fn a_client_that_comes_back_waits_for_the_leaders_word() {
         Next::Close,
         "replaced"
     );
-    // An answer that nobody waits for is nothing.
+    // An unexpected response is ignored.
     learner.pipeline().revalidated(id, true);
 }
 
@@ -160,7 +160,7 @@ fn a_session_keeps_its_new_timeout_when_its_beginning_is_applied_late() {
     assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 20_000)]);
 }
 
-/// The leader takes the timeout of the last report, and the client may be silent for longer than the old one.
+/// The leader uses the last reported timeout, and the client may stay silent for longer than the old one.
 #[test]
 fn a_report_with_the_old_timeout_is_corrected_when_the_session_is_resumed() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
@@ -174,7 +174,7 @@ fn a_report_with_the_old_timeout_is_corrected_when_the_session_is_resumed() {
     assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 20_000)]);
 }
 
-/// Transactions may overtake the leader's answer, above all at a follower that passes both on to an observer.
+/// Transactions may overtake the leader's response, especially on a follower that relays both to an observer.
 #[test]
 fn a_session_that_ends_while_the_leader_is_asked_is_not_resumed() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
@@ -231,7 +231,7 @@ fn a_learner_refuses_by_its_own_lists_what_the_leader_need_not_hear_of() {
     server.rig.send(&peer, &closed_to_all(2, "/a"));
     let zxid = server.commit().last().unwrap().zxid;
     assert_eq!(server.rig.answers(&peer), [(1, OK), (2, OK)]);
-    // A leader makes no transaction of it either.
+    // A leader creates no transaction for such a request either.
     server.rig.send(&peer, &create(3, "/a/b", 0));
     server.write();
     assert_eq!(pipeline.tree().last_zxid(), zxid);
@@ -247,7 +247,7 @@ fn a_learner_refuses_by_its_own_lists_what_the_leader_need_not_hear_of() {
     server.rig.send(&peer, &create(4, "/a/b", 0));
     assert_eq!(server.rig.answers(&peer), [(4, ErrorCode::NO_AUTH.0)]);
     assert!(server.upstream.requests.lock().is_empty());
-    // What it cannot judge goes to the leader.
+    // A request that the learner cannot check is forwarded.
     server.rig.send(&peer, &create(5, "/nowhere/b", 0));
     assert_eq!(server.upstream.requests.lock().len(), 1);
 }
@@ -279,10 +279,10 @@ fn a_learner_takes_on_no_more_than_fits_on_the_way_to_its_leader() {
     assert!(!pipeline.is_busy());
 }
 
-/// The zxid in the answer to a read, for a client that comes back and has seen `seen`.
+/// The zxid in a read response to a client that reconnects having seen `seen`.
 fn told_to(server: &Server, session: SessionId, seen: Zxid) -> Zxid {
     let mut hello = greeting(session, 4000, false);
-    // Behind the length of the frame and the version of the protocol.
+    // After the frame length and the protocol version.
     hello[8..16].copy_from_slice(&seen.0.to_be_bytes());
     let peer = server.rig.peer();
     server.rig.send(&peer, &hello);
@@ -295,7 +295,7 @@ fn told_to(server: &Server, session: SessionId, seen: Zxid) -> Zxid {
     Zxid(header.zxid)
 }
 
-/// Java's learners refuse a client that has seen it. Java's leader tells it.
+/// Java's learners reject a client that has seen this zxid, although Java's leader sends it.
 #[test]
 fn the_beginning_of_an_epoch_is_told_only_to_who_has_seen_it() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());

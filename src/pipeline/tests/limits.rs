@@ -1,4 +1,4 @@
-//! What one connection cannot make grow.
+//! Limits on the resources that one connection can use.
 
 use std::time::Instant;
 
@@ -40,7 +40,7 @@ fn who_wants_to_be_everybody_is_sent_away() {
     let refused = (-4, ErrorCode::AUTH_FAILED.0);
     assert_eq!(rig.answers(&peer).last(), Some(&refused));
 
-    // A leader takes as many as a connection can have.
+    // A leader accepts as many identities as a connection can have.
     let ids = peer.client.state().ids.clone();
     let ids: Vec<_> = ids.iter().map(crate::auth::Id::to_wire).collect();
     let mut packet = bytes::BytesMut::new();
@@ -49,7 +49,7 @@ fn who_wants_to_be_everybody_is_sent_away() {
     assert_eq!(packet.authinfo.unwrap().len(), ids.len());
 }
 
-/// When others have waited for long enough.
+/// Processes `input` with the time slice already used up.
 fn receive_late(rig: &Rig, peer: &Peer, input: &[u8], takes_long: bool) -> Received {
     let began = Instant::now() - 2 * HELD_MAX;
     let mut batch = Batch::new(rig.pipeline.tree.read(), began, None);
@@ -66,13 +66,13 @@ fn receive_late(rig: &Rig, peer: &Peer, input: &[u8], takes_long: bool) -> Recei
 fn who_asks_for_much_lets_others_have_their_turn() {
     let rig = Rig::new();
     let peer = rig.connected();
-    // How many of 20 requests are answered.
+    // How many of 20 requests are consumed.
     let taken = |frame: &[u8], takes_long| {
         let received = receive_late(&rig, &peer, &frame.repeat(20), takes_long);
         received.consumed / frame.len()
     };
     assert_eq!(taken(&get(1, "/"), false), LOOK_EVERY - 1);
-    // Behind one that may have taken long the clock is looked at at once.
+    // After a potentially slow request, the clock is checked immediately.
     assert_eq!(taken(&get(1, "/"), true), 0);
     let ephemerals = GetEphemeralsRequest {
         prefix_path: Text::from("/"),
@@ -81,7 +81,7 @@ fn who_asks_for_much_lets_others_have_their_turn() {
     assert_eq!(taken(&ephemerals, false), 1);
 }
 
-/// Whether the thread has to look at its sockets after this request, if it takes so long.
+/// Whether the thread must poll its sockets after this request, if the request takes `time`.
 fn holds_thread(rig: &Rig, peer: &Peer, frame: &[u8], time: std::time::Duration) -> bool {
     let mut batch = Batch::new(rig.pipeline.tree.read(), Instant::now() - time, None);
     let state = &mut peer.client.state();
@@ -100,7 +100,7 @@ fn costly_requests_of_a_thread_count_together() {
     assert!((0..4).any(|_| holds_thread(&rig, &peer, &count, HELD_MAX / 3)));
 }
 
-/// Children of the root, with names of 4000 bytes.
+/// Creates children of the root with 4000-byte names.
 fn create_long_names(rig: &Rig, peer: &Peer, count: usize) {
     for node in 0..count {
         let anyone = vec![(31, "world", "anyone")];
@@ -144,7 +144,7 @@ fn requests_of_any_kind_that_are_slow_form_the_line_and_join_it() {
     assert!(first.took_long && !first.needs_thread);
     let received = slowly();
     assert_eq!(received.consumed, get(1, "/").len() * (LOOK_EVERY - 1));
-    // On a busy machine the whole turn may be over by then.
+    // On a busy machine the whole time slice may be over by then.
     assert!(received.needs_thread || received.took_long);
 }
 
@@ -182,7 +182,7 @@ fn an_access_list_that_stands_for_a_long_one_waits_in_the_line_of_its_thread() {
     assert!(!waits(1));
 }
 
-/// All of it would be answered at once, while others wait.
+/// All queued reads would be served at once, blocking other clients.
 #[test]
 fn what_takes_long_is_not_piled_up_behind_a_write() {
     let rig = Rig::new();
@@ -196,7 +196,7 @@ fn what_takes_long_is_not_piled_up_behind_a_write() {
     assert_eq!(peer.client.queued(), 1, "the write");
 }
 
-/// A leader may take long to answer them, and what it is asked for shares one connection.
+/// The leader may be slow to respond, and all forwarded requests share one connection.
 #[test]
 fn long_syncs_are_not_piled_up() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
@@ -220,7 +220,7 @@ fn long_syncs_are_not_piled_up() {
     assert_eq!(received.consumed, long.len());
 }
 
-/// As it comes from a socket, of which little is kept: how much at most.
+/// Feeds `bytes` in small chunks, as a socket would. Returns the peak size of the receive buffer.
 fn send_in_pieces(rig: &Rig, peer: &Peer, bytes: &[u8]) -> usize {
     let (mut unread, mut wanted, mut kept) = (Vec::new(), 0, 0);
     for piece in bytes.chunks(1000) {
@@ -256,7 +256,7 @@ fn a_request_that_is_too_long_is_refused_and_its_session_lives() {
     assert_eq!(rig.pipeline.tree().get("/a").unwrap().data_len(), 1);
 }
 
-/// It reads a whole block of rows, or a whole queue, with one request.
+/// ClickHouse reads a whole block of rows, or a whole queue, in one request.
 #[test]
 fn a_multi_read_of_clickhouse_may_be_longer_than_other_requests() {
     let rig = Rig::new();
@@ -288,7 +288,7 @@ fn a_multi_read_of_clickhouse_may_be_longer_than_other_requests() {
     assert_eq!(outcome(OpCode::MULTI, OpCode::CHECK, 200), read_past);
 }
 
-/// Its end may come in pieces of any length, and none of them is the beginning of a frame.
+/// The rest of the request may arrive in chunks of any length, none of which starts a frame.
 #[test]
 fn what_is_read_past_is_not_waited_for() {
     let rig = Rig::new();
@@ -323,13 +323,13 @@ fn what_is_far_too_long_or_has_to_be_done_costs_the_connection() {
     assert!(!begin(OpCode::SET_DATA, 200 << 20));
     assert!(!begin(OpCode::SET_WATCHES, 2 << 20));
     assert!(!begin(OpCode::AUTH, 2 << 20));
-    // The length alone says it.
+    // The length prefix alone is enough to close the connection.
     let peer = rig.connected();
     rig.pipeline.receive(&peer.client, b"ruok", None);
     assert!(!peer.client.state().is_open());
 }
 
-/// A client that moves here with its watches takes it for granted that they are set.
+/// A client that reconnects with its watches assumes that they are set.
 #[test]
 fn who_cannot_watch_again_what_it_watched_is_sent_away() {
     let rig = Rig::of(Settings {
@@ -352,7 +352,7 @@ fn who_cannot_watch_again_what_it_watched_is_sent_away() {
     rig.send(&many, &[watches(1000), get(1, "/")].concat());
     assert_eq!(rig.answers(&many), []);
     assert!(!many.client.state().is_open());
-    // The same behind a write.
+    // The same after a write.
     let many = rig.connected();
     rig.send(&many, &create(1, "/a", 0));
     rig.disk();
@@ -549,7 +549,7 @@ fn syncs_count_at_a_learner_although_their_client_hangs_up() {
     assert_eq!(learner.pipeline().outstanding_bytes(), 0);
 }
 
-/// Such a multi may delete ten times as many nodes as a single removal.
+/// Such a multi may delete ten times as many znodes as a single removal.
 #[test]
 fn a_learner_sends_fewer_multis_if_they_have_many_removals() {
     let sent = |removals| {

@@ -1,4 +1,4 @@
-//! Sessions that only one server of an ensemble knows.
+//! Local sessions.
 
 use super::member::{LINK, Server, error_of, has_ended};
 use super::*;
@@ -25,7 +25,7 @@ pub(super) fn leader_and_learner(upgrades: bool) -> (Server, Server) {
     (leader, learner)
 }
 
-/// A client with a session that only this server knows.
+/// Connects a client with a local session.
 pub(super) fn client_of(server: &Server) -> (Peer, Arc<Session>) {
     let peer = server.rig.peer();
     server.rig.send(&peer, &connect());
@@ -36,7 +36,7 @@ pub(super) fn client_of(server: &Server) -> (Peer, Arc<Session>) {
     (peer, session)
 }
 
-/// What the learner asked for comes to the leader, and what the leader made of it comes back. The codes.
+/// Forwards the learner's requests, commits them and delivers them back. Returns the error codes.
 fn pass_through(learner: &mut Server, leader: &mut Server) -> Vec<i32> {
     learner.pass_on(LINK, leader);
     let txns = leader.commit();
@@ -44,13 +44,13 @@ fn pass_through(learner: &mut Server, leader: &mut Server) -> Vec<i32> {
     txns.iter().map(error_of).collect()
 }
 
-/// Session's operations that went to the leader.
+/// The opcodes forwarded to the leader.
 fn sent_up(learner: &Server) -> Vec<OpCode> {
     let requests = learner.upstream.requests.lock();
     requests.iter().map(|(_, _, op, _)| *op).collect()
 }
 
-/// A multi of one persistent and one ephemeral node.
+/// A multi that creates a persistent znode and a second one, optionally ephemeral.
 fn multi(xid: i32, ephemeral: bool) -> Vec<u8> {
     let part = |path, flags| create(0, path, flags)[12..].to_vec();
     framed(|out| {
@@ -64,7 +64,7 @@ fn multi(xid: i32, ephemeral: bool) -> Vec<u8> {
     })
 }
 
-/// The codes of a multi's parts.
+/// The error codes of a multi's results.
 fn parts(peer: &Peer) -> Vec<i32> {
     peer.client.flush();
     let sent = std::mem::take(&mut *peer.wire.0.lock());
@@ -134,7 +134,7 @@ fn an_ephemeral_makes_it_known_to_all_first() {
         assert_eq!(tree.session_timeout(session.id), Some(4000));
         assert_eq!(tree.ephemerals_of(session.id).count(), 1);
     }
-    // It is known once and for all; the leader hears that it lives.
+    // The upgrade happens only once, and the session is now reported to the leader.
     learner.rig.send(&peer, &create(8, "/f", EPHEMERAL));
     assert_eq!(sent_up(&learner), [OpCode::CREATE]);
     assert_eq!(
@@ -160,7 +160,7 @@ fn the_same_on_a_leader() {
 fn what_makes_it_known_is_nobodys_answer() {
     let (mut leader, mut learner) = leader_and_learner(true);
     let (peer, _) = client_of(&learner);
-    // With the cxid of the transaction that makes it known.
+    // Use the same cxid as the upgrade transaction.
     learner.rig.send(&peer, &create(0, "/e", EPHEMERAL));
     learner.pass_on(LINK, &leader);
     let txns = leader.commit();
@@ -176,11 +176,11 @@ fn without_upgrades_it_owns_no_ephemerals() {
     let refused = ErrorCode::EPHEMERAL_ON_LOCAL_SESSION.0;
     let (peer, session) = client_of(&learner);
     learner.rig.send(&peer, &create(1, "/e", EPHEMERAL));
-    // The leader has a reason of its own; the client hears that of its server.
+    // The leader rejects with a different error. The client gets the learner's error.
     let expired = ErrorCode::SESSION_EXPIRED.0;
     assert_eq!(pass_through(&mut learner, &mut leader), [expired]);
     assert_eq!(learner.rig.answers(&peer), [(1, refused)]);
-    // Not so in a multi: Java passes on what the leader says of each part.
+    // Except in a multi: Java passes on the leader's result for each operation.
     learner.rig.send(&peer, &multi(2, true));
     pass_through(&mut learner, &mut leader);
     assert_eq!(parts(&peer), [OK, expired]);
@@ -200,7 +200,7 @@ fn without_upgrades_it_owns_no_ephemerals() {
 fn its_end_is_no_transaction_and_has_its_turn() {
     let (mut leader, mut learner) = leader_and_learner(true);
     let (peer, session) = client_of(&learner);
-    // What comes behind the end is not looked at.
+    // Requests after the close are ignored.
     let frames = [create(1, "/a", 0), close(2), create(3, "/e", EPHEMERAL)];
     learner.rig.send(&peer, &frames.concat());
     assert_eq!(sent_up(&learner), [OpCode::CREATE]);
@@ -225,7 +225,7 @@ fn a_client_that_does_not_wait_for_the_end_leaves_nothing_behind() {
 
 #[test]
 fn the_end_behind_an_upgrade_is_everybodys() {
-    // ZOOKEEPER-3471: taken for the end of a local session, it left the ephemeral to the leader's patience.
+    // ZOOKEEPER-3471: the close was treated as local, so the ephemeral stayed until the leader expired the session.
     let (mut leader, mut learner) = leader_and_learner(true);
     let (peer, session) = client_of(&learner);
     let frames = [create(1, "/e", EPHEMERAL), close(2)];
@@ -250,7 +250,7 @@ fn it_expires_where_it_is_and_nobody_hears_of_it() {
     assert!(has_ended(&silent));
     assert!(sent_up(&learner).is_empty());
     assert_eq!(learner.pipeline().local_session_count(), 0);
-    // The leader's to decide.
+    // Only the leader expires a global session.
     assert!(!has_ended(&upgraded) && !session.is_closing());
 }
 
@@ -271,7 +271,7 @@ fn it_goes_on_where_it_was_and_nowhere_else() {
     let (_own, of_leader) = client_of(&leader);
     assert!(!knows(&leader, of_leader.id), "it is not the learner's");
 
-    // Known to the leader from the moment when the leader is asked to tell all.
+    // The leader knows the session as soon as it receives the upgrade request.
     learner.rig.send(&again, &create(1, "/e", EPHEMERAL));
     learner.pass_on(LINK, &leader);
     assert!(knows(&leader, session.id));

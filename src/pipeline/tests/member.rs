@@ -1,4 +1,4 @@
-//! The pipeline of a member, with a driver and a leader that only remember what they were told.
+//! A member's pipeline, with a mock quorum and a mock leader that only record their calls.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -17,9 +17,9 @@ pub(super) struct Told {
     pub(super) proposed: Mutex<Vec<Txn>>,
     pub(super) durable: Mutex<Vec<i64>>,
     pub(super) before: Mutex<Vec<LogJob>>,
-    /// How often it heard that the log is late.
+    /// Number of `log_is_late` calls.
     pub(super) late: AtomicUsize,
-    /// Somebody is brought up to date from it.
+    /// Simulates a learner that is catching up from the log.
     pub(super) needs_log: AtomicBool,
 }
 
@@ -57,7 +57,7 @@ pub(super) type Request = (SessionId, i32, OpCode, Vec<u8>);
 pub(super) struct Upstream {
     pub(super) requests: Mutex<Vec<Request>>,
     pub(super) revalidations: Mutex<Vec<(SessionId, i32)>>,
-    /// Requests that are queued and not sent.
+    /// Requests that are queued but not flushed.
     pub(super) unsent: Mutex<usize>,
 }
 
@@ -148,13 +148,13 @@ impl Server {
         &self.rig.pipeline
     }
 
-    /// A turn of the log's thread.
+    /// Does the log writer's pending work.
     pub(super) fn write(&mut self) {
         let pipeline = &*self.rig.pipeline;
         pipeline.journal.write_all(&mut self.log, pipeline);
     }
 
-    /// The leader's prep, proposed, logged and committed. Gives the proposals.
+    /// Proposes, logs and commits what the leader has prepared. Returns the proposals.
     pub(super) fn commit(&mut self) -> Vec<Txn> {
         self.write();
         let txns = std::mem::take(&mut *self.told.proposed.lock());
@@ -170,7 +170,7 @@ impl Server {
         txns
     }
 
-    /// What a leader committed, here.
+    /// Logs and delivers transactions that a leader has committed.
     pub(super) fn follow(&mut self, txns: &[Txn]) {
         self.pipeline().journal.append(txns);
         self.write();
@@ -181,7 +181,7 @@ impl Server {
         self.pipeline().deliver(up_to.zxid).unwrap();
     }
 
-    /// Everything that the learner sent, as it comes to the leader.
+    /// Passes all of the learner's forwarded requests to the leader.
     pub(super) fn pass_on(&self, link: LinkId, leader: &Server) {
         let requests = std::mem::take(&mut *self.upstream.requests.lock());
         assert_eq!(*self.upstream.unsent.lock(), 0);
@@ -192,7 +192,7 @@ impl Server {
         leader.hears(link, &packets);
     }
 
-    /// The leader checks all of these requests of a learner.
+    /// Has the leader prepare all of these forwarded requests.
     pub(super) fn hears(&self, link: LinkId, packets: &[QuorumPacket]) {
         let mut time_left = std::time::Duration::MAX;
         let taken = self
@@ -214,7 +214,7 @@ pub(super) fn forwarded(session: SessionId, cxid: i32, op: OpCode, body: &[u8]) 
 
 pub(super) const LINK: LinkId = LinkId(7);
 
-/// A client of the learner, whose session exists on both.
+/// Connects a client to the learner, with a session that exists on both servers.
 pub(super) fn client_of(learner: &mut Server, leader: &mut Server) -> Peer {
     let peer = learner.rig.peer();
     learner.rig.send(&peer, &connect());

@@ -1,4 +1,4 @@
-//! The stages without sockets.
+//! Tests of the pipeline stages, without sockets.
 
 #![allow(clippy::unwrap_used)]
 
@@ -40,7 +40,7 @@ use crate::proto::client::{
 use crate::proto::{Acl, Buffer, ErrorCode, Id, OpCode, Text, Trailing};
 use crate::tree::Tree;
 
-/// Keeps what was sent.
+/// A sink that records its output.
 #[derive(Clone, Default)]
 struct Wire(Arc<Mutex<Vec<u8>>>);
 
@@ -53,7 +53,7 @@ impl Sink for Wire {
     fn end(&self) {}
 }
 
-/// One transaction, which only the log can read.
+/// A group with one dummy transaction, which can be logged but not applied.
 pub(super) fn group_of(zxid: i64, data_bytes: usize) -> Vec<u8> {
     let mut txn = vec![0; 32 + data_bytes];
     txn[12..20].copy_from_slice(&zxid.to_be_bytes());
@@ -66,7 +66,7 @@ thread_local! {
     static BEFORE_GATHERED: RefCell<Option<Box<dyn FnOnce()>>> = const { RefCell::new(None) };
 }
 
-/// Called when who writes the log has found nothing that is sealed.
+/// Hook called when the log writer has found no sealed item.
 pub(super) fn before_gathered() {
     if let Some(meanwhile) = BEFORE_GATHERED.take() {
         meanwhile();
@@ -180,7 +180,7 @@ impl Rig {
     }
 
     pub fn send(&self, peer: &Peer, mut frames: &[u8]) {
-        // Others have their turn where this takes long.
+        // `receive` may yield before it has consumed everything.
         while !frames.is_empty() {
             let received = self.pipeline.receive(&peer.client, frames, None);
             assert_ne!(received.consumed, 0);
@@ -188,7 +188,7 @@ impl Rig {
         }
     }
 
-    /// What the disk's thread does, without the disk. Returns the number of transactions.
+    /// Does the sync thread's work, without a disk. Returns the number of transactions.
     pub fn disk(&self) -> usize {
         let mut group = self.pipeline.journal.take_prepared();
         self.pipeline.finalize(&mut group);
@@ -197,13 +197,13 @@ impl Rig {
         group.txns.len()
     }
 
-    /// Takes the answer to a handshake away.
+    /// Discards the connect response.
     fn answers_to_connect(&self, peer: &Peer) {
         peer.client.flush();
         peer.wire.0.lock().clear();
     }
 
-    /// The xids and codes of the answers so far.
+    /// The xids and error codes of the responses so far.
     fn answers(&self, peer: &Peer) -> Vec<(i32, i32)> {
         peer.client.flush();
         let sent = std::mem::take(&mut *peer.wire.0.lock());
@@ -272,7 +272,7 @@ pub(crate) fn create(xid: i32, path: &'static str, flags: i32) -> Vec<u8> {
     request(xid, OpCode::CREATE, &record)
 }
 
-/// A setACL that leaves nobody a right.
+/// A setACL that revokes all permissions.
 fn closed_to_all(xid: i32, path: &'static str) -> Vec<u8> {
     let none = Acl {
         perms: 0,
@@ -313,7 +313,7 @@ pub(crate) fn ping() -> Vec<u8> {
     bare(-2, OpCode::PING)
 }
 
-/// A request of nothing but its header.
+/// A request with only a header.
 fn bare(xid: i32, op: OpCode) -> Vec<u8> {
     framed(|out| put(out, &RequestHeader { xid, op }))
 }

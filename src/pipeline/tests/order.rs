@@ -1,4 +1,4 @@
-//! The order of a session, seen from its connection.
+//! Per-session ordering, as seen by the client.
 
 use std::time::{Duration, Instant};
 
@@ -146,7 +146,7 @@ fn answers_that_nobody_takes_stop_the_reading() {
     rig.send(&peer, &request(2, OpCode::SET_DATA, &big));
     rig.disk();
     assert_eq!(rig.answers(&peer), [(1, OK), (2, OK)]);
-    // Nothing is sent between these: the second answer fills the buffer, and the third has to wait.
+    // Nothing is flushed in between: the second response fills the buffer, so the third request has to wait.
     let burst = [get(3, "/a"), get(4, "/a"), get(5, "/a")].concat();
     let received = rig.pipeline.receive(&peer.client, &burst, None);
     assert_eq!(received.consumed, burst.len() * 2 / 3);

@@ -1,4 +1,4 @@
-//! A member without a leader, for clients that only read.
+//! Read-only mode of a member without a leader.
 
 use super::member::{Server, has_ended, sync};
 use super::*;
@@ -6,7 +6,7 @@ use crate::ids::Epoch;
 use crate::pipeline::journal::Role;
 use crate::proto::client::ConnectResponse;
 
-/// It has the node `/e` of a session that all know, whose id it gives.
+/// Returns a read-only server with the ephemeral `/e`, and the id of the global session that owns the ephemeral.
 fn secluded(local_sessions: bool) -> (Server, SessionId) {
     let mut server = Server::of(Settings {
         local_sessions,
@@ -33,7 +33,7 @@ fn greeted(server: &Server, session: SessionId, read_only: bool) -> Peer {
     peer
 }
 
-/// Session and read-only flag of the answer to a handshake.
+/// The session id and the read-only flag of the connect response.
 fn answer(peer: &Peer) -> Option<(i64, bool)> {
     peer.client.flush();
     let sent = std::mem::take(&mut *peer.wire.0.lock());
@@ -78,7 +78,7 @@ fn it_serves_those_who_said_that_they_only_read() {
             (6, OK)
         ]
     );
-    // Its session is as good as any while the server is alone.
+    // The session can be resumed and closed normally while the server is read-only.
     let again = greeted(&server, SessionId(session), true);
     assert_eq!(answer(&again), Some((session, true)));
     assert!(has_ended(&modest));
@@ -95,7 +95,7 @@ fn it_writes_nothing() {
     let zxid = server.pipeline().tree().last_zxid();
     let peer = greeted(&server, SessionId::NONE, true);
     server.rig.send(&peer, &create(1, "/b", 0));
-    // Neither is a session ended that nobody can speak for now.
+    // Nor does the server expire a global session, whose liveness it cannot know.
     server.pipeline().look_at_sessions(i64::MAX / 2);
     server.write();
     assert!(server.told.proposed.lock().is_empty());
@@ -120,7 +120,7 @@ fn without_local_sessions_none_can_begin() {
     let peer = greeted(&server, SessionId::NONE, true);
     assert!(has_ended(&peer));
     assert_eq!(answer(&peer), None);
-    // One that nobody here has heard of may exist for all that is known, as Java has it.
+    // As in Java, an unknown session is assumed to be valid.
     let unknown = SessionId(0x7700);
     let peer = greeted(&server, unknown, true);
     assert_eq!(answer(&peer), Some((unknown.0, true)));
@@ -144,7 +144,7 @@ fn with_a_leader_everybody_comes_again() {
     assert_eq!(answer(&over), Some((0, false)));
 }
 
-/// Whoever comes with a session that nobody here knows may go without a word.
+/// A client that resumes an unknown session may vanish without closing it.
 #[test]
 fn sessions_that_fell_silent_are_forgotten() {
     let (mut server, _) = secluded(false);

@@ -1,4 +1,4 @@
-//! What a connection may do, and hear of.
+//! Permissions: which operations and watch events a connection is allowed.
 
 use super::*;
 use crate::proto::client::{
@@ -26,7 +26,7 @@ fn who_comes_back_hears_only_of_what_it_may_read() {
     rig.send(&peer, &request(-8, OpCode::SET_WATCHES, &watches));
     let told = rig.answers(&peer);
     let notifications = told.iter().filter(|(xid, _)| *xid == -1).count();
-    // Of the open node thrice, and of the one that is gone twice.
+    // Three for the readable znode, and two for the missing one.
     assert_eq!((notifications, told.last()), (5, Some(&(-8, OK))));
 }
 

@@ -1,4 +1,4 @@
-//! Only who leads or is alone makes transactions; and each of them answers who asked for it, and nobody else.
+//! Only a leader or a standalone server prepares transactions, and each transaction completes only its own request.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
@@ -74,7 +74,7 @@ fn nothing_is_removed_while_another_tree_takes_the_place() {
         let _stop = Stop(&rig.pipeline);
         rig.pipeline.journal.await_disk();
         let (pipeline, (tell, told)) = (rig.pipeline.clone(), channel());
-        // Done when the restore waits for the log already.
+        // This job continues once the restore is queued for the log.
         rig.pipeline.journal.log_job(Box::new(move |_| {
             wait_until(|| !pipeline.journal.queue().sealed.is_empty());
             tell.send(pipeline.remove_outdated("/container")).unwrap();
@@ -92,7 +92,7 @@ fn nothing_is_removed_while_another_tree_takes_the_place() {
     assert!(rig.pipeline.tree().get("/lock").is_none(), "of no session");
 }
 
-/// Nobody is let in who has seen more than there is; and no session goes on with what it knew.
+/// Servers reject a client that has seen a later zxid, and no session may continue with stale knowledge.
 #[test]
 fn who_has_seen_what_is_gone_begins_anew() {
     let dir = tempfile::tempdir().unwrap();
@@ -117,7 +117,7 @@ fn who_has_seen_what_is_gone_begins_anew() {
         let seen = rig.pipeline.tree().last_zxid();
         let (pipeline, (restored, is_restored)) = (rig.pipeline.clone(), channel());
         let (found, finds) = channel();
-        // Nothing is written between the restore and its answer: what is on disk then is what the next start finds.
+        // Block writes until the restore returns: the disk then holds what a restart would find.
         rig.pipeline.journal.log_job(Box::new(move |_| {
             wait_until(|| !pipeline.journal.queue().sealed.is_empty());
             pipeline.journal.log_job(Box::new(move |log| {
@@ -169,7 +169,7 @@ fn a_tree_for_which_there_is_no_space_changes_nothing() {
     });
 }
 
-/// A link may seal what gathered, with a job of its peer behind it, and bring more: that would be written first.
+/// Otherwise a link could seal the open group, queue a job behind it and append more, which would be written first.
 #[test]
 fn nothing_comes_between_what_is_sealed_and_what_gathers() {
     let mut leader = Server::leader();
@@ -183,13 +183,13 @@ fn nothing_comes_between_what_is_sealed_and_what_gathers() {
     assert!(BEFORE_GATHERED.take().is_none(), "it was called");
 }
 
-/// A member that lost its leader may still be at it when the next one has sent its tree.
+/// A member that lost its leader may still be applying transactions when the next leader's snapshot arrives.
 #[test]
 fn what_was_committed_for_one_tree_does_not_get_into_the_next() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap().id;
-    // More than is applied under one hold of the tree.
+    // More than is applied per acquisition of the tree's lock.
     for number in 0..300 {
         create_as(&leader, LINK, session, number, "/a");
     }
@@ -203,7 +203,7 @@ fn what_was_committed_for_one_tree_does_not_get_into_the_next() {
     let install = write_aside(&other, next, &learner.places).unwrap();
     let (pipeline, state) = (learner.pipeline(), &learner.state);
     std::thread::scope(|scope| {
-        // Asked for between two holds.
+        // The applying thread needs this lock between two chunks.
         let queue = pipeline.journal.queue();
         let last = txns.last().unwrap().zxid;
         scope.spawn(move || pipeline.deliver(last).unwrap());
@@ -221,7 +221,7 @@ fn what_was_committed_for_one_tree_does_not_get_into_the_next() {
     assert!(pipeline.tree().get("/a").is_none());
 }
 
-/// The session of `peer`, over a new connection to the same learner.
+/// Resumes `session` on a new connection to the same learner.
 fn resumed(learner: &Server, leader: &Server, session: SessionId) -> Peer {
     let peer = learner.rig.peer();
     learner.rig.send(&peer, &greeting(session, 4000, false));
@@ -232,7 +232,7 @@ fn resumed(learner: &Server, leader: &Server, session: SessionId) -> Peer {
     peer
 }
 
-/// Some clients count their requests anew with each connection.
+/// Some clients restart their xids on each connection.
 #[test]
 fn what_was_asked_over_an_earlier_connection_answers_nothing() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
@@ -274,7 +274,7 @@ fn a_sync_is_answered_to_whoever_asked() {
     pipeline.upstream.sync_for_observer(observer, || {});
     learner.rig.send(&peer, &member::sync(1));
     pipeline.upstream.sync_for_observer(observer, || {});
-    // The answers come before anything of them is delivered.
+    // The leader's responses arrive before anything is delivered.
     let answers = [(); 4].map(|()| pipeline.upstream.sync_answered());
     assert_eq!(answers, [Some(observer), None, Some(observer), None]);
     assert!(learner.rig.answers(&peer).is_empty());
@@ -282,7 +282,7 @@ fn a_sync_is_answered_to_whoever_asked() {
     assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
 }
 
-/// Connections are closed one after the other, when the role has ended already.
+/// Connections are closed one by one, after the role has already ended.
 #[test]
 fn a_sync_is_not_answered_while_connections_outlast_their_leader() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
@@ -295,8 +295,8 @@ fn a_sync_is_not_answered_while_connections_outlast_their_leader() {
     assert!(member::has_ended(&peer));
 }
 
-/// The thread of the one who writes may be the one that was to hear of sockets: without another the leader would learn
-/// nothing of this server's clients, and end their sessions.
+/// The stalled writer's thread may be the one that polls the sockets. Without a replacement thread, the leader would
+/// get no heartbeats for this server's clients and would expire their sessions.
 #[test]
 fn a_learner_whose_disk_stalls_goes_on_with_everything_else() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
@@ -317,7 +317,7 @@ fn a_learner_whose_disk_stalls_goes_on_with_everything_else() {
         let _stop = Stop(pipeline);
         let told = learner.told.clone();
         pipeline.journal.log_job(Box::new(move |_| {
-            // As long as the disk takes.
+            // Simulate a stalled disk.
             wait_until(|| told.late.load(Ordering::Relaxed) > 0);
             Ok(())
         }));
@@ -339,7 +339,7 @@ fn who_could_not_be_heard_is_not_silent() {
     rig.pipeline.look_at_sessions(later + 10_000);
     assert!(session(&peer).is_closing(), "once for each time");
 
-    // Clients of other servers are not heard of either while this one stands still.
+    // While the whole process is paused, heartbeats from other servers' clients are missed too.
     let (other, last) = (SessionId(7), later + 20_000);
     let other = rig.pipeline.sessions().track(other, 4000, later + 10_000);
     rig.pipeline.unheard.look(last - 5000);
@@ -351,7 +351,7 @@ fn who_could_not_be_heard_is_not_silent() {
     assert!(other.is_closing());
 }
 
-/// Its machine lost power, so that its connection stays.
+/// The client's machine lost power, so its connection stays open.
 #[test]
 fn a_disk_that_stalls_now_and_then_keeps_nobody_alive() {
     let rig = Rig::new();
@@ -363,7 +363,7 @@ fn a_disk_that_stalls_now_and_then_keeps_nobody_alive() {
         rig.pipeline.look_at_sessions(now);
         gone.is_closing()
     });
-    // A timeout of four seconds, what was lost, and a moment to be heard.
+    // The four-second timeout, plus the lost time, plus a grace period.
     assert!(
         ended.is_some_and(|second| (5..=7).contains(&second)),
         "{ended:?}"

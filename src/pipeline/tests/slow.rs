@@ -1,4 +1,4 @@
-//! Clients that take their answers slowly, or not at all.
+//! Clients that read their responses slowly, or not at all.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
@@ -9,7 +9,7 @@ use crate::proto::client::{AddWatchRequest, GetAclRequest, MultiHeader};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A socket with room for so many bytes.
+/// A socket that accepts only this many bytes.
 #[derive(Clone, Default)]
 struct Narrow(Arc<AtomicUsize>);
 
@@ -50,7 +50,7 @@ fn set(xid: i32, path: &'static str, bytes: usize) -> Vec<u8> {
     request(xid, OpCode::SET_DATA, &record)
 }
 
-/// With a node `/big` of a million bytes, and a session over a socket without room.
+/// A rig with a one-megabyte znode `/big`, and a session on a full socket.
 fn slow() -> (Rig, Arc<Client>, Narrow) {
     let rig = Rig::new();
     let (client, socket) = slow_client(&rig);
@@ -78,8 +78,8 @@ fn slow_client(rig: &Rig) -> (Arc<Client>, Narrow) {
     (client, socket)
 }
 
-/// With room for two of these clients who do not take what [`ask`] asks for, and not for three. The buffer
-/// of each has grown to four million bytes.
+/// A rig whose response budget fits two of these clients after [`ask`], but not three. Each client's buffer grows to
+/// four megabytes.
 fn crowd(clients: usize) -> (Rig, Vec<(Arc<Client>, Narrow)>) {
     let rig = Rig::of(Settings {
         memory_share_bytes: 10_000_000,
@@ -101,7 +101,7 @@ fn who_left_takes_no_room_from_others() {
     clients[..2]
         .iter()
         .for_each(|(client, _)| ask(&rig, client));
-    // Somebody may hold it for a while.
+    // The `Client` may stay referenced for a while.
     rig.pipeline.disconnect(&clients[0].0);
     ask(&rig, &clients[2].0);
     rig.send(&rig.peer(), &connect());
@@ -124,7 +124,7 @@ fn who_has_not_taken_its_answers_for_longest_makes_room_for_others() {
             .collect()
     };
     clients[..2].iter().for_each(|(client, _)| ask(client));
-    // One takes them after all, and asks again.
+    // One client reads its responses after all, and later sends more requests.
     clients[0].1.makes_room(usize::MAX);
     assert!(clients[0].0.flush_rest());
     clients[0].1.makes_room(0);
@@ -321,7 +321,7 @@ fn who_takes_nothing_after_its_session_has_ended_is_sent_away() {
     let now = Instant::now();
     assert!(!client.outstays(now, PATIENCE));
     assert!(!client.outstays(now + PATIENCE / 2, PATIENCE));
-    // It is slow, but there.
+    // The client is slow, but making progress.
     socket.makes_room(1000);
     client.flush_rest();
     assert!(!client.outstays(now + PATIENCE, PATIENCE));
@@ -401,7 +401,7 @@ fn who_speaks_while_its_thread_is_busy_is_not_silent() {
     rig.pipeline.speak_for(&client, later);
     assert!(session.expires_at_ms() > later, "its leader is told so");
 
-    // The thread is still busy, but had listened by then: nothing had come.
+    // The thread is still busy, but has polled since, and nothing had arrived.
     listens(later);
     let last = later + 10_000;
     rig.pipeline.speak_for(&client, last);
@@ -423,7 +423,7 @@ fn whose_request_does_not_come_to_its_end_makes_room_for_others() {
     };
     says(&clients[0], 1_000_000);
     says(&clients[1], 1_000_000);
-    // It came to its end, and what comes now begins later.
+    // The request is complete. The next one moves to the back of the eviction order.
     says(&clients[0], 0);
     says(&clients[0], 900_000);
     assert!(clients.iter().all(|client| client.state().is_open()));
@@ -432,7 +432,7 @@ fn whose_request_does_not_come_to_its_end_makes_room_for_others() {
     assert_eq!(open, [true, false, true]);
 }
 
-/// Sends requests as the connection's task would. Returns how many answers each group of transactions brought.
+/// Sends requests as the connection's task would. Returns the number of responses per group of transactions.
 fn in_rounds(rig: &Rig, peer: &Peer, mut rest: &[u8]) -> Vec<usize> {
     let mut rounds = Vec::new();
     while !rest.is_empty() {
@@ -459,7 +459,7 @@ fn writes_may_make_the_answers_behind_them_long() {
     let burst = [sequential.repeat(100), lists].concat();
     assert_eq!(in_rounds(&rig, &peer, &burst).iter().sum::<usize>(), 500);
 
-    // Writes that are done count no more.
+    // Completed writes are no longer charged.
     let burst = [delete(6, "/none"), get(7, "/").repeat(100)].concat();
     assert_eq!(in_rounds(&rig, &peer, &burst), [101]);
 }
@@ -502,7 +502,7 @@ fn few_checks_of_a_long_access_list_wait_behind_a_write() {
 
 #[test]
 fn a_client_that_asks_on_does_not_keep_the_thread_that_sends() {
-    /// Requests come during each send.
+    /// A sink that receives a new request during each send.
     #[derive(Clone)]
     struct Asking(Arc<Pipeline>, Arc<Mutex<Vec<Arc<Client>>>>);
     impl Sink for Asking {
@@ -612,7 +612,7 @@ fn short_multi_reads_do_not_hold_up_the_writes_behind_them() {
     assert_eq!(in_rounds(&rig, &peer, &behind_write(3).repeat(20)), [40]);
     assert_eq!(in_rounds(&rig, &peer, &behind_write(500)), [1, 1]);
 
-    // They count by their nodes, when they come and when they are answered.
+    // MultiReads are charged by the size of their znodes, both when queued and when served.
     rig.send(&writer, &set(1, "/", 1_000_000));
     rig.send(&writer, &behind_write(100));
     rig.send(&late, &behind_write(100));

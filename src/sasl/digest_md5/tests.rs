@@ -47,7 +47,7 @@ fn the_examples_of_the_rfc() {
     assert_eq!(acap.proof(""), "2f0b3d7c3c2e486600ef710726aa2eae");
 }
 
-/// The challenge of the RFC's server, with a response of this client.
+/// This client's response to the challenge in the RFC's example.
 #[test]
 fn a_client_answers_the_challenge_of_the_rfc() {
     let imap = Service {
@@ -69,14 +69,14 @@ fn a_client_answers_the_challenge_of_the_rfc() {
         ("cnonce", "OA6MHXh6VqTrRk"),
         ("digest-uri", "imap/elwood.innosoft.com"),
         ("qop", "auth"),
-        // Java's members send this field, which changes the proof.
+        // Java's quorum peers send this field, which changes the digest.
         ("authzid", "chris"),
     ] {
         assert_eq!(response.one(name), Ok(value), "{name}");
     }
 }
 
-/// The response of the RFC's client, checked by a server of that name.
+/// The response in the RFC's example, verified by a server with the same name.
 #[test]
 fn a_server_believes_the_response_of_the_rfc() {
     let imap = Service {

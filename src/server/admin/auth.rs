@@ -1,4 +1,4 @@
-//! Authenticates a command by its `Authorization` header, and checks the ACL of the root. Answers to
+//! Authenticates a command by its `Authorization` header, and checks the root znode's ACL. Corresponds to Java's
 //! `Commands.handleAuthentication` and `handleAuthorization`.
 
 use std::net::IpAddr;
@@ -64,7 +64,7 @@ pub(super) fn identities(
     Ok(ids)
 }
 
-/// A scheme and an optional credential, with one blank between.
+/// Splits the header into a scheme and an optional credential, separated by one space.
 fn parts(given: &str) -> Option<(&str, Option<&str>)> {
     let mut parts = given.trim_end_matches(' ').split(' ');
     match (parts.next(), parts.next(), parts.next()) {
@@ -73,13 +73,13 @@ fn parts(given: &str) -> Option<(&str, Option<&str>)> {
     }
 }
 
-/// The address of the client. Anybody can send `X-Forwarded-For`, so it counts only where the configuration says so.
+/// The client's address. Anyone can send `X-Forwarded-For`, so the header is only trusted if configured.
 fn address(request: &Request, trusts_forwarded_for: bool) -> IpAddr {
     let remote = request.remote.ip();
     let forwarded = request.head.last_header("x-forwarded-for");
     forwarded
         .filter(|_| trusts_forwarded_for)
-        // The proxy appends its own entry: to the existing line, or as a line of its own. So the last entry is the
+        // The proxy appends an entry, either to the existing header or as a new header, so the last entry is the
         // proxy's.
         .and_then(|list| list.rsplit(',').next())
         .and_then(|last| last.trim().parse().ok())
@@ -90,8 +90,8 @@ pub(super) fn is_super(ids: &[Id]) -> bool {
     ids.iter().any(|id| &*id.scheme == scheme::SUPER)
 }
 
-/// Whether clients with these identities are served at the ports for clients (`enforce.auth.*`). If not, they see no
-/// data here either. The super user always may, because nobody can log in by SASL over HTTP.
+/// Whether these identities would be accepted on the client port (`enforce.auth.*`). If not, they get no data over HTTP
+/// either. The super user is always accepted, because there is no SASL login over HTTP.
 pub(super) fn is_served(pipeline: &Pipeline, ids: &[Id]) -> bool {
     let providers = &pipeline.rules().providers;
     may_come(&pipeline.settings().enforced_schemes, providers, ids)
@@ -101,7 +101,7 @@ fn may_come(enforced_schemes: &[String], providers: &Providers, ids: &[Id]) -> b
     is_super(ids) || providers.satisfies_enforcement(enforced_schemes, ids)
 }
 
-/// Requires every right on the root. Each is checked by itself.
+/// Requires all permissions on the root znode. Each is checked separately.
 pub(super) fn authorize(pipeline: &Pipeline, ids: &[Id]) -> Result<(), Denied> {
     if !is_served(pipeline, ids) {
         return Err(Denied::NotAuthorized);
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(of(""), ["10.0.0.1", "10.0.0.1"]);
         let in_one = of("X-Forwarded-For: 10.0.0.9, 192.0.2.1\r\n");
         assert_eq!(in_one, ["192.0.2.1", "10.0.0.1"]);
-        // HAProxy adds a line of its own.
+        // HAProxy adds a separate header.
         let in_two = of("X-Forwarded-For: 10.0.0.9\r\nX-Forwarded-For: 192.0.2.1\r\n");
         assert_eq!(in_two, ["192.0.2.1", "10.0.0.1"]);
     }

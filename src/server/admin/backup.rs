@@ -1,5 +1,5 @@
-//! The AdminServer's `snapshot` and `restore`, in Java's format. Answers to `ZooKeeperServer.takeSnapshot` and
-//! `restoreFromSnapshot`.
+//! The AdminServer's `snapshot` and `restore` commands, in Java's snapshot format. Corresponds to Java's
+//! `ZooKeeperServer.takeSnapshot` and `restoreFromSnapshot`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Seek, SeekFrom};
@@ -26,9 +26,9 @@ pub(in crate::server) struct Backup {
     pub pipeline: Arc<Pipeline>,
     pub state: Arc<State>,
     pub storage: StorageConfig,
-    /// `None` in a member of an ensemble: it must not replace its tree.
+    /// `None` on an ensemble member, which must not replace the tree.
     pub places: Option<Places>,
-    /// Where a snapshot is stored while it is sent.
+    /// Holds snapshots during download.
     pub dir: PathBuf,
     pub limits: Limits,
     pub extended_types: bool,
@@ -39,11 +39,11 @@ pub(in crate::server) struct Backup {
 pub(super) struct Taken {
     pub zxid: Zxid,
     pub bytes: u64,
-    /// Positioned at the beginning. The file is deleted already, so closing it frees the space.
+    /// Positioned at the start. The file is already unlinked, so closing frees the space.
     pub file: Option<File>,
 }
 
-/// Only one snapshot or restore runs at a time. Frees the place when it ends.
+/// Guard that allows only one snapshot or restore at a time.
 struct AtWork<'a>(&'a AtomicBool);
 
 impl Drop for AtWork<'_> {
@@ -60,7 +60,7 @@ impl Backup {
         Ok(AtWork(&self.at_work))
     }
 
-    /// Makes a checkpoint of the current tree, and with `streaming` a snapshot in Java's format as well. Blocks.
+    /// Checkpoints the current tree. With `streaming`, also writes a snapshot in Java's format. Blocks.
     pub(super) fn take(&self, streaming: bool) -> io::Result<Taken> {
         let _at_work = self.begin()?;
         self.checkpoint()?;
@@ -74,8 +74,7 @@ impl Backup {
         })
     }
 
-    /// Writes the snapshot from the stores on disk, which have the state of one moment, while the tree goes on
-    /// changing.
+    /// Writes the snapshot from a point-in-time view of the on-disk stores, while the tree keeps changing.
     fn write_file(&self) -> io::Result<Taken> {
         let bytes = stored_bytes(&self.pipeline.tree());
         if !self.state.has_place_beside(bytes) {
@@ -90,7 +89,7 @@ impl Backup {
             .create(true)
             .truncate(true)
             .open(&path)?;
-        // Deleted while it is open: whatever happens next, its space is freed when it is closed.
+        // Unlink the open file, so that the space is freed on close whatever happens next.
         fs::remove_file(&path)?;
         let mut writer = StateWriter::new(BufWriter::with_capacity(PIECE_BYTES, file));
         let view = View::open(&self.storage).map_err(io::Error::other)?;
@@ -121,7 +120,7 @@ impl Backup {
         Ok(())
     }
 
-    /// Why this server cannot restore a snapshot, if so.
+    /// The reason why this server cannot restore a snapshot, if any.
     pub fn refuses(&self) -> Option<&'static str> {
         self.places.is_none().then_some(
             "a member of an ensemble does not take a tree that the others have not got: stop all of them, import the \

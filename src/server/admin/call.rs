@@ -1,6 +1,5 @@
-//! A client request without a socket. A change over HTTP takes the same way as that of any other client, with a session
-//! of its own that lasts for one call. So the code that checks, logs, replicates and audits requests knows nothing of
-//! HTTP.
+//! An in-process client. A write over HTTP takes the same path as any other client's, in a session that lasts for one
+//! call. The code that validates, logs, replicates and audits requests therefore knows nothing about HTTP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,10 +20,10 @@ use crate::pipeline::serving::outbox::Outbox;
 use crate::proto::client::{ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader};
 use crate::proto::{Buffer, ErrorCode, OpCode, Trailing};
 
-/// How long the session lives on when a call is stuck.
+/// Session timeout, for a call that gets stuck.
 const SESSION_MS: i32 = 10_000;
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
-/// How long to wait before trying again when too many requests are in process.
+/// Retry delay when too many requests are outstanding.
 const PAUSE: Duration = Duration::from_millis(20);
 const XID: i32 = 1;
 
@@ -40,7 +39,7 @@ pub(super) enum Failure {
     Refused(ErrorCode),
 }
 
-/// The answers from the pipeline, and the waker of the task that waits for them.
+/// The pipeline's response bytes, and the waker of the task that waits for them.
 #[derive(Clone, Default)]
 struct Answers(Arc<Mutex<(Vec<u8>, Option<Waker>)>>);
 
@@ -65,7 +64,7 @@ impl Sink for Answers {
 }
 
 impl Answers {
-    /// The next complete frame. If there is none, `waker` is called when more bytes come.
+    /// Returns the next complete frame. If there is none, `waker` is woken when more bytes arrive.
     fn take(&self, waker: &Waker) -> Option<Vec<u8>> {
         let mut inner = self.0.lock();
         inner.1 = Some(waker.clone());
@@ -77,7 +76,7 @@ impl Answers {
     }
 }
 
-/// A connection of the pipeline. Dropping it disconnects.
+/// A connection to the pipeline. Disconnects on drop.
 struct Line {
     pipeline: Arc<Pipeline>,
     client: Arc<Client>,
@@ -91,7 +90,7 @@ impl Drop for Line {
     }
 }
 
-/// Carries out one request with these identities.
+/// Executes one request with these identities.
 pub(super) async fn call(
     pipeline: &Arc<Pipeline>,
     remote: SocketAddr,
@@ -180,7 +179,8 @@ impl Line {
                 return;
             };
             rest = unread;
-            // A call has no place in the throttle's queue, so other long writes must not wait until it gets in.
+            // A call is not queued in the throttle, so release the permit: other large writes must not wait until this
+            // one is admitted.
             drop(turn.take());
             if received.needs_turn {
                 self.client.set_in_line(InLine::Waits);
@@ -203,7 +203,7 @@ impl Line {
         while self.outbox.poll_take(cx, &mut ignored).is_ready() {
             ignored.clear();
         }
-        // The wakers are set before the check below, so nothing that comes afterwards is missed.
+        // Register the wakers before checking, so that no wakeup is lost.
         let next = self.client.next(cx.waker(), false);
         let before = self.answers.take(cx.waker());
         if let Some(frame) = before {

@@ -1,9 +1,8 @@
-//! Answers the requests of the dashboard's page. Data, children and ACL lists are shown to those who may read them, by
-//! the identity in the request's `Authorization`; without one, the rights of `world:anyone` count. For changes see
-//! `edit`.
+//! The dashboard's HTTP API. Data, children and ACLs are shown only to identities that may read them, according to the
+//! request's `Authorization` header; without one, the permissions of `world:anyone` apply. For writes see `edit`.
 //!
-//! Every answer is bounded, and locks the tree no longer than a batch of requests does. The page itself is in
-//! `dashboard/page`, compiled in. Java has no dashboard.
+//! Every response is bounded, and locks the tree no longer than a batch of requests does. The page itself is compiled
+//! in from `dashboard/page`. Java has no dashboard.
 
 mod children;
 mod edit;
@@ -35,7 +34,7 @@ use history::History;
 use jute::Text;
 use sessions::Lately;
 
-/// One document, so that a single request loads all of it.
+/// A single document, so that one request loads everything.
 const PAGE: &str = concat!(
     include_str!("dashboard/page/head.html"),
     "<style>\n",
@@ -50,33 +49,33 @@ const PAGE: &str = concat!(
     include_str!("dashboard/page/tabs.js"),
     "</script>\n",
 );
-/// The page loads nothing from elsewhere, asks no other server and cannot be framed.
+/// The page loads no external resources, contacts no other server and cannot be framed.
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; \
                       img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 const NOT_SERVED: &str = "who would be turned away as a client changes nothing here";
 
 const DATA_BYTES_MAX: usize = 64 << 10;
-/// Of a longer ACL only the first entries are shown, and it is not edited here. An ACL may have megabytes.
+/// A longer ACL is shown truncated and cannot be edited. An ACL can be megabytes long.
 const ACL_BYTES_MAX: usize = 64 << 10;
 const TXNS_MAX: i64 = 100;
-/// Longer paths are cut. A path may be as long as a request.
+/// Longer paths are truncated. A path can be as long as a request.
 const PATH_BYTES_MAX: usize = 4 << 10;
 const HOT_PATHS_MAX: usize = 50;
 
 pub(super) struct Dashboard {
     status: Arc<Status>,
     trusts_forwarded_for: bool,
-    /// Clients of the secure port need a certificate.
+    /// The secure client port requires a client certificate.
     needs_certificate: bool,
     edits: bool,
     members: members::Watch,
     history: Arc<History>,
     lately: Arc<Lately>,
-    /// Only one request at a time goes through a long list or makes a long answer: the allocator keeps megabytes for each
-    /// thread that has made one. Addresses that wait take turns.
+    /// Only one request at a time scans a long list or builds a large response, because the allocator retains megabytes
+    /// for each thread that has done so. Waiting addresses are served round-robin.
     turns: Turns,
-    /// The same for the figures, which must not wait for a view that reads the disk.
+    /// The same for the metrics views, which must not wait for a view that reads the disk.
     figures: Turns,
 }
 
@@ -98,7 +97,7 @@ impl Dashboard {
         }
     }
 
-    /// `None` if the address is not one of the dashboard's.
+    /// Returns `None` if the request is not for the dashboard.
     pub async fn answer(&self, request: &Request, body: &mut Body<'_>) -> Option<Response> {
         let path = request.head.path.strip_prefix("/dashboard/api/");
         match &*request.head.method {
@@ -152,7 +151,7 @@ impl Dashboard {
         Some(shown.unwrap_or_else(|_| Response::of_status(500)))
     }
 
-    /// Whether this user could connect at the ports for clients. Nobody else reads or changes data over HTTP.
+    /// Whether this user could connect to a client port. No one else may read or write data over HTTP.
     pub fn serves(&self, request: &Request, ids: &[Id]) -> bool {
         let [plain_port, _] = self.status.client_ports();
         let needs_certificate = self.needs_certificate && plain_port < 0;
@@ -178,7 +177,7 @@ impl Dashboard {
         })
     }
 
-    /// The answer to the AdminServer's `children` command, too.
+    /// Also serves the AdminServer's `children` command.
     pub async fn children(&self, request: &Request) -> Result<Object, auth::Denied> {
         let asked = self.asked(request)?;
         let listed = children::children(asked, &self.turns, request.remote.ip()).await;
@@ -209,7 +208,7 @@ impl Dashboard {
         }
         let arguments = &request.head.arguments;
         let path = arguments.get("path").map_or("", String::as_str);
-        // The request must name the version that it changes. So of two simultaneous changes the second fails.
+        // The request must give the expected version, so that the second of two concurrent edits fails.
         let version = arguments.get("version").and_then(|text| text.parse().ok());
         let Some(version) = version else {
             let why = "the argument version is missing: that of the data, or of the list";
@@ -263,12 +262,12 @@ impl Asked {
     }
 }
 
-/// Entries of access lists that are checked for one path, while the tree is held.
+/// Limit on the ACL entries checked for one path, because the tree is locked meanwhile.
 const PATH_ENTRIES_MAX: usize = 4096;
 
-/// Whether these identities could find the path by listing nodes from the root on: a path reveals the names of all
-/// nodes above it. If one of those is gone, its ACL is unknown, and only the super user sees the path. The same
-/// holds if their ACLs together are too long.
+/// Whether these identities could discover the path by listing children from the root down. A path reveals the names of
+/// all its ancestors. If an ancestor was deleted, its ACL is unknown, and only the super user sees the path. The same
+/// applies if the ancestors' ACLs have too many entries in total.
 fn may_find(tree: &Tree, providers: &Providers, path: &str, ids: &[Id]) -> bool {
     let unknown = [AclEntry::new(perm::READ, scheme::SUPER, "")];
     let ends = path.match_indices('/').map(|(at, _)| at);
@@ -288,7 +287,7 @@ fn may_find(tree: &Tree, providers: &Providers, path: &str, ids: &[Id]) -> bool 
     })
 }
 
-/// As text: a browser's numbers would lose digits.
+/// A string, because JavaScript numbers would lose precision.
 fn hex(number: i64) -> String {
     format!("0x{number:x}")
 }
@@ -340,8 +339,8 @@ fn overview(asked: &Asked) -> Object {
     out
 }
 
-/// The busiest paths of late. Only for users with every right on the root, and only paths that they could find by
-/// listing nodes.
+/// The recently busiest paths. Requires all permissions on the root, and shows only paths that the user could discover
+/// by listing children.
 fn hot(asked: &Asked) -> Object {
     let pipeline = &asked.status.pipeline;
     if !asked.may_do_everything() {
@@ -409,7 +408,7 @@ fn node(asked: &Asked) -> Object {
     let mut out = Object::default().with("path", wanted).with("stat", stat);
     let (shown, left_out) = split_acl(tree.acl(node));
     let list = shown.iter().map(|entry| {
-        // For a user with a password, the name is enough.
+        // For digest identities, show only the user name.
         let id = match (&*entry.scheme, entry.id.split_once(':')) {
             ("digest", Some((user, _))) => format!("{user}:…"),
             _ => entry.id.to_string(),
@@ -419,7 +418,7 @@ fn node(asked: &Asked) -> Object {
     let more = (!left_out.is_empty()).then(|| format!("… {} more", left_out.len()).into());
     out.put("acl", Json::List(list.chain(more).collect()));
     if left_out.is_empty() && providers.check(tree.acl(node), perm::ADMIN, &asked.ids) {
-        // The complete list, as getACL shows it to users who may change it.
+        // The complete ACL, as returned by getACL to users with the ADMIN permission.
         let whole = tree.acl(node).iter();
         let whole = whole.map(|e| format!("{}:{}:{}", e.scheme, e.id, letters(e.perms)));
         out.put("acl_text", whole.collect::<Vec<_>>().join(","));
@@ -440,7 +439,7 @@ fn node(asked: &Asked) -> Object {
     out
 }
 
-/// The entries that are shown, and those that are left out.
+/// Splits an ACL into the entries shown and those omitted.
 fn split_acl(acl: &[AclEntry]) -> (&[AclEntry], &[AclEntry]) {
     let mut bytes = 0;
     let fitting = acl.iter().take_while(|entry| {
@@ -450,7 +449,7 @@ fn split_acl(acl: &[AclEntry]) -> (&[AclEntry], &[AclEntry]) {
     acl.split_at(fitting.count())
 }
 
-/// The data as text, if it is text. The cut may fall within a character.
+/// The start of the data, as text if valid UTF-8. Tolerates truncation in the middle of a character.
 fn beginning(data: &[u8]) -> Result<&str, &[u8]> {
     let shown = &data[..data.len().min(DATA_BYTES_MAX)];
     let whole = match std::str::from_utf8(shown) {
@@ -472,8 +471,8 @@ fn letters(perms: i32) -> String {
     held.map(|(_, letter)| letter).collect()
 }
 
-/// The latest transactions of the log. Paths are only for users with every right on the root who could find them by
-/// listing nodes.
+/// The most recent transactions in the log. Paths are shown only to users who have all permissions on the root and
+/// could discover them by listing children.
 fn transactions(asked: &Asked) -> Object {
     let status = &asked.status;
     let shows_paths = asked.may_do_everything();
@@ -511,7 +510,7 @@ fn transactions(asked: &Asked) -> Object {
         .with("transactions", all)
 }
 
-/// Cuts a path that is too long to show, and appends dots.
+/// Truncates an overlong path and appends an ellipsis.
 fn cut(mut path: String) -> String {
     if path.len() > PATH_BYTES_MAX {
         path.truncate(path.floor_char_boundary(PATH_BYTES_MAX));

@@ -1,6 +1,6 @@
-//! Checks by which name the AdminServer is addressed. A malicious page in a browser that reaches this server can point
-//! its own name at this server's address, and then send requests as if they came from here. But it can only use its own
-//! name. So requests are accepted only under names that no such page can have: an address, a name that cannot be
+//! Validates the `Host` header, against DNS rebinding. A malicious page in a browser that can reach this server can
+//! point its own domain at this server's address, and then send same-origin requests. But those requests still carry
+//! the page's domain. So only hosts that such a page cannot have are accepted: an IP address, a name that cannot be
 //! registered, or one of this server's names.
 
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use crate::config::Config;
 use crate::net::http::Request;
 
-/// Endings of names that do not exist on the internet: of the machine, its network or Kubernetes.
+/// Suffixes that do not exist on the internet: for the machine, its network, or Kubernetes.
 const PRIVATE: [&str; 4] = ["localhost", "local", "internal", "svc"];
 
 pub(super) struct Hosts(Vec<String>);
@@ -38,7 +38,7 @@ impl Hosts {
     }
 
     pub fn allow(&self, request: &Request) -> bool {
-        // With TLS the browser has compared the name with the certificate.
+        // With TLS the browser has already verified the name against the certificate.
         request.is_secure || self.has(request.head.header("host").unwrap_or_default())
     }
 
@@ -61,7 +61,7 @@ impl Hosts {
     }
 }
 
-/// The machine's name, alone and with each domain in which it looks up others.
+/// The host name, bare and with each of the resolver's search domains.
 fn names_of_machine(name: &str, resolver: &str) -> Vec<String> {
     let name = name.trim();
     let lines = resolver.lines().map(str::split_whitespace);

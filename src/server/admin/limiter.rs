@@ -1,4 +1,4 @@
-//! Allows one call per interval. Answers to `RateLimiter`.
+//! Allows one call per interval. Corresponds to Java's `RateLimiter`.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! Long lists that grow with what clients do. Anybody may ask for them, on many connections, and read them slowly. So
-//! one list is made at a time, and only few long ones wait to be sent.
+//! Bounds the memory for list responses, whose size depends on what clients do. Anyone can request them on many
+//! connections and read them slowly. So lists are built one at a time, and only a few large ones may be unsent.
 
 use std::net::IpAddr;
 
@@ -8,11 +8,11 @@ use tokio::sync::Mutex;
 
 use crate::turns::{Turn, Turns};
 
-/// Requests whose list is being made or waits for its turn. As many addresses may ask for one more each.
+/// Requests whose list is being built or queued. The same number of addresses get one spare permit each.
 const ASKED_MAX: usize = 8;
-/// Long lists that are made and not sent yet. Shorter ones do not count.
+/// Large lists that are built but not yet sent. Small lists are not counted.
 const UNTAKEN_MAX: usize = 1;
-/// This many addresses may have one more each.
+/// This many addresses get one spare permit each.
 const SPARE_UNTAKEN_MAX: usize = 2;
 const LONG_BYTES_MIN: usize = 1 << 20;
 
@@ -42,7 +42,7 @@ impl Default for Lists {
     }
 }
 
-/// Occupies a place until it is sent, or its connection is closed.
+/// Holds a permit until the list is sent or the connection closes.
 struct Long {
     text: String,
     _place: Turn,

@@ -1,7 +1,7 @@
-//! The AdminServer: its commands, who may give them, and their answers. Also `/live` and `/ready`, for systems that
-//! start and stop servers. Clients' requests do not pass through here.
+//! The AdminServer: routes, authorizes and executes the commands. Also serves the `/live` and `/ready` probes for
+//! orchestrators. Client requests do not pass through here.
 //!
-//! Answers to `JettyAdminServer`.
+//! Corresponds to Java's `JettyAdminServer`.
 
 mod auth;
 mod backup;
@@ -40,7 +40,7 @@ const HTML: &str = "text/html;charset=utf-8";
 const TEXT: &str = "text/plain;charset=utf-8";
 const OTHER_NAME: &str = "asked by a name that may be that of a page from elsewhere: ask by an address, or list the name in \
                           admin.allowedHosts";
-/// Snapshots that are sent at the same time, each from a file of its own. One more replaces the slowest.
+/// Concurrent snapshot downloads, each from a separate file. A further download evicts the slowest.
 const SNAPSHOTS_SENT_MAX: usize = 2;
 
 pub(super) struct AdminServer {
@@ -56,8 +56,8 @@ pub(super) struct AdminServer {
 }
 
 impl AdminServer {
-    /// Listens, if configured. If that fails, a standalone server stops when the AdminServer was enabled explicitly, as
-    /// in Java.
+    /// Opens the port, if configured. As in Java, a failure is fatal only for a standalone server on which the
+    /// AdminServer was enabled explicitly.
     pub fn open(
         config: &Config,
         context: Option<Arc<Context>>,
@@ -87,7 +87,7 @@ impl AdminServer {
             status,
             lists: Lists::default(),
             backup: Arc::new(backup),
-            // Java takes this number for microseconds, and existing backups rely on it.
+            // Java interprets this setting as microseconds, and existing backup jobs rely on that.
             snapshots: Limiter::new(interval / 1000),
             sent: Places::new(SNAPSHOTS_SENT_MAX),
             restores: Limiter::new(interval),
@@ -155,7 +155,7 @@ impl AdminServer {
         }
     }
 
-    /// Whether clients can read and write here now.
+    /// Whether clients can currently read and write on this server.
     fn readiness(&self) -> (bool, &'static str) {
         match self.status.state() {
             None => (false, "not serving"),
@@ -225,7 +225,8 @@ impl AdminServer {
         }
     }
 
-    /// Makes the answer. Blocks: some commands take locks, and some look at many files.
+    /// Returns a closure that builds the response. The closure blocks: some commands take locks, and some stat many
+    /// files.
     fn reply(
         &self,
         command: &'static Command,
@@ -262,7 +263,7 @@ impl AdminServer {
         }
         let streaming = request.head.arguments.get("streaming");
         let streaming = streaming.is_none_or(|value| value.eq_ignore_ascii_case("true"));
-        // Taken before the file is made: the file may need the space of the snapshot that is replaced.
+        // Take the slot before writing the file, which may need the disk space of the evicted snapshot.
         let place = match streaming {
             true => self.sent.enter(request.remote.ip()),
             false => None,

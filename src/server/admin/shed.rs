@@ -1,5 +1,5 @@
-//! The command `shed_connections`: closes a share of the clients' connections, so that their sessions move to other members.
-//! Answers to `Commands.ShedConnectionsCommand`.
+//! The `shed_connections` command: closes a percentage of client connections, so that their sessions move to other
+//! members. Corresponds to Java's `Commands.ShedConnectionsCommand`.
 
 use crate::json::Object;
 use crate::net::http::Body;
@@ -20,7 +20,7 @@ pub(super) async fn shed(pipeline: &Pipeline, body: &mut Body<'_>) -> Result<Obj
         .with("percentage_requested", percentage))
 }
 
-/// Reads an object with this one member.
+/// Parses a JSON object whose only field is `percentage`.
 fn percentage(body: &str) -> Result<i64, &'static str> {
     if !body.contains("\"percentage\"") {
         return Err("Missing required field: percentage");

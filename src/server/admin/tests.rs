@@ -1,4 +1,4 @@
-//! The AdminServer at a real socket.
+//! Tests of the AdminServer over a real socket.
 #![allow(clippy::unwrap_used)]
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -8,7 +8,7 @@ use super::*;
 use crate::pipeline::tests::Rig;
 use crate::server::{open_store, snapshot_limits, status, storage_config};
 
-/// An answer that does not wait for anything has come after this time.
+/// Long enough for a response that is not blocked to arrive.
 pub(super) const MOMENT: Duration = Duration::from_millis(100);
 
 /// The parts of a standalone server with its data in `dir`.

@@ -1,8 +1,8 @@
-//! Measures how long members take to acknowledge proposals. One proposal in `leader.ackLoggingFrequency` is measured,
-//! from its creation until each member has acknowledged it.
+//! Measures each member's ACK latency. One proposal in `leader.ackLoggingFrequency` is sampled, from creation until the
+//! member's ACK.
 //!
-//! Must not know how acknowledgements travel, nor what they are good for. Answers to what `Leader.processAck` measures,
-//! but counts acknowledgements after the quorum as well: slow members are the interesting ones.
+//! Must not know how ACKs are transported or used. Corresponds to the metric in Java's `Leader.processAck`, but also
+//! counts ACKs that arrive after the quorum, because the slow members are the interesting ones.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -12,23 +12,22 @@ use crate::ids::{LinkId, ServerId, Zxid};
 use crate::proto::txn::TxnHeader;
 use crate::zab::Txn;
 
-/// Measured proposals that some member may not have acknowledged. For a member that is further behind, some are not
-/// measured.
+/// Sampled proposals that are retained. A member that lags further behind misses some samples.
 const SAMPLES_MAX: usize = 1024;
 
 pub(super) struct Acks {
-    /// Every how many zxids one is measured. `None`: none.
+    /// The sampling interval in zxids. `None`: sampling is off.
     every: Option<i64>,
-    /// The zxid, and its time by the leader's clock.
+    /// The zxid and creation time of each sample, by the leader's clock.
     proposed: VecDeque<(Zxid, i64)>,
     learners: HashMap<LinkId, Acknowledger>,
-    /// `None` while this server does not lead.
+    /// `None` unless this server is the leader.
     own: Option<Acknowledger>,
 }
 
 struct Acknowledger {
-    /// The last zxid that it acknowledged. `None` until it has everything that was proposed before it joined: until
-    /// then nothing is measured.
+    /// The member's last acknowledged zxid. `None` until the member has caught up with everything proposed before
+    /// joining; nothing is measured until then.
     acked: Option<Zxid>,
     latency_ms: Arc<DetailedSummary>,
 }
@@ -43,7 +42,7 @@ impl Acks {
         }
     }
 
-    /// A new role begins. `leads` is this server's id if it leads.
+    /// Resets for a new role. `leads` is this server's id when leading.
     pub fn began(&mut self, leads: Option<ServerId>, metrics: &Metrics) {
         self.proposed.clear();
         self.learners.clear();
@@ -57,7 +56,7 @@ impl Acks {
         let (Some(every), Some(first)) = (self.every, txns.first()) else {
             return;
         };
-        // Zxids have no gaps, so positions follow from the first one.
+        // Zxids are consecutive, so the indexes to sample follow from the first zxid.
         let before = first.zxid.0.rem_euclid(every);
         let mut at = match before {
             0 => 0,
@@ -82,14 +81,14 @@ impl Acks {
         self.learners.remove(&link);
     }
 
-    /// A learner has everything up to `zxid`. `now` gives the wall clock's time, and is called only if something is
-    /// measured.
+    /// A learner acknowledged everything up to `zxid`. `now` reads the wall clock, and is called only if a sample is
+    /// recorded.
     pub fn acked(&mut self, link: LinkId, zxid: Zxid, now: impl FnOnce() -> i64) {
         let Some(learner) = self.learners.get_mut(&link) else {
             return;
         };
         match zxid.counter() {
-            // The acknowledgement of NEWLEADER: the learner is as far as this leader.
+            // The ACK of NEWLEADER: the learner has caught up.
             0 => {
                 let last = self.proposed.back().map(|(zxid, _)| *zxid);
                 learner.acked.get_or_insert(last.unwrap_or(Zxid::ZERO));
@@ -98,7 +97,7 @@ impl Acks {
         }
     }
 
-    /// This server's own disk has everything up to `zxid`.
+    /// Everything up to `zxid` is durable on this server.
     pub fn durable(&mut self, zxid: Zxid, now: impl FnOnce() -> i64) {
         if let Some(own) = &mut self.own {
             own.acknowledges(zxid, &self.proposed, now);
@@ -131,7 +130,7 @@ impl Acknowledger {
         let reached = proposed.range(behind(acked)..behind(zxid));
         if reached.len() > 0 {
             let now = now();
-            // Negative if the clock was set back. Then nothing is measured.
+            // Skip negative latencies, which mean that the clock was set back.
             let latencies = reached.map(|(_, made)| now - made).filter(|ms| *ms >= 0);
             latencies.for_each(|ms| self.latency_ms.record(ms));
         }
@@ -165,7 +164,7 @@ mod tests {
         (metrics, acks)
     }
 
-    /// How many acknowledgements were measured, and the sum of their times.
+    /// The count and sum of the recorded latencies.
     fn measured(metrics: &Metrics, id: &str) -> (u64, i64) {
         let totals = metrics.ack_latency.of(id).totals();
         (totals.count, totals.sum)
@@ -175,8 +174,7 @@ mod tests {
     fn one_in_so_many_is_measured_whoever_comes_last() {
         let (metrics, mut acks) = rig(10);
         acks.acked(LinkId(7), z(0), || 0);
-        // 0x1_0000_0000 is 4294967296. So of the next 30 zxids, those are measured whose decimal form ends with a zero,
-        // as in Java.
+        // 0x1_0000_0000 is 4294967296. As in Java, the sampled zxids are those that end in a zero in decimal.
         acks.proposed(&proposals(1..=12));
         acks.proposed(&proposals(13..=30));
         acks.durable(z(3), || panic!("nothing that is measured"));

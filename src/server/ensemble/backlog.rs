@@ -1,8 +1,9 @@
-//! Requests of learners that wait because this server is loaded: a leader with transactions that are not applied, or a
-//! follower with requests that its leader does not take. They also wait if the leader took long to check the ones before.
+//! Queues learners' requests while this server is overloaded: a leader with too many unapplied transactions, or a
+//! follower with too many requests not yet sent to the leader. Requests are also queued if the leader spent too long
+//! validating the previous ones.
 //!
-//! The link is read on, because acknowledgements and pings come behind the requests. Each learner has a share of its own
-//! under way, so none waits for the backlog of another. All of this runs as [`Later`] work, one piece at a time.
+//! The link is still read, because ACKs and pings arrive behind the requests. Each learner has a separate in-flight
+//! budget, so none waits for another's backlog. All of this runs as [`Later`] work, one action at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,27 +19,27 @@ use crate::proto::client::DeleteRequest;
 use crate::proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
 use crate::proto::{OpCode, Text};
 
-/// With fewer bytes under way, requests are not counted.
+/// Below this many bytes in flight, requests bypass the backlog.
 const LOADED_BYTES: usize = 32 << 20;
-/// A learner's share at a leader. It is more than a Ferrokeeper sends for its own clients.
+/// A learner's in-flight budget on the leader. This is more than a Ferrokeeper learner sends for local clients.
 const PREPARED_BYTES_MAX: usize = 48 << 20;
-/// An observer's share of what waits for the line to the leader.
+/// An observer's budget in a follower's send queue to the leader.
 const PASSED_ON_BYTES_MAX: usize = 1 << 20;
-/// After so many bytes other work has its turn.
+/// Bytes dequeued at a time before yielding to other work.
 const TURN_BYTES: usize = 4 << 20;
-/// After a leader has checked a learner's writes for so long, the next ones wait for [`LOOK_PAUSE`]. Meanwhile the leader
-/// applies what is committed, and checks the writes of others.
+/// After the leader has validated one learner's writes for this long, the rest wait for [`LOOK_PAUSE`]. Meanwhile the
+/// leader applies committed transactions and validates other writes.
 pub(super) const TURN_TIME: Duration = Duration::from_millis(20);
-/// A backlog is looked at this often, so making room has to wake nobody.
+/// Backlogs are polled at this interval, so freeing budget needs no wakeup.
 const LOOK_PAUSE: Duration = Duration::from_millis(5);
 
 pub(super) struct Backlog {
     waiting: VecDeque<QuorumPacket>,
     waiting_bytes: usize,
-    /// Bytes that were taken, and the position at which they are done. See [`Member::positions`].
+    /// For each batch in flight: the completion position and the size. See [`Member::positions`].
     under_way: VecDeque<(i64, usize)>,
     under_way_bytes: usize,
-    /// When the last turn ended that used up its time.
+    /// When this learner last exhausted a time slice.
     stopped_at: Option<Instant>,
     looking: AbortHandle,
 }
@@ -48,7 +49,7 @@ impl Backlog {
         self.stopped_at.is_some_and(|at| at.elapsed() < LOOK_PAUSE)
     }
 
-    /// The oldest requests, as far as the share has room for them.
+    /// Dequeues the oldest requests, as far as the budget `share` allows.
     fn take(&mut self, done: i64, share: usize) -> Vec<QuorumPacket> {
         while let Some(&(position, bytes)) = self.under_way.front()
             && position <= done
@@ -72,7 +73,7 @@ impl Backlog {
         taken
     }
 
-    /// The time of a turn is used up, and these requests were taken but not handled.
+    /// Requeues requests that were dequeued but not handled before the time slice ended.
     fn stop(&mut self, left: Vec<QuorumPacket>) {
         self.stopped_at = Some(Instant::now());
         for packet in left.into_iter().rev() {
@@ -97,8 +98,8 @@ fn bytes_of(packet: &QuorumPacket) -> usize {
     size_of_val(packet) + packet.data_or_empty().len() + ids.sum::<usize>()
 }
 
-/// Turns a write of this session into one that every leader refuses: the deletion of the root. It cannot be dropped,
-/// because a learner waits for one transaction for each write.
+/// Replaces a write of this session with one that every leader rejects: deleting the root. The write cannot simply be
+/// dropped, because a learner expects one transaction per write.
 fn cancel(packet: &mut QuorumPacket, session: SessionId) {
     const KEPT: [OpCode; 3] = [OpCode::SYNC, OpCode::CREATE_SESSION, OpCode::CLOSE_SESSION];
     if packet.kind == PacketKind::REQUEST
@@ -117,8 +118,9 @@ fn cancel(packet: &mut QuorumPacket, session: SessionId) {
 }
 
 impl Member {
-    /// A session has moved to this follower, or to its observer `to`. Its writes that wait for other observers must not
-    /// take effect after its next ones. The leader cannot refuse them, because all come over the same link.
+    /// Called when a session has moved to this follower, or to its observer `to`. The session's writes that are still
+    /// queued from other observers must not take effect after its newer writes. The leader cannot reject them, because
+    /// they all arrive on the same link.
     pub(super) fn cancel_writes_left_behind(&self, session: SessionId, to: Option<LinkId>) {
         let mut backlogs = self.backlogs.lock();
         for (_, backlog) in backlogs.iter_mut().filter(|(id, _)| Some(**id) != to) {
@@ -129,7 +131,7 @@ impl Member {
         }
     }
 
-    /// Handles packets that are no part of ZAB, or keeps them for later.
+    /// Handles or queues packets that are not part of ZAB.
     pub(super) fn upward(self: &Arc<Self>, id: LinkId, mut packets: Vec<QuorumPacket>) {
         let backlog = self.backlogs.lock().remove(&id);
         let Some(link) = self.link(id) else { return };
@@ -180,7 +182,7 @@ impl Member {
         }
     }
 
-    /// The positions of the last request that is done, and of the last one that was taken. On a leader they are zxids.
+    /// The positions of the last completed request and the last dequeued one. On a leader these are zxids.
     fn positions(&self, upstream: Option<&Link>) -> (i64, i64) {
         if let Some(leader) = upstream {
             return leader.asked_positions();
@@ -213,8 +215,8 @@ impl Member {
         }
     }
 
-    /// Closes the link with the longest backlog if all together are too long. The backlog stays until the link is gone, so
-    /// that no later request overtakes it.
+    /// Closes the link with the largest backlog if the total exceeds the limit. The backlog is kept until the link is
+    /// gone, so that no later request overtakes the queued ones.
     fn limit_backlogs(&self) {
         let backlogs = self.backlogs.lock();
         let lengths = backlogs.iter().map(|(id, one)| (one.waiting_bytes, *id));

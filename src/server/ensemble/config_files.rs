@@ -1,7 +1,8 @@
-//! The configuration files of a member that may be reconfigured. The log's thread writes them.
+//! The configuration files of a member with dynamic reconfiguration. The log thread writes them.
 //!
-//! Must not know why a configuration is written, or when. Answers to the file part of `QuorumPeer.setQuorumVerifier`
-//! and `setLastSeenQuorumVerifier`. Unlike there, a failed write ends the server, as one of the log does.
+//! Must not know why or when a configuration is written. Corresponds to the file handling in Java's
+//! `QuorumPeer.setQuorumVerifier` and `setLastSeenQuorumVerifier`. Unlike in Java, a failed write is fatal, like a
+//! failed log write.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,19 +17,21 @@ use crate::storage::StorageError;
 pub(super) struct ConfigFiles {
     files: DynamicFiles,
     place: PathBuf,
-    /// The configuration in force while no file has it: zoo.cfg cannot be replaced, and nothing was changed yet. So the
-    /// members that an operator writes there count, as with Java's server.
+    /// The active configuration while not yet written to any file, because zoo.cfg cannot be replaced and no
+    /// reconfiguration has happened yet. Until then an operator's edits to the members in zoo.cfg take effect, as in
+    /// Java.
     unwritten: Option<Membership>,
-    /// Version of the newest configuration that was written, in force or not.
+    /// Version of the newest configuration written, whether committed or not.
     seen_version: i64,
     id: ServerId,
-    /// This server's line in the last committed configuration that had one.
+    /// This server's `server.N` line in the last committed configuration that had one.
     own: Option<ServerLine>,
 }
 
 impl ConfigFiles {
-    /// `None` if reconfiguration is off. A zoo.cfg that still lists the members will be rewritten, so a copy of it is
-    /// kept. Where it cannot be replaced, which is noticed here, changed members are written below dataDir.
+    /// Returns `None` if reconfiguration is disabled. Backs up a zoo.cfg that still lists the members, because the file
+    /// will be rewritten. Also probes whether zoo.cfg can be replaced; if not, new configurations are written under
+    /// dataDir.
     pub fn of(config: &Config, id: ServerId) -> Result<Option<ConfigFiles>, ServerError> {
         if !config.reconfig_enabled {
             return Ok(None);
@@ -77,7 +80,7 @@ impl ConfigFiles {
         Ok(Some(files))
     }
 
-    /// Stores a configuration that was proposed.
+    /// Persists a proposed configuration.
     pub fn see(&mut self, members: &Membership) -> Result<(), StorageError> {
         self.seen_version = members.version;
         if self.unwritten.is_some() && is_first(members) {
@@ -89,7 +92,7 @@ impl ConfigFiles {
         written.map_err(|error| self.failed("keeping the proposed members", &error))
     }
 
-    /// Stores a configuration that is in force.
+    /// Persists a committed configuration.
     pub fn commit(&mut self, members: &Membership) -> Result<(), StorageError> {
         self.seen_version = self.seen_version.max(members.version);
         if self.unwritten.is_some() && is_first(members) {
@@ -121,7 +124,7 @@ impl ConfigFiles {
     }
 }
 
-/// Whether this is the operators' configuration. A leader gives it a number, so it has a version as well.
+/// Whether this is the operator's initial configuration, which also gets a version from the leader.
 fn is_first(members: &Membership) -> bool {
     Zxid(members.version).counter() == 0
 }
@@ -142,8 +145,7 @@ mod tests {
         }
     }
 
-    /// A zoo.cfg that cannot be replaced: somebody else has the name of the file that would take its place. That stops
-    /// root as well.
+    /// A zoo.cfg that cannot be replaced, even by root: a directory occupies the name of the temporary file.
     fn fixed() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let at = dir.path();
@@ -166,7 +168,7 @@ mod tests {
         (config, files)
     }
 
-    /// What the server knows of its members at the next start.
+    /// The committed and last seen configurations that the next start would load.
     fn known(dir: &tempfile::TempDir) -> (Membership, Option<Membership>) {
         let (config, _) = start(dir);
         (config.membership, config.last_seen)
@@ -186,7 +188,7 @@ mod tests {
         files.commit(&changed).unwrap();
         assert_eq!(known(&dir), (changed.clone(), None));
 
-        // It can be replaced again. The files go on where they are.
+        // zoo.cfg can be replaced again, but the files stay under dataDir.
         std::fs::remove_dir(dir.path().join("zoo.cfg.tmp")).unwrap();
         let (_, mut files) = start(&dir);
         let next = members(FIRST + 6, 5);
@@ -196,7 +198,7 @@ mod tests {
         assert_eq!(known(&dir), (next, None));
     }
 
-    /// Its zoo.cfg lists it, and the ensemble does not yet.
+    /// The server's own zoo.cfg lists the server, but the ensemble's configuration does not yet.
     #[test]
     fn a_server_that_is_to_be_added_finds_its_addresses_again() {
         let dir = fixed();
@@ -230,7 +232,8 @@ mod tests {
         }
     }
 
-    /// Whether `clientPort` of zoo.cfg counts at a start, after this server's line had these ports one after the other.
+    /// Whether `clientPort` from zoo.cfg is opened at startup, after the `server.N` line had each of these ports in
+    /// turn.
     fn is_open_after(ports: &[&str], is_replaced: bool) -> bool {
         let dir = tempfile::tempdir().unwrap();
         let (dir, id) = (dir.path(), ServerId(1));

@@ -1,4 +1,4 @@
-//! Carries out what the peer wants written. All of it goes through the log's thread, in the peer's order.
+//! Executes the writes that the ZAB state machine requests. All of them go through the log thread, in order.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::storage::{Log, StorageError};
 use crate::zab::{Input, Write};
 
 impl Member {
-    /// Submits the transactions of this step together, so that the log's thread is woken once.
+    /// Submits this step's transactions as one batch, so that the log thread is woken only once.
     pub(super) fn append(&self, core: &mut Core) {
         if !core.appended.is_empty() {
             core.wake = match (core.wake, self.pipeline.journal.append(&core.appended)) {
@@ -23,7 +23,7 @@ impl Member {
         }
     }
 
-    /// Changes whether the log waits for the disk from the next append on. Earlier appends are durable after
+    /// Sets whether appends wait for the disk, from the next append on. Earlier appends are durable after
     /// [`Member::disk_is_ready`].
     pub(super) fn wait_for_the_disk(&self, core: &mut Core, is_eager: bool) {
         if self.settings.observes_lazily {
@@ -35,8 +35,8 @@ impl Member {
         }
     }
 
-    /// Waits until everything is as durable as the current role requires. To be awaited before this server tells others
-    /// what it has: an observer that becomes a voter acknowledges what it logged earlier.
+    /// Waits until the log is as durable as the current role requires. Await this before reporting the log's contents
+    /// to other servers: an observer that becomes a voter acknowledges earlier log entries.
     pub(super) async fn disk_is_ready(&self) {
         if self.settings.observes_lazily {
             let (done, ready) = tokio::sync::oneshot::channel();
@@ -45,15 +45,15 @@ impl Member {
                 Ok(())
             };
             self.pipeline.journal.log_job(Box::new(job));
-            // An error means that the disk's thread has ended, and then the process ends.
+            // An error means that the disk thread has exited, and the process is about to.
             let _ = ready.await;
         }
     }
 
-    /// Does every kind of write but appends.
+    /// Executes any write other than an append.
     pub(super) fn persist(self: &Arc<Self>, write: Write) {
         let snapshot = match &write {
-            // Taken now, because the link may be gone when the write's turn comes.
+            // Take the snapshot now: the link may be gone by the time the write runs.
             Write::Snapshot { link, .. } => self.snapshots.remove(*link),
             _ => None,
         };
@@ -90,7 +90,7 @@ impl Member {
         }
     }
 
-    /// Does nothing if reconfiguration is off: then there is only the file of the operator.
+    /// A no-op if reconfiguration is disabled, because then only the operator's file exists.
     fn keep(
         &self,
         write: impl FnOnce(&mut ConfigFiles) -> Result<(), StorageError>,
@@ -119,7 +119,8 @@ impl Member {
         let is_newer = zxid.0 > log.last_zxid();
         checkpointer.install(snapshot.tree, install, log)?;
         if is_newer {
-            // These sessions are not those of a backup. They live on, even if this server leads next.
+            // The sessions now come from the leader, not from a backup. They must survive even if this server leads
+            // next.
             self.forget_restore();
         }
         Ok(())

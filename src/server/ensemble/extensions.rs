@@ -1,9 +1,10 @@
-//! Finds out whether the whole ensemble serves ClickHouse Keeper's extensions. Members tell one another in bytes that
-//! Java members do not read, at the end of packets: a learner in its greeting that it has the extensions, its leader in
-//! UPTODATE and PING who else has them. A second byte says the same of nodes with a TTL (`extendedTypesEnabled`).
+//! Determines whether the whole ensemble supports ClickHouse Keeper's extensions. Members announce support in trailing
+//! bytes of packets, which Java members ignore: a learner announces its own in its greeting (FOLLOWERINFO or
+//! OBSERVERINFO), and the leader announces the ensemble's in UPTODATE and PING. A second byte does the same for TTL
+//! znodes (`extendedTypesEnabled`).
 //!
-//! A leader does not see the observers that a follower serves. The follower lists them in each answer to a ping, in the
-//! `authinfo`, which no other member reads there.
+//! The leader cannot see observers that a follower serves. The follower lists them in the `authinfo` of each ping
+//! response, which is otherwise unused there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,10 +18,10 @@ use crate::proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
 use crate::proto::{Id, Text};
 use crate::zab::Status;
 
-/// The byte after the greeting of a learner with the extensions.
+/// The trailing byte in the greeting of a learner that supports the extensions.
 const HAS_THEM: u8 = 1;
 
-/// What a learner serves. The numbers are those in a follower's list of its observers.
+/// What a learner supports. The discriminants appear on the wire, in a follower's list of observers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Support {
     Plain = 0,
@@ -46,7 +47,7 @@ fn from_wire(entry: &Id<'_>) -> Option<Learner> {
     Some((ServerId(entry.id.or_empty().parse().ok()?), support))
 }
 
-/// What the ensemble serves.
+/// What the ensemble supports.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Served {
     reach: Reach,
@@ -55,18 +56,18 @@ pub(super) struct Served {
     has_unknown_members: bool,
 }
 
-/// What is known of the members.
+/// What this server knows about the members' support.
 #[derive(Default)]
 pub(super) struct Extended {
-    /// Other members are told this at once. Clients see it later, in order with the changes of the role.
+    /// Announced to other members immediately. Clients see the change later, ordered with role changes.
     served: Served,
-    /// Learners with the extensions, in the current role, and whether they serve nodes with a TTL.
+    /// Learners of the current role that support the extensions, and whether they support TTL znodes.
     links: BTreeMap<LinkId, bool>,
     /// The observers that the follower on each link serves.
     observers: BTreeMap<LinkId, Vec<Learner>>,
-    /// What members served when they were last heard of.
+    /// Each member's last known support.
     last_heard: BTreeMap<ServerId, Support>,
-    /// The members that were heard of in the current role. Any other may have gone back to Java.
+    /// Members seen during the current role. Any other member may have been rolled back to Java.
     known: BTreeSet<ServerId>,
 }
 
@@ -105,7 +106,7 @@ impl Member {
         extensions.set_reach(served.reach);
     }
 
-    /// Called when a role ends. Its clients keep the extensions until they are disconnected.
+    /// Called when a role ends. That role's clients keep the extensions until they are disconnected.
     pub(super) fn forget_extensions(&self, core: &mut Core) {
         core.extended.links.clear();
         core.extended.observers.clear();
@@ -113,7 +114,7 @@ impl Member {
         core.extended.served = Served::default();
     }
 
-    /// A learner's greeting.
+    /// Records the support announced in a learner's greeting.
     pub(super) fn greeted(&self, core: &mut Core, link: LinkId, greeting: &QuorumPacket) {
         match greeting.data_or_empty().get(LearnerInfo::LEN..) {
             Some(told @ [HAS_THEM, ..]) => core.extended.links.insert(link, has_ttl(told)),
@@ -126,7 +127,7 @@ impl Member {
         core.extended.observers.remove(&link);
     }
 
-    /// Adds this follower's observers to its answer to a ping.
+    /// Adds this follower's observers to the ping response.
     pub(super) fn tell_of_observers(&self, core: &Core, answer: &mut QuorumPacket) {
         let serves_them = self.settings.observer_master_port.is_some() && !core.peer.is_observer();
         if serves_them && self.has_extensions() && core.extended.served.reach != Reach::Nowhere {
@@ -134,7 +135,7 @@ impl Member {
         }
     }
 
-    /// Reads that list.
+    /// Reads the list of observers from a follower's ping response.
     pub(super) fn hear_of_observers(&self, core: &mut Core, link: LinkId, answer: &QuorumPacket) {
         if let Some(listed) = &answer.authinfo
             && core.extended.links.contains_key(&link)
@@ -145,7 +146,8 @@ impl Member {
         }
     }
 
-    /// Updates the leader's view: when it begins to serve, and when members join, leave or change.
+    /// Recomputes the ensemble's support on the leader. Called when serving starts, and when members join, leave or
+    /// change.
     pub(super) fn look_at_extensions(&self, core: &mut Core) {
         if core.peer.status() != Status::Leading {
             return;
@@ -156,7 +158,7 @@ impl Member {
         let last_heard = &mut core.extended.last_heard;
         last_heard.retain(|server, _| members.contains_key(server));
         last_heard.extend(connected.iter().copied());
-        // Observers that are no members may have the same id.
+        // Check `connected` too: observers that are not members may share an id.
         let all = connected
             .iter()
             .map(|(_, support)| support)
@@ -178,7 +180,7 @@ impl Member {
         set_served(core, served);
     }
 
-    /// Adds the bytes about the extensions to a packet for another member.
+    /// Appends the extension bytes to a packet for another member.
     pub(super) fn tell_of_extensions(&self, core: &Core, link: LinkId, packet: &mut QuorumPacket) {
         let rules = self.pipeline.rules();
         let told = match packet.kind {
@@ -199,7 +201,7 @@ impl Member {
         }
     }
 
-    /// Reads the bytes in packets from the leader.
+    /// Reads the extension bytes in packets from the leader.
     pub(super) fn hear_of_extensions(self: &Arc<Self>, packets: &[QuorumPacket]) {
         let told = packets
             .iter()

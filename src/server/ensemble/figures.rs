@@ -1,6 +1,6 @@
-//! Measures the packets that a member gets from its leader, and its links to learners. Decides nothing.
+//! Metrics for the packets from the leader and for the links to learners. Makes no decisions.
 //!
-//! Answers to what `Follower`, `Observer` and `LearnerHandler` measure.
+//! Corresponds to the metrics of Java's `Follower`, `Observer` and `LearnerHandler`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use crate::net::quorum::Waits;
 use crate::proto::quorum::{PacketKind, QuorumPacket};
 use crate::proto::txn::TxnHeader;
 
-/// Proposals that a follower remembers until they are committed. With more than this, the oldest are not measured.
+/// Limit on the uncommitted proposals that a follower tracks. Beyond this, the oldest are not measured.
 const UNCOMMITTED_MAX: usize = 4096;
 
-/// A larger difference between the clocks of two members is logged.
+/// A larger clock skew between two members is logged.
 const SKEW_MS_MAX: i64 = 1000;
-/// How long the difference is measured before it is judged.
+/// The length of one skew measurement.
 const SKEW_MEASURED_MS: i64 = 60_000;
 
-/// How far this server's clock is ahead of the leader's. It is the least difference between a transaction's time and
-/// its arrival within a minute: at least one packet should have come without delay.
+/// Estimates how far this server's clock is ahead of the leader's: the minimum over one minute of arrival time minus
+/// transaction time. At least one packet should have arrived without delay.
 #[derive(Default)]
 struct Skew {
     since: Option<i64>,
@@ -37,7 +37,7 @@ impl Skew {
         }
     }
 
-    /// The difference, once a minute and only if it is too large.
+    /// Returns the skew once a minute, and only if too large.
     fn told(&mut self, now: i64) -> Option<i64> {
         self.since
             .take_if(|since| (now - *since).abs() >= SKEW_MEASURED_MS)?;
@@ -45,17 +45,17 @@ impl Skew {
     }
 }
 
-/// Measures how late the leader's packets come, by the clocks of both.
+/// Measures the latency of the leader's packets, by comparing the two servers' wall clocks.
 #[derive(Default)]
 pub(super) struct Heard {
     skew: Skew,
-    /// The zxid, and when it was created.
+    /// The zxid and creation time of each proposal.
     uncommitted: VecDeque<(i64, i64)>,
 }
 
 impl Heard {
-    /// Takes packets that arrived together at `now`, by the wall clock. Returns by how many milliseconds this clock is
-    /// ahead of the leader's, if that should be logged now.
+    /// Records packets that arrived together at wall-clock time `now`. Returns how many milliseconds this clock is
+    /// ahead of the leader's, if the skew should be logged now.
     pub fn packets(
         &mut self,
         packets: &[QuorumPacket],
@@ -112,7 +112,7 @@ impl Heard {
     }
 }
 
-/// Records the ages of transactions. Those of a burst have the same, and are counted together.
+/// Records transaction ages, batching the equal values of a burst.
 struct Ages<'a> {
     summary: &'a DetailedSummary,
     ms: i64,
@@ -136,7 +136,7 @@ impl<'a> Ages<'a> {
         self.count += 1;
     }
 
-    /// Ignores negative ages: they come from clocks that differ.
+    /// Ignores negative ages, which come from clock skew.
     fn flush(&mut self) {
         let count = std::mem::take(&mut self.count);
         if count > 0 && self.ms >= 0 {
@@ -151,7 +151,7 @@ impl Drop for Ages<'_> {
     }
 }
 
-/// Measures the packets that wait for a learner.
+/// Metrics for a learner's send queue.
 pub(super) struct ForLearner {
     size: Arc<Summary>,
     time_ms: Arc<DetailedSummary>,
@@ -169,7 +169,7 @@ impl ForLearner {
 
 impl Waits for ForLearner {
     fn sent(&self, packets: usize, waited: Duration) {
-        // As in Java: the packets behind the one that is taken.
+        // As in Java, the size excludes the packet being dequeued.
         self.size.record(packets.saturating_sub(1) as i64);
         self.time_ms.record(waited.as_millis() as i64);
     }
@@ -202,7 +202,7 @@ mod tests {
         let commit = |zxid| QuorumPacket::new(PacketKind::COMMIT, zxid);
         heard.packets(&[proposal(5), proposal(6), proposal(7)], 10, &metrics);
         assert_eq!(sums(&metrics), ((3, 21), (0, 0)));
-        // The proposals of these came before this server was in sync, so their times are unknown.
+        // The proposal of 4 arrived before this server was in sync, so its time is unknown.
         heard.packets(&[commit(4), commit(5), commit(7)], 13, &metrics);
         assert_eq!(sums(&metrics), ((3, 21), (2, 20)));
         // The leader's clock is ahead.
@@ -222,7 +222,7 @@ mod tests {
     fn clocks_that_differ_are_told_once_a_minute() {
         let metrics = Metrics::default();
         let proposal = [with_txn(PacketKind::PROPOSAL, 5)];
-        // All were created at time 3. `first` is when the first one comes, `told` the difference that is reported.
+        // Every proposal is created at time 3. `first` is the first arrival time, `told` the expected skew.
         for (first, told) in [(4, None), (5003, Some(5000)), (-4997, Some(-5000))] {
             let mut heard = Heard::default();
             let late = first + SKEW_MEASURED_MS;

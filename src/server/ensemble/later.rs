@@ -1,16 +1,16 @@
-//! Does work in its order behind a lock. The thread that gets the lock also does what other threads leave behind, and
-//! none of them waits. Must not know what the work is.
+//! A combining lock: runs queued work in order. The thread that gets the lock also runs the work that other threads
+//! queued, so none of them blocks. Must not know what the work is.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How long a thread works for others. Meanwhile it does not read its own links or clients.
+/// How long a thread runs other threads' work. Meanwhile the thread reads no links or clients.
 const FOR_OTHERS_MAX: Duration = Duration::from_millis(5);
 
 pub(super) struct InOrder<T> {
-    /// Locked by the thread that works, and empty otherwise.
+    /// Locked by the combining thread, and empty otherwise.
     doing: Mutex<VecDeque<T>>,
 }
 
@@ -23,8 +23,8 @@ impl<T> Default for InOrder<T> {
 }
 
 impl<T> InOrder<T> {
-    /// `swap` exchanges an empty queue for the one with new work. Returns true if the time is over and work is left:
-    /// then another thread has to go on.
+    /// `swap` exchanges an empty queue for the queue of new work. Returns true if the time limit was reached. Work may
+    /// then remain, and another thread must continue.
     pub(super) fn run(
         &self,
         swap: impl Fn(&mut VecDeque<T>),

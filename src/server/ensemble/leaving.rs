@@ -1,4 +1,4 @@
-//! How a member leaves its ensemble when the process is about to end.
+//! Graceful departure from the ensemble at shutdown.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -9,11 +9,11 @@ use crate::net::quorum::Link;
 use crate::proto::quorum::PacketKind;
 use crate::zab::Input;
 
-/// How often a leader that stops looks whether its followers have caught up.
+/// How often a stopping leader checks whether the followers have caught up.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// A member that leaves only hears what was logged, here and by its followers. It takes no new work: if others sent
-/// faster than the disk writes, the log would never be finished.
+/// A leaving member processes only log completions, local or from followers. New work is refused: if others sent faster
+/// than the disk writes, the log would never drain.
 pub(super) fn still_counts(input: &Input) -> bool {
     match input {
         Input::Persisted(_) => true,
@@ -25,11 +25,11 @@ pub(super) fn still_counts(input: &Input) -> bool {
 }
 
 impl Member {
-    /// Closes all links, so that the other members look for another leader at once.
+    /// Closes all links, so that the other members start an election immediately.
     ///
-    /// A leader first waits until its followers have logged what is committed. A Java 3.8 follower that loses its leader
-    /// can drop what waits for its disk, though it has applied it (ZOOKEEPER-4409). Nobody sends that again, and after
-    /// its next restart it lacks those writes.
+    /// A leader first waits until the followers have logged all committed transactions. A Java 3.8 follower that loses
+    /// its leader can drop transactions that are applied but not yet logged (ZOOKEEPER-4409). They are never resent, so
+    /// that follower lacks those writes after the next restart.
     pub fn leave(&self) {
         self.pipeline.spare_sessions();
         self.leaving.store(true, Ordering::Relaxed);
@@ -46,22 +46,22 @@ impl Member {
         for server in &behind {
             tracing::warn!("server {server} has not logged all that is committed; stopping anyway");
         }
-        // The core is still locked, so nothing more was committed.
+        // The core is still locked, so nothing more has been committed.
         let links: Vec<_> = self.links.lock().values().cloned().collect();
         for link in links {
             link.close();
         }
     }
 
-    /// Closes a new link if this member leaves, because nobody would answer on it. An observer may choose its old leader
-    /// again while the voters elect. It would wait here until the last checkpoint is written.
+    /// Closes a new link if this member is leaving, because nothing would respond. An observer may reconnect to its old
+    /// leader during the election, and would otherwise hang until the final checkpoint is written.
     pub(super) fn close_if_leaving(&self, link: &Link) {
         if self.leaving.load(Ordering::Relaxed) {
             link.close();
         }
     }
 
-    /// The peer is not told of links that end while this member leaves, so they are left out here.
+    /// Skips closed links, because the state machine is not notified of them while this member is leaving.
     fn followers_behind(&self, core: &Core) -> Vec<ServerId> {
         let learners = core.peer.learners().into_iter();
         learners

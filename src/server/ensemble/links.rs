@@ -1,5 +1,5 @@
-//! Quorum connections as the member sees them: accepted while leading, opened while learning. Also what passes through
-//! them besides ZAB: requests, sessions and syncs.
+//! The member's side of quorum connections: accepted as a leader, opened as a learner. Also handles their non-ZAB
+//! traffic: requests, sessions and syncs.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,13 +31,13 @@ use crate::proto::quorum::{
 use crate::proto::{self, OpCode};
 use crate::zab::{Input, Status};
 
-/// Time between attempts to listen.
+/// Retry delay for binding the port.
 const LISTEN_PAUSE: Duration = Duration::from_millis(100);
 
-/// A learner that lacks more bytes of the log than this, and more than the tree has, gets a snapshot.
+/// A learner gets a snapshot when missing more log bytes than both this limit and the size of the tree.
 pub(super) const HISTORY_BYTES_MAX: u64 = 64 << 20;
 
-/// A learner that joins does not read its link while more bytes than this wait for its disk.
+/// Backpressure for a syncing learner: the link is not read while more bytes than this wait for the disk.
 pub(super) const JOINING_BYTES_MAX: u64 = 16 << 20;
 
 /// The task that accepts learners, and its addresses.
@@ -47,7 +47,8 @@ pub(super) struct Accepting {
 }
 
 impl Member {
-    /// Opens the quorum port before a new leader does anything else, and closes it when this server stops leading.
+    /// Opens the quorum port before a new leader does anything else, and closes the port when this server stops
+    /// leading.
     pub(super) fn change_role(self: &Arc<Self>, core: &mut Core) {
         let accepting = core.accepting.take().map(|accepting| accepting.task);
         for task in [accepting, core.dialing.take()].into_iter().flatten() {
@@ -56,9 +57,9 @@ impl Member {
         self.listen(core);
     }
 
-    /// Listens at the addresses that the configuration in force gives. A leader listens for all learners; a follower
-    /// that serves clients listens for observers, on the same port in the whole ensemble. To be called when role or
-    /// configuration changed.
+    /// Listens on the addresses of the committed configuration. A leader listens for all learners. A serving follower
+    /// listens for observers, on a port that is the same across the ensemble. Call this when the role or configuration
+    /// changes.
     pub(super) fn listen(self: &Arc<Self>, core: &mut Core) {
         let port = match core.peer.status() {
             Status::Leading => None,
@@ -105,13 +106,13 @@ impl Member {
         });
     }
 
-    /// Tries until it succeeds or is aborted: a leader that cannot be reached is of little use.
+    /// Retries until successful or aborted, because an unreachable leader is useless.
     async fn listener(&self, host: &str, port: u16) -> TcpListener {
         let on_all = self.settings.listen_on_all_addresses;
         for attempt in 1_u64.. {
             match quorum::listen(host, port, on_all).await {
                 Ok(listener) => return listener,
-                // The listener of the previous role may need a moment to close.
+                // Ignore the first failure: the previous role's listener may still be closing.
                 Err(e) if attempt == 2 => {
                     tracing::error!("cannot listen for learners on {host}:{port}, trying on: {e}");
                 }
@@ -134,7 +135,7 @@ impl Member {
         .await;
     }
 
-    /// Serves a learner, after the TLS handshake, its authentication and its first bytes.
+    /// Runs a learner's link, once the TLS handshake and authentication are done and the first bytes have arrived.
     async fn serve(
         self: &Arc<Self>,
         stream: TcpStream,
@@ -162,7 +163,7 @@ impl Member {
         Ok(())
     }
 
-    /// Waits for the first bytes of the learner's first packet.
+    /// Performs the TLS handshake and authentication, then waits for the start of the learner's first packet.
     async fn hear(
         &self,
         stream: TcpStream,
@@ -218,13 +219,13 @@ impl Member {
         let masters = self.masters(core);
         let member = self.clone();
         let is_observer = core.peer.is_observer();
-        // The last role may have much left to apply before it ends. A snapshot must not overtake that: the old clients
-        // would see the new tree, and their watches would miss the changes in between.
+        // The previous role may still have much to apply. A snapshot must not overtake that work: the old clients would
+        // see the new tree, and their watches would miss the changes in between.
         let (done, last_role_ends) = tokio::sync::oneshot::channel();
         core.later.push_back(Later::Report(done));
         let task = self.runtime.spawn(async move {
             let settings = &member.settings;
-            // There may be many observers, and all lost the same leader at once.
+            // Add jitter: many observers may have lost the same leader at once.
             let pause = match is_observer {
                 true => start::chance_below(settings.observer_reconnect_ms_max),
                 false => 0,
@@ -233,7 +234,7 @@ impl Member {
             tokio::time::sleep(pause).await;
             let _ = last_role_ends.await;
             member.disk_is_ready().await;
-            // A follower that serves this observer instead of the leader is known by its address only.
+            // A follower that serves this observer is known only by its address.
             let server = masters.is_none().then_some(leader);
             let connected = match masters {
                 Some(masters) => member.connect_to_one(masters).await,
@@ -241,7 +242,7 @@ impl Member {
             };
             match connected {
                 Ok((stream, remote)) => {
-                    // A task of its own, because it outlives the connection attempt.
+                    // A separate task, because the link outlives the connection attempt.
                     let runtime = member.runtime.clone();
                     runtime.spawn(async move {
                         let events = Arc::new(Outbound {
@@ -268,7 +269,7 @@ impl Member {
     }
 
     fn up(self: &Arc<Self>, link: &Arc<Link>, input: Input) {
-        // The writes that are under way have their own bounds. They do not show that the other server is slow.
+        // In-flight writes are bounded elsewhere, and do not indicate that the other server is slow.
         let pipeline = self.pipeline.clone();
         link.allow(move || pipeline.outstanding_bytes());
         self.links.lock().insert(link.id, link.clone());
@@ -281,7 +282,8 @@ impl Member {
         self.inputs(packets.map(|packet| Input::Packet(link.id, packet)));
     }
 
-    /// Measures the log that a learner at `zxid` lacks. A Java learner keeps all of a DIFF in memory.
+    /// Reports a learner at `zxid` as far behind if the DIFF would be too large. A Java learner holds the whole DIFF in
+    /// memory.
     #[cold]
     fn weigh_history(self: &Arc<Self>, zxid: Zxid) {
         if self.log.bytes_from(zxid.0) > HISTORY_BYTES_MAX.max(self.state.tree_bytes()) {
@@ -315,7 +317,7 @@ pub(super) async fn within<T>(
     }
 }
 
-/// Events of a connection that a learner opened.
+/// Event handler for a connection from a learner.
 struct Inbound(Arc<Member>);
 
 impl Events for Inbound {
@@ -328,7 +330,7 @@ impl Events for Inbound {
         if makes(Mistake::ManyIdentities) && packets.iter().any(has_many) {
             return Err("too many identities".to_owned());
         }
-        // A learner waits for the answer to its ACKEPOCH, so no packet follows.
+        // A learner waits for the response to ACKEPOCH, so that packet is always the last.
         if let Some(last) = packets.last()
             && last.kind == PacketKind::ACKEPOCH
         {
@@ -352,13 +354,13 @@ impl Events for Inbound {
     }
 }
 
-/// Events of the connection to a leader.
+/// Event handler for the connection to the leader.
 struct Outbound {
     member: Arc<Member>,
     leader: ServerId,
     /// The id of the server at the other end. `None` if that is a follower that serves observers.
     server: Option<ServerId>,
-    /// For the metrics, and for the warning about clocks.
+    /// For latency metrics and the clock skew warning.
     heard: Mutex<Heard>,
 }
 
@@ -423,7 +425,7 @@ impl Events for Outbound {
     fn has_room(&self) -> bool {
         let journal = &self.member.pipeline.journal;
         let bytes_max = match journal.role() {
-            // Sessions depend on its answers to pings, so it reads as far as a follower may lag.
+            // Sessions depend on this learner's ping responses, so keep reading up to the maximum follower lag.
             Role::Learning => start::BYTES_IN_FLIGHT_MAX,
             _ => JOINING_BYTES_MAX,
         };
@@ -435,7 +437,7 @@ impl Events for Outbound {
     }
 }
 
-/// Drops all but the last of consecutive acknowledgements: zxids rise, so the last one covers the others.
+/// Keeps only the last of consecutive ACKs. Zxids increase, so the last one covers the others.
 fn keep_last_acks(packets: &mut Vec<QuorumPacket>) {
     let is_ack =
         |packet: &QuorumPacket| packet.kind == PacketKind::ACK && Zxid(packet.zxid).counter() > 0;
@@ -448,7 +450,7 @@ fn keep_last_acks(packets: &mut Vec<QuorumPacket>) {
     });
 }
 
-/// Checks that the leader's packet holds a valid transaction: later it is logged and applied without a check.
+/// Validates the transaction in a leader's packet, because the transaction is later logged and applied unchecked.
 fn check(packet: &QuorumPacket) -> Result<(), String> {
     let activated;
     let txn = match packet.kind {
@@ -463,7 +465,7 @@ fn check(packet: &QuorumPacket) -> Result<(), String> {
     ops::validate(Zxid(packet.zxid), txn).map_err(|e| e.to_string())
 }
 
-/// The answer to a leader's ping, with the sessions whose clients were heard since the last one.
+/// The response to a leader's ping, listing the sessions touched since the previous one.
 pub(super) fn ping_answer(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
     let touches: Vec<Touch> = touched
         .iter()
@@ -475,9 +477,10 @@ pub(super) fn ping_answer(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPac
     QuorumPacket::with_data(PacketKind::PING, zxid.0, Touch::encode_all(&touches))
 }
 
-/// What is not part of ZAB: requests, sessions and syncs, in both directions.
+/// Non-ZAB traffic in both directions: requests, sessions and syncs.
 impl Member {
-    /// If the learner's writes used up [`TURN_TIME`], returns how many packets were handled. Otherwise all were.
+    /// Returns the number of packets handled if the learner's writes exhausted [`TURN_TIME`], or `None` if all were
+    /// handled.
     pub(super) fn upward_now(
         self: &Arc<Self>,
         link: &Arc<Link>,
@@ -505,7 +508,7 @@ impl Member {
     ) -> Result<Option<usize>, PacketError> {
         let (mut taken, mut time_left) = (0, TURN_TIME);
         while let rest @ [first, ..] = &packets[taken..] {
-            // Consecutive requests become transactions together.
+            // Consecutive writes go through prep as one batch.
             let writes = &rest[..rest.iter().take_while(|packet| is_write(packet)).count()];
             if writes.is_empty() {
                 self.take_upward(link, first, is_learning)?;
@@ -567,7 +570,8 @@ impl Member {
             }
             PacketKind::REQUEST => {
                 let request = ForwardedRequest::decode(packet)?;
-                // The sync must not overtake this learner's earlier writes, nor those that wait for the log.
+                // The sync must not overtake this learner's earlier writes, or writes that are still waiting for the
+                // log.
                 if request.op == OpCode::SYNC
                     && let Some(last) = self.pipeline.journal.prepared()
                 {
@@ -580,8 +584,8 @@ impl Member {
         Ok(())
     }
 
-    /// Called regularly. Tells the leader that this server and its clients are alive, if no ping of the leader came for
-    /// a tick: its pings may be stuck behind much other traffic.
+    /// Called periodically. If no ping has arrived for a tick, sends an unsolicited ping response to keep this server
+    /// and its sessions alive. The leader's pings may be stuck behind other traffic.
     pub(in crate::server) fn tell_who_is_alive(&self) {
         let tick = Duration::from_millis(self.pipeline.settings().tick_ms as u64);
         let pinged_at = self.core.lock().pinged_at;
@@ -595,7 +599,7 @@ impl Member {
         });
     }
 
-    /// Passes an observer's packets on to the leader.
+    /// Relays an observer's packets to the leader.
     fn pass_all_on(
         &self,
         observer: &Link,
@@ -649,8 +653,8 @@ impl Member {
         Ok(())
     }
 
-    /// The leader answers syncs in their order. The answer may belong to an observer that this follower serves: then
-    /// the input is exchanged for the observer's.
+    /// The leader responds to syncs in order. If a response belongs to an observer that this follower serves, replaces
+    /// the input with one for that observer.
     pub(super) fn addressed(&self, input: Input) -> Input {
         let is_answer = match &input {
             Input::Packet(link, packet) if packet.kind == PacketKind::SYNC => {
@@ -665,7 +669,7 @@ impl Member {
         observer.map_or(input, Input::Synced)
     }
 
-    /// Passes the leader's answer to an observer, if that is still connected.
+    /// Relays the leader's response to an observer, if still connected.
     fn send_down(&self, observer: LinkId, packet: &QuorumPacket) {
         if let Some(link) = self.link(observer) {
             link.send(packet);
@@ -674,7 +678,7 @@ impl Member {
     }
 
     fn with_upstream(&self, send: impl FnOnce(&Link)) {
-        // Without a leader the connections of the clients that asked are being closed.
+        // Without a leader, drop the packet: the requesting clients are being disconnected.
         if let Some(link) = &*self.upstream.read() {
             send(link);
         }
@@ -686,7 +690,7 @@ fn is_write(packet: &QuorumPacket) -> bool {
     packet.kind == PacketKind::REQUEST && ForwardedRequest::op_of(packet) != Some(OpCode::SYNC)
 }
 
-/// Sends the requests of a learner's clients to the leader.
+/// Forwards the requests of a learner's clients to the leader.
 impl Forward for Member {
     fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]) {
         let ids: SmallVec<[proto::Id<'_>; 4]> = ids.iter().map(|id| id.to_wire()).collect();
@@ -707,7 +711,7 @@ impl Forward for Member {
 
     fn flush(&self) {
         let link = self.upstream.read().clone();
-        // As in Java: the packets behind the one that is taken.
+        // As in Java, the size excludes the packet being dequeued.
         if let Some(link) = link
             && let Some(waiting) = link.flush().checked_sub(1)
         {

@@ -1,5 +1,5 @@
-//! Data that is too long for a link's queue: a part of the log, or the whole tree. It is made piece by piece as the
-//! socket takes it.
+//! Sync streams, which are too large for a link's send queue: a range of the log, or the whole tree. They are generated
+//! in chunks as the socket drains.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::storage::LogHandle;
 use crate::storage::snapshot::SnapshotWriter;
 use crate::zab::HistoryForm;
 
-/// Bytes of one piece.
+/// The chunk size.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// The transactions (after, up_to] of the log, as packets for a learner.
@@ -72,7 +72,7 @@ impl Pieces for History {
     }
 }
 
-/// Calls `done` when the last piece is made.
+/// Wraps a stream, and calls `done` after the last chunk is generated.
 pub(super) struct Told<P, F> {
     pieces: P,
     done: F,
@@ -94,7 +94,7 @@ impl<P: Pieces, F: Fn(&P) + Send> Pieces for Told<P, F> {
     }
 }
 
-/// A snapshot of the tree. It begins with the first piece.
+/// A snapshot of the tree, which starts when the first chunk is requested.
 pub(super) struct SnapshotPieces {
     pipeline: Arc<Pipeline>,
     writer: Option<SnapshotWriter>,
@@ -119,7 +119,7 @@ impl SnapshotPieces {
 
 impl Pieces for SnapshotPieces {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
-        // Locked for one piece, so writes wait for no more than that.
+        // Lock for one chunk only, to bound how long writes wait.
         let tree = self.pipeline.tree();
         let writer = self.writer.get_or_insert_with(|| {
             let writer = SnapshotWriter::packet(&tree);
@@ -142,7 +142,7 @@ mod tests {
     use crate::pipeline::checkpoint::recovery::Restoring;
     use crate::storage::{self, Storage, StorageConfig, group};
 
-    /// Zxids jump between two epochs, so a learner could not notice a gap there.
+    /// Zxids jump between epochs, so a learner could not detect a gap there.
     #[test]
     fn a_history_is_sent_whole_or_not_at_all() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,11 +1,12 @@
-//! Chooses the follower that an observer learns from, if followers serve observers.
+//! Chooses an observer's learner master, if followers serve observers.
 //!
-//! An observer tries all voters in a random order, and begins with another one each time, even if the last one served
-//! well until it failed. So observers spread over the followers. The leader is among the voters, but does not listen at
-//! that port. Answers to `QuorumPeer.findLearnerMaster` and `Observer.waitForReconnectDelay`.
+//! An observer tries all voters in a random order. Each attempt starts with a different voter, even if the previous one
+//! worked well before failing, which spreads observers over the followers. The leader is one of the voters, but does
+//! not listen on that port. Corresponds to Java's `QuorumPeer.findLearnerMaster` and `Observer.waitForReconnectDelay`.
 //!
-//! If no follower serves it in time, an observer visits the leader, unlike Java's. It may be a voter of a
-//! configuration that was proposed. Then the leader may need it for a quorum, and no follower serves before that.
+//! Unlike in Java, an observer that no follower accepts in time "visits" the leader: it connects there temporarily. The
+//! observer may be a voter in a proposed configuration. The leader may then need the observer for a quorum, and no
+//! follower serves until the leader has one.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,7 +20,7 @@ use crate::ids::ServerId;
 use crate::membership::{Membership, Role};
 use crate::net::peer_stream::PeerStream;
 
-/// Pause between two rounds: a follower may not serve yet.
+/// Delay between rounds: a follower may not be serving yet.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -52,7 +53,8 @@ impl Masters {
         &self.order
     }
 
-    /// The voter at `place` accepted this observer. It moves to the front, so the next order begins after it.
+    /// The voter at index `place` accepted this observer. Rotates that voter to the front, so that the next attempt
+    /// starts with the following one.
     fn chose(&mut self, place: usize) {
         let count = place.min(self.order.len());
         self.order.rotate_left(count);
@@ -63,13 +65,13 @@ impl Masters {
         self.order.first().copied()
     }
 
-    /// Such an observer leaves when it is up to date: its operator wants it at a follower.
+    /// A visiting observer disconnects once in sync, because the operator wants observers attached to followers.
     pub(super) fn visits_leader(&self) -> bool {
         self.visits_leader
     }
 
-    /// NEWLEADER came. If the leader now gives up, it may have needed other observers as well. So a visitor comes again
-    /// at once: observers that tried the followers in between could miss each other for ever.
+    /// Called on NEWLEADER. A leader that gives up now may have needed other observers too, so a visiting observer
+    /// returns to the leader immediately. Observers that tried the followers in between could miss each other forever.
     pub(super) fn waits_for_quorum(&mut self) {
         self.visits_next = self.visits_leader;
     }
@@ -97,7 +99,7 @@ impl Member {
         Some(addresses.collect())
     }
 
-    /// Tries each voter once, then again, until one accepts or the time is over.
+    /// Tries the voters in rounds, until one accepts or the timeout expires.
     pub(super) async fn connect_to_one(
         self: &Arc<Self>,
         masters: Vec<Addresses>,
@@ -161,7 +163,7 @@ mod tests {
         assert_eq!(order(&masters), [2, 3, 1]);
         masters.next(&ids(&[1, 2, 3]), |_| 0);
         assert_eq!(order(&masters), [3, 1, 2]);
-        // The second one accepted. When it fails, the next attempt begins with another one.
+        // The second voter accepted. After a failure, the next attempt starts with a different one.
         masters.chose(1);
         assert_eq!(masters.serving(), Some(ServerId(1)));
         masters.next(&ids(&[1, 2, 3]), |_| 0);

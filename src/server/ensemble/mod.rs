@@ -1,9 +1,9 @@
-//! The driver of a member of an ensemble. It passes what comes from sockets, disk and clock to [`Peer::step`], and
-//! carries out the peer's outputs. Decides nothing. Answers to the threads of `QuorumPeer`.
+//! The I/O driver of an ensemble member. Feeds socket, disk and timer events to the ZAB state machine ([`Peer::step`])
+//! and executes the outputs. Makes no decisions. Corresponds to the threads of Java's `QuorumPeer`.
 //!
-//! One lock holds the peer, and gives its outputs their order: packets go into the buffers of their links and writes
-//! into the log's queue while it is held. Work that takes longer or takes locks of the pipeline (applying, answering,
-//! changing roles) is done afterwards, in the same order, by the first thread that gets to it.
+//! One lock, the core, guards the state machine and orders the outputs: packets are buffered on their links and writes
+//! are queued for the log under the lock. Work that is slow or takes pipeline locks (applying, responding, changing
+//! roles) is deferred, and runs in the same order on the first available thread.
 
 mod acks;
 mod backlog;
@@ -58,29 +58,28 @@ use later::InOrder;
 use masters::Masters;
 use times::Times;
 
-/// The settings of a member besides those of its peer.
+/// The driver's settings. The state machine has its own.
 pub struct MemberSettings {
     pub id: ServerId,
     pub listen_on_all_addresses: bool,
     /// How a learner connects to its leader.
     pub dialling: Dialling,
-    /// An observer waits a random time below this before it connects to a leader.
+    /// Maximum random delay before an observer connects to a leader.
     pub observer_reconnect_ms_max: u64,
     /// How long either side of a connection may take to authenticate.
     pub handshake_limit: Duration,
-    /// How long a leader that stops waits for followers that are behind.
+    /// How long a stopping leader waits for lagging followers.
     pub leaving_limit: Duration,
     /// `None`: members do not authenticate.
     pub auth: Option<Arc<PeerAuth>>,
     /// The port at which followers serve observers. `None`: observers connect to the leader.
     pub observer_master_port: Option<u16>,
     pub link_limits: LinkLimits,
-    /// Limits of a reconfiguration that clients may ask for.
+    /// Restrictions on the reconfigurations that clients may request.
     pub change_limits: Limits,
-    /// After this long without a leader, clients that asked for read-only service get it. `None`: never.
+    /// After this long without a leader, serve clients that allow read-only mode. `None`: never.
     pub read_only_after: Option<Duration>,
-    /// While it serves as an observer, this server does not wait for its disk, because nobody relies on what it stores
-    /// then (`syncEnabled=false`).
+    /// `syncEnabled=false`: a serving observer does not wait for the disk, because nothing relies on an observer's log.
     pub observes_lazily: bool,
     /// TLS at the quorum port.
     pub security: PeerSecurity,
@@ -99,7 +98,7 @@ pub struct Stores {
 pub struct Member {
     settings: MemberSettings,
     core: Mutex<Core>,
-    /// Work that is done without the lock of the core.
+    /// Runs deferred actions outside the core lock.
     later: InOrder<Later>,
     pipeline: Arc<Pipeline>,
     election: ElectionNet,
@@ -109,23 +108,23 @@ pub struct Member {
     links: Mutex<HashMap<LinkId, Arc<Link>>>,
     backlogs: Mutex<BTreeMap<LinkId, backlog::Backlog>>,
     numbers: Links,
-    /// Places for connections of learners.
+    /// Connection slots for learners.
     inbound: quorum::Room,
-    /// The link that a learner's requests go to.
+    /// The link on which a learner forwards requests.
     upstream: RwLock<Option<Arc<Link>>>,
     snapshots: receive::Snapshots,
     epochs: Mutex<Epochs>,
-    /// Sessions that end because the data was restored.
+    /// Sessions that are being closed because the data was restored from a backup.
     restored_sessions: Mutex<Option<Vec<SessionId>>>,
-    /// The files of the configurations. `None` if they never change.
+    /// `None` if reconfiguration is disabled.
     config_files: Option<Mutex<ConfigFiles>>,
-    /// The addresses for the log. Set by [`Member::begin`].
+    /// The client ports, for logging and reconfiguration. Set by [`Member::begin`].
     doors: OnceLock<Doors>,
     runtime: runtime::Handle,
     timer: Notify,
-    /// The process is about to end.
+    /// Set at shutdown.
     leaving: AtomicBool,
-    /// This server observes, so it acknowledges nothing.
+    /// Set while this server is an observer, and therefore sends no ACKs.
     observes: AtomicBool,
     began: Instant,
 }
@@ -134,28 +133,29 @@ struct Core {
     peer: Peer,
     out: Vec<Output>,
     later: VecDeque<Later>,
-    /// Transactions of this step for a learner's log. They are written together.
+    /// Transactions that this step appends to a learner's log, as one batch.
     appended: Vec<Txn>,
-    /// What has to write them.
+    /// Which thread must write them.
     wake: Wake,
-    /// Links that got packets in this step.
+    /// Links with packets buffered in this step.
     unflushed: Vec<Arc<Link>>,
     accepting: Option<links::Accepting>,
     /// The connection attempt to a leader.
     dialing: Option<tokio::task::AbortHandle>,
     /// The followers that an observer may learn from.
     masters: Masters,
-    /// When the timer's task wakes next.
+    /// When the timer task wakes next.
     wake_at: Option<Timestamp>,
-    /// The task that starts read-only service if no leader is found in time.
+    /// The timer that starts read-only mode if no leader is found in time.
     secluding: Option<tokio::task::AbortHandle>,
-    /// The thread that writes the log is in [`Quorum::propose`], and `accepted` will tell it whether to write.
+    /// Set while the log's writer is in [`Quorum::propose`]. `accepted` then tells the writer whether to write the
+    /// group.
     proposing: bool,
     accepted: bool,
-    /// Some writes that were handed to the log's thread may not be done yet.
+    /// Whether jobs submitted to the log thread may still be pending.
     has_log_jobs: bool,
     leading_since: Option<Instant>,
-    /// When this server last answered a ping of its leader.
+    /// When this server last responded to a ping from the leader.
     pinged_at: Option<Instant>,
     times: Times,
     acks: Acks,
@@ -164,7 +164,7 @@ struct Core {
     deserted: u64,
 }
 
-/// Work to do when the core is not locked any more.
+/// Work that runs after the core lock is released.
 enum Later {
     Deliver(Zxid),
     /// Consecutive packets of one link.
@@ -176,7 +176,7 @@ enum Later {
     ServeReadOnly,
     Configure,
     Extensions(Served),
-    /// Dropping the sender tells its receiver that all earlier work is done.
+    /// A barrier: dropping the sender signals that all earlier actions have completed.
     Report(oneshot::Sender<()>),
 }
 
@@ -185,12 +185,12 @@ impl Member {
         Timestamp(self.began.elapsed().as_millis() as u64)
     }
 
-    /// Every input of the peer goes through here or through `inputs`.
+    /// Feeds one input to the state machine. Every input goes through here or `inputs`.
     pub fn input(self: &Arc<Self>, input: Input) {
         self.inputs([input]);
     }
 
-    /// Takes inputs that arrived together.
+    /// Feeds inputs that arrived together, under one hold of the core lock.
     fn inputs(self: &Arc<Self>, inputs: impl IntoIterator<Item = Input>) {
         let leaving = self.leaving.load(Ordering::Relaxed);
         let counts = |input: &Input| !leaving || leaving::still_counts(input);
@@ -202,7 +202,7 @@ impl Member {
         self.finish(core);
     }
 
-    /// Called while this server leads, and refuses writes because its disk is full.
+    /// Called while this server is the leader and rejects writes because the disk is full.
     pub fn is_out_of_space(self: &Arc<Self>) {
         self.input(Input::OutOfSpace);
     }
@@ -233,14 +233,14 @@ impl Member {
         core.out = out;
     }
 
-    /// Passes the syncs of a leader's own clients to the peer.
+    /// Feeds the sync requests of the leader's own clients to the state machine.
     fn ask_for_syncs(self: &Arc<Self>, core: &mut Core) {
         for last in self.pipeline.upstream.take_syncs() {
             self.step(core, Input::SyncHere(last));
         }
     }
 
-    /// Updates metrics. Returns the link if this input is the greeting of a learner.
+    /// Updates metrics and the driver's bookkeeping. Returns the link if the input is a learner's greeting.
     fn look_at(&self, core: &mut Core, input: &Input) -> Option<LinkId> {
         match input {
             Input::Persisted(Mark::Log(zxid)) => core.acks.durable(*zxid, wall_ms),
@@ -264,8 +264,8 @@ impl Member {
         None
     }
 
-    /// On a follower that serves observers: the metric for the time that this packet of the leader takes, and the
-    /// current time.
+    /// On a follower that serves observers: the metric for the processing time of this leader packet, and the start
+    /// time.
     fn passed_on(&self, core: &Core, input: &Input) -> Option<(&DetailedSummary, Instant)> {
         self.settings.observer_master_port?;
         let metrics = &self.pipeline.stats.metrics;
@@ -282,7 +282,7 @@ impl Member {
         follows.then(|| (metric, Instant::now()))
     }
 
-    /// Begins to measure a learner that has just sent its greeting.
+    /// Sets up the metrics for a learner that has just sent the greeting.
     fn measure(&self, core: &mut Core, id: LinkId) {
         let learners = core.peer.learners();
         let learner = learners.iter().find(|learner| learner.link == id);
@@ -299,7 +299,7 @@ impl Member {
         }
     }
 
-    /// Flushes the links and unlocks the core, then does the work that must not be done under its lock.
+    /// Releases the core lock, flushes the links, and runs the deferred actions.
     fn finish(self: &Arc<Self>, mut core: parking_lot::MutexGuard<'_, Core>) {
         self.append(&mut core);
         let wake = std::mem::take(&mut core.wake);
@@ -369,7 +369,7 @@ impl Member {
                 *self.upstream.write() = self.link(upstream);
                 self.show_configuration();
                 self.pipeline.learn(epoch);
-                // The leader's sessions are in force, not those of the backup.
+                // The leader's sessions now apply, not those from the backup.
                 self.forget_restore();
                 let status = self.core.lock().peer.status();
                 match status {
@@ -379,7 +379,7 @@ impl Member {
                     Status::Observing(leader) => {
                         self.say_that_it_serves(&format!("an observer of server {leader}"));
                     }
-                    // It lost its leader in the meantime. The next `Became` handles that.
+                    // The leader was lost in the meantime. The next `Became` handles that.
                     Status::Looking | Status::Leading => {}
                 }
             }
@@ -389,7 +389,8 @@ impl Member {
         }
     }
 
-    /// The first leader after a restore ends all sessions: their clients don't know what became of their ephemeral nodes.
+    /// The first leader after a restore closes all restored sessions, because their clients cannot know what happened
+    /// to their ephemeral znodes.
     fn end_restored_sessions(&self) {
         let is_restored = self.epochs.lock().is_restored();
         let is_over = |timeout_ms| is_restored || timeout_ms == crate::session::RESTORED_TIMEOUT_MS;
@@ -399,7 +400,7 @@ impl Member {
         }
     }
 
-    /// To be called regularly: the restore is over when no session from before it is left.
+    /// Called periodically. Clears the restored flag once all sessions from before the restore are closed.
     pub(in crate::server) fn look_at_restored_sessions(&self) {
         if !self.epochs.lock().is_restored() || self.pipeline.role() != Role::Leading {
             return;
@@ -425,14 +426,14 @@ impl Member {
         }
     }
 
-    /// Sets the node of the configuration. The tree's own copy does not count, because a snapshot may come from a
-    /// server that formats it differently.
+    /// Overwrites the config znode with the committed configuration. The tree's own copy is not trusted, because a
+    /// snapshot may come from a server with different formatting.
     fn show_configuration(&self) {
         let committed = self.core.lock().peer.committed_config().clone();
         self.pipeline.set_configuration(&committed);
     }
 
-    /// Tells a leader's prep the members. Later changes reach it under the same lock.
+    /// Passes the membership to the leader's prep stage. Later changes are passed under the same lock.
     fn tell_members(&self) {
         let core = self.core.lock();
         let (id, limits) = (self.settings.id, self.settings.change_limits);
@@ -450,7 +451,7 @@ impl Member {
         }
     }
 
-    /// Moves the ports for clients to where the committed configuration says.
+    /// Moves the client ports to the addresses in the committed configuration.
     fn move_client_ports(&self) {
         let committed = self.core.lock().peer.committed_config().clone();
         let own = committed.servers.get(&self.settings.id);
@@ -497,7 +498,7 @@ impl Member {
                     Input::SentSnapshot(link, snapshot.zxid())
                 });
             }
-            // The thread that writes the log has these transactions already, and waits for this answer.
+            // The log's writer already has these transactions, and is waiting for this result.
             Output::Persist(Write::Append(_)) if core.proposing => core.accepted = true,
             Output::Persist(Write::Append(txns)) => core.appended.extend(txns),
             Output::Persist(write) => {
@@ -532,7 +533,8 @@ impl Member {
                 metrics.quit_leading_due_to_disloyal_voter.add(newly);
                 let observes = matches!(status, Status::Observing(_));
                 self.observes.store(observes, Ordering::Relaxed);
-                // Also as an observer: its ACK of NEWLEADER counts if a proposed configuration makes it a voter.
+                // Even for an observer, because the ACK of NEWLEADER counts if a proposed configuration makes this
+                // server a voter.
                 self.wait_for_the_disk(core, true);
                 core.leading_since = (status == Status::Leading).then(Instant::now);
                 self.forget_extensions(core);
@@ -597,7 +599,7 @@ impl Member {
         }
     }
 
-    /// Sends `pieces`. When all are out, `sent` makes the input that reports it.
+    /// Streams `pieces` to the link. After the last chunk, feeds the input that `sent` returns to the state machine.
     fn send_long<P: Pieces + 'static>(
         self: &Arc<Self>,
         core: &mut Core,
@@ -612,7 +614,7 @@ impl Member {
         }
     }
 
-    /// The link, which is flushed after this step.
+    /// Returns the link, marked to be flushed after this step.
     fn unflushed<'a>(&self, core: &'a mut Core, link: LinkId) -> Option<&'a Arc<Link>> {
         if let Some(at) = core.unflushed.iter().position(|other| other.id == link) {
             return core.unflushed.get(at);
@@ -621,7 +623,7 @@ impl Member {
         core.unflushed.last()
     }
 
-    /// Wakes the peer at its deadlines.
+    /// Ticks the state machine at each deadline.
     pub async fn run_timer(self: Arc<Self>) {
         while !self.leaving.load(Ordering::Relaxed) {
             let wait = {
@@ -652,8 +654,8 @@ impl Quorum for Voice {
         core.acks.proposed(&txns);
         self.0.step(&mut core, Input::Propose(txns));
         core.proposing = false;
-        // The peer's writes keep their order. These came before the group that is about to be written, so they have to
-        // be done first.
+        // The state machine's writes must stay in order. These jobs were queued before the group that is about to be
+        // written, so they must run first.
         let before = core.accepted.then(|| match core.has_log_jobs {
             true => self.0.pipeline.journal.take_log_jobs(),
             false => Vec::new(),
@@ -693,14 +695,14 @@ impl Quorum for Voice {
         self.0.runtime.spawn(write);
     }
 
-    /// The thread that writes the log may be the one that waited for sockets and timers. This wakes another one to take
-    /// that over.
+    /// The thread that is blocked writing the log may be the one that was polling sockets and timers. Spawning an empty
+    /// task wakes another worker to take over.
     fn log_is_late(&self) {
         self.0.runtime.spawn(async {});
     }
 }
 
-/// The member as its pipeline sees it.
+/// The member's interface to the pipeline.
 struct Voice(Arc<Member>);
 
 fn describe(status: Status) -> String {

@@ -1,5 +1,5 @@
-//! Serves clients read-only after a while without a leader. Answers to the part of `QuorumPeer.run` that starts a
-//! `ReadOnlyZooKeeperServer`.
+//! Enters read-only mode after a period without a leader. Corresponds to the part of Java's `QuorumPeer.run` that
+//! starts a `ReadOnlyZooKeeperServer`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,18 +18,18 @@ pub(super) fn grace(config: &Config) -> Option<Duration> {
 }
 
 impl Member {
-    /// Called regularly. Stores how much of the log is known to be committed.
+    /// Called periodically. Persists the zxid up to which the log is known to be committed.
     pub(in crate::server) fn note_committed(&self) {
         let zxid = self.pipeline.tree().applied_zxid();
         self.epochs.lock().note_committed(zxid.0);
     }
 
-    /// Without a leader it is unknown how much of the log is committed. But everything counts that was known to be
-    /// committed before a restart.
+    /// Without a leader the commit point is unknown, so this applies only what was recorded as committed, possibly
+    /// before a restart.
     pub(super) fn begin_read_only(self: &Arc<Self>) {
         let committed = self.epochs.lock().committed();
         let mut core = self.core.lock();
-        // A leader may have been found at this very moment.
+        // A leader may have just been found.
         if core.peer.status() == Status::Looking {
             if let Some(committed) = committed {
                 self.step(&mut core, Input::WasCommitted(Zxid(committed)));
@@ -39,7 +39,7 @@ impl Member {
         self.finish(core);
     }
 
-    /// To be called when the tree has a leader's whole history.
+    /// Clears the fuzzy flag. Call this once the tree has a leader's complete history.
     pub(super) fn tree_is_exact(&self) {
         if self.epochs.lock().is_fuzzy() {
             let zxid = self.pipeline.tree().applied_zxid();
@@ -61,8 +61,8 @@ impl Member {
         self.say_that_it_serves("a read-only server, as there is no leader");
     }
 
-    /// To be called whenever the status changes. Ends the wait for read-only service, and begins a new one if this
-    /// server looks for a leader.
+    /// Call this on every status change. Cancels the read-only timer, and starts a new one if this server is looking
+    /// for a leader.
     pub(super) fn seclude(self: &Arc<Self>, core: &mut Core, status: Status) {
         if let Some(waiting) = core.secluding.take() {
             waiting.abort();

@@ -1,4 +1,4 @@
-//! Keeps the snapshots that a leader sends until they are complete and the peer installs them.
+//! Holds a leader's snapshot from the first byte until the state machine requests the install.
 
 use std::collections::HashMap;
 
@@ -24,7 +24,7 @@ impl Snapshots {
         }
     }
 
-    /// Takes more of the stream. Returns true at its end.
+    /// Consumes more of the stream. Returns true when the snapshot is complete.
     pub fn take(&self, link: LinkId, bytes: &mut BytesMut) -> Result<bool, String> {
         let mut by_link = self.by_link.lock();
         let reader = by_link.entry(link).or_insert_with(|| {
@@ -35,7 +35,7 @@ impl Snapshots {
         Ok(reader.is_complete())
     }
 
-    /// The complete snapshot from this link.
+    /// Removes and returns this link's snapshot, complete or not.
     pub fn remove(&self, link: LinkId) -> Option<SnapshotReader> {
         self.by_link.lock().remove(&link)
     }

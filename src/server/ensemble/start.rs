@@ -1,4 +1,4 @@
-//! Builds a member from its configuration and its disk, and opens its sockets.
+//! Builds a member from the configuration and on-disk state, and opens the sockets.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
@@ -35,12 +35,12 @@ use crate::zab::{Durable, Input, LogShape, Peer, PeerConfig, Status, Timestamp};
 
 /// How long an election waits for better votes after it has a quorum.
 const FINALIZE_WAIT_MS: u64 = 200;
-/// A learner that lacks more transactions than this gets a snapshot, which is quicker.
+/// A learner that is missing more transactions than this gets a snapshot, which is faster.
 const HISTORY_SENT_MAX: u64 = 100_000;
 /// Bytes of committed proposals that a follower may leave unacknowledged.
 pub(super) const BYTES_IN_FLIGHT_MAX: u64 = 256 << 20;
 
-/// The settings of the peer.
+/// The settings of the ZAB state machine.
 pub(super) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
     let ensemble = &config.ensemble;
     PeerConfig {
@@ -68,7 +68,7 @@ pub(super) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
     }
 }
 
-/// The zxids in the log, without the transactions.
+/// The zxid ranges in the log.
 fn shape(log: &LogHandle) -> Result<LogShape, ServerError> {
     let runs = log.runs()?;
     let zxids = runs.runs.into_iter();
@@ -77,11 +77,11 @@ fn shape(log: &LogHandle) -> Result<LogShape, ServerError> {
         .map_err(|gap| ServerError::Ensemble(format!("the log has a hole: {gap}")))
 }
 
-/// Whether this server may have lost data that it voted for: it has none, and the operator did not say that it is new.
-/// The operator says so by the file `initialize` beside the log's directory, or by `db.autocreate`.
+/// Whether this server may have lost data that it voted for: the log is empty, and the operator has not declared the
+/// server new, either with an `initialize` file next to the log directory or with `db.autocreate`.
 ///
-/// This lasts until the server has the whole history of a leader. The current epoch is written last, so a server with an
-/// accepted epoch and no current one may have the leader's snapshot without the transactions after it.
+/// This holds until the server has a leader's complete history. The current epoch is written last, so a server with an
+/// accepted epoch but no current epoch may have the leader's snapshot without the transactions that follow.
 fn may_have_lost_data(
     data_log_dir: &Path,
     autocreate: bool,
@@ -98,10 +98,10 @@ fn may_have_lost_data(
                 marker.display()
             );
         }
-        // A server that ran alone has data and no epochs.
+        // A formerly standalone server has data but no epoch files.
         let ran_alone = !is_empty && epochs.accepted().is_none();
         if is_new || ran_alone {
-            // From now on the epoch's file shows that this server has lost no data.
+            // From now on the epoch file shows that this server has lost no data.
             epochs.set_current(shape.last().epoch().0)?;
         }
     }
@@ -119,11 +119,11 @@ fn may_have_lost_data(
     Ok(is_lost)
 }
 
-/// Name of the file by which the operator says that an empty server has not lost data.
+/// The marker file with which the operator declares that an empty server is new and has not lost data.
 const INITIALIZE: &str = "initialize";
 
-/// Removes the file, which counts for one start only. If it stayed and the data were lost later, the server would vote
-/// all the same.
+/// Removes the marker, which is valid for one start only. Otherwise the server would still vote after a later data
+/// loss.
 pub(in crate::server) fn forget_initialize(data_log_dir: &Path) -> Result<(), ServerError> {
     if makes(Mistake::InitializeStays) {
         return Ok(());
@@ -133,8 +133,8 @@ pub(in crate::server) fn forget_initialize(data_log_dir: &Path) -> Result<(), Se
         .map_err(|e| ServerError::Ensemble(format!("removing {}: {e}", marker.display())))
 }
 
-/// What the disk holds. If an epoch's file is missing, the epoch of the last transaction is used. That one may also be
-/// higher than the files say: a server that ran alone counted on from one epoch into the next.
+/// The durable state. A missing epoch file defaults to the epoch of the last transaction. That epoch can also be higher
+/// than the files say, because a standalone server's counter overflows into the next epoch.
 pub(super) fn durable(epochs: &Epochs, shape: LogShape, delivered: Zxid) -> Durable {
     let of_log = shape.last().epoch();
     let current_epoch = epochs.current().map_or(of_log, Epoch);
@@ -150,7 +150,7 @@ pub(super) fn durable(epochs: &Epochs, shape: LogShape, delivered: Zxid) -> Dura
 }
 
 impl Member {
-    /// Opens the election port and joins the pipeline. [`Member::begin`] starts the election.
+    /// Opens the election port and attaches to the pipeline. [`Member::begin`] starts the election.
     pub(in crate::server) async fn new(
         config: &Config,
         id: ServerId,
@@ -218,8 +218,8 @@ impl Member {
         let began = Instant::now();
         let shape = shape(&stores.log)?;
         let mut durable = durable(&stores.epochs, shape.clone(), delivered);
-        // The data may have been removed, and not the files of members that were changed. The next change needs a later
-        // version than theirs.
+        // The data may have been wiped while the dynamic configuration files were kept. The next reconfiguration needs
+        // a higher version than theirs.
         let seen = config.last_seen.as_ref().map_or(0, |seen| seen.version);
         let version = Zxid(config.membership.version.max(seen));
         durable.accepted_epoch = durable.accepted_epoch.max(version.epoch());
@@ -229,7 +229,8 @@ impl Member {
             &mut stores.epochs,
             &shape,
         )?;
-        // The peer does not write an epoch that it has accepted already, and the file must never be below the current epoch.
+        // The state machine does not write an already accepted epoch, and the file must never be below the current
+        // epoch.
         if durable.accepted_epoch.0 > stores.epochs.accepted().unwrap_or(0) {
             stores.epochs.set_accepted(durable.accepted_epoch.0)?;
         }
@@ -304,10 +305,10 @@ impl Member {
         self.runtime.spawn(self.clone().run_timer());
     }
 
-    /// Applies what was known to be committed before the restart. A leader needs a quorum for the rest, and a follower with
-    /// a full disk can join it only by a snapshot that is newer than its own log.
+    /// Applies what was known to be committed before the restart. A leader needs a quorum to commit the rest, and a
+    /// follower with a full disk can only join through a snapshot that is newer than its own log.
     fn apply_committed(self: &Arc<Self>) {
-        // A checkpoint might take the space that it needs for a snapshot.
+        // A checkpoint could use up the disk space needed for the leader's snapshot.
         if self.core.lock().peer.is_outgrown() {
             return;
         }
@@ -316,9 +317,9 @@ impl Member {
     }
 }
 
-/// A random number below `bound`. So observers that lost the same leader do not all connect at once.
+/// A random number below `bound`, so that observers that lost the same leader do not all reconnect at once.
 pub(super) fn chance_below(bound: u64) -> u64 {
-    // Each `RandomState` has keys of its own.
+    // Each `RandomState` has different keys.
     let drawn = RandomState::new().hash_one(());
     drawn.checked_rem(bound).unwrap_or(0)
 }
@@ -357,7 +358,7 @@ mod tests {
         assert!(lost(false, &empty), "unless all is gone again");
     }
 
-    /// The server was killed between the leader's snapshot and the end of what follows it.
+    /// The server was killed after the leader's snapshot, but before the end of the transactions that follow.
     #[test]
     fn half_of_what_a_leader_sent_is_no_vote_at_the_next_start_either() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! What `mntr`, `srvr` and `conf` show of a member's ensemble.
+//! The ensemble status for `mntr`, `srvr` and `conf`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,30 +13,30 @@ use crate::net::election::About;
 use crate::zab::quorum::is_quorum;
 use crate::zab::{LearnerStatus, Status};
 
-/// The state of the member at one moment.
+/// A point-in-time view of the member's state.
 pub(in crate::server) struct EnsembleStatus {
     pub status: Status,
     pub is_serving: bool,
     pub voters: usize,
     pub learners: Vec<LearnerStatus>,
-    /// Learners that follow, but are no voters or no members at all.
+    /// Synced followers that are not voters, or not members at all.
     pub guests: usize,
     pub leading_since: Option<Instant>,
-    /// Syncs of learners that are not answered yet.
+    /// Learners' sync requests that have no response yet.
     pub pending_syncs: usize,
     /// For an observer: the follower that serves it. `None` if the leader does.
     pub master: Option<ServerId>,
 }
 
-/// A member as this server knows it.
+/// This server's view of a member.
 pub(in crate::server) struct MemberView {
     pub id: ServerId,
     pub is_self: bool,
     pub is_voter: bool,
     pub host: String,
-    /// Where clients connect to it, as far as this server can tell.
+    /// The member's client address, as far as this server can tell.
     pub client: Option<(String, u16)>,
-    /// Known of other members only while this server leads.
+    /// The leader is always identified. Other members' states are known only if they are this server's learners.
     pub state: Option<&'static str>,
 }
 
@@ -59,7 +59,7 @@ impl Member {
         }
     }
 
-    /// The current ports for clients, without TLS and with it. `None` until the member begins.
+    /// The current plaintext and TLS client ports. `None` before [`Member::begin`].
     pub(in crate::server) fn client_ports(&self) -> Option<[Option<u16>; 2]> {
         let doors = self.doors.get()?;
         Some([&doors.plain, &doors.secure].map(|port| port.as_ref()?.number()))
@@ -148,7 +148,7 @@ impl Member {
         voters.map(view).collect()
     }
 
-    /// The members of the ensemble, with what this server knows about each without asking.
+    /// The ensemble's members, from local knowledge only.
     pub(in crate::server) fn members(&self) -> Vec<MemberView> {
         let leader = self.leader_view().id;
         let own_port = self.client_ports().and_then(|[plain, _]| plain);
@@ -160,8 +160,8 @@ impl Member {
         let view = |server: &ServerLine| {
             let learner = learners.iter().find(|l| l.server == Some(server.id));
             let host = host(server);
-            // If clients connect at every address, the member's host is used. If the configuration has no port for
-            // clients, this server's own port is used: members on other machines nearly always have the same.
+            // For a wildcard client address, use the member's host. If the configuration has no client port, assume
+            // this server's own: members on other machines nearly always use the same port.
             let client = match &server.client {
                 Some(at) if at.is_wildcard() => host.clone().map(|host| (host, at.port)),
                 Some(at) => at.host.clone().map(|host| (host, at.port)),
@@ -192,7 +192,7 @@ impl Member {
         is_quorum(core.peer.committed_config(), &|id| serving.contains(&id))
     }
 
-    /// Asks another member about itself, see [`ElectionNet::ask`](crate::net::election::ElectionNet::ask).
+    /// Queries another member's status. See [`ElectionNet::ask`](crate::net::election::ElectionNet::ask).
     pub(in crate::server) async fn ask(&self, other: ServerId) -> std::io::Result<String> {
         self.election.ask(other).await
     }
@@ -201,7 +201,7 @@ impl Member {
         self.election.is_connected(other)
     }
 
-    /// Sets the answer for other members that ask this one about itself.
+    /// Sets the callback that responds to other members' status queries.
     pub(in crate::server) fn answer_with(&self, about: Arc<About>) {
         self.election.answer_with(about);
     }
@@ -228,7 +228,7 @@ impl Member {
 }
 
 impl EnsembleStatus {
-    /// `None` while no clients are served.
+    /// `None` while not serving clients.
     pub fn server_state(&self) -> Option<ServerState> {
         match self.status {
             _ if !self.is_serving => None,
@@ -254,7 +254,7 @@ impl EnsembleStatus {
         format!("{state} - {phase}")
     }
 
-    /// Metrics that only members have, by role.
+    /// The ensemble gauges for the current role.
     pub fn gauges(&self, sink: &mut Sink<'_>) {
         let mut int = |name: &str, value: usize| sink(name, Value::Int(value as i64));
         int("quorum_size", self.voters);

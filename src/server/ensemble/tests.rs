@@ -1,4 +1,4 @@
-//! Tests of a member whose leader is played by the test.
+//! Tests of a single member. The test plays the leader.
 
 #![allow(clippy::unwrap_used)]
 
@@ -30,7 +30,7 @@ use crate::storage::{self, Log, Replay, Storage, StorageConfig, StorageError};
 
 const LEADER: ServerId = ServerId(2);
 const EPOCH: Epoch = Epoch(2);
-/// Only a defect makes a test wait this long.
+/// Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Server 1 of three, which follows server 2.
@@ -44,8 +44,8 @@ struct Follower {
     _dir: tempfile::TempDir,
 }
 
-/// A loopback address of its own for each member, so its ports are free. They lie below 10,000: servers of other suites
-/// take those above, some on all addresses.
+/// A unique loopback address for each member, so that the ports are free. The ports are below 10,000, because other
+/// suites use the higher ones, some on the wildcard address.
 fn own_host() -> String {
     static GIVEN: AtomicU8 = AtomicU8::new(1);
     let [.., high, low] = std::process::id().to_be_bytes();
@@ -136,7 +136,7 @@ fn said(state: PeerState) -> Notification {
     }
 }
 
-/// What the other members say to one that looks for a leader.
+/// The notifications that the other members send to a looking member.
 fn notifications() -> [Input; 3] {
     let (leads, follows) = (PeerState::Leading, PeerState::Following);
     [
@@ -147,7 +147,7 @@ fn notifications() -> [Input; 3] {
     .map(|(from, state)| Input::Notification(from, said(state)))
 }
 
-/// Tells the member of its leader whenever it looks for one, until it connects.
+/// Sends notifications whenever the member is looking, until it connects to the leader.
 async fn accept(listener: &TcpListener, member: &Arc<Member>) -> TcpStream {
     let tell = async {
         let began = Instant::now();
@@ -170,7 +170,7 @@ fn proposal(counter: u32) -> QuorumPacket {
 }
 
 impl Follower {
-    /// A follower that is connected to its leader and has not been answered yet.
+    /// A follower that has connected to the leader but received no response yet.
     async fn connected(role: &str, lines: &str) -> Follower {
         let dir = tempfile::tempdir().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -228,7 +228,7 @@ impl Follower {
         self.leader.write_all(&bytes).await.unwrap();
     }
 
-    /// The next packet that the leader gets.
+    /// The next packet that the leader receives.
     async fn hears(&mut self) -> QuorumPacket {
         loop {
             let decoded = QuorumPacket::decode(&mut self.received, 1 << 20);
@@ -247,13 +247,14 @@ impl Follower {
     }
 }
 
-/// The last zxid on disk. Nothing may write at the same time.
+/// The last zxid on disk. Must not race with a write.
 fn last(log: &LogHandle) -> Zxid {
     let runs = log.runs().unwrap().runs;
     runs.last().map_or(Zxid::ZERO, |(_, last)| Zxid(*last))
 }
 
-/// If the leader sent faster than the disk writes, the member would never end. So it first stops taking packets.
+/// If the leader sent faster than the disk writes, the member would never finish stopping. So the member first stops
+/// accepting packets.
 #[tokio::test]
 async fn a_member_that_is_told_to_stop_takes_nothing_more() {
     let mut follower = Follower::serving().await;
@@ -263,7 +264,8 @@ async fn a_member_that_is_told_to_stop_takes_nothing_more() {
     assert_eq!(links.len(), 1);
 
     follower.member.leave();
-    // A packet that was read just before. Nothing was awaited, so the member does not know yet that the link is closed.
+    // A packet that was read just before. With no await in between, the member has not yet noticed that the link is
+    // closed.
     let late = links.iter().map(|link| Input::Packet(*link, proposal(2)));
     follower.member.inputs(late);
     let mut rest = Vec::new();
@@ -290,7 +292,7 @@ async fn a_follower_measures_what_its_leader_says() {
     }
     let commit = |counter| QuorumPacket::new(PacketKind::COMMIT, Zxid::new(EPOCH, counter).0);
     follower.say(&[commit(1), commit(2)]).await;
-    // The answer to a ping shows that all earlier packets were handled.
+    // The ping response shows that all earlier packets were handled.
     follower
         .say(&[QuorumPacket::new(PacketKind::PING, 0)])
         .await;
@@ -310,7 +312,7 @@ async fn a_follower_measures_what_its_leader_says() {
     follower.disk.join().unwrap().unwrap();
 }
 
-/// The pings are late because they wait behind everything else that the leader sends.
+/// Pings can be late because they queue behind everything else that the leader sends.
 #[tokio::test]
 async fn a_leader_whose_pings_are_late_is_told_who_is_alive() {
     let mut follower = Follower::serving().await;
@@ -342,7 +344,7 @@ async fn a_leader_whose_pings_are_late_is_told_who_is_alive() {
     follower.disk.join().unwrap().unwrap();
 }
 
-/// Everything that it took before is on disk when it ends.
+/// Every proposal that the member accepted is on disk at exit.
 #[tokio::test]
 async fn a_member_that_is_told_to_stop_finishes_what_it_took() {
     let follower = Follower::serving().await;
@@ -355,7 +357,7 @@ async fn a_member_that_is_told_to_stop_finishes_what_it_took() {
     assert_eq!(last(&follower.log), Zxid::new(EPOCH, 1));
 }
 
-/// The leader is the only voter, so it goes on leading whatever else changes.
+/// The leader is the only voter, and so stays leader through any other change.
 #[tokio::test]
 async fn a_leader_listens_where_the_configuration_in_force_says() {
     let dir = tempfile::tempdir().unwrap();
@@ -393,7 +395,7 @@ async fn a_leader_listens_where_the_configuration_in_force_says() {
     disk.join().unwrap().unwrap();
 }
 
-/// Server 1, when it leads an ensemble of its own.
+/// Server 1, leading a single-member ensemble.
 async fn only_voter(dir: &std::path::Path) -> (Arc<Member>, JoinHandle<Result<Log, StorageError>>) {
     let zoo_cfg = format!(
         "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nstandaloneEnabled=false\n\
@@ -434,7 +436,7 @@ async fn a_leader_proposes_an_empty_transaction_when_its_peer_asks() {
     disk.join().unwrap().unwrap();
 }
 
-/// It does not hear any more which clients are alive, but its followers would commit the end of their sessions.
+/// A stopping leader no longer receives session touches, but the followers would still commit the expirations.
 #[tokio::test]
 async fn a_leader_that_stops_ends_no_session() {
     let dir = tempfile::tempdir().unwrap();
@@ -469,7 +471,7 @@ async fn a_leader_that_stops_ends_links_that_come_later() {
         let mut greeting = BytesMut::new();
         QuorumPacket::new(PacketKind::OBSERVERINFO, 0).encode(&mut greeting);
         learner.write_all(&greeting).await.unwrap();
-        // A connection that was reset has ended as well.
+        // A reset also counts as closed.
         learner.read(&mut [0]).await.unwrap_or(0)
     };
     let read = tokio::time::timeout(PATIENCE, ended).await;
@@ -478,7 +480,7 @@ async fn a_leader_that_stops_ends_links_that_come_later() {
     disk.join().unwrap().unwrap();
 }
 
-/// Writes a log of so many transactions of one MiB, which change nothing.
+/// Writes a log of `txns` no-op transactions of 1 MiB each.
 fn write_long_log(dir: &std::path::Path, txns: i64) {
     let store = StorageConfig {
         warm_log: false,
@@ -494,7 +496,7 @@ fn write_long_log(dir: &std::path::Path, txns: i64) {
     store.log.handle().flush();
 }
 
-/// Joins as an observer whose log ends at `last`. Returns the leader's answer to that.
+/// Joins as an observer whose log ends at `last`. Returns the kind of sync that the leader chooses.
 async fn way_to_join(mut leader: TcpStream, last: i64) -> PacketKind {
     let mut kind = PacketKind::LEADERINFO;
     for packet in [
@@ -564,7 +566,7 @@ fn reconfiguration(zxid: Zxid, members: &str) -> Txn {
     }
 }
 
-/// Otherwise the peer would offer learners a part of the log that was purged, or cut what is in the tree.
+/// Otherwise the state machine would offer learners a purged part of the log, or truncate applied transactions.
 #[tokio::test]
 async fn the_peer_knows_what_a_read_only_server_has_applied() {
     let mut follower = Follower::serving().await;
@@ -586,7 +588,8 @@ async fn the_peer_knows_what_a_read_only_server_has_applied() {
     follower.disk.join().unwrap().unwrap();
 }
 
-/// Otherwise its snapshot is that of the last checkpoint, and a follower with a full disk has to log all that came since.
+/// Otherwise the member's snapshot would be as old as the last checkpoint, and a follower with a full disk would have
+/// to log everything since.
 #[tokio::test]
 async fn a_member_applies_what_was_committed_before_it_looks_for_a_leader() {
     let zxids = [1, 2].map(|counter| Zxid::new(EPOCH, counter));
@@ -618,7 +621,7 @@ async fn a_member_applies_what_was_committed_before_it_looks_for_a_leader() {
     }
 }
 
-/// The restored member may lose the lead after it has sent its tree.
+/// The restored member may lose leadership after sending a snapshot.
 #[tokio::test]
 async fn any_leader_ends_the_sessions_of_a_backup() {
     let dir = tempfile::tempdir().unwrap();
@@ -645,8 +648,8 @@ async fn any_leader_ends_the_sessions_of_a_backup() {
     disk.join().unwrap().unwrap();
 }
 
-/// The end of a role waits until its transactions are applied, and a snapshot could be faster. A client that read from the
-/// new tree would have its zxid, and never hear of the changes that it watches.
+/// A role ends only after all transactions are applied, and a snapshot could overtake that. A client that read from the
+/// new tree would see the new zxid, and never get events for the watched changes.
 #[tokio::test]
 async fn a_member_joins_a_leader_when_the_clients_of_its_last_role_are_gone() {
     let follower = Follower::serving().await;
@@ -665,14 +668,14 @@ async fn a_member_joins_a_leader_when_the_clients_of_its_last_role_are_gone() {
     began.recv().unwrap();
     let link = *member.links.lock().keys().next().unwrap();
     member.input(Input::Down(link));
-    // Each sleep gives all other tasks a turn, however slow the machine is: they run on this thread.
+    // Each sleep lets all other tasks run, however slow the machine is, because they share this thread.
     let turn = || tokio::time::sleep(Duration::from_millis(1));
     while member.core.lock().dialing.is_none() {
         member.inputs(notifications());
         turn().await;
     }
-    // The member's attempt begins in one turn, and its pause ends in the next. If nothing else held it back, it would
-    // be ahead of this one, which goes the same way.
+    // The member's connection attempt starts in one round, and the delay ends in the next. If nothing else held it
+    // back, that attempt would arrive before ours, which takes the same code path.
     turn().await;
     turn().await;
     let port = follower.listener.local_addr().unwrap().port();
@@ -693,7 +696,7 @@ async fn a_member_joins_a_leader_when_the_clients_of_its_last_role_are_gone() {
     follower.disk.join().unwrap().unwrap();
 }
 
-/// A snapshot may show half of a multi until the transactions after it are applied.
+/// A fuzzy snapshot may contain half of a multi until the following transactions are applied.
 #[tokio::test]
 async fn a_snapshot_alone_is_not_served_read_only() {
     for (is_completed, role) in [(false, Role::Idle), (true, Role::ReadOnly)] {
@@ -731,7 +734,7 @@ async fn a_snapshot_alone_is_not_served_read_only() {
     }
 }
 
-/// The data is older than the files of the members, for example from a snapshot of its volume.
+/// The data is older than the dynamic configuration files, for example after restoring a volume snapshot.
 #[tokio::test]
 async fn an_epoch_that_counts_as_accepted_is_in_its_file() {
     let dir = tempfile::tempdir().unwrap();
@@ -751,7 +754,7 @@ async fn an_epoch_that_counts_as_accepted_is_in_its_file() {
     disk.join().unwrap().unwrap();
 }
 
-/// Its leader may be lost before UPTODATE. If it led then, it would end the sessions of living clients.
+/// The leader may be lost before UPTODATE. As the next leader, this member would then close live sessions.
 #[tokio::test]
 async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
     let mut follower = Follower::connected("participant", "").await;
@@ -802,7 +805,7 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
         while journal.received_bytes() <= bytes_max {
             tokio::task::yield_now().await;
         }
-        // The link's task runs on this thread. These turns would be enough for it to read the rest.
+        // The link's task runs on this thread. Without backpressure, these yields would let the task read the rest.
         for _ in 0..2000 {
             tokio::task::yield_now().await;
         }

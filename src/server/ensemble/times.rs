@@ -1,4 +1,5 @@
-//! Measures how long a member was without a leader. Answers to what `QuorumPeer` and `FastLeaderElection` measure.
+//! Measures election, sync and unavailability times. Corresponds to the metrics of Java's `QuorumPeer` and
+//! `FastLeaderElection`.
 
 use std::time::Instant;
 
@@ -6,16 +7,16 @@ use crate::admin::metrics::Metrics;
 use crate::zab::Status;
 
 pub(super) struct Times {
-    /// Since when this server looks for a leader. `None` while it has a role.
+    /// When this server started looking for a leader. `None` in any other role.
     looking: Option<Instant>,
-    /// Since when no clients are served. `None` while they are.
+    /// When this server stopped serving clients. `None` while serving.
     unavailable: Option<Instant>,
-    /// Since when a leader brings this server up to date. `None` while none does.
+    /// When the sync with the leader started. `None` while not syncing.
     syncing: Option<Instant>,
 }
 
 impl Times {
-    /// A member begins by looking for a leader.
+    /// A member starts out looking for a leader.
     pub fn begin(metrics: &Metrics) -> Times {
         metrics.looking_count.increment();
         let now = Some(Instant::now());
@@ -37,7 +38,7 @@ impl Times {
         }
     }
 
-    /// The leader has accepted this server, and now brings it up to date.
+    /// The leader has accepted this server, and the sync starts.
     pub fn registered(&mut self) {
         self.syncing = Some(Instant::now());
     }

@@ -1,4 +1,4 @@
-//! Commands for access lists and credentials.
+//! Commands for ACLs and credentials.
 
 use super::{Call, nodes};
 use crate::json::Json;
@@ -9,7 +9,7 @@ use crate::shell::print;
 pub(super) fn get(call: &Call<'_>) -> Result<Json, Failed> {
     let (acl, stat) = call.client.get_acl(call.path())?;
     for entry in &acl {
-        // With the line break and quotes of the original.
+        // The line break and the quotes match zkCli.sh.
         let (scheme, id) = (entry.id.scheme.or_empty(), entry.id.id.or_empty());
         call.out.line(format!(
             "'{scheme},'{id}\n: {}",

@@ -1,4 +1,4 @@
-//! Commands for the ensemble's members, and for this program.
+//! The `config`, `reconfig` and `version` commands.
 
 use super::Call;
 use crate::json::Json;
@@ -36,7 +36,7 @@ pub(super) fn config(call: &Call<'_>) -> Result<Json, Failed> {
     ]))
 }
 
-/// The version, and the client addresses of all members.
+/// The config version, followed by the client addresses of all members.
 fn client_string(config: &str) -> String {
     let value = |line: &str, key: &str| {
         let rest = line.trim().strip_prefix(key)?;
@@ -49,7 +49,7 @@ fn client_string(config: &str) -> String {
             version = text;
         } else if let Some(server) = value(line, "server.") {
             let address = server.split(';').nth(1).map(str::trim);
-            // As in Java, a member without this port leaves its place empty.
+            // As in Java, a member without a plaintext client port yields an empty entry.
             let address = address.unwrap_or_default();
             addresses.push(match address.is_empty() || address.contains(':') {
                 true => address.to_owned(),

@@ -1,4 +1,4 @@
-//! The commands that send requests, a function each. Answers to `org.apache.zookeeper.cli`.
+//! The commands that send requests, one function each. Corresponds to Java's `org.apache.zookeeper.cli`.
 
 mod access;
 mod cluster;
@@ -16,12 +16,11 @@ type Run = fn(&Call<'_>) -> Result<Json, Failed>;
 
 pub struct Command {
     pub name: &'static str,
-    /// The arguments, for the user.
+    /// The argument syntax shown to the user.
     pub syntax: &'static str,
     specs: &'static [Spec],
     /// More help, shown after the syntax if the arguments are wrong.
     help: &'static str,
-    /// The least number of arguments.
     arguments_min: usize,
     run: Run,
 }
@@ -47,7 +46,7 @@ impl Call<'_> {
         Failed::new(self.command.usage())
     }
 
-    /// The number after an option.
+    /// Parses an option's value as a number.
     fn number<T: std::str::FromStr>(&self, option: &str, default: T) -> Result<T, Failed> {
         match self.given.value(option) {
             None => Ok(default),
@@ -91,7 +90,7 @@ impl Command {
         (self.run)(&call)
     }
 
-    /// Accepts the old form without options, such as `get path true`.
+    /// Accepts the deprecated positional forms, such as `get path true`.
     fn old_form(&self, out: &Printer, given: Parsed, words: &[String]) -> Result<Parsed, Failed> {
         let now = match self.name {
             _ if given.arguments.len() < 2 => return Ok(given),

@@ -1,4 +1,4 @@
-//! Commands that create, read, change, delete and list nodes.
+//! Commands that create, read, update, delete and list znodes.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -10,7 +10,7 @@ use crate::shell::Failed;
 use crate::shell::print;
 
 pub(super) const GET_SYNTAX: &str = "[-s] [-w] [-b] [-x] path";
-/// Java's help after wrong arguments.
+/// The help text that Java prints after invalid arguments.
 pub(super) const GET_HELP: &str = "\n -b   Output data in base64 format\n -s   Print znode stats additionally\n \
                                    -w   Watch for changes on the znode\n -x   Output data in hexdump format\n";
 pub(super) const SET_SYNTAX: &str = "path data [-s] [-v version] [-b]";
@@ -18,7 +18,7 @@ pub(super) const SET_HELP: &str = "\n -b         Supply data in base64 format\n 
                                    -s         Print znode stats additionally\n \
                                    -v <arg>   Set with an expected version\n";
 
-/// How many nodes one request deletes by default, and how many requests may be under way.
+/// The default number of deletes per multi, and the maximum number of multis in flight.
 const BATCH: i32 = 1000;
 const BATCHES_UNDER_WAY: usize = 10;
 const TTL_MAX: i64 = 0xff_ffff_ffff;
@@ -143,7 +143,7 @@ pub(super) fn delete_all(call: &Call<'_>) -> Result<Json, Failed> {
     Ok(deleted(tree.len()))
 }
 
-/// The node and everything below it, parents first.
+/// The znode and all its descendants, parents first.
 fn below(client: &Client, root: &str) -> Result<Vec<String>, Failed> {
     let mut tree = vec![root.to_owned()];
     if let Some(mut listed) = client.list_tree(root)? {
@@ -160,7 +160,7 @@ fn below(client: &Client, root: &str) -> Result<Vec<String>, Failed> {
     Ok(tree)
 }
 
-/// Visits a node, then its children by name, then everything below each of them. This is the order of zkCli.sh.
+/// Visits a znode, then its children in name order, then the descendants of each child. This is zkCli.sh's order.
 pub(super) fn visit(
     client: &Client,
     root: &str,
@@ -183,7 +183,7 @@ pub(super) fn visit(
         };
         let mut children = match children {
             Ok(children) => children,
-            // It was deleted after it was listed.
+            // The znode was deleted after it was listed.
             Err(CallError::Server(Failure {
                 code: ErrorCode::NO_NODE,
                 ..
@@ -291,7 +291,7 @@ pub(super) fn list(call: &Call<'_>) -> Result<Json, Failed> {
     Ok(Json::object(json))
 }
 
-/// One page of a list that is too long for a client or for a reader.
+/// Prints one page of a child list that is too long for a client or a user.
 fn page(call: &Call<'_>) -> Result<Json, Failed> {
     const LIMIT: usize = 1000;
     if call.given.has("w") {

@@ -1,5 +1,5 @@
-//! Quotas: nodes below `/zookeeper/quota`, which only clients create. Answers to `SetQuotaCommand`, `ListQuotaCommand`,
-//! `DelQuotaCommand` and `StatsTrack`.
+//! Quota commands. Quotas are znodes under `/zookeeper/quota`, which only clients create. Corresponds to Java's
+//! `SetQuotaCommand`, `ListQuotaCommand`, `DelQuotaCommand` and `StatsTrack`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +16,7 @@ const BYTES: &str = "bytes";
 const COUNT_HARD: &str = "countHardLimit";
 const BYTES_HARD: &str = "byteHardLimit";
 
-/// The options, what they set, and its name.
+/// Each option, the limit that it sets, and its description.
 const OPTIONS: [(&str, &str, &str); 4] = [
     ("n", COUNT, "num soft quota"),
     ("b", BYTES, "bytes soft quota"),
@@ -31,7 +31,7 @@ const PERSISTENT: CreateKind = CreateKind {
     ttl_ms: None,
 };
 
-/// Limits by their names. -1 means no limit.
+/// Quota limits or usage, by name. -1 means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Track(BTreeMap<String, i64>);
 
@@ -274,7 +274,7 @@ pub(super) fn delete(call: &Call<'_>) -> Result<Json, Failed> {
     for child in client.get_children(&quota, false)?.0 {
         client.delete(&path::child(&quota, &child), -1)?;
     }
-    // Also deletes the nodes above, as long as they are empty.
+    // Also deletes ancestors that have become empty.
     while quota != QUOTA_ROOT && client.get_children(&quota, false)?.0.is_empty() {
         client.delete(&quota, -1)?;
         let Some((parent, _)) = quota.rsplit_once('/') else {

@@ -1,5 +1,5 @@
-//! Configurations: a version is the same set of members on every server, and a server that acknowledges a change of the
-//! members has the new configuration on its disk already. After a change, the old members cannot elect a leader that
+//! Configuration safety: a version has the same members on every server, and a server acknowledges a reconfiguration
+//! only after persisting the new configuration. After a reconfiguration, the old members cannot elect a leader that
 //! lacks a committed transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,9 +18,9 @@ const NAME: &str = "configs";
 
 #[derive(Default)]
 pub struct Configs {
-    /// Configurations that were in force on any server, by version.
+    /// Configurations that were active on any server, by version.
     in_force: BTreeMap<i64, Membership>,
-    /// Observers that the operator added to a server's own file, with the version of that file.
+    /// Observers that the operator added to a server's local configuration file, with the version of that file.
     listed: BTreeSet<(i64, ServerId)>,
 }
 
@@ -32,7 +32,8 @@ impl Configs {
         }
     }
 
-    /// The operator adds a server without a vote to its own file of this version. Other servers may adopt that file.
+    /// Records that the operator added a non-voting server to that server's local file of this version. Other servers
+    /// may adopt the file.
     pub fn listed(&mut self, version: i64, id: ServerId) {
         self.listed.insert((version, id));
     }
@@ -46,7 +47,8 @@ impl Configs {
         config
     }
 
-    /// The configuration is in force at that server. Version 0 is what operators wrote, and may differ.
+    /// Checks a configuration that became active on `node`. Version 0 is written by operators and may differ between
+    /// servers.
     pub fn configured(&mut self, node: NodeIx, config: &Membership) -> Verdict {
         if config.version == 0 {
             return Ok(());
@@ -70,21 +72,21 @@ impl Configs {
         newest.expect("there is a first one").1
     }
 
-    /// The quorums that must have a committed transaction: one of the members at that point. For a change of the
-    /// members, one of the old members and one of the new.
+    /// The quorums that must have a committed transaction: a quorum of the configuration at that zxid or, for a
+    /// reconfiguration, quorums of both the old and the new configuration.
     pub fn of(&self, zxid: Zxid) -> impl Iterator<Item = Quorum> {
         let up_to = self.in_force.range(..=zxid.0).next_back();
         let before = self.in_force.range(..zxid.0).next_back();
         let first = self.in_force.first_key_value();
         let up_to = up_to.or(first).map(|(_, config)| config);
         let before = before.map(|(_, config)| config).filter(|_| {
-            // For what follows a change, see `outlasts_old_members`.
+            // Transactions after a reconfiguration are checked by `outlasts_old_members`.
             self.in_force.contains_key(&zxid.0)
         });
         up_to.into_iter().chain(before).map(Quorum::new)
     }
 
-    /// A server treats `zxid` as committed.
+    /// Checks a `zxid` that a server treats as committed.
     pub fn committed<'a>(
         &self,
         truth: &Truth,
@@ -97,10 +99,10 @@ impl Configs {
         self.outlasts_old_members(zxid, has, version)
     }
 
-    /// Servers that do not know that the last change before `zxid` is committed elect one of the old members, with
-    /// quorums of both configurations. So a quorum of the new members must know of the commit. Or each server in a quorum
-    /// of the old members must know of it or have the transaction. `version` is that of the committed configuration on
-    /// a server's disk.
+    /// Servers that do not know that the last reconfiguration before `zxid` is committed elect one of the old members,
+    /// with quorums of both configurations. So either a quorum of the new members must know of the commit, or each
+    /// server in a quorum of the old members must know of the commit or have the transaction. `version` returns the
+    /// version of the committed configuration on a server's disk.
     fn outlasts_old_members(
         &self,
         zxid: Zxid,
@@ -124,7 +126,7 @@ impl Configs {
         }
     }
 
-    /// A follower acknowledges `zxid`.
+    /// Checks a follower's acknowledgement of `zxid`.
     pub fn acknowledged(truth: &Truth, node: NodeIx, stable: &Stable, zxid: Zxid) -> Verdict {
         const TYPE_AT: std::ops::Range<usize> = 28..32;
         let is_change = truth

@@ -1,5 +1,5 @@
-//! Integrity, agreement and order. What any server delivers is a prefix of one history. Each transaction of it was
-//! proposed with the same bytes, zxids rise, and the leader of an epoch has delivered all earlier epochs.
+//! Integrity, agreement and order. Every server delivers a prefix of the same history. Each delivered transaction was
+//! proposed with the same bytes, zxids increase, and the leader of an epoch has delivered all earlier epochs.
 
 use bytes::Bytes;
 
@@ -13,7 +13,7 @@ const NAME: &str = "delivery";
 pub struct Delivery {
     /// How many committed transactions each server's tree holds.
     at: Vec<usize>,
-    /// The highest epoch with a leader that served.
+    /// The highest epoch in which a leader served.
     established: Epoch,
 }
 
@@ -25,7 +25,7 @@ impl Delivery {
         }
     }
 
-    /// A server's tree is at this zxid, after a restart or an installed snapshot.
+    /// Records the zxid of a server's tree after a restart or a snapshot install.
     pub fn restored(&mut self, truth: &Truth, node: NodeIx, zxid: Zxid) -> Verdict {
         self.at[node] = truth.position(zxid);
         if zxid.counter() != 0 && truth.at(zxid).is_none() {
@@ -37,7 +37,7 @@ impl Delivery {
         Ok(())
     }
 
-    /// A server delivered a transaction. Returns true if it is the first one to do so.
+    /// Checks a transaction that a server delivered. Returns true if no server delivered the transaction before.
     pub fn delivered(
         &mut self,
         truth: &mut Truth,
@@ -93,8 +93,8 @@ impl Delivery {
         Ok(true)
     }
 
-    /// A leader begins to serve. By then it must have delivered everything that any server will ever deliver of earlier
-    /// epochs.
+    /// Checks a leader that starts serving. The leader must already have delivered every transaction of earlier epochs
+    /// that any server will ever deliver.
     pub fn leader_serves(&mut self, truth: &Truth, node: NodeIx, epoch: Epoch) -> Verdict {
         self.established = self.established.max(epoch);
         let has = self.at[node];

@@ -1,5 +1,5 @@
-//! Promises come after what they promise: what a server tells about its epochs and its log is on its own disk, and what
-//! is committed is on the disks of a quorum.
+//! Durability before acknowledgement: the epochs and log entries that a server reports are on that server's disk, and
+//! committed transactions are on the disks of a quorum.
 
 use std::collections::BTreeMap;
 
@@ -14,17 +14,17 @@ const NAME: &str = "durability";
 
 #[derive(Default)]
 pub struct Durability {
-    /// Where the leader's log ended when its epoch began. Its followers must have everything up to there.
+    /// The end of the leader's log at the start of each epoch. Followers must have everything up to that zxid.
     initial: BTreeMap<Epoch, Zxid>,
 }
 
 impl Durability {
-    /// A leader's current epoch is durable.
+    /// Records that a leader's current epoch became durable.
     pub fn leads_from(&mut self, epoch: Epoch, log_end: Zxid) {
         self.initial.entry(epoch).or_insert(log_end);
     }
 
-    /// A server sent LEADERINFO, or ACKEPOCH for the leader's epoch.
+    /// Checks a server that sent LEADERINFO, or ACKEPOCH for the leader's epoch.
     pub fn epoch_promised(node: NodeIx, stable: &Stable, epoch: Epoch) -> Verdict {
         if stable.accepted >= epoch {
             return Ok(());
@@ -70,7 +70,7 @@ impl Durability {
         self.has_initial_history(truth, node, stable, epoch)
     }
 
-    /// Must be true as soon as the current epoch is durable, because votes are compared by epoch first.
+    /// Must hold as soon as the current epoch is durable, because votes are compared by epoch first.
     pub fn has_initial_history(
         &self,
         truth: &Truth,
@@ -94,7 +94,7 @@ impl Durability {
         )
     }
 
-    /// A server treats `zxid` as committed.
+    /// Checks a `zxid` that a server treats as committed.
     pub fn committed<'a>(
         truth: &Truth,
         zxid: Zxid,

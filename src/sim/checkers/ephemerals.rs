@@ -1,5 +1,5 @@
-//! Ephemeral nodes exist exactly as long as their session: none without a living session, none left when it ends, and
-//! no session expires while its client is heard.
+//! Ephemeral znodes live exactly as long as their session: every ephemeral has a live session, closing a session
+//! deletes all of its ephemerals, and no session expires while its client is in contact.
 
 use super::{Verdict, violated};
 use crate::ids::SessionId;
@@ -36,7 +36,7 @@ pub fn committed(truth: &Truth) -> Verdict {
     Ok(())
 }
 
-/// A client was told that its session has ended.
+/// Checks a session after the client was told that the session is closed.
 pub fn closed(truth: &Truth, session: SessionId) -> Verdict {
     let left = truth.tree.ephemerals_of(session).count();
     if left > 0 || truth.tree.session_timeout(session).is_some() {
@@ -48,7 +48,7 @@ pub fn closed(truth: &Truth, session: SessionId) -> Verdict {
     Ok(())
 }
 
-/// The leader lets a session expire. Servers may differ by what was on its way to the leader.
+/// Checks a session that the leader expires. `slack_ms` allows for touches that were still in flight to the leader.
 pub fn expires(
     session: SessionId,
     now_ms: u64,
@@ -66,7 +66,7 @@ pub fn expires(
     Ok(())
 }
 
-/// All clients have left, and the longest timeout is over.
+/// Checks the tree after all clients have left and the longest session timeout has passed.
 pub fn all_gone(truth: &Truth) -> Verdict {
     let (nodes, sessions) = (truth.tree.ephemeral_count(), truth.tree.sessions().count());
     if nodes + sessions == 0 {

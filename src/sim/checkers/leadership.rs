@@ -10,14 +10,14 @@ const NAME: &str = "leadership";
 
 #[derive(Default)]
 pub struct Leadership {
-    /// The server that led each epoch, with the number of its term. If it restarts or changes its role, a new term
-    /// begins.
+    /// The leader of each epoch, with that server's term. A restart or a role change starts a new term.
     established: BTreeMap<Epoch, (NodeIx, u64)>,
     promised: BTreeMap<(NodeIx, Epoch), LinkId>,
 }
 
 impl Leadership {
-    /// A server sent an ACKEPOCH that counts. Two leaders may ask for the same epoch, but only one can get a quorum.
+    /// Checks an ACKEPOCH that counts towards a quorum. Two leaders may propose the same epoch, but only one can get a
+    /// quorum.
     pub fn promised(&mut self, epoch: Epoch, node: NodeIx, link: LinkId) -> Verdict {
         match self.promised.insert((node, epoch), link) {
             Some(first) if first != link => violated(
@@ -28,7 +28,7 @@ impl Leadership {
         }
     }
 
-    /// A leader began to serve.
+    /// Checks a leader that started serving.
     pub fn established(&mut self, epoch: Epoch, node: NodeIx, term: u64) -> Verdict {
         let holder = *self.established.entry(epoch).or_insert((node, term));
         if holder == (node, term) {
@@ -43,7 +43,7 @@ impl Leadership {
         )
     }
 
-    /// How many epochs had a leader that served.
+    /// The number of epochs in which a leader served.
     pub fn count(&self) -> usize {
         self.established.len()
     }
@@ -52,8 +52,8 @@ impl Leadership {
         self.established.last_key_value().map(|(epoch, _)| *epoch)
     }
 
-    /// Whether no later epoch has a leader. An old leader that does not know of a newer one may still propose, but
-    /// nothing of that is committed.
+    /// Whether this server leads the newest established epoch. A deposed leader that does not know of its successor may
+    /// still propose, but none of those proposals is committed.
     pub fn leads_newest(&self, node: NodeIx, term: u64) -> bool {
         let newest = self.established.last_key_value();
         newest.is_some_and(|(_, holder)| *holder == (node, term))

@@ -1,7 +1,7 @@
-//! Writes, and reads after a sync, are linearizable for each key: some order of the operations that respects real time
-//! explains every answer. The search is that of Wing and Gong, with Lowe's memory. An operation without an answer may
-//! have happened at any time after it was sent, or never. Zxids only suggest which order to try first. So the check
-//! also finds servers that are wrong in the same way.
+//! Writes, and reads after a sync, are linearizable per key: some order of the operations that respects real time
+//! explains every response. Uses the Wing and Gong search with Lowe's memoization. An operation without a response may
+//! have taken effect at any time after it was sent, or never. Zxids only hint at which order to try first, so the check
+//! also catches servers that are all wrong in the same way.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -9,7 +9,7 @@ use super::{Violation, violated};
 
 const NAME: &str = "linearizability";
 
-/// Steps of the search for one key before it is given up.
+/// The search for one key gives up after this many steps.
 const STEPS_MAX: usize = 50_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,13 +42,13 @@ pub struct Operation {
     pub key: u32,
     pub call: Call,
     pub from: u64,
-    /// The time of the answer, and the answer.
+    /// The response, with its arrival time.
     pub answer: Option<(u64, Answer)>,
     /// Operations are tried in the order of their hints.
     pub hint: i64,
 }
 
-/// A key's value and version, if it exists.
+/// A key's value and version, or `None` if the key does not exist.
 type Register = Option<(u64, i32)>;
 
 fn apply(register: Register, call: Call) -> (Register, Answer) {
@@ -68,11 +68,11 @@ fn apply(register: Register, call: Call) -> (Register, Answer) {
     }
 }
 
-/// Returns how many keys were too hard to decide.
+/// Returns the number of keys for which the search gave up.
 pub fn check(history: &[Operation]) -> Result<usize, Violation> {
     let mut keys: BTreeMap<u32, Vec<&Operation>> = BTreeMap::new();
     for operation in history {
-        // A read without an answer proves nothing.
+        // A read without a response proves nothing.
         if operation.call != Call::Read || operation.answer.is_some() {
             keys.entry(operation.key).or_default().push(operation);
         }
@@ -96,7 +96,7 @@ pub fn check(history: &[Operation]) -> Result<usize, Violation> {
     Ok(undecided)
 }
 
-/// Whether an order exists. `None` if the search was given up.
+/// Whether a linearization exists. `None` if the search gave up.
 fn explain(operations: &[&Operation]) -> Option<bool> {
     struct Frame {
         done: Vec<u64>,
@@ -118,7 +118,7 @@ fn explain(operations: &[&Operation]) -> Option<bool> {
         if to_do == 0 {
             return Some(true);
         }
-        // No operation can come next that began after another open one had ended.
+        // An operation cannot come next if it began after another remaining operation had ended.
         let horizon = operations
             .iter()
             .enumerate()

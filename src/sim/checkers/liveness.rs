@@ -1,11 +1,10 @@
-//! When the faults end, a connected quorum soon serves again: within a limit of simulated time, a new write is
-//! committed.
+//! After the faults end, a connected quorum recovers: a new write is committed within a limit of simulated time.
 
 use super::{Verdict, violated};
 
 const NAME: &str = "liveness";
 
-/// `waiting` names what has not happened yet.
+/// `waiting` describes the condition that is still unmet, if any.
 pub fn in_time(waiting: Option<String>, since_ms: u64, now_ms: u64, limit_ms: u64) -> Verdict {
     match waiting {
         Some(what) if now_ms > since_ms + limit_ms => violated(

@@ -1,5 +1,5 @@
-//! Checks what a server writes: its log has no gaps, each transaction in it was proposed, and epochs only rise. A
-//! committed transaction may be cut only if a quorum still has it.
+//! Checks a server's disk writes: the log has no gaps, every logged transaction was proposed, and epochs never
+//! decrease. A committed transaction may be truncated only if a quorum still has it.
 
 use super::{Verdict, violated};
 use crate::ids::Zxid;
@@ -10,8 +10,8 @@ use crate::zab::Txn;
 
 const NAME: &str = "logs";
 
-/// To be called before `write` is done, when `log_last` and `stable` have the results of all earlier writes. Committed
-/// transactions that it removes are added to `lost`.
+/// Call before `write` takes effect, when `stable` reflects all earlier writes. Committed transactions that the write
+/// removes are added to `lost`.
 pub fn about_to_write(
     truth: &Truth,
     node: NodeIx,

@@ -1,5 +1,5 @@
-//! What must be true in every run, a file for each property. Checkers see what the simulated servers and clients did,
-//! and know nothing of how. Each returns the first violation.
+//! The invariants of every run, one file per property. Checkers observe what the simulated servers and clients did, and
+//! know nothing of their internals. Each returns the first violation.
 
 pub mod configs;
 pub mod delivery;
@@ -18,7 +18,7 @@ pub mod watches;
 
 use std::fmt;
 
-/// Something that must never happen, and did.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub checker: &'static str,

@@ -1,4 +1,4 @@
-//! Every answer to a read is the committed state at the zxid of the reply. A read after a sync sees everything that was
+//! Every read returns the committed state at the zxid of the response. A read after a sync sees everything that was
 //! committed at the leader before the sync.
 
 use super::{Verdict, violated};
@@ -7,7 +7,7 @@ use crate::sim::truth::{Truth, Version};
 
 const NAME: &str = "reads";
 
-/// `seen` is `None` if the answer was that the node does not exist.
+/// `seen` is `None` if the response said that the znode does not exist.
 pub fn node(truth: &Truth, path: &str, zxid: Zxid, seen: Option<(&[u8], i32)>) -> Verdict {
     let expected: Option<&Version> = truth.node(path, zxid);
     if seen == expected.map(|v| (v.data.as_slice(), v.version)) {

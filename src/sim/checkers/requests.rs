@@ -1,5 +1,5 @@
-//! A client's writes: an acknowledged write was committed once, with that answer, at the zxid of the reply, and in the
-//! session's order.
+//! Client writes: an acknowledged write was committed exactly once, with the reported result, at the zxid of the
+//! response, and in session order.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ const NAME: &str = "requests";
 
 #[derive(Default)]
 pub struct Requests {
-    /// The latest committed request of each session that succeeded.
+    /// The cxid of each session's latest successful committed request.
     newest: BTreeMap<SessionId, i32>,
 }
 
@@ -43,7 +43,7 @@ impl Requests {
         error: ErrorCode,
         path: Option<&str>,
     ) -> Verdict {
-        // Requests that a learner forwards have a number of the learner. A client's own numbers may begin anew.
+        // A forwarded request carries a cxid assigned by the learner. A client's own xids may restart.
         let is_it = |txn: &&Committed| txn.session == session && (txn.cxid == cxid || txn.cxid < 0);
         let txn = truth.at(zxid).filter(is_it);
         let Some(txn) = txn.or_else(|| truth.of_request(session, cxid)) else {

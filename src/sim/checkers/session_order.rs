@@ -1,5 +1,5 @@
-//! The order within a session, over all its connections: the zxids of its replies never fall, so it sees its own writes
-//! and never goes back in time. Answers come in the order of the requests.
+//! Ordering within a session, across all of its connections: response zxids never decrease, so the client reads its own
+//! writes and never goes back in time. Responses arrive in request order.
 
 use super::{Verdict, violated};
 use crate::ids::{SessionId, Zxid};

@@ -1,5 +1,5 @@
-//! A vote is no better than the disk: a server that looks for a leader votes for itself with exactly the end of its
-//! durable log and its durable epoch.
+//! Votes reflect durable state: a server in leader election votes for itself with exactly the last zxid of its durable
+//! log and its durable epoch.
 
 use super::{Verdict, violated};
 use crate::ids::{Epoch, Zxid};
@@ -7,7 +7,7 @@ use crate::sim::network::NodeIx;
 
 const NAME: &str = "votes";
 
-/// A server that looks for a leader votes for itself.
+/// Checks a looking server's vote for itself.
 pub fn for_itself(node: NodeIx, vote: (Zxid, Epoch), log_end: Zxid, current: Epoch) -> Verdict {
     if vote == (log_end, current) {
         return Ok(());

@@ -1,5 +1,5 @@
-//! A one-shot watch fires for the first change after it was set, before its client sees any state with that change, and
-//! for nothing else. A client that takes its watches to another server loses none and gets no event twice.
+//! A one-shot watch fires for the first change after it was set, before the client sees any state with that change, and
+//! for nothing else. A client that restores its watches on another server loses none and gets no event twice.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ const NAME: &str = "watches";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Set by a read of an existing node.
+    /// Set by a read of an existing znode.
     Data,
-    /// Set by an exists request for a missing node.
+    /// Set by an exists request for a missing znode.
     Exist,
     Child,
 }
@@ -35,7 +35,7 @@ impl Kind {
 /// The watches of one client.
 #[derive(Default)]
 pub struct ClientWatches {
-    /// The watches, with the zxid of the reply that set each.
+    /// The watches, each with the zxid of the response that set the watch.
     set: BTreeMap<(String, Kind), Zxid>,
 }
 
@@ -53,7 +53,7 @@ impl ClientWatches {
             .collect()
     }
 
-    /// Changes up to `zxid` do not count for this watch any more.
+    /// Makes this watch ignore changes up to `zxid`.
     pub fn move_on(&mut self, path: &str, kind: Kind, zxid: Zxid) {
         if let Some(since) = self.set.get_mut(&(path.to_owned(), kind)) {
             *since = zxid;
@@ -64,12 +64,13 @@ impl ClientWatches {
         self.set.is_empty()
     }
 
-    /// The session ended, and so did its watches.
+    /// Drops all watches because the session ended.
     pub fn clear(&mut self) {
         self.set.clear();
     }
 
-    /// An event came. `zxid` is -1 if the server only knows that something changed while the client was away.
+    /// Checks a watch event. `zxid` is -1 if the server only knows that something changed while the client was
+    /// disconnected.
     pub fn fired(&mut self, truth: &Truth, path: &str, event: EventType, zxid: i64) -> Verdict {
         let mut heard = false;
         for kind in [Kind::Data, Kind::Exist, Kind::Child] {
@@ -83,7 +84,7 @@ impl ClientWatches {
             let Some((at, first)) = truth.first_event(path, kind.events(), since) else {
                 continue;
             };
-            // A transaction happens at once. Also, a server that learns of several changes late may report only their
+            // A transaction is atomic. Also, a server that learns of several changes late may report only their net
             // result.
             if zxid > 0 && (at.0 != zxid || (first != event && !same_txn(truth, path, at, event))) {
                 return violated(
@@ -106,7 +107,7 @@ impl ClientWatches {
         )
     }
 
-    /// The client sees the state at `zxid`, so it must have got the events of all changes until then.
+    /// Checks that a client that sees the state at `zxid` has received the events for all changes up to `zxid`.
     pub fn seen(&self, truth: &Truth, zxid: Zxid) -> Verdict {
         for ((path, kind), since) in &self.set {
             if let Some((at, event)) = truth.first_event(path, kind.events(), *since)
@@ -124,10 +125,11 @@ impl ClientWatches {
     }
 }
 
-/// A persistent, recursive watch: as long as its connection lasts, it hears of every change below its node, in order.
+/// A persistent recursive watch: while the connection lasts, the watch fires for every change below its znode, in
+/// order.
 pub struct RecursiveWatch {
     top: &'static str,
-    /// It has heard all of [`Truth::changes`] before this one.
+    /// Index of the next entry of [`Truth::changes`]. All earlier events were received.
     heard: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Notifications: for each pair of servers one can wait, and a newer one replaces it.
+//! Election notifications. At most one is queued per pair of servers, and a newer one replaces the queued one.
 
 use bytes::BytesMut;
 
@@ -52,7 +52,7 @@ impl World {
         };
         lane.broken = false;
         lane.last = Some(bytes.clone());
-        // The connection works in both directions again, so the last message of the other direction is repeated.
+        // The connection works again in both directions, so the last message in the opposite direction is resent.
         let delay = self.link_delay();
         let back = self.network.lane(to, from);
         if back.broken && from != to {

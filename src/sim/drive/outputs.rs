@@ -1,4 +1,4 @@
-//! Carries out the core's outputs on the disk and in the tree.
+//! Executes the core's outputs on the disk and the tree.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ impl World {
             Output::Upward(link, packet) => self.upward(node, link, &packet, inputs),
             // The servers of this simulator have no clients.
             Output::SyncedHere => {}
-            // Its leaders write by themselves.
+            // Leaders in this simulator generate their own writes.
             Output::ProposeEmpty => {}
             Output::AnswerPing(link, zxid) => {
                 self.send(link, &QuorumPacket::new(PacketKind::PING, zxid.0));

@@ -1,4 +1,4 @@
-//! Connections between learners and leaders: how they are made, used and broken.
+//! Links between learners and leaders: connecting, sending and disconnecting.
 
 use bytes::BytesMut;
 
@@ -11,9 +11,9 @@ use crate::ids::{LinkId, ServerId, Zxid};
 use crate::proto::quorum::{PacketKind, QuorumPacket};
 use crate::zab::{HistoryForm, Input, Status};
 
-/// The longest packet. All servers here are honest, so it is never reached.
+/// The maximum packet length. No simulated server is hostile, so the limit is never reached.
 const LENGTH_MAX: usize = 1 << 20;
-/// How often a learner tries to connect, and the pause between attempts.
+/// The number of connection attempts by a learner, and the pause between attempts.
 const DIAL_TRIES: u32 = 5;
 const DIAL_PAUSE_MS: u64 = 100;
 
@@ -149,7 +149,7 @@ impl World {
             .collect();
         let is_whole = txns.last().is_some_and(|t| t.zxid == up_to) && log.base <= after;
         if !is_whole {
-            // The log was purged since the core decided this, so the learner has to join again.
+            // The log was purged after the core chose this range, so the learner has to reconnect.
             let (wire, side) = WireId::of(link);
             self.break_wire_end(wire, side);
             inputs.push_back(Input::Down(link));
@@ -179,7 +179,7 @@ impl World {
         };
         let (sender, receiver) = (*wire.end(from), *wire.end(from.other()));
         if self.network.is_blocked(sender.node, receiver.node) {
-            // The direction is blocked. TCP would try again and again.
+            // This direction is blocked. TCP would keep retransmitting.
             let again = self.now + 20 * MS;
             self.schedule(again, Event::Arrive(id, from));
             return;
@@ -191,7 +191,7 @@ impl World {
             return;
         };
         if !receiver.open {
-            // The other end is closed, so a reset comes back.
+            // The receiving end is closed, so the sender gets a reset.
             wire.pipe(from).in_flight.clear();
             if sender.open && !matches!(payload, Payload::Fin) {
                 let back = wire.pipe(from.other());
@@ -240,8 +240,8 @@ impl World {
         }
     }
 
-    /// From a SNAP until the packet after its stream, only bytes show that the leader is alive. The driver watches
-    /// them.
+    /// From a SNAP until the packet after the snapshot stream, only incoming bytes show that the leader is alive, so
+    /// the driver enforces the timeout.
     fn expect_more(&mut self, node: NodeIx, link: LinkId) {
         let now = self.now;
         if let Some(process) = &mut self.servers[node].process {
@@ -277,7 +277,7 @@ impl World {
         }
     }
 
-    /// Closes one end. The other end notices after everything that is on its way.
+    /// Closes one end. The other end notices only after the data in flight has arrived.
     pub fn break_wire_end(&mut self, id: WireId, side: Side) {
         let now = self.now;
         let delay = self.link_delay();
@@ -289,7 +289,7 @@ impl World {
         }
         wire.end_mut(side).open = false;
         let pipe = wire.pipe(side);
-        // The last of what was written may never have left.
+        // The tail of the written data may never have been sent.
         let keep = self.rng.index(pipe.in_flight.len() + 1);
         if self.rng.chance(500) {
             pipe.in_flight.truncate(keep);
@@ -300,7 +300,7 @@ impl World {
         self.schedule(at, Event::Arrive(id, side));
     }
 
-    /// The connection breaks at both ends.
+    /// Breaks the connection at both ends.
     pub fn break_wire(&mut self, id: WireId, side: Side) {
         for side in [side, side.other()] {
             let Some(wire) = self.network.wires.get_mut(&id) else {

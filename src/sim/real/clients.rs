@@ -1,4 +1,4 @@
-//! Simulated clients at real ports: turns their requests into bytes, and the received bytes into answers.
+//! Client connections to the real client port: encodes requests and decodes responses.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -18,7 +18,7 @@ use crate::proto::{ErrorCode, OpCode};
 use crate::sim::requests::{self, bytes as record};
 use crate::sim::workload::{Answer, Request};
 
-/// Clients send their identities under this number.
+/// The xid of auth requests.
 const AUTH_XID: i32 = -4;
 
 /// A client's connection.
@@ -34,7 +34,7 @@ pub struct Connection {
     ended: bool,
 }
 
-/// The passwords of sessions, to reconnect.
+/// Session passwords, for reconnecting.
 pub type Passwords = BTreeMap<SessionId, Vec<u8>>;
 
 fn frame(parts: &[Vec<u8>]) -> Vec<u8> {
@@ -102,7 +102,7 @@ impl Connection {
         self.up.put(now + delay, encode(request, passwords));
     }
 
-    /// Sends what is due, and reads what came. `epoch` is the server's epoch.
+    /// Sends the data that is due, and reads what has arrived. `epoch` is the server's epoch.
     pub fn pass(
         &mut self,
         now: Time,
@@ -133,7 +133,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The next answer whose time has come.
+    /// The next response that is due.
     pub fn next(&mut self, now: Time) -> Option<Answer> {
         match self.answers.front() {
             Some((due, _)) if *due <= now => self.answers.pop_front().map(|(_, answer)| answer),
@@ -141,7 +141,7 @@ impl Connection {
         }
     }
 
-    /// Whether the server has closed it and all answers were delivered.
+    /// Whether the server has closed the connection and all responses were delivered.
     pub fn is_over(&self) -> bool {
         self.ended && self.answers.is_empty()
     }
@@ -198,7 +198,7 @@ impl Connection {
     }
 }
 
-/// The first error in the answer to a multi. If one part fails, all parts are errors.
+/// The first error in a multi response. If one operation fails, all results are errors.
 fn first_error(mut body: &[u8]) -> Result<ErrorCode, jute::Error> {
     loop {
         let part: MultiHeader = jute::read(&mut body)?;

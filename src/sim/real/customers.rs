@@ -1,4 +1,4 @@
-//! Connects the clients of the workload to the servers.
+//! The client driver: connects the workload's clients to the servers.
 
 use super::clients::Connection;
 use super::{MS, Time, World};
@@ -56,7 +56,7 @@ impl World {
             self.act(at, std::mem::take(&mut acts));
             let customer = &mut self.customers[at];
             if !was_connected && customer.client.is_connected() {
-                // It waited for the answer to its handshake, and has something to ask.
+                // The client was waiting for the handshake response, and can now send requests.
                 customer.wakes_at = Some(self.now);
             }
         }

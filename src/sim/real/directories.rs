@@ -1,5 +1,5 @@
-//! The directories of simulated servers, in memory if the system has a place for that. Each process of a server gets a copy
-//! of the last one's directory, because the files of a killed process stay open and locked.
+//! The directories of simulated servers, in shared memory if available. Each new process of a server gets a copy of the
+//! previous process's directory, because the files of a killed process stay open and locked.
 
 use std::fs::{self, File};
 use std::io;
@@ -12,7 +12,7 @@ use crate::storage::disk_space;
 
 /// A container may have less shared memory than a few worlds need.
 const MEMORY_BYTES_MIN: u64 = 1 << 30;
-/// By this file the operator says that a server without data is new.
+/// The operator creates this file to declare that a server without data is new.
 const INITIALIZE: &str = "data/initialize";
 
 /// The directory of the world that runs in this process. The first call must come from outside a world.
@@ -55,7 +55,7 @@ pub fn next(place: &Path) -> PathBuf {
     place.with_file_name((number + 1).to_string())
 }
 
-/// Copies the files of a process for the next one. After a power failure, they end where they were synced.
+/// Copies a process's files for the next process. After a power failure, files are truncated to their synced length.
 pub fn copy(place: &Path, power_failed: bool) -> PathBuf {
     let next = next(place);
     copy_all(place, &next, power_failed).expect("no other thread runs");
@@ -77,7 +77,7 @@ fn copy_all(from: &Path, to: &Path, power_failed: bool) -> io::Result<()> {
             continue;
         }
         let mut copy = File::create(to)?;
-        // A ballast file is one long hole.
+        // A ballast file is entirely sparse.
         if about.blocks() > 0 {
             io::copy(&mut File::open(from)?, &mut copy)?;
         }

@@ -1,5 +1,5 @@
-//! The committed history: what the servers apply. All of them must apply the same transactions, leave none out, and get the
-//! same tree.
+//! The committed history, as applied by the servers. All servers must apply the same transactions, skip none, and reach
+//! the same tree.
 
 use bytes::Bytes;
 
@@ -11,12 +11,12 @@ use crate::sim::checkers::{Verdict, ephemerals, violated};
 use crate::sim::image;
 
 const NAME: &str = "history";
-/// How long it may take until the leader learns that a client was heard.
+/// How long a session touch may take to reach the leader.
 const EXPIRY_SLACK_MS: u64 = 1500;
 const COMPARES_EVERY: Time = 100 * MS;
 
 impl World {
-    /// A server applies a transaction. The first one to do so extends the history.
+    /// Checks a transaction that a server applies. The first server to apply a transaction extends the history.
     pub(super) fn applies(&mut self, at: usize, after: Zxid, txn: &Bytes) -> Verdict {
         let header: TxnHeader = jute::from_slice(txn).expect("a server applies transactions");
         let zxid = Zxid(header.zxid);
@@ -41,7 +41,7 @@ impl World {
         }
     }
 
-    /// Notes how far each server is. From time to time compares the trees that have all transactions with the committed one.
+    /// Records each server's progress. Periodically compares the trees of up-to-date servers with the committed tree.
     pub(super) fn compare_trees(&mut self) -> Verdict {
         let is_large = self.scenario.plot == Plot::SmallDisk && self.phase == Phase::Faults;
         let compares = self.now.is_multiple_of(COMPARES_EVERY) && !is_large;
@@ -64,7 +64,8 @@ impl World {
         Ok(())
     }
 
-    /// A session expired. Its client must have been silent for long enough, unless faults kept that from the leader.
+    /// Checks an expired session. The client must have been silent for long enough, unless faults kept its touches from
+    /// the leader.
     fn expired(&self, session: SessionId) -> Verdict {
         let mut clients = self.customers.iter().map(|customer| &customer.client);
         let client = clients.find(|client| client.session == session && client.is_connected());

@@ -10,7 +10,7 @@ use super::system::threads;
 use crate::ids::Zxid;
 use crate::pipeline::Pipeline;
 
-/// Something that happened on a server's thread.
+/// An event on a server's thread.
 pub(super) enum Event {
     Started(Arc<Pipeline>),
     Applies { after: Zxid, txn: Bytes },
@@ -21,9 +21,9 @@ pub(super) enum Event {
 #[derive(Debug)]
 pub(super) enum End {
     Killed,
-    /// The operator told it to stop.
+    /// The operator stopped the server.
     Stopped,
-    /// It met an error.
+    /// The server exited with an error.
     Failed(String),
 }
 
@@ -41,7 +41,7 @@ fn report(event: impl FnOnce() -> Event) {
     }
 }
 
-/// Ends the process of the calling thread's server. Returns only on other threads.
+/// Ends the process of the calling thread's server. Returns only if the caller is not a server thread.
 pub(super) fn end_process(end: End) {
     if let Some(server) = threads::server() {
         report(|| Event::Ended(end));
@@ -49,13 +49,13 @@ pub(super) fn end_process(end: End) {
     }
 }
 
-/// Kills a server from the thread of a guest.
+/// Kills a server from a side workload's thread.
 pub(super) fn kill(server: usize) {
     EVENTS.lock().push((server, Event::Ended(End::Killed)));
     threads::kill(server);
 }
 
-/// From now on [`scaled`] divides by this.
+/// Sets the divisor of [`scaled`].
 pub(super) fn shrink_by(divisor: usize) {
     DIVISOR.store(divisor, Ordering::Relaxed);
 }

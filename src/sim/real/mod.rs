@@ -1,9 +1,9 @@
-//! Whole ensembles of the server that ships, in one process and in simulated time. Each server is a call of
-//! `server::run_until`, with all its threads, tokio and RocksDB. Only the operating system below them is simulated (`system`).
+//! Whole ensembles of the production server, in one process and in simulated time. Each server is a call of
+//! `server::run_until`, with all its threads, tokio and RocksDB. Only the operating system is simulated (`system`).
 //!
-//! The world is one more thread. At each [`STEP`] it causes faults, carries bytes between the servers, compares what they
-//! have applied, and lets its clients act. Each world needs a process of its own (`seeds`), because killed servers leave their
-//! threads and memory behind.
+//! The world is one more thread. At each [`STEP`] the world injects faults, moves bytes between the servers, compares
+//! what they have applied, and runs the clients. Each world needs its own process (`seeds`), because killed servers
+//! leak their threads and memory.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -44,7 +44,8 @@ use wires::Wires;
 pub use system::threads::may_preempt;
 
 const STEP: Time = 2 * MS;
-/// Limits: from the last fault to a write through every server, and from then until all clients and sessions are gone.
+/// Time limits: from the last fault until a write succeeds through every server, and from then until all clients and
+/// sessions are gone.
 const RECOVERY_MS_MAX: u64 = 60_000;
 const LEAVING_MS_MAX: u64 = 30_000;
 
@@ -76,19 +77,19 @@ struct World {
     history: History,
     /// The newest epoch of any server.
     newest: Epoch,
-    /// How many trees servers have taken over from a leader or a backup.
+    /// How many snapshots the servers have installed from a leader or a backup.
     snapshots: u64,
     phase: Phase,
     since: Time,
     nemesis_at: Time,
-    /// The next fault, if the last one has prepared it.
+    /// The next fault, if the previous fault chose one as its follow-up.
     planned: Option<Fault>,
     heal_at: Option<Time>,
-    /// From the moment when all serve, no server of a calm plot may stop serving.
+    /// Set in a calm plot once all servers are serving. From then on no server may stop serving.
     must_serve: bool,
 }
 
-/// Runs one world, prints how it went, and ends the process: with 0 if nothing was violated.
+/// Runs one world, prints the result, and exits: with status 0 if there was no violation.
 fn run(seed: u64, traces: bool, mistake: Option<Mistake>) -> ! {
     std::panic::set_hook(Box::new(|panic| {
         trace::print(panic);
@@ -117,7 +118,7 @@ fn run(seed: u64, traces: bool, mistake: Option<Mistake>) -> ! {
     leave(verdict.is_err().into())
 }
 
-/// Ends the process at once, because the remains of killed servers cannot be cleaned up in order.
+/// Exits immediately, because the state of killed servers cannot be torn down cleanly.
 fn leave(status: i32) -> ! {
     // SAFETY: no code runs after this.
     unsafe { libc::_exit(status) }
@@ -176,7 +177,7 @@ impl World {
             }
         }
         match self.scenario.plot {
-            // A restore takes back what was acknowledged.
+            // A restore rolls back acknowledged writes.
             Plot::Restore => Ok(()),
             _ => linearizability::check(&self.history.operations).map(drop),
         }
@@ -188,7 +189,7 @@ impl World {
         self.since = self.now;
     }
 
-    /// Enters the next phase if it is time. Returns true if everything is done.
+    /// Enters the next phase when the current one is complete. Returns true when the run is over.
     fn advance(&mut self) -> Result<bool, Violation> {
         let (waiting, limit_ms) = match self.phase {
             Phase::Faults => {
@@ -245,7 +246,7 @@ impl World {
         }
     }
 
-    /// Names a client or session that is left, or a server that is behind.
+    /// Describes a remaining client or session, or a server that has not caught up, if any.
     fn unquiet(&self) -> Option<String> {
         if let Some(at) = self.customers.iter().position(|c| !c.client.is_done) {
             return Some(format!("client {} is there", at + 1));

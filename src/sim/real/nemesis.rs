@@ -1,4 +1,4 @@
-//! The faults: chooses the next one and its victim, and ends them all.
+//! The nemesis: chooses and injects the next fault, and finally ends all faults.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::system::{clocks, threads};
 use super::{MS, Node, Phase, Time, World, directories};
 use crate::ids::Zxid;
 
-/// A nearly full disk has enough for clients that delete something.
+/// The free space on a nearly full disk: enough for clients to delete znodes.
 const NEARLY_FULL_BYTES: u64 = 3 << 20;
 
 impl World {
@@ -37,7 +37,7 @@ impl World {
         }
     }
 
-    /// A time between so many milliseconds from now.
+    /// A random time between `low_ms` and `high_ms` from now.
     fn within(&mut self, low_ms: u64, high_ms: u64) -> Time {
         let until = self.now + self.rng.between(low_ms, high_ms) * MS;
         trace!("until {:.3} s", until as f64 / 1e6);
@@ -52,7 +52,7 @@ impl World {
             Fault::KillAtSync => {
                 let accidents = [Accident::KilledBeforeSync, Accident::KilledAfterSync];
                 let accident = (self.rng.below(30), *self.rng.pick(&accidents));
-                // Sometimes all servers are killed. Then only the data on their disks counts.
+                // Sometimes all servers are killed, so that only the data on disk survives.
                 let hits_all = self.rng.chance(300);
                 for at in all.filter(|at| hits_all || *at == victim) {
                     disks::of(at).accident = Some(accident);
@@ -71,7 +71,7 @@ impl World {
                     (Some(Fault::KillAllAndWipe), self.within(100, 500));
             }
             Fault::KillAllAndWipe => {
-                // The servers that have all data come back last.
+                // The servers that have all the data restart last.
                 self.nemesis_at = self.now + 1500 * MS;
                 for at in all {
                     let is_late = at != victim && self.nodes[at].serves();
@@ -124,7 +124,7 @@ impl World {
                     let server = self.rng.index(self.nodes.len());
                     self.invite(server, *stranger);
                 }
-                // Each role answers a sync in another way.
+                // Each role handles a sync differently.
                 for server in 0..self.nodes.len() {
                     self.invite(server, strangers::writes_behind_syncs);
                 }
@@ -138,7 +138,7 @@ impl World {
         }
     }
 
-    /// Whether a server that starts now is killed before it serves.
+    /// Decides whether to kill a starting server before it serves.
     pub(super) fn kills_at_start(&mut self) -> bool {
         self.phase == Phase::Faults && self.scenario.has(Fault::KillAtSync) && self.rng.chance(80)
     }
@@ -158,7 +158,8 @@ impl World {
         self.heal_at = Some(self.within(100, 5000));
     }
 
-    /// ZAB survives a lost disk only if that server has no vote until it has data again, and all others have theirs.
+    /// ZAB survives a lost disk only if that server does not vote until it has data again, and all other servers still
+    /// have their data.
     fn wipe(&mut self, victim: usize) {
         self.kill(victim);
         let mut nodes = self.nodes.iter().enumerate();
@@ -176,7 +177,7 @@ impl World {
         (node.place, node.applied, node.has_data) = (place, Zxid::ZERO, false);
     }
 
-    /// Leaders are hit more often than others.
+    /// Picks the server to hit, preferring the leader.
     fn victim(&mut self, fault: Fault) -> usize {
         let count = self.nodes.len();
         let Some(leader) = self.nodes.iter().position(Node::leads) else {

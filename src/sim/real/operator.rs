@@ -1,5 +1,5 @@
-//! The operator: changes the members of the ensemble while everything else goes on, as any client with the right to do
-//! so.
+//! The simulated operator: an authorized client that reconfigures the ensemble concurrently with the workload and the
+//! faults.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +14,15 @@ use crate::sim::truth::Truth;
 use crate::sim::workload::{Answer, Request};
 use crate::tree::path;
 
-/// How long it waits for an answer before it asks another server.
+/// How long the operator waits for a response before trying another server.
 const PATIENCE: Time = 2000 * MS;
 const TIMEOUT_MS: i32 = 4000;
 
 pub struct Operator {
-    /// The first members: voters come before observers.
+    /// The number of initial voters, which are numbered before the observers.
     voters: usize,
     servers: usize,
-    /// For each server, what was last added to its quorum port.
+    /// The latest offset of each server's quorum port.
     ports: Vec<u16>,
     rng: Rng,
     connection: Option<Connection>,
@@ -48,13 +48,13 @@ impl World {
         self.operator.act(self.now, restores);
     }
 
-    /// Whether the first members are in force again.
+    /// Whether the initial membership is active again.
     pub(super) fn has_first_members(&self) -> bool {
         self.operator.are_first(members(&self.truth))
     }
 }
 
-/// The configuration that was committed last. Empty before the first change.
+/// The last committed configuration. Empty before the first reconfiguration.
 fn members(truth: &Truth) -> &str {
     let text = truth.tree.get(path::CONFIG).and_then(|node| node.data());
     std::str::from_utf8(text.unwrap_or_default()).expect("a configuration is text")
@@ -75,7 +75,7 @@ impl Operator {
         }
     }
 
-    /// The server's line with its first role, and its last port.
+    /// The server's configuration line, with the initial role and the latest port.
     pub fn line(&self, at: usize) -> String {
         line(at, at >= self.voters, self.ports[at])
     }
@@ -84,7 +84,8 @@ impl Operator {
         (0..self.servers).all(|at| members.contains(&self.line(at)))
     }
 
-    /// Sends the next request if it is time. `restores` has the current members if the first ones are wanted back.
+    /// Sends the next request when due. `restores` holds the current membership if the initial membership should be
+    /// restored.
     fn act(&mut self, now: Time, restores: Option<&str>) {
         if let Some(connection) = &mut self.connection {
             let passed = connection.pass(now, 0, Epoch(0), &mut self.passwords);
@@ -134,9 +135,10 @@ impl Operator {
         trace!("the operator asks server {} for {change:?}", server + 1);
     }
 
-    /// A step back to the first members. All at once would be refused if too many of them have no vote now.
+    /// One step back towards the initial membership. A single reconfiguration would be rejected if too many of the
+    /// initial members are not voters now.
     fn beginning(&mut self, members: &str) -> Change {
-        // An observer counts for no quorum, so a lone voter cannot promote one. It has to leave first.
+        // An observer counts towards no quorum, so a lone voter cannot promote one. The observer has to leave first.
         let observer = members.lines().find(|line| line.contains("observer"));
         if let Some(line) = observer.filter(|_| members.matches("participant").count() == 1) {
             return Change {
@@ -158,7 +160,8 @@ impl Operator {
         }
     }
 
-    /// A random change: a server joins, leaves, or changes its role or port. Or all members are chosen anew.
+    /// A random reconfiguration: one server joins, leaves, or changes its role or port, or the whole membership is
+    /// replaced.
     fn change(&mut self) -> Change {
         if self.rng.chance(150) {
             let mut lines = Vec::new();
@@ -194,7 +197,7 @@ impl Operator {
     }
 }
 
-/// A line of the configuration. `port` is added to the quorum port.
+/// A server's configuration line. `port` is an offset to the quorum port.
 pub fn line(at: usize, observes: bool, port: u16) -> String {
     let role = if observes { "observer" } else { "participant" };
     let [quorum, client] = [QUORUM_PORT + port, CLIENT_PORT].map(|port| sockets::address(at, port));

@@ -1,5 +1,4 @@
-//! What happens in a world: how many servers and clients, their settings, and which faults. All of it follows from the
-//! seed.
+//! Derives a world's scenario from the seed: the number of servers and clients, their settings, and the faults.
 
 use super::{MS, Time};
 use crate::ids::Zxid;
@@ -7,27 +6,29 @@ use crate::mistake::Mistake;
 use crate::sim::rng::Rng;
 use crate::sim::workload::Habits;
 
-/// A request can have this length, and one with the names of all nodes of a session can't.
+/// A request limit that fits any single request, but not the paths of all of a session's ephemerals.
 const SMALL_REQUEST_BYTES: u32 = 4000;
 
-/// In most worlds anything may fail, so servers may stop serving and clients may lose their sessions. All other plots are
-/// calm: one thing happens that must cost no server its role and no client its session.
+/// The kind of scenario. In most worlds anything may fail, so servers may stop serving and clients may lose their
+/// sessions. All other plots are calm: there is a single disturbance, which must not cost any server its role or any
+/// client its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plot {
     Faults,
-    /// Guests come that flood, never read, read slowly, or ask for too much.
+    /// Hostile clients flood, never read, read slowly, or send oversized requests.
     Strangers,
-    /// Less gets through to a follower than the others write.
+    /// The bandwidth to a follower is below the write rate.
     NarrowLine,
-    /// A follower's disk hangs for longer than a session lasts, and for less than `syncLimit`.
+    /// A follower's disk stalls for longer than a session timeout, but less than `syncLimit`.
     StalledDisk,
-    /// The operator gives the only member of an ensemble another quorum port.
+    /// The operator changes the quorum port of a single-member ensemble.
     NewPort,
     /// The operator takes backups, and restores one elsewhere.
     Backups,
-    /// The operator gives a standalone server an earlier tree, by its AdminServer.
+    /// The operator restores an earlier snapshot on a standalone server, through the AdminServer.
     Restore,
-    /// A client fills the disk of a standalone server. Then another program takes the rest, and the server restarts.
+    /// A client fills the disk of a standalone server. Then another program takes the remaining space, and the server
+    /// restarts.
     SmallDisk,
 }
 
@@ -46,41 +47,41 @@ const PLOTS: &[(u64, Plot)] = &[
 pub enum Fault {
     Kill,
     KillAll,
-    /// The server is killed before or after one of its next syncs.
+    /// The server is killed before or after one of its next fsyncs.
     KillAtSync,
-    /// The operator stops the server, and starts it again.
+    /// The operator stops and restarts the server.
     Stop,
     Freeze,
-    /// The leader is frozen while it removes outdated nodes.
+    /// The leader is frozen while deleting expired TTL znodes.
     FreezeAtWork,
-    /// A learner is killed, and comes back over a narrow line.
+    /// A learner is killed, and rejoins over a low-bandwidth link.
     Rejoin,
     Partition,
     Cut,
     SlowNetwork,
-    /// Only a little gets through to the server.
+    /// The bandwidth to the server is limited.
     NarrowLine,
     SlowDisk,
-    /// The next sync takes seconds.
+    /// The next fsync takes seconds.
     HangingDisk,
-    /// One of the next syncs fails.
+    /// One of the next fsyncs fails.
     FailingDisk,
-    /// The disk is nearly full, or has space again.
+    /// The disk becomes nearly full, or regains its space.
     FullDisk,
     /// The disk is lost, and the server starts with an empty one.
     Wipe,
-    /// A learner is killed. When it has missed something, the power fails for all, and the leader loses its disk.
+    /// A learner is killed. Once the learner lags behind, all servers are killed, and the leader loses its disk.
     LagThenWipe,
-    /// The second half of that.
+    /// The second half of `LagThenWipe`.
     KillAllAndWipe,
-    /// The wall clock is set wrong, by up to an hour.
+    /// The wall clock is set off by up to an hour.
     Clock,
     Stranger,
-    /// Silent connections take all places of every election port, until the end.
+    /// Silent connections occupy all connection slots of every election port, until the end of the run.
     Siege,
 }
 
-/// Faults, and how often each is chosen.
+/// Faults with their weights.
 type Faults = &'static [(u64, Fault)];
 
 const ALL: Faults = &[
@@ -131,9 +132,9 @@ pub struct Scenario {
     pub voters: usize,
     pub observers: usize,
     pub is_standalone: bool,
-    /// The zxid of the empty tree that the server begins with.
+    /// The zxid of the empty tree that the server starts with.
     pub first_zxid: Zxid,
-    /// An operator changes the members.
+    /// Whether an operator reconfigures the ensemble.
     pub reconfigures: bool,
     pub clients: usize,
     pub habits: Habits,
@@ -144,25 +145,26 @@ pub struct Scenario {
     pub disk_delay: (Time, Time),
     /// See `hooks::scaled`.
     pub shrinks_by: usize,
-    /// In how many steps of a thousand a server is asked for a checkpoint, after which it purges its log.
+    /// The probability per step, per mille, that a server is asked for a checkpoint, after which the server purges its
+    /// log.
     pub checkpoints: u64,
     /// See `threads::may_preempt`.
     pub preemptions: u64,
-    /// A server without data votes only if the operator says that it is new (`db.autocreate=false`).
+    /// A server without data votes only if the operator marks the server as new (`db.autocreate=false`).
     pub marks_new_servers: bool,
     /// Observers may learn from a follower.
     observer_masters: bool,
     local_sessions: bool,
     request_bytes_max: u32,
-    /// How long a follower may take to acknowledge something, in ticks.
+    /// `syncLimit`: how long a follower may take to acknowledge, in ticks.
     sync_limit: u64,
-    /// How many threads of a server serve clients. A world sees one core, and would have only one.
+    /// The number of client I/O threads per server. A world sees one core, so the default would be one thread.
     client_threads: usize,
-    /// Further lines of `zoo.cfg`.
+    /// Additional lines of `zoo.cfg`.
     options: Vec<&'static str>,
 }
 
-/// Each of these lines is in the configuration of some worlds.
+/// Optional settings, each of which is used in some worlds.
 const OPTIONS: &[&str] = &[
     "readonlymode.enabled=true",
     "forceSnapshotSync=true",
@@ -183,9 +185,9 @@ impl Scenario {
         };
         let is_standalone = voters == 1 && plot != Plot::NewPort;
         let faults = [ALL, ALL, KILLS, NETWORK, JOINS][rng.index(5)];
-        // Members that join need a tree that is large and changes quickly.
+        // Learner syncs are only stressed by a large tree that changes quickly.
         let is_busy = has_faults && faults == JOINS;
-        // With many faults at a time there is hardly ever a leader, and clients get nothing done.
+        // With frequent faults there is hardly ever a leader, and clients make no progress.
         let pause = match rng.chance(350) {
             true => (rng.between(20, 300) * MS, rng.between(400, 2500) * MS),
             false => (rng.between(100, 1000) * MS, rng.between(2000, 6000) * MS),
@@ -223,7 +225,7 @@ impl Scenario {
             faults_until: rng.between(if has_faults { 6000 } else { 10_000 }, 15_000) * MS,
             pause,
             link_delay: (rng.between(0, 2000), rng.between(2000, 8000)),
-            // On a quick disk the threads of clients and links write the log themselves.
+            // With a fast disk, the threads of clients and links write the log inline.
             disk_delay: (20, *rng.pick(&[200, 200, 2 * MS, 5 * MS, 12 * MS])),
             shrinks_by: match plot {
                 Plot::SmallDisk => 1,
@@ -255,7 +257,7 @@ impl Scenario {
         self.plot == Plot::Faults && self.faults.iter().any(|(_, other)| *other == fault)
     }
 
-    /// The lines of `zoo.cfg` that all servers have.
+    /// The lines of `zoo.cfg` that all servers share.
     pub fn settings(&self) -> String {
         let mut text = format!(
             "tickTime=200\ninitLimit=10\nsyncLimit={sync_limit}\nextendedTypesEnabled=true\n\
@@ -281,7 +283,7 @@ impl Scenario {
         text + &self.options.join("\n") + "\n"
     }
 
-    /// Whether this mistake is likely to have consequences here. Other worlds need not be tried.
+    /// Whether this injected bug is likely to show in this scenario. Other worlds can be skipped.
     pub fn can_show(&self, mistake: Mistake) -> bool {
         use Mistake as M;
         let is = |plot| self.plot == plot;

@@ -1,4 +1,4 @@
-//! Runs seeds, each in a process of its own. That process is this program again, with the seed in its environment.
+//! Runs each seed in its own process, by re-executing this program with the seed in the environment.
 
 use std::fmt;
 use std::os::unix::process::CommandExt;
@@ -14,32 +14,32 @@ use crate::sim::rng::Rng;
 const SEED: &str = "SIM_WORLD_SEED";
 const MISTAKE: &str = "SIM_WORLD_MISTAKE";
 const TRACE: &str = "SIM_WORLD_TRACE";
-/// A world whose threads wait in a call that is not simulated would never end.
+/// A watchdog timeout, because a world whose threads block in a call that is not simulated would never end.
 const HANGS_AFTER_S: u32 = 300;
 
-/// How worlds are run.
+/// Options for running seeds.
 #[derive(Clone, Copy, Default)]
 pub struct Search<'a> {
-    /// With these arguments this program calls [`run_world_if_asked`].
+    /// The command-line arguments that make this program call [`run_world_if_asked`].
     pub arguments: &'a [&'a str],
-    /// Seeds whose worlds cannot show it are left out.
+    /// The bug to inject. Seeds that are unlikely to expose the bug are skipped.
     pub mistake: Option<Mistake>,
     pub traces: bool,
-    /// Prints each failure, and goes on.
+    /// Prints each failure and continues.
     pub keeps_going: bool,
 }
 
 #[derive(Default)]
 pub struct Found {
     pub passed: u64,
-    /// In so many of these an operator changed the members.
+    /// How many of the passed worlds had reconfigurations.
     pub reconfigured: u64,
     pub figures: Figures,
-    /// The seeds in their order, and what went wrong in each.
+    /// The failed seeds in ascending order, each with its output.
     pub failures: Vec<(u64, String)>,
 }
 
-/// What happened in one world, or in many.
+/// Statistics of one world, or summed over many.
 #[derive(Debug, Default)]
 pub struct Figures {
     pub simulated_ms: u64,
@@ -59,7 +59,7 @@ impl fmt::Display for Figures {
 }
 
 impl Figures {
-    /// Adds the figures that a world has printed.
+    /// Adds the statistics that a world printed.
     fn add(&mut self, line: &str) {
         let numbers = line.split(' ').filter_map(|word| word.parse::<u64>().ok());
         let sums = [
@@ -74,7 +74,7 @@ impl Figures {
     }
 }
 
-/// Returns only if this process was not started for a world.
+/// Runs a world and exits if this process was started for one. Otherwise returns.
 pub fn run_world_if_asked() {
     let variable = |name| std::env::var(name).ok();
     let Some(seed) = variable(SEED).and_then(|seed| seed.parse().ok()) else {
@@ -84,12 +84,12 @@ pub fn run_world_if_asked() {
     let traces = variable(TRACE).is_some_and(|traces| traces == "true");
     // SAFETY: the call has no precondition.
     unsafe { libc::alarm(HANGS_AFTER_S) };
-    // The stack of a new thread lies at the same address whatever the environment holds.
+    // A new thread's stack has the same address regardless of the size of the environment.
     let _ = std::thread::spawn(move || super::run(seed, traces, mistake)).join();
 }
 
 impl Search<'_> {
-    /// Runs a world on each core, until one fails.
+    /// Runs one world per core at a time, until one fails.
     pub fn run(&self, seeds: impl Iterator<Item = u64> + Send) -> Found {
         let worlds = seeds.map(|seed| (seed, Scenario::of(&mut Rng::new(seed))));
         let worlds = worlds.filter(|(_, world)| self.mistake.is_none_or(|m| world.can_show(m)));
@@ -124,7 +124,7 @@ impl Search<'_> {
         found
     }
 
-    /// What the world has printed.
+    /// Runs one seed and returns the world's output.
     fn run_one(&self, seed: u64) -> Result<String, String> {
         let mut command = Command::new("/proc/self/exe");
         command.args(self.arguments).env(SEED, seed.to_string());

@@ -1,4 +1,4 @@
-//! The processes of simulated servers: their configuration, their start and their end.
+//! Configures, starts and kills the processes of simulated servers.
 
 use std::path::{Path, PathBuf};
 
@@ -23,22 +23,22 @@ use crate::{server, storage, tools};
 #[derive(Default)]
 pub struct Node {
     pub place: PathBuf,
-    /// `None` while its process runs.
+    /// `None` while the process runs.
     pub starts_at: Option<Time>,
-    /// It is never dropped: its destructors could wait for threads that were killed.
+    /// Never dropped, because the destructors could wait for killed threads.
     pub pipeline: Option<&'static Pipeline>,
-    /// Dropping it stops the server, as SIGTERM does.
+    /// Dropping this sender stops the server, like SIGTERM.
     pub stop: Option<oneshot::Sender<()>>,
-    /// How often it was started.
+    /// How often the server was started.
     starts: usize,
-    /// It has served since its disk was lost or new.
+    /// Whether the server has served since its disk was last empty.
     pub has_data: bool,
-    /// The last transaction in its tree, and its epoch.
+    /// The last applied zxid, and the epoch of the server's tree.
     pub applied: Zxid,
     pub epoch: Epoch,
-    /// Its tree was compared with the committed one at this zxid.
+    /// The zxid at which the server's tree was last compared with the committed tree.
     pub compared: Zxid,
-    /// The snapshots of its process that the world has counted.
+    /// How many of the current process's snapshot installs the world has counted.
     snapshots: u64,
 }
 
@@ -96,7 +96,7 @@ impl World {
         text
     }
 
-    /// Takes what the servers report, and starts those whose time has come.
+    /// Processes the servers' events, and starts the servers that are due.
     pub(super) fn look_after_servers(&mut self) -> Verdict {
         for (at, event) in hooks::take_events() {
             match event {
@@ -135,10 +135,10 @@ impl World {
 
     fn start(&mut self, at: usize) {
         trace!("server {} starts", at + 1);
-        // A machine that was gone resets the connections that others still have to it.
+        // A rebooted machine resets the connections that peers still have open.
         sockets::close_all(at).expect("a process can list its descriptors");
         self.nodes[at].starts += 1;
-        // A background thread of RocksDB may wait for ever for a process that was killed.
+        // A RocksDB background thread may block forever on a killed process.
         storage::set_background_threads(self.nodes.iter().map(|node| node.starts).sum());
         let place = self.nodes[at].place.clone();
         let is_killed = self.kills_at_start();
@@ -159,7 +159,7 @@ impl World {
         });
     }
 
-    /// Ends the server's process where it stands. Sometimes the power fails for the whole machine.
+    /// Kills the server's process immediately. Sometimes the whole machine loses power as well.
     pub(super) fn kill(&mut self, at: usize) {
         if self.nodes[at].starts_at.is_some() {
             return;
@@ -173,7 +173,7 @@ impl World {
         }
         disks::of(at).accident = None;
         let node = &mut self.nodes[at];
-        // Dropping it would wake a task of the dead process.
+        // Dropping the sender would wake a task of the dead process.
         std::mem::forget(node.stop.take());
         (node.pipeline, node.compared) = (None, Zxid::ZERO);
         node.place = directories::copy(&node.place, power_fails);
@@ -187,7 +187,7 @@ impl World {
     }
 }
 
-/// Takes over the data of a Java server that has had many transactions.
+/// Imports an empty tree at `zxid`, as if from a Java server with a long history.
 fn import_empty_tree(place: &Path, zxid: Zxid) {
     let config = load(place).expect("the configuration is valid");
     let mut tree = Tree::new(true);

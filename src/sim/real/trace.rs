@@ -1,4 +1,4 @@
-//! The trace of a world: its faults, its clients and the servers' logs. Printing it must not change the run, so it
+//! The trace of a world: faults, client activity and server logs. Printing must not change the run, so printing
 //! allocates nothing, and servers format their logs even if nothing is printed.
 
 use std::io::{self, Write};
@@ -15,7 +15,7 @@ macro_rules! trace {
 
 pub fn begin(prints: bool) {
     PRINTS.store(prints, Ordering::Relaxed);
-    // Its buffer is allocated now.
+    // Allocates the stdout buffer up front.
     let _ = io::stdout().flush();
     tracing_subscriber::fmt()
         .without_time()

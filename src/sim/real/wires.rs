@@ -1,5 +1,4 @@
-//! The network between simulated servers. It delays data, holds it back, lets only a little through, or breaks the
-//! connection.
+//! The network between simulated servers. Delays data, blocks directions, limits bandwidth, and breaks connections.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -13,9 +12,9 @@ use crate::sim::workload::{MS, Time};
 pub struct Pipe {
     waiting: VecDeque<(Time, Vec<u8>)>,
     waiting_bytes: usize,
-    /// When the last data arrives. Later data does not overtake it.
+    /// The arrival time of the last queued data. Later data never arrives earlier.
     last: Time,
-    /// The end was read. `told`: it was passed on, too.
+    /// Whether EOF was read, and (`told`) whether EOF was forwarded.
     ended: bool,
     told: bool,
 }
@@ -27,7 +26,7 @@ impl Pipe {
         self.waiting.push_back((self.last, bytes));
     }
 
-    /// Reads what `from` has, as far as there is room.
+    /// Reads from `from` until the buffer is full or no data is left.
     fn fill(&mut self, from: &Stream, arrives: impl FnOnce() -> Time) {
         let room = sockets::buffer_bytes().saturating_sub(self.waiting_bytes);
         let mut bytes = Vec::new();
@@ -37,7 +36,8 @@ impl Pipe {
         }
     }
 
-    /// Writes to `to` up to `bytes_max` of what is due, and then the end. Returns false if the connection broke.
+    /// Writes up to `bytes_max` of the due data to `to`, and finally forwards EOF. Returns false if the connection
+    /// broke.
     pub fn empty(&mut self, to: &Stream, now: Time, mut bytes_max: usize) -> bool {
         while let Some((due, bytes)) = self.waiting.front_mut() {
             if *due > now || bytes_max == 0 {
@@ -62,7 +62,7 @@ impl Pipe {
     }
 }
 
-/// A narrow line delivers a piece at this interval.
+/// A bandwidth-limited link delivers one chunk per interval.
 const NARROW_EVERY: Time = 50 * MS;
 
 #[derive(Default)]
@@ -71,9 +71,9 @@ pub struct Wires {
     wires: Vec<(Opened, [Pipe; 2])>,
     /// Directions (from, to) that are blocked.
     blocked: BTreeSet<(usize, usize)>,
-    /// Everything takes longer until this time.
+    /// Latency is increased until this time.
     pub slow_until: Time,
-    /// Each connection brings this server only so many bytes a second.
+    /// A server, and the bandwidth limit of each connection to that server, in bytes per second.
     pub narrow: Option<(usize, u64)>,
 }
 
@@ -87,7 +87,7 @@ impl Wires {
         &self.blocked
     }
 
-    /// One step of time for all connections.
+    /// Advances all connections by one step.
     pub fn pass(&mut self, now: Time, delays: (Time, Time), rng: &mut Rng) {
         for opened in sockets::take_opened() {
             self.wires.push((opened, Default::default()));
@@ -114,7 +114,7 @@ impl Wires {
             });
     }
 
-    /// Breaks connections of that server, where `does` returns true.
+    /// Breaks those connections of `server` for which `does` returns true.
     pub fn cut(&mut self, server: usize, mut does: impl FnMut() -> bool) {
         self.wires
             .retain(|(wire, _)| !(wire.servers.contains(&server) && does()));

@@ -1,4 +1,4 @@
-//! Checks the answers that a client gets, as they come.
+//! Checks a client's responses as they arrive.
 
 use super::shelf::SHELF;
 use super::{Act, Answer, Client, History, Link, Request, Time, What};
@@ -52,7 +52,7 @@ impl Client {
                     .replied(self.session, xid, outstanding.xid, zxid)?;
                 self.last_zxid = self.last_zxid.max(zxid);
                 let is_write = matches!(route(outstanding.op), Route::Write(_));
-                // A server without space or without a leader refuses writes itself.
+                // A server that is out of disk space or has no leader rejects writes locally, without a transaction.
                 let is_judged =
                     !matches!(error, ErrorCode::SYSTEM_ERROR | ErrorCode::NOT_READ_ONLY);
                 if is_write && is_judged && outstanding.op != OpCode::CLOSE_SESSION {
@@ -107,7 +107,7 @@ impl Client {
             );
             self.send(What::Watches, OpCode::SET_WATCHES, body, now, acts);
         }
-        // Behind the watches: each answer may be of a later state than the last one before.
+        // Sent after setWatches, because any response may reflect a later state than the client last saw.
         let body = requests::get(Flag::PATH, false);
         self.send(What::Flags, OpCode::GET_DATA, body, now, acts);
     }
@@ -146,8 +146,7 @@ impl Client {
                 if watch && error == ErrorCode::OK {
                     self.watches.set(&path, Kind::Data, zxid);
                 }
-                // An old leader that does not know of a newer one answers a sync with what it has, as the original
-                // does.
+                // A deposed leader that does not know of its successor answers a sync from stale state, as Java does.
                 if let Some(at) = counts
                     && !reply.stale
                 {
@@ -180,7 +179,7 @@ impl Client {
                     self.watches.set("/lock", Kind::Child, zxid);
                 }
             }
-            // The first in the queue has the lock, and releases it with its next request.
+            // A client in the lock queue watches the queue for changes.
             What::Rank => {
                 if self.listed(&reply, truth)? {
                     self.watches.set("/lock", Kind::Child, zxid);
@@ -203,7 +202,7 @@ impl Client {
             }
             What::Other(expected) => self.check(&expected, &reply, truth)?,
             What::Sync if error != ErrorCode::OK => {
-                // The read behind it may be of an old state.
+                // The read after a failed sync may be stale.
                 if let Some(What::Read { counts, .. }) =
                     self.outstanding.front_mut().map(|next| &mut next.what)
                 {
@@ -215,7 +214,7 @@ impl Client {
         Ok(())
     }
 
-    /// Whether the lock's node existed.
+    /// Checks a listing of the lock znode. Returns whether the znode existed.
     fn listed(&self, reply: &Reply, truth: &Truth) -> Result<bool, Violation> {
         if reply.error != ErrorCode::OK {
             if truth.node("/lock", reply.zxid).is_some() {
@@ -228,8 +227,8 @@ impl Client {
         Ok(true)
     }
 
-    /// A watch for a missing node does not fire if the node was created and deleted while the client was away. The
-    /// original behaves in the same way.
+    /// A watch on a missing znode does not fire if the znode was created and deleted while the client was disconnected.
+    /// Java behaves the same way.
     fn rewatched(&mut self, truth: &Truth, zxid: Zxid) {
         for path in self.watches.of(Kind::Exist) {
             if truth.node(&path, zxid).is_none() {

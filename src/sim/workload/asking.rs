@@ -1,4 +1,4 @@
-//! Chooses the next request of a client that has nothing special to do.
+//! Chooses the next random request of a worker client.
 
 use super::{Act, Client, EPHEMERALS_MAX, History, KEYS, LOCK_KEY, Time, What, path_of};
 use crate::proto::OpCode;
@@ -121,7 +121,7 @@ impl Client {
             }
             86..90 => self.create_ephemeral(now, acts),
             _ => match self.ticket.take() {
-                // Left over from a lost connection.
+                // The client already has a znode in the lock queue, and releases that one first.
                 Some(ticket) => {
                     let (op, body) = match self.rng.below(3) {
                         0 if self.has_extensions => {

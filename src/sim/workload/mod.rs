@@ -1,7 +1,7 @@
-//! The clients. They read, write, create ephemerals and locks, watch, sync and move between servers. After a lost
-//! connection they come back with their session and watches, as the real libraries do. They leave properly or just
-//! vanish. Each checks its answers as they come. Knows servers by number only, and returns what is to be done as an
-//! [`Act`].
+//! The simulated clients. They read, write, create ephemerals, take locks, watch, sync and move between servers. After
+//! a connection loss they reconnect with their session and watches, as real client libraries do. They either close
+//! their session or just vanish. Each client checks responses as they arrive. Clients do no I/O: they know servers only
+//! by number, and return each action as an [`Act`].
 
 mod answers;
 mod asking;
@@ -22,17 +22,17 @@ use crate::proto::{ErrorCode, EventType, OpCode};
 pub type Time = u64;
 pub const MS: Time = 1000;
 
-/// What a client sends.
+/// A message from a client.
 #[derive(Clone, Debug)]
 pub enum Request {
     Connect {
         session: SessionId,
         timeout_ms: i32,
         last_zxid: Zxid,
-        /// A server without a leader may serve it.
+        /// The client accepts a read-only server.
         read_only: bool,
     },
-    /// A name and a password.
+    /// Digest credentials, as `user:password`.
     Auth(String),
     Ping,
     Do {
@@ -42,10 +42,10 @@ pub enum Request {
     },
 }
 
-/// What a client gets.
+/// A message to a client.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// The session is [`SessionId::NONE`] if it has expired.
+    /// The session is [`SessionId::NONE`] if the requested session has expired.
     Connected {
         session: SessionId,
     },
@@ -54,10 +54,10 @@ pub enum Answer {
         xid: i32,
         zxid: Zxid,
         error: ErrorCode,
-        /// The path of a node that was created.
+        /// The path of the created znode, if any.
         path: Option<String>,
         body: Vec<u8>,
-        /// The epoch of the server that answers.
+        /// The epoch of the responding server.
         epoch: Epoch,
     },
     Event {
@@ -68,13 +68,12 @@ pub enum Answer {
 }
 
 pub enum Act {
-    /// Connects to that server. An older connection is closed already.
+    /// Connects to that server. Any previous connection is already closed.
     Connect(NodeIx),
     Send(Request),
     Disconnect,
 }
 
-/// The job of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Worker,
@@ -87,7 +86,7 @@ enum What {
     /// Index into the history.
     Write(usize),
     Pair(usize, usize),
-    /// A getData. After a sync it counts for linearizability.
+    /// A getData. Included in the linearizability check only after a sync.
     Read {
         path: String,
         watch: bool,
@@ -101,15 +100,15 @@ enum What {
         watch: bool,
     },
     Sync,
-    /// Creates a node in the queue for the lock.
+    /// Creates a znode in the lock queue.
     Queue,
-    /// Lists the queue for the lock.
+    /// Lists the lock queue.
     Rank,
-    /// Writes as the holder of the lock.
+    /// Deletes the client's znode from the lock queue.
     Release,
     Ephemeral,
     Watches,
-    /// Asks for the extensions of the server.
+    /// Reads the server's feature flags.
     Flags,
     Other(shelf::Expected),
     Probe,
@@ -122,7 +121,7 @@ struct Outstanding {
     op: OpCode,
 }
 
-/// The operations of all clients, for the check of linearizability.
+/// The operations of all clients, for the linearizability check.
 #[derive(Default)]
 pub struct History {
     pub operations: Vec<Operation>,
@@ -140,7 +139,7 @@ impl History {
         self.operations.len() - 1
     }
 
-    /// The operation certainly had no effect.
+    /// Records that the operation definitely had no effect.
     fn forget(&mut self, at: usize) {
         self.operations[at].call = Call::Read;
     }
@@ -166,32 +165,32 @@ pub struct Client {
     watches: ClientWatches,
     shelf_watch: Option<RecursiveWatch>,
     order: SessionOrder,
-    /// When the server was last heard.
+    /// When the client last received a message from the server.
     pub heard_at: Time,
     asked_at: Time,
-    /// Its node in the queue for the lock.
+    /// The client's znode in the lock queue.
     ticket: Option<String>,
-    /// The holder of the lock may have changed.
+    /// The lock holder may have changed.
     look_again: bool,
-    /// The server has told that it serves ClickHouse Keeper's extensions.
+    /// The server has reported support for ClickHouse Keeper's extensions.
     has_extensions: bool,
     pub is_done: bool,
     pub leaving: Option<Leave>,
     habits: Habits,
 }
 
-/// What clients are like. Shares are of a thousand.
+/// Parameters of client behaviour. Probabilities are per mille.
 #[derive(Clone, Copy, Debug)]
 pub struct Habits {
-    /// How often it sends something when it may.
+    /// The probability of sending a request when the client is allowed to.
     pub busy: u64,
-    /// How often it changes to another server.
+    /// The probability of switching to another server.
     pub moves: u64,
-    /// The numbers of its requests begin anew with each connection.
+    /// Xids restart with each connection.
     pub numbers_anew: bool,
-    /// It creates many ephemeral nodes, with long names.
+    /// The client creates many ephemeral znodes with long names.
     pub many_ephemerals: bool,
-    /// How often it uses the shelf.
+    /// The probability that a request belongs to the large-node workload.
     pub shelves: u64,
 }
 
@@ -206,17 +205,17 @@ enum Link {
 pub enum Leave {
     /// With a closeSession.
     Properly,
-    /// Without a word, and for ever.
+    /// Disconnects without closing the session, and never returns.
     Vanish,
 }
 
 pub const KEYS: u32 = 4;
 const LOCK_KEY: u32 = 50;
 const OUTSTANDING_MAX: usize = 3;
-/// The data of a large node.
+/// The data size of a large znode.
 pub const LARGE_BYTES: usize = 3000;
 const LONG_NAME_BYTES: usize = 1500;
-/// The most ephemeral nodes of a client, besides its place in the queue for the lock.
+/// The maximum number of ephemerals per client, not counting the client's znode in the lock queue.
 const EPHEMERALS_MAX: u64 = 5;
 
 fn path_of(key: u32) -> String {
@@ -259,7 +258,7 @@ impl Client {
         self.timeout_ms as Time * MS
     }
 
-    /// Adds what to do now, and returns when to ask again.
+    /// Appends the actions that are due to `acts`, and returns the next wakeup time.
     pub fn wake(&mut self, now: Time, history: &mut History, acts: &mut Vec<Act>) -> Option<Time> {
         if self.is_done {
             return None;
@@ -306,7 +305,7 @@ impl Client {
         self.disconnected();
     }
 
-    /// The connection is lost. Requests without an answer may still be carried out.
+    /// Handles a connection loss. Outstanding requests may still take effect.
     pub fn disconnected(&mut self) {
         self.link = Link::Down;
         self.outstanding.clear();
@@ -330,7 +329,7 @@ impl Client {
                 .any(|o| matches!(o.what, What::Close))
             {
                 if self.rng.chance(400) {
-                    // This create may make a local session known to all servers, and the close follows right behind it.
+                    // This create may upgrade a local session, with the close pipelined right behind.
                     let path = self.ephemeral("last");
                     let body = requests::create(&path, b"", requests::EPHEMERAL);
                     self.send(What::Ephemeral, OpCode::CREATE, body, now, acts);
@@ -354,7 +353,6 @@ impl Client {
             self.asked_at = now;
             acts.push(Act::Send(Request::Ping));
         }
-        // Sometimes a client changes to another server.
         if self.rng.chance(self.habits.moves) {
             self.drop_link(acts);
             return now + self.rng.between(1, 30) * MS;

@@ -1,5 +1,6 @@
-//! The operations that keys and locks do not need. Most of them use the shelf: a subtree with large nodes, containers and
-//! TTL nodes, which makes logs and snapshots long. Each client also has a node that only it may use.
+//! The large-node workload, and the operations that keys and locks do not exercise. Most operations use `/shelf`: a
+//! subtree with large znodes, containers and TTL znodes, which inflates logs and snapshots. Each client also has a
+//! znode that only that client may access.
 
 use super::answers::Reply;
 use super::{Act, Client, LARGE_BYTES, Time, What};
@@ -10,25 +11,25 @@ use crate::sim::requests::{self, CONTAINER, PERSISTENT, bytes};
 use crate::sim::truth::Truth;
 
 pub const SHELF: &str = "/shelf";
-/// The mode of addWatch, and the kind of watch in checkWatches and removeWatches.
+/// The addWatch mode, and the watcher type in checkWatches and removeWatches.
 const RECURSIVE_MODE: i32 = 1;
 const RECURSIVE_KIND: i32 = 5;
 
-/// What an answer has to say, beyond what is checked for every write.
+/// The expected content of a response, beyond what is checked for every write.
 #[derive(Clone, Debug)]
 pub enum Expected {
     Anything,
-    /// The names of this node's children.
+    /// The names of this znode's children.
     Children(String),
-    /// The number of nodes below this one.
+    /// The number of this znode's descendants.
     Count(String),
-    /// The number of the session's ephemeral nodes.
+    /// The number of the session's ephemerals.
     Ephemerals,
-    /// The data of this node, as the only part of a multiRead.
+    /// The data of this znode, as the only result of a multiRead.
     Part(String),
-    /// Whether the client has the right.
+    /// Whether the client has permission.
     Right(bool),
-    /// The recursive watch begins, is there, or ends.
+    /// The recursive watch is added, checked, or removed.
     WatchBegins,
     WatchIsThere,
     WatchEnds,
@@ -47,7 +48,7 @@ impl Client {
         self.send(What::Other(expected), op, body, now, acts);
     }
 
-    /// A directory of the shelf, and a node in it.
+    /// Random paths of a directory below `/shelf` and of a znode in that directory.
     fn shelf_paths(&mut self) -> (String, String) {
         let directory = format!("{SHELF}/d{}", self.rng.below(4));
         let node = format!("{directory}/n{}", self.rng.below(2));
@@ -226,7 +227,7 @@ impl Client {
     }
 }
 
-/// A multi whose parts depend on each other: it creates a node, deletes it, and creates it again with a child.
+/// A multi with dependent operations: creates a znode, deletes the znode, and recreates it with a child.
 fn rebuild(path: &str) -> Vec<u8> {
     let create = |path: &str| (OpCode::CREATE, requests::create(path, b"", PERSISTENT));
     requests::multi_of([

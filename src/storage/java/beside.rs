@@ -1,11 +1,11 @@
-//! Java's files beside this server's own: which of them were taken over, and whether a Java server has written more
-//! since.
+//! Tracks Java's files in this server's data directories: which ones were imported, and whether a Java server has
+//! written more since.
 //!
 //! `<dataDir>/ferrokeeper/taken-over` has a line for each file, and one for the log that was read last:
 //!
 //! ```text
 //! version-2/log.1
-//! end version-2/log.1 <offset> <bytes> <crc32>       the bytes behind the last entry that was read
+//! end version-2/log.1 <offset> <bytes> <crc32>       the bytes after the last entry that was read
 //! ```
 
 use std::fs::{self, File};
@@ -17,7 +17,7 @@ use super::super::small;
 use super::VERSION_DIR;
 use super::log::LogEnd;
 
-/// Java's files that were taken over.
+/// The Java files that were imported.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct TakenOver {
     files: Vec<String>,
@@ -25,7 +25,7 @@ pub struct TakenOver {
 }
 
 impl TakenOver {
-    /// To be called before the first file is read: files that appear later are not taken over.
+    /// Lists Java's files. Call before reading the first one: files that appear later do not count as imported.
     pub fn list(data_dir: &Path, data_log_dir: &Path) -> TakenOver {
         let mut names = [files(data_dir), files(data_log_dir)].concat();
         names.sort_unstable();
@@ -36,14 +36,14 @@ impl TakenOver {
         }
     }
 
-    /// Notes how the last log ended.
+    /// Records where and how the last log ended.
     pub fn ends(&mut self, (log, end): (&Path, &LogEnd)) {
         let name = log.file_name().unwrap_or_default().to_string_lossy();
         self.end = Some((format!("{VERSION_DIR}/{name}"), end.clone()));
     }
 
-    /// Finds a file that a Java server wrote since: returns its directory, and the file as an example. A Java server
-    /// begins a new log and writes a snapshot when it starts. One that still runs appends to its last log.
+    /// Looks for a file that a Java server has written since the import, and returns its directory and name. A Java
+    /// server starts a new log and writes a snapshot at startup. One that is still running appends to its last log.
     pub fn is_outdated<'a>(&self, dirs: [&'a Path; 2]) -> Option<(&'a Path, String)> {
         dirs.into_iter().find_map(|dir| {
             let new = files(dir)
@@ -57,7 +57,7 @@ impl TakenOver {
         })
     }
 
-    /// Reads the file `taken-over`. Without it, nothing was taken over.
+    /// Reads the `taken-over` file. A missing file means that nothing was imported.
     pub fn read(data_dir: &Path) -> io::Result<TakenOver> {
         let text = match fs::read(place(data_dir)) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -73,7 +73,7 @@ impl TakenOver {
         Ok(taken)
     }
 
-    /// Durable when it returns.
+    /// Durable on return.
     pub fn write(&self, data_dir: &Path) -> io::Result<()> {
         let end = self.end.iter();
         let end = end.map(|(name, LogEnd { offset, bytes, crc })| {
@@ -102,8 +102,7 @@ fn parse_end(text: &str) -> Option<(String, LogEnd)> {
     Some((name.to_owned(), end))
 }
 
-/// The name without the ending of a packed file: `version-2/log.1` of `version-2/log.1.gz`. Operators may pack old
-/// files.
+/// Strips a compression suffix: `version-2/log.1.gz` becomes `version-2/log.1`. Operators may compress old files.
 fn number(name: &str) -> &str {
     let end = name.match_indices('.').nth(1);
     end.map_or(name, |(at, _)| &name[..at])
@@ -113,7 +112,7 @@ fn place(data_dir: &Path) -> PathBuf {
     data_dir.join("ferrokeeper").join("taken-over")
 }
 
-/// Java's snapshots and logs below `dir`.
+/// Lists Java's snapshots and logs under `dir`.
 pub fn files(dir: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(dir.join(VERSION_DIR)) else {
         return Vec::new();
@@ -126,7 +125,7 @@ pub fn files(dir: &Path) -> Vec<String> {
     entries.flatten().filter_map(name).collect()
 }
 
-/// Whether the bytes at the end of a log have changed since it was read.
+/// Whether the bytes at the end of a log have changed since the log was read.
 fn goes_on(log: &Path, end: &LogEnd) -> bool {
     let read = || {
         let (mut log, mut found) = (File::open(log)?, Vec::new());
@@ -137,11 +136,11 @@ fn goes_on(log: &Path, end: &LogEnd) -> bool {
     read().is_ok_and(|found| LogEnd::new(end.offset, &found) != *end)
 }
 
-/// The id of a process that has one of these files open for writing, as far as this user may see that.
+/// The PID of a process that has one of Java's files open for writing, among the processes this user can inspect.
 pub fn writer(dir: &Path) -> Option<String> {
     let dir = dir.join(VERSION_DIR).canonicalize().ok()?;
     let writes = |fd: fs::DirEntry| {
-        // The link of a descriptor has the permissions that the file was opened with.
+        // The permissions of a descriptor's symlink reflect the mode the file was opened with.
         let may_write = fd
             .metadata()
             .is_ok_and(|link| link.permissions().mode() & 0o200 != 0);
@@ -190,7 +189,7 @@ mod tests {
         fs::write(dir.path().join(log), b"12345\0\0\0\x01").unwrap();
         assert_eq!(example(), Some(format!("{log} goes on")));
 
-        // An operator who does not need Java's files any more packs or removes them.
+        // An operator who no longer needs Java's files compresses or removes them.
         let packed = dir.path().join(format!("{log}.gz"));
         fs::rename(dir.path().join(log), &packed).unwrap();
         assert_eq!(example(), None);

@@ -10,27 +10,28 @@ use super::{JavaError, io, numbered};
 use crate::ids::Zxid;
 
 pub(super) const HEADER: [u8; 16] = *b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0";
-/// The byte behind every entry.
+/// The byte that terminates every entry.
 pub(super) const END_OF_ENTRY: u8 = b'B';
 
-/// Walks over the logs of a directory.
+/// Iterates over the transactions in a directory's log files.
 pub struct LogFiles {
     files: std::vec::IntoIter<PathBuf>,
     current: Option<OpenLog>,
-    /// Transactions up to here are skipped.
+    /// Transactions up to this zxid are skipped.
     last: i64,
     entry_bytes_max: usize,
-    /// A log that ended with a torn entry, and where. Only an error if later logs go on behind it.
+    /// A log that ended with a torn entry, and the entry's offset. This is an error only if later logs continue after
+    /// it.
     torn: Option<(PathBuf, u64)>,
-    /// The log that was opened last, and its end.
+    /// The most recently opened log and its end.
     end: Option<(PathBuf, LogEnd)>,
-    /// The ends of logs where no gap would show that transactions are missing: the last ones, and those before a new
-    /// epoch. Each with its offset, and the last zxid before it.
+    /// Log ends where no zxid gap would reveal missing transactions: the final ones, and those before a new epoch. Each
+    /// has the file, the offset and the last zxid before that offset.
     unconfirmed: Vec<(PathBuf, u64, i64)>,
 }
 
-/// The bytes of a log behind its last whole entry: nothing, or what a server left that was cut off there. A server that
-/// appends to the log changes them.
+/// The bytes after a log's last complete entry: either nothing, or a partial write left by a crashed server. They
+/// change if a server appends to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEnd {
     pub offset: u64,
@@ -70,7 +71,7 @@ impl LogFiles {
     /// Reads transactions after `zxid`, the zxid of the snapshot before them.
     pub(super) fn after(dir: &Path, zxid: i64, entry_bytes_max: usize) -> Result<Self, JavaError> {
         let all = numbered(dir, "log")?;
-        // Begins with the last log that begins at or before the next zxid.
+        // Start with the last log that begins at or before the next zxid.
         let first = all.iter().rposition(|(begins, _)| *begins <= zxid + 1);
         let files: Vec<PathBuf> = all
             .into_iter()
@@ -88,7 +89,7 @@ impl LogFiles {
         })
     }
 
-    /// The next transaction with its zxid: header, record and digest, as they were logged.
+    /// Returns the next zxid and its transaction as logged: header, record and digest.
     #[expect(clippy::should_implement_trait, reason = "an error ends it")]
     pub fn next(&mut self) -> Result<Option<(i64, Vec<u8>)>, JavaError> {
         loop {
@@ -128,11 +129,11 @@ impl LogFiles {
                 return Err(log.damaged(at, "the entry has no header".to_owned()));
             };
             if zxid <= self.last {
-                // Part of the snapshot already, or logged twice, which some versions do.
+                // Already in the snapshot, or a duplicate, which some versions log.
                 continue;
             }
             if !Zxid(zxid).follows(Zxid(self.last)) {
-                // If an entry was torn before, this is where its transaction is missing.
+                // An earlier torn entry explains the gap, so report that instead.
                 if let Some((path, offset)) = self.torn.take() {
                     let why = "an entry is torn, and later logs go on behind it".to_owned();
                     return Err(JavaError::Log { path, offset, why });
@@ -150,13 +151,13 @@ impl LogFiles {
         }
     }
 
-    /// The last log and its end, after all transactions were taken.
+    /// The last log and its end. Valid once all transactions have been read.
     pub fn end(&self) -> Option<(&Path, &LogEnd)> {
         self.end.as_ref().map(|(path, end)| (&**path, end))
     }
 
-    /// Fails if a log goes on behind what was taken for its end: then that is damage. Only for logs that nobody writes
-    /// to, after all transactions were taken.
+    /// Fails if a log has data after its apparent end, which indicates corruption. Call only after all transactions
+    /// have been read, and only if no server is writing to the logs.
     pub fn check_ends(&self) -> Result<(), JavaError> {
         for (path, offset, last) in &self.unconfirmed {
             let mut log = OpenLog::open(path.clone())?;
@@ -172,9 +173,9 @@ impl LogFiles {
 
 enum Entry {
     Whole(Vec<u8>),
-    /// No entry: preallocated space or the end of the file follows. A checksum may stand there already.
+    /// No entry: preallocated space or end of file. A checksum may already have been written.
     End([u8; ENTRY_HEAD_BYTES]),
-    /// The part of the entry that is there.
+    /// The bytes of an incomplete entry.
     Torn(Vec<u8>),
 }
 
@@ -188,7 +189,7 @@ impl OpenLog {
         })
     }
 
-    /// False for a last log that has no header yet.
+    /// Reads and checks the file header. Returns false for a last log that has no header yet.
     fn take_header(&mut self, is_last: bool) -> Result<bool, JavaError> {
         let mut header = [0; HEADER.len()];
         let have = self.fill(&mut header)?;
@@ -234,7 +235,8 @@ impl OpenLog {
         Ok(Entry::Whole(bytes))
     }
 
-    /// Whether there is more from `offset` on than a torn entry and preallocated space. `last` is the zxid before it.
+    /// Whether the file holds more than a torn entry and preallocated space from `offset` on. `last` is the zxid before
+    /// `offset`.
     fn goes_on(&mut self, offset: u64, last: i64, bytes_max: usize) -> Result<bool, JavaError> {
         let moved = self.reader.seek(SeekFrom::Start(offset));
         self.offset = moved.map_err(io("reading", &self.path))?;
@@ -252,7 +254,7 @@ impl OpenLog {
         Ok(false)
     }
 
-    /// Reads as much as there is, and returns how much that was.
+    /// Reads until `into` is full or the file ends. Returns the number of bytes read.
     fn fill(&mut self, into: &mut [u8]) -> Result<usize, JavaError> {
         let mut have = 0;
         while have < into.len() {
@@ -273,7 +275,8 @@ impl OpenLog {
     }
 }
 
-/// Whether an entry that seems torn is whole by its checksum. Then its length is wrong, and hides the entries behind it.
+/// Whether a prefix of a seemingly torn entry matches the checksum. If so, the length field is corrupt and hides the
+/// following entries.
 fn ends_earlier(torn: &[u8]) -> bool {
     let Some((head, bytes)) = torn.split_at_checked(ENTRY_HEAD_BYTES) else {
         return false;
@@ -286,11 +289,12 @@ fn ends_earlier(torn: &[u8]) -> bool {
     })
 }
 
-/// Whether an entry that seems torn contains the frame of one after `last`. Then junk has replaced its length and its
-/// beginning. No checksum is computed, because a client's data could make that take very long.
+/// Whether a seemingly torn entry contains the framing of an entry with a zxid after `last`. If so, garbage has
+/// overwritten the torn entry's length and first bytes. Checksums are not verified, because crafted client data could
+/// make that very slow.
 fn hides_an_entry(torn: &[u8], last: i64) -> bool {
     let zxid_at = |at: usize| {
-        // A checksum has eight bytes in the log, and its first four are zeros.
+        // The log stores a checksum in eight bytes, of which the first four are zero.
         let rest = torn[at..].strip_prefix(&[END_OF_ENTRY, 0, 0, 0, 0])?;
         let (length, rest) = rest.get(4..)?.split_first_chunk()?;
         let (txn, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;

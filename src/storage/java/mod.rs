@@ -4,9 +4,9 @@
 //! <dataDir>/version-2/     snapshot.<zxid> acceptedEpoch currentEpoch
 //! <dataLogDir>/version-2/  log.<zxid of the first entry>
 //! ```
-//! Everything is checked before it is used: seals, checksums, and that no transaction is missing between the snapshot
-//! and the end of the log. A torn last entry is where the server was cut off. A torn entry in the middle is damage,
-//! which Java's reader skips silently. Answers to `FileTxnSnapLog` and `FileTxnLog`.
+//! Everything is validated before use: seals, checksums, and that no transaction is missing between the snapshot and
+//! the end of the log. A torn last entry is where the server crashed. A torn entry in the middle is corruption, which
+//! Java's reader silently skips. Corresponds to Java's `FileTxnSnapLog` and `FileTxnLog`.
 
 mod beside;
 mod log;
@@ -83,8 +83,8 @@ fn io(doing: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> JavaEr
     }
 }
 
-/// Files called `<prefix>.<zxid in hex>`, also compressed ones, by zxid. Files with other names are ignored: somebody
-/// may have made copies, maybe of another history.
+/// Lists the files named `<prefix>.<zxid in hex>`, including compressed ones, sorted by zxid. Other names are ignored:
+/// they may be manual copies, possibly of a different history.
 fn numbered(dir: &Path, prefix: &str) -> Result<Vec<(i64, PathBuf)>, JavaError> {
     let mut found = Vec::new();
     let entries = match std::fs::read_dir(dir) {

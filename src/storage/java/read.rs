@@ -15,17 +15,17 @@ const SNAPSHOTS_MAX: usize = 100;
 
 pub struct JavaData {
     pub snapshot: Snapshot,
-    /// The zxid in the snapshot's name. The log is read from there on.
+    /// The zxid in the snapshot's file name. The log is read from there on.
     pub zxid: Zxid,
-    /// The later snapshots, which cannot be read; the newest comes first. The log has to have each one's transaction:
-    /// otherwise the snapshot may have come from a leader, in the place of a part of the log.
+    /// Later snapshots that could not be read, newest first. The log must contain the transaction at each one's zxid.
+    /// Otherwise that snapshot may have come from a leader in place of a part of the log.
     pub unreadable: Vec<(Zxid, PathBuf)>,
     pub log: LogFiles,
     pub accepted_epoch: Option<i64>,
     pub current_epoch: Option<i64>,
 }
 
-/// Reads the newest complete snapshot, and finds the log behind it. `bare` creates the tree to read into.
+/// Reads the newest complete snapshot and locates the log after it. `bare` creates the tree to load into.
 pub fn read(
     data_dir: &Path,
     log_dir: &Path,
@@ -63,7 +63,7 @@ pub fn read(
         },
     };
     unreadable.retain(|(later, _)| *later > zxid);
-    // An entry is one transaction with its header: a multi may hold several long fields.
+    // An entry is one transaction with its header, and a multi may hold several large fields.
     let entry_bytes_max = limits.field_bytes_max;
     Ok(JavaData {
         snapshot,
@@ -75,13 +75,14 @@ pub fn read(
     })
 }
 
-/// Whether this is the first transaction of a history. Servers before 3.5 write their first snapshot after 100,000
-/// transactions. An ensemble that was a server alone at first has data from before its first epoch, in its snapshots.
+/// Whether `first` is the first transaction of a history. Servers before 3.5 write their first snapshot only after
+/// 100,000 transactions. An ensemble that started as a standalone server has data in its snapshots that predates its
+/// first epoch.
 fn is_the_beginning(first: Zxid, had_snapshots: bool) -> bool {
     first == Zxid(1) || (first == Zxid::new(Epoch(1), 1) && !had_snapshots)
 }
 
-/// The data of a new server.
+/// The snapshot of a new, empty server.
 fn nothing(bare: &Tree) -> Snapshot {
     let tree = Tree::new(bare.extended_types());
     Snapshot {
@@ -93,7 +94,7 @@ fn nothing(bare: &Tree) -> Snapshot {
     }
 }
 
-/// All transactions in the logs of a directory, and the zxid before the first of them.
+/// Returns the zxid before the first logged transaction, and a reader over all logs in the directory.
 pub fn all_logs(log_dir: &Path, limits: Limits) -> Result<(i64, LogFiles), JavaError> {
     let logs = log_dir.join(VERSION_DIR);
     let first = numbered(&logs, "log")?.first().map(|(zxid, _)| *zxid);
@@ -107,7 +108,8 @@ pub fn logs_after(log_dir: &Path, zxid: i64, limits: Limits) -> Result<LogFiles,
     LogFiles::after(&log_dir.join(VERSION_DIR), zxid, limits.field_bytes_max)
 }
 
-/// With two directories, files in the wrong one would be ignored silently: a log there means lost writes.
+/// With separate data and log directories, files in the wrong one would be silently ignored. An ignored log means lost
+/// writes.
 fn check_places(state: &Path, logs: &Path) -> Result<(), JavaError> {
     if let (Ok(state), Ok(logs)) = (state.canonicalize(), logs.canonicalize())
         && state == logs

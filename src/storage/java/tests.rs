@@ -1,4 +1,4 @@
-//! Reads the logs of a Java server, and logs that this server wrote in the same format.
+//! Tests for reading Java's logs, and logs that this server wrote in the same format.
 
 #![allow(clippy::unwrap_used)]
 
@@ -58,7 +58,7 @@ fn zxids(dir: &Path, zxid: i64) -> Result<Vec<i64>, JavaError> {
     Ok(log_after(dir, zxid)?.into_iter().map(|(z, _)| z).collect())
 }
 
-/// Some of the golden entries as a log of their own, ending with `tail`.
+/// A log made of a range of the golden entries, followed by `tail`.
 fn log_of(numbers: std::ops::RangeInclusive<i64>, tail: &[u8]) -> Vec<u8> {
     let whole = directory(&[("log.500000001", &golden("log "))]);
     let dir = tempfile::tempdir().unwrap();
@@ -142,7 +142,7 @@ fn logs_follow_one_another() {
     assert_eq!(zxids(dir.path(), 0x5_0000_0009).unwrap(), all[9..]);
     assert_eq!(zxids(dir.path(), 0x5_0000_000c).unwrap(), all[12..]);
     assert!(zxids(dir.path(), LAST).unwrap().is_empty());
-    // The last may be empty, or hold a torn entry.
+    // The last log may be empty or end with a torn entry.
     fs::write(dir.path().join("version-2/log.500000018"), b"").unwrap();
     assert_eq!(zxids(dir.path(), FIRST - 1).unwrap(), all);
     for cut in [1, 5, 20] {
@@ -167,7 +167,7 @@ fn write_log(dir: &Path, zxids: &[i64]) {
     log.finish().unwrap();
 }
 
-/// A server alone begins no new epoch when its counter is used up.
+/// A standalone server does not start a new epoch when its zxid counter overflows.
 #[test]
 fn a_log_goes_on_beyond_32_bits() {
     let dir = tempfile::tempdir().unwrap();
@@ -202,7 +202,7 @@ fn a_log_from_the_beginning_needs_no_snapshot() {
     }
 }
 
-/// The log of an ensemble that was a server alone at first does not have what that one had.
+/// The log of an ensemble that started as a standalone server lacks the standalone server's data.
 #[test]
 fn a_log_is_not_whole_beside_snapshots_that_cannot_be_read() {
     for (first, is_whole) in [(1, true), (0x1_0000_0001, false)] {
@@ -238,7 +238,7 @@ fn the_end_of_the_last_log_is_known() {
     assert_eq!(*log.end().unwrap().1, LogEnd::new(end, &[]));
 }
 
-/// As after a power failure: parts of the last writes reached the disk, in any order.
+/// As after a power failure, when parts of the last writes reached the disk in arbitrary order.
 #[test]
 fn what_a_server_left_half_written_is_nobody_who_goes_on() {
     let whole = golden("log ");
@@ -279,7 +279,7 @@ fn missing_transactions_are_seen() {
             "gap" => assert!(matches!(error, JavaError::Gap { .. }), "{error}"),
             _ => assert!(error.to_string().contains("torn"), "{error}"),
         }
-        // A reader that begins behind the gap succeeds.
+        // A reader that starts after the gap succeeds.
         assert_eq!(zxids(dir.path(), 0x5_0000_000a).unwrap().len(), 13);
     }
     // The log does not reach back to the snapshot.

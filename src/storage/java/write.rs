@@ -1,4 +1,4 @@
-//! Writes a directory that a Java server starts from. Everything is durable when a function returns.
+//! Writes a data directory that a Java server can start from. All writes are durable on return.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
@@ -12,7 +12,7 @@ use crate::tree::Tree;
 
 const PIECE: usize = 1 << 20;
 
-/// The directory for the files, created if it is missing. It must not hold any yet.
+/// Returns the `version-2` directory under `base`, creating it if necessary.
 pub fn version_dir(base: &Path) -> Result<PathBuf, JavaError> {
     let dir = base.join(VERSION_DIR);
     if !dir.is_dir() {
@@ -22,7 +22,7 @@ pub fn version_dir(base: &Path) -> Result<PathBuf, JavaError> {
     Ok(dir)
 }
 
-/// An error if there are snapshots or logs already: a Java server would take them and the new ones for one history.
+/// Fails if snapshots or logs already exist: a Java server would treat the old and new files as one history.
 pub fn check_unused(base: &Path) -> Result<(), JavaError> {
     let dir = base.join(VERSION_DIR);
     check_empty(&dir, "snapshot")?;
@@ -43,7 +43,7 @@ fn check_empty(dir: &Path, prefix: &str) -> Result<(), JavaError> {
     }
 }
 
-/// Writes the tree as `snapshot.<zxid>`. The tree must not change meanwhile.
+/// Writes the tree as `snapshot.<zxid>`. The tree must not change during the write.
 pub fn write_snapshot(data_dir: &Path, tree: &Tree) -> Result<PathBuf, JavaError> {
     let dir = version_dir(data_dir)?;
     check_empty(&dir, "snapshot")?;
@@ -80,7 +80,7 @@ pub fn write_epochs(
     Ok(())
 }
 
-/// Removes the current epoch of data that has gone, durably.
+/// Durably removes a `currentEpoch` file left over from data that no longer exists.
 pub fn remove_current_epoch(data_dir: &Path) -> Result<(), JavaError> {
     let path = data_dir.join(VERSION_DIR).join("currentEpoch");
     match fs::remove_file(&path) {

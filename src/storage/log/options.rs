@@ -1,4 +1,4 @@
-//! How RocksDB keeps the log. The options were chosen by measurement.
+//! RocksDB options for the log, chosen by measurement.
 
 use std::path::Path;
 
@@ -6,10 +6,9 @@ use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLe
 
 use crate::storage;
 
-/// How fast the log's tables are written, so that appends keep a part of the disk. Appends cannot be faster than this
-/// for long.
+/// Rate limit for flushes, which leaves disk bandwidth for appends. This also caps sustained append throughput.
 const FLUSH_BYTES_PER_SECOND: i64 = 256 << 20;
-/// The limit holds for each period of this length, in microseconds.
+/// Refill period of the rate limiter, in microseconds.
 const FLUSH_PACE_US: i64 = 10_000;
 pub(super) fn options(dir: &Path, file_bytes: usize) -> Options {
     let mut table = BlockBasedOptions::default();
@@ -18,22 +17,22 @@ pub(super) fn options(dir: &Path, file_bytes: usize) -> Options {
     table.set_format_version(6);
 
     let mut options = Options::default();
-    // If the store exists, a missing CURRENT is damage and must not lead to a new store.
+    // In an existing store, a missing CURRENT is corruption and must not create a new database.
     options.create_if_missing(storage::is_new_store(dir));
     options.set_paranoid_checks(true);
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_recycle_log_file_num(4);
-    // Syncs a table while it is written. If all of it went out at its end, syncs of the log would wait for it.
+    // Sync tables incrementally. One large sync at the end of a table would delay the log's syncs.
     options.set_bytes_per_sync(1 << 20);
-    // Limits how fast tables are written: otherwise syncs would wait behind a whole table.
+    // Without a rate limit, the log's syncs would queue behind the writes of a whole table.
     options.set_ratelimiter(FLUSH_BYTES_PER_SECOND, FLUSH_PACE_US, 10);
     options.set_write_buffer_size(file_bytes);
     options.set_max_write_buffer_number(3);
     options.set_allow_concurrent_memtable_write(false);
     options.set_compression_type(DBCompressionType::None);
     options.set_block_based_table_factory(&table);
-    // A purge deletes only files below level 0, so they have to move down soon (a move, not a rewrite).
+    // A purge only deletes files below level 0, so files must leave level 0 soon (a trivial move, not a rewrite).
     options.set_level_zero_file_num_compaction_trigger(2);
     options.set_target_file_size_base(file_bytes as u64);
     options.set_max_background_jobs(2);

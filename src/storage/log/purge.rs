@@ -1,4 +1,4 @@
-//! Purging the log: which part of it neither a restart nor another member needs, and how it is deleted.
+//! Log purging: finds and deletes the prefix of the log that neither a restart nor another member needs.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,19 +11,19 @@ use crate::proto::txn::TxnHeader;
 use crate::storage::group::Txns;
 use crate::storage::{StorageError, mark, room};
 
-/// Size limit for old parts of the log that are kept because of their age; half of the space that the disk has left for
-/// the log is another limit. A member reads all of the log when it starts.
+/// Size cap for time-based log retention. Retention is also capped at half of the disk space available to the log. A
+/// member reads the whole log at startup.
 const OLD_BYTES_MAX: u64 = 4 << 30;
 
 impl LogHandle {
-    /// Deletes whole files of the log whose transactions are all at or below `durable_zxid` (the state's durable
-    /// marker), except the last `retain_txns` transactions before it. Returns whether anything was deleted. For a
+    /// Deletes log files whose transactions are all at or below `durable_zxid` (the state's durable marker), but
+    /// retains the last `retain_txns` transactions up to that zxid. Returns whether anything was deleted. Call from a
     /// background thread.
     ///
-    /// `release` is asked before anything is deleted, and can forbid it.
+    /// `release` is called before anything is deleted and can veto the purge.
     ///
-    /// Only whole files go, without range deletes: a tombstone would overlap everything and make RocksDB rewrite tables
-    /// that it otherwise moves. The lower part of a file that stays does no harm.
+    /// Only whole files are deleted. A range tombstone would overlap everything and make RocksDB rewrite tables that it
+    /// otherwise just moves. Old transactions in a surviving file are harmless.
     pub fn purge(
         &self,
         durable_zxid: i64,
@@ -33,7 +33,7 @@ impl LogHandle {
         let shared = &*self.shared;
         shared.check_poison()?;
         if shared.room.is_used_up() {
-            // A purge writes a little before it frees space, and a failed write is final.
+            // A purge writes a little before it frees space, and a failed write is fatal.
             return Ok(false);
         }
         let store = shared.store();
@@ -41,7 +41,7 @@ impl LogHandle {
             return Ok(false);
         };
         let range = [rocksdb::Range::new(&[], &up_to)];
-        // A purge costs two syncs of a small file, so it has to be worth that.
+        // A purge costs two syncs of a small file, so skip purges that free little.
         let bytes = store.db.get_approximate_sizes(&range).iter().sum::<u64>();
         let zxid = i64::from_be_bytes(up_to);
         let purge = Purge {
@@ -52,13 +52,13 @@ impl LogHandle {
             return Ok(false);
         }
         match store.purge(zxid) {
-            // Another log has replaced this one, whose directory is removed.
+            // A snapshot install has replaced this log and removed its directory.
             Err(_) if !Arc::ptr_eq(&store, &shared.store()) => Ok(false),
             purged => purged.map(|()| true),
         }
     }
 
-    /// Up to here the log is too large to be kept for its age.
+    /// The zxid up to which the log exceeds the size cap for time-based retention.
     pub fn surplus(&self) -> i64 {
         let store = self.shared.store();
         let bytes = store.bytes_behind(0);
@@ -71,12 +71,12 @@ impl LogHandle {
         self.last_beyond(OLD_BYTES_MAX.min(space / 2))
     }
 
-    /// Bytes from `zxid` on, roughly: the last few files of the log are not counted.
+    /// Approximate size of the log from `zxid` on. The last few files are not counted.
     pub fn bytes_from(&self, zxid: i64) -> u64 {
         self.shared.store().bytes_behind(zxid.max(0))
     }
 
-    /// The first zxid behind which the log's tables have at most `bytes_max` bytes.
+    /// The lowest zxid from which the log's tables take at most `bytes_max` bytes.
     pub(in crate::storage) fn last_beyond(&self, bytes_max: u64) -> i64 {
         let store = self.shared.store();
         if store.bytes_behind(0) <= bytes_max {
@@ -93,8 +93,8 @@ impl LogHandle {
         behind
     }
 
-    /// The zxid of the last group that was logged before that time, by the clock of the leader of that time. Clocks of
-    /// different leaders may differ a little.
+    /// The zxid of the last group logged before `time_ms`, by the timestamps that the leader assigned. The clocks of
+    /// different leaders may be slightly skewed.
     pub fn last_before(&self, time_ms: i64) -> Result<i64, StorageError> {
         let store = self.shared.store();
         let mut read = ReadOptions::default();
@@ -119,24 +119,24 @@ impl LogHandle {
     }
 }
 
-/// What [`LogHandle::purge`] is about to do.
+/// The purge that [`LogHandle::purge`] is about to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Purge {
-    /// Everything up to here is deleted.
+    /// Everything up to this zxid will be deleted.
     pub up_to: Zxid,
-    /// The files to delete are larger than the space that is left.
+    /// The files to delete are larger than the remaining free space.
     pub is_pressing: bool,
 }
 
 impl Store {
-    /// Bytes in the tables from `zxid` on, roughly.
+    /// Approximate size of the tables from `zxid` on.
     fn bytes_behind(&self, zxid: i64) -> u64 {
         let first = key(zxid);
         let range = [rocksdb::Range::new(&first[..], &KEY_MAX[..])];
         self.db.get_approximate_sizes(&range).iter().sum()
     }
 
-    /// The key of the newest group that a purge may take.
+    /// The key of the newest group that may be purged.
     fn purge_end(&self, durable: i64, retain: u64) -> Result<Option<[u8; 8]>, StorageError> {
         let mut read = ReadOptions::default();
         read.fill_cache(false);
@@ -158,7 +158,7 @@ impl Store {
     }
 
     fn purge(&self, up_to: i64) -> Result<(), StorageError> {
-        // Files that stayed at an earlier purge may have transactions below the mark.
+        // Files that survived an earlier purge may hold transactions below the mark. Never lower the mark.
         if up_to > self.purged.load(Ordering::Acquire) {
             mark::write_purged(&self.dir, up_to)?;
             self.purged.store(up_to, Ordering::Release);

@@ -1,5 +1,5 @@
-//! Reading the log: transaction by transaction, from any zxid on. Readers keep what they see, whatever is appended or
-//! purged meanwhile.
+//! Reads the log one transaction at a time, starting at any zxid. A reader sees a point-in-time view, unaffected by
+//! later appends and purges.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::storage::StorageError;
 use crate::storage::group::Txns;
 
 impl LogHandle {
-    /// Walks over the transactions from `zxid` on, as of now.
+    /// Iterates over the transactions from `zxid` on, as of now.
     pub fn read_from(&self, zxid: i64) -> LogReader<'_> {
         LogReader {
             from: zxid,
@@ -22,19 +22,20 @@ impl LogHandle {
         }
     }
 
-    /// Walks over all transactions after `zxid`, as of now; `None` if some of them may be purged.
+    /// Iterates over all transactions after `zxid`, as of now. Returns `None` if some of them may have been purged.
     pub fn read_after(&self, zxid: i64) -> Option<LogReader<'_>> {
-        // The reader keeps what it sees, and a purge notes how far it goes before it begins.
+        // Create the reader first: the reader pins its view, and a purge advances the purge mark before deleting
+        // anything.
         let reader = self.read_from(zxid + 1);
         let purged = reader.groups.store.purged.load(Ordering::Acquire);
         (purged <= zxid).then_some(reader)
     }
 
-    /// The zxids on both sides of the first hole after `zxid`, if there is one. Reads all of that log.
+    /// The zxids on either side of the first gap after `zxid`, if any. Scans the rest of the log.
     ///
-    /// No append leaves a hole. But RocksDB skips a block of a WAL that begins with zeros, and a view lacks a WAL that
-    /// the server recycled while the view was opened. Zxids do not show a hole that ends exactly where an epoch
-    /// ends: see `Store::end_of_epoch`.
+    /// Appends never leave a gap. But RocksDB skips a WAL block that starts with zeros, and a read-only view misses a
+    /// WAL that the server recycled while the view was being opened. Zxids cannot reveal a gap that ends exactly at an
+    /// epoch boundary: see `Store::end_of_epoch`.
     pub fn hole_after(&self, zxid: i64) -> Result<Option<(i64, i64)>, StorageError> {
         let (mut reader, mut last) = (self.read_from(zxid + 1), zxid);
         while let Some((next, _)) = reader.next()? {
@@ -46,9 +47,9 @@ impl LogHandle {
         Ok(None)
     }
 
-    /// The log's content as runs of contiguous zxids, and the zxid that the log continues from. An epoch begins with
-    /// its first zxid and has no gap; if there is a gap, everything before it is left out. Reads the whole log: for the
-    /// start and for tests.
+    /// Summarises the log as a base zxid followed by runs of contiguous zxids. Each epoch must start at its first zxid
+    /// and be contiguous. If there is a gap, everything before the gap is omitted. Scans the whole log, so use only at
+    /// startup and in tests.
     pub fn runs(&self) -> Result<Runs, StorageError> {
         let base = self.purged_zxid();
         let mut runs = Runs {
@@ -66,9 +67,9 @@ impl LogHandle {
 /// See [`LogHandle::runs`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Runs {
-    /// The zxid that the log continues from.
+    /// The zxid just before the first run.
     pub base: i64,
-    /// First and last zxid of each run; at most one for an epoch.
+    /// The first and last zxid of each run. There is at most one run per epoch.
     pub runs: Vec<(i64, i64)>,
 }
 
@@ -94,8 +95,8 @@ impl Shared {
         let store = self.store();
         let mut iter = store.db.raw_iterator_opt(read);
         iter.seek(key(zxid.max(0)));
-        // SAFETY: the iterator borrows from the database, which `Groups` keeps: fields are dropped in their order, the
-        // iterator first, and the database does not move with its `Arc`.
+        // SAFETY: the iterator borrows the database, which `Groups` keeps alive. Fields drop in declaration order,
+        // iterator first, and moving the `Arc` does not move the database.
         let iter =
             unsafe { std::mem::transmute::<DBRawIterator<'_>, DBRawIterator<'static>>(iter) };
         Groups {
@@ -106,7 +107,7 @@ impl Shared {
     }
 }
 
-/// Walks over the keys of the log.
+/// Iterates over the log's groups.
 pub(super) struct Groups<'a> {
     iter: DBRawIterator<'static>,
     store: Arc<Store>,
@@ -168,7 +169,7 @@ impl LogReader<'_> {
 mod tests {
     use super::*;
 
-    /// New logs have no gaps; those of earlier versions may have some.
+    /// New logs have no gaps, but logs written by earlier versions may.
     #[test]
     fn runs_leave_out_what_is_before_a_hole() {
         let epoch = 1 << 32;

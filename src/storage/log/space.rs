@@ -1,5 +1,5 @@
-//! The space that the log needs on its disk, and the state beside it: how much may still be appended, so that the next start
-//! has enough.
+//! Disk space accounting for the log and the state: how much can still be appended while leaving enough space to
+//! restart.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
@@ -8,12 +8,14 @@ use super::LogHandle;
 use crate::storage::StorageError;
 use crate::storage::room::{self, Left, Room};
 
-/// The space that a merge of the state needs for a while.
+/// The temporary disk space that a compaction of the state needs.
 #[derive(Clone)]
 pub(in crate::storage) enum Merge {
-    /// Deletes and checkpoints may use these bytes: they make the merge smaller.
+    /// Space reserved for the next compaction. Deletes and checkpoints may use it, because they make the compaction
+    /// smaller.
     Needs(u64),
-    /// A merge is under way, and space is short. The tables in `dir` grow to `end_bytes`, and nobody else gets that space.
+    /// A compaction is running and space is low. The tables in `dir` will grow to `end_bytes`, and nothing else may use
+    /// that space.
     Begun { dir: PathBuf, end_bytes: u64 },
 }
 
@@ -26,7 +28,8 @@ impl LogHandle {
         }
         let (begun, next) = self.merge_bytes();
         let (taken, behind) = (self.unwritten() + begun, self.bytes_behind());
-        // A checkpoint writes the path of each deleted node, and the log is not purged before. So deletes leave that space.
+        // A checkpoint writes the path of each deleted node before the log can be purged, so deletes must leave space
+        // for that.
         let (appended, before) = (self.appended_bytes(), &shared.bytes_before_reserve);
         let deletes = behind.min(appended.saturating_sub(before.load(Ordering::Relaxed)));
         let left = shared.room.left(taken + deletes, behind - deletes, next);
@@ -36,14 +39,14 @@ impl LogHandle {
         left
     }
 
-    /// How much may still be appended before the state's disk is full, if that is another one. This does not ask that disk,
-    /// which may hang.
+    /// How much may still be appended before the state's disk is full, if that is a different disk. Uses a cached
+    /// value, because that disk may hang.
     pub fn left_for_state(&self) -> Option<Left> {
         let left = (*self.shared.left_for_state.lock())?;
         Some(left.before_checkpoint_of(self.bytes_behind()))
     }
 
-    /// The bytes that a merge under way still has to write, and those that the next merge needs.
+    /// The bytes that a running compaction has yet to write, and the bytes that the next compaction needs.
     pub(in crate::storage) fn merge_bytes(&self) -> (u64, u64) {
         let merge = self.shared.merge.lock().clone();
         match merge {
@@ -54,27 +57,27 @@ impl LogHandle {
         }
     }
 
-    /// Whether `bytes` may be written to `dir` without this server having to refuse writes.
+    /// Whether `bytes` can be written to `dir` without forcing this server to reject writes.
     pub(in crate::storage) fn has_place_at(&self, dir: &Path, bytes: u64) -> bool {
         let is_beside = room::is_same_disk(dir, &self.shared.store().dir);
         !is_beside || self.left().has_place_beside(bytes)
     }
 
-    /// Bytes that are not in tables yet and have to be written there, now or by the next start.
+    /// Memtable bytes that still have to be flushed, either now or at the next startup.
     pub(in crate::storage) fn unwritten(&self) -> u64 {
         let memtables = rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES;
         let memtables = self.shared.store().db.property_int_value(memtables);
         memtables.ok().flatten().unwrap_or(0)
     }
 
-    /// Whether `bytes` more leave the space that the next start needs.
+    /// Whether appending `bytes` leaves enough space to restart.
     pub fn has_room(&self, bytes: usize) -> bool {
         let room = &self.shared.room;
         room.is_startable(self.unwritten(), bytes as u64)
     }
 
-    /// An error if `bytes` more would take the space that the next start needs. For a member, which cannot refuse the
-    /// leader's transactions: it stops before it writes them, and can start again any number of times.
+    /// Fails if appending `bytes` would use the space needed to restart. An ensemble member cannot reject the leader's
+    /// transactions, so it stops before writing them and can then restart any number of times.
     pub fn check_room(&self, bytes: usize) -> Result<(), StorageError> {
         let shared = &*self.shared;
         match self.has_room(bytes) {
@@ -93,7 +96,7 @@ impl LogHandle {
         self.shared.room.keep_ballast();
     }
 
-    /// Notes whether the state, in `dir`, is on the disk of the log.
+    /// Records whether the state directory `dir` is on the same disk as the log.
     pub(in crate::storage) fn has_state_at(&self, dir: &Path) {
         let is_beside = room::is_same_disk(dir, &self.shared.store().dir);
         let beside = &self.shared.has_state_beside;
@@ -104,12 +107,12 @@ impl LogHandle {
         self.shared.has_state_beside.load(Ordering::Relaxed)
     }
 
-    /// Notes how many of the appended bytes the state holds.
+    /// Records how many of the appended bytes have been checkpointed.
     pub(in crate::storage) fn in_state(&self, bytes: i64) {
         self.shared.bytes_in_state.store(bytes, Ordering::Relaxed);
     }
 
-    /// Notes how much space a merge of the state needs for a while, and what that leaves of `room`, the state's disk.
+    /// Reserves space for a compaction of the state, and caches the resulting headroom of `room`, the state's disk.
     pub(in crate::storage) fn set_aside(&self, merge: Merge, room: &Room) {
         *self.shared.merge.lock() = merge;
         if !self.has_state_beside() {
@@ -119,7 +122,7 @@ impl LogHandle {
         }
     }
 
-    /// Bytes that the state does not hold: a restart would replay them.
+    /// Log bytes not yet checkpointed, which a restart would replay.
     pub(in crate::storage) fn bytes_behind(&self) -> u64 {
         let in_state = self.shared.bytes_in_state.load(Ordering::Relaxed);
         self.appended_bytes().saturating_add_signed(-in_state)

@@ -1,7 +1,7 @@
-//! The checksum of Java's files. Answers to `java.util.zip.Adler32`.
+//! The checksum used in Java's files. Corresponds to `java.util.zip.Adler32`.
 
 const MODULUS: u32 = 65_521;
-/// After more bytes the sums may not fit into 32 bits any more.
+/// The most bytes that can be summed before the sums could overflow 32 bits.
 const BLOCK: usize = 5552;
 
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ impl Adler32 {
 
     pub fn update(&mut self, bytes: &[u8]) {
         for block in bytes.chunks(BLOCK) {
-            // Sixteen bytes at a time, so that the compiler uses vector instructions.
+            // Sixteen bytes at a time, so that the compiler vectorises the loop.
             let (whole, rest) = block.as_chunks::<16>();
             for chunk in whole {
                 self.b += 16 * self.a;

@@ -1,4 +1,4 @@
-//! The tree in the format of Java's servers: for snapshot files, and for a learner behind a SNAP packet.
+//! Java's snapshot format, used for snapshot files and for the stream that follows a SNAP packet to a learner.
 //!
 //! ```text
 //! file only   "ZKSN", i32 2, i64 -1
@@ -10,11 +10,11 @@
 //! file only   seal; then, both optional: i64 zxid, i32 version, i64 digest, seal; i64 zxid, seal
 //! ```
 //!
-//! A seal is the Adler-32 of everything before it, as i64, and the string "/". A snapshot is *fuzzy*: it is named by
-//! the zxid at which its writing began and may show later transactions. Those are applied again behind it, which
-//! changes nothing that they had changed already. Answers to `FileSnap`, `SerializeUtils` and `SnapStream`.
+//! A seal is the Adler-32 of all preceding bytes, as an i64, followed by the string "/". A snapshot is *fuzzy*: it is
+//! named after the zxid at which writing began, but may include later transactions. Those are replayed on top of the
+//! snapshot, which is idempotent. Corresponds to Java's `FileSnap`, `SerializeUtils` and `SnapStream`.
 //!
-//! Unlike the rest of storage, this knows the tree. It knows no file and no socket.
+//! Unlike the rest of storage, this module depends on the tree. It does not open files or sockets.
 
 mod adler;
 mod reader;
@@ -36,11 +36,11 @@ use jute::{Buffer, Text};
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKSN");
 const VERSION: i32 = 2;
 const DB_ID: i64 = -1;
-/// The path that ends the nodes, and every seal.
+/// The path that terminates the node list and every seal.
 const END: &str = "/";
-/// The end of the stream behind a SNAP packet.
+/// Terminates the stream that follows a SNAP packet.
 const SIGNATURE: &str = "BenWasHere";
-/// Java's key for the list `world:anyone` with all permissions.
+/// Java's key for the open ACL: `world:anyone` with all permissions.
 const OPEN_KEY: i64 = -1;
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ struct AclRecord<'a> {
     list: Option<Vec<Acl<'a>>>,
 }
 
-/// The record behind a path: data, ACL key, and `StatPersisted`.
+/// The record that follows a path: data, ACL key and `StatPersisted`.
 #[derive(Debug, Serialize, Deserialize)]
 struct NodeRecord<'a> {
     #[serde(borrow)]

@@ -1,8 +1,7 @@
-//! Reads a snapshot, as its bytes arrive, into a new tree.
+//! Incrementally parses a snapshot into a new tree.
 //!
-//! The bytes may come from a stranger. So no memory is reserved for a count, a string or buffer has a limit, and bytes
-//! that are no snapshot are an error that names the place and what was expected there. The tree that is in use is not
-//! changed.
+//! The input is untrusted. Counts never drive preallocation, strings and buffers have a size limit, and malformed input
+//! yields an error with the offset and what was expected there. The live tree is not modified.
 
 use hashbrown::HashMap;
 use serde::Deserialize;
@@ -20,22 +19,22 @@ use crate::tree::stored::StoredNode;
 use crate::tree::{Tree, digest};
 use jute::Text;
 
-/// Limits for the size of one item.
+/// Size limits for one item.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// The longest string or buffer: `jute.maxbuffer` and its extra size.
+    /// The maximum length of a string or buffer: `jute.maxbuffer` plus its extra size.
     pub field_bytes_max: usize,
 }
 
-/// Limit for the rest of an item, beside its one or two long fields.
+/// Size limit for the rest of an item, apart from its one or two large fields.
 const REST_OF_ITEM: usize = 64 << 10;
-/// Limit for all parts behind the nodes of a file. They are read when the file has ended.
+/// Size limit for the trailer after a file's nodes. The trailer is parsed at end of file.
 const TAIL_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("byte {offset} of the snapshot: expected {expected}, found {found}")]
 pub struct SnapshotError {
-    /// Where the wrong item begins.
+    /// The offset of the malformed item.
     pub offset: u64,
     pub expected: &'static str,
     pub found: String,
@@ -50,7 +49,7 @@ enum Stage {
     Acls(u32),
     Nodes,
     Signature,
-    /// The seals of a file and the parts between them.
+    /// A file's trailer: the seals and the sections between them.
     Tail,
     Complete,
 }
@@ -58,7 +57,7 @@ enum Stage {
 /// The content of a snapshot.
 pub struct Snapshot {
     pub tree: Tree,
-    /// The digest, and the zxid that it belongs to, which may be later than the snapshot's.
+    /// The digest and the zxid it was taken at, which may be later than the snapshot's zxid.
     pub digest: Option<(Zxid, u64)>,
 }
 
@@ -67,22 +66,22 @@ pub struct SnapshotReader {
     is_file: bool,
     limits: Limits,
     tree: Tree,
-    /// The ids of ACL lists in this tree, by Java's keys.
+    /// Maps Java's ACL keys to this tree's ACL ids.
     keys: HashMap<i64, u32, RandomState>,
     numbers: HashMap<AclList, u32, RandomState>,
-    /// The beginning of an item that is not complete yet.
+    /// The buffered start of an incomplete item.
     carry: Vec<u8>,
-    /// Where the next item begins.
+    /// The offset of the next item.
     offset: u64,
     sum: Adler32,
     digest: Option<(Zxid, u64)>,
-    /// The zxid at the end of a file.
+    /// The zxid in a file's trailer.
     last: Option<Zxid>,
     has_root: bool,
 }
 
 impl SnapshotReader {
-    /// Reads the stream behind a SNAP packet. `into` is a [`Tree::bare`].
+    /// Reads the stream that follows a SNAP packet. `into` is a [`Tree::bare`].
     pub fn packet(into: Tree, limits: Limits) -> SnapshotReader {
         Self::new(into, limits, Stage::SessionCount, false)
     }
@@ -111,7 +110,7 @@ impl SnapshotReader {
         }
     }
 
-    /// Takes the next bytes and returns how many of them belong to the snapshot: all, until it is complete.
+    /// Feeds in more bytes and returns how many belong to the snapshot: all of them, until the snapshot is complete.
     pub fn push(&mut self, bytes: &[u8]) -> Result<usize, SnapshotError> {
         if self.stage == Stage::Complete {
             return Ok(0);
@@ -127,7 +126,7 @@ impl SnapshotReader {
             let mut carry = std::mem::take(&mut self.carry);
             let used = self.take_items(&carry)?;
             if self.stage == Stage::Complete {
-                // The carried bytes were no complete item, so all bytes that are left came with this call.
+                // The buffered bytes did not hold a complete item, so all leftover bytes came from this call.
                 return Ok(bytes.len() - (carry.len() - used));
             }
             carry.drain(..used);
@@ -144,12 +143,12 @@ impl SnapshotReader {
         Ok(bytes.len())
     }
 
-    /// Whether all of a packet's stream has come. Never true for a file: see [`SnapshotReader::finish`].
+    /// Whether a SNAP stream has been read completely. Never true for a file: see [`SnapshotReader::finish`].
     pub fn is_complete(&self) -> bool {
         self.stage == Stage::Complete
     }
 
-    /// As [`SnapshotReader::finish`], for a file whose name does not tell the zxid: it is read from the file's content.
+    /// Like [`SnapshotReader::finish`], but takes the zxid from the trailer, for a file whose name does not contain it.
     pub fn finish_file(mut self) -> Result<(Snapshot, Zxid), SnapshotError> {
         if self.stage == Stage::Tail {
             self.take_tail()?;
@@ -160,7 +159,7 @@ impl SnapshotReader {
         Ok((self.finish(zxid)?, zxid))
     }
 
-    /// To be called after the last byte. `zxid` is the snapshot's.
+    /// Call after the last byte. `zxid` is the snapshot's zxid.
     pub fn finish(mut self, zxid: Zxid) -> Result<Snapshot, SnapshotError> {
         if self.stage == Stage::Tail {
             self.take_tail()?;
@@ -171,7 +170,7 @@ impl SnapshotReader {
         self.tree.add_reserved();
         self.tree.restored(zxid);
         self.tree.was_sent();
-        // A file tells at which zxid it ended. A leader does not.
+        // A file records the zxid at which writing ended. A leader's stream does not.
         if self.is_file {
             self.tree.settles_soon();
         }
@@ -180,7 +179,7 @@ impl SnapshotReader {
         Ok(Snapshot { tree, digest })
     }
 
-    /// Reads all complete items; returns their length.
+    /// Parses all complete items and returns the number of bytes consumed.
     fn take_items(&mut self, bytes: &[u8]) -> Result<usize, SnapshotError> {
         let mut rest = bytes;
         while self.stage != Stage::Complete && self.stage != Stage::Tail {
@@ -282,8 +281,8 @@ impl SnapshotReader {
         let acl = match self.keys.get(&node.acl) {
             _ if node.acl == OPEN_KEY => acl::OPEN,
             Some(number) => *number,
-            // A fuzzy snapshot may show a list that came after the lists were written. The transaction that set it
-            // follows; until then the node has a list without any permission.
+            // A fuzzy snapshot may reference an ACL created after the ACL table was written. The transaction that set
+            // the ACL follows. Until then the node gets a deny-all ACL.
             None => self.number_of(AclList::from([AclEntry::world(0)])),
         };
         let stored = StoredNode {
@@ -304,7 +303,7 @@ impl SnapshotReader {
             .restore_node(if is_root { "/" } else { path }, stored)
     }
 
-    /// Each distinct list has one id, whatever keys it came with.
+    /// Interns an ACL: each distinct ACL gets one id, however many keys it has in the snapshot.
     fn number_of(&mut self, list: AclList) -> u32 {
         if let Some(number) = self.numbers.get(&list) {
             return *number;
@@ -315,9 +314,9 @@ impl SnapshotReader {
         number
     }
 
-    /// Reads the parts behind the nodes of a file. Only the length tells which of them are there.
+    /// Parses a file's trailer. Only the length shows which optional sections are present.
     fn take_tail(&mut self) -> Result<(), SnapshotError> {
-        /// The length of the last part alone: servers without digests write only that.
+        /// The length of the last section, the only one that servers without digests write.
         const ZXID_ALONE: usize = 8 + 8 + 4 + 1;
         let tail = std::mem::take(&mut self.carry);
         let mut rest = &tail[..];
@@ -342,7 +341,7 @@ impl SnapshotReader {
     fn take_digest(&mut self, rest: &mut &[u8]) -> Result<(), SnapshotError> {
         let (_, version): (i64, i32) = jute::from_slice(rest).unwrap_or_default();
         if version < digest::VERSION {
-            // Digests of older versions are computed in another way, so they are skipped.
+            // Older digest versions are computed differently, so skip them.
             let _: (i64, i32) = self.part(rest)?;
             let _: Text<'_> = self.part(rest)?;
             return Ok(());

@@ -1,5 +1,5 @@
-//! Writes the state on disk as a snapshot file. Unlike one that is written from the changing tree, it is exact: a
-//! restore needs no transactions after it. Needs memory only for sessions and ACL lists.
+//! Writes the on-disk state as a snapshot file. Unlike a snapshot of the live tree, the result is not fuzzy, so a
+//! restore needs no later transactions. Only sessions and ACLs are buffered in memory.
 
 use std::io::{self, Write};
 
@@ -17,10 +17,10 @@ use jute::{Buffer, Text};
 pub struct StateWriter<W> {
     out: W,
     sum: Adler32,
-    /// Bytes that were not written yet.
+    /// Buffered output.
     piece: Vec<u8>,
     sessions: Vec<SessionRecord>,
-    /// The encoded lists, with their ids.
+    /// The encoded ACLs, with their ids.
     acls: Vec<(u32, Vec<u8>)>,
     nodes: u64,
     digest: u64,
@@ -76,7 +76,7 @@ impl<W: Write> StateWriter<W> {
         self.flush()
     }
 
-    /// To be called after the last node. Returns the zxid of the snapshot.
+    /// Call after the last node. Returns the snapshot's zxid and the writer.
     pub fn finish(mut self) -> io::Result<(Zxid, W)> {
         assert!(self.nodes > 0, "a state without a root");
         put(&mut self.piece, &Text::from(END));

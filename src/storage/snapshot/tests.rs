@@ -1,4 +1,4 @@
-//! Reads files of a Java server and our own, and writes snapshots while the tree changes.
+//! Tests for reading Java's snapshots and our own, and for writing snapshots while the tree changes.
 
 #![allow(clippy::unwrap_used)]
 
@@ -58,7 +58,7 @@ fn read(file: bool, bytes: &[u8], step: usize) -> Result<Snapshot, SnapshotError
     reader.finish(GOLDEN_ZXID)
 }
 
-/// All parts of a tree that a snapshot has to keep.
+/// Everything in a tree that a snapshot must preserve.
 type Content = (
     BTreeMap<String, (Option<Vec<u8>>, Stat, i64, AclList)>,
     BTreeMap<SessionId, i32>,
@@ -157,7 +157,7 @@ fn what_is_written_is_read_back_and_written_again() {
     }
 }
 
-/// Nodes come as from the storage: sorted by key, and the root's path is "/".
+/// Nodes arrive as they do from storage: sorted by key, with "/" as the root's path.
 #[test]
 fn the_state_on_disk_becomes_a_file_of_the_same_tree() {
     let tree = read(true, &golden_bytes("snapshot"), 1000).unwrap().tree;
@@ -205,7 +205,7 @@ fn the_state_on_disk_becomes_a_file_of_the_same_tree() {
     );
 }
 
-/// The transactions that a fuzzy snapshot already shows are applied again. Their digests do not match its tree yet.
+/// Transactions already included in a fuzzy snapshot are replayed. Their digests do not match the tree yet.
 #[test]
 fn a_fuzzy_tree_is_compared_when_it_is_exact() {
     let txns = || crate::storage::java::golden_txns();
@@ -218,7 +218,7 @@ fn a_fuzzy_tree_is_compared_when_it_is_exact() {
             early = read(false, &stream, 1000).unwrap().tree;
         }
     }
-    // Makes the tree fuzzy: its zxid is earlier than its content, and one ACL list is not known yet.
+    // Make the tree fuzzy: the zxid is older than the content, and one ACL is not known yet.
     let node = early.find("/a/b").unwrap();
     let (owned, aversion) = (AclList::from([crate::auth::AclEntry::world(0)]), 0);
     early.set_acl(node, owned, aversion);
@@ -230,7 +230,7 @@ fn a_fuzzy_tree_is_compared_when_it_is_exact() {
     assert_eq!(content(&early), content(&late));
 }
 
-/// Digests before that would look like damage when servers are compared.
+/// Earlier digests would look like corruption when servers are compared.
 #[test]
 fn a_fuzzy_tree_remembers_digests_once_it_is_exact() {
     let mut tree = Tree::new(true);
@@ -242,7 +242,7 @@ fn a_fuzzy_tree_remembers_digests_once_it_is_exact() {
     assert_eq!(remembered.collect::<Vec<_>>(), [0x180, 0x200]);
 }
 
-/// Found by the fault simulation, seed 478065564: a node was listed by its parent when that was sent, and was deleted
+/// Found by the fault simulation, seed 478065564: a node was still a child when its parent was sent, but was deleted
 /// before it was sent itself.
 #[test]
 fn a_tree_that_lacks_what_was_deleted_meanwhile_is_compared_once_it_is_right() {
@@ -274,7 +274,7 @@ fn a_tree_that_lacks_what_was_deleted_meanwhile_is_compared_once_it_is_right() {
     assert_eq!(tree.digest().unwrap().mismatches(), 1);
 }
 
-/// A leader's snapshot, and a digest that it does not have.
+/// A tree from a leader's snapshot, and a digest that does not match the tree.
 fn sent_and_wrong() -> (Tree, Option<TxnDigest>) {
     let tree = Tree::new(true);
     let stream = write(SnapshotWriter::packet(&tree), &tree, 1 << 20);
@@ -286,7 +286,7 @@ fn sent_and_wrong() -> (Tree, Option<TxnDigest>) {
     (tree, Some(wrong))
 }
 
-/// Its nodes may be epochs older than the snapshot, and any number of transactions may pass while it is sent.
+/// The snapshot's nodes may be several epochs old, and any number of transactions may commit during the transfer.
 #[test]
 fn the_time_to_settle_counts_from_when_a_member_serves() {
     let (mut tree, wrong) = sent_and_wrong();
@@ -327,7 +327,7 @@ fn the_last_parts_of_a_file_may_be_missing() {
         let file = read(true, &bytes[..bytes.len() - cut], 64).unwrap();
         assert_eq!(file.digest.is_some(), cut <= last);
     }
-    // The last part without the one before it, as servers without digests write it.
+    // A last zxid without a digest, as written by servers that have digests disabled.
     let without = read(true, &bytes[..bytes.len() - last - seal - digest], 64).unwrap();
     let tree = without.tree.without_digest();
     let mut file = write(SnapshotWriter::file(&tree), &tree, 64);
@@ -356,7 +356,7 @@ fn every_cut_and_every_flipped_bit_of_a_file_is_seen() {
     for at in 0..bytes.len() {
         let mut bad = bytes.clone();
         bad[at] ^= 0x10;
-        // The database's number has no meaning, but the seals cover it.
+        // The database id is unused, but the seals cover it.
         assert!(read(true, &bad, usize::MAX).is_err(), "byte {at}");
     }
 }
@@ -418,7 +418,7 @@ fn strangers_counts_reserve_nothing() {
         reader.push(bytes).unwrap();
         assert!(reader.finish(Zxid(1)).is_err());
     }
-    // A string above the limit, and a list without an end.
+    // A string above the limit, and a list that never ends.
     let mut long = reader(false);
     assert!(long.push(&[0, 0, 0, 0, 0, 0, 0, 0, 0, 0x20, 0, 0]).is_err());
     let mut list = reader(false);
@@ -430,7 +430,7 @@ fn strangers_counts_reserve_nothing() {
         .map(|_| list.push(&[0; 60_000]))
         .find_map(Result::err);
     assert!(endless.unwrap().found.contains("without its end"));
-    // A negative count is a list without an end, too.
+    // A negative count is rejected too.
     assert!(reader(false).push(&[0xff; 4]).is_err());
 }
 
@@ -445,13 +445,13 @@ fn create(tree: &mut Tree, path: &str, zxid: i64, perms: i32) {
         zxid,
         time: zxid,
     };
-    // It does not matter here if the node exists already or has no parent.
+    // Ignore failures: the node may already exist or have no parent.
     let _ = tree.create(node);
 }
 
 proptest! {
-    /// Writes go on between the pieces. A node that existed all the time is in the snapshot once, behind its parent,
-    /// with its ACL list or with the one that permits nothing. A node that was created later is not in it.
+    /// Writes continue between chunks. A node that existed throughout appears once, after its parent, with its own ACL
+    /// or the deny-all ACL. A node created after the start does not appear.
     #[test]
     fn snapshots_are_taken_beside_writes(
         before in proptest::collection::vec((0..60usize, 1..31), 1..80),
@@ -522,9 +522,9 @@ proptest! {
         }
     }
 
-    /// The snapshot is written while the tree changes, by this server's writer or by one that works as Java's. The
-    /// transactions after its zxid then make the tree exact again: data, ACL lists, counters, and the zxids by which a
-    /// watch knows what it missed.
+    /// The snapshot is written while the tree changes, by this server's writer or by a model of Java's. Replaying the
+    /// transactions after the snapshot's zxid must restore the exact tree: data, ACLs, counters, and the zxids that
+    /// watches use to detect missed events.
     #[test]
     fn the_transactions_behind_a_snapshot_mend_it(
         before in proptest::collection::vec(any::<(u8, u8)>(), 0..60),
@@ -560,7 +560,7 @@ proptest! {
         }
         let (mut mended, mut exact) = (content(&tree), content(&history.tree));
         if !lists_ephemerals {
-            // Then no transaction tells of a node that was deleted before it was written.
+            // Without that list, no transaction records a node that was deleted before it was written.
             for (_, stat, ..) in mended.0.values_mut().chain(exact.0.values_mut()) {
                 stat.pzxid = 0;
             }
@@ -573,7 +573,7 @@ proptest! {
 
 type WritePiece = Box<dyn FnMut(&Tree, &mut Vec<u8>) -> bool>;
 
-/// Transactions as a leader makes them, and the tree that results.
+/// Transactions as a leader generates them, and the resulting tree.
 struct History {
     tree: Tree,
     txns: Vec<Vec<u8>>,
@@ -592,7 +592,7 @@ impl Default for History {
 }
 
 impl History {
-    /// Applies one more transaction, if it is possible at this time.
+    /// Applies one more transaction, if it is valid for the current tree.
     fn go_on(&mut self, (kind, place): (u8, u8)) {
         let names = ["/a", "/b", "/a/a", "/a/b", "/b/a", "/a/a/a", "/a/a/b"];
         let path = names[place as usize % names.len()];
@@ -673,8 +673,8 @@ impl History {
     }
 }
 
-/// Writes a snapshot in the way of Java's server: from each node it goes to the children that the node had when it was
-/// written. So it also writes nodes that are younger than their parents in the snapshot.
+/// Writes a snapshot as Java does: after each node, visits the children that the node had when it was written. The
+/// snapshot can therefore contain nodes that are newer than the recorded state of their parent.
 fn java_writer(tree: &Tree) -> impl FnMut(&Tree, &mut Vec<u8>) -> bool + use<> {
     const LATER_LIST: i64 = 1 << 40;
     let lists = tree.acl_lists();

@@ -1,7 +1,7 @@
-//! Writes the live tree, a piece at a time, while writes go on between the pieces.
+//! Serialises the live tree in chunks, while writes continue between chunks.
 //!
-//! Needs memory for one bit a node, a few bytes a session and a reference for each distinct ACL list. The caller holds
-//! the tree's lock only for a piece.
+//! Uses one bit of memory per node, a few bytes per session and one reference per distinct ACL. The caller holds the
+//! tree lock for only one chunk at a time.
 
 use hashbrown::HashMap;
 
@@ -40,13 +40,13 @@ pub struct SnapshotWriter {
     sessions: Vec<SessionRecord>,
     acls: Vec<(u32, AclList)>,
     keys: HashMap<AclList, i64, RandomState>,
-    /// The key of a list that permits nothing, for nodes whose list came after the lists were written.
+    /// The key of a deny-all ACL, used for nodes whose ACL was created after the ACL table was written.
     closed_key: i64,
     sum: Adler32,
 }
 
 impl SnapshotWriter {
-    /// Writes the stream behind a SNAP packet with [`SnapshotWriter::zxid`].
+    /// Writes the stream that follows a SNAP packet carrying [`SnapshotWriter::zxid`].
     pub fn packet(tree: &Tree) -> SnapshotWriter {
         Self::new(tree, Form::Packet)
     }
@@ -89,13 +89,13 @@ impl SnapshotWriter {
         }
     }
 
-    /// The tree's zxid when the writer was created. All later transactions have to follow the snapshot.
+    /// The tree's zxid when the writer was created. All later transactions must follow the snapshot.
     pub fn zxid(&self) -> Zxid {
         self.cursor.as_of()
     }
 
-    /// Appends a piece of about `bytes_max` bytes (one node may be longer); false once all is written. The tree may
-    /// change between the calls, but has to be the same one.
+    /// Appends a chunk of about `bytes_max` bytes (one node may exceed that). Returns false once everything is written.
+    /// The tree may be modified between calls, but must be the same tree.
     pub fn fill(&mut self, tree: &Tree, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         let start = out.len();
         let mut summed = start;
@@ -168,11 +168,11 @@ impl SnapshotWriter {
             }
             Stage::End => {
                 self.seal(summed, out);
-                // Java's reader would take the last part for the digest if that is missing.
+                // Without a digest, omit the last zxid too: Java's reader would mistake it for the digest.
                 if let Some(sum) = tree.digest_sum() {
                     let zxid = tree.last_zxid().0;
-                    // If the tree is not exact at one zxid, no reader could compute the same digest, because nodes that
-                    // are later than the snapshot's zxid are left out above.
+                    // If the tree is not consistent at a single zxid, no reader could reproduce the digest, because
+                    // nodes newer than the snapshot's zxid were skipped above.
                     let is_exact = tree.exact_from().0 <= zxid;
                     let record = DigestRecord {
                         zxid: if is_exact { zxid } else { 0 },

@@ -1,4 +1,4 @@
-//! Kills a process again and again: everything that it acknowledged is there.
+//! Kills a process repeatedly and checks that every acknowledged transaction survives.
 
 use super::*;
 use crate::child_process;
@@ -49,16 +49,16 @@ fn every_acknowledged_zxid_survives_sigkill() {
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let mut acknowledged = 0;
-        // Another number of groups each time, beyond flushes of the log and checkpoints.
+        // Vary the number of groups per round, to cross log flushes and checkpoints.
         let mut left: u64 = 40 + round * 97 % 900;
         for line in lines {
             let Ok(line) = line else { break };
-            // The harness prints the test's name without a line end before our first line.
+            // The test harness prints the test name, without a newline, before our first line.
             let Some((_, zxid)) = line.split_once("ack ") else {
                 continue;
             };
             acknowledged = zxid.parse::<i64>().unwrap();
-            // Lines that it printed before the signal arrived count, too.
+            // Lines printed before the signal arrived count too.
             left = left.saturating_sub(1);
             if left == 0 {
                 child.kill().unwrap();

@@ -1,4 +1,4 @@
-//! Damage gives an error, unless it only concerns data that was never acknowledged. The log or tree is never shorter.
+//! Corruption must cause an error, never a shorter log or a smaller tree, unless it only affects unacknowledged data.
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn wal(dir: &Path) -> PathBuf {
     wals.remove(0)
 }
 
-/// Where the data of a transaction begins in a file.
+/// The offset of a transaction in a file.
 fn find(file: &Path, zxid: i64) -> usize {
     let bytes = fs::read(file).unwrap();
     let needle = txn(zxid, &format!("/n{zxid}"), Some(&[zxid as u8; 100]));
@@ -41,7 +41,7 @@ fn a_torn_tail_loses_nothing_that_was_acknowledged() {
     mark.advance(20).unwrap();
     let end_of_20 = find(&wal_name, 20) + txn(20, "/n20", Some(&[0; 100])).len();
     let end = find(&wal_name, 21) + txn(21, "/n21", Some(&[0; 100])).len();
-    // Cuts at every offset of the record's header, and at some of its body.
+    // Truncate at every offset of the record's header, and at some offsets of its body.
     let cuts = (end_of_20..end_of_20 + 40).chain((end_of_20 + 40..end).step_by(17));
     for cut in cuts.chain([end - 1]) {
         let mut zeros = bytes[..cut].to_vec();
@@ -91,7 +91,7 @@ fn a_tail_torn_below_the_mark_is_damage() {
             text.contains("restore both directories from a backup"),
             "{text}"
         );
-        // Opening it again has to give the same error.
+        // Reopening must give the same error.
         let again = refusal(case.path());
         assert!(
             matches!(again, StorageError::Damaged { .. }),
@@ -152,7 +152,7 @@ fn tables() -> tempfile::TempDir {
     dir
 }
 
-/// Data that does not compress, so that the table has several blocks.
+/// Incompressible data, so that the table has several blocks.
 fn noise(seed: i64) -> Vec<u8> {
     let mut x = seed as u64 | 1;
     let next = |_| {
@@ -226,7 +226,7 @@ fn a_damaged_manifest_or_current_is_seen() {
                     );
                     refused += 1;
                 }
-                // RocksDB opened an older state, and the log has the rest; or it read an old number of a file.
+                // Either RocksDB opened an older state and the log has the rest, or RocksDB read an old file number.
                 Ok((_, restored)) => assert_eq!(restored.twin.nodes.len(), 1000, "{at}"),
             }
         }
@@ -288,7 +288,7 @@ fn an_old_backup_of_one_half_is_seen() {
     );
 }
 
-/// A store with every kind of file: tables, WALs, marks, epochs, and the number of the stores in use.
+/// A store with every kind of file: tables, WALs, marks, epochs and the generation file.
 fn every_file() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
@@ -344,7 +344,7 @@ fn whatever_file_is_damaged_all_is_there_or_nothing_is_served() {
                 Err(_) => {
                     refused += 1;
                     if name.extension().is_some_and(|kind| kind == "log") {
-                        // RocksDB has written what it could read of the WAL to a table.
+                        // RocksDB has already flushed the readable part of the WAL to a table.
                         continue;
                     }
                     // The failed attempt damaged nothing else.
@@ -359,7 +359,7 @@ fn whatever_file_is_damaged_all_is_there_or_nothing_is_served() {
     assert!(refused > 20, "{refused}");
 }
 
-/// The ack mark does not show it, because the end of the log is there.
+/// The ack mark does not detect this, because the end of the log is intact.
 #[test]
 fn a_hole_in_the_middle_of_the_log_is_seen() {
     for (lost, replay) in [(1, Replay::All), (3, Replay::All), (3, Replay::None)] {
@@ -374,8 +374,8 @@ fn a_hole_in_the_middle_of_the_log_is_seen() {
     }
 }
 
-/// RocksDB skips a block of a WAL that begins with zeros, as if its records had never been there. Zxids jump between
-/// epochs, so they alone do not show that.
+/// RocksDB silently skips a WAL block that starts with zeros. Zxids jump between epochs, so they alone do not reveal
+/// the gap.
 #[test]
 fn a_hole_that_ends_with_an_epoch_is_seen_or_mended() {
     let zxids = [(1, 1), (1, 2), (1, 3), (2, 1), (4, 1), (4, 2), (5, 1)];

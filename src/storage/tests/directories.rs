@@ -1,4 +1,4 @@
-//! Which directories a server uses, and which it refuses.
+//! Tests for which data directories a server accepts and rejects.
 
 use super::*;
 use crate::storage::Importing;
@@ -65,7 +65,7 @@ fn a_java_directory_is_refused_and_not_changed() {
     }
 }
 
-/// It made the directories, and had no space for one of the two files that name the stores.
+/// The import created the directories, but had no space for one of the two FORMAT files.
 #[test]
 fn an_import_that_failed_at_once_lets_no_empty_server_start() {
     for store in ["log", "state"] {
@@ -243,7 +243,7 @@ fn log_and_state_have_to_belong_together() {
         "{error}"
     );
 
-    // As after a change of dataLogDir, or if a volume is not mounted.
+    // As when dataLogDir was changed or a volume is not mounted.
     let empty = tempfile::tempdir().unwrap();
     let config = StorageConfig {
         data_log_dir: empty.path().to_owned(),
@@ -343,7 +343,7 @@ fn directories_that_cannot_be_made_or_written_say_so() {
         "{error}"
     );
 
-    // The tests may run as root, who may write anywhere, but even root cannot open a directory for writing.
+    // The tests may run as root, which can write anywhere, but even root cannot open a directory for writing.
     fs::create_dir_all(dir.path().join("ferrokeeper/log/LOCK")).unwrap();
     let error = refusal(dir.path());
     assert_eq!(error.exit_code(), 3);
@@ -361,7 +361,7 @@ fn directories_that_cannot_be_made_or_written_say_so() {
     assert!(is_known(source), "{source:?}");
 }
 
-/// Root may have made them. Nothing is damaged, and nobody has to go back to a backup.
+/// Root may have created the files. Nothing is corrupt, so the error must not advise restoring a backup.
 #[test]
 fn files_that_the_user_may_not_read_are_not_damaged() {
     let why = "Invalid argument: Found options incompatible with filesystem: IO error: While open a file for random read: \

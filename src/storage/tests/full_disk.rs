@@ -1,4 +1,4 @@
-//! A full disk: everything that was acknowledged is there, and the server starts again.
+//! On a full disk, every acknowledged transaction survives and the server can restart.
 
 use super::*;
 use crate::child_process::{self, in_mount_namespace};
@@ -32,7 +32,7 @@ impl SmallDisk {
         fs::write(self.dir.path().join("others"), others).unwrap();
     }
 
-    /// Deletes that file.
+    /// Deletes the filler file.
     pub(crate) fn leave_all(&self) {
         fs::remove_file(self.dir.path().join("others")).unwrap();
     }
@@ -40,7 +40,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // So that `dir` can be removed. The mount itself ends with the namespace.
+        // Unmount so that `dir` can be removed. The mount itself would go away with the namespace.
         let _ = Command::new("umount")
             .arg("-l")
             .arg(self.dir.path())
@@ -125,7 +125,7 @@ fn a_full_disk_stops_the_log_and_the_ballast_starts_it_again() {
         assert!(again.is_err(), "a poisoned log takes nothing");
         drop((storage, handle));
 
-        // Nothing was deleted, but the ballast is enough to open.
+        // No data was deleted, but the ballast frees enough space to open the stores.
         let (storage, restored) = open_at(disk.dir.path()).unwrap();
         assert!(!ballast.exists());
         assert!(storage.log.last_zxid() >= last);
@@ -134,7 +134,7 @@ fn a_full_disk_stops_the_log_and_the_ballast_starts_it_again() {
     });
 }
 
-/// An export, or a start that finds no leader, must not leave the ballast's space to more of the log.
+/// An export, or a startup that finds no leader, must not let further log entries use up the ballast's space.
 #[test]
 fn a_log_is_known_to_be_outgrown_until_it_grows_or_a_snapshot_is_tried() {
     let dir = tempfile::tempdir().unwrap();
@@ -154,7 +154,7 @@ fn a_log_is_known_to_be_outgrown_until_it_grows_or_a_snapshot_is_tried() {
     }
 }
 
-/// A member of an ensemble is started again and again while its leader has more transactions for it.
+/// An ensemble member restarts repeatedly while its leader has more transactions to send.
 #[test]
 fn who_cannot_refuse_what_comes_starts_again_as_often_as_it_likes() {
     in_mount_namespace(|| {
@@ -233,7 +233,7 @@ fn the_state_waits_for_space_and_the_log_has_the_rest() {
         let again = storage.state.write(batch_of(zxid)).unwrap_err();
         assert!(matches!(again, StorageError::NoSpace { .. }), "{again}");
         drop(storage);
-        // Another file takes the rest of the disk, and the ballast is enough to open.
+        // Another file fills the rest of the disk. The ballast frees enough space to open the stores.
         let other = disk.dir.path().join("other");
         assert!(fs::write(other, vec![1; 12 << 20]).is_err());
         let mut storage = open(&config, &mut Restored::default()).unwrap();
@@ -263,7 +263,7 @@ fn checkpoint_of(storage: &mut Storage, nodes: std::ops::Range<u64>, is_deleted:
     assert!(storage.state.write(batch).unwrap());
 }
 
-/// Overwrites these nodes with data that cannot be compressed, or deletes them.
+/// Overwrites these nodes with incompressible data, or deletes them.
 fn batch_of(zxid: i64, nodes: std::ops::Range<u64>, is_deleted: bool) -> CheckpointBatch {
     let (mut batch, mut data) = (CheckpointBatch::new(zxid), vec![0; NODE_BYTES as usize]);
     getrandom::fill(&mut data).unwrap();
@@ -387,7 +387,8 @@ fn a_member_counts_the_log_from_before_its_start_as_still_to_be_written() {
     assert!(storage.state.log_bytes_behind() > 30 << 16);
 }
 
-/// Asks whether a backup of each size fits beside what `fill` has written: with the log on the state's disk, and apart.
+/// Checks whether a backup of each size fits after `fill` has run, with the log both on the state's disk and on a
+/// separate disk.
 fn backups_fit(sizes: [u64; 2], expected: [bool; 2], fill: impl Fn(&mut Storage, &SmallDisk)) {
     in_mount_namespace(|| {
         let other_disk = tempfile::tempdir().unwrap();
@@ -442,7 +443,7 @@ fn a_merge_that_barely_fits_does_not_wait_for_more_deletes() {
     });
 }
 
-/// A checkpoint writes the path of each deleted node, and the log is not purged before.
+/// A checkpoint writes the path of each deleted node before the log can be purged.
 #[test]
 fn deletes_leave_the_space_that_their_checkpoint_needs() {
     in_mount_namespace(|| {
@@ -472,7 +473,7 @@ fn a_checkpoint_does_not_take_the_space_of_a_merge_that_has_begun() {
         let batch = batch_of(2, 0..16, false);
         disk.leave(24 * NODE_BYTES);
         storage.state.see_to_merges(16 * NODE_BYTES);
-        // The checkpoint fits if the merge has ended by now.
+        // The checkpoint fits if the compaction has already finished.
         if let Err(error) = storage.state.write(batch) {
             assert!(error.to_string().contains("would take"), "{error}");
         }
@@ -481,7 +482,7 @@ fn a_checkpoint_does_not_take_the_space_of_a_merge_that_has_begun() {
     });
 }
 
-/// Another checkpoint may add a whole tree, and then no merge would ever fit.
+/// Another checkpoint may add a whole tree, after which no compaction would ever fit.
 #[test]
 fn a_merge_comes_before_a_checkpoint_if_only_one_of_them_fits() {
     in_mount_namespace(|| {
@@ -501,7 +502,7 @@ fn a_merge_comes_before_a_checkpoint_if_only_one_of_them_fits() {
     });
 }
 
-/// Until the next checkpoint the tables have the nodes that were deleted, and a merge would write them again.
+/// Until the next checkpoint the tables still hold the deleted nodes, and a compaction would rewrite them.
 #[test]
 fn deleted_nodes_give_their_space_back_after_a_checkpoint() {
     in_mount_namespace(|| {
@@ -537,7 +538,7 @@ fn a_merge_that_had_no_space_does_not_stop_later_checkpoints() {
         checkpoint_of(&mut storage, 0..16, false);
         checkpoint_of(&mut storage, 0..16, false);
         disk.leave(4 << 20);
-        // The merge is expected to need no space, so it begins.
+        // A tree size of zero makes the compaction appear to fit, so it starts.
         storage.state.see_to_merges(0);
         storage.state.await_failed_merge();
         disk.leave_all();

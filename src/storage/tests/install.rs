@@ -1,4 +1,4 @@
-//! A tree from elsewhere is installed at once or not at all; and the log as a member of an ensemble sees it.
+//! Tests for atomic snapshot installs, and for the log as an ensemble member uses it.
 
 use super::*;
 use crate::child_process;
@@ -30,7 +30,7 @@ fn write(install: &Install, mut batch: CheckpointBatch) {
     assert!(tree.finish().unwrap());
 }
 
-/// Puts the old log's end at zxid 20 and its state at 10, and installs a tree of 50 nodes over it.
+/// Creates a log that ends at zxid 20 and a state at zxid 10, then installs a tree of 50 nodes over them.
 fn installed(dir: &Path) -> (Storage, i64) {
     let (mut storage, _) = open_at(dir).unwrap();
     append(&mut storage.log, 1..=20, 10);
@@ -82,7 +82,7 @@ fn installs_may_follow_one_another() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, mut zxid) = installed(dir.path());
     for round in 1..4 {
-        // Also to a zxid below the log's end, because another leader's history may be shorter.
+        // Also install at a zxid below the log's end, because another leader's history may be shorter.
         zxid += if round == 2 { -2 } else { 40 };
         let last = storage.log.last_zxid();
         append(&mut storage.log, last + 1..=last + 9, 10);
@@ -153,8 +153,8 @@ fn checkpoints_of_a_tree_that_was_replaced_are_dropped() {
     assert!(!restored.twin.nodes.contains_key("/stale"));
 }
 
-/// Before the file `generation` is replaced the old stores count, however complete the new ones are. Afterwards the new
-/// ones count, however much is left of the old ones.
+/// Until the `generation` file is replaced the old stores are used, however complete the new ones are. Afterwards the
+/// new stores are used, however much remains of the old ones.
 #[test]
 fn a_crash_at_any_step_leaves_the_old_or_the_new() {
     let dir = tempfile::tempdir().unwrap();
@@ -173,7 +173,7 @@ fn a_crash_at_any_step_leaves_the_old_or_the_new() {
         assert!(!image.path().join("ferrokeeper/log/1").exists());
         assert!(!image.path().join("ferrokeeper/state/1").exists());
     }
-    // The old stores beside the new ones, as after a switch whose cleaning up was cut short.
+    // Old and new stores side by side, as if the cleanup after a switch was interrupted.
     let after = crash_image(dir.path());
     drop(storage);
     for part in ["log", "state"] {
@@ -294,7 +294,7 @@ fn sigkill_leaves_the_old_or_the_new() {
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        // The signal comes after this many lines. Where it hits in the next step depends on the machine.
+        // Send the signal after this many lines. Where it interrupts the next step depends on timing.
         let mut left = 1 + round % 5;
         let (mut from, mut to, mut done) = (0, 0, 0);
         for line in lines {
@@ -316,7 +316,7 @@ fn sigkill_leaves_the_old_or_the_new() {
         assert!(!status.success() && left == 0, "ended by itself: {status}");
         let (storage, restored) = open_at(dir.path()).unwrap();
         let last = storage.log.last_zxid();
-        // The process may have gone on after its last line: with the switch, or with the next append.
+        // After its last line, the process may also have completed the switch or the next append.
         let allowed = if done == to { [to, to + 5] } else { [from, to] };
         assert!(
             allowed.contains(&last),

@@ -1,4 +1,4 @@
-//! Appending, reading, cutting, purging.
+//! Tests for appending to, reading, truncating and purging the log.
 
 use super::*;
 use crate::ids::Zxid;
@@ -234,7 +234,7 @@ fn a_purge_frees_files_and_keeps_what_was_asked_for() {
     assert!(error.contains("the log begins after 0xd48"), "{error}");
 }
 
-/// The newest table stays after a purge, so the next purge finds older transactions than the mark.
+/// The newest table survives a purge, so the next purge finds transactions below the mark.
 #[test]
 fn a_purge_that_keeps_more_than_the_last_one_does_not_lower_the_mark() {
     let dir = tempfile::tempdir().unwrap();
@@ -265,7 +265,7 @@ fn of_a_log_that_is_too_large_the_newest_part_stays() {
     assert_eq!(handle.last_beyond(u64::MAX), 0);
     assert_eq!(handle.surplus(), 0, "there is room");
     for kept in [1000, 3000] {
-        // A little less, because the log also stores more than the data.
+        // Slightly fewer than `kept`, because each entry has overhead beyond its data.
         let last = handle.last_beyond(kept as u64 * 1000);
         assert!((kept * 7 / 8..=kept).contains(&(4000 - last)), "{last}");
     }
@@ -313,7 +313,7 @@ fn who_need_not_wait_for_the_disk_may_have_to_later() {
     storage.log.set_eager(false).unwrap();
     assert!(!storage.log.handle().is_eager());
     append(&mut storage.log, 4..=6, 10);
-    // The state must not be ahead of the log, although appends do not wait for the disk.
+    // The state must not get ahead of the log, even though appends do not sync.
     let mut batch = CheckpointBatch::new(5);
     batch.put_acl(1, b"world");
     storage.state.write(batch).unwrap();
@@ -340,7 +340,7 @@ fn a_warmed_log_recycles_from_the_start_and_holds_the_same() {
         ..config(dir.path())
     };
     let mut storage = open(&config, &mut Restored::default()).unwrap();
-    // Some appends while it warms, and some afterwards.
+    // Append both during and after warm-up.
     append(&mut storage.log, 1..=5, 100);
     let last = |dir: &Path| files(&log_db(dir), ".log").pop().unwrap();
     let deadline = Instant::now() + Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! A simple and slow model of the tree, and copies of a live store as a crash would leave it.
+//! Test helpers: a simple reference model of the tree, and crash images of a live store.
 
 #![allow(clippy::unwrap_used)]
 
@@ -27,7 +27,7 @@ struct Twin {
     zxid: i64,
 }
 
-/// Records the calls of `open`, for checking what was replayed and in which order.
+/// Records the `Restore` callbacks from `open`, to check what was replayed and in which order.
 #[derive(Debug, Default)]
 struct Restored {
     twin: Twin,
@@ -73,7 +73,7 @@ impl Restore for Restored {
 }
 
 impl Twin {
-    /// Applies a transaction and names the node that it changed.
+    /// Applies a transaction and returns the path that it changed.
     fn apply(&mut self, txn: &[u8]) -> String {
         self.zxid = group::zxid_of(txn).unwrap();
         let (&len, rest) = txn[32..].split_first().unwrap();
@@ -89,7 +89,7 @@ impl Twin {
         path
     }
 
-    /// Adds the change of one node since the last checkpoint.
+    /// Adds a node's current value, or its deletion, to a checkpoint batch.
     fn put_into(&self, path: &str, batch: &mut CheckpointBatch) {
         match self.nodes.get(path) {
             Some((mzxid, data)) => {
@@ -128,7 +128,7 @@ fn append(log: &mut Log, zxids: std::ops::RangeInclusive<i64>, len: usize) {
     log.append(last, &bytes).unwrap();
 }
 
-/// Small files, so that tests see several of them.
+/// Uses small log files, so that tests produce several of them.
 fn config(dir: &Path) -> StorageConfig {
     StorageConfig {
         log_file_bytes: 256 << 10,
@@ -151,9 +151,8 @@ fn refusal(dir: &Path) -> StorageError {
     }
 }
 
-/// The files of a live store as a crash would leave them at one instant (the page cache survives a SIGKILL). A copy
-/// takes longer, and RocksDB creates and deletes files meanwhile. So a copy is only used if no file changed while it
-/// was made.
+/// Copies a live store's files as a crash would leave them at one instant (the page cache survives a SIGKILL). RocksDB
+/// creates and deletes files during the copy, so the copy is retried until no file has changed.
 fn crash_image(dir: &Path) -> tempfile::TempDir {
     loop {
         let before = lengths(dir);
@@ -205,7 +204,7 @@ fn state_db(dir: &Path) -> PathBuf {
     dir.join("ferrokeeper/state/db")
 }
 
-/// The files in `dir` that end with `suffix` or begin with it, by name.
+/// The files in `dir` whose names start or end with `pattern`, sorted by name.
 fn files(dir: &Path, pattern: &str) -> Vec<PathBuf> {
     let mut found: Vec<_> = fs::read_dir(dir)
         .unwrap()

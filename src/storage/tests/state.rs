@@ -1,4 +1,4 @@
-//! Checkpoints. A checkpoint and the replay of the log after it have to give the same tree.
+//! Checkpoint tests. A checkpoint plus a replay of the log after it must reproduce the tree.
 
 use super::*;
 use proptest::prelude::*;
@@ -211,7 +211,7 @@ fn a_refusal_of_the_tree_stops_the_start() {
     assert!(text.contains("transaction 0x1: what is this"), "{text}");
 }
 
-/// A step in the life of a store.
+/// One operation on the store in the property test.
 #[derive(Clone, Debug)]
 enum Step {
     /// Commit a group that sets (or deletes) these nodes.

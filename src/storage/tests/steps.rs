@@ -1,8 +1,8 @@
-//! Runs a process with a store, and kills it at each call that changes a file, one after the other, or lets that call
-//! fail.
+//! Fault injection: runs a process that uses a store and, for each system call that modifies a file in turn, kills the
+//! process there or fails the call.
 //!
-//! The process is traced with `ptrace`, which sees the calls of RocksDB's threads too. The registers are those of
-//! x86-64.
+//! The process is traced with `ptrace`, which also sees the calls of RocksDB's threads. The register access is specific
+//! to x86-64.
 
 use std::io::{Read, Seek};
 use std::os::unix::process::CommandExt;
@@ -18,7 +18,7 @@ enum Fault {
     Error(i32),
 }
 
-/// Prints each zxid that is acknowledged.
+/// The child's workload. Prints each acknowledged zxid.
 fn live(dir: &Path) -> Result<(), StorageError> {
     for _ in 0..2 {
         let mut storage = open(&config(dir), &mut Restored::default())?;
@@ -45,7 +45,8 @@ fn live(dir: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Lets the child run into `fault` at its `at`th call. Returns its output, and whether it came that far.
+/// Runs the child and injects `fault` at call number `at`. Returns the child's output and whether that call was
+/// reached.
 fn run(dir: &Path, at: usize, fault: Fault) -> (String, bool) {
     let mut output = tempfile::tempfile().unwrap();
     let mut command = child_process::command(dir);
@@ -63,7 +64,7 @@ fn run(dir: &Path, at: usize, fault: Fault) -> (String, bool) {
     }
     let mut child = command.spawn().unwrap();
     let reached = trace(child.id() as i32, at, fault);
-    // `trace` has seen its end already.
+    // `trace` has already reaped the child.
     let _ = child.wait();
     let mut text = String::new();
     output.rewind().unwrap();
@@ -90,7 +91,7 @@ fn trace(process: i32, at: usize, fault: Fault) -> bool {
         }
         if !is_set_up {
             is_set_up = true;
-            // SAFETY: the process is stopped behind its exec.
+            // SAFETY: the process is stopped just after its exec.
             unsafe { libc::ptrace(libc::PTRACE_SETOPTIONS, thread, 0usize, options as usize) };
         }
         let signal = match libc::WSTOPSIG(status) {
@@ -117,7 +118,7 @@ fn trace(process: i32, at: usize, fault: Fault) -> bool {
                 }
                 0
             }
-            // An event of `ptrace`, or a thread that begins.
+            // A `ptrace` event, or a new thread.
             libc::SIGTRAP | libc::SIGSTOP => 0,
             signal => signal as usize,
         };
@@ -126,9 +127,9 @@ fn trace(process: i32, at: usize, fault: Fault) -> bool {
     }
 }
 
-/// The signal of a traced thread that stops before or after a call.
+/// The stop signal of a traced thread at system call entry or exit.
 const IN_A_CALL: i32 = libc::SIGTRAP | 0x80;
-/// The result register of a call that has not begun.
+/// The value of the result register at system call entry.
 const BEFORE_A_CALL: i64 = -(libc::ENOSYS as i64);
 
 fn registers(thread: i32) -> libc::user_regs_struct {
@@ -149,7 +150,7 @@ fn change(thread: i32, how: impl FnOnce(&mut libc::user_regs_struct)) {
 fn changes_a_file(now: &libc::user_regs_struct) -> bool {
     let creates = |flags: u64| flags & libc::O_CREAT as u64 != 0;
     match now.orig_rax as libc::c_long {
-        // Output of the child does not count.
+        // Ignore writes to stdout and stderr.
         libc::SYS_write | libc::SYS_pwrite64 | libc::SYS_writev => now.rdi > 2,
         libc::SYS_open => creates(now.rsi),
         libc::SYS_openat => creates(now.rdx),
@@ -161,8 +162,8 @@ fn changes_a_file(now: &libc::user_regs_struct) -> bool {
     }
 }
 
-/// A process that ends loses nothing that the kernel has, so these tests need no disk. Their thousands of syncs would hold
-/// up all other tests.
+/// Killing a process loses nothing in the page cache, so these tests need no real disk. Their thousands of syncs would
+/// slow down all other tests.
 fn directory_in_memory() -> tempfile::TempDir {
     let memory = Path::new("/dev/shm");
     match crate::storage::disk_space(memory) {
@@ -172,7 +173,7 @@ fn directory_in_memory() -> tempfile::TempDir {
     .unwrap()
 }
 
-/// Runs into the fault at each call, and then opens the store without one.
+/// Injects the fault at each call in turn, and checks each time that the store reopens.
 fn every_step(fault: impl Fn(usize) -> Fault) {
     if let Some(dir) = child_process::directory() {
         if let Err(error) = live(&dir) {

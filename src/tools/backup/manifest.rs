@@ -1,5 +1,4 @@
-//! The manifest of a backup: a file with a line for each file of the backup, and a last line that seals the ones
-//! before.
+//! The manifest of a backup: one line per backup file, and a final line with a checksum of the preceding lines.
 //!
 //! ```text
 //! ferrokeeper-backup 1
@@ -26,7 +25,7 @@ const FIRST_LINE: &str = "ferrokeeper-backup 1";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealedFile {
-    /// The path below the backup's directory.
+    /// The path relative to the backup directory.
     pub name: String,
     pub bytes: u64,
     pub sha256: String,
@@ -35,7 +34,7 @@ pub struct SealedFile {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Base {
     pub zxid: i64,
-    /// When it was first taken. It contains nothing newer.
+    /// When the snapshot was first taken. The snapshot contains nothing newer.
     pub taken_ms: i64,
     pub file: SealedFile,
 }
@@ -46,7 +45,7 @@ pub struct Segment {
     pub after: i64,
     pub last: i64,
     pub last_time_ms: i64,
-    /// Checksum of the last transaction. It shows whether a log is still the same one.
+    /// Checksum of the last transaction, used to verify that the server still has the same history.
     pub last_crc: u32,
     pub file: SealedFile,
 }
@@ -55,12 +54,12 @@ pub struct Segment {
 pub struct Manifest {
     pub bases: Vec<Base>,
     pub segments: Vec<Segment>,
-    /// The backup has everything that was done until then. 0 in manifests without this line.
+    /// The backup includes every change up to this time. 0 if the manifest has no `until` line.
     pub until_ms: i64,
 }
 
 impl Manifest {
-    /// Adds a snapshot. If there is one with the same zxid, the new file replaces it, but the older time stays.
+    /// Adds a snapshot. One with the same zxid is replaced, but the earlier timestamp is kept.
     pub fn put_base(&mut self, mut base: Base) {
         for older in self.bases.extract_if(.., |older| older.zxid == base.zxid) {
             base.taken_ms = base.taken_ms.min(older.taken_ms);
@@ -87,7 +86,7 @@ impl Manifest {
         Ok(Some(parsed))
     }
 
-    /// Replaces the manifest atomically. It is durable when this returns.
+    /// Replaces the manifest atomically. Durable on return.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
         let text = self.text();
         if text.len() as u64 > BYTES_MAX {
@@ -136,7 +135,7 @@ impl Manifest {
         bases.chain(segments).max().unwrap_or(0)
     }
 
-    /// The backup has everything until this time.
+    /// The time up to which the backup is complete.
     pub fn reached_ms(&self) -> i64 {
         let bases = self.bases.iter().map(|base| base.taken_ms);
         let segments = self.segments.iter().map(|segment| segment.last_time_ms);
@@ -146,7 +145,8 @@ impl Manifest {
         }
     }
 
-    /// How far the segments lead from the tree at `zxid`: the last transaction, and its time. The time is 0 if there are none.
+    /// The zxid and time of the last transaction reachable through contiguous segments from the snapshot at `zxid`. The
+    /// time is 0 if there is no such segment.
     pub fn reached(&self, zxid: i64) -> (i64, i64) {
         let mut segments: Vec<&Segment> = self.segments.iter().collect();
         segments.sort_by_key(|segment| segment.after);
@@ -290,7 +290,7 @@ fn segment(numbers: [&str; 4], bytes: &str, sha256: &str, name: &str) -> Option<
 }
 
 fn file(bytes: &str, sha256: &str, name: &str) -> Option<SealedFile> {
-    // This program writes no names that lead out of the backup.
+    // Reject paths that escape the backup directory. This program never writes such paths.
     let is_inside = !name.starts_with('/') && !name.split('/').any(|part| part == "..");
     is_inside.then_some(())?;
     Some(SealedFile {

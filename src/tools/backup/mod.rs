@@ -1,10 +1,10 @@
-//! Backups of a server, running or not. The stores are read directly, and a running server is only asked for its zxid.
-//! A backup is a directory with snapshots and logs in Java's formats, from which a Java server could start, too, and a
+//! Online and offline backups. The stores are read directly, and a running server is only asked for its zxid and mode.
+//! A backup is a directory of snapshots and logs in Java's formats, from which a Java server could also start, plus a
 //! manifest with their checksums.
 //!
-//! The first backup into a directory writes the whole tree and the log after it. Each later one only adds the log since
-//! then, unless the server has purged a part of that. `restore` makes the data of a new server from it, as of any
-//! transaction in the backup. Java has no such tool: there, operators copy such files by hand.
+//! The first backup into a directory writes a full snapshot and the log after it. Later backups are incremental and add
+//! only the new log entries, unless the server has purged some of them. `restore` creates a new server's data from a
+//! backup, as of any transaction in the backup. Java has no such tool: operators copy the files by hand.
 
 pub mod manifest;
 pub mod restore;
@@ -33,17 +33,17 @@ use crate::storage::view::View;
 use crate::tree::Tree;
 
 const FILES: &str = "version-2";
-/// Bytes of the log that are copied between two looks at the disk's space.
+/// Log bytes copied between two checks of free disk space.
 const LOOK_BYTES: u64 = 1 << 20;
 
-/// What one run wrote.
+/// Summary of one backup run.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Taken {
-    /// The zxid and the number of nodes of the tree, if it was written.
+    /// The snapshot's zxid and node count, if a snapshot was written.
     pub base: Option<(Zxid, usize)>,
     pub txns: u64,
     pub last: Zxid,
-    /// The tree had to be written again, because the server has purged a part of the log since the last backup.
+    /// A new snapshot was needed, because the server has purged part of the log since the last backup.
     pub gap: bool,
 }
 
@@ -59,13 +59,13 @@ impl std::fmt::Display for Taken {
     }
 }
 
-/// Adds to the backup in `dir` what is new. With `whole`, writes the tree as well.
+/// Adds the changes since the last run to the backup in `dir`. With `whole`, also writes a full snapshot.
 pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<Taken, ServerError> {
     check_place(config, dir)?;
-    // Asked before the stores are opened, so everything that the server has applied by now will be in them.
+    // Query the server before opening the stores, so that the view includes everything applied by now.
     let (asked_ms, served) = (now_ms(), served(config));
     let view = View::open(&storage_config(config))?;
-    // Otherwise old data would pass for everything that was done until now.
+    // Otherwise stale data would be recorded as complete up to the present.
     check_java_did_not_go_on(&storage_config(config))?;
     if config.is_distributed() && view.epochs.is_fuzzy() {
         return Err(refused(
@@ -81,7 +81,7 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<Taken, ServerErr
             .max(served.map_or(0, |served| served.applied))
             .min(view.log.last_zxid()),
     };
-    // Only this user may read the backup, because not everybody may read the data on the server.
+    // Only this user may read the backup, because access to the data on the server is restricted.
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -93,7 +93,7 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<Taken, ServerErr
 
     let had = (!manifest.bases.is_empty()).then(|| manifest.last_zxid());
     let gap = match had {
-        // A view is only known to be whole behind its marker.
+        // A view is only known to be free of gaps after its marker.
         Some(had) => had < view.log.purged_zxid() || view.log.hole_after(had)?.is_some(),
         None => false,
     };
@@ -108,7 +108,7 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<Taken, ServerErr
         after = match had {
             // The log continues without a gap.
             Some(had) if !gap => had,
-            // Includes the last transaction of the tree, because the next run compares it.
+            // Include the snapshot's last transaction, which the next run uses to compare histories.
             _ => (zxid.0 - 1).max(view.log.purged_zxid()),
         };
     }
@@ -116,12 +116,12 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<Taken, ServerErr
     staging.move_to(dir)?;
     let last_ms = manifest.segments.last().map_or(0, |last| last.last_time_ms);
     let until_ms = match served {
-        // A standalone server has all of its data.
+        // A standalone server is never behind.
         _ if !config.is_distributed() => asked_ms,
         Some(served) if served.has_leader => asked_ms - lag_ms_max(config),
         _ => 0,
     };
-    // The clock may have been ahead at the last run.
+    // The clock may have been ahead during the last run.
     let before_ms = manifest.until_ms.min(asked_ms);
     manifest.until_ms = before_ms.max(until_ms).max(last_ms);
     manifest
@@ -135,8 +135,8 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<Taken, ServerErr
     })
 }
 
-/// Refuses the server's own data directory. A server would take the files of a backup there for those of a Java server
-/// that ran later, and would not start.
+/// Rejects the server's own data directory as a target. The server would mistake backup files there for those of a Java
+/// server that ran later, and would refuse to start.
 fn check_place(config: &Config, dir: &Path) -> Result<(), ServerError> {
     let place = |dir: &Path| dir.canonicalize().ok();
     let to = place(dir);
@@ -154,12 +154,13 @@ struct BackupLock(File);
 
 impl Drop for BackupLock {
     fn drop(&mut self) {
-        // Closing is not enough: a program that another thread is starting has a copy of the descriptor.
+        // Closing is not enough: a child process that another thread is spawning holds a copy of the descriptor.
         let _ = self.0.unlock();
     }
 }
 
-/// Only one run at a time, because two would write files with the same names. The lock ends with the process.
+/// Allows one run at a time, because concurrent runs would write the same file names. The lock is released when the
+/// process exits.
 fn lock_directory(dir: &Path) -> Result<BackupLock, ServerError> {
     let path = dir.join("LOCK");
     let lock = File::create(&path).map_err(|e| refused(format!("{}: {e}", path.display())))?;
@@ -168,14 +169,14 @@ fn lock_directory(dir: &Path) -> Result<BackupLock, ServerError> {
             let dir = dir.display();
             Err(refused(format!("another backup writes to {dir}")))
         }
-        // Some network file systems have no locks. Then the run goes on without.
+        // Some network file systems do not support locks. In that case, continue unlocked.
         _ => Ok(BackupLock(lock)),
     }
 }
 
-/// Checks that the server still has the last transaction of the backup. Otherwise the backup is of another server, or
-/// this one was restored to an earlier time. A member may know less to be committed than at the last backup. Then there
-/// is nothing new.
+/// Checks that the server still has the backup's last transaction. If not, the backup is from another server, or this
+/// server was restored to an earlier point. A member's known commit point may be lower than at the last backup, which
+/// only means that there is nothing new.
 fn check_same_history(
     config: &Config,
     view: &View,
@@ -199,7 +200,8 @@ fn check_same_history(
             false => other(why),
         });
     }
-    // The log would be added to the backup, and has no transaction in common with it.
+    // The log starts exactly where the backup ends, so there is no common transaction to compare. Compare the trees
+    // instead.
     if had > 0 && had == view.log.purged_zxid() && leads_to_another_tree(config, view, dir, had)? {
         return Err(other(format!(
             "the tree at zxid 0x{had:x} is not the one in the backup"
@@ -208,13 +210,14 @@ fn check_same_history(
     if had <= view.log.purged_zxid() {
         return Ok(());
     }
-    // If the backup ends with a tree, only the zxid can be compared.
+    // If the backup ends with a snapshot, only the zxid can be compared.
     let last = manifest.segments.iter().find(|segment| segment.last == had);
     let is_same = |txn: &[u8]| last.is_none_or(|last| crc32fast::hash(txn) == last.last_crc);
     let mut reader = view.log.read_from(had);
     match reader.next()? {
         Some((zxid, txn)) if zxid == had && is_same(txn) => Ok(()),
-        // A leader's snapshot from the beginning of its epoch is of no transaction. This member has that epoch, too.
+        // A leader's snapshot from the start of its epoch corresponds to no transaction. This member has the same
+        // epoch.
         Some((zxid, _)) if Zxid(had).counter() == 0 && zxid == had + 1 => Ok(()),
         _ => Err(other(format!(
             "transaction 0x{had:x} is not the one in the backup"
@@ -222,8 +225,8 @@ fn check_same_history(
     }
 }
 
-/// Whether the backup up to `had`, and the server's log after that, give another tree than the server has stored. Only
-/// one tree is in memory at a time.
+/// Whether the backup up to `had`, followed by the server's log, yields a different tree from the one the server has
+/// stored. Only one tree is in memory at a time.
 fn leads_to_another_tree(
     config: &Config,
     view: &View,
@@ -245,7 +248,7 @@ fn leads_to_another_tree(
     Ok(tree.digest_sum() != sum)
 }
 
-/// The tree after transaction `had`. `None` if the files in `dir` do not lead there.
+/// The tree as of transaction `had`, or `None` if the files in `dir` do not reach that zxid.
 fn backed_up_tree(config: &Config, dir: &Path, had: i64) -> Option<Tree> {
     let limits = Limits {
         field_bytes_max: config.field_bytes_max(),
@@ -261,7 +264,7 @@ fn backed_up_tree(config: &Config, dir: &Path, had: i64) -> Option<Tree> {
     (last == had).then_some(tree)
 }
 
-/// The earliest exact tree that the server's stores give.
+/// The earliest non-fuzzy tree that can be built from the server's stores.
 fn stored_tree(config: &Config, view: &View, has_digest: bool) -> Result<Tree, ServerError> {
     let mut restoring = Restoring::new(config.extended_types_enabled, has_digest);
     view.restore(&mut restoring)?;
@@ -282,7 +285,8 @@ fn write_base(
     let zxid = tree.last_zxid();
     let had = manifest.bases.iter().find(|base| base.zxid == zxid.0);
     if had.is_some_and(|base| base.file.verify(dir).is_ok()) {
-        // The file is not replaced: if this run were interrupted, the manifest would not match it any more.
+        // Keep the existing file: if this run replaced it and were then interrupted, the manifest would no longer
+        // match.
         return Ok((zxid, tree.node_count()));
     }
     check_space(view, dir, stored_bytes(&tree), "another tree")?;
@@ -291,14 +295,14 @@ fn write_base(
     let file = seal(staging, &name)?;
     manifest.put_base(Base {
         zxid: zxid.0,
-        // This clock may be behind. The time must not be earlier than that of the last transaction in the tree.
+        // The local clock may be behind. The timestamp must not precede the snapshot's last transaction.
         taken_ms: taken_ms.max(logged_ms(view, zxid)?),
         file,
     });
     Ok((zxid, tree.node_count()))
 }
 
-/// A backup must not take the space that the server needs.
+/// A backup must not use disk space that the server needs.
 fn check_space(view: &View, dir: &Path, bytes: u64, what: &str) -> Result<(), ServerError> {
     match view.has_place_beside(dir, bytes) {
         true => Ok(()),
@@ -309,7 +313,7 @@ fn check_space(view: &View, dir: &Path, bytes: u64, what: &str) -> Result<(), Se
     }
 }
 
-/// When the transaction was logged. 0 if the log does not have it any more.
+/// The transaction's timestamp, or 0 if the transaction is no longer in the log.
 fn logged_ms(view: &View, zxid: Zxid) -> Result<i64, ServerError> {
     match view.log.read_from(zxid.0).next()? {
         Some((found, txn)) if found == zxid.0 => {
@@ -371,7 +375,7 @@ fn write_segment(
     Ok(txns)
 }
 
-/// What the manifest says about a file that this run has written.
+/// The manifest entry for a file that this run has written.
 fn seal(staging: &Staging, name: &str) -> Result<SealedFile, ServerError> {
     SealedFile::of(staging.dir(), format!("{FILES}/{name}")).map_err(refused)
 }
@@ -383,14 +387,14 @@ fn now_ms() -> i64 {
     })
 }
 
-/// What a running server tells about itself.
+/// Status reported by a running server.
 #[derive(Clone, Copy)]
 struct Served {
     applied: i64,
     has_leader: bool,
 }
 
-/// Asks the server of this configuration.
+/// Queries the configured server with `srvr`.
 fn served(config: &Config) -> Option<Served> {
     let listeners = config.client_listeners();
     let address = listeners.iter().find(|listener| !listener.is_secure)?;
@@ -406,7 +410,7 @@ fn served(config: &Config) -> Option<Served> {
     })
 }
 
-/// A member that is further behind than this is disconnected from its leader.
+/// A member that lags by more than this is disconnected from its leader.
 fn lag_ms_max(config: &Config) -> i64 {
     i64::from(config.tick_ms) * i64::from(config.ensemble.sync_limit_ticks)
 }
@@ -467,7 +471,7 @@ mod tests {
         assert_eq!((taken.base, taken.txns), (None, 3));
     }
 
-    /// The data of a server that got the tree after `txns[..installed]` from elsewhere, and has logged the rest.
+    /// The data of a server that installed a snapshot of `txns[..installed]` and logged the rest.
     fn installed(dir: &Path, txns: &[(i64, Vec<u8>)], installed: usize) -> Config {
         let config = server(dir, &txns[..1]);
         let mut tree = Tree::new(config.extended_types_enabled);
@@ -490,10 +494,10 @@ mod tests {
         let txns = golden_txns();
         let mut others = txns.clone();
         for (_, txn) in &mut others {
-            // The time of the transaction.
+            // Change the transaction's timestamp.
             txn[27] ^= 1;
         }
-        // The backup ends with a tree, or with a log.
+        // The backup ends with either a snapshot or a log.
         for first in [5, 3] {
             let [to, old, other, same] = [(); 4].map(|()| tempfile::tempdir().unwrap());
             let to = to.path();
@@ -534,7 +538,7 @@ mod tests {
         assert!(refused.contains("caught up"), "{refused}");
     }
 
-    /// In a snapshot they take ten times the bytes of their paths.
+    /// In a snapshot, nodes without data take ten times the size of their paths.
     #[test]
     fn nodes_without_data_are_not_backed_up_to_the_space_of_the_server() {
         in_mount_namespace(|| {
@@ -572,7 +576,7 @@ mod tests {
         assert!(refused.contains("version-2/log.6"), "{refused}");
     }
 
-    /// A leader's snapshot may show half of a multi.
+    /// A leader's fuzzy snapshot may contain half of a multi.
     #[test]
     fn a_snapshot_alone_is_not_backed_up() {
         let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -630,7 +634,7 @@ mod tests {
         assert_eq!(longest, Some(crate::session::RESTORED_TIMEOUT_MS));
     }
 
-    /// Old clients have seen later zxids, and believe in data that is gone.
+    /// Old clients have seen later zxids and data that no longer exists.
     #[test]
     fn who_knew_a_server_before_begins_anew_when_it_is_restored() {
         let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
@@ -709,7 +713,7 @@ mod tests {
         assert!(!files(to.path()).join(STAGING).exists());
     }
 
-    /// The directory may be a mount point: others can enter it, and it has files of theirs.
+    /// The directory may be a mount point that other users can access and keep files in.
     #[test]
     fn a_backup_keeps_incomplete_files_in_its_own_directory() {
         let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -723,7 +727,7 @@ mod tests {
         assert!(staging.dir().starts_with(files(to.path())));
     }
 
-    /// No manifest would name it, and it would take the space of the next one for ever.
+    /// No manifest would list the snapshot, and it would permanently use the space that the next one needs.
     #[test]
     fn a_backup_whose_log_does_not_fit_leaves_no_tree() {
         in_mount_namespace(|| {
@@ -768,7 +772,7 @@ mod tests {
         let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
         let (to, txns) = (dirs[0].path(), golden_txns());
         take(&server(dirs[1].path(), &txns[..9]), to, false).unwrap();
-        // As of a member that has just got a snapshot from its leader.
+        // As if taken from a member that has just installed a snapshot from its leader.
         let mut manifest = Manifest::read(to).unwrap().unwrap();
         manifest.segments.clear();
         manifest.write(to).unwrap();
@@ -814,7 +818,7 @@ mod tests {
         });
     }
 
-    /// Many of them would fill it.
+    /// Many small copies would fill the disk.
     #[test]
     fn a_short_copy_of_the_log_does_not_take_the_space_of_the_server() {
         in_mount_namespace(|| {

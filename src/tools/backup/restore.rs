@@ -1,4 +1,4 @@
-//! Makes the data of a new server from a backup: as of its end, of a transaction, or of a time.
+//! Creates a new server's data from a backup, as of the backup's end, a zxid or a point in time.
 
 use std::fs;
 use std::ops::RangeInclusive;
@@ -18,16 +18,16 @@ use crate::tools::migrate::{self, Migrated, refused};
 use crate::tools::progress::Progress;
 use crate::tools::staging::clear;
 
-/// Up to where to restore.
+/// The point to restore to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     End,
     Zxid(i64),
-    /// Everything that was done by then. In milliseconds since 1970.
+    /// All changes up to this time, in milliseconds since the Unix epoch.
     Time(i64),
 }
 
-/// The files that a target needs.
+/// The files needed to reach a target.
 struct Plan<'a> {
     base: &'a Base,
     segments: Vec<&'a Segment>,
@@ -53,7 +53,7 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
         Target::Time(ms) if !spans(manifest).iter().any(|span| span.contains(&ms)) => {
             return Err(outside(manifest, target));
         }
-        // Times may go back, so the transactions have to be checked one by one.
+        // Timestamps are not monotonic, so every transaction has to be checked.
         Target::Time(_) => manifest.reached(base.zxid).0,
         Target::End => last,
     };
@@ -66,7 +66,7 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
     Ok(Plan { base, segments })
 }
 
-/// Says what the backup has instead.
+/// The error message for a target outside the backup, with the range that is available.
 fn outside(manifest: &Manifest, target: Target) -> String {
     match target {
         Target::Time(ms) => format!(
@@ -85,8 +85,9 @@ fn outside(manifest: &Manifest, target: Target) -> String {
     }
 }
 
-/// The times of which the backup has every transaction, in order. Between two of them the server had purged its log before
-/// the next backup. When the last one before that was made is unknown, so a span ends with its last transaction.
+/// The time ranges for which the backup has every transaction, in order. A gap means that the server purged its log
+/// before the next backup. The time of the last backup before a gap is unknown, so that range ends at its last
+/// transaction.
 fn spans(manifest: &Manifest) -> Vec<RangeInclusive<i64>> {
     let mut bases: Vec<&Base> = manifest.bases.iter().collect();
     bases.sort_by_key(|base| base.zxid);
@@ -109,7 +110,7 @@ fn spans(manifest: &Manifest) -> Vec<RangeInclusive<i64>> {
     spans
 }
 
-/// Says which times can be restored.
+/// Describes the restorable time ranges.
 fn times(manifest: &Manifest) -> String {
     let spans = spans(manifest);
     let told = spans.iter().filter(|span| !span.is_empty());
@@ -131,13 +132,13 @@ fn times(manifest: &Manifest) -> String {
     }
 }
 
-/// Checks the files that are needed, and makes the configured data directory from them. That must have no data yet.
+/// Verifies the required files and restores them into the configured data directory, which must hold no data yet.
 pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Migrated, ServerError> {
     let manifest = read(dir)?;
     let Plan { base, segments } = plan(&manifest, target).map_err(refused)?;
     let _heirs = migrate::heirs(config);
     let _lock = Importing::lock(&config.data_dir)?;
-    // Only the files that are needed, in a directory of their own, because the reader takes all that it finds.
+    // Link only the required files into a separate directory, because the reader uses every file it finds.
     let staging = config.data_dir.join("ferrokeeper").join("restoring");
     let failed = |e: std::io::Error| refused(format!("{}: {e}", staging.display()));
     clear(&staging)?;
@@ -162,15 +163,15 @@ pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Migrated, 
     restored
 }
 
-/// The last transaction with a time up to `ms`. All before it count as well, even with a later time: then the clock was
-/// ahead, and was corrected.
+/// The last transaction with a timestamp up to `ms`. All earlier transactions are included, even with later timestamps,
+/// which come from a clock that was ahead and then corrected.
 fn last_by(files: &Path, base: Zxid, ms: i64, config: &Config) -> Result<Zxid, ServerError> {
     let limits = Limits {
         field_bytes_max: config.field_bytes_max(),
     };
     let mut last = base;
     let (_, mut log) = match java::all_logs(files, limits) {
-        // The backup has a tree and no log.
+        // The backup has a snapshot but no log.
         Err(JavaError::Nothing { .. }) => return Ok(last),
         logs => logs.map_err(refused)?,
     };
@@ -188,7 +189,7 @@ fn read(dir: &Path) -> Result<Manifest, ServerError> {
     found.ok_or_else(|| refused(format!("there is no backup in {}", dir.display())))
 }
 
-/// Checks every file of a backup. Returns lines that say what can be restored.
+/// Verifies every file of a backup. Returns lines that describe what can be restored.
 pub fn verify(dir: &Path) -> Result<Vec<String>, ServerError> {
     let manifest = read(dir)?;
     let files = || {
@@ -277,7 +278,7 @@ mod tests {
         assert!(refused.contains("without --time"), "{refused}");
     }
 
-    /// The server had purged its log when the second tree was saved.
+    /// The server had purged its log by the time of the second snapshot.
     #[test]
     fn times_of_which_the_log_is_missing_are_refused() {
         let mut manifest = manifest();

@@ -1,4 +1,4 @@
-//! Import and export, with Java's files whole and damaged.
+//! Tests for import and export, with intact and corrupt Java files.
 
 #![allow(clippy::unwrap_used)]
 use std::fs;
@@ -25,7 +25,7 @@ fn config(dir: &Path) -> Config {
     Config::load(&file, &SystemProperties::default()).unwrap().0
 }
 
-/// Imports without the check for a running server, whatever uses the configured port on this machine.
+/// Imports without checking for a running server, since anything may be using the configured port on this machine.
 fn import_files(config: &Config) -> Result<Migrated, ServerError> {
     take_over(config, &config.data_dir, &config.data_log_dir, None, None)
 }
@@ -49,8 +49,8 @@ fn java_directory(data: &Path, named: usize, written: usize) {
     java::write_epochs(data, Some(5), Some(5)).unwrap();
 }
 
-/// Checks the directory like a starting Java server: first the snapshot's digest when the tree reaches its zxid,
-/// then that of every transaction.
+/// Validates the directory as a starting Java server does: the snapshot's digest when the tree reaches its zxid, then
+/// the digest of every transaction.
 fn assert_java_is_content(data: &Path) {
     let bare = || Tree::bare(true);
     let mut java = java::read(data, data, LIMITS, bare).unwrap();
@@ -70,7 +70,7 @@ fn assert_java_is_content(data: &Path) {
     assert_eq!(tree.last_zxid().0, golden_txns().last().unwrap().0);
 }
 
-/// A directory in which Java's files were imported.
+/// A directory after an import of Java's files.
 fn imported() -> (tempfile::TempDir, Config) {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
@@ -119,7 +119,7 @@ fn write_digest(data: &Path, zxid: i64, sum: u64) {
     fs::write(path, bytes).unwrap();
 }
 
-/// Java notes the digest after a transaction, and the snapshot may contain parts of the next one by then.
+/// Java records the digest after a transaction, and by then the snapshot may contain parts of the next one.
 #[test]
 fn a_digest_from_before_what_the_snapshot_shows_is_no_difference() {
     let txns = golden_txns();
@@ -156,7 +156,7 @@ fn a_restore_begins_an_epoch_that_a_backup_does_not_know_of() {
     }
 }
 
-/// Only root can give files away, so only root can test it.
+/// Only root can chown files to another user.
 #[test]
 #[ignore = "needs root: `compat-tests/run extended` runs this test"]
 fn an_export_by_root_leaves_the_server_its_files() {
@@ -206,7 +206,7 @@ fn half_of_what_was_given_back_is_nothing_to_start_from() {
     export(&config, &back, &back).unwrap();
 }
 
-/// The server would not start beside such files, and Java would not start from them.
+/// Partial files would block this server's startup, and Java could not start from them.
 #[test]
 fn an_export_that_fails_leaves_no_snapshot_and_no_log() {
     let (dir, config) = imported();
@@ -221,14 +221,15 @@ fn an_export_that_fails_leaves_no_snapshot_and_no_log() {
     assert_java_is_content(&back);
 }
 
-/// A Java member would start with an empty tree, and win against members of earlier epochs, which would take that tree.
+/// A Java member would start with an empty tree and win the election against members with earlier epochs, which would
+/// then adopt the empty tree.
 #[test]
 fn an_export_leaves_no_current_epoch_without_its_snapshot() {
     let (dir, config) = imported();
     let (back, log) = (dir.path().join("back"), dir.path().join("log"));
     let current = back.join("version-2/currentEpoch");
     java::write_epochs(&back, Some(4), Some(4)).unwrap();
-    // The directory for the log is made in the place of the snapshot, so the export ends just before that is moved.
+    // The log directory occupies the snapshot's path, so the export fails just before moving the snapshot.
     let in_the_way = back.join(format!("version-2/snapshot.{:x}", golden_txns()[3].0));
     export(&config, &back, &in_the_way).unwrap_err();
     assert!(!current.exists());
@@ -237,7 +238,7 @@ fn an_export_leaves_no_current_epoch_without_its_snapshot() {
     assert_eq!(fs::read(current).unwrap(), b"5");
 }
 
-/// A member that stops while it catches up has transactions of an epoch that it has not entered yet.
+/// A member that stops while catching up has transactions from an epoch that is not yet its current epoch.
 #[test]
 fn no_exported_epoch_is_older_than_the_last_transaction() {
     let (dir, config) = imported();
@@ -260,7 +261,7 @@ fn no_exported_epoch_is_older_than_the_last_transaction() {
     );
 }
 
-/// A leader's snapshot may lack nodes that were deleted later, without a sign of it.
+/// A leader's snapshot may silently lack nodes that later transactions delete.
 #[test]
 fn an_export_begins_where_a_snapshot_is_mended() {
     let (dir, config) = imported();
@@ -278,7 +279,7 @@ fn an_export_begins_where_a_snapshot_is_mended() {
     assert_java_is_content(&back);
 }
 
-/// Java cuts a log behind the first transaction that is not older than the zxid of a TRUNC.
+/// Java truncates a log after the first transaction whose zxid is at least that of the TRUNC.
 #[test]
 fn an_exported_log_begins_with_the_last_transaction_of_the_snapshot() {
     let txns = golden_txns();
@@ -298,7 +299,7 @@ fn an_exported_log_begins_with_the_last_transaction_of_the_snapshot() {
     }
 }
 
-/// A pipe in the place of its last small file holds the export. The directory is then as a kill would leave it.
+/// A FIFO in place of the last small file blocks the export, which leaves the directory as a kill would.
 #[test]
 fn an_export_that_is_killed_leaves_no_snapshot_and_no_log() {
     let (dir, config) = imported();
@@ -327,8 +328,8 @@ fn an_export_that_is_killed_leaves_no_snapshot_and_no_log() {
 #[test]
 fn data_that_is_there_is_not_changed() {
     let (_dir, config) = imported();
-    // If an import began by writing its mark, it would fail here. And an import that was killed would leave the
-    // mark behind.
+    // An import that started by writing its marker file would fail here. If killed, such an import would also leave the
+    // marker behind.
     let importing = config.data_dir.join("ferrokeeper/importing.tmp");
     fs::create_dir(importing).unwrap();
     let refused = import_files(&config).unwrap_err().to_string();
@@ -365,7 +366,7 @@ fn damage_in_the_last_log_is_not_taken_for_its_end() {
         let (log, entry) = with_sixth_entry(&config, |entry| entry[lost.clone()].fill(0));
         let refused = import_files(&config).unwrap_err().to_string();
         assert!(refused.contains(&format!("at byte {entry}")), "{refused}");
-        // A server that is killed leaves only zeros behind what it wrote.
+        // A killed server leaves only zeros after its last write.
         let mut bytes = fs::read(&log).unwrap();
         bytes[entry + lost.start..].fill(0);
         fs::write(&log, &bytes).unwrap();
@@ -373,7 +374,7 @@ fn damage_in_the_last_log_is_not_taken_for_its_end() {
     }
 }
 
-/// A directory whose log is changed at its sixth entry. Returns the log, and where that entry is.
+/// Creates a Java directory and modifies the sixth log entry. Returns the log's path and the entry's offset.
 fn with_sixth_entry(config: &Config, change: impl Fn(&mut [u8])) -> (PathBuf, usize) {
     let txns = golden_txns();
     let before = txns[..5].iter().map(|(_, txn)| 12 + txn.len() + 1);
@@ -411,7 +412,7 @@ fn junk_from_a_length_on_is_damage() {
 fn damage_is_seen_where_the_next_log_shows_no_gap() {
     let txns = golden_txns();
     let new_epoch = Zxid::new(Epoch(6), 1).0;
-    // A Java server that was started with the damage has logged the missing transactions again.
+    // A Java server that was started on the corrupt log has logged the missing transactions again.
     for (next, is_whole) in [
         (None, false),
         (Some(new_epoch), false),
@@ -485,7 +486,7 @@ fn nodes_with_a_time_to_live_are_not_taken_for_ephemerals() {
     import_files(&config).unwrap();
 }
 
-/// Either directory restores the data of the other. So naming only one of them would never help.
+/// Either directory would bring the data back, so the advice must name both.
 #[test]
 fn both_directories_are_to_be_moved_away() {
     let dir = tempfile::tempdir().unwrap();
@@ -527,7 +528,7 @@ fn a_log_whose_disk_is_not_mounted_is_missed() {
     import_files(&config).unwrap();
 }
 
-/// A leader sent the snapshot, and the log goes on with that leader's first transaction.
+/// The snapshot came from a leader, and the log continues with that leader's first transaction.
 #[test]
 fn a_later_epoch_does_not_make_up_for_a_snapshot_that_cannot_be_read() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The table of watches, case by case and against a simple model.
+//! Watch table tests: individual cases, and a comparison with a simple model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +44,7 @@ fn a_piece_of_the_list_has_few_watches_however_many_watch_each_path() {
     assert_eq!(all, paths * conns);
 }
 
-/// The number of kinds, of paths and of connections.
+/// The number of watch modes, paths and connections.
 fn sizes(watches: &Watches) -> (usize, usize, usize) {
     let paths = watches.paths.chunks.iter().flatten();
     let paths = paths.filter(|watched| watched.first != NONE);
@@ -93,7 +93,7 @@ fn recursive_hears_descendants_once_and_nothing_of_children_lists() {
     assert_eq!(fired(&mut w, "/a/b", Table::Data), [1]);
 }
 
-/// They have the hash of "/a", so every change below that would be compared with each of them.
+/// Strings like "xa" hash like "/a", so every change under "/a" would be compared with each of them.
 #[test]
 fn what_is_no_path_is_above_nothing() {
     let mut w = Watches::default();
@@ -230,7 +230,7 @@ fn a_connection_that_watches_too_much_is_told_and_others_are_not() {
     add(&mut w, A, "/c", Modes::DATA);
 }
 
-/// A simple model: connection and path to kinds of watches.
+/// A simple model that maps connection and path to watch modes.
 type Twin = BTreeMap<(ConnId, String), u8>;
 
 #[derive(Clone, Debug)]

@@ -39,7 +39,7 @@ struct Server {
 }
 
 impl Server {
-    /// A server that looks for a leader since `NOW`.
+    /// A server that has been LOOKING since `NOW`.
     fn looking(id: i64, candidacy: Candidacy) -> Server {
         let mut server = Server {
             election: Election::new(settings(id), candidacy, &three(), None),
@@ -131,8 +131,7 @@ fn voters_of_a_proposed_configuration_are_asked_too_and_have_to_agree() {
     assert_eq!(server.on_time(later.after(WAIT)), decided(Status::Leading));
 }
 
-/// Seed 286 of the simulated operator: servers that had seen a configuration which was never committed waited for one
-/// another.
+/// Seed 286 of the simulated operator: servers that had seen a never-committed configuration waited for each other.
 #[test]
 fn a_leader_is_joined_though_a_configuration_was_seen_that_it_does_not_know() {
     let seen: Membership = "server.1=a:1:2\nserver.5=e:1:2\nversion=100000005"
@@ -149,8 +148,8 @@ fn a_leader_is_joined_though_a_configuration_was_seen_that_it_does_not_know() {
     );
 }
 
-/// Seed 508 of the simulated operator: the only voter crashed before the change that it had proposed was on its disk.
-/// It needs the joining server, which has the change.
+/// Seed 508 of the simulated operator: the only voter crashed before its proposed reconfiguration was durable. It needs
+/// the vote of the joining server, which has the reconfiguration.
 #[test]
 fn who_has_no_candidate_votes_for_any_candidate() {
     let mut server = Server::looking(9, candidacy(3, 7));
@@ -160,7 +159,7 @@ fn who_has_no_candidate_votes_for_any_candidate() {
     assert_eq!(server.said(), [(2, Looking, 1, 5, 1, 3)]);
 }
 
-/// Seed 351: the only candidate never heard of the round of the other servers.
+/// Seed 351: the only candidate never learned the other servers' round.
 #[test]
 fn who_has_no_candidate_takes_the_round_of_those_who_have_one() {
     let mut server = Server::looking(9, candidacy(3, 7));
@@ -197,8 +196,8 @@ fn a_better_vote_is_adopted_and_told_and_a_worse_one_answered_once() {
     );
 }
 
-/// Seed 1026419 of the simulated operator: a leader had cut the end of the log, and servers that did not know that
-/// still voted for this one.
+/// Seed 1026419 of the simulated operator: a leader had truncated this server's log, and servers unaware of that still
+/// voted for it.
 #[test]
 fn a_vote_for_what_this_server_has_no_longer_ends_the_round() {
     let mut server = Server::looking(2, candidacy(1, 5));
@@ -259,7 +258,7 @@ fn nobody_waits_for_the_vote_of_a_leader_that_was_lost() {
     server.hears(1, told(Looking, 2, 5, 2, 1));
     assert_eq!(server.on_time(NOW), decided(Status::Leading));
 
-    // If the lost leader lives, its vote counts.
+    // If the lost leader is alive, its vote counts.
     let mut server = Server::looking(2, candidacy(1, 5));
     server
         .election
@@ -336,7 +335,7 @@ fn a_higher_round_starts_the_count_anew_with_the_better_of_both_votes() {
         server.said(),
         [(1, Looking, 2, 5, 4, 1), (3, Looking, 2, 5, 4, 1)]
     );
-    // Votes of the previous round are forgotten, so server 1 alone is not enough.
+    // Votes from the previous round are ignored, so there is no quorum.
     server.hears(3, told(Looking, 2, 5, 1, 1));
     assert_eq!(server.on_time(NOW.after(WAIT)), None);
 }
@@ -384,7 +383,7 @@ fn votes_that_may_have_lost_data_neither_count_nor_win() {
     lost.hears(1, told(Looking, 3, 5, 1, 1));
     lost.hears(3, told(Looking, 3, 5, 1, 1));
     assert_eq!(lost.on_time(NOW.after(WAIT)), None);
-    // It joins an ensemble that has a leader.
+    // The server can still join an ensemble that has a leader.
     lost.hears(1, told(Following, 3, 5, 1, 2));
     assert_eq!(
         lost.hears(3, told(Leading, 3, 5, 1, 2)),
@@ -418,7 +417,7 @@ fn a_leader_is_joined_when_it_says_so_and_enough_follow_it() {
 
     let mut server = Server::looking(1, candidacy(1, 5));
     server.hears(3, told(Following, 2, 4, 9, 2));
-    // Two servers follow one that does not lead.
+    // Two servers follow a server that does not report LEADING.
     assert_eq!(server.hears(2, told(Following, 2, 4, 9, 2)), None);
 }
 
@@ -427,7 +426,7 @@ fn out_of_election_the_epochs_of_votes_have_to_agree() {
     let mut server = Server::looking(1, candidacy(1, 5));
     server.hears(2, told(Following, 3, 4, 9, 1));
     assert_eq!(server.hears(3, told(Leading, 3, 4, 9, 2)), None);
-    // The epochs of servers without versions need not agree.
+    // The epoch of a server that sends no version need not match.
     let mut server = Server::looking(1, candidacy(1, 5));
     let old = Notification {
         version: 0,
@@ -496,7 +495,7 @@ fn who_has_no_vote_is_answered_with_the_clock() {
     let mut server = Server::looking(2, candidacy(1, 5));
     server.hears(3, told(Looking, 2, 5, 6, 1));
     server.hears(4, told(Looking, i64::MIN, i64::MIN, 1, i64::MIN));
-    // The vote of the last election that ended here. There was none, so it is for this server.
+    // The response carries the vote from the last completed election. There was none, so the vote is for this server.
     assert_eq!(server.said(), [(4, Looking, 2, 5, 6, 1)]);
     server.on_time(NOW.after(WAIT));
     server.hears(9, told(Following, 2, 5, 1, 1));
@@ -516,7 +515,7 @@ fn in_state(id: i64, has_leader: bool) -> Server {
     server
 }
 
-/// Server 4 is an observer, and server 9 is not listed. One may have asked the other when that still had a vote.
+/// Server 4 is an observer, and server 9 is unlisted. One may have contacted the other while that was still a voter.
 #[test]
 fn answers_are_not_answered_for_ever() {
     for ids in [[4, 9], [9, 4], [1, 4], [4, 1], [1, 9], [9, 1]] {
@@ -538,7 +537,7 @@ fn answers_are_not_answered_for_ever() {
     }
 }
 
-/// It may be the only server whose address the other one knows.
+/// The non-voter may be the only server whose address the other one knows.
 #[test]
 fn a_server_without_a_vote_tells_of_its_leader_and_of_a_newer_configuration() {
     let mut server = in_state(4, true);
@@ -579,7 +578,7 @@ fn a_joiner_has_a_history_but_no_candidate() {
     );
 }
 
-/// This server of three, looking for a leader.
+/// Server `id` of three, in the LOOKING state.
 fn where_3_has_no_weight(id: i64) -> Server {
     let weighted = format!("{}\ngroup.1=1:2:3\nweight.3=0", three());
     let weighted: Membership = weighted.parse().unwrap();
@@ -600,7 +599,7 @@ fn weightless_servers_never_win() {
     assert_eq!(server.said().len(), 2);
 }
 
-/// A proposed configuration may need its vote.
+/// A proposed configuration may need the zero-weight server's vote.
 #[test]
 fn a_weightless_server_votes_for_one_that_can_win() {
     let mut server = where_3_has_no_weight(3);

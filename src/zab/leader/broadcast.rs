@@ -1,5 +1,5 @@
-//! Proposes, counts acknowledgements and commits while this server leads. Answers to `Leader.propose`, `processAck` and
-//! `tryToCommit`.
+//! The leader's broadcast phase: proposes, counts ACKs and commits. Corresponds to Java's `Leader.propose`,
+//! `processAck` and `tryToCommit`.
 
 use crate::ids::{LinkId, ServerId, Zxid};
 use crate::proto::quorum::PacketKind;
@@ -44,7 +44,7 @@ impl Leader {
         }
     }
 
-    /// Takes an ACK. Those with counter 0 are for no proposal. Zxids rise, so the latest ACK covers the earlier ones.
+    /// Handles an ACK. One with counter 0 is not for a proposal. ACKs are cumulative, because zxids increase.
     pub(super) fn acked_proposal(
         &mut self,
         link: LinkId,
@@ -73,13 +73,13 @@ impl Leader {
         Ok(())
     }
 
-    /// The log of that follower is durable up to here.
+    /// The zxid up to which that follower's log is durable.
     pub(super) fn acked(&self, server: ServerId) -> Option<Zxid> {
         let mut links = self.links.values();
         links.find(|learner| learner.is_follower(server))?.acked()
     }
 
-    /// The same for any voter, this server too.
+    /// The same for any voter, including this server.
     pub(super) fn reached(&self, server: ServerId, ctx: &Ctx<'_>) -> Option<Zxid> {
         match server == self.id {
             true => Some(ctx.disk.durable()),
@@ -87,8 +87,8 @@ impl Leader {
         }
     }
 
-    /// Commits what a quorum has in its logs. A reconfiguration needs quorums of the old and of the new configuration,
-    /// and so does what is proposed before it is committed.
+    /// Commits what a quorum has logged. A reconfiguration needs quorums of both the old and the new configuration, and
+    /// so does everything proposed while it is outstanding.
     pub(super) fn advance_commit(&mut self, ctx: &mut Ctx<'_>) {
         while self.phase == Phase::Serving && self.successor.is_none() {
             let reached = |id: ServerId| self.reached(id, ctx);
@@ -129,8 +129,8 @@ impl Leader {
         }
     }
 
-    /// Commits up to `to`. The answer to a sync is sent right after the commit that it waits for: a learner expects
-    /// answers in the order of its requests.
+    /// Commits up to `to`. A sync response is sent right after the commit that it waits for, because a learner expects
+    /// responses in request order.
     pub(super) fn commit(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
         loop {
             let committed = self.proposals.committed();
@@ -176,8 +176,8 @@ pub(super) fn before(zxid: Zxid, ctx: &Ctx<'_>) -> Zxid {
     floor.unwrap_or(ctx.disk.log().base())
 }
 
-/// Drops transactions from the last counter of an epoch on, which is never used (ZOOKEEPER-1277). Returns true if there
-/// were any.
+/// Drops the transactions at and after the last counter of an epoch, which is never used (ZOOKEEPER-1277). Returns true
+/// if there were any.
 fn drop_unusable(txns: &mut Vec<Txn>, end: u32) -> bool {
     let is_last = |txn: &Txn| txn.zxid.counter() == end;
     let end = txns.iter().position(is_last);

@@ -1,5 +1,5 @@
-//! Brings a learner from its greeting to UPTODATE: its identity, the epoch that it promises, and the transactions that
-//! it lacks. Answers to `LearnerHandler.run` up to UPTODATE and to `syncFollower`.
+//! Takes a learner from FOLLOWERINFO or OBSERVERINFO to UPTODATE: identifies it, agrees on the epoch, and sends the
+//! missing transactions. Corresponds to Java's `LearnerHandler.run` up to UPTODATE, and `syncFollower`.
 
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
@@ -78,7 +78,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Decides about learners that wait because an older connection has the same server id.
+    /// Resolves conflicts where a new learner has the same server id as an older connection.
     pub(super) fn settle_rivals(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
         for rival in settled_rivals(&self.links, ctx.now, ctx.config) {
             if rival.is_sent_away {
@@ -96,8 +96,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Ends this epoch if the learner is a voter that has promised a later one. Otherwise it could not follow for as
-    /// long as this epoch lasts.
+    /// Ends this epoch if the learner is a voter that has accepted a later one. Otherwise that voter could not follow
+    /// for as long as this epoch lasts.
     pub(super) fn check_epoch(
         &self,
         link: LinkId,
@@ -142,7 +142,7 @@ impl Leader {
         learner.phase = LinkPhase::Promised(zxid);
         if self.phase == Phase::CollectingPromises && current != -1 {
             if (Epoch(current.into()), zxid) > self.credentials {
-                // It will never count for this epoch, and it would win an election.
+                // This learner will never count towards this epoch, and would win an election.
                 let (quorum, id) = (ctx.configs.quorum(), learner.server);
                 if zxid != Zxid(-1) && quorum.is_voter(id) && quorum.has_weight(id) {
                     self.outdone_at.get_or_insert(ctx.now);
@@ -161,13 +161,13 @@ impl Leader {
         Ok(())
     }
 
-    /// The end of what is committed and can be read from the log. Before this server serves, that is the whole log.
+    /// The last committed zxid that can be read from the log. Before this server serves, that is the end of the log.
     pub(super) fn readable(&self, ctx: &Ctx<'_>) -> Zxid {
         self.proposals.committed().min(ctx.disk.durable())
     }
 
     /// Sends everything that the learner lacks, then NEWLEADER (ZOOKEEPER-3104). All of it is sent as committed, even
-    /// if no quorum has it yet: it is durable there before NEWLEADER is acknowledged (ZOOKEEPER-3911).
+    /// if no quorum has it yet: the learner makes it durable before acknowledging NEWLEADER (ZOOKEEPER-3911).
     pub(super) fn begin_sync(
         &mut self,
         link: LinkId,
@@ -195,8 +195,8 @@ impl Leader {
         Ok(())
     }
 
-    /// The snapshot was sent. The tree changed meanwhile, so the snapshot has parts of later transactions, and a
-    /// learner that served with it would show half of a multi. So those transactions follow before NEWLEADER.
+    /// The snapshot was sent. It is fuzzy and contains parts of later transactions, so a learner serving from it could
+    /// expose half of a multi. Those transactions therefore follow before NEWLEADER.
     pub(in crate::zab) fn sent_snapshot(&mut self, link: LinkId, of: Zxid, ctx: &mut Ctx<'_>) {
         let is_receiving = |learner: &&LearnerLink| learner.phase == LinkPhase::Receiving;
         if self.links.get(&link).filter(is_receiving).is_some() {
@@ -220,10 +220,10 @@ impl Leader {
                 form: HistoryForm::Committed,
             });
         }
-        // These are committed, but not durable on this server's disk yet. A learner that has them must not drop them.
+        // These are committed, but not yet durable on the leader's disk. A learner that has them must not drop them.
         self.send_committed(link, after.max(readable), ctx);
-        // The learner puts this configuration in force at UPTODATE. Once this leader serves, a configuration that is
-        // only proposed is left out here and follows as a proposal.
+        // The learner activates this configuration at UPTODATE. Once the leader is serving, an uncommitted
+        // configuration is left out here and follows as a proposal.
         let config = match self.phase {
             Phase::Serving => ctx.configs.committed(),
             _ => ctx.configs.last_seen(),
@@ -244,11 +244,11 @@ impl Leader {
         }
     }
 
-    /// Everything was sent. From now on the learner has to answer in time.
+    /// The transfer is complete. The learner's timeout applies from now on.
     pub(in crate::zab) fn sent(&mut self, link: LinkId, now: Timestamp) {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.sent(now);
-            // Gives the quorum more time, but only for a voter. Observers that come and go must not keep this leader
+            // Extends the wait for a quorum, but only for a voter. Observers that come and go must not keep the leader
             // from giving up.
             if self.phase == Phase::Synchronising && !learner.is_observer {
                 self.since = now;
@@ -273,8 +273,8 @@ impl Leader {
             return Err(format!("{} instead of the ACK of NEWLEADER", packet.kind));
         }
         if zxid != Zxid::new(self.epoch, 0) {
-            // Learners before 3.8.5 and 3.9.2 also acknowledge what was sent before NEWLEADER, and perhaps do so first.
-            // This can be ignored, because the ACK of NEWLEADER covers it.
+            // Learners before 3.8.5 and 3.9.2 also acknowledge what was sent before NEWLEADER, and may do so first.
+            // These ACKs can be ignored, because the ACK of NEWLEADER covers them.
             return match zxid <= position {
                 true => Ok(()),
                 false => Err(format!("it acknowledged {zxid}, which it did not get")),

@@ -1,4 +1,4 @@
-//! Brings a new configuration into force: it is proposed, needs two quorums, and may hand the lead to another server.
+//! Reconfiguration on the leader: a new configuration is proposed, needs two quorums, and may transfer leadership.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,9 @@ use super::super::role::{Ctx, End, reconfig_of};
 use super::super::{Output, Timestamp, Txn};
 use super::Leader;
 
-/// Proposals that were sent behind a reconfiguration and ahead of its commit. They still need the old members: servers
-/// that have them may not know of the commit, and then they elect one of the old members, whatever its log lacks.
+/// Proposals sent after a reconfiguration but before its commit. They still need a quorum of the old members: servers
+/// that have these proposals may not know of the commit, and would then elect an old member regardless of what its log
+/// lacks.
 #[derive(Debug)]
 pub(super) struct Overlap {
     old: Quorum,
@@ -23,8 +24,8 @@ pub(super) struct Overlap {
     last: Zxid,
     /// A quorum of the old members has acknowledged up to here. Some of them may have left since.
     acked: Zxid,
-    /// Old members that have stored the commit. They follow no leader that does not know of it, so they count as if they
-    /// had acknowledged everything.
+    /// Old members that have persisted the commit. They will not follow a leader that does not know of it, so they
+    /// count as having acknowledged everything.
     informed: BTreeSet<ServerId>,
     since: Timestamp,
 }
@@ -41,7 +42,7 @@ impl Leader {
         }
     }
 
-    /// Gives a version to the configuration that the operator wrote.
+    /// Assigns a version to the initial, operator-written configuration.
     pub(super) fn number_first_config(&mut self, ctx: &mut Ctx<'_>) {
         if ctx.configs.last_seen().version == 0 {
             let version = Zxid::new(self.epoch, 0).0;
@@ -53,8 +54,8 @@ impl Leader {
         }
     }
 
-    /// Looks for a configuration among new proposals. It is written before its transaction, so a server that
-    /// acknowledges the transaction knows that two quorums are needed from then on.
+    /// Looks for a reconfiguration among new proposals. The configuration is written before its transaction, so a
+    /// server that acknowledges the transaction knows that two quorums are needed from then on.
     pub(super) fn see_config(&mut self, txns: &[Txn], ctx: &mut Ctx<'_>) {
         if !ctx.configs.reconfig_enabled() {
             return;
@@ -67,7 +68,7 @@ impl Leader {
         }
     }
 
-    /// Commits a configuration and puts it in force.
+    /// Commits and activates a configuration.
     pub(super) fn commit_config(&mut self, at: Zxid, config: Membership, ctx: &mut Ctx<'_>) {
         let designated = self.designated(at, &config, ctx);
         let last = self.proposals.last();
@@ -84,7 +85,7 @@ impl Leader {
         let bytes = txn.map(|txn| txn.bytes).unwrap_or_default();
         let half_way = |learner: &LearnerLink| learner.is_pinged() && !learner.is_live();
         for link in self.links_where(half_way) {
-            // NEWLEADER told this learner the old configuration.
+            // This learner got the old configuration in NEWLEADER.
             self.cut(link, "the configuration changed while it joined", ctx);
         }
         self.answer_overtaken_syncs(ctx);
@@ -102,8 +103,9 @@ impl Leader {
         self.hand_over(designated, ctx);
     }
 
-    /// How much can be committed when a quorum of the members in force has acknowledged `to`. If that is a proposal after
-    /// the [`Overlap`], they have stored the new configuration before it, and the old members are not needed any more.
+    /// How far the leader can commit when a quorum of the active configuration has acknowledged `to`. If `to` is past
+    /// the [`Overlap`], that quorum has already persisted the new configuration, and the old members are no longer
+    /// needed.
     pub(super) fn with_old_members(&mut self, to: Zxid, ctx: &Ctx<'_>) -> Zxid {
         let Some(mut overlap) = self.overlap.take().filter(|overlap| to <= overlap.last) else {
             return to;
@@ -119,8 +121,8 @@ impl Leader {
         to.min(acked)
     }
 
-    /// A learner greeted with the configuration in force. A follower that becomes an observer leaves at the commit and
-    /// comes back like this. It acknowledges nothing more.
+    /// A learner connected with the active configuration. A follower that becomes an observer disconnects at the commit
+    /// and returns this way, without sending further ACKs.
     pub(super) fn knows_config(&mut self, server: ServerId, ctx: &mut Ctx<'_>) {
         if let Some(overlap) = &mut self.overlap
             && overlap.old.is_voter(server)
@@ -130,8 +132,8 @@ impl Leader {
         }
     }
 
-    /// Asks for a later proposal if there is none. The old members may never be heard again: they were stopped, or they
-    /// observe through a follower.
+    /// Requests a proposal past the overlap if there is none. The old members may never be heard from again: they may
+    /// have been stopped, or may observe through a follower.
     pub(super) fn ask_for_later_proposal(&self, out: &mut Vec<Output>) {
         let is_last = |overlap: &Overlap| overlap.last == self.proposals.last();
         if self.successor.is_none() && self.overlap.as_ref().is_some_and(is_last) {
@@ -139,8 +141,8 @@ impl Leader {
         }
     }
 
-    /// Gives up the lead if the old members are gone and no later proposal is acknowledged (`syncLimit`). The next epoch
-    /// commits what waits for them.
+    /// Steps down if the old members are gone and no later proposal is acknowledged within `syncLimit`. The next epoch
+    /// commits the proposals that were waiting for them.
     pub(super) fn check_overlap(&self, ctx: &Ctx<'_>) -> Result<(), End> {
         let is_late = |overlap: &Overlap| ctx.now > overlap.since.after(ctx.sync_ms());
         match self.successor.is_none() && self.overlap.as_ref().is_some_and(is_late) {
@@ -158,8 +160,8 @@ impl Leader {
         }
     }
 
-    /// The leader in the new configuration: this server, if it votes there at the same addresses. Otherwise the voter
-    /// that has acknowledged the most.
+    /// The leader in the new configuration: this server, if it remains a voter at the same addresses. Otherwise the
+    /// voter with the highest acknowledged zxid.
     pub(super) fn designated(&self, at: Zxid, config: &Membership, ctx: &Ctx<'_>) -> ServerId {
         if stays(self.id, ctx.configs.committed(), config) {
             return self.id;

@@ -1,9 +1,9 @@
-//! Syncs: a client that sends one sees everything that any client was told before.
+//! Sync requests: after a sync, a client sees everything that any client was told before.
 //!
-//! So the leader has to be sure that no other server led by then. It may have stood still or been cut off, while the
-//! others chose another leader. It is sure when a quorum has answered a ping that was sent after the sync arrived, or
-//! has acknowledged something that was proposed after it. Java's leader answers at once (ZOOKEEPER-2136). One ping at a
-//! time serves all waiting syncs. Answers to `Leader.processSync`.
+//! So the leader has to be sure that it was still the leader when the sync arrived. It may have been paused or
+//! partitioned while the others elected a new one. Leadership is confirmed when a quorum answers a ping sent after the
+//! sync arrived, or acknowledges a proposal made after it. Java's leader responds immediately (ZOOKEEPER-2136). One
+//! ping at a time serves all pending syncs. Corresponds to Java's `Leader.processSync`.
 
 use std::collections::VecDeque;
 
@@ -15,19 +15,19 @@ use super::super::learner_link::LearnerLink;
 use super::super::role::{Ctx, pop_if, simple};
 use super::{Leader, Phase};
 
-/// A sync that is not answered yet.
+/// A pending sync.
 #[derive(Clone, Copy, Debug)]
 struct SyncRequest {
-    /// What has to be committed first.
+    /// The zxid that has to be committed first.
     after: Zxid,
-    /// The number of the first ping that was sent after the sync arrived.
+    /// The sequence number of the first ping sent after the sync arrived.
     ping: u64,
     /// The learner that sent it. `None`: a client of this server.
     asker: Option<LinkId>,
 }
 
-/// The syncs that wait: those of this server's clients, and those of learners. There may be very many. In each queue
-/// `after` and `ping` rise, so the ones that are due are at its front.
+/// Pending syncs: one queue for local clients and one for learners. There may be very many. `after` and `ping` never
+/// decrease within a queue, so the syncs that are due are at the front.
 #[derive(Debug, Default)]
 pub(super) struct Syncs([VecDeque<SyncRequest>; 2]);
 
@@ -72,14 +72,14 @@ impl Leader {
     }
 
     pub(in crate::zab) fn sync_here(&mut self, prepared: Zxid, ctx: &mut Ctx<'_>) {
-        // A client that asked in an earlier epoch is being disconnected.
+        // A client whose sync is from an earlier epoch is being disconnected.
         if self.phase == Phase::Serving && prepared.epoch() == self.epoch {
             self.ask_for_sync(None, prepared, ctx);
         }
     }
 
     fn ask_for_sync(&mut self, asker: Option<LinkId>, prepared: Zxid, ctx: &mut Ctx<'_>) {
-        // With counter 0 it is the beginning of an epoch, which is no transaction.
+        // Counter 0 marks the start of an epoch, not a transaction.
         let after = match prepared.counter() {
             0 => self.proposals.last(),
             _ => self.proposals.last().max(prepared),
@@ -92,8 +92,8 @@ impl Leader {
         self.answer_syncs(ctx);
     }
 
-    /// A follower went live. It may have sent its ACK before the waiting syncs arrived, so it has to answer a new ping
-    /// to count for them.
+    /// A follower went live. It may have sent its ACK before the pending syncs arrived, so it only counts for them once
+    /// it answers a new ping.
     pub(super) fn ask_anew_for_syncs(&mut self) {
         for sync in self.syncs.0.iter_mut().flatten() {
             sync.ping = self.pinged + 1;
@@ -110,7 +110,7 @@ impl Leader {
         }
     }
 
-    /// Answers the syncs that have everything they wait for. Sends the next ping if one is needed.
+    /// Responds to the syncs that are due. Sends the next ping if one is needed.
     pub(super) fn answer_syncs(&mut self, ctx: &mut Ctx<'_>) {
         if self.syncs.is_empty() {
             return;
@@ -122,8 +122,8 @@ impl Leader {
         }
     }
 
-    /// Answers syncs before more is committed than they wait for, because a learner expects answers in the order of its
-    /// requests. They need no ping: a quorum has acknowledged something that was proposed after they arrived.
+    /// Responds to syncs before the commit point moves past them, because a learner expects responses in request order.
+    /// They need no ping: a quorum has acknowledged a proposal made after they arrived.
     pub(super) fn answer_overtaken_syncs(&mut self, ctx: &mut Ctx<'_>) {
         let committed = self.proposals.committed();
         self.answer_where(ctx, |sync| sync.after <= committed);

@@ -1,5 +1,5 @@
-//! Watches the learners: which are alive, which lag, and whether there is still a quorum. Answers to the loop of
-//! `Leader.lead` and to `LearnerHandler.SyncLimitCheck`.
+//! Monitors the learners: which are alive, which lag, and whether there is still a quorum. Corresponds to the loop in
+//! Java's `Leader.lead`, and `LearnerHandler.SyncLimitCheck`.
 
 use crate::ids::{LinkId, ServerId, Zxid};
 use crate::mistake::{Mistake, makes};
@@ -19,7 +19,7 @@ impl Leader {
             _ => last,
         };
         for (link, learner) in self.links.iter().filter(|(_, learner)| whom(learner)) {
-            // The learner's answer means that it has received everything up to here.
+            // The learner's response confirms that it has received everything up to this zxid.
             let sent = match learner.phase {
                 LinkPhase::Syncing { position, .. } | LinkPhase::Synced { position } => position,
                 LinkPhase::Live { .. } => last,
@@ -39,15 +39,14 @@ impl Leader {
         }
     }
 
-    /// A learner answered a ping, so it has received everything that was proposed before. From now on it has to
-    /// acknowledge that in time. The time does not start earlier, because a proposal may wait behind everything else
-    /// that the follower lacked.
+    /// A learner answered a ping, so it has received everything proposed before the ping. Its ACK timeout starts now
+    /// and no earlier, because a proposal may be queued behind everything else that the follower was missing.
     pub(super) fn received(&mut self, link: LinkId, pinged: Zxid, now: Timestamp) {
         let received = pinged.min(self.proposals.last());
         if let Some(learner) = self.links.get_mut(&link)
             && let LinkPhase::Live { acked, owes } = &mut learner.phase
             && owes.is_none()
-            // With counter 0 it is the beginning of an epoch, which is never acknowledged.
+            // Counter 0 marks the start of an epoch, not a proposal to acknowledge.
             && received.counter() > 0
             && received > *acked
         {
@@ -55,7 +54,7 @@ impl Leader {
         }
     }
 
-    /// Closes the connections of followers that acknowledge too late or too little.
+    /// Disconnects followers whose ACKs lag by too much time or too many bytes.
     pub(super) fn cut_laggards(&mut self, ctx: &mut Ctx<'_>) {
         let mut all_acked = self.proposals.last().min(ctx.disk.durable());
         let mut laggards = Vec::new();
@@ -82,9 +81,9 @@ impl Leader {
         }
     }
 
-    /// Gives up the lead if this server's disk is further behind than followers may be (`syncLimit`). What others
-    /// commit without this disk is not applied here, so clients of this server wait. A server whose disk works can
-    /// lead.
+    /// Steps down if the local disk lags by more than followers may (`syncLimit`). Transactions that the others commit
+    /// are not applied here until they are locally durable, so local clients are blocked. A server with a working disk
+    /// can take over.
     pub(super) fn check_own_disk(&self, ctx: &Ctx<'_>) -> Result<(), End> {
         let durable = ctx.disk.durable();
         let waits = self.proposals.waits_since(durable);
@@ -120,7 +119,7 @@ impl Leader {
         let have_quorum = ctx.configs.met(is_alive);
         match self.successor {
             None if !have_quorum => End::look("too few followers are left"),
-            // Followers normally leave by themselves. Any that are left find the new leader by an election.
+            // Followers normally disconnect by themselves. Any that remain find the new leader through an election.
             Some(designated) if !have_quorum || ctx.now >= self.since.after(ctx.sync_ms()) => {
                 Err(End::Designated(designated))
             }

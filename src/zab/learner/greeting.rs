@@ -1,7 +1,6 @@
-//! Discovery, on the learner's side: sends who this server is, promises the leader's epoch, and tells where its log
-//! ends.
+//! Discovery on the learner: identifies this server, accepts the leader's epoch, and reports the last zxid.
 //!
-//! Answers to `Learner.registerWithLeader`.
+//! Corresponds to Java's `Learner.registerWithLeader`.
 
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
@@ -65,8 +64,8 @@ impl Learner {
             let current = ctx.disk.current_epoch().0 as i32;
             self.ack_epoch(link, epoch, current, ctx);
         } else {
-            // The epoch was promised before, perhaps to another leader. With -1 this promise does not count for a
-            // quorum.
+            // The epoch was already accepted, perhaps from another leader. With -1 this ACKEPOCH does not count towards
+            // a quorum.
             self.ack_epoch(link, epoch, -1, ctx);
         }
         Ok(())
@@ -79,8 +78,9 @@ impl Learner {
         current: i32,
         ctx: &mut Ctx<'_>,
     ) {
-        // A new leader needs a quorum of promises, and none counts that asks for a snapshot. If this server cannot use what
-        // it gets instead, it comes again in the same epoch, and asks then.
+        // A new leader needs a quorum of ACKEPOCHs, and one that requests a snapshot does not count. If this server
+        // cannot use the DIFF or TRUNC that it gets instead, it reconnects in the same epoch and requests the snapshot
+        // then.
         let may_count = current != -1;
         let last = ctx.disk.log().last();
         self.wants_snapshot = match may_count {
@@ -102,7 +102,7 @@ impl Learner {
     }
 }
 
-/// Takes the leader's answer to ACKEPOCH.
+/// Handles the leader's response to ACKEPOCH.
 pub(super) fn begin_sync(
     link: LinkId,
     epoch: Epoch,
@@ -138,7 +138,8 @@ pub(super) fn begin_sync(
         }
         PacketKind::DIFF => {}
         PacketKind::TRUNC if zxid == last || makes(Mistake::TruncIgnored) => {}
-        // A Java server before 3.9.4 takes 0 for the zxid of all that it got as an observer, and may send that by mistake.
+        // A Java server before 3.9.4 records zxid 0 for everything that it received as an observer, and may send that
+        // zxid by mistake.
         PacketKind::TRUNC if zxid == Zxid::ZERO => {
             return Err(End::Resync("the whole log would be cut".to_owned()));
         }

@@ -1,7 +1,7 @@
-//! Synchronisation, on the learner's side: a snapshot or a part of the log, then the transactions that follow it, up to
-//! UPTODATE. Also what broadcast shares with it: how a proposal gets into the log, and how a COMMIT is checked.
+//! Synchronisation on the learner: a snapshot or a log range, then the transactions that follow, up to UPTODATE. Also
+//! the parts shared with broadcast: appending a proposal to the log, and validating a COMMIT.
 //!
-//! Answers to `Learner.syncWithLeader`.
+//! Corresponds to Java's `Learner.syncWithLeader`.
 
 use std::collections::VecDeque;
 
@@ -18,13 +18,13 @@ use super::super::{Output, Txn, Write};
 use super::{Broadcast, Learner, Phase};
 use crate::mistake::{Mistake, makes};
 
-/// Bytes of transactions beyond the own log that wait in memory for the end of a [`Comparison`].
+/// Limit on the bytes of transactions beyond the local log that a [`Comparison`] buffers in memory.
 const COMPARED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 pub(super) struct Sync {
     pub(super) epoch: Epoch,
-    /// Committed according to the leader. It counts once UPTODATE comes.
+    /// The commit point according to the leader. Takes effect at UPTODATE.
     committed: Zxid,
     /// Proposals that the ACK of NEWLEADER does not cover.
     unacked: VecDeque<Zxid>,
@@ -36,11 +36,11 @@ pub(super) struct Sync {
 pub(super) struct Comparison {
     pub(super) epoch: Epoch,
     snapshot: Zxid,
-    /// The last entry of the own log that belongs to the leader's history. So does everything before it.
+    /// The last entry of the local log that is known to be in the leader's history. All earlier entries are too.
     common: Option<Zxid>,
     /// The packets that followed the snapshot.
     packets: Vec<QuorumPacket>,
-    /// Bytes of the transactions among them that lie beyond the own log.
+    /// The size of those transactions that lie beyond the local log.
     bytes_beyond: usize,
 }
 
@@ -68,9 +68,10 @@ impl Learner {
         });
     }
 
-    /// Enough of the leader's history has arrived. If the own log has its end, or a part that goes beyond what is
-    /// delivered, the snapshot is not needed: only entries that the leader does not have are cut. But a snapshot that
-    /// covers the whole log is always installed: `forceSnapshotSync` is there to replace a tree that differs.
+    /// Enough of the leader's history has arrived to decide. If the local log matches that history at least up to the
+    /// delivered zxid, the snapshot is not needed: only entries that the leader does not have are truncated. But a
+    /// snapshot that covers the whole log is always installed, because `forceSnapshotSync` exists to replace a diverged
+    /// tree.
     pub(super) fn compare(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let phase = std::mem::replace(&mut self.phase, Phase::Dialling);
         let Phase::Comparing(Comparison {
@@ -177,7 +178,7 @@ impl Learner {
             ctx.configs.learn(config.clone(), ctx.disk, ctx.out);
             sync.config = Some(config);
         }
-        // The disk writes in order, so when the epoch is written, the history before it is, too (ZOOKEEPER-4643).
+        // Writes complete in order, so once the epoch is durable, so is the history before it (ZOOKEEPER-4643).
         let epoch = sync.epoch;
         ctx.disk.write(Write::CurrentEpoch(epoch), ctx.out);
         let sync = std::mem::replace(sync, Sync::new(epoch, Zxid::ZERO));
@@ -198,9 +199,9 @@ impl Learner {
         let sync = std::mem::replace(sync, Sync::new(epoch, Zxid::ZERO));
         ctx.disk.commit(sync.committed, ctx.out);
         ctx.disk.has_caught_up();
-        // The original's leaders also send a configuration that is only proposed. That one is put in force when its
-        // transaction is committed. The first configuration has no transaction, and one of an earlier epoch came into
-        // force with this epoch.
+        // Java leaders may also send an uncommitted configuration, which is only activated when its transaction
+        // commits. The initial configuration has no transaction, and one from an earlier epoch became active with this
+        // epoch.
         let is_settled = |config: &Membership| {
             let version = Zxid(config.version);
             version.epoch() < epoch || version.counter() == 0 || version <= sync.committed
@@ -247,8 +248,8 @@ impl Comparison {
         self.packets.push(packet);
     }
 
-    /// Whether the packet comes after all history, or far beyond the own log. Then the rest of the history cannot change
-    /// the outcome. A server that may have lost data has no vote before NEWLEADER in either case.
+    /// Whether the packet comes after all history, or far beyond the local log. In both cases the rest of the history
+    /// cannot change the outcome. A server that may have lost data has no vote before NEWLEADER either way.
     pub(super) fn ends_with(&self, packet: &QuorumPacket) -> bool {
         matches!(packet.kind, PacketKind::NEWLEADER | PacketKind::UPTODATE)
             || self.bytes_beyond > COMPARED_BYTES_MAX
@@ -283,13 +284,13 @@ pub(in crate::zab) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
     }
 }
 
-/// Appends a transaction that continues the log. One that the log has already is ignored: it may follow a snapshot that
-/// was made while transactions were applied, or the leader may forget what it sent to whom.
+/// Appends a transaction that continues the log. Duplicates are ignored: they may follow a fuzzy snapshot, or the
+/// leader may have lost track of what it sent to this learner.
 pub(in crate::zab) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), String> {
     let log = ctx.disk.log();
     let (last, next) = (log.last(), txn.zxid);
     if next.epoch() > epoch {
-        // In the log it would wrongly prove that this epoch was entered.
+        // Logging it would wrongly prove that its epoch was entered.
         return Err(format!("a proposal {next} in epoch {}", epoch.0));
     }
     if log.continues_with(next) {
@@ -304,7 +305,7 @@ pub(in crate::zab) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<
     }
 }
 
-/// The new end of what is committed, if this COMMIT raises it. There is one COMMIT for each transaction, in order.
+/// The new commit point, if this COMMIT advances it. There is one COMMIT per transaction, in order.
 pub(in crate::zab) fn next_committed(
     committed: Zxid,
     zxid: Zxid,

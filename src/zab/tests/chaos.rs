@@ -1,15 +1,16 @@
-//! Ensembles with bad luck, from seeds: messages in any order that links allow, slow disks, crashes that lose what is
-//! not durable, connections that break, logs that are purged.
+//! Ensembles under seeded random faults: messages in any order that the links allow, slow disks, crashes that lose
+//! non-durable writes, broken connections and log purges.
 //!
-//! The cluster checks all the time: the same transactions are delivered everywhere, each of them is on the disks of a
-//! quorum, and an epoch has one leader. At the end the bad luck stops, and a new transaction has to reach every server.
+//! The cluster checks continuously that the same transactions are delivered everywhere, that each is on the disks of a
+//! quorum, and that an epoch has one leader. At the end the faults stop, and a new transaction has to reach every
+//! server.
 
 use std::collections::BTreeSet;
 
 use super::cluster::Cluster;
 use super::*;
 
-/// Random-looking numbers that are the same in each run (SplitMix64).
+/// A deterministic pseudo-random generator (SplitMix64).
 struct Luck(u64);
 
 impl Luck {
@@ -79,7 +80,7 @@ fn recover(cluster: &mut Cluster) {
     cluster.assert_trees_equal(&all);
 }
 
-/// As many as run in about a second. A failure names its seed, which can then be run alone.
+/// As many as run in about a second. A failure prints its seed, which can then be run on its own.
 const SEEDS: u64 = 40;
 
 #[test]

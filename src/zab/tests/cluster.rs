@@ -1,14 +1,13 @@
-//! Peers with an instant network and instant disks, and a clock that jumps from one deadline to the next.
+//! Peers with a zero-latency network and disks, and a clock that jumps from one deadline to the next.
 //!
-//! Events happen in the order in which they were caused. For `chaos` they happen in any order that keeps the one of
-//! each link and each disk.
+//! Events run in FIFO order. `chaos` runs them in any order that preserves the order of each link and each disk.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::*;
 use crate::proto::quorum::PacketKind;
 
-/// What a server keeps in a crash, and its tree: the transactions that made it.
+/// The state that survives a crash, and the tree, modelled as the list of applied transactions.
 #[derive(Clone, Debug)]
 pub(super) struct Store {
     pub(super) accepted: Epoch,
@@ -51,14 +50,14 @@ pub(super) struct Node {
     pub(super) store: Store,
     pub(super) serving: Option<Epoch>,
     snapshots: BTreeMap<LinkId, (Zxid, Vec<Zxid>)>,
-    /// The outputs since the last look, except those for disk and network.
+    /// The recorded outputs, except those for disk and network.
     pub(super) notes: Vec<Output>,
 }
 
 /// Events of one channel keep their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Channel {
-    /// Named by its receiving end.
+    /// Identified by its receiving end.
     Link(LinkId),
     Disk,
     Election(ServerId),
@@ -143,7 +142,7 @@ impl Cluster {
         }
     }
 
-    /// Ends the server's process and breaks its connections.
+    /// Kills the server's process and breaks its connections.
     pub(super) fn crash(&mut self, id: i64) {
         let node = self.nodes.get_mut(&id).unwrap();
         node.peer = None;
@@ -159,7 +158,7 @@ impl Cluster {
         }
     }
 
-    /// Cuts the server off from all others.
+    /// Partitions the server from all others.
     pub(super) fn cut_off(&mut self, id: i64) {
         self.cut_off.insert(id);
         let links: Vec<LinkId> = self.links.keys().copied().collect();
@@ -186,7 +185,7 @@ impl Cluster {
         }
     }
 
-    /// Lets everything happen that needs no time.
+    /// Runs all pending events without advancing the clock.
     pub(super) fn run(&mut self) {
         for _ in 0..100_000 {
             if !self.happen(0) {
@@ -196,7 +195,7 @@ impl Cluster {
         panic!("no end of it");
     }
 
-    /// The next event of the channel whose turn it is. Returns false if nothing is left.
+    /// Runs the next event of the channel that `turn` selects. Returns false if no event is left.
     pub(super) fn happen(&mut self, turn: usize) -> bool {
         let Some(at) = turn.checked_rem(self.queue.len()) else {
             return false;
@@ -478,7 +477,7 @@ impl Cluster {
         end
     }
 
-    /// Proposes `count` transactions, and lets everything happen.
+    /// Proposes `count` transactions, and runs all resulting events.
     pub(super) fn commit(&mut self, count: u32) -> Zxid {
         let end = self.propose(count);
         self.run();
@@ -502,7 +501,7 @@ impl Cluster {
         }
     }
 
-    /// Purges the log up to the state of the tree.
+    /// Purges the log up to the tree's zxid.
     pub(super) fn purge(&mut self, id: i64) {
         let to = self.nodes[&id].store.tree_zxid;
         let node = &self.nodes[&id];

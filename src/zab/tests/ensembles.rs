@@ -1,4 +1,4 @@
-//! Ensembles from the first election to reconfiguration, with instant network and disks.
+//! Ensembles from the first election to reconfiguration, with a zero-latency network and disks.
 
 use super::cluster::Cluster;
 use super::*;
@@ -218,7 +218,7 @@ fn reconfigure(cluster: &mut Cluster, mut config: Membership) {
 fn a_server_joins_as_a_guest_and_becomes_a_voter() {
     let mut cluster = running(3, 0);
     cluster.commit(2);
-    // A configuration with itself and some of the others.
+    // The new server starts with a configuration that lists itself and the existing servers.
     cluster.add(4, &members(4, 0));
     cluster.start(4);
     cluster.until_served_by(&[4]);

@@ -1,4 +1,4 @@
-//! Rules for leaders, one per test. Learner N is at link N, and learner 4 observes.
+//! Rules for leaders, one per test. Learner N is on link N, and learner 4 is an observer.
 
 use super::script::*;
 use super::*;
@@ -96,8 +96,8 @@ fn zookeeper_3104_newleader_comes_behind_all_that_completes_a_snapshot() {
     assert_eq!(out, expected, "the tree has what is delivered");
 }
 
-/// Java's learners keep their log beside a snapshot, and at a restart apply the entries above the snapshot's zxid. That
-/// is above all of an earlier epoch only if the leader serves.
+/// Java learners keep their log when they get a snapshot, and on restart replay the entries above the snapshot's zxid.
+/// That zxid is above all entries of earlier epochs only if the leader is serving.
 #[test]
 fn a_leader_that_does_not_serve_yet_has_a_tail_of_a_later_epoch_cut() {
     let entered = || Durable {
@@ -126,8 +126,8 @@ fn a_leader_that_does_not_serve_yet_has_a_tail_of_a_later_epoch_cut() {
     assert_eq!(script.ack_epoch(4, 2, z(2, 1)), ["4 <- snapshot"]);
 }
 
-/// A snapshot has parts of the transactions that change the tree while it is sent. A learner that served without the
-/// rest would show half a transaction.
+/// A fuzzy snapshot contains parts of the transactions applied while it is sent. A learner that served without the rest
+/// would expose half a transaction.
 #[test]
 fn what_changed_while_the_tree_was_sent_comes_before_newleader() {
     let mut script = Script::leading_two(used(3, 3));
@@ -202,7 +202,7 @@ fn zookeeper_4394_nothing_is_sent_between_newleader_and_uptodate() {
         script.from(2, PacketKind::ACK, z(2, 1)),
         ["2 <- COMMIT 2.1", "deliver 2.1"]
     );
-    // First from the log, then from memory, then what is not committed.
+    // First from the log, then from memory, then the uncommitted proposals.
     let expected = [
         "1 <- UPTODATE -1",
         "1 <- history (1.3, 2.1] Committed",
@@ -233,7 +233,7 @@ fn what_is_committed_and_not_durable_here_is_sent_from_memory() {
     assert_eq!(script.persist(), ["deliver 2.2"]);
 }
 
-/// The leader's own disk is behind. What a quorum of others has is committed, and a follower must keep it.
+/// The leader's own disk lags. What a quorum of followers has is committed, and a follower must keep it.
 #[test]
 fn a_follower_keeps_what_is_committed_without_this_server() {
     let mut script = Script::leading_two(used(3, 3));
@@ -296,8 +296,8 @@ fn what_a_follower_acknowledged_before_it_came_again_does_not_count() {
     script.from(1, PacketKind::ACK, z(2, 1));
     script.step(Input::Down(LinkId(1)));
     script.greet(1, 2);
-    // It has to drop what it acknowledged, because that is not committed. It is of another epoch, so the leader sends a
-    // snapshot.
+    // The follower has to drop what it acknowledged, because that is not committed. The entry is in a later epoch than
+    // the commit point, so the leader sends a snapshot.
     assert_eq!(script.ack_epoch(1, -1, z(2, 1)), ["1 <- snapshot"]);
     assert_eq!(script.persist(), NONE, "nobody else has it now");
 }
@@ -379,7 +379,7 @@ fn the_answer_to_a_sync_does_not_fall_behind_later_commits() {
     );
 }
 
-/// This would take many minutes if each sync looked at those that wait.
+/// This would take many minutes if each sync scanned the pending ones.
 #[test]
 fn very_many_syncs_may_wait_for_one_ping() {
     const SYNCS: usize = 1_000_000;
@@ -406,7 +406,7 @@ fn a_sync_does_not_wait_behind_one_that_needs_a_later_commit() {
     assert_eq!(out, ["deliver 2.1", "synced here", "deliver 2.2"]);
 }
 
-/// The leader may have stood still while the others chose another one.
+/// The leader may have been paused while the others elected a new one.
 #[test]
 fn a_sync_is_answered_when_a_quorum_still_follows() {
     let mut script = Script::leading_two(used(3, 3));
@@ -439,7 +439,7 @@ fn who_only_says_who_is_alive_there_has_answered_no_ping() {
     assert_eq!(out, ["synced here", "1 upward PING"]);
 }
 
-/// Its greeting and ACK may have been on their way for long.
+/// The follower's FOLLOWERINFO and ACK may have been in flight for a long time.
 #[test]
 fn a_follower_that_joins_has_not_answered_for_syncs_of_before() {
     let mut script = Script::leading_two(used(3, 3));
@@ -454,7 +454,7 @@ fn a_follower_that_joins_has_not_answered_for_syncs_of_before() {
     assert_eq!(out, ["synced here", "synced here", "2 upward PING"]);
 }
 
-/// The client may have sent a write behind its sync, and gets its answers in order.
+/// The client may have pipelined a write after its sync, and gets its responses in order.
 #[test]
 fn what_is_committed_behind_a_sync_answers_it_before() {
     let mut script = Script::leading_two(used(3, 3));
@@ -569,7 +569,7 @@ fn observers_that_come_do_not_keep_a_leader_without_a_quorum() {
     assert!(out.contains(&"became Looking".to_owned()), "{out:?}");
 }
 
-/// A big tree on a slow line may take longer than initLimit, and the next leader would have to send it again.
+/// A large tree on a slow network may take longer than initLimit, and the next leader would have to send it again.
 #[test]
 fn a_leader_waits_for_a_voter_that_is_being_sent_what_it_lacks() {
     let mut script = Script::leading(used(3, 3));
@@ -604,7 +604,7 @@ fn a_follower_that_acknowledges_too_late_is_cut() {
             }
         }
     };
-    // As long as the follower answers earlier pings, the proposal is still on its way.
+    // As long as the follower answers earlier pings, the proposal is still in flight.
     wait(30, z(2, 0));
     wait(11, z(2, 1));
     assert_eq!(script.pass(500), ["2 close", "1 <- PING 2.1"]);
@@ -632,7 +632,7 @@ fn the_log_is_needed_until_a_learner_has_what_was_held_back_for_it() {
     assert!(!script.peer.needs_log());
 }
 
-/// Proposes a transaction that this server's disk does not write in time. These followers acknowledge it.
+/// Proposes a transaction that the leader's disk does not write in time. The given followers acknowledge it.
 fn stalled(acknowledge: &[i64]) -> Vec<String> {
     let mut script = Script::leading_two(used(3, 3));
     script.propose([z(2, 1)]);
@@ -660,7 +660,7 @@ fn a_leader_whose_disk_is_too_late_for_the_others_looks_again() {
     assert!(!out.iter().any(|line| line == "became Looking"), "{out:?}");
 }
 
-/// It would refuse all writes, though others may have space.
+/// The leader would reject all writes, although other servers may have space.
 #[test]
 fn a_leader_without_space_leaves_the_lead_to_others_if_they_are_enough() {
     let mut script = Script::leading_two(used(3, 3));
@@ -681,7 +681,7 @@ fn a_leader_without_space_leaves_the_lead_to_others_if_they_are_enough() {
 #[test]
 fn a_follower_is_cut_when_it_is_too_far_behind_the_quorum() {
     let mut config = config(3, members(3, 0));
-    // A transaction of the tests has 11 bytes.
+    // A test transaction has 11 bytes.
     config.bytes_in_flight_max = 30;
     let mut script = Script::elected(config, fresh());
     for id in [1, 2] {
@@ -733,7 +733,7 @@ fn strangers_are_refused() {
     }
 }
 
-/// A second connection with the id of server 1, which follows at link 1.
+/// Opens a second connection with the id of server 1, which already follows on link 1.
 fn connect_again() -> (Script, Vec<String>) {
     let mut script = Script::leading_two(used(3, 3));
     script.step(Input::Accepted(LinkId(7)));

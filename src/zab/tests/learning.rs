@@ -52,7 +52,7 @@ fn a_leader_of_an_old_epoch_is_left() {
     );
 }
 
-/// First the history is durable, then the epoch, then comes the acknowledgement.
+/// The history becomes durable first, then the epoch, and only then is the ACK sent.
 #[test]
 fn zookeeper_3911_4643_history_is_durable_before_the_epoch_and_both_before_the_ack() {
     let mut script = Script::asking(used(3, 3), 2);
@@ -92,7 +92,7 @@ fn what_was_not_committed_in_the_synchronisation_is_acknowledged_behind_uptodate
     assert_eq!(script.step(up_to_date), expected);
 }
 
-/// The tree is never ahead of the own log.
+/// The tree is never ahead of the local log.
 #[test]
 fn zookeeper_4882_nothing_is_delivered_before_it_is_durable_here() {
     let mut script = Script::serving(used(3, 3));
@@ -120,7 +120,7 @@ fn zookeeper_4394_a_commit_may_come_behind_newleader() {
     );
 }
 
-/// Java's leaders send the configuration that was proposed last, whether it is in force or not.
+/// Java leaders send the last proposed configuration, whether or not it is committed.
 #[test]
 fn members_that_are_only_proposed_are_not_put_in_force_by_uptodate() {
     for (version, in_force) in [(z(2, 0), true), (z(1, 4), true), (z(2, 1), false)] {
@@ -138,7 +138,7 @@ fn members_that_are_only_proposed_are_not_put_in_force_by_uptodate() {
     }
 }
 
-/// Otherwise the log would end in an epoch that this server never promised, and the server could not start again.
+/// Otherwise the log would end in an epoch that this server never accepted, and the server could not restart.
 #[test]
 fn nothing_is_logged_of_an_epoch_above_the_leaders() {
     let mut joining = Script::asking(used(3, 3), 2);
@@ -180,7 +180,7 @@ fn zookeeper_2846_a_hole_in_a_diff_is_answered_by_asking_for_a_snapshot() {
     }
 }
 
-/// Servers that began anew may have given the zxids of the backup to other transactions.
+/// Servers that started from scratch may have used the backup's zxids for different transactions.
 #[test]
 fn a_restored_server_takes_a_snapshot() {
     let restored = Durable {
@@ -200,7 +200,7 @@ fn a_restored_server_takes_a_snapshot() {
     assert_eq!(script.up(PacketKind::NEWLEADER, z(3, 0)), expected);
 }
 
-/// The leader that was to send the snapshot has to be elected again, and this promise may be the one that it lacks.
+/// The leader that was going to send the snapshot has to be re-elected, and may need this ACKEPOCH for its quorum.
 #[test]
 fn who_asks_for_a_snapshot_promises_a_new_epoch_all_the_same() {
     let mut script = Script::asking(used(3, 3), 3);
@@ -231,8 +231,8 @@ fn zookeeper_3642_half_a_snapshot_is_dropped() {
     );
 }
 
-/// The snapshot is older than this server's log, and the transactions after it are in that log. Installing it would
-/// take committed transactions from a quorum until they are written again.
+/// The snapshot is older than this server's log, which has the transactions after it. Installing the snapshot would
+/// leave committed transactions without a quorum until they are written again.
 #[test]
 fn a_snapshot_takes_nothing_away_that_the_leader_has_too() {
     let mut script = Script::asking(used(5, 2), 3);
@@ -293,7 +293,7 @@ fn what_a_snapshot_contains_may_come_again() {
     assert_eq!(out, ["deliver 1.10", "9 <- ACK 2.0", "serve 2"]);
 }
 
-/// Transactions of the synchronisation are part of the history for the next leader.
+/// Transactions received during synchronisation are part of the history for the next leader.
 #[test]
 fn zookeeper_4925_what_came_in_the_synchronisation_is_in_the_log() {
     let mut script = Script::asking(used(3, 3), 2);
@@ -312,7 +312,7 @@ fn zookeeper_4925_what_came_in_the_synchronisation_is_in_the_log() {
     assert_eq!(script.peer.log().count_after(z(1, 3)), 3);
 }
 
-/// The next role begins when the log does not change any more.
+/// The next role starts only when the log is stable.
 #[test]
 fn zookeeper_4712_no_election_before_the_disk_is_done() {
     let mut script = Script::serving(used(3, 3));
@@ -351,7 +351,7 @@ fn a_cut_that_is_not_possible_is_answered_by_asking_for_a_snapshot() {
     }
 }
 
-/// If the leader failed after the cut, this server would vote without what it has acknowledged.
+/// If the leader failed after the truncation, this server would vote without transactions that it has acknowledged.
 #[test]
 fn the_whole_log_is_not_cut_even_if_nothing_is_delivered() {
     let durable = Durable {
@@ -450,7 +450,8 @@ fn an_answer_to_a_sync_waits_for_what_was_committed_before_it() {
     );
 }
 
-/// A client may have sent a write behind its sync, so the answer has to be out before that write is delivered.
+/// A client may have pipelined a write after its sync, so the sync response has to go out before that write is
+/// delivered.
 #[test]
 fn an_answer_to_a_sync_comes_before_what_was_committed_behind_it() {
     let mut script = Script::serving(used(3, 3));
@@ -497,7 +498,7 @@ fn silence_is_the_end_after_init_limit_and_later_after_sync_limit() {
     assert_eq!(script.pass(4_999), NONE);
     script.up(PacketKind::PING, z(2, 0));
     assert_eq!(script.pass(4_999), NONE);
-    // A long packet is on its way.
+    // A large packet is arriving.
     script.step(Input::Heard(UP));
     assert_eq!(script.pass(4_999), NONE);
     assert_eq!(script.pass(1), LOOKING);
@@ -565,7 +566,7 @@ fn a_promise_counts_though_the_log_has_outgrown_its_disk() {
     script.join(z(1, 3));
 }
 
-/// More of the log would take the space that the snapshot needs.
+/// More log entries would use up the space that the snapshot needs.
 #[test]
 fn a_log_that_has_outgrown_its_disk_takes_no_diff_of_a_new_leader() {
     let mut script = Script::new(config(1, members(3, 0)), used(3, 3));
@@ -580,7 +581,7 @@ fn a_log_that_has_outgrown_its_disk_takes_no_diff_of_a_new_leader() {
     assert_eq!(out, ["9 <- ACKEPOCH -1 -1"]);
 }
 
-/// Server 1, which has the entries 1 to 5 and no space for more. It promised the epoch before.
+/// Server 1, with entries 1 to 5 and no space for more. It has already accepted the epoch.
 fn outgrown() -> Script {
     let mut durable = used(5, 2);
     durable.accepted_epoch = Epoch(2);
@@ -600,7 +601,7 @@ fn a_server_whose_log_has_outgrown_its_disk_gets_a_snapshot() {
     assert_eq!(script.up_proposal(z(2, 8))[0], "write snapshot 2.7");
 }
 
-/// Transactions may be committed thanks to this server. The leader may fail before it has sent them again.
+/// Commits may depend on this server's ACKs, and the leader may fail before it has resent those transactions.
 #[test]
 fn half_of_what_a_leader_sends_takes_nothing_from_a_log_that_has_outgrown_its_disk() {
     let mut script = outgrown();
@@ -647,7 +648,7 @@ fn a_server_that_may_have_lost_data_does_not_vote_with_a_history_that_has_a_hole
     assert_eq!(script.persist(), ["9 <- ACKEPOCH -1 0"]);
 }
 
-/// The server crashed after it had logged a transaction of an epoch, and before it wrote the epoch's own file.
+/// The server crashed after logging a transaction of an epoch, but before writing the epoch file.
 #[test]
 fn an_epoch_that_the_log_proves_is_entered_at_the_start() {
     let mut durable = used(3, 3);
@@ -779,7 +780,7 @@ fn a_configuration_with_another_leader_ends_the_role_and_names_the_next() {
     );
 }
 
-/// Seed 747918 of the simulated operator: the sender did not repeat its vote, because it kept hearing from others.
+/// Seed 747918 of the simulated operator: the sender did not resend its vote, because it kept hearing from others.
 #[test]
 fn the_vote_that_brings_a_newer_configuration_counts() {
     let mut script = Script::new(config(1, members(3, 0)), used(3, 3));

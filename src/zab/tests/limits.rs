@@ -1,12 +1,12 @@
-//! Limits that an operator sets for leaders, and for followers that serve observers. Learner N is at link N. Learners
-//! above 3 observe.
+//! Operator-configured limits for leaders, and for followers that serve observers. Learner N is on link N. Learners
+//! above 3 are observers.
 
 use super::script::*;
 use super::*;
 use crate::proto::quorum::PacketKind;
 
 const NONE: [&str; 0] = [];
-/// Also a learner that lacks nothing.
+/// Even a learner that is fully up to date.
 #[test]
 fn every_learner_gets_a_snapshot_where_that_is_asked_for() {
     let mut config = config(3, members(3, 1));
@@ -18,7 +18,7 @@ fn every_learner_gets_a_snapshot_where_that_is_asked_for() {
     assert_eq!(script.persist(), ["1 <- snapshot"]);
 }
 
-/// Server 3 leads and serves, with follower 1. One learner at a time may get a snapshot, and one a DIFF.
+/// Server 3 is the serving leader, with follower 1. One learner at a time may get a snapshot, and one a DIFF.
 fn limited() -> Script {
     let mut config = config(3, members(3, 3));
     config.snapshot_syncs_max = 1;
@@ -114,7 +114,7 @@ fn observers_that_came_before_the_epoch_are_limited_too() {
     assert!(is_there("5 close") && !is_there("4 close"), "{out:?}");
 }
 
-/// A leader that waits for epochs. The server `voter` looks for another leader after `after` milliseconds.
+/// A leader is waiting for epochs, and server `voter` goes back to LOOKING after `after` milliseconds.
 fn voter_looks(by: &[i64], voter: i64, max: Option<u64>, after: u64) -> (Vec<String>, u64) {
     let mut config = config(3, members(5, 0));
     config.epoch_wait_ms_max = max;
@@ -139,7 +139,7 @@ fn a_leader_whose_voter_looks_again_gives_up_when_it_waited_for_long() {
     );
 }
 
-/// Server 1 elects server 3, and then sends this vote. Returns how long server 3 goes on leading.
+/// Server 1 elects server 3, and then sends this vote. Returns how long server 3 keeps leading.
 fn leads_on_ms(leader: i64, round: i64, is_joined: bool) -> u64 {
     let mut script = Script::elected_with(config(3, members(3, 0)), used(3, 3), &[1]);
     let vote = Notification {
@@ -173,7 +173,7 @@ fn a_leader_whose_voter_takes_its_vote_back_does_not_wait_for_long() {
     assert_eq!(leads_on_ms(2, 1, true), long, "another voter has come");
 }
 
-/// Server 1 votes and cannot reach the quorum port, so it takes each vote back. Server 2 needs long to connect.
+/// Server 1 votes but cannot reach the quorum port, so it withdraws each vote. Server 2 is slow to connect.
 #[test]
 fn a_leader_that_gave_up_early_waits_longer_the_next_time() {
     let config = config(3, members(3, 0));
@@ -199,7 +199,7 @@ fn a_leader_that_gave_up_early_waits_longer_the_next_time() {
     }
 }
 
-/// A leader of Java goes on proposing after it has named its successor, so its log is the longer one.
+/// A Java leader keeps proposing after it has designated its successor, so its log is the longer one.
 #[test]
 fn a_leader_whose_voter_is_ahead_does_not_wait_for_long() {
     let leads_on_ms = |ahead: i64, is_joined: bool| {

@@ -67,7 +67,7 @@ pub(super) fn config(id: i64, committed: Membership) -> PeerConfig {
     }
 }
 
-/// The transaction of a new configuration, as it is sent.
+/// A reconfiguration transaction in wire format.
 pub(super) fn reconfig_txn(zxid: Zxid, config: &Membership) -> Txn {
     use crate::proto::txn::{SetDataTxn, TxnHeader};
     let header = TxnHeader {

@@ -1,4 +1,4 @@
-//! Rules for a follower that serves observers, one per test. The observer is server 4, at link 4.
+//! Rules for a follower that serves observers, one per test. The observer is server 4, on link 4.
 
 use super::script::*;
 use super::*;
@@ -6,7 +6,7 @@ use crate::proto::quorum::PacketKind;
 
 const NONE: [&str; 0] = [];
 
-/// Server 1 of three voters, which may serve observers. It has found out that server 2 leads.
+/// Server 1 of three voters, configured to serve observers. It has learned that server 2 is the leader.
 fn following(durable: Durable) -> Script {
     let mut config = config(1, members(3, 1));
     config.serves_observers = true;
@@ -107,7 +107,7 @@ fn what_is_committed_meanwhile_comes_behind_uptodate() {
     );
 }
 
-/// The original would leave these out, because they were proposed before it served observers.
+/// Java would skip these transactions, because they were proposed before the follower started serving observers.
 #[test]
 fn what_was_proposed_before_is_passed_on_when_it_can_be_read() {
     let mut script = following(used(3, 3));
@@ -271,7 +271,7 @@ fn a_configuration_in_force_is_passed_on_as_one() {
     );
 }
 
-/// NEWLEADER told it the old configuration, and the packets after UPTODATE do not change that.
+/// The observer got the old configuration in NEWLEADER, and the packets after UPTODATE do not change that.
 #[test]
 fn an_observer_that_joins_while_the_members_change_comes_again() {
     let mut script = master();
@@ -281,7 +281,7 @@ fn an_observer_that_joins_while_the_members_change_comes_again() {
     assert!(out.contains(&"4 close".to_owned()), "{out:?}");
 }
 
-/// Java's observers put the configuration of NEWLEADER in force, and tell voters of it in the next election.
+/// Java observers activate the configuration in NEWLEADER, and pass it to voters in the next election.
 #[test]
 fn an_observer_that_joins_is_not_told_members_that_are_only_proposed() {
     let mut script = master();

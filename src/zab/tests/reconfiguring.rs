@@ -1,11 +1,11 @@
-//! Rules for a leader that changes the members, one per test. Learner N is at link N.
+//! Rules for a leader during reconfiguration, one per test. Learner N is on link N.
 
 use super::leading::NONE;
 use super::script::*;
 use super::*;
 use crate::proto::quorum::PacketKind;
 
-/// A leader that has proposed to add the voters 4 and 5 as 2.1, and 2.2 behind that.
+/// A leader that has proposed adding voters 4 and 5 as 2.1, followed by 2.2.
 fn growing() -> Script {
     let mut script = Script::leading_two(used(3, 3));
     for id in [4, 5] {
@@ -51,7 +51,7 @@ fn a_reconfiguration_needs_quorums_of_both_configurations() {
     assert_eq!(out.last().map(String::as_str), Some("deliver 2.2"));
 }
 
-/// The same when the change is committed, and only the leader and the new voters have 2.2.
+/// The same after the reconfiguration has committed. Only the leader and the new voters have 2.2.
 fn grown() -> Script {
     let mut script = growing();
     script.from(1, PacketKind::ACK, z(2, 1));
@@ -63,7 +63,7 @@ fn grown() -> Script {
     script
 }
 
-/// If the leader died before its commit arrives, one of the old members would be elected, and 2.2 would be cut.
+/// If the leader died before its commit arrived, an old member would be elected, and 2.2 would be truncated.
 #[test]
 fn what_was_proposed_during_a_reconfiguration_needs_the_old_members_as_well() {
     let out = grown().from(2, PacketKind::ACK, z(2, 2));
@@ -80,7 +80,8 @@ fn new_members_that_acknowledge_a_later_proposal_do_not_need_the_old_ones() {
     assert_eq!(out.last().map(String::as_str), Some("deliver 2.3"));
 }
 
-/// A follower that becomes an observer leaves at the commit, and never acknowledges what was on its way to the disk.
+/// A follower that becomes an observer disconnects at the commit, and never acknowledges the writes that were in
+/// flight.
 #[test]
 fn an_old_member_that_comes_back_with_the_new_configuration_is_not_waited_for() {
     let delivers = |serverid, config_version| {
@@ -101,7 +102,7 @@ fn an_old_member_that_comes_back_with_the_new_configuration_is_not_waited_for() 
     assert!(!delivers(6, z(2, 1).0), "it is no old member");
 }
 
-/// Old members that observe through a follower never come back to the leader.
+/// Old members that observe through a follower never reconnect to the leader.
 #[test]
 fn a_leader_that_waits_for_old_members_asks_for_a_later_proposal() {
     let asks = |mut script: Script| {
@@ -137,7 +138,8 @@ fn a_leader_does_not_wait_for_ever_for_old_members_that_are_gone() {
     assert!(!looks(script), "nothing waits for them");
 }
 
-/// The followers go to the next leader at once. But a client that removed this server here still waits for its answer.
+/// The followers switch to the next leader immediately. But a local client that removed this server still waits for its
+/// response.
 #[test]
 fn who_hands_over_leaves_when_it_has_applied_what_the_others_committed() {
     let mut script = Script::leading_two(used(3, 3));
@@ -171,7 +173,7 @@ fn who_is_synced_is_told_when_it_changes() {
     assert_eq!(left, [[ServerId(2)]]);
 }
 
-/// Seed 3079 of the simulated operator: UPTODATE made a joining server use a configuration that no quorum had yet.
+/// Seed 3079 of the simulated operator: UPTODATE made a joining server activate a configuration that no quorum had yet.
 #[test]
 fn who_joins_during_a_reconfiguration_is_told_the_members_in_force() {
     let mut script = Script::leading_two(used(3, 3));
@@ -193,8 +195,8 @@ fn who_joins_during_a_reconfiguration_is_told_the_members_in_force() {
     assert_eq!(told.unwrap(), in_force.to_string());
 }
 
-/// Seed 429 of the simulated operator: the proposed configuration needs the vote of a server that observes until it is
-/// in force.
+/// Seed 429 of the simulated operator: the proposed configuration needs the vote of a server that is an observer until
+/// the configuration is active.
 #[test]
 fn an_observer_that_is_to_vote_counts_when_the_new_members_are_needed() {
     let mut config = config(3, members(3, 1));

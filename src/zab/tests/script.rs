@@ -9,7 +9,7 @@ pub(super) const UP: LinkId = LinkId(9);
 pub(super) struct Script {
     pub(super) peer: Peer,
     pub(super) now: Timestamp,
-    /// Writes that are not finished yet.
+    /// Writes in flight.
     pub(super) writes: Vec<Mark>,
 }
 
@@ -64,7 +64,7 @@ impl Script {
         Script { peer, now, writes }
     }
 
-    /// Server 1 of three, which has found out that server 2 leads.
+    /// Server 1 of three, which has learned that server 2 is the leader.
     pub(super) fn following(durable: Durable) -> Script {
         let mut script = Script::new(config(1, members(3, 0)), durable);
         script.find_leader();
@@ -101,7 +101,7 @@ impl Script {
         self.persist_all();
     }
 
-    /// A follower that serves in epoch 2, after a DIFF without transactions.
+    /// A follower serving in epoch 2, after an empty DIFF.
     pub(super) fn serving(durable: Durable) -> Script {
         let last = durable.log.last();
         let mut script = Script::asking(durable, 2);
@@ -142,7 +142,7 @@ impl Script {
         script
     }
 
-    /// A leader that serves in the epoch after the accepted one. Followers 1 and 2 are at links 1 and 2.
+    /// A leader serving in the epoch after the accepted one. Followers 1 and 2 are on links 1 and 2.
     pub(super) fn leading_two(durable: Durable) -> Script {
         let (last, current) = (durable.log.last(), durable.current_epoch.0);
         let mut script = Script::leading(durable);

@@ -1,7 +1,8 @@
-//! A super user's session on one server: shows the whole tree, empties it, and brings two servers level.
+//! A superuser session on one server: dumps the tree, empties the tree, and aligns two servers.
 //!
-//! Two servers are level when the next script sees the same zxid and the same counters of the nodes that cannot be
-//! deleted. After a difference they are not; instead of starting both anew, the one behind is moved forward.
+//! Two servers are aligned when the next script sees the same zxid, and the same counters on the znodes that cannot be
+//! deleted. A difference leaves the servers misaligned. Instead of restarting both, the lagging server is moved
+//! forward.
 
 use crate::connection::{Connection, Incoming};
 use crate::reply::{Cursor, Header, View, header};
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 
 pub const RESERVED: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
 const SUPER: &[u8] = b"super:test";
-/// Requests in one write.
+/// Requests per socket write.
 const BURST: usize = 200;
 
 pub struct Admin {
@@ -21,7 +22,7 @@ pub struct Admin {
     pub zxid: i64,
 }
 
-/// What cannot be set back on a reserved node.
+/// The stat fields of a reserved znode that cannot be reset.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Counters {
     mzxid: i64,
@@ -71,7 +72,7 @@ impl Admin {
         Ok(admin)
     }
 
-    /// Sends the requests in bursts; the replies in order.
+    /// Sends the requests in bursts, and returns the responses in order.
     pub fn call(&mut self, requests: &[Request]) -> Result<Vec<(Header, Vec<u8>)>> {
         let mut replies = Vec::new();
         for burst in requests.chunks(BURST) {
@@ -137,7 +138,7 @@ impl Admin {
         }
     }
 
-    /// A line for each node: data, stat and ACL.
+    /// Dumps the data, stat and ACL of each znode as text.
     pub fn dump(&mut self, view: &mut View) -> Result<Vec<(String, String)>> {
         let paths = self.paths()?;
         let requests: Vec<Request> = paths
@@ -180,7 +181,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Moves the counters of the reserved nodes up to those of the other server.
+    /// Advances the counters of the reserved znodes to match the other server.
     fn forward(&mut self, own: &[Counters], other: &[Counters]) -> Result<()> {
         let mut requests = Vec::new();
         for (path, (own, other)) in RESERVED.iter().zip(own.iter().zip(other)) {
@@ -204,7 +205,7 @@ impl Admin {
         self.call(&requests).map(|_| ())
     }
 
-    /// Gives the first `count` reserved nodes the data, the ACL and the zxids that scripts begin with.
+    /// Gives the first `count` reserved znodes the data, ACL and zxids that scripts start with.
     fn touch(&mut self, count: usize) -> Result<()> {
         let mut requests = Vec::new();
         for (i, path) in RESERVED.iter().enumerate().take(count) {
@@ -254,13 +255,13 @@ impl Admin {
     }
 }
 
-/// Without its epoch: how often two ensembles have elected somebody is nothing that scripts see.
+/// Strips the epoch: scripts do not observe how many elections each ensemble has held.
 fn counter(zxid: i64) -> i64 {
     zxid & 0xffff_ffff
 }
 
-/// Empties both trees and makes both servers equal in all that a script can see. Returns their zxids, which differ in the
-/// epoch alone.
+/// Empties both trees and makes the servers equal in everything that a script can observe. Returns their zxids, which
+/// differ only in the epoch.
 pub fn level(left: &mut Admin, right: &mut Admin) -> Result<(i64, i64)> {
     let emptied = |admin: &mut Admin| {
         admin.wipe()?;
@@ -278,7 +279,7 @@ pub fn level(left: &mut Admin, right: &mut Admin) -> Result<(i64, i64)> {
     let nothing = Request::new(2, vec![Field::str("/nothing/here"), Field::Int(-1)]);
     let lagging = if ahead > 0 { &mut *left } else { &mut *right };
     lagging.call(&vec![nothing; behind])?;
-    // The configuration's node stays as it is born until a script has changed it.
+    // The config znode keeps its initial state until a script has changed it.
     let born = |c: &Counters| c.mzxid == 0 && c.aversion == -1 && c.pzxid == 0;
     let count = if born(&a[3]) && born(&b[3]) { 3 } else { 4 };
     let new_counters = |admin: &mut Admin| {
@@ -296,7 +297,7 @@ pub fn level(left: &mut Admin, right: &mut Admin) -> Result<(i64, i64)> {
     Ok((left.zxid, right.zxid))
 }
 
-/// The same on both servers, at the same time.
+/// Runs one closure on each server, concurrently.
 fn both<T: Send>(
     left: &mut Admin,
     right: &mut Admin,

@@ -1,16 +1,16 @@
-//! Two transcripts of one script: where they part first.
+//! Finds the first difference between two transcripts of the same script.
 
 use crate::play::{Entry, Transcript};
 use std::collections::BTreeSet;
 
 #[derive(Clone, Debug)]
 pub struct Difference {
-    /// The same for differences that presumably have the same cause.
+    /// Equal for differences that probably have the same cause.
     pub signature: String,
     pub report: String,
 }
 
-/// Differences whose signature contains a text of `ignored` do not count.
+/// Skips differences with a signature that contains any string in `ignored`.
 pub fn compare(left: &Transcript, right: &Transcript, ignored: &[String]) -> Option<Difference> {
     for (step, (l, r)) in left.steps.iter().zip(&right.steps).enumerate() {
         for i in 0..l.len().max(r.len()) {

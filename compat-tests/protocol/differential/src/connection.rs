@@ -1,4 +1,4 @@
-//! One TCP connection to a server: frames in, frames out.
+//! A framed TCP connection to a server.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -9,14 +9,14 @@ pub struct Connection {
     input: Vec<u8>,
     start: usize,
     pub next_xid: i32,
-    /// The client has read ClickHouse Keeper's flags from the model.
+    /// The client has read ClickHouse Keeper's feature flags from the model.
     pub knows_flags: bool,
 }
 
 pub enum Incoming {
     Frame(Vec<u8>),
     Closed,
-    /// Nothing came for too long.
+    /// The read timed out.
     Silence,
 }
 
@@ -33,12 +33,12 @@ impl Connection {
         })
     }
 
-    /// An error is not reported: what the server did is seen by reading.
+    /// Ignores errors: the next read shows what the server did.
     pub fn send(&mut self, bytes: &[u8]) {
         let _ = self.stream.write_all(bytes);
     }
 
-    /// These frames are received next.
+    /// Queues frames to be received before any other input.
     pub fn put_back(&mut self, frames: Vec<u8>) {
         self.input.splice(self.start..self.start, frames);
     }

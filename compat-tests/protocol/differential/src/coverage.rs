@@ -1,4 +1,4 @@
-//! Which operation was answered with which code, how often; and what must have been seen.
+//! Counts responses by operation and error code, and reports required combinations that never occurred.
 
 use crate::keeper;
 use crate::play::Transcript;
@@ -12,11 +12,11 @@ pub struct Coverage {
     notifications: BTreeMap<String, u64>,
 }
 
-/// Never sent: what Java does with them is a defect.
+/// Never sent, because Java's handling of these operations is a defect.
 const NOT_SENT: [i32; 2] = [20, -10];
-/// A standalone server reconfigures nothing, and `check` exists only within multi.
+/// A standalone server rejects reconfig, and `check` is only valid inside a multi.
 const NEVER_SUCCEEDS: [i32; 2] = [16, 13];
-/// Nothing in their requests can be wrong.
+/// These requests have no arguments that can be invalid.
 const NEVER_FAILS: [i32; 4] = [11, 102, 107, -11];
 const ERROR_CODES: [i32; 14] = [
     -2, -5, -6, -8, -101, -102, -103, -108, -110, -111, -114, -115, -121, -123,
@@ -64,7 +64,7 @@ impl Coverage {
         println!("{:<32} {}", "notifications", kinds.join(", "));
     }
 
-    /// What should have been seen but was not.
+    /// Lists the expected outcomes that never occurred.
     pub fn gaps(&self, covers: Covers) -> Vec<String> {
         match covers {
             Covers::Protocol => [
@@ -103,7 +103,7 @@ impl Coverage {
         for op in ops {
             let name = format!("{} in multi", op_name(op));
             let seen = self.counts.get(&name);
-            // A tryRemove seldom fails for anything but its arguments.
+            // A tryRemove rarely fails except on bad arguments.
             let below = if op == 505 { -2 } else { -100 };
             if !seen.is_some_and(|s| s.contains_key(&0) && s.keys().any(|c| *c < below)) {
                 gaps.push(format!("{name} needs successes and failures"));

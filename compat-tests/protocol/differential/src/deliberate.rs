@@ -1,7 +1,8 @@
-//! Where Ferrokeeper differs from the Java server on purpose, or where the Java server has no fixed answer: the whole list.
+//! The complete list of cases where Ferrokeeper deliberately differs from the Java server, or where the Java server is
+//! nondeterministic.
 //!
-//! Most of it is what a client must not be able to do to a server. Such requests are not sent in the comparison
-//! (`avoided`); what Ferrokeeper does with them is asserted against Ferrokeeper alone (`--defects`).
+//! Most cases are harm that a client must not be able to do to a server. Such requests are left out of the comparison
+//! (`avoided`), and are tested against Ferrokeeper alone (`--defects`).
 
 use crate::reply::Cursor;
 use crate::request::{Field, Request};
@@ -98,12 +99,12 @@ pub const LIST: &[Deliberate] = &[
     },
 ];
 
-/// True for an answer of which only the header is compared.
+/// Whether only the header of this response is compared.
 pub fn body_is_ignored(op: i32, err: i32) -> bool {
     matches!((op, err), (22, -5 | -8))
 }
 
-/// Entries as `perms:"scheme":"id"`.
+/// Sorts adjacent digest entries with equal permissions. Entries have the form `perms:"scheme":"id"`.
 pub fn sort_expanded_auth(entries: &mut [String]) {
     let key = |e: &str| {
         e.split_once(":\"digest\":")
@@ -114,7 +115,7 @@ pub fn sort_expanded_auth(entries: &mut [String]) {
     }
 }
 
-/// The name of the difference that forbids sending this request.
+/// The name of the deliberate difference that forbids sending this request, if any.
 pub fn avoided(request: &Request) -> Option<&'static str> {
     if request.op == -10 {
         return Some("internal-opcodes");
@@ -135,14 +136,14 @@ pub fn avoided(request: &Request) -> Option<&'static str> {
     None
 }
 
-/// "undecodable-write".
+/// Whether this request triggers the difference "undecodable-write".
 pub fn stops_followers(request: &Request) -> bool {
     let frame = request.frame(0, 0);
     let mut c = Cursor { rest: &frame[12..] };
     decoded(request.op, &mut c).is_none()
 }
 
-/// Reads the record of a write.
+/// Decodes the record of a write request.
 fn decoded(op: i32, c: &mut Cursor<'_>) -> Option<()> {
     match op {
         1 | 15 | 19 => created(c),
@@ -174,7 +175,7 @@ fn decoded(op: i32, c: &mut Cursor<'_>) -> Option<()> {
     }
 }
 
-/// The fields that every kind of create begins with.
+/// Decodes the fields that all create requests begin with.
 fn created(c: &mut Cursor<'_>) -> Option<()> {
     c.buffer()
         .and_then(|_| c.buffer())
@@ -183,7 +184,7 @@ fn created(c: &mut Cursor<'_>) -> Option<()> {
         .map(drop)
 }
 
-/// Where in a write a request may stand.
+/// Where a request may appear in a pipelined burst (one socket write).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Place {
     Anywhere,
@@ -194,7 +195,7 @@ pub enum Place {
 
 pub fn place(request: &Request) -> Place {
     match request.op {
-        // A refused auth closes the connection while later requests are unread.
+        // A rejected auth closes the connection while later requests are still unread.
         100 if request.cut == 0 => match request.fields.as_slice() {
             [_, Field::Str(scheme), Field::Buf(_)] if scheme == b"digest" || scheme == b"ip" => {
                 Place::First
@@ -218,7 +219,7 @@ fn makes_ephemeral_container(request: &Request) -> bool {
     }
 }
 
-/// Longer than jute.maxbuffer's default, without the length in front.
+/// Whether the request, without the length prefix, exceeds the default `jute.maxbuffer`.
 fn is_too_long(request: &Request) -> bool {
     request.frame(0, 0).len() - 4 > 0xF_FFFF
 }

@@ -1,4 +1,5 @@
-//! A script from a seed: mostly sensible requests on few paths, so that they meet, and every kind of bad argument.
+//! Generates a script from a seed: mostly valid requests on a few paths, so that they conflict, plus every kind of bad
+//! argument.
 
 use crate::deliberate::{Place, avoided, place, stops_followers};
 use crate::profile::Profile;
@@ -10,7 +11,7 @@ const STEPS: usize = 44;
 const CLIENTS: usize = 4;
 const BURST_MAX: usize = 22;
 
-/// Few names, so that operations meet on the same nodes.
+/// Few paths, so that operations hit the same znodes.
 const PATHS: &[&str] = &[
     "/d",
     "/d/a",
@@ -33,7 +34,7 @@ const PATHS: &[&str] = &[
     "/d/q/y",
     "/f",
 ];
-/// They exist from the beginning, unless deleted.
+/// Created at the start of every script.
 const BASE: &[&str] = &[
     "/d", "/e", "/d/a", "/d/b", "/d/q", "/d/c", "/d/a/x", "/d/q/x", "/d/t",
 ];
@@ -350,7 +351,7 @@ impl Generator {
         }
     }
 
-    /// First frames that are not handshakes, or hardly.
+    /// First frames that are invalid or barely valid handshakes.
     fn odd_hello(&mut self) -> Vec<u8> {
         let mut whole = vec![0; 12];
         whole.extend_from_slice(&100_000i32.to_be_bytes());
@@ -362,7 +363,7 @@ impl Generator {
             2 => whole.extend_from_slice(&[0x7f, 0xff, 0xff, 0xff]),
             3 => whole.extend_from_slice(&[0xff, 0xff, 0xff, 0xfe]),
             4 => {
-                // Bytes after the last field.
+                // Trailing bytes after the last field.
                 whole.extend_from_slice(&[0, 0, 0, 0, 0, 1, 2, 3]);
             }
             5 => {
@@ -375,7 +376,7 @@ impl Generator {
         crate::request::framed(&whole)
     }
 
-    /// Bytes after which a server closes an established connection.
+    /// Bytes that make a server close an established connection.
     fn refused_bytes(&mut self) -> Vec<u8> {
         match self.rng.below(6) {
             0 => vec![0xff, 0xff, 0xff, 0xff],
@@ -383,7 +384,7 @@ impl Generator {
             2 => i32::MAX.to_be_bytes().to_vec(),
             3 => b"ruok".to_vec(),
             4 => crate::request::framed(&vec![0; self.rng.below(8)]),
-            // A second handshake: read as a request with operation 0.
+            // A second handshake, which is parsed as a request with opcode 0.
             _ => crate::request::framed(&[0; 45]),
         }
     }
@@ -417,7 +418,7 @@ impl Generator {
                 Place::Alone => return vec![request],
             }
         }
-        // Two requests that must begin a write: the first of them does.
+        // If several requests must come first in the burst, keeps only the first.
         let mut seen = false;
         burst.retain(|r| {
             let first = place(r) == Place::First;
@@ -437,7 +438,7 @@ impl Generator {
                     .fields
                     .push(Field::Raw(vec![0xab; self.rng.below(9) + 1])),
                 _ => {
-                    // A length that promises more than there is, or nothing that can be.
+                    // A length that exceeds the remaining bytes, or is invalid.
                     let length = self
                         .rng
                         .one_of(&[-2i32, i32::MIN, i32::MAX, 0x10_0000, 500]);
@@ -675,7 +676,7 @@ impl Generator {
                 ),
             })
             .collect();
-        // Operations that succeed together are rare among random ones.
+        // Random operations rarely all succeed, so sometimes build a multi that can.
         if self.rng.chance(35) {
             let base = self.rng.pick(&["/d/m", "/d/a/m", "/e/m"]);
             subs = vec![create(
@@ -709,7 +710,7 @@ impl Generator {
                 subs.push(ttl);
             }
         }
-        // `cut` and odd lengths belong to whole requests.
+        // `cut` and invalid lengths apply only to whole requests.
         Request::new(14, vec![Field::Multi(subs)])
     }
 
@@ -795,7 +796,7 @@ impl Generator {
         request
     }
 
-    /// Complete quotas on some paths, as tools set them.
+    /// Creates complete quotas on some paths, as tools do.
     fn quotas(&mut self) -> Vec<Request> {
         let text = |s: &str| Field::Buf(s.as_bytes().to_vec());
         let mut requests = Vec::new();
@@ -814,7 +815,7 @@ impl Generator {
         requests
     }
 
-    /// What setting, changing and removing a quota does, one request at a time.
+    /// A single request out of the sequences that set, change or remove a quota.
     fn quota_node(&mut self) -> Request {
         let node = format!("/zookeeper/quota{}", self.rng.pick(QUOTA_OF));
         let limits = format!("{node}/zookeeper_limits");
@@ -876,7 +877,7 @@ impl Generator {
     }
 }
 
-/// Requests after which the generator expects no connection.
+/// Whether the generator expects the connection to be closed after this request.
 fn closes(request: &Request) -> bool {
     place(request) == Place::Alone && request.op != 102 || request.op == -11
 }

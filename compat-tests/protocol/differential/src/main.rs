@@ -227,12 +227,12 @@ fn describe(difference: &Difference) -> String {
     format!("{}\n{}", difference.signature, difference.report)
 }
 
-/// For a loaded machine: a reply that is due later than this counts as missing.
+/// Generous enough for a loaded machine. A later response counts as missing.
 const PATIENT: Patience = Patience {
     reply: Duration::from_secs(30),
     close: Duration::from_secs(15),
 };
-/// While shrinking, missing replies are the rule.
+/// Shorter, because missing responses are common while shrinking.
 const IMPATIENT: Patience = Patience {
     reply: Duration::from_secs(3),
     close: Duration::from_secs(2),
@@ -284,7 +284,7 @@ impl Pair {
                 self.level()?
             }
         };
-        // In an ensemble the clients of each script go to other members than those of the last.
+        // In an ensemble, each script rotates the clients to different members.
         self.played += 1;
         let turn = self.played;
         let play = |server: &mut Server, base, has_model| {
@@ -328,7 +328,7 @@ impl Pair {
         })
     }
 
-    /// The zxids that the next script begins with.
+    /// Aligns both servers, and returns the zxids that the next script starts from.
     fn level(&mut self) -> Result<(i64, i64)> {
         admin::level(self.left.admin()?, self.right.admin()?)
     }

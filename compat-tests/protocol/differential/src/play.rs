@@ -1,11 +1,11 @@
-//! Plays a script on one server and writes down what came back.
+//! Plays a script on one server and records the responses.
 //!
-//! The clients act one after the other: a step's replies are awaited, then every connection is pinged, so that all
-//! notifications of the step have been received before the next one begins. What happens is therefore a function
-//! of the script and the server alone.
+//! The clients act one at a time: the player waits for a step's responses and then pings every connection, so that all
+//! notifications of the step arrive before the next step. The transcript therefore depends only on the script and the
+//! server.
 //!
-//! In an ensemble each client stays with a member of its own. There a step ends when all members have applied what any of
-//! them has shown.
+//! In an ensemble each client stays on its own member, and a step ends when all members have applied the highest zxid
+//! that any member has reported.
 
 use crate::admin::Admin;
 use crate::connection::{Connection, Incoming};
@@ -21,29 +21,29 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub struct Entry {
     pub client: usize,
-    /// What was asked, for the reader of a difference.
+    /// The request, for display in a difference report.
     pub cause: String,
     /// The operation, for grouping differences.
     pub op: String,
-    /// What is compared.
+    /// The text that is compared.
     pub text: String,
     pub outcomes: Vec<Outcome>,
     notification_zxid: Option<i64>,
 }
 
-/// What happened in each step; the steps after the script's own are the closing of all sessions and dumps of the tree.
+/// The entries of each step. The script's steps are followed by steps that close all sessions and dump the tree.
 pub struct Transcript {
     pub steps: Vec<Vec<Entry>>,
 }
 
-/// How long to wait for what must come.
+/// Timeouts for expected responses and disconnects.
 #[derive(Clone, Copy)]
 pub struct Patience {
     pub reply: Duration,
     pub close: Duration,
 }
 
-/// Its number and password.
+/// Session id and password.
 type Session = (i64, Vec<u8>);
 
 #[derive(Default)]
@@ -53,18 +53,18 @@ struct Client {
 }
 
 pub struct Player<'a> {
-    /// The clients' servers, in turn.
+    /// The servers, assigned to clients round-robin.
     addresses: Vec<SocketAddr>,
     admins: &'a mut [Admin],
-    /// The greatest zxid that any answer has shown.
+    /// The highest zxid in any response.
     seen: i64,
     view: View,
     clients: Vec<Client>,
     patience: Patience,
     entries: Vec<Entry>,
-    /// Sessions that a client left behind for another one. They would expire while a later script runs.
+    /// Sessions that a client abandoned for a new one. Unless closed, they would expire during a later script.
     left_behind: Vec<(usize, Session)>,
-    /// Zxids of sessions' ends in this step: their ephemerals go in no particular order.
+    /// Zxids of the session closes in this step. Their ephemerals are deleted in no particular order.
     closings: Vec<i64>,
     has_model: bool,
 }
@@ -90,7 +90,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Whether the model of ClickHouse Keeper's extensions stands between the clients and the server.
+    /// Sets whether the model of ClickHouse Keeper's extensions sits between the clients and the server.
     pub fn with_model(self, has_model: bool) -> Self {
         Player { has_model, ..self }
     }
@@ -138,7 +138,7 @@ impl<'a> Player<'a> {
                     self.replies(client, connection, requests);
                 }
             }
-            // What a wrong password does to a live connection is a deliberate difference.
+            // The effect of a wrong password on a live connection is a deliberate difference.
             Action::Reconnect(_, Password::Wrong | Password::Empty) if connected => {
                 self.note(client, "step", "", "impossible".into());
             }
@@ -270,7 +270,7 @@ impl<'a> Player<'a> {
                 Incoming::Closed => {
                     return self.note(client, &op_name(request.op), &cause, "closed".into());
                 }
-                // The following replies could not be told apart from this one, were it only late.
+                // Stop here: if this response were merely late, it could not be told apart from the following ones.
                 Incoming::Silence => {
                     return self.note(client, &op_name(request.op), &cause, "silence".into());
                 }
@@ -279,7 +279,7 @@ impl<'a> Player<'a> {
         self.clients[client].connection = Some(connection);
     }
 
-    /// True if the server has to close the connection now.
+    /// Records a response. Returns true if the server must now close the connection.
     fn reply(&mut self, client: usize, request: &Request, cause: &str, frame: &[u8]) -> bool {
         let Some((h, body)) = header(frame) else {
             self.note(client, &op_name(request.op), cause, raw(frame));
@@ -304,7 +304,7 @@ impl<'a> Player<'a> {
         request.op == -11 || matches!(h.err, -115 | -124) || (h.err == -6 && h.zxid == -1)
     }
 
-    /// The next frame that is not a notification; notifications are written down on the way.
+    /// Returns the next frame that is not a notification, and records the notifications before that frame.
     fn await_reply(&mut self, client: usize, connection: &mut Connection) -> Incoming {
         loop {
             match connection.receive(self.patience.reply) {
@@ -327,14 +327,14 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Reads the connection to its end.
+    /// Reads until the server closes the connection.
     fn await_close(&mut self, client: usize, mut connection: Connection, cause: &str) {
         loop {
             match connection.receive(self.patience.close) {
                 Incoming::Closed => return self.note(client, cause, "", "closed".into()),
                 Incoming::Silence => {
                     self.note(client, cause, "", "left open".into());
-                    // The rest of the script needs the client where the other server has none.
+                    // Drop the connection, so that the script continues as on a server that closed it.
                     return;
                 }
                 Incoming::Frame(frame) => match header(&frame) {
@@ -348,7 +348,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Until all members have what any of them has shown.
+    /// Waits until all members have applied the highest zxid seen.
     fn await_members(&mut self) -> Result<()> {
         if self.admins.len() > 1 {
             for admin in self.admins.iter_mut() {
@@ -358,15 +358,16 @@ impl<'a> Player<'a> {
         Ok(())
     }
 
-    /// The barrier, and the order of what has none.
+    /// Waits for the step's notifications, and sorts the entries that have no defined order.
     fn finish_step(&mut self) -> Result<Vec<Entry>> {
         if self.admins.len() > 1 {
-            // What each client's member has come to, a new session's transaction included; then all of it everywhere.
+            // Learn the zxid of each client's member, which includes a new session's transaction. Then wait for all
+            // members to catch up.
             self.ping_all(false);
             self.await_members()?;
         }
         self.ping_all(true);
-        // Stable: the order within a connection stays.
+        // The sort is stable, so the order within a connection is kept.
         self.entries.sort_by_key(|e| e.client);
         let closings = std::mem::take(&mut self.closings);
         for run in self
@@ -383,7 +384,7 @@ impl<'a> Player<'a> {
         Ok(std::mem::take(&mut self.entries))
     }
 
-    /// Reads everything that was sent to the clients until now.
+    /// Reads everything that has been sent to the clients so far.
     fn ping_all(&mut self, shown: bool) {
         let ping = Request::new(11, vec![]).frame(-2, 0);
         for client in &mut self.clients {
@@ -422,7 +423,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Every session is closed by its client, so that none expires while a later script runs.
+    /// Closes the client's session, so that no session expires during a later script.
     fn close_session(&mut self, client: usize) {
         if self.clients[client].session.is_none() {
             return;

@@ -3,9 +3,9 @@
 #[derive(Clone, Copy)]
 pub struct Profile {
     pub name: &'static str,
-    /// Lines of zoo.cfg; both servers get the same.
+    /// Lines of zoo.cfg, the same for both servers.
     pub lines: &'static [&'static str],
-    /// Quotas are enforced: the usage that counts is the committed one, so writes are not pipelined.
+    /// Quotas are enforced. Java checks them against committed usage, so writes are not pipelined.
     pub enforces_quota: bool,
     pub covers: Covers,
     /// The servers are ensembles: requests that would make members diverge or stop are not sent.
@@ -17,14 +17,14 @@ pub struct Profile {
 /// What a long run of a configuration must have exercised; see `Coverage::gaps`.
 #[derive(Clone, Copy)]
 pub enum Covers {
-    /// Every operation, error code and notification type of ZooKeeper, but for quotas.
+    /// Every operation, error code and notification type of ZooKeeper, except for quotas.
     Protocol,
     Quotas,
     Extensions,
     Nothing,
 }
 
-/// No session may expire, and no container be cleaned up, at a moment that differs between two runs.
+/// Session expiry and container cleanup must not happen, because their timing would differ between two runs.
 pub const COMMON: &[&str] = &["minSessionTimeout=60000", "maxSessionTimeout=600000"];
 
 /// Properties that zoo.cfg cannot set.
@@ -82,7 +82,7 @@ const PROFILES: &[Profile] = &[
     },
 ];
 
-/// This would let scripts change who the members are.
+/// Omitted for ensembles, where scripts could otherwise change the membership.
 const RECONFIG: &str = "reconfigEnabled=true";
 
 impl Profile {

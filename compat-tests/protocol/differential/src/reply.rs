@@ -1,9 +1,10 @@
-//! Replies as text that can be compared: every field is shown, except what may differ between two servers.
+//! Renders responses as comparable text. Every field is shown, and values that may differ between servers are
+//! normalized:
 //!
-//! * zxids are shown relative to the beginning of the script (both servers are level then),
-//! * session ids by the order in which the sessions were opened, passwords by whether they belong to the id,
-//! * times by whether they are consistent: one transaction has one time,
-//! * lists without an order are sorted.
+//! * zxids are relative to the start of the script (when both servers are aligned),
+//! * session ids are numbered in opening order, and passwords are shown by whether they match the id,
+//! * timestamps are shown by whether they are consistent: one transaction has one timestamp,
+//! * unordered lists are sorted.
 //!
 //! A body that cannot be decoded completely is shown in hexadecimal, so no byte escapes the comparison.
 
@@ -13,7 +14,7 @@ use crate::script::{escape, hex};
 use std::collections::HashMap;
 use std::fmt::Write;
 
-/// What one server has shown so far in one script.
+/// The sessions and timestamps that one server has reported so far in one script.
 pub struct View {
     pub zxid_base: i64,
     sessions: Vec<i64>,
@@ -63,9 +64,9 @@ impl View {
         }
     }
 
-    /// The time of a transaction: its value is not comparable, that it is always the same one is.
+    /// Renders a transaction's timestamp. The value is not comparable, but must be the same every time.
     fn time(&mut self, zxid: i64, time: i64) -> &'static str {
-        // Of no transaction: members write the node of the configuration by themselves, at times of their own.
+        // Not from a transaction: each member writes the config znode locally, with its own timestamp.
         if zxid & 0xffff_ffff == 0 && time != 0 {
             return "its own";
         }
@@ -94,7 +95,7 @@ impl View {
         )
     }
 
-    /// The body of the reply to `request`, and what to count.
+    /// Renders the body of the response to `request`, and returns the outcomes for the coverage table.
     pub fn body(&mut self, request: &Request, err: i32, body: &[u8]) -> (String, Vec<Outcome>) {
         let mut outcomes = vec![(op_name(request.op), err)];
         if err != 0 {
@@ -150,7 +151,7 @@ impl View {
         None
     }
 
-    /// The success body of an operation (or of a multi result of that type).
+    /// Renders the body of a successful operation, or of a multi result of that type.
     fn record(&mut self, op: i32, request: Option<&Request>, c: &mut Cursor) -> Option<String> {
         Some(match op {
             1 | 502 => format!("path={}", c.string()?),
@@ -171,7 +172,7 @@ impl View {
         })
     }
 
-    /// A list with Stats and data: each child with its own.
+    /// Renders a listWithStatsAndData response, pairing each child with its Stat and data.
     fn children(&mut self, c: &mut Cursor) -> Option<String> {
         let mut children = c.vector(|c| Some(format!("name={}", c.string()?)))??;
         let parent = self.stat(c)?;
@@ -205,7 +206,7 @@ impl View {
         ))
     }
 
-    /// The answer to a handshake: its text, and session id and password where a session was granted.
+    /// Renders a handshake response. Also returns the session id and password if a session was granted.
     pub fn hello(&mut self, body: &[u8]) -> (String, Option<(i64, Vec<u8>)>) {
         let mut c = Cursor { rest: body };
         let decoded = (|| {
@@ -238,7 +239,7 @@ impl View {
     }
 }
 
-/// The password that belongs to a session id: four outputs of the generator of java.util.Random.
+/// The password for a session id: four outputs of `java.util.Random`.
 pub fn password_of(session: i64) -> Vec<u8> {
     const MASK: u64 = (1 << 48) - 1;
     let mut state = ((session as u64 ^ 0xB341_5C00) ^ 0x5_DEEC_E66D) & MASK;
@@ -264,7 +265,7 @@ pub fn raw(bytes: &[u8]) -> String {
     format!("raw={}", hex(bytes))
 }
 
-/// Data as text; long data by length and checksum.
+/// Renders data as text, or long data as length and checksum.
 fn shown(bytes: &[u8]) -> String {
     if bytes.len() <= 300 {
         return format!("\"{}\"", escape(bytes).replace(' ', "\\x20"));
@@ -275,7 +276,7 @@ fn shown(bytes: &[u8]) -> String {
     format!("{}bytes:{sum:x}", bytes.len())
 }
 
-/// A reader of wire fields; `None` is "not enough bytes" or an impossible value.
+/// A reader of wire fields. `None` means too few bytes or an invalid value.
 pub struct Cursor<'a> {
     pub rest: &'a [u8],
 }
@@ -350,7 +351,8 @@ impl<'a> Cursor<'a> {
         )
     }
 
-    /// A recursive list. Siblings have no order, so a list that reaches its limit may have any nodes of its last level.
+    /// Renders a listRecursive response. Siblings are unordered, so a list that hits the limit may contain any znodes
+    /// of its last level.
     fn descendants(&mut self, request: &Request) -> Option<String> {
         let mut paths = self.vector(Self::string)??;
         let depth = |path: &String| path.matches('/').count().to_string();
@@ -366,7 +368,7 @@ impl<'a> Cursor<'a> {
         ))
     }
 
-    /// The names of a children list as they are, for walking the tree.
+    /// The raw names of a children list, for walking the tree.
     pub fn names(&mut self) -> Option<Vec<Vec<u8>>> {
         self.vector(|c| Some(c.buffer()??.to_vec()))?
     }
@@ -389,7 +391,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// The configuration of an ensemble names its ports, which all have five digits.
+/// Masks the ports in an ensemble's configuration. All of them have five digits.
 fn without_ports(data: String) -> String {
     if !data.starts_with("\"server.") {
         return data;

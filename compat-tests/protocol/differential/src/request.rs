@@ -1,7 +1,7 @@
-//! A request as a list of wire fields, and its bytes.
+//! A request as a list of wire fields, and its encoding.
 //!
-//! It knows the layout of no record: the generator chooses the fields, right or wrong, so that a request
-//! with a missing, surplus or impossible field is as easy to say as a proper one.
+//! Knows no record layouts: the generator chooses the fields, valid or not, so a request with a missing, extra or
+//! invalid field is as easy to express as a valid one.
 
 /// Operation names and codes, in the order of the coverage table.
 pub const OPCODES: &[(&str, i32)] = &[
@@ -64,19 +64,19 @@ pub fn op_code(name: &str) -> Option<i32> {
 pub enum Field {
     Int(i32),
     Long(i64),
-    /// A zxid relative to the one at the beginning of the script.
+    /// A zxid relative to the zxid at the start of the script.
     Zxid(i64),
     Bool(bool),
     /// A string or buffer of length -1, or a vector of count -1: the same four bytes.
     Null,
     Str(Vec<u8>),
     Buf(Vec<u8>),
-    /// A buffer or string of so many times the letter `x`.
+    /// A buffer or string of this many `x` characters.
     Fill(usize),
     List(Vec<Field>),
     Acl(i32, Box<Field>, Box<Field>),
     Multi(Vec<Request>),
-    /// Bytes without a length in front.
+    /// Bytes without a length prefix.
     Raw(Vec<u8>),
 }
 
@@ -84,9 +84,9 @@ pub enum Field {
 pub struct Request {
     pub op: i32,
     pub fields: Vec<Field>,
-    /// Instead of the next number of the connection.
+    /// Overrides the connection's next xid.
     pub xid: Option<i32>,
-    /// So many bytes are missing at the end.
+    /// The number of bytes to drop from the end.
     pub cut: usize,
 }
 
@@ -100,7 +100,7 @@ impl Request {
         }
     }
 
-    /// The frame, its length in front.
+    /// Encodes the request as a length-prefixed frame.
     pub fn frame(&self, xid: i32, zxid_base: i64) -> Vec<u8> {
         let mut body = Vec::new();
         body.extend_from_slice(&xid.to_be_bytes());

@@ -1,4 +1,4 @@
-//! A script: what is done on which connection, in which order; its text form, which can be replayed.
+//! A script is a sequence of client actions. Scripts have a text form that can be replayed.
 
 use crate::request::{Field, Request, op_code, op_name};
 use anyhow::{Context, Result, bail, ensure};
@@ -12,38 +12,38 @@ pub struct Script {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// Which of the clients acts.
+    /// The index of the acting client.
     pub client: usize,
     pub action: Action,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// The handshake of a new session; nothing if the client is connected.
+    /// Sends the handshake for a new session. Does nothing if the client is connected.
     Connect(Hello),
-    /// The same with requests behind it in the same write.
+    /// Like `Connect`, with requests pipelined in the same socket write.
     ConnectSend(Hello, Vec<Request>),
-    /// The handshake with the client's last session, also while its connection lives.
+    /// Sends the handshake for the client's last session, even if that session still has a live connection.
     Reconnect(Hello, Password),
-    /// The connection is closed without a word.
+    /// Closes the connection without closing the session.
     Drop,
-    /// All requests in one write; the replies are awaited.
+    /// Sends all requests in one socket write, and waits for the responses.
     Send(Vec<Request>),
-    /// Bytes on the client's connection that the server has to refuse.
+    /// Sends bytes that the server must reject, on the client's connection.
     Raw(Vec<u8>),
-    /// Bytes as the first ones of a new connection.
+    /// Sends raw bytes instead of a handshake, on a new connection.
     RawHello(Vec<u8>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Hello {
     pub timeout: i32,
-    /// The form of old clients, without the last byte.
+    /// Omits the trailing read-only byte, as old clients do.
     pub legacy: bool,
     pub read_only: bool,
-    /// Relative to the zxid of the script's beginning, unless zero.
+    /// Relative to the zxid at the start of the script, unless zero.
     pub last_zxid: i64,
-    /// Bytes of the password of a new session; -1 is null.
+    /// The password length for a new session. -1 is null.
     pub passwd_len: i32,
 }
 
@@ -222,7 +222,7 @@ fn field_text(field: &Field) -> String {
     }
 }
 
-/// Printable ASCII as it is, everything else as `\xNN`, so that any bytes survive the way into a file and back.
+/// Keeps printable ASCII and writes everything else as `\xNN`, so that any bytes round-trip through a file.
 pub fn escape(bytes: &[u8]) -> String {
     let mut out = String::new();
     for &b in bytes {
@@ -252,7 +252,7 @@ fn unhex(text: &str) -> Result<Vec<u8>> {
         .collect()
 }
 
-/// A reader of the text form of requests.
+/// A parser for the text form of requests.
 struct Text<'a> {
     rest: &'a str,
 }

@@ -17,12 +17,12 @@ pub struct Server {
     child: Option<Child>,
     /// The client address of each member, the leader's first.
     addresses: Vec<SocketAddr>,
-    /// One on each member.
+    /// One superuser session per member.
     admins: Vec<Admin>,
 }
 
 impl Server {
-    /// Several kinds, separated by commas, are an ensemble.
+    /// A comma-separated `kind` starts an ensemble.
     pub fn start(
         kind: &str,
         launcher: &Path,
@@ -43,7 +43,7 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts a new server on empty directories, ending the earlier one.
+    /// Stops the previous server, and starts a new one with empty directories.
     pub fn restart(&mut self) -> Result<()> {
         self.stop();
         self.starts += 1;
@@ -80,7 +80,7 @@ impl Server {
         Ok(())
     }
 
-    /// At the leader.
+    /// The superuser session on the leader.
     pub fn admin(&mut self) -> Result<&mut Admin> {
         self.admins.first_mut().context("the server is not running")
     }
@@ -89,12 +89,12 @@ impl Server {
         &mut self.admins
     }
 
-    /// The leader's.
+    /// The leader's client address.
     pub fn address(&self) -> SocketAddr {
         self.addresses[0]
     }
 
-    /// Where the clients of a script find their servers: each at a member of its own, as far as there are any.
+    /// The addresses for a script's clients, rotated by `turn`. Each client gets its own member, if there are enough.
     pub fn addresses(&self, turn: u64) -> Vec<SocketAddr> {
         let mut addresses = self.addresses.clone();
         let members = addresses.len().max(1) as u64;
@@ -102,7 +102,7 @@ impl Server {
         addresses
     }
 
-    /// Fails if the process has ended by itself.
+    /// Fails if the process has exited on its own.
     pub fn check(&mut self) -> Result<()> {
         let Some(child) = &mut self.child else {
             anyhow::bail!("not running")
@@ -111,7 +111,7 @@ impl Server {
         Ok(())
     }
 
-    /// How many transactions carried a digest that differed from the tree's after they were applied.
+    /// How many transactions carried a digest that differed from the tree's digest after the transaction was applied.
     pub fn digest_mismatches(&self) -> Result<u64> {
         let counts = self.addresses.iter().map(digest_mismatches_at);
         Ok(counts.collect::<Result<Vec<u64>>>()?.iter().sum())

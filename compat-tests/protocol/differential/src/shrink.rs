@@ -1,4 +1,4 @@
-//! Makes a script that shows a difference as short as it gets (delta debugging: leave out parts, halves first).
+//! Minimizes a script that shows a difference, by delta debugging: removes chunks, starting with halves.
 
 use crate::request::{Field, Request};
 use crate::script::{Action, Script, Step};
@@ -28,7 +28,7 @@ fn without_parts<T: Clone>(
     let mut parts = split(script);
     let mut size = parts.len().div_ceil(2);
     while size > 0 {
-        // From the end: what comes after the difference goes at once.
+        // Work backwards, so that everything after the difference is removed first.
         let mut end = parts.len();
         while end > 0 && *left > 0 {
             let start = end.saturating_sub(size);
@@ -56,7 +56,7 @@ fn from_steps(script: &Script, steps: &[Step]) -> Script {
     }
 }
 
-/// Single requests, each with the number of the write it belongs to.
+/// Splits the script into single requests, each with the index of its step.
 fn units_of(script: &Script) -> Vec<(usize, Step)> {
     let mut units = Vec::new();
     for (i, step) in script.steps.iter().enumerate() {

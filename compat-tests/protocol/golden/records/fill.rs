@@ -1,13 +1,12 @@
-//! A serde format without bytes: it makes up the value of every field.
+//! A serde deserializer without input, which generates a value for every field.
 //!
-//! One implementation fills every record, so a new record needs no new code to be
-//! tested. Where the values come from is a [`Source`].
+//! One implementation fills every record, so testing a new record needs no new code. The values come from a [`Source`].
 
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error as _, SeqAccess, Visitor};
 
 type Error = serde::de::value::Error;
 
-/// Values for the field that is called `key`.
+/// Supplies values for the field named `key`.
 pub trait Source {
     fn bool(&mut self, key: &str) -> bool;
     fn int(&mut self, key: &str) -> i32;
@@ -18,7 +17,7 @@ pub trait Source {
     fn count(&mut self, key: &str) -> usize;
 }
 
-/// A record made of the values of `source`. `name` is the schema's name of it.
+/// Builds a record from the values of `source`. `name` is the record's name in the schema.
 pub fn record<T: Deserialize<'static>>(name: &str, source: &mut dyn Source) -> T {
     let filler = Filler {
         source,
@@ -30,9 +29,9 @@ pub fn record<T: Deserialize<'static>>(name: &str, source: &mut dyn Source) -> T
 
 struct Filler<'s> {
     source: &'s mut dyn Source,
-    /// Of the field, as the schema spells it.
+    /// The field's name in the schema.
     name: String,
-    /// Of the vector's element, empty outside of vectors.
+    /// The index of the vector element. Empty outside of vectors.
     index: String,
 }
 
@@ -42,7 +41,8 @@ impl Filler<'_> {
     }
 }
 
-/// `last_zxid_seen` is `lastZxidSeen` in the schema, and two names are keywords.
+/// Maps a field name to the schema's: `last_zxid_seen` is `lastZxidSeen`, and `op` and `kind` stand for the keyword
+/// `type`.
 fn schema_name(field: &str) -> String {
     if field == "op" || field == "kind" {
         return "type".to_owned();

@@ -1,4 +1,4 @@
-//! Every record has the bytes that the original gives it, and every number its name.
+//! Every record encodes to the same bytes as in Java, and every numeric code has the same name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -11,7 +11,7 @@ use crate::list::with_every_record;
 
 pub const GOLDEN: &str = include_str!("golden.txt");
 
-/// In the schema, but no operation reads or writes them.
+/// Records that are in the schema, but that no operation reads or writes.
 const UNUSED: [&str; 6] = [
     "GetMaxChildrenRequest",
     "GetMaxChildrenResponse",
@@ -39,10 +39,10 @@ pub fn hex(text: &str) -> Vec<u8> {
         .collect()
 }
 
-/// The values that `Golden.java` gives to its fields.
+/// The field values that `Golden.java` uses.
 pub struct Variant {
     pub name: &'static str,
-    /// A null vector was wanted where the record cannot tell it from an empty one.
+    /// The variant called for a null vector, but the record cannot distinguish null from empty.
     pub null_as_empty: bool,
 }
 
@@ -125,14 +125,14 @@ where
 fn every_record_has_the_bytes_of_the_original() {
     let golden: &'static BTreeMap<_, _> = Box::leak(Box::new(golden()));
     let mut seen: BTreeSet<&str> = UNUSED.into();
-    // It comes in pieces and without a frame, so it has a reader of its own: see `servers.rs`.
+    // A `QuorumPacket` is unframed and arrives incrementally, so it has its own decoder: see `servers.rs`.
     seen.insert("QuorumPacket");
     macro_rules! check_all {
         (() $($module:ident::$record:ident = $name:literal,)*) => {$(
             for variant in ["filled", "empty", "null"] {
                 match golden.get(&($name, variant)) {
                     Some(bytes) => check::<$module::$record>($name, variant, bytes),
-                    // Its string is never null.
+                    // This record's string is never null.
                     None if $name == "DeleteContainerRequest" && variant == "null" => {}
                     None => panic!("golden.txt has no line for {} {variant}", $name),
                 }
@@ -164,7 +164,7 @@ fn every_number_has_the_name_of_the_original() {
             .map(|words| (words[1].to_lowercase(), words[2].parse().unwrap()))
             .collect()
     }
-    // From 500 on they are ClickHouse Keeper's.
+    // Opcodes from 500 up are ClickHouse Keeper's.
     let java = OpCode::NAMED.iter().filter(|(code, _)| code.0 < 500);
     let java: Vec<_> = java.copied().collect();
     assert_eq!(ours(&java, |code| code.0), theirs("opcode"));

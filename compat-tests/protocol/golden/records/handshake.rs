@@ -1,4 +1,4 @@
-//! The handshake has a last byte that older clients neither send nor expect.
+//! The handshake has a trailing read-only byte that older clients neither send nor expect.
 
 use ferrokeeper::proto::Trailing;
 use ferrokeeper::proto::client::{ConnectRequest, ConnectResponse};

@@ -1,4 +1,4 @@
-//! Every record that is read with serde, with the name that the schema gives it.
+//! Every record that is decoded with serde, with its name in the schema.
 
 /// Expands `$callback! { context; path::Record = "SchemaName", ... }`. The paths
 /// start at `proto`, `client`, `quorum` and `txn`.

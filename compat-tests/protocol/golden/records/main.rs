@@ -1,4 +1,4 @@
-//! The records of `proto` against the original's bytes, and against random ones.
+//! Tests the records of `proto` against bytes recorded from Java, and against random bytes.
 //!
 //! `golden.txt` is written by `UPDATE_GOLDEN=1 compat-tests/run protocol/golden`.
 

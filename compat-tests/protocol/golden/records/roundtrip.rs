@@ -1,4 +1,4 @@
-//! Random records survive the wire, and nearly right bytes do no harm.
+//! Random records round-trip, and slightly corrupted bytes decode safely.
 
 use std::fmt::Debug;
 
@@ -12,7 +12,7 @@ use crate::fill::{self, Source};
 use crate::golden::golden;
 use crate::list::with_every_record;
 
-/// Values cut from random bytes; zeros once they are used up.
+/// Draws values from random bytes, and zeros once those are used up.
 struct Random(std::vec::IntoIter<u8>);
 
 impl Random {
@@ -38,7 +38,7 @@ impl Source for Random {
         i64::from_be_bytes(self.array())
     }
 
-    /// Without characters above U+FFFF, which do not come back.
+    /// Avoids characters above U+FFFF, which do not round-trip.
     fn text(&mut self, _: &str) -> String {
         let length = self.below(9);
         (0..length)
@@ -64,7 +64,7 @@ impl Source for Random {
     }
 }
 
-/// The value comes back, and from no shorter input.
+/// Checks that `bytes` decode to `value`, and that no shorter prefix does.
 fn survives<'de, T>(value: &T, bytes: &'de [u8]) -> Result<(), TestCaseError>
 where
     T: Deserialize<'de> + PartialEq + Debug,
@@ -97,14 +97,14 @@ fn random_records_survive() {
         .unwrap();
 }
 
-/// Whether text in `encoded` may hold the surrogates of a character above U+FFFF,
-/// which the original writes and does not read back.
+/// Whether text in `encoded` may hold the surrogates of a character above U+FFFF, which Java writes but does not read
+/// back.
 fn has_surrogates(encoded: &[u8]) -> bool {
     let mut pairs = encoded.windows(2);
     pairs.any(|pair| pair[0] == 0xed && pair[1] >= 0xa0)
 }
 
-/// What `bytes` decode to, if they do, survives as any other record.
+/// If corrupted bytes decode at all, the result round-trips like any other record.
 #[test]
 fn nearly_right_bytes_do_no_harm() {
     let golden: Vec<Vec<u8>> = golden().into_values().collect();

@@ -1,4 +1,4 @@
-//! What servers say to each other has the bytes that the original gives it.
+//! Messages between servers encode to the same bytes as in Java.
 
 use bytes::BytesMut;
 use ferrokeeper::proto::election::{Greeting, GreetingVersion, Notification, PeerState};
@@ -9,7 +9,7 @@ use serde::Deserialize;
 use crate::fill;
 use crate::golden::{GOLDEN, Variant, golden, hex};
 
-/// The fields of the schema, for the values that `Golden.java` gives them.
+/// A quorum packet with the schema's fields, to be filled with the values that `Golden.java` uses.
 #[derive(Deserialize)]
 struct SchemaPacket {
     kind: i32,
@@ -99,7 +99,7 @@ fn notifications() {
         let bytes = hex(words[2]);
         let expected = match words[1] {
             "current" => current.clone(),
-            // Of a release that sends 40 bytes; its last four are not read.
+            // From a release that sends 40 bytes. The last four are ignored.
             "old" => Notification {
                 state: PeerState::Leading,
                 version: 0,

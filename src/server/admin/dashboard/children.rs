@@ -1,5 +1,5 @@
-//! The children of a node, sorted by name. The tree does not store them sorted: all are looked at in pieces, and the
-//! first names are kept. A write waits for one piece at most.
+//! Lists a znode's children, sorted by name. The tree stores them unsorted, so this scans all children in chunks and
+//! keeps the smallest names. A write waits for at most one chunk.
 
 use std::io;
 use std::net::IpAddr;
@@ -14,23 +14,23 @@ use crate::tree::first_names::FirstNames;
 use crate::tree::{Node, NodeId, Tree, path};
 use crate::turns::Turns;
 
-/// Children that are looked at while the tree is locked once, and the most that one answer has.
+/// Limits on the children scanned per hold of the tree lock, and on the children in one response.
 const CHILDREN_SEEN_MAX: usize = 2000;
 const CHILDREN_MAX: usize = 2000;
-/// The default length of an answer.
+/// The default page size.
 const CHILDREN_SHOWN: usize = 200;
-/// A name may be as long as a request, so the names of a piece, and of an answer, are limited together.
+/// Limit on the total size of the names in a chunk or a response. One name can be as long as a request.
 const NAMES_BYTES_MAX: usize = 128 << 10;
-/// When the child where the last piece ended is deleted, the search begins again: this often at most.
+/// Limit on attempts. The scan restarts if the last child of the previous chunk was deleted.
 const LOOKS_MAX: usize = 5;
-/// After this time a search lets other addresses have their turn.
+/// After this long a scan yields the permit to other addresses.
 const TURN_TIME: Duration = Duration::from_millis(100);
 
-/// What a search has found in the pieces that it has looked at.
+/// The state of a scan between chunks.
 struct Search {
     first: FirstNames,
     found: i64,
-    /// The last name of the last piece, and its czxid: a child that is created again has another place.
+    /// The last name of the previous chunk, and that child's czxid: a recreated child has a different position.
     seen: Option<(String, i64)>,
 }
 
@@ -44,7 +44,8 @@ impl Search {
     }
 }
 
-/// The first children after the name `after` whose names contain `find`. A long search takes many turns.
+/// The first children after the name `after` whose names contain `find`. A long scan releases and reacquires the permit
+/// many times.
 pub(super) async fn children(asked: Asked, turns: &Turns, remote: IpAddr) -> io::Result<Object> {
     let asked = Arc::new(asked);
     let limit = asked.argument("limit").parse().unwrap_or(CHILDREN_SHOWN);
@@ -73,7 +74,7 @@ pub(super) async fn children(asked: Asked, turns: &Turns, remote: IpAddr) -> io:
     Ok(error("the list changes too quickly: ask again"))
 }
 
-/// Goes on with a search for this `time`, or for one piece. `None` if it has to begin again.
+/// Continues a scan for `time`, but for at least one chunk. Returns `None` if the scan must restart.
 fn look(
     pipeline: &Pipeline,
     [wanted, after, find]: [&str; 3],
@@ -105,7 +106,7 @@ fn look(
         }));
         let is_last = rest.next().is_none();
         let count = i64::from(tree.node(parent).child_count());
-        // Searching a long name takes much longer than copying it.
+        // Unlock first: searching a long name is much slower than copying.
         drop(tree);
         for name in &piece {
             if !find.is_empty() && !name.to_lowercase().contains(&find) {
@@ -150,7 +151,7 @@ fn look(
     }
 }
 
-/// The names that are copied while the tree is locked once.
+/// Copies the names of one chunk, under one hold of the tree lock.
 fn piece<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
     let (mut piece, mut bytes) = (Vec::new(), 0);
     for name in names.take(CHILDREN_SEEN_MAX) {
@@ -174,7 +175,7 @@ mod tests {
     use crate::pipeline::tests::{Rig, create, request};
     use crate::proto::OpCode;
 
-    /// A turn without time, among the children of the root.
+    /// Scans one chunk of the root's children.
     fn one_piece(rig: &Rig, find: &str, search: Search) -> Option<ControlFlow<Object, Search>> {
         let arguments = ["/", "", find];
         look(

@@ -1,9 +1,9 @@
-//! Changes that the dashboard makes: the data of a node, or its ACL. This must be switched on, the user must be
-//! authenticated, and the request must come from the page itself. The ACLs of the tree decide, as for every client.
+//! Writes from the dashboard: a znode's data or ACL. Editing must be enabled, the user must be authenticated, and the
+//! request must come from the dashboard's own page. ACLs apply as for any client.
 //!
-//! A page from elsewhere cannot use a name of this server (`super::super::host`). Should it manage to, two checks
-//! remain: the browser tells where the page is from, and it lets such a page send the header required here only after
-//! asking this server for permission, which it never gives.
+//! A foreign page cannot use one of this server's host names (`super::super::host`). Failing that, two checks remain:
+//! the browser sends the page's origin, and a cross-origin request with our custom header needs a CORS preflight, which
+//! this server never grants.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use crate::pipeline::Pipeline;
 use crate::proto::client::{SetAclRequest, SetDataRequest};
 use crate::proto::{Acl, Buffer, ErrorCode, OpCode, Text};
 
-/// The header that the page sends with each change.
+/// The custom header that the page sends with every edit.
 const HEADER: &str = "x-ferrokeeper-edit";
 const LIST_BYTES_MAX: usize = 64 << 10;
-/// Bytes of a request besides path and data.
+/// Size of a request without path and data.
 const REQUEST_BYTES: usize = 20;
 
-/// Why nothing was changed: an HTTP status and the reason.
+/// A rejected edit: the HTTP status and the reason.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Refused(pub u16, pub String);
 
@@ -82,7 +82,7 @@ pub(super) async fn data(
     carry_out(pipeline, editor, OpCode::SET_DATA, &record).await
 }
 
-/// Replaces the node's ACL with the body, written as for the shell's `setAcl`.
+/// Replaces the node's ACL with the body, in the syntax of the shell's `setAcl`.
 pub(super) async fn list(
     pipeline: &Arc<Pipeline>,
     editor: Editor,
@@ -132,7 +132,7 @@ async fn carry_out(
     }
 }
 
-/// Entries of the form `scheme:id:rights`, separated by commas or line breaks.
+/// Parses entries of the form `scheme:id:perms`, separated by commas or newlines.
 fn parse_list(text: &str) -> Result<Vec<Acl<'static>>, String> {
     let entries = text.split([',', '\n']).map(str::trim);
     let entries: Result<Vec<_>, _> = entries

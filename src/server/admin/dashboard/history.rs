@@ -1,6 +1,6 @@
-//! Figures of the last ten minutes, so that the charts are full as soon as the page is opened. Samples are always
-//! taken: each reads some counters and three histograms, which takes less than a millisecond every few seconds. All
-//! samples together take less than 100 KiB.
+//! Metrics of the last ten minutes, so that the charts are full as soon as the page opens. Sampling is always on:
+//! reading a few counters and three histograms takes under a millisecond every few seconds. All samples together take
+//! under 100 KiB.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::server::status::Status;
 
 const EVERY: Duration = Duration::from_secs(3);
 const SAMPLES_MAX: usize = 200;
-/// The columns of a sample. Times are in microseconds, each with its median, 99th percentile and maximum.
+/// The columns of a sample. Latencies are in microseconds: median, 99th percentile and maximum.
 const COLUMNS: [&str; 14] = [
     "unix_ms",
     "requests_per_s",
@@ -40,12 +40,12 @@ pub(super) struct History(Mutex<Ring>);
 #[derive(Default)]
 struct Ring {
     samples: VecDeque<[i64; COLUMNS.len()]>,
-    /// How many samples were taken since the start.
+    /// Samples taken since startup.
     taken: usize,
 }
 
 impl History {
-    /// Takes samples until the server ends.
+    /// Takes samples until the server stops.
     pub async fn record(self: Arc<Self>, status: Arc<Status>, lately: Arc<Lately>) {
         let stats = &status.pipeline.stats;
         let (mut read, mut write, mut sync) = <(Recent, Recent, Recent)>::default();
@@ -58,7 +58,7 @@ impl History {
             tokio::time::sleep(EVERY).await;
             let now = counters();
             let ms = now.0.duration_since(before.0).as_millis().max(1) as u64;
-            // Counters go back to zero when they are reset.
+            // Saturate, because counters can be reset.
             let per_s = |now: u64, before: u64| (now.saturating_sub(before) * 1000 / ms) as i64;
             let [requests, txns] = [per_s(now.1, before.1), per_s(now.2, before.2)];
             status

@@ -1,8 +1,8 @@
-//! The state of each member of the ensemble. Members are asked at their election ports, which all of them have. A Java
-//! member is asked by `srvr` at its port for clients.
+//! Polls the state of each ensemble member. Ferrokeeper members are queried on the election port, which every member
+//! has. Java members are queried with `srvr` on the client port.
 //!
-//! Only members are asked, only while the dashboard is open, and at most every few seconds. A member that does not
-//! answer delays the page by no more than a moment.
+//! Only members are polled, only while the dashboard is open, and at most once every few seconds. An unresponsive
+//! member delays the page only briefly.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -27,16 +27,16 @@ const EVERY: Duration = Duration::from_secs(3);
 const WORD_LIMIT: Duration = Duration::from_millis(500);
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: u64 = 4096;
-/// How long a member that did not understand the question is not asked it again: a Java server logs an error each time.
+/// Back-off after a member did not understand the election-port query. A Java server logs an error each time.
 const QUESTION_AGAIN: Duration = Duration::from_secs(600);
 
-/// What a member tells about itself.
+/// The status that a member reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Told {
     state: String,
     zxid: Option<i64>,
-    /// How many transactions it was ahead of this server when it answered. `None` if it was in another epoch: then they
-    /// cannot be counted.
+    /// How many transactions the member was ahead of this server at response time. `None` if the epochs differ, because
+    /// then the distance is unknown.
     ahead: Option<i64>,
     version: Option<String>,
     /// Free and total bytes of its disk.
@@ -45,16 +45,16 @@ pub(super) struct Told {
     dashboard: Option<(SocketAddr, bool)>,
 }
 
-/// How a member was asked.
+/// How a member was queried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Way {
     Question,
     Word,
-    /// It is connected, but gives no useful answer; since then.
+    /// The member is connected, but has given no usable response since this time.
     Neither(Instant),
 }
 
-/// A member without an answer is down.
+/// A member without an entry is down.
 pub(super) type Answers = HashMap<ServerId, (Way, Told)>;
 
 #[derive(Default)]
@@ -128,7 +128,7 @@ async fn word(host: &str, port: u16) -> Option<Told> {
     parse(&String::from_utf8_lossy(&text))
 }
 
-/// What this server answers to members that ask it: some lines of `srvr`, and a few more.
+/// This server's response to a status query: some lines of `srvr`, and a few more.
 pub(in crate::server) fn about(status: &Status) -> String {
     let zxid = status.pipeline.tree().last_zxid().0;
     let mut text = format!(
@@ -153,7 +153,7 @@ fn state(status: &Status) -> &'static str {
     }
 }
 
-/// Reads an answer. It may come from a stranger who pretends to be a member.
+/// Parses a response. The input is untrusted: the peer may only pretend to be a member.
 fn parse(text: &str) -> Option<Told> {
     if text.contains("not currently serving") {
         return Some(Told {
@@ -225,7 +225,7 @@ impl Told {
     }
 }
 
-/// Adds what the page shows of the ensemble.
+/// Adds the ensemble's status to the overview.
 pub(super) fn show(status: &Status, own_zxid: i64, answers: &Answers, out: &mut Object) {
     let Some(member) = status.member() else {
         return;
@@ -284,7 +284,7 @@ pub(super) fn show(status: &Status, own_zxid: i64, answers: &Answers, out: &mut 
     out.put("members", shown.collect::<Vec<_>>());
 }
 
-/// The link to a member's dashboard. There is none if it listens only on the loopback address of another machine.
+/// The link to a member's dashboard, or null if the dashboard listens only on another machine's loopback address.
 fn link(host: &str, at: SocketAddr, is_tls: bool) -> Json {
     let is_here = host == "localhost"
         || host

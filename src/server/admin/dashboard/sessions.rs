@@ -1,5 +1,5 @@
-//! The connected clients, the busiest first. A client's recent requests are its total now less its total a minute or
-//! two ago.
+//! Lists the connected clients, busiest first. A client's recent request count is the current total minus the total one
+//! to two minutes ago.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -15,11 +15,11 @@ use crate::json::Object;
 use crate::pipeline::Pipeline;
 
 const SESSIONS_MAX: usize = 100;
-/// The names of one client's identities together.
+/// Limit on the total size of one client's user names.
 const USERS_BYTES_MAX: usize = 1 << 10;
 const LATELY: Duration = Duration::from_secs(60);
 
-/// How many requests each client had sent, at two earlier moments.
+/// Each client's request count at two earlier times.
 pub(super) struct Lately(Mutex<[(Instant, HashMap<ConnId, u64>); 2]>);
 
 impl Default for Lately {
@@ -31,7 +31,7 @@ impl Default for Lately {
 }
 
 impl Lately {
-    /// To be called every few seconds. Once a minute it stores one number per client.
+    /// Call every few seconds. Records each client's request count once a minute.
     pub fn beat(&self, pipeline: &Pipeline) {
         let mut kept = self.0.lock();
         if kept[1].0.elapsed() < LATELY {
@@ -45,7 +45,7 @@ impl Lately {
     }
 }
 
-/// The clients sorted by `order`, from `offset` on.
+/// One page of clients, sorted by `order` and starting at `offset`.
 pub(super) fn sessions(asked: &Asked) -> Object {
     let pipeline = &asked.status.pipeline;
     let shows_users = asked.may_do_everything();
@@ -102,7 +102,7 @@ pub(super) fn sessions(asked: &Asked) -> Object {
         .with("sessions", page.collect::<Vec<_>>())
 }
 
-/// The names of a client's identities. For a user with a password the name is enough. The address is shown elsewhere.
+/// A client's user names, without password digests. IP identities are skipped, because the address is shown elsewhere.
 fn users(ids: &[Id]) -> Vec<String> {
     let users = ids.iter().filter(|id| &*id.scheme != scheme::IP);
     let name = |id: &Id| match (&*id.scheme, id.id.split_once(':')) {
@@ -112,7 +112,7 @@ fn users(ids: &[Id]) -> Vec<String> {
     };
     let (mut shown, mut left) = (Vec::new(), USERS_BYTES_MAX);
     for mut name in users.map(name) {
-        // Each counts a byte more, so that empty names are limited too.
+        // Each name costs one extra byte, so that the number of empty names is bounded too.
         if name.len() >= left {
             name.truncate(name.floor_char_boundary(left));
             shown.push(name + "…");

@@ -1,4 +1,4 @@
-//! Learners that ask for more than a member can take.
+//! Tests with learners that overload a member.
 
 use super::*;
 use crate::auth::perm;
@@ -70,7 +70,7 @@ impl Learner {
         }
     }
 
-    /// Sends long writes and a ping, and waits until the member has handled the ping.
+    /// Sends large writes and a ping, and waits until the member has handled the ping.
     async fn flood(&mut self, member: &Member, writes: i32, is_heard: impl Fn() -> bool) {
         member.pipeline.sessions().track(SESSION, 4000, 0);
         for cxid in 0..writes {
@@ -189,7 +189,7 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
     assert_eq!(reported, [(SESSION, 30_000), (not_applied_yet, 30_000)]);
 }
 
-/// The observer hears of the transaction before the follower's disk has it, and serves the client.
+/// The observer gets the transaction, and serves the client, before the follower's log write completes.
 #[tokio::test]
 async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied() {
     let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
@@ -262,7 +262,7 @@ async fn a_leader_hears_a_follower_whose_requests_wait() {
     disk.join().unwrap().unwrap();
 }
 
-/// Deliveries wait in the same queue as the ping does.
+/// Deliveries wait in the same queue as the ping.
 #[tokio::test]
 async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
     const REMOVALS: i32 = 40;
@@ -297,7 +297,7 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
     follower.say(write(0, OpCode::MULTI, multi)).await;
     follower.hears(PacketKind::PROPOSAL).await;
 
-    // The leader goes through all nodes but one before it refuses.
+    // The leader visits all znodes but one before rejecting the request.
     let removal = RemoveRecursiveRequest {
         path: Text::from("/t"),
         limit: 9000,

@@ -1,9 +1,9 @@
-//! When members serve ClickHouse Keeper's extensions.
+//! Tests of when members enable ClickHouse Keeper's extensions.
 
 use super::*;
 use crate::ops::keeper::Reach;
 
-/// The leader says whether the ensemble has ClickHouse Keeper's extensions. A Java leader does not.
+/// The leader announces whether the ensemble supports the extensions. A Java leader announces nothing.
 #[tokio::test]
 async fn a_follower_has_the_extensions_that_its_leader_has() {
     let mut follower = Follower::serving().await;
@@ -24,7 +24,8 @@ async fn a_follower_has_the_extensions_that_its_leader_has() {
     follower.disk.join().unwrap().unwrap();
 }
 
-/// A client that was told of the extensions must lose its connection. It would not try again after UNIMPLEMENTED.
+/// A client that was offered the extensions must be disconnected first, because clients do not retry after
+/// UNIMPLEMENTED.
 #[tokio::test]
 async fn the_extensions_last_as_long_as_the_clients_of_a_role() {
     let mut follower = Follower::serving().await;
@@ -88,12 +89,12 @@ async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
         let replaced = join(5, &[1]).await;
         reaches(Reach::Everywhere).await;
         assert!(!extensions.may_have_java_members());
-        // A learner that is no member counts only while it is connected.
+        // A learner that is not a member counts only while connected.
         let stranger = join(6, &[]).await;
         reaches(Reach::Here).await;
         drop(stranger);
         reaches(Reach::Everywhere).await;
-        // Between two terms of this leader, a member may have gone back to Java.
+        // Between two terms of this leader, a member may have been rolled back to Java.
         drop(replaced);
         while !member.core.lock().peer.learners().is_empty() {
             tokio::task::yield_now().await;

@@ -1,8 +1,8 @@
-//! An observer's disk, and its visits to the leader.
+//! Tests of an observer's durability, and of its temporary connections to the leader.
 
 use super::*;
 
-/// An observer need not wait for its disk once it serves. A voter has to, whatever the configuration says.
+/// A serving observer need not wait for the disk. A voter must, regardless of the configuration.
 #[tokio::test]
 async fn only_an_observer_may_be_told_not_to_wait_for_its_disk() {
     for (role, lines, waits) in [
@@ -11,7 +11,7 @@ async fn only_an_observer_may_be_told_not_to_wait_for_its_disk() {
         ("participant", "syncEnabled=false\n", true),
     ] {
         let mut learner = Follower::connected(role, lines).await;
-        // The member greets its leader when the disk is ready.
+        // The member sends the greeting only once the disk is ready.
         learner.hears().await;
         learner.give_history().await;
         assert!(learner.log.is_eager(), "its ACK may count for a quorum");
@@ -32,7 +32,8 @@ async fn only_an_observer_may_be_told_not_to_wait_for_its_disk() {
     }
 }
 
-/// The observer may be a voter of a proposed configuration. Then no follower serves until it has joined the leader.
+/// The observer may be a voter in a proposed configuration. In that case no follower serves until the observer has
+/// joined the leader.
 #[tokio::test]
 async fn an_observer_that_no_follower_serves_joins_the_leader_and_does_not_stay() {
     let lines = "peerType=observer\nobserverMasterPort=14\nconnectToLearnerMasterLimit=1\n";
@@ -48,7 +49,8 @@ async fn an_observer_that_no_follower_serves_joins_the_leader_and_does_not_stay(
     observer.disk.join().unwrap().unwrap();
 }
 
-/// The leader may need two observers at once. If each tried the followers in between, they could miss each other for ever.
+/// The leader may need two observers at once. If each tried the followers in between, they could miss each other
+/// forever.
 #[tokio::test]
 async fn an_observer_visits_the_leader_until_that_has_a_quorum() {
     let follower = tokio::net::TcpSocket::new_v4().unwrap();

@@ -1,4 +1,4 @@
-//! What an operator does beside a server: backups, restores, and cleaning up a full disk.
+//! Operator tasks on a running server: backups, restores, and cleaning up a full disk.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -16,7 +16,7 @@ use crate::storage::{self, StorageConfig};
 use crate::tools::backup;
 use crate::tools::backup::restore::{Target, restore};
 
-/// It counts in a node, and takes backups in between. Then it restores one of these moments for a new server.
+/// Increments a counter in a znode while taking backups. Then restores a random point in time for a new server.
 pub fn backs_up(mut visit: Visit) -> Outcome {
     const PATH: &str = "/counter";
     let config = servers::load(&visit.place)?;
@@ -30,7 +30,7 @@ pub fn backs_up(mut visit: Visit) -> Outcome {
         let zxid = session.ask(OpCode::SET_DATA, write)?;
         moments.extend([Target::Zxid(zxid.0), Target::Time(wall_ms())].map(|at| (at, count)));
         threads::sleep(20 * MS);
-        // One long pause, in which the server could purge its log, and then many backups.
+        // First a long pause, in which the server could purge its log, and then many backups.
         if count >= 110 {
             let taken = backup::take(&config, &backup, false)?;
             ensure(!taken.gap, "the log was purged before its time")?;
@@ -41,7 +41,7 @@ pub fn backs_up(mut visit: Visit) -> Outcome {
     let new = servers::load(&place)?;
     let beyond = restore(&new, &backup, Target::Time(wall_ms() + 1000));
     ensure(beyond.is_err(), "a time after the last backup is restored")?;
-    // The backup of a member may end just before the last moment.
+    // The backup of a member may end just before the last recorded point in time.
     let (moment, count) = *visit.rng.pick(&moments[..moments.len() - 1]);
     restore(&new, &backup, moment)?;
     let mut restoring = Restoring::new(true, true);
@@ -54,7 +54,7 @@ pub fn backs_up(mut visit: Visit) -> Outcome {
     )
 }
 
-/// It fetches a snapshot from the AdminServer, and gives it back later.
+/// Fetches a snapshot from the AdminServer, and restores the snapshot later.
 pub fn restores(mut visit: Visit) -> Outcome {
     threads::sleep(visit.rng.below(2000) * MS);
     let snapshot = http(&visit, "GET /commands/snapshot", &[])?;
@@ -69,7 +69,7 @@ pub fn restores(mut visit: Visit) -> Outcome {
     )
 }
 
-/// It freezes the leader for so long that the others may elect another one.
+/// Freezes the leader long enough that the other members may elect a new one.
 pub fn freezes_at_work(mut visit: Visit) -> Outcome {
     await_removals(&visit)?;
     threads::freeze(
@@ -79,7 +79,7 @@ pub fn freezes_at_work(mut visit: Visit) -> Outcome {
     Ok(())
 }
 
-/// Creates many nodes that are outdated at once, and waits until the server begins to remove them.
+/// Creates many TTL znodes that expire immediately, and waits until the server starts deleting them.
 fn await_removals(visit: &Visit) -> Outcome {
     let mut session = Session::open(visit, "the client with outdated nodes")?;
     session.try_ask(OpCode::CREATE, requests::create("/old", b"", PERSISTENT))?;
@@ -113,7 +113,7 @@ pub fn moves_the_quorum_port(visit: Visit) -> Outcome {
     ensure(listens, "the leader does not listen on its new port")
 }
 
-/// Returns the body of the answer.
+/// Returns the response body.
 fn http(visit: &Visit, request: &str, body: &[u8]) -> Outcome<Vec<u8>> {
     let address = sockets::address(visit.server, ADMIN_PORT);
     let mut stream = TcpStream::connect(address)?;
@@ -131,8 +131,8 @@ fn http(visit: &Visit, request: &str, body: &[u8]) -> Outcome<Vec<u8>> {
     }
 }
 
-/// It writes until the server refuses. Then a new session must be able to delete. At last the disk has no byte left, and
-/// the server must start all the same.
+/// Writes until the server rejects writes. A new session must then be able to delete. Finally fills the disk
+/// completely, and the server must still start.
 pub fn fills_the_disk(mut visit: Visit) -> Outcome {
     let mut session = Session::open(&visit, "the client that fills the disk")?;
     let data: Vec<u8> = (0..200_000).map(|_| visit.rng.next() as u8).collect();
@@ -151,7 +151,7 @@ pub fn fills_the_disk(mut visit: Visit) -> Outcome {
     session.ask(OpCode::DELETE, requests::delete("/large1", -1))?;
     hooks::kill(visit.server);
     disks::of(visit.server).fill(0);
-    // The world starts it again, and notices if it fails.
+    // The world restarts the server, and reports a violation if the start fails.
     threads::sleep(5000 * MS);
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Guests: short scripts that visit one server, each on a thread of its own and with sockets that block. In a calm plot
-//! every script has to succeed. Among faults they only add to the trouble.
+//! Side workloads: short scripts that each run against one server, on their own thread and with blocking sockets. In a
+//! calm plot every script must succeed. When faults are injected, the scripts only add stress.
 
 pub mod administrator;
 pub mod strangers;
@@ -59,7 +59,7 @@ impl World {
     }
 }
 
-/// Keeps more silent connections open to the server's election port than it has places.
+/// Keeps more silent connections open to the server's election port than the port has connection slots.
 pub fn besiege(server: usize) {
     const CONNECTIONS: usize = 130;
     let address = sockets::address(server, ELECTION_PORT);
@@ -79,13 +79,13 @@ fn ensure(holds: bool, otherwise: &str) -> Outcome {
 }
 
 struct Session {
-    /// Errors begin with it.
+    /// The prefix of error messages.
     name: &'static str,
     stream: TcpStream,
     xid: i32,
     id: SessionId,
     passwords: Passwords,
-    /// The body of the last answer.
+    /// The body of the last response.
     body: Vec<u8>,
 }
 
@@ -126,7 +126,7 @@ impl Session {
         Request::Do { xid, op, body }
     }
 
-    /// Sends all of them with one write.
+    /// Sends all requests in one write.
     fn send(&mut self, requests: &[Request]) -> Outcome {
         let frames = requests.iter().map(|r| encode(r, &self.passwords));
         let sent = self.stream.write_all(&frames.collect::<Vec<_>>().concat());
@@ -142,7 +142,7 @@ impl Session {
         Ok(frame)
     }
 
-    /// The next answer that is not for a ping or an identity.
+    /// The next response, skipping ping and auth responses.
     fn answer(&mut self) -> Outcome<ReplyHeader> {
         loop {
             let mut frame = &self.frame()?[..];

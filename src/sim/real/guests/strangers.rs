@@ -1,4 +1,4 @@
-//! Clients that are slow, greedy or hostile. None of them may harm others, and the honest ones must be served.
+//! Slow, greedy and hostile clients. None may harm other clients, and the honest ones must be served.
 
 use super::{MS, Outcome, Script, Session, Visit, ensure, threads};
 use crate::proto::{ErrorCode, OpCode};
@@ -18,7 +18,7 @@ pub const ALL: &[Script] = &[
     comes_back_at_once,
 ];
 
-/// Opens a session that owns a large node, and makes so many requests to read it.
+/// Opens a session that owns a large znode, and builds `reads` requests that read the znode.
 fn reader(visit: &Visit, path: &'static str, reads: usize) -> Outcome<(Session, Vec<Request>)> {
     let mut session = Session::open(visit, path)?;
     let create = requests::create(path, &[0; LARGE_BYTES], EPHEMERAL);
@@ -28,7 +28,7 @@ fn reader(visit: &Visit, path: &'static str, reads: usize) -> Outcome<(Session, 
     Ok((session, reads))
 }
 
-/// It asks until the server takes nothing any more, and never reads.
+/// Sends requests until the server stops accepting them, and never reads.
 fn floods(visit: Visit) -> Outcome {
     let (mut session, reads) = reader(&visit, "/flood", 100)?;
     let is_stopped = (0..1000).any(|_| session.send(&reads).is_err());
@@ -43,7 +43,7 @@ fn reads_behind_a_write(visit: Visit) -> Outcome {
     all.iter().try_for_each(|_| session.answer().map(drop))
 }
 
-/// It pings, and takes no answer for longer than its session lasts.
+/// Keeps pinging, but reads no responses for longer than the session timeout.
 fn reads_slowly(visit: Visit) -> Outcome {
     let (mut session, reads) = reader(&visit, "/slow", 30)?;
     session.send(&reads)?;
@@ -53,7 +53,7 @@ fn reads_slowly(visit: Visit) -> Outcome {
     session.ask(OpCode::SET_DATA, write).map(drop)
 }
 
-/// Only pings, for more than twice the session's timeout.
+/// Sends only pings, for more than twice the session timeout.
 fn ping(session: &mut Session) -> Outcome {
     for _ in 0..10 {
         threads::sleep(600 * MS);
@@ -62,7 +62,7 @@ fn ping(session: &mut Session) -> Outcome {
     Ok(())
 }
 
-/// It closes its session, but neither reads nor closes its connection.
+/// Closes the session, but neither reads the responses nor closes the connection.
 fn leaves_its_answers(mut visit: Visit) -> Outcome {
     let reads = visit.rng.between(2, 6) as usize;
     let (mut session, mut all) = reader(&visit, "/careless", reads)?;
@@ -79,7 +79,7 @@ fn identities(count: usize) -> Vec<Request> {
         .collect()
 }
 
-/// Each node of the multi gets an access list with all its identities.
+/// Each znode of the multi gets an ACL that expands to all of the client's identities.
 fn swells_a_multi(visit: Visit) -> Outcome {
     let mut session = Session::open(&visit, "a client with a swollen multi")?;
     session.send(&identities(20))?;
@@ -108,7 +108,7 @@ pub fn writes_behind_syncs(visit: Visit) -> Outcome {
     Ok(())
 }
 
-/// The create makes a local session known to all servers.
+/// The create upgrades a local session to a global one.
 fn closes_behind_a_create(visit: Visit) -> Outcome {
     let mut session = Session::open(&visit, "a client that closes at once")?;
     let create = session.request(OpCode::CREATE, requests::create("/brief", b"", EPHEMERAL));
@@ -124,7 +124,7 @@ fn closes_behind_a_create(visit: Visit) -> Outcome {
     )
 }
 
-/// It leaves a write behind, and sends one that must fail under the same number on its next connection.
+/// Abandons an outstanding write, reconnects, and reuses the xid for a write that must fail.
 fn comes_back_at_once(visit: Visit) -> Outcome {
     let (mut session, _) = reader(&visit, "/restless", 0)?;
     let write = |path| Request::Do {
@@ -145,7 +145,7 @@ fn comes_back_at_once(visit: Visit) -> Outcome {
     Ok(())
 }
 
-/// It holds a lock while the disk of its server hangs.
+/// Holds a lock while the server's disk is stalled.
 pub fn outlasts_a_stalled_disk(visit: Visit) -> Outcome {
     let (mut session, _) = reader(&visit, "/held", 0)?;
     disks::of(visit.server).hangs_until = threads::now() + 5500 * MS;

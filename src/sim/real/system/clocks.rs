@@ -1,4 +1,4 @@
-//! Clocks and random bytes. All clocks follow the scheduler's; each server's wall clock can be set wrong.
+//! Clocks and random bytes. All clocks follow the scheduler's time. Each server's wall clock can be skewed.
 
 use std::ffi::{c_int, c_uint, c_void};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -9,7 +9,7 @@ use super::{SERVERS_MAX, threads};
 use crate::sim::workload::{MS, Time};
 
 const SECOND: Time = 1000 * MS;
-/// The world begins at this time, in the year 2020, and its machines started this long before.
+/// The wall-clock time (in 2020) and the machines' uptime at the start of the world.
 const BEGAN_S: i64 = 1_600_000_000;
 const UP_S: i64 = 60;
 
@@ -19,7 +19,7 @@ pub fn set_wrong(server: usize, seconds: i64) {
     WRONG_S[server].store(seconds, Ordering::Relaxed);
 }
 
-/// What this clock of the calling thread showed when the world began.
+/// The calling thread's value of `clock` at the start of the world.
 fn offset(clock: clockid_t) -> Time {
     let wrong_s = |server: usize| WRONG_S[server].load(Ordering::Relaxed);
     let seconds = match clock {

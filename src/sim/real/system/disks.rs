@@ -1,5 +1,5 @@
-//! Disks. Files are real. This module decides how long a sync takes, whether it fails, what it has made safe from a power
-//! failure, and how much space is left.
+//! Simulated disks. The files are real. This module decides how long an fsync takes, whether it fails, which data
+//! survives a power failure, and how much space is free.
 
 use std::collections::BTreeMap;
 use std::ffi::{c_char, c_int};
@@ -15,23 +15,23 @@ use crate::sim::real::hooks::{self, End};
 use crate::sim::workload::{MS, Time};
 
 const DISK_BYTES: u64 = 48 << 20;
-/// The most that a sync takes longer on a slow disk.
+/// The maximum extra fsync latency of a slow disk.
 const SLOW: Time = 400 * MS;
 
 #[derive(Default)]
 pub struct Disk {
-    /// The shortest and the longest time of a sync.
+    /// The minimum and maximum fsync latency.
     pub delay: (Time, Time),
     pub slow_until: Time,
-    /// No sync ends before this time.
+    /// No fsync completes before this time.
     pub hangs_until: Time,
-    /// The accident happens after this many more syncs.
+    /// A fault that strikes after this many more fsyncs.
     pub accident: Option<(u64, Accident)>,
-    /// The disk failed or was full since the server started, so the server may end.
+    /// The disk has failed or been full since the server started, so the server is allowed to exit.
     pub has_failed: bool,
-    /// What other programs have on the disk.
+    /// Space used by other programs.
     pub others_bytes: u64,
-    /// The server's files take space only if their directory is named here: counting them takes time.
+    /// The server's files count as used space only if their directory is set here, because summing their sizes is slow.
     pub counted: Option<PathBuf>,
 }
 
@@ -42,24 +42,24 @@ pub enum Accident {
     KilledAfterSync,
 }
 
-/// The guard must be dropped before the thread waits.
+/// The guard must be dropped before the thread blocks.
 pub fn of(server: usize) -> MutexGuard<'static, Disk> {
     static DISKS: LazyLock<[Mutex<Disk>; SERVERS_MAX]> = LazyLock::new(Default::default);
     DISKS[server].lock()
 }
 
 impl Disk {
-    /// Other programs take all space but this.
+    /// Makes other programs use all but `left_bytes` of the free space.
     pub fn fill(&mut self, left_bytes: u64) {
         self.others_bytes += self.free_bytes().unwrap_or(0).saturating_sub(left_bytes);
     }
 
-    /// `None` if more was written than fits.
+    /// `None` if usage exceeds the capacity.
     fn free_bytes(&self) -> Option<u64> {
         DISK_BYTES.checked_sub(self.others_bytes + self.counted.clone().map_or(0, bytes_below))
     }
 
-    /// Returns the time that the next sync takes, and the accident that happens to it.
+    /// Returns the latency of the next fsync, and the fault that strikes it, if any.
     fn next_sync(&mut self) -> (Time, Option<Accident>) {
         let now = threads::now();
         let slow = if now < self.slow_until { SLOW } else { 0 };
@@ -80,7 +80,7 @@ fn bytes_below(path: PathBuf) -> u64 {
     }
 }
 
-/// For each file, the length that is safe from a power failure.
+/// For each file, the length that survives a power failure.
 static SYNCED: Mutex<BTreeMap<Inode, u64>> = Mutex::new(BTreeMap::new());
 
 pub fn synced_bytes(file: &Metadata) -> u64 {
@@ -127,7 +127,7 @@ replace! {
         sync(fd)
     }
 
-    /// The file gets its length, and takes no memory for it.
+    /// Sets the file's length without allocating memory.
     fn fallocate(fd: c_int, mode: c_int, from: libc::off_t, length: libc::off_t) -> c_int {
         if mode == 0 { libc::ftruncate(fd, from + length) } else { 0 }
     }

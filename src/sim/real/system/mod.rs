@@ -1,8 +1,8 @@
-//! The simulated operating system. A server reaches clocks, random bytes, threads, sockets and disks through the C library,
-//! and so do tokio and RocksDB. This module defines those functions itself, and the linker prefers them. On a thread of
-//! the world they are simulated; on every other thread they call the C library.
+//! The simulated operating system. A server reaches clocks, random bytes, threads, sockets and disks through the C
+//! library, and so do tokio and RocksDB. This module interposes those functions: the linker prefers the definitions
+//! here. Calls from a world's threads are simulated, and calls from any other thread go to the C library.
 //!
-//! Each of them has the contract of its manual page, and relies on its caller to keep it.
+//! Each function has the contract of its man page, and relies on the caller to uphold that contract.
 
 /// Replaces functions of the C library for the threads of a world. `real::NAME` calls the original.
 macro_rules! replace {
@@ -11,7 +11,7 @@ macro_rules! replace {
             $(#[$doc])*
             #[unsafe(no_mangle)]
             unsafe extern "C" fn $name($($argument: $kind),*) -> $result {
-                // SAFETY: the caller keeps the contract of the original.
+                // SAFETY: the caller upholds the contract of the original.
                 unsafe {
                     if super::threads::owner().is_none() {
                         return real::$name($($argument),*);
@@ -47,14 +47,14 @@ use std::sync::atomic::{AtomicPtr, Ordering};
 
 pub const SERVERS_MAX: usize = 8;
 
-/// A function of the C library. It is looked up without a lock, because locks are among the functions.
+/// A function of the C library. Resolved without a lock, because the locking functions are interposed too.
 struct Original {
     name: &'static str,
     address: AtomicPtr<c_void>,
 }
 
 impl Original {
-    /// The name ends with a NUL.
+    /// The name must be NUL-terminated.
     const fn named(name: &'static str) -> Original {
         let address = AtomicPtr::new(std::ptr::null_mut());
         Original { name, address }
@@ -81,7 +81,7 @@ impl Original {
     }
 }
 
-/// Sets `errno`, and returns what a failed call returns.
+/// Sets `errno` and returns -1.
 fn fail(errno: c_int) -> c_int {
     // SAFETY: each thread has its own `errno`.
     unsafe { *libc::__errno_location() = errno };

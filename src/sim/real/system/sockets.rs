@@ -1,6 +1,6 @@
-//! Sockets. Each TCP socket of a world is a Unix socket with a name that only this process uses. The kernel passes their
-//! bytes on at once and has no timers for them, so they behave alike in every run. A connection between two servers is cut
-//! in two, and the world carries the bytes across.
+//! Simulated sockets. Each TCP socket of a world is a Unix socket with a name private to this process. The kernel
+//! delivers their bytes immediately and uses no timers, so they behave the same in every run. A connection between two
+//! servers is split in two, and the world relays the bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{c_int, c_void};
@@ -18,7 +18,7 @@ use super::{Inode, fail, inode_of};
 use crate::hooks::scaled;
 use crate::sim::workload::{MS, Time};
 
-/// A guest's sockets block: it tries this often, and for this long.
+/// The retry interval and the timeout of a side workload's blocking socket calls.
 const GUEST_TRIES_EVERY: Time = 5 * MS;
 const GUEST_PATIENCE: Time = 10_000 * MS;
 
@@ -49,7 +49,7 @@ fn server_at(address: SocketAddrV4) -> usize {
     usize::from(address.ip().octets()[3]) - 1
 }
 
-/// What a socket takes before its sender has to wait.
+/// How many bytes a socket buffers before the sender has to wait.
 pub fn buffer_bytes() -> usize {
     scaled(1 << 20).min(100 << 10)
 }
@@ -63,7 +63,8 @@ pub fn take_opened() -> Vec<Opened> {
     std::mem::take(&mut NETWORK.lock().opened)
 }
 
-/// Closes the sockets of a process that has ended. Their numbers stay taken, because its memory still has them.
+/// Closes the sockets of a dead process. The descriptor numbers stay allocated, because the process's memory still
+/// refers to them.
 pub fn close_all(server: usize) -> io::Result<()> {
     let mut network = NETWORK.lock();
     let owned = network.owners.extract_if(.., |_, owner| *owner == server);
@@ -83,7 +84,7 @@ pub fn close_all(server: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// A socket of the world. It never blocks, and a read costs no system call unless something has come.
+/// A socket owned by the world. Never blocks, and a read makes no system call unless data has arrived.
 pub struct Stream(Socket);
 
 impl Stream {
@@ -99,7 +100,7 @@ impl Stream {
         Stream(socket)
     }
 
-    /// Appends what has come, up to about `bytes_max`. Returns false at the end of the connection.
+    /// Appends the available data, up to about `bytes_max`. Returns false at the end of the connection.
     pub fn read(&self, into: &mut Vec<u8>, bytes_max: usize) -> bool {
         let fd = self.0.as_raw_fd();
         while into.len() < bytes_max && threads::is_readable(fd) {
@@ -117,7 +118,7 @@ impl Stream {
         (&self.0).write(bytes)
     }
 
-    /// The other side reads the end.
+    /// Shuts down the write side, so that the peer reads EOF.
     pub fn end(&self) {
         let _ = self.0.shutdown(Shutdown::Write);
     }
@@ -179,7 +180,7 @@ fn name(address: SocketAddrV4) -> SockAddr {
     SockAddr::unix(name).expect("the name is short")
 }
 
-/// Notes a new socket of the calling thread. Passes an error on.
+/// Registers a new socket of the calling thread. A negative `fd` is passed through.
 fn adopt(fd: c_int) -> c_int {
     if fd >= 0 {
         limit_buffer(fd);
@@ -193,7 +194,7 @@ fn adopt(fd: c_int) -> c_int {
 fn limit_buffer(fd: c_int) {
     let bytes = buffer_bytes() as c_int;
     let (value, length) = ((&raw const bytes).cast(), size_of::<c_int>() as socklen_t);
-    // SAFETY: the pointer and the length are those of the number.
+    // SAFETY: the pointer and the length describe `bytes`.
     unsafe { real::setsockopt(fd, libc::SOL_SOCKET, libc::SO_SNDBUF, value, length) };
 }
 
@@ -227,9 +228,9 @@ fn block_guest(mut call: impl FnMut() -> isize) -> isize {
 }
 
 /// # Safety
-/// The pointer leads to a socket address.
+/// The pointer must point to a socket address.
 unsafe fn read_address(address: *const sockaddr) -> Option<SocketAddrV4> {
-    // SAFETY: an address begins with its family, and one of this family has this type.
+    // SAFETY: every address begins with its family, and an `AF_INET` address is a `sockaddr_in`.
     let address = unsafe {
         let is_ip = c_int::from((*address).sa_family) == libc::AF_INET;
         is_ip.then(|| address.cast::<sockaddr_in>().read_unaligned())?
@@ -238,10 +239,10 @@ unsafe fn read_address(address: *const sockaddr) -> Option<SocketAddrV4> {
     Some(SocketAddrV4::new(ip, u16::from_be(address.sin_port)))
 }
 
-/// Every socket that is asked for an address gives the same one.
+/// Every socket reports the same address.
 ///
 /// # Safety
-/// The pointers lead to room for an IP address and its length.
+/// The pointers must be valid for writing an IP address and its length.
 unsafe fn write_address(to: *mut sockaddr, length: *mut socklen_t) {
     let address = SockAddr::from(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1));
     // SAFETY: see above.

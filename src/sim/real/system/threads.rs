@@ -1,5 +1,6 @@
-//! The scheduler. The threads of a world are real ones, but only one of them runs at a time. When it waits, the seed
-//! chooses the next one. When all wait, the clock jumps to the first deadline: so work takes no time, and waiting costs none.
+//! The scheduler. A world's threads are real threads, but only one runs at a time. When that thread blocks, the seed
+//! chooses the next one. When all threads are blocked, the clock jumps to the earliest deadline. So computation takes
+//! no simulated time, and waiting takes no real time.
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_long};
@@ -11,13 +12,13 @@ use super::waits::real;
 use crate::sim::rng::Rng;
 use crate::sim::workload::{MS, Time};
 
-/// Whose code a thread runs.
+/// The component that a thread belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     World,
     Guest,
     Server(usize),
-    /// RocksDB's background threads work for all servers.
+    /// RocksDB's background threads are shared by all servers.
     RocksDb,
 }
 
@@ -27,12 +28,12 @@ pub enum Key {
     /// A futex, mutex or condition variable.
     Address(usize),
     Readable(c_int),
-    /// The end of another thread.
+    /// The exit of another thread.
     End(libc::pthread_t),
 }
 
 pub const NEVER: Time = Time::MAX;
-/// The longest time for which a thread loses its processor.
+/// The longest time for which a thread is preempted.
 const PREEMPTED_MAX: Time = 8 * MS;
 const DESCRIPTORS_MAX: usize = 8192;
 
@@ -41,7 +42,7 @@ struct Thread {
     owner: Owner,
     baton: &'static Baton,
     key: Option<Key>,
-    /// It may run from this time on.
+    /// The thread is runnable from this time on.
     until: Time,
 }
 
@@ -49,11 +50,11 @@ struct Scheduler {
     threads: Vec<Thread>,
     frozen_until: [Time; SERVERS_MAX],
     rng: Rng,
-    /// How often, in a thousand, a thread loses its processor before a lock.
+    /// The probability, per mille, that a thread is preempted before a lock.
     preemptions: u64,
     /// Watches the descriptors that threads wait for.
     epoll: c_int,
-    /// By descriptor: something came since [`drained`].
+    /// Indexed by descriptor: whether data has arrived since [`drained`].
     readable: Vec<bool>,
 }
 
@@ -63,7 +64,7 @@ thread_local! {
     static ME: Cell<Option<(Owner, &'static Baton)>> = const { Cell::new(None) };
 }
 
-/// Only the thread that runs takes this lock, so it never waits for it.
+/// Only the running thread takes this lock, so the lock is never contended.
 fn scheduler() -> MutexGuard<'static, Scheduler> {
     static SCHEDULER: LazyLock<Mutex<Scheduler>> = LazyLock::new(|| {
         Mutex::new(Scheduler {
@@ -79,7 +80,7 @@ fn scheduler() -> MutexGuard<'static, Scheduler> {
     SCHEDULER.try_lock().expect("one thread runs at a time")
 }
 
-/// Makes the calling thread the first one of a world. All threads that it starts belong to the world, too.
+/// Makes the calling thread the first thread of a world. All threads that it spawns belong to the world too.
 pub fn begin(rng: Rng, preemptions: u64) {
     prepare_process();
     let baton = Baton::new();
@@ -90,22 +91,23 @@ pub fn begin(rng: Rng, preemptions: u64) {
     ME.set(Some((Owner::World, baton)));
 }
 
-/// Threads hand over fastest on one processor, and if the next one does not interrupt the one that is about to wait.
+/// Handing over between threads is fastest on a single CPU, and if the woken thread does not preempt the thread that is
+/// about to block.
 fn prepare_process() {
-    // SAFETY: zero is a value of each struct, and the calls only use the structs that they get.
+    // SAFETY: all zeros is a valid value of each struct, and the calls only use the structs passed to them.
     unsafe {
         let mut one: libc::cpu_set_t = std::mem::zeroed();
         libc::CPU_SET(libc::sched_getcpu().max(0) as usize, &mut one);
         libc::sched_setaffinity(0, size_of_val(&one), &one);
         libc::sched_setscheduler(0, libc::SCHED_BATCH, &std::mem::zeroed());
-        // How many arenas the heap has would depend on the machine.
+        // The number of malloc arenas would otherwise depend on the machine.
         libc::mallopt(libc::M_ARENA_MAX, 2);
         let mut limit: libc::rlimit = std::mem::zeroed();
         libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit);
         limit.rlim_max = limit.rlim_max.min(DESCRIPTORS_MAX as u64);
         limit.rlim_cur = limit.rlim_max;
         libc::setrlimit(libc::RLIMIT_NOFILE, &limit);
-        // The kernel pauses each time the table of descriptors grows, so it grows once.
+        // The kernel pauses each time the descriptor table grows, so grow the table once up front.
         libc::close(libc::fcntl(1, libc::F_DUPFD, limit.rlim_max / 3));
     }
 }
@@ -151,13 +153,14 @@ pub(super) fn add(handle: libc::pthread_t, owner: Owner, baton: &'static Baton) 
     });
 }
 
-/// The first thing that a new thread does.
+/// The first call of a new thread.
 pub(super) fn enter(owner: Owner, baton: &'static Baton) {
     baton.wait();
     ME.set(Some((owner, baton)));
 }
 
-/// The last thing that a thread does. It never returns: its destructors would run beside the next thread.
+/// The last call of a thread. Never returns, because the thread's destructors would run concurrently with the next
+/// thread.
 pub(super) fn leave() {
     let handle = scheduler().me().handle;
     wake(Key::End(handle), usize::MAX);
@@ -168,7 +171,7 @@ pub(super) fn is_alive(handle: libc::pthread_t) -> bool {
     scheduler().threads.iter().any(|t| t.handle == handle)
 }
 
-/// The server's threads never run again, wherever they stand. Does not return if the caller is one of them.
+/// Stops the server's threads permanently, wherever they are. Does not return if the caller is one of those threads.
 pub fn kill(server: usize) {
     freeze(server, 0);
     remove(|thread| thread.owner == Owner::Server(server));
@@ -183,12 +186,12 @@ fn remove(goes: impl Fn(&Thread) -> bool) {
     }
 }
 
-/// The server's threads do not run before this time.
+/// Suspends the server's threads until this time.
 pub fn freeze(server: usize, until: Time) {
     scheduler().frozen_until[server] = until;
 }
 
-/// Lets other threads run until one wakes this key, or until the deadline. Returns whether it was woken.
+/// Lets other threads run until one wakes this key, or until the deadline. Returns whether the caller was woken.
 pub(super) fn wait(key: Option<Key>, until: Time) -> bool {
     let mut before = scheduler();
     let me = before.me();
@@ -206,7 +209,7 @@ pub(super) fn wake(key: Key, count_max: usize) -> usize {
     scheduler().wake(key, count_max)
 }
 
-/// Sometimes a server's thread loses its processor here: for a moment, or for some milliseconds.
+/// Sometimes preempts a server's thread here, for anything from a moment to a few milliseconds.
 pub fn may_preempt() {
     if server().is_none() {
         return;
@@ -220,13 +223,13 @@ pub fn may_preempt() {
     }
 }
 
-/// From now on input on this descriptor wakes its [`Key::Readable`], and shows in [`is_readable`].
+/// Registers a descriptor, so that input wakes [`Key::Readable`] and shows in [`is_readable`].
 pub(super) fn watch(fd: c_int) {
     let mut event = libc::epoll_event {
         events: (libc::EPOLLIN | libc::EPOLLET) as u32,
         u64: fd as u64,
     };
-    // SAFETY: the call only reads the struct. It does no harm if the descriptor is watched already.
+    // SAFETY: the call only reads the struct. Adding a descriptor that is already watched is harmless.
     unsafe { libc::epoll_ctl(scheduler().epoll, libc::EPOLL_CTL_ADD, fd, &mut event) };
 }
 
@@ -234,7 +237,7 @@ pub(super) fn is_readable(fd: c_int) -> bool {
     scheduler().readable[fd as usize]
 }
 
-/// A read of this descriptor found nothing.
+/// Records that a read of this descriptor found no data.
 pub(super) fn drained(fd: c_int) {
     scheduler().readable[fd as usize] = false;
 }
@@ -270,7 +273,7 @@ impl Scheduler {
         count
     }
 
-    /// Chooses the next thread, and moves the clock if none can run now.
+    /// Chooses the next thread, and advances the clock if none is runnable now.
     fn next(&mut self) -> &'static Baton {
         let (mut at, mut baton) = self.first();
         if at > now() && self.poll() {
@@ -281,7 +284,7 @@ impl Scheduler {
         baton
     }
 
-    /// The first time at which threads can run, and one of those.
+    /// The earliest time at which any thread is runnable, and a random thread that is runnable then.
     fn first(&mut self) -> (Time, &'static Baton) {
         let now = now();
         let (mut first, mut baton, mut candidates) = (NEVER, self.threads[0].baton, 0);
@@ -319,7 +322,7 @@ impl Scheduler {
     }
 }
 
-/// A thread's permission to run, on a real futex.
+/// A thread's permission to run, backed by a real futex.
 pub(super) struct Baton(AtomicU32);
 
 impl Baton {
@@ -340,7 +343,7 @@ impl Baton {
 
     fn futex(&self, op: c_int, value: c_long) {
         let (word, op) = (self.0.as_ptr() as c_long, op | libc::FUTEX_PRIVATE_FLAG);
-        // SAFETY: the word lives for ever, and there is no timeout.
+        // SAFETY: the futex word is never freed, and there is no timeout.
         unsafe { real::syscall(libc::SYS_futex, word, op.into(), value, 0, 0, 0) };
     }
 }

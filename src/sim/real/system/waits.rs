@@ -1,5 +1,5 @@
-//! The calls by which a thread starts, waits and wakes others. Rust's locks and channels use the futex, RocksDB uses
-//! pthreads, and tokio waits in epoll. All of them go to the scheduler.
+//! The calls that spawn, block and wake threads. Rust's locks and channels use futexes, RocksDB uses pthreads, and
+//! tokio waits in epoll. All of these calls go to the scheduler.
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_long, c_uint, c_void};
@@ -12,7 +12,7 @@ use super::{clocks, fail};
 use crate::mistake::{self, Mistake};
 use crate::sim::workload::{MS, Time};
 
-/// The time that one round of a busy loop takes. Without it such a loop would stop the clock.
+/// The simulated duration of one iteration of a busy loop, which would otherwise stop the clock.
 const SPIN: Time = 20;
 
 type Routine = extern "C" fn(*mut c_void) -> *mut c_void;
@@ -41,7 +41,7 @@ replace! {
         0
     }
 
-    /// The original takes any number of arguments. Linux passes those like fixed ones on x86-64 and aarch64.
+    /// The original is variadic. On x86-64 and aarch64, Linux passes variadic arguments like fixed ones.
     fn syscall(number: c_long, a: c_long, b: c_long, c: c_long, d: c_long, e: c_long, f: c_long) -> c_long {
         match number {
             libc::SYS_futex => futex(a as *mut u32, b as c_int, c as u32, d as *const timespec).into(),
@@ -129,7 +129,7 @@ struct Start {
 }
 
 extern "C" fn run_thread(start: *mut c_void) -> *mut c_void {
-    // SAFETY: `pthread_create` made it, and it is never freed.
+    // SAFETY: `pthread_create` allocated the `Start`, which is never freed.
     let start = unsafe { *start.cast::<Start>() };
     threads::enter(start.owner, start.baton);
     mistake::make(start.mistake);
@@ -139,14 +139,14 @@ extern "C" fn run_thread(start: *mut c_void) -> *mut c_void {
 }
 
 /// # Safety
-/// As the system call.
+/// Same as the system call.
 unsafe fn futex(word: *mut u32, op: c_int, value: u32, timeout: *const timespec) -> c_int {
     let key = Key::Address(word.addr());
     let op = op & !libc::FUTEX_PRIVATE_FLAG;
     if op == libc::FUTEX_WAKE {
         return threads::wake(key, value as usize) as c_int;
     }
-    // SAFETY: a thread that waits keeps both alive.
+    // SAFETY: the waiting thread keeps the futex word and the timeout alive.
     let (word, timeout) = unsafe { (AtomicU32::from_ptr(word), timeout.as_ref()) };
     let until = match op {
         libc::FUTEX_WAIT => timeout.map(|time| threads::now().saturating_add(clocks::micros(time))),
@@ -163,7 +163,7 @@ unsafe fn futex(word: *mut u32, op: c_int, value: u32, timeout: *const timespec)
 }
 
 /// # Safety
-/// As `pthread_cond_wait`.
+/// Same as `pthread_cond_wait`.
 unsafe fn await_condition(
     condition: *mut pthread_cond_t,
     mutex: *mut pthread_mutex_t,
@@ -178,7 +178,7 @@ unsafe fn await_condition(
     }
 }
 
-/// A wait for a time that has passed may be part of a busy loop.
+/// Waits for at least `SPIN`, because a wait with an expired deadline may be part of a busy loop.
 fn wait_until(key: Key, until: Time) -> bool {
     threads::wait(Some(key), until.max(threads::now() + SPIN))
 }

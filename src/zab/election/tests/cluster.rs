@@ -1,4 +1,4 @@
-//! Whole elections on a network that loses, delays and reorders messages, from a seed.
+//! Whole elections on a seeded network that drops, delays and reorders messages.
 
 use super::*;
 
@@ -33,7 +33,7 @@ struct Cluster {
     now: u64,
     members: BTreeMap<i64, Elector>,
     voters: i64,
-    /// Messages by time of arrival, and a number that makes the key unique.
+    /// Messages in flight, keyed by arrival time and a unique sequence number.
     flying: BTreeMap<(u64, u64), (i64, i64, Notification)>,
     sent: u64,
 }
@@ -147,8 +147,8 @@ impl Cluster {
         }
     }
 
-    /// The chosen server's log must be at least as good as those of a quorum. Otherwise it would take back transactions
-    /// that a quorum has.
+    /// The winner's log must be at least as recent as those of a quorum. Otherwise the winner would roll back
+    /// transactions that a quorum has.
     fn check_choice(&self, status: Status, id: i64) {
         let chosen = match status {
             Status::Following(leader) | Status::Observing(leader) => leader.0,
@@ -197,7 +197,7 @@ impl Cluster {
             .count() as i64
     }
 
-    /// Servers give up: a leader without a quorum, or a follower that cannot connect.
+    /// Restarts the election on leaders without a quorum, and on learners whose leader is not leading.
     fn give_up(&mut self) {
         let ids: Vec<i64> = self.members.keys().copied().collect();
         for id in ids {

@@ -1,4 +1,4 @@
-//! Scripts with extended requests between ordinary ones. All are well-formed, and meet on few nodes.
+//! Generates scripts that mix extended and ordinary requests. All requests are well-formed and hit a few znodes.
 
 use super::*;
 use crate::generate::{DIGEST_IDS, create, entry};
@@ -7,7 +7,7 @@ use crate::script::{Action, Hello, Step};
 
 const STEPS: usize = 30;
 const CLIENTS: usize = 3;
-/// Parents come first. "/a-" is sorted between "/a" and its children.
+/// Parents come first. "/a-" sorts between "/a" and the children of "/a".
 const PATHS: &[&str] = &[
     "/a", "/b", "/a/a", "/a/b", "/a/a/a", "/a-", "/a/a/b", "/a/c", "/b/a",
 ];
@@ -91,13 +91,13 @@ impl Generator {
         Request::new(op, vec![self.path(), self.data(), self.acl(), flags])
     }
 
-    /// Asks for one field, with a value that nodes often have.
+    /// Checks one stat field, against a value that znodes often have.
     fn check_stat(&mut self) -> Request {
         let node = self.0.below(PATHS.len());
         let mut stat = stat_fields([-1; 11]);
         let at = self.0.below(stat.len());
         stat[at] = match (at, &stat[at]) {
-            // The transaction that created it at the beginning.
+            // The zxid that created the znode at the start of the script.
             (CZXID | MZXID | PZXID, _) => Field::Zxid((CLIENTS + node + 1) as i64),
             (_, Field::Long(_)) => Field::Long(0),
             _ => Field::Int(self.0.one_of(&[0, 0, 1, 1, 2])),
@@ -125,7 +125,7 @@ impl Generator {
         Field::str(self.0.pick(PATHS))
     }
 
-    /// Prefers nodes with children.
+    /// Picks a path, preferring znodes with children.
     fn top(&mut self) -> Field {
         match self.0.chance(40) {
             true => Field::str(self.0.pick(&["/", "/a", "/a/a"])),
@@ -148,7 +148,7 @@ impl Generator {
         }
     }
 
-    /// The user has all rights. The others may lack READ, CREATE or DELETE.
+    /// The logged-in user has all permissions. Other clients may lack READ, CREATE or DELETE.
     fn acl(&mut self) -> Field {
         let perms = self.0.one_of(&[31, 31, 31, 30, 27, 23]);
         Field::List(vec![

@@ -1,6 +1,6 @@
-//! ClickHouse Keeper's extensions. The Java server does not have them, so a model stands in front of the left server: it
-//! turns each extended request into ordinary ones, and their answers into the extended answer. Stats, zxids, notifications
-//! and the tree are still those of that server.
+//! ClickHouse Keeper's extensions. The Java server does not have them, so a model sits in front of the left server: the
+//! model translates each extended request into ordinary requests, and their responses into the extended response.
+//! Stats, zxids, notifications and the tree still come from that server.
 
 mod generate;
 mod reads;
@@ -31,7 +31,7 @@ const NO_AUTH: i32 = -102;
 
 const FLAGS: &str = "/keeper/feature_flags";
 
-/// The fields of a Stat in their order, and their lengths.
+/// The fields of a Stat in wire order, and their sizes.
 type Stat = [i64; 11];
 const STAT_BYTES: [usize; 11] = [8, 8, 8, 8, 4, 4, 4, 8, 4, 4, 8];
 const CZXID: usize = 0;
@@ -43,23 +43,24 @@ const DATA_LENGTH: usize = 8;
 const CHILDREN: usize = 9;
 const PZXID: usize = 10;
 
-/// A body, or an error code. Functions return `None` instead if a request or the server's answer cannot be read.
+/// A response body or an error code. Functions return `None` instead if a request or the server's response cannot be
+/// decoded.
 type Answer = Result<Vec<u8>, i32>;
 
 pub struct Model<'a> {
     pub connection: &'a mut Connection,
-    /// At the same server.
+    /// A superuser session on the same server.
     pub admin: &'a mut Admin,
     pub zxid_base: i64,
     pub patience: Duration,
-    /// Of the server's last answer.
+    /// The zxid of the server's last response.
     pub zxid: i64,
-    /// The frames for the client: notifications and answers.
+    /// The frames for the client: notifications and responses.
     pub output: Vec<u8>,
 }
 
 impl Model<'_> {
-    /// Leaves the answers in the connection, as if the server had sent them.
+    /// Queues the responses on the connection, as if the server had sent them.
     pub fn serve(mut self, requests: &[Request]) -> Option<()> {
         for request in requests {
             let xid = request.xid.unwrap_or(self.connection.next_xid);
@@ -113,7 +114,7 @@ fn encoded(fields: &[Field]) -> Vec<u8> {
     out
 }
 
-/// The answer to a multi or a multiRead, from the operation, the error code and the body of each part.
+/// Encodes a multi or multiRead response from the opcode, error code and body of each operation.
 fn results(parts: impl IntoIterator<Item = (i32, i32, Vec<u8>)>) -> Vec<u8> {
     let header = |op, done, err| encoded(&[Field::Int(op), Field::Bool(done), Field::Int(err)]);
     let mut out = Vec::new();

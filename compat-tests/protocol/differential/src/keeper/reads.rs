@@ -1,4 +1,5 @@
-//! Extended reads, node by node in the client's session: so the server judges the rights, and keeps the watches.
+//! Emulates extended reads znode by znode in the client's session, so that the server checks the ACLs and keeps the
+//! watches.
 
 use super::*;
 use std::collections::VecDeque;
@@ -11,7 +12,7 @@ impl Model<'_> {
         ))
     }
 
-    /// Learns the zxid for an answer that needs nothing else from the server.
+    /// Fetches the zxid for a response that needs nothing else from the server.
     fn ping(&mut self) -> Option<()> {
         self.ask(&Request::new(11, vec![])).map(drop)
     }

@@ -13,7 +13,7 @@ const BAD_VERSION: i32 = -103;
 const NODE_EXISTS: i32 = -110;
 const NOT_EMPTY: i32 = -111;
 
-/// The body for each part; or which part failed, and with which code.
+/// The body for each operation, or the index and error code of the operation that failed.
 type Outcome = Result<Vec<Vec<u8>>, (usize, i32)>;
 
 impl Model<'_> {
@@ -49,7 +49,8 @@ impl Model<'_> {
 
     fn transaction(&mut self, parts: &[Request]) -> Option<Outcome> {
         let mut tree = self.tree()?;
-        // For each ordinary request: the part that it stands for, and the model's refusal of that part.
+        // For each ordinary request: the index of the original operation, and the error code if the model rejects that
+        // operation.
         let (mut ordinary, mut origins) = (Vec::new(), Vec::new());
         for (at, part) in parts.iter().enumerate() {
             let instead = tree.instead_of(part, path_of(part)?, &self.numbers(part));
@@ -81,7 +82,7 @@ impl Model<'_> {
         Some(Ok(bodies))
     }
 
-    /// The fields of a request that are numbers.
+    /// The numeric fields of a request.
     fn numbers(&self, request: &Request) -> Vec<i64> {
         let number = |field: &Field| match *field {
             Field::Int(value) => Some(value.into()),
@@ -113,12 +114,12 @@ impl Model<'_> {
 }
 
 struct Node {
-    /// The client's rights.
+    /// The client's permissions.
     perms: i32,
     stat: Stat,
 }
 
-/// The server's tree, with the changes of a multi's earlier parts.
+/// The server's tree, with the changes of a multi's earlier operations applied.
 struct Tree {
     nodes: BTreeMap<String, Node>,
     is_logged_in: bool,
@@ -126,7 +127,7 @@ struct Tree {
 }
 
 impl Tree {
-    /// Reads an access list. The scripts have only one user.
+    /// Decodes an ACL and returns the client's permissions. The scripts have only one user.
     fn granted(&self, acl: &mut Cursor) -> Option<i32> {
         (0..acl.int()?).try_fold(0, |granted, _| {
             let (perms, scheme, _) = (acl.int()?, acl.buffer()??, acl.buffer()?);
@@ -135,7 +136,7 @@ impl Tree {
         })
     }
 
-    /// The node's Stat if it exists. Then the client needs the right.
+    /// The znode's Stat, if the znode exists. Fails if the znode exists and the client lacks `perm`.
     fn stat(&self, path: &str, perm: i32) -> Result<Option<&Stat>, i32> {
         match self.nodes.get(path) {
             Some(node) if node.perms & perm == 0 => Err(NO_AUTH),
@@ -143,7 +144,7 @@ impl Tree {
         }
     }
 
-    /// The ordinary requests that do the same as a part.
+    /// The ordinary requests that are equivalent to `part`.
     fn instead_of(&self, part: &Request, path: &str, numbers: &[i64]) -> Result<Vec<Request>, i32> {
         let is = |value: i64, expected: i64| expected == -1 || value == expected;
         match (part.op, numbers) {
@@ -190,7 +191,8 @@ impl Tree {
         }
     }
 
-    /// Assumes that an ordinary request succeeds. If the server refuses it, the parts behind it do not count.
+    /// Applies an ordinary request, assuming success. If the server rejects the request, the later operations do not
+    /// matter.
     fn apply(&mut self, request: &Request) -> Option<()> {
         let path = path_of(request)?;
         let body = encoded(&request.fields[1..]);
@@ -201,7 +203,7 @@ impl Tree {
                 [stat[CZXID], stat[MZXID], stat[PZXID]] = [self.zxid; 3];
                 stat[DATA_LENGTH] = c.buffer()?.unwrap_or_default().len() as i64;
                 let perms = self.granted(&mut c)?;
-                // Scripts cannot know a session's number, or a time.
+                // Scripts cannot know a session id or a timestamp.
                 stat[OWNER] = if c.int()? == 1 { i64::MAX } else { 0 };
                 stat[MZXID + 1..VERSION].fill(i64::MAX);
                 self.nodes.insert(path.to_owned(), Node { perms, stat });
