@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn definitions_stand_anywhere() {
+    fn definitions_are_accepted_at_any_position() {
         for line in [
             "-Da=1 -Db server z.cfg",
             "server -Da=1 z.cfg -Db",
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_described_is_sound() {
+    fn command_tree_is_valid_and_completions_parse() {
         completed("1.2.3").debug_assert();
         let expected = Command::Completions {
             shell: "bash".to_owned(),
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_misspelled_is_guessed() {
+    fn misspelled_commands_get_a_suggestion() {
         for (line, meant) in [
             ("statu localhost:2181", "`ferrokeeper status`"),
             ("bakup zoo.cfg to", "`ferrokeeper backup`"),

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_follows_without_a_hole() {
+    fn follows_detects_gaps() {
         let z = |epoch, counter| Zxid::new(Epoch(epoch), counter);
         let cases = [
             (z(0, 0), z(0, 1), true),

@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn both_shapes() {
+    fn text_and_json_formats() {
         let said = Said {
             message: "binding to \"port\"".to_owned(),
             fields: vec![("remote", "/10.0.0.1:7".to_owned())],
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_forges_a_line() {
+    fn control_characters_cannot_forge_a_line() {
         let said = Said {
             message: "a\tb\n2026-01-05 c\r".to_owned(),
             fields: vec![("path", "/\u{1b}[2J\u{85}".to_owned())],
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn trouble_is_told_once_a_minute_or_when_it_changes() {
+    fn problem_is_logged_once_a_minute_or_when_it_changes() {
         let (mut trouble, now) = (Trouble::default(), Instant::now());
         let soon = now + Duration::from_secs(1);
         assert!(trouble.is_news("refused", now));
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_cannot_be_written_ends_nobody() {
+    fn unwritable_log_does_not_crash_the_process() {
         if child_process::directory().is_some() {
             begin("info", Shape::Text);
             return tracing::info!("nobody reads this");

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn few_sources_get_one_spare_turn_each() {
+    fn limited_sources_get_one_spare_permit_each() {
         let turns = Turns::new(1, 2);
         let mut taken = [1, 1, 1, 2, 3].map(|n| turns.take(source(n)));
         assert_eq!(
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_that_nobody_waits_for_does_not_pile_up() {
+    async fn cancelled_work_does_not_pile_up() {
         let turns = Turns::new(1, 2);
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
         // Each job runs until its sender is dropped.
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn sources_that_wait_take_turns() {
+    async fn waiting_sources_are_served_round_robin() {
         let turns = Arc::new(Turns::new(1, 0));
         let (taken, order) = (turns.take(source(1)), Arc::new(Mutex::new(Vec::new())));
         let tasks = [1, 1, 1, 1, 2, 2, 3].map(|n| {
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_gets_the_spare_turn_of_its_source() {
+    async fn waiter_gets_the_spare_permit_of_its_source() {
         let turns = Turns::new(1, 1);
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
         let (_shared, mut spare) = (turns.take(source(1)), turns.take(source(2)));

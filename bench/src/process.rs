@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_uses_memory_and_its_clock_goes_forward() {
+    fn own_sample_has_rss_and_increasing_cpu_time() {
         let before = super::sample(std::process::id()).unwrap();
         assert!(before.rss_kib > 100);
         let mut x = 0u64;

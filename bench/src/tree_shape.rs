@@ -74,7 +74,7 @@ mod tests {
     use std::collections::HashSet;
 
     #[test]
-    fn every_leaf_has_depth_four_names_of_twelve_and_a_parent_that_is_made() {
+    fn leaves_are_unique_and_well_formed_and_have_parents() {
         let tree = FillTree::new(250_000);
         let [_, groups, parents] = tree.inner_levels();
         let (groups, parents): (HashSet<_>, HashSet<_>) =

@@ -304,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_template_differs_from_the_encoder_in_nothing_but_xid_and_key() {
+    fn template_matches_encoder() {
         let template = Template::new("/a/n", |o, path| set(o, 0, path, b"data"));
         let (mut made, mut wanted) = (Vec::new(), Vec::new());
         template.put(&mut made, 77, 1234);
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_cut_only_when_they_are_whole() {
+    fn only_complete_frames_are_returned() {
         let mut bytes = Vec::new();
         ping(&mut bytes);
         for cut in 0..bytes.len() {
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn the_error_of_a_failed_multi_is_found_behind_the_parts_that_only_follow_it() {
+    fn multi_error_is_first_nonzero_result() {
         let mut results = Vec::new();
         for code in [0i32, -101, -2] {
             results.extend_from_slice(&(-1i32).to_be_bytes());

@@ -34,7 +34,7 @@ fn servers_as_they_ship_lose_nothing() {
 }
 
 #[test]
-fn what_real_servers_do_wrong_is_noticed() {
+fn injected_server_bugs_are_detected() {
     use Mistake::{CommitWithoutQuorum, LeaderForgetsTail, UncommittedDelivered};
     let of_protocol = [CommitWithoutQuorum, LeaderForgetsTail, UncommittedDelivered];
     let mut unnoticed = Vec::new();
@@ -60,14 +60,14 @@ fn what_real_servers_do_wrong_is_noticed() {
 }
 
 #[test]
-fn the_core_as_it_is_passes() {
+fn protocol_passes_under_faults() {
     for seed in 0..count("SIM_SEEDS", 4000) {
         assert_eq!(run(seed, Options::default()).violation, None, "seed {seed}");
     }
 }
 
 #[test]
-fn members_that_change_under_faults_go_on() {
+fn protocol_passes_with_reconfigs_under_faults() {
     let options = Options {
         operator: true,
         ..Options::default()
@@ -81,7 +81,7 @@ fn members_that_change_under_faults_go_on() {
 const SEEDS_MAX: u64 = 300;
 
 #[test]
-fn every_mistake_of_the_past_is_noticed() {
+fn injected_protocol_bugs_are_detected() {
     for mistake in Mistake::OF_PROTOCOL {
         let options = Options {
             mistake: Some(*mistake),

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_length_is_refused_at_its_fourth_byte() {
+    fn bad_length_is_rejected_before_the_body_arrives() {
         let too_long = 4_i32.to_be_bytes();
         let error = FrameError::TooLong { length: 4, max: 3 };
         assert_eq!(split(&too_long, 3), Err(error));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn write_puts_the_length_in_front_or_leaves_no_trace() {
+    fn write_prefixes_length_and_rolls_back_on_error() {
         let mut out = vec![7];
         write::<FrameError>(&mut out, |out| {
             out.extend_from_slice(b"abc");

@@ -55,7 +55,7 @@ fn fields_follow_each_other_without_padding() {
 }
 
 #[test]
-fn null_and_empty_differ_where_the_type_can_tell() {
+fn nullable_types_distinguish_null_from_empty() {
     let null = [255; 4];
     let empty = [0; 4];
     assert_eq!(jute::from_slice::<Text>(&null).unwrap(), Text::NULL);
@@ -91,7 +91,7 @@ fn negative_lengths() {
 }
 
 #[test]
-fn a_claimed_count_is_not_believed() {
+fn element_count_is_not_trusted() {
     let bytes = [&i32::MAX.to_be_bytes()[..], &[0; 8]].concat();
     assert_eq!(
         jute::from_slice::<Vec<i32>>(&bytes),
@@ -131,7 +131,7 @@ fn the_limit_is_for_strings_and_buffers() {
 }
 
 #[test]
-fn read_advances_behind_the_record_or_not_at_all() {
+fn read_advances_input_only_on_success() {
     let bytes = [0, 0, 0, 1, 0, 0, 0, 2, 9];
     let mut input = &bytes[..];
     assert_eq!(jute::read::<i32>(&mut input).unwrap(), 1);
@@ -193,7 +193,7 @@ fn a_trailing_field_may_be_missing() {
 }
 
 #[test]
-fn maps_are_pairs_behind_a_count() {
+fn maps_are_count_prefixed_pairs() {
     let map = BTreeMap::from([(1, "a".to_owned()), (2, "b".to_owned())]);
     let bytes = jute::to_vec(&map).unwrap();
     assert_eq!(

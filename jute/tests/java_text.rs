@@ -24,7 +24,7 @@ fn utf16(text: &str) -> Vec<u16> {
 }
 
 #[test]
-fn text_is_what_java_makes_of_it() {
+fn text_encoding_matches_java() {
     let (mut encoded, mut decoded) = (0, 0);
     for line in GOLDEN.lines() {
         let [verb, from, to] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {

@@ -75,7 +75,7 @@ fn encoded_by_unit(text: &str) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn values_survive(value in outer(), tail in vec(any::<u8>(), 0..4)) {
+    fn values_round_trip(value in outer(), tail in vec(any::<u8>(), 0..4)) {
         let mut bytes = jute::to_vec(&value).unwrap();
         let length = bytes.len();
         bytes.extend(&tail);
@@ -88,7 +88,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_decode_or_fail_and_what_decodes_is_stable(
+    fn decoded_arbitrary_bytes_reencode_stably(
         bytes in vec(prop_oneof![3 => Just(0_u8), 1 => 0_u8..8, 1 => Just(255), 1 => any::<u8>()], 0..120),
     ) {
         if let Ok(value) = jute::from_slice::<Outer>(&bytes) {
@@ -106,7 +106,7 @@ proptest! {
     }
 
     #[test]
-    fn malformed_text_decodes_to_text_without_the_malformed_parts(bytes in vec(any::<u8>(), 0..40)) {
+    fn decoding_malformed_text_preserves_valid_characters(bytes in vec(any::<u8>(), 0..40)) {
         let text = jute::decode_utf8(&bytes);
         let good: String = text.chars().filter(|c| *c != '\u{fffd}').collect();
         let lossy = String::from_utf8_lossy(&bytes);

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_as_jackson_prints_it() {
+    fn output_matches_jackson() {
         let inner = Object::default().with("zxid", 1i64).with("x", Json::Null);
         let all = Object::default()
             .with("text", "a \"b\" \\ /\n\t\u{1}\u{e4}")

@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn all_names_exist_with_zeros() {
+    fn all_metrics_start_at_zero() {
         let figures = figures(&Metrics::default());
         for name in [
             "commit_count",
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_and_reset() {
+    fn values_are_dumped_and_reset() {
         let metrics = Metrics::default();
         metrics.commit_count.add(3);
         metrics.commit_count.increment();
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_lost_between_threads() {
+    fn concurrent_updates_are_not_lost() {
         let metrics = Metrics::default();
         std::thread::scope(|scope| {
             for _ in 0..4 {

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_knows_this_process() {
+    fn usage_is_plausible() {
         let usage = Usage::read();
         assert!(usage.start_unix_s > 1.5e9, "{}", usage.start_unix_s);
         assert!(usage.threads >= 1);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_limit_around_counts() {
+    fn lowest_cgroup_limit_applies() {
         let dir = tempfile::tempdir().expect("there is room");
         let put = |file: &str, text: &str| {
             let path = dir.path().join(file);

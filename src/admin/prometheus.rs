@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_form_of_the_java_client() {
+    fn format_matches_the_java_client() {
         let mut all = Exposition::default();
         all.counter("commit_count", 10);
         all.gauge("znode_count", 1e7);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_that_are_asked_for() {
+    fn only_requested_samples_are_written() {
         let mut some = Exposition::new(vec!["b_count".to_owned()], false);
         some.counter("a", 1);
         some.family("b", Kind::Summary);

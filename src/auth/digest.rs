@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn text_without_a_colon_is_all_user() {
+    fn text_without_a_colon_is_the_user_name() {
         let id = id_of(Algorithm::Sha1, "alone");
         assert_eq!(user_of(&id), "alone");
         assert_ne!(id, id_of(Algorithm::Sha1, "alone:"));
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn every_algorithm_has_its_length() {
+    fn hash_length_matches_algorithm() {
         for (name, bytes) in [
             ("MD5", 16),
             ("SHA-1", 20),

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_java_s() {
+    fn text_format_matches_java() {
         for (ip, text) in [
             ("127.0.0.1", "127.0.0.1"),
             ("::1", "0:0:0:0:0:0:0:1"),
@@ -244,13 +244,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn anything_may_come(text in any::<String>(), near in "[0-9a-f:./+-]{0,45}") {
+        fn arbitrary_input_never_panics(text in any::<String>(), near in "[0-9a-f:./+-]{0,45}") {
             let _ = Pattern::parse(&text);
             let _ = Pattern::parse(&near);
         }
 
         #[test]
-        fn every_address_reads_its_java_text(bits in any::<u128>(), mask in 0..=128u32) {
+        fn java_text_round_trips(bits in any::<u128>(), mask in 0..=128u32) {
             let ip = IpAddr::V6(Ipv6Addr::from_bits(bits)).to_canonical();
             prop_assert_eq!(parse(&java_text(ip)), Some(ip));
             let width = if ip.is_ipv4() { 32 } else { 128 };

@@ -50,7 +50,7 @@ fn asked<'a>(
 }
 
 #[test]
-fn a_connection_starts_with_its_address() {
+fn initial_identity_is_the_remote_address() {
     assert_eq!(Providers::initial_id(LOCAL), id("ip", "127.0.0.1"));
     let v6 = "::1".parse().unwrap();
     assert_eq!(Providers::initial_id(v6), id("ip", "0:0:0:0:0:0:0:1"));
@@ -158,7 +158,7 @@ fn digest_can_be_switched_off_and_on() {
 }
 
 #[test]
-fn settings_that_cannot_be_honoured() {
+fn unsupported_settings_are_rejected() {
     let algorithm = AuthSettings {
         digest_algorithm: "ROT13".to_owned(),
         ..AuthSettings::default()
@@ -178,7 +178,7 @@ fn settings_that_cannot_be_honoured() {
 }
 
 #[test]
-fn fix_up_keeps_what_is_valid_in_order_without_duplicates() {
+fn fix_up_keeps_order_and_removes_duplicates() {
     let requested = vec![
         asked(31, "world", "anyone"),
         asked(1, "ip", "10.0.0.0/8"),
@@ -204,7 +204,7 @@ fn fix_up_keeps_what_is_valid_in_order_without_duplicates() {
 }
 
 #[test]
-fn fix_up_refusals() {
+fn fix_up_rejects_invalid_acls() {
     let ids = [id("ip", "127.0.0.1"), id("super", "")];
     for (list, error) in [
         (vec![], AclError::Invalid),
@@ -246,7 +246,7 @@ fn fix_up_refusals() {
 
 /// The entries of such an ACL are compared pairwise, which blocks all writes.
 #[test]
-fn a_long_list_with_a_null_is_refused_though_it_has_few_different_entries() {
+fn long_acl_with_null_is_rejected_even_if_mostly_duplicates() {
     let fixed = |duplicates| {
         let mut list = vec![asked(31, "world", "anyone"); duplicates];
         list.push(asked(31, "auth", None));
@@ -290,7 +290,7 @@ fn auth_expands_to_the_authenticated_identities() {
 }
 
 #[test]
-fn auth_does_not_multiply_without_bound() {
+fn auth_expansion_is_bounded() {
     let ids: Vec<_> = (0..2000).map(|n| id("digest", &format!("{n}:x"))).collect();
     let requested = (0..2000).map(|n| asked(n, "auth", None)).collect();
     assert_eq!(
@@ -461,7 +461,7 @@ fn skip_acl_opens_everything() {
 }
 
 #[test]
-fn lists_are_masked_for_readers() {
+fn digest_hashes_are_masked_for_readers() {
     let acl = [
         entry(31, "digest", "a:b"),
         entry(1, "ip", "::1"),
@@ -539,7 +539,7 @@ fn any_scheme() -> impl Strategy<Value = String> {
 }
 
 #[test]
-fn a_list_has_an_end() {
+fn acl_entry_count_is_limited() {
     let names: Vec<String> = (0..1025).map(|user| format!("{user}:x")).collect();
     let list = |count| {
         let entries = names.iter().take(count);
@@ -553,7 +553,7 @@ fn a_list_has_an_end() {
 proptest! {
     /// The result must equal that of comparing every entry with every identity.
     #[test]
-    fn one_match_is_enough(
+    fn check_agrees_with_pairwise_comparison(
         entries in prop::collection::vec((0..4, 0..5_usize, 0..8_usize), 0..60),
         ids in prop::collection::vec((0..5_usize, 0..8_usize), 0..60),
     ) {
@@ -572,7 +572,7 @@ proptest! {
     }
 
     #[test]
-    fn strangers_cannot_break_it(
+    fn arbitrary_input_never_panics(
         lists in prop::collection::vec((any::<i32>(), prop::option::of(any_scheme()), prop::option::of(any::<String>())), 0..20),
         ids in prop::collection::vec((any_scheme(), any::<String>()), 0..4),
         data in any::<Vec<u8>>(),
@@ -597,7 +597,7 @@ proptest! {
 }
 
 #[test]
-fn a_check_does_not_parse_the_addresses_of_a_list() {
+fn check_uses_pre_parsed_ip_entries() {
     let providers = default();
     let mut list = [entry(perm::READ, "ip", "10.0.0.0/8")];
     list[0].id = "not read again".into();
@@ -611,7 +611,7 @@ fn a_check_does_not_parse_the_addresses_of_a_list() {
 }
 
 #[test]
-fn long_ids_are_found_by_their_ends_and_compared_whole() {
+fn long_ids_are_hashed_by_suffix_and_compared_in_full() {
     let providers = default();
     let [own, other] = ["a", "b"].map(|user| format!("{user}:{}", "x".repeat(1000)));
     assert_eq!(acl::hashed(&own), acl::hashed(&other));

@@ -253,7 +253,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn anything_may_come(text in any::<String>(), near in "(CN|1\\.2|O)=[#\"\\\\a0-9,+]{0,12}") {
+        fn arbitrary_input_never_panics(text in any::<String>(), near in "(CN|1\\.2|O)=[#\"\\\\a0-9,+]{0,12}") {
             let _ = is_valid_name(&text);
             let _ = is_valid_name(&near);
         }

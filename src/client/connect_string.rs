@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dns_names_the_servers() {
+    fn dns_srv_supplies_the_servers() {
         let parse =
             |text| ConnectString::parse_with(text, |name| Ok(vec![(format!("a.{name}"), 7)]));
         let parsed = parse("dns-srv://zk.test/app").unwrap();

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_address_has_only_its_share_and_a_lost_one_comes_last() {
+    async fn silent_address_times_out_and_lost_address_is_tried_last() {
         let all = ["10.0.0.3:1", "10.0.0.2:1", "10.0.0.1:1"];
         let all @ [silent, second, third] = all.map(|address| address.parse().unwrap());
         let dial = |address: SocketAddr| async move {
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_address_that_takes_writes_comes_first() {
+    async fn read_write_address_is_tried_first() {
         let all = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
         let all @ [left, _, writer] = all.map(|address| address.parse().unwrap());
         let (limit, mut last) = (Duration::from_secs(6), Some(left));
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_reads_nothing_is_given_up_before_the_session_expires() {
+    async fn blocked_write_fails_before_session_expires() {
         let (mut connection, _server) = pair(4500).await;
         let packet = vec![0; 1 << 20];
         let fill = async {
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_is_heard_while_a_write_waits() {
+    async fn reads_continue_while_write_is_blocked() {
         let (mut connection, mut server) = pair(1500).await;
         server.set_nodelay(true).unwrap();
         let packet = vec![0; 16 << 20];

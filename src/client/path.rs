@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_is_said_in_the_original_words() {
+    fn error_messages_match_java() {
         for path in ["/", "/a", "/a/b.c", "/.a", "/a..", "/a/...", "/ä"] {
             assert_eq!(validate(path), Ok(()), "{path}");
         }

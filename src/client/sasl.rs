@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_section_of_clients_counts_or_the_one_that_is_named() {
+    fn uses_client_section_unless_another_is_named() {
         assert_eq!(asked(&Properties::new()), Ok(Asked::default()));
         assert_eq!(user(JAAS, &[]).as_deref(), Some("bob"));
         let named = user(JAAS, &[("sasl.clientconfig", "Other")]);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_told() {
+    fn unusable_configuration_is_reported() {
         let of_server = JAAS.replace("Client", "Cliente");
         let asked = asked_with(&of_server, &[]).unwrap();
         assert_eq!(asked.login, None);

@@ -114,13 +114,13 @@ mod tests {
         \xc0\x0f\0\x21\0\x01\0\0\0\0\0\x07\0\0\0\0\0\x07\0";
 
     #[test]
-    fn records_name_hosts_and_ports() {
+    fn parses_hosts_and_ports() {
         let expected = vec![("a.zk.test".to_owned(), 2181), ("b".to_owned(), 7)];
         assert_eq!(servers(ANSWER), Some(expected));
     }
 
     #[test]
-    fn short_answers_and_circles_are_refused() {
+    fn truncated_responses_and_pointer_loops_are_rejected() {
         for len in 0..ANSWER.len() {
             assert_eq!(servers(&ANSWER[..len]), None, "{len}");
         }

@@ -44,7 +44,7 @@ fn greet(listener: &TcpListener) -> TcpStream {
 }
 
 #[test]
-fn a_page_comes_from_a_server_that_closes_behind_an_unknown_request() {
+fn paging_falls_back_when_server_closes_on_unknown_opcode() {
     let (client, listener) = begin(None);
     std::thread::spawn(move || {
         let mut stream = greet(&listener);
@@ -79,7 +79,7 @@ fn a_call_fails_if_the_server_closes_during_sasl() {
 }
 
 #[test]
-fn a_server_that_does_not_greet_is_left_within_the_timeout_that_was_granted() {
+fn stalled_handshake_uses_negotiated_timeout() {
     let (_client, listener) = begin(None);
     let (mut stream, _) = listener.accept().unwrap();
     read(&mut stream);
@@ -111,7 +111,7 @@ fn a_session_that_began_at_a_read_only_server_is_not_resumed() {
 }
 
 #[test]
-fn a_read_only_server_is_left_for_one_that_takes_writes() {
+fn client_moves_from_read_only_to_read_write_server() {
     let (_client, listener) = begin(None);
     let mut first = greet_read_only(&listener);
     let patience = Duration::from_secs(10);

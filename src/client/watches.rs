@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_watch_is_for_one_event() {
+    fn standard_watch_fires_once() {
         let mut watches = Watches::new(None);
         add(&mut watches, WatchKind::Data, "/a");
         assert!(!watches.fire(EventType::NODE_CHILDREN_CHANGED, "/a"));
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn persistent_ones_stay_and_recursive_ones_see_what_is_below_but_no_lists() {
+    fn persistent_and_recursive_watches_keep_firing() {
         let mut watches = Watches::new(None);
         add(&mut watches, WatchKind::Persistent, "/p");
         add(&mut watches, WatchKind::Recursive, "/r");
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn removal_says_what_was_there() {
+    fn removal_reports_removed_watches() {
         let mut watches = Watches::new(None);
         let remove = |local| Registration::Remove {
             kinds: &WatchKind::ALL,
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn renewed_in_packets_of_bounded_size() {
+    fn set_watches_packets_are_bounded() {
         let mut watches = Watches::new(None);
         assert!(watches.to_renew(7).is_empty());
         let long = "x".repeat(1000);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chroot_is_not_shown() {
+    fn chroot_is_stripped() {
         let watches = Watches::new(Some("/c".to_owned()));
         assert_eq!(watches.shown("/c"), "/");
         assert_eq!(watches.shown("/c/a"), "/a");

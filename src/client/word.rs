@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_tells_what_is_wrong() {
+    fn srvr_response_identifies_the_problem() {
         let alert = b"\x15\x03\x03\x00\x02\x02\x32";
         let serving = b"Zookeeper version: 3.9.5\nMode: standalone\n";
         assert_eq!(made_of(alert, false), Some(WANTS_TLS));

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn the_files_have_sorted_lines_without_a_last_line_end() {
+    fn files_have_sorted_lines_and_no_trailing_newline() {
         let lines = "server.10=c:1:2:participant;0.0.0.0:2181\nserver.1=a:1:2:participant;a:2181\n\
                      server.2=b:1:2:observer";
         assert_eq!(committed_text(&members(0x1f)), lines);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn zoo_cfg_keeps_what_has_no_other_place() {
+    fn zoo_cfg_keeps_settings_that_did_not_move() {
         let before = "# mine\ndataDir=/d\nserver.1=a:1:2\ngroup.1=1\nweight.1=1\npeerType=participant\n\
                       dynamicConfigFile=/old\nclientPort=2181\nclientPortAddress=h\nsecureClientPort=7\nx = c\\\\d";
         let kept = "dataDir=/d\nsecureClientPort=7\nx=c\\\\d\ndynamicConfigFile=/new\n";
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_at_the_next_start() {
+    fn written_files_are_loaded_on_restart() {
         let (_dir, files) = directory();
         files.back_up().unwrap();
         let backup = fs::read_to_string(beside(&files.base, ".bak")).unwrap();
@@ -344,7 +344,7 @@ mod tests {
 
     /// zoo.cfg may contain key store passwords.
     #[test]
-    fn who_may_not_read_zoo_cfg_does_not_read_it_later() {
+    fn rewrite_and_backup_preserve_file_mode() {
         use std::os::unix::fs::PermissionsExt;
         let (_dir, files) = directory();
         let backup = beside(&files.base, ".bak");
@@ -360,7 +360,7 @@ mod tests {
 
     /// Reconfigures a server that cannot replace its zoo.cfg.
     #[test]
-    fn members_below_the_data_directory_count_instead_of_older_ones_in_zoo_cfg() {
+    fn membership_in_data_dir_overrides_older_zoo_cfg() {
         let (dir, zoo_cfg) = directory();
         let load = || Config::load(&zoo_cfg.base, &SystemProperties::default());
         let before = fs::read_to_string(&zoo_cfg.base).unwrap();
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proposal_that_was_overtaken_is_forgotten() {
+    fn superseded_proposal_file_is_deleted() {
         let (_dir, files) = directory();
         files.write_seen(&members(5)).unwrap();
         files.write_committed(&members(6), 5, None).unwrap();

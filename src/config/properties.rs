@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_in_a_value_is_no_comment() {
+    fn hash_in_a_value_is_not_a_comment() {
         assert_eq!(
             one("tickTime=2000 # ms"),
             ("tickTime".into(), "2000 # ms".into())
@@ -337,12 +337,12 @@ mod tests {
         }
 
         #[test]
-        fn text_of_the_grammar_never_panics(text in r"([a-c =:\\#!u0\n\r\t]|\\u){0,60}") {
+        fn syntax_characters_never_panic(text in r"([a-c =:\\#!u0\n\r\t]|\\u){0,60}") {
             let _ = parse(text.as_bytes());
         }
 
         #[test]
-        fn what_is_written_is_read(list in proptest::collection::vec((".{1,12}", ".{0,20}"), 0..8)) {
+        fn write_and_parse_round_trip(list in proptest::collection::vec((".{1,12}", ".{0,20}"), 0..8)) {
             let trimmed: Vec<(&str, &str)> = list.iter().map(|(k, v)| (trim(k), trim(v))).collect();
             let read = parse(write(trimmed.iter().copied()).as_bytes()).unwrap();
             let read: Vec<(&str, &str)> =

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_spelling_of_a_key_shows_its_password() {
+    fn escaped_or_split_keys_are_redacted() {
         for file in [
             "dataDir=/d\rssl.keyStore.password=hush\r",
             "dataDir=/d\nssl.keyStore.p\\u0061ssword=hush\n",
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_do_not_show() {
+    fn passwords_are_redacted() {
         let shown = text(
             "dataDir=/d\n# ssl.keyStore.password=old\nssl.keyStore.password=a\\\n  b\nssl.quorum.trustStore.password : c\r\n\
              ssl.keyStore.passwordPath=/p\nDigestAuthenticationProvider.superDigest=super:x=\nmy.secret.thing=d\ntickTime=1",

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_definitions_are_taken() {
+    fn only_property_definitions_are_read() {
         let flags = "-Xmx1g -XX:+UseG1GC -javaagent:/a.jar=7070 -cp /a:/b -Da=1  -Db -D=x\t-Dc=x=y";
         let properties = SystemProperties::new("", flags, []);
         let all: Vec<_> = properties.iter().collect();

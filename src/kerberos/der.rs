@@ -278,7 +278,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(n: u32, bytes in proptest::collection::vec(any::<u8>(), 0..70_000)) {
+        fn round_trip(n: u32, bytes in proptest::collection::vec(any::<u8>(), 0..70_000)) {
             let written = fields([(0, number(n)), (3, octets(&bytes))]);
             let mut read = reader(&written);
             let mut sequence = read.enter(SEQUENCE).unwrap();

@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn only_keys_that_are_known_count() {
+    fn unsupported_key_types_are_not_used() {
         let keytab = Written::new(true)
             .entry(&["a"], (1, None), 23, &[3; 16])
             .out;
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_has_a_place() {
+    fn corruption_is_reported_with_its_offset() {
         assert_eq!(Keytab::parse(b""), Err(KeytabError::NoKeytab));
         assert_eq!(Keytab::parse(b"\x05\x03"), Err(KeytabError::NoKeytab));
         assert_eq!(Keytab::parse(b"-----BEGIN"), Err(KeytabError::NoKeytab));
@@ -383,7 +383,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_file_is_read_or_refused(is_new: bool, changes in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 0..6)) {
+        fn mutated_file_never_panics(is_new: bool, changes in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 0..6)) {
             let mut bytes = full(is_new);
             for (at, to) in changes {
                 let at = at.index(bytes.len());

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_counts() {
+    fn first_valid_libdefaults_value_wins() {
         let text = "# default_realm = NO\n[realms]\n  A = {\n    default_realm = NO\n  }\n[libdefaults]\n\
                     \tdefault_realm = EXAMPLE.ORG\n; clockskew = 1\n clockskew=120\n default_realm = LATER\n[x]\nclockskew=9";
         let expected = Krb5Conf {

@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_away() {
+    fn host_and_realm_are_stripped_as_configured() {
         let all = ["alice@R", "alice/host@R", "alice@S", "alice/host@S"];
         let made = |removes_host, removes_realm| {
             let names = names("DEFAULT", removes_host, removes_realm);
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_says_who_it_is() {
+    fn impersonation_is_rejected() {
         let names = names("DEFAULT", false, false);
         let of = |client: &str, asserted: &str| {
             let client = Principal::parse(client, None).unwrap();
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_are_refused() {
+    fn invalid_rules_are_rejected() {
         for (rules, expected) in [
             ("NONE", "Invalid rule: \"NONE\""),
             ("DEFAULT RULE:[1:$1", "Invalid rule: \"RULE:[1:$1\""),

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts() {
+    fn parse_and_display() {
         let service = Principal::parse("zookeeper/localhost@EXAMPLE.ORG", None).unwrap();
         assert_eq!(
             (service.primary(), service.instance()),
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_cannot_look_like_two() {
+    fn ambiguous_components_are_rejected() {
         let of = |parts: &[&str]| {
             Principal::new(
                 parts.iter().map(|part| (*part).to_owned()).collect(),

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_counts_once() {
+    fn replay_is_detected_until_expiry() {
         let mut replays = Replays::default();
         assert_eq!(replays.show(&user("a"), b"a", 1000, 1300), Shown::First);
         assert_eq!(replays.show(&user("a"), b"b", 1000, 1300), Shown::First);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_bounded_and_empties_itself() {
+    fn cache_is_bounded_and_entries_expire() {
         let mut replays = Replays::default();
         let show = |replays: &mut Replays, proof: u8, now| {
             replays.show_below(3, &user("a"), &[proof], now, now + 300)
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn many_principals_lock_out_nobody_and_replay_nothing() {
+    fn flood_from_many_principals_causes_no_lockout_or_replay() {
         let mut replays = Replays::default();
         let mut show =
             |name: &str, proof: u8, now| replays.show_below(100, &user(name), &[proof], now, 300);

@@ -214,7 +214,7 @@ fn accepts(change: impl Fn(&mut Trial)) -> String {
 }
 
 #[test]
-fn who_is_believed() {
+fn valid_tickets_are_accepted() {
     assert_eq!(accepts(|_| {}), "alice@R");
     assert_eq!(accepts(|it| it.realm = "S"), "alice@S");
     let admin = |it: &mut Trial| (it.client, it.shown) = (&["alice", "admin"], &["alice", "admin"]);
@@ -236,7 +236,7 @@ fn who_is_believed() {
 }
 
 #[test]
-fn who_is_not() {
+fn invalid_tickets_are_rejected() {
     let begins = |change: &dyn Fn(&mut Trial), expected: &str| {
         let told = refusal(change);
         assert!(told.starts_with(expected), "{told:?} is not {expected:?}");
@@ -321,7 +321,7 @@ fn who_is_not() {
 }
 
 #[test]
-fn a_proof_is_believed_once() {
+fn replayed_authenticator_is_rejected() {
     let acceptor = acceptor();
     let first = Trial::default().token();
     assert!(acceptor.accept(&first, NOW, &fresh()).is_ok());
@@ -335,7 +335,7 @@ fn a_proof_is_believed_once() {
 }
 
 #[test]
-fn other_tokens_are_not_mistaken() {
+fn foreign_and_oversized_tokens_are_rejected() {
     let told = |token: &[u8]| {
         acceptor()
             .accept(token, NOW, &fresh())
@@ -395,7 +395,7 @@ fn finish(
 }
 
 #[test]
-fn sasl_with_and_without_a_proof_of_the_server() {
+fn sasl_with_and_without_mutual_authentication() {
     for (options, flags) in [(0, 0), (MUTUAL_REQUIRED, MUTUAL), (0, MUTUAL)] {
         for subkey in [None, Some(key(Enctype::Aes128Sha1, 8))] {
             let trial = Trial {
@@ -420,7 +420,7 @@ fn sasl_with_and_without_a_proof_of_the_server() {
 }
 
 #[test]
-fn what_clients_may_choose() {
+fn only_no_security_layer_is_accepted() {
     let choose = |choice: &[u8]| match finish(&Trial::default(), false, choice)? {
         gssapi::Step::Proved { authorization, .. } => Ok(authorization),
         gssapi::Step::Continue(..) => panic!("nothing more to say"),
@@ -449,7 +449,7 @@ fn what_clients_may_choose() {
 }
 
 #[test]
-fn the_exchange_has_its_order() {
+fn unexpected_sasl_tokens_are_rejected() {
     let begin = |token: &[u8]| gssapi::Server::begin(&acceptor(), token, NOW, &fresh());
     assert_eq!(begin(b"").unwrap_err(), gssapi::Refusal::NoToken);
     let trial = Trial {
@@ -473,7 +473,7 @@ fn the_exchange_has_its_order() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
     #[test]
-    fn any_token_is_refused_or_alices(
+    fn mutated_token_never_authenticates_another_client(
         changes in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 0..4),
         cut: proptest::sample::Index,
         is_cut: bool,
@@ -493,7 +493,7 @@ proptest! {
 
     /// Fuzzes the decrypted content: a client that has a valid key may still be malicious.
     #[test]
-    fn any_content_is_read_or_refused(
+    fn mutated_plaintext_never_panics(
         which in 0..2_usize,
         changes in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..4),
     ) {

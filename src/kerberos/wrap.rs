@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_have_their_order() {
+    fn sequence_numbers_are_enforced() {
         let (mut context, mut initiator) = pair(Enctype::Aes256Sha1, false);
         assert_eq!(initiator.unwrap(&context.wrap(b"offer")), b"offer");
         assert_eq!(context.sends, 8);
@@ -209,14 +209,14 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_sent_back_what_it_said() {
+    fn reflected_token_is_rejected() {
         let (mut context, _) = pair(Enctype::Aes128Sha256, true);
         let own = context.wrap(b"offer");
         assert_eq!(context.unwrap(&own), Err(Refusal::Malformed(WHAT)));
     }
 
     #[test]
-    fn whose_key_it_is_counts() {
+    fn acceptor_subkey_flag_must_match() {
         let (mut context, _) = pair(Enctype::Aes128Sha1, true);
         let (_, mut other) = pair(Enctype::Aes128Sha1, false);
         assert_eq!(
@@ -227,7 +227,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_rotation_and_any_damage(
+        fn rotated_tokens_unwrap_and_corruption_is_detected(
             which in 0..4_usize,
             is_acceptors_key: bool,
             is_sealed: bool,

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_makes_lines_without_end_gets_some_in_each_second() {
+    fn flooding_call_site_is_rate_limited() {
         let (mut flood, begin) = (Flood::default(), Instant::now());
         let mut lines = |place, ms| {
             let now = begin + Duration::from_millis(ms);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_are_cut() {
+    fn long_texts_are_truncated() {
         let mut text = "é".repeat(TEXT_BYTES_MAX);
         cut(&mut text);
         assert!(text.len() < TEXT_BYTES_MAX + 4 && text.ends_with("é…"));

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_waits_for_a_reader_that_hangs() {
+    fn lines_are_dropped_while_the_reader_hangs() {
         let (mut reader, writer) = io::pipe().unwrap();
         let mut log = Outlet::new(writer, Shape::Text, Duration::ZERO);
         // More than fits into a pipe.

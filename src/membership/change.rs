@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn what_joiners_must_look_like() {
+    fn malformed_joining_servers_are_rejected() {
         let code = |joining| code(adjust(&three(), Some(joining), None, USUAL));
         assert_eq!(code("server.4=d:1:2;3"), 0);
         for bad in [
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_is_a_number_and_not_everybody() {
+    fn leaving_ids_must_be_numeric_and_leave_enough_voters() {
         let code_of = |leaving, limits| code(adjust(&three(), None, Some(leaving), limits));
         assert_eq!(code_of("x", USUAL), -5);
         assert_eq!(code_of("1 2", USUAL), -5);
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secure_address_counts_as_one_for_clients() {
+    fn secure_address_counts_as_client_address() {
         let code = |joining| code(adjust(&three(), Some(joining), None, USUAL));
         assert_eq!(code("server.4=d:1:2;3;4"), 0);
         assert_eq!(code("server.4=d:1:2;;4"), 0);
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn all_members_anew() {
+    fn replace_parses_and_validates_membership() {
         let next = replace(
             "server.1=a:1:2, server.2 = b:1:2:observer;3\nserver.3:c:1:2,version=99",
             USUAL,

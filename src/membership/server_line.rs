@@ -333,7 +333,7 @@ mod tests {
 
     /// The expected results come from Java.
     #[test]
-    fn odd_lines_that_java_takes() {
+    fn odd_lines_that_java_accepts() {
         let cases = [
             (":1:2", "localhost:1:2:participant"),
             ("[]:1:2;:3", "localhost:1:2:participant;localhost:3"),

@@ -13,7 +13,7 @@ fn parse(text: &str) -> Membership {
 /// Lines have the form `membership INPUT OUTPUT`: the text that Java parsed, and the text that Java printed. `|` stands
 /// for a newline.
 #[test]
-fn text_is_that_of_the_original() {
+fn text_matches_java() {
     let lines = GOLDEN
         .lines()
         .filter_map(|line| line.strip_prefix("membership "));
@@ -49,7 +49,7 @@ fn a_group_may_end_with_colons() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn errors_name_the_problem() {
     let cases = [
         ("peerType=observer", "Unrecognised parameter: peerType."),
         ("servers.1=a:1:2", "Unrecognised parameter: servers.1."),
@@ -99,7 +99,7 @@ fn equal_versions_agree_and_so_do_equal_members() {
 }
 
 #[test]
-fn groups_and_weights_are_members_business_too() {
+fn comparison_includes_groups_and_weights() {
     let servers = "server.1=a:1:2\nserver.2=b:1:2\nversion=1\n";
     let with = |rest: &str| parse(&format!("{servers}{rest}"));
     let mut base = with("group.1=1:2");
@@ -139,7 +139,7 @@ proptest! {
     }
 
     #[test]
-    fn text_comes_back(
+    fn text_round_trips(
         ids in prop::collection::btree_set(any::<i64>(), 1..30), hierarchical: bool, version in 0..i64::MAX,
     ) {
         let mut membership = Membership { version, ..Membership::default() };

@@ -136,7 +136,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_reserve_is_a_quarter_of_a_low_limit_and_no_more_of_a_high_one() {
+    fn reserve_is_a_quarter_of_the_limit_up_to_a_cap() {
         for (limit, first) in [(400, 300), (1 << 20, (1 << 20) - RESERVE_MAX)] {
             assert!(!is_reserved(first - 1, limit), "{limit}");
             assert!(is_reserved(first, limit), "{limit}");

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_hello_is_not_answered_by_the_thread_that_serves_connections() {
+    async fn handshakes_run_off_the_io_thread() {
         let keys = Arc::<NoKeys>::default();
         let config = ServerConfig::builder_with_provider(default_provider().into())
             .with_safe_default_protocol_versions()

@@ -236,7 +236,7 @@ mod tests {
 
     /// Uses more connections than Java's backlog of 50, and fewer than any kernel's limit.
     #[test]
-    fn a_rush_of_clients_need_not_try_again() -> io::Result<()> {
+    fn backlog_absorbs_a_connection_burst() -> io::Result<()> {
         let listener = bind(&ListenSettings {
             address: (Ipv4Addr::LOCALHOST, 0).into(),
             backlog: BACKLOG,
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clients_are_served_while_others_rush_in() -> io::Result<()> {
+    async fn accept_loop_yields_during_a_connection_burst() -> io::Result<()> {
         const RUSH: usize = 4 * ACCEPTED_AT_ONCE;
         let settings = ListenSettings {
             address: (Ipv4Addr::LOCALHOST, 0).into(),

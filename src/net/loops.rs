@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_goes_on_for_long_lets_others_be_heard() {
+    fn busy_task_does_not_starve_socket_polling() {
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let (near, far) = tokio::net::UnixStream::pair().unwrap();
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_go_round_and_end_with_the_threads() {
+    fn connections_are_assigned_round_robin_and_dropped_on_stop() {
         let (loops, threads) = Loops::start(2).unwrap();
         let (tell, told) = std::sync::mpsc::channel();
         for _ in 0..4 {
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_has_listened_has_handled_what_had_come() {
+    fn watermark_advances_only_after_input_is_handled() {
         let (loops, threads) = Loops::start(1).unwrap();
         let (mut near, far) = UnixStream::pair().unwrap();
         far.set_nonblocking(true).unwrap();

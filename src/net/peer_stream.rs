@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_read_that_took_all_is_followed_by_none_until_more_comes() {
+    async fn short_read_clears_readiness() {
         let (mut stream, mut other) = pair().await;
         let mut buffer = [0; 8];
         other.write_all(b"one").await.unwrap();

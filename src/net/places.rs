@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_keeps_others_waiting_for_longest_goes_first() {
+    async fn longest_idle_connection_is_evicted_first() {
         let places = Places::new(2);
         let first = places.enter(source(1)).unwrap();
         let second = places.enter(source(1)).unwrap();
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_source_with_many_pays_with_its_own() {
+    async fn source_with_most_slots_is_evicted_first() {
         let places = Places::new(4);
         let alone = places.enter(source(1)).unwrap();
         let many = [2; 3].map(|n| places.enter(source(n)).unwrap());
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_worked_for_keeps_its_place() {
+    async fn connection_being_served_is_not_evicted() {
         let places = Places::new(1);
         let place = places.enter(source(1)).unwrap();
         place.wait(LONG, ready(Ok(()))).await.unwrap();

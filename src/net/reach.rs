@@ -208,7 +208,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_one_that_answers_comes_first() {
+    async fn first_reachable_address_comes_first() {
         let (_listening, good) = answers().await;
         let (silent, refused) = (silent().await, reserved());
         let short = Duration::from_millis(50);
@@ -222,7 +222,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn while_all_answer_the_order_is_that_of_the_configuration() {
+    async fn configured_order_is_kept_when_all_are_reachable() {
         let (_one, first) = answers().await;
         let (other, second) = answers().await;
         let addresses = [first, second];
@@ -236,7 +236,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn without_an_answer_in_time_or_without_a_check_they_are_tried_one_by_one() {
+    async fn addresses_are_tried_sequentially_without_a_successful_check() {
         let (_listening, good) = answers().await;
         let (silent, refused) = (silent().await, reserved());
         let short = Duration::from_millis(50);

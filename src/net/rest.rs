@@ -224,12 +224,12 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[test]
-    fn looks_where_waking_is_dearer() {
+    fn spins_when_wakeups_are_expensive() {
         assert!(Thread::new(20, 40).run(MINUTE) > 95);
     }
 
     #[test]
-    fn sleeps_where_waking_is_cheap() {
+    fn parks_when_wakeups_are_cheap() {
         let mut thread = Thread::new(80, 5);
         let share = thread.run(MINUTE);
         assert!(thread.looks > 0, "it has tried");
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn does_not_try_where_requests_are_far_between() {
+    fn never_spins_when_requests_are_infrequent() {
         let mut thread = Thread::new(1000, 40);
         thread.run(MINUTE);
         assert_eq!(thread.looks, 0);

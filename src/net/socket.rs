@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_found_no_room_is_sent_when_there_is_some() {
+    fn blocked_write_resumes_when_writable() {
         send_more_than_there_is_room_for();
     }
 
@@ -420,7 +420,7 @@ mod tests {
 
     /// Regression test: this input used to spin the I/O thread forever, which stalled all its connections.
     #[test]
-    fn half_a_beginning_of_tls_has_an_end() {
+    fn tls_detection_ends_at_eof_after_one_byte() {
         let (raw, mut other) = pair();
         other.write_all(&[HANDSHAKE_RECORD]).unwrap();
         other.shutdown(Shutdown::Write).unwrap();
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn the_beginning_of_tls_may_come_in_pieces() {
+    fn tls_detection_waits_for_the_second_byte() {
         let (raw, mut other) = pair();
         run(async {
             let socket = Socket::new(raw).unwrap();

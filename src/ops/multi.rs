@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn what_upstream_stumbles_over_first_says_what_a_refusal_costs() {
+    fn first_decoding_error_decides_whether_a_zxid_is_consumed() {
         assert!(costs(&[get_children]));
         assert!(costs(&[get_children, delete]));
         assert!(costs(&[delete, get_children]));

@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_back_uncovers_what_was_promised_before() {
+    fn rollback_restores_previous_outstanding_change() {
         let (tree, mut pending) = (Tree::new(true), Pending::default());
         promise(&mut pending, &tree, 1, 11);
         let digest = pending.digest(&tree);
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_word_stands_until_it_is_applied_itself() {
+    fn latest_change_is_visible_until_applied() {
         let (tree, mut pending) = (Tree::new(true), Pending::default());
         for zxid in 1..=3 {
             promise(&mut pending, &tree, zxid, 10 + zxid as i32);
@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_promised_before_the_multi_is_left_to_uncover() {
+    fn rollback_without_earlier_change_falls_back_to_tree() {
         let (tree, mut pending) = (Tree::new(true), Pending::default());
         pending.begin();
         promise(&mut pending, &tree, 1, 11);

@@ -198,7 +198,7 @@ fn multi(parts: &[(OpCode, Vec<u8>)], fails: bool) -> Vec<u8> {
 }
 
 #[test]
-fn a_new_tree_has_the_digest_that_java_gives_it() {
+fn initial_digest_matches_java() {
     assert_eq!(Tree::new(true).digest_sum(), Some(1_371_985_504));
     assert_eq!(Tree::new(true).without_digest().digest_sum(), None);
 }
@@ -228,7 +228,7 @@ fn without_digests_transactions_end_with_their_record() {
 }
 
 #[test]
-fn a_wrong_digest_is_counted_and_nothing_more() {
+fn digest_mismatch_is_counted_but_not_fatal() {
     let mut server = Server::new(Tree::new(true));
     server.submit(1, OpCode::CREATE, &create("/a", b"x", 0));
     let mut txn = server.waiting.pop_back().unwrap();
@@ -242,7 +242,7 @@ fn a_wrong_digest_is_counted_and_nothing_more() {
 }
 
 #[test]
-fn a_usage_node_is_filled_in_behind_its_answer() {
+fn stats_znode_is_initialized_after_response_stat_is_taken() {
     let mut server = Server::new(Tree::new(true));
     let usage = "/zookeeper/quota/a/zookeeper_stats";
     server.submit(1, OpCode::CREATE, &create("/zookeeper/quota/a", b"", 0));
@@ -261,7 +261,7 @@ fn a_usage_node_is_filled_in_behind_its_answer() {
 }
 
 #[test]
-fn quotas_below_others_are_counted_with_them() {
+fn nested_quota_usage_counts_towards_ancestors() {
     let mut server = Server::new(Tree::new(true));
     for path in ["/a", "/a/b", "/a/b/c", "/a/b/d", "/a-b", "/a/e"] {
         server.submit(1, OpCode::CREATE, &create(path, b"12", 0));
@@ -290,7 +290,7 @@ fn quotas_below_others_are_counted_with_them() {
 
 proptest! {
     #[test]
-    fn what_was_promised_is_what_comes(
+    fn predicted_digest_matches_applied_digest(
         steps in proptest::collection::vec(
             (any::<u8>(), any::<u8>(), 0..40usize, 0..4i64, 0..4usize), 1..120
         ),
@@ -427,7 +427,7 @@ mod reconfig {
     }
 
     #[test]
-    fn one_that_is_too_long_does_not_keep_others_out() {
+    fn oversized_reconfig_does_not_block_later_ones() {
         let mut leader = Leader::new(true);
         let bytes_max = std::mem::replace(&mut leader.server.rules.txn_bytes_max, 100);
         assert_eq!(leader.code(&leaving("3")), ErrorCode::MARSHALLING_ERROR.0);
@@ -451,7 +451,7 @@ mod reconfig {
     }
 
     #[test]
-    fn refusals_come_in_the_order_of_the_original() {
+    fn errors_are_checked_in_the_same_order_as_java() {
         let mut leader = Leader::new(false);
         // This request has every possible error. The test fixes them one at a time.
         let mut request = leaving("x");
@@ -516,7 +516,7 @@ mod reconfig {
     }
 
     #[test]
-    fn who_may_is_said_by_the_list_of_the_node() {
+    fn config_znode_acl_controls_reconfig() {
         let mut leader = Leader::new(false);
         let body = jute::to_vec(&SetAclRequest {
             path: "/zookeeper/config".into(),

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn errors_identify_the_invalid_part() {
         for good in examples() {
             assert_eq!(validate(ZXID, &good), Ok(()));
             let header = validate(ZXID, &good[..31]);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_multi_in_a_multi_is_none_however_deep() {
+    fn deeply_nested_multi_is_rejected() {
         let mut inner = jute::to_vec(&MultiTxn { txns: Vec::new() }).unwrap();
         for _ in 0..10_000 {
             let outer = MultiTxn {
@@ -188,7 +188,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_valid_is_applied(
+        fn valid_transaction_can_be_applied(
             which in any::<prop::sample::Index>(),
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
             len in any::<prop::sample::Index>(),

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stat_in_one_piece_is_the_record() {
+    fn stat_to_bytes_matches_jute_encoding() {
         let stat = Stat {
             czxid: 1,
             mzxid: 2,

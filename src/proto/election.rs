@@ -263,7 +263,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn greetings_survive_byte_by_byte(server_id in any::<i64>(), hosts in vec((hosts(), any::<u16>()), 1..3)) {
+        fn greetings_round_trip_byte_by_byte(server_id in any::<i64>(), hosts in vec((hosts(), any::<u16>()), 1..3)) {
             let addresses: Vec<String> = hosts.iter().map(|(host, port)| format!("{host}:{port}")).collect();
             let version = if addresses.len() == 1 { GreetingVersion::V1 } else { GreetingVersion::V2 };
             let greeting = Greeting { server_id, addresses, version };
@@ -278,7 +278,7 @@ mod tests {
         }
 
         #[test]
-        fn notifications_survive(
+        fn notifications_round_trip(
             state in 0..4, leader: i64, zxid: i64, election_epoch: i64, peer_epoch: i64,
             config in vec(any::<u8>(), 0..60), legacy: bool,
         ) {
@@ -294,7 +294,7 @@ mod tests {
         }
 
         #[test]
-        fn other_bytes_do_no_harm(bytes in vec(any::<u8>(), 0..70), text in ".{0,30}") {
+        fn garbage_does_not_panic(bytes in vec(any::<u8>(), 0..70), text in ".{0,30}") {
             let _ = (Notification::decode(&bytes), decoded(&text));
             let mut src = BytesMut::from(&bytes[..]);
             let before = src.len();
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_greetings_say_what_is_wrong_with_them() {
+    fn greeting_errors_name_the_problem() {
         let cases = [
             (
                 greeting(-1, 5, b"a:123"),
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_name_no_place_are_left_out() {
+    fn wildcard_addresses_are_dropped() {
         let addresses = |text| decoded(text).unwrap().unwrap().addresses;
         assert_eq!(addresses("0.0.0.0:1|zoo1:3888|[::]:1"), ["zoo1:3888"]);
         assert_eq!(

@@ -655,7 +655,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn packets_survive_in_pieces(packets in vec(packets(), 0..4), piece in 1..40_usize) {
+        fn packets_round_trip_in_chunks(packets in vec(packets(), 0..4), piece in 1..40_usize) {
             let mut wire = BytesMut::new();
             for packet in &packets {
                 packet.encode(&mut wire);
@@ -673,7 +673,7 @@ mod tests {
         }
 
         #[test]
-        fn nothing_is_taken_before_all_is_there(packet in packets()) {
+        fn incomplete_packet_consumes_nothing(packet in packets()) {
             let wire = encoded(&packet);
             for end in 0..wire.len() {
                 let mut src = BytesMut::from(&wire[..end]);
@@ -683,7 +683,7 @@ mod tests {
         }
 
         #[test]
-        fn bytes_that_are_no_packet_do_no_harm(bytes in vec(any::<u8>(), 0..80), kind in 0..20) {
+        fn garbage_does_not_panic_or_overallocate(bytes in vec(any::<u8>(), 0..80), kind in 0..20) {
             let mut src = BytesMut::from(&bytes[..]);
             let _ = QuorumPacket::decode(&mut src, LENGTH_MAX);
             prop_assert!(src.capacity() < 80 + 2 * LENGTH_MAX + 64, "{} reserved", src.capacity());
@@ -693,7 +693,7 @@ mod tests {
         }
 
         #[test]
-        fn what_lies_in_the_data_survives(session_id: i64, number: i32, flag: bool, record in vec(any::<u8>(), 0..30)) {
+        fn packet_data_round_trips(session_id: i64, number: i32, flag: bool, record in vec(any::<u8>(), 0..30)) {
             let of = |data: Bytes| QuorumPacket::with_data(PacketKind::REQUEST, -1, data);
             let request = ForwardedRequest { session_id, cxid: number, op: OpCode(number), record: record.clone().into() };
             let mut whole = BytesMut::new();
@@ -716,7 +716,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_length_is_refused_once_it_is_there_and_named() {
+    fn invalid_length_is_rejected_early_and_names_field() {
         let mut head = BytesMut::new();
         head.put_i32(2);
         head.put_i64(1);
@@ -764,7 +764,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_in_a_row_share_their_identities_if_these_are_the_same() {
+    fn consecutive_requests_share_equal_identities() {
         let (mut src, mut progress) = (BytesMut::new(), Progress::default());
         let mut decoded = |names: &[&str]| {
             let id = |name: &&str| Id {
@@ -785,7 +785,7 @@ mod tests {
     }
 
     #[test]
-    fn learners_may_say_less() {
+    fn short_learner_info_is_accepted() {
         let info = |data: &[u8]| {
             let packet = QuorumPacket::with_data(PacketKind::FOLLOWERINFO, 0, data.to_vec());
             LearnerInfo::decode(&packet)

@@ -120,14 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_twice_is_refused_where_one_is_expected() {
+    fn duplicate_single_valued_directive_is_rejected() {
         let found = Directives::parse("realm=a,realm=b").unwrap();
         assert_eq!(found.first("realm"), Some("a"));
         assert_eq!(found.one("realm"), Err(Refusal::Repeated("realm")));
     }
 
     #[test]
-    fn no_list() {
+    fn malformed_lists_are_rejected() {
         for text in [
             "", ",", "a", "a=", "=b", "a=\"b", "a=b c=d", "a=\"b\"c", "a=b\0",
         ] {

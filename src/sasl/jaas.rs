@@ -398,7 +398,7 @@ Other { a.B optional; };
     }
 
     #[test]
-    fn what_is_offered_to_clients() {
+    fn section_selects_client_mechanism() {
         let offer = |modules: &str| {
             let jaas = Jaas::parse(&format!("A {{ {modules} }};")).unwrap();
             jaas.section("A").unwrap().offer()
@@ -453,7 +453,7 @@ Other { a.B optional; };
     }
 
     #[test]
-    fn the_module_of_kafka_holds_accounts_too() {
+    fn kafka_module_defines_accounts() {
         let text = "A { org.apache.kafka.common.security.plain.PlainLoginModule required \
                     username=a password=b user_c=d; };";
         let jaas = Jaas::parse(text).unwrap();
@@ -467,7 +467,7 @@ Other { a.B optional; };
     }
 
     #[test]
-    fn lines_of_errors() {
+    fn syntax_errors_report_their_line() {
         let line = |text| match Jaas::parse(text).unwrap_err() {
             JaasError::Syntax { line, .. } => line,
             other => panic!("{other}"),
@@ -483,7 +483,7 @@ Other { a.B optional; };
     }
 
     #[test]
-    fn what_would_be_misunderstood_is_refused() {
+    fn expansions_and_duplicate_sections_are_rejected() {
         for module in [DIGEST, KERBEROS] {
             let text = format!("A {{ {module} required x=\"${{user.home}}/y\"; }};");
             let offer = Jaas::parse(&text).unwrap().section("A").unwrap().offer();

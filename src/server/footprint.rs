@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn the_process_lives_on() {
+    fn process_survives_dropping_its_code_pages() {
         drop_start_code();
         assert_eq!(code_of_a_file("x"), None);
     }

@@ -202,13 +202,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_are_asked_for() {
+    fn parses_name_parameters() {
         assert_eq!(wanted("name[]=a&x=b&name%5B%5D=c%20d&name[]"), ["a", "c d"]);
         assert_eq!(wanted(""), Vec::<String>::new());
     }
 
     #[tokio::test]
-    async fn an_answer_is_not_made_on_the_thread_of_the_port() {
+    async fn scrape_runs_on_a_blocking_thread() {
         let port = std::thread::current().id();
         let text = move |_| {
             assert_ne!(std::thread::current().id(), port);

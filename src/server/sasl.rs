@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_step_of_a_rollout_says_nothing() {
+    fn first_rollout_step_needs_no_learner_login() {
         let text = full().replace("username", "x");
         assert!(read(&text, |_| {}).unwrap_err().contains("no username"));
         let found = read(&text, |config| {
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn errors_name_the_missing_section() {
         let without = |name: &str| full().replacen(&format!("{name} {{"), "Other {", 1);
         for name in ["QuorumServer", "QuorumLearner"] {
             let error = read(&without(name), |_| {}).unwrap_err();

@@ -646,7 +646,7 @@ mod tests {
     use crate::proto::client::ExistsRequest;
 
     #[test]
-    fn a_list_of_ephemerals_has_an_end() {
+    fn ephemeral_list_is_bounded() {
         let rig = Rig::new();
         for paths in [["/a", "/b"], ["/c", "/d"], ["/e", "/f"]] {
             let peer = rig.connected();
@@ -662,7 +662,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_watches_ends_also_among_those_of_one_path() {
+    fn watch_list_is_bounded_within_one_path() {
         let rig = Rig::new();
         let record = ExistsRequest {
             path: Text::from("/a"),

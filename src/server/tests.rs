@@ -7,7 +7,7 @@ use super::*;
 use crate::child_process;
 
 #[test]
-fn who_cannot_write_is_told_what_to_do() {
+fn unwritable_directory_error_gives_advice() {
     use std::io::ErrorKind;
     for (kind, advice) in [
         (ErrorKind::PermissionDenied, "the right to write"),
@@ -31,7 +31,7 @@ fn standalone(dir: &std::path::Path) -> Config {
 }
 
 #[test]
-fn data_that_was_restored_for_an_ensemble_is_not_served_alone() {
+fn standalone_refuses_data_restored_for_an_ensemble() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = standalone(dir.path());
     let open = |config: &Config| open_store(config, &storage_config(config));
@@ -42,7 +42,7 @@ fn data_that_was_restored_for_an_ensemble_is_not_served_alone() {
 }
 
 #[test]
-fn a_snapshot_that_was_not_mended_has_to_settle_after_a_restart_too() {
+fn fuzzy_snapshot_stays_fuzzy_across_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let config = standalone(dir.path());
     let open = || open_store(&config, &storage_config(&config)).unwrap();
@@ -78,7 +78,7 @@ extern "C" fn clean_up() {
 }
 
 #[test]
-fn after_an_error_no_library_cleans_up() {
+fn fatal_error_skips_exit_handlers() {
     let code = exit_code_of(|_| {
         // SAFETY: `clean_up` is safe to call at any time.
         unsafe { libc::atexit(clean_up) };
@@ -88,7 +88,7 @@ fn after_an_error_no_library_cleans_up() {
 }
 
 #[test]
-fn after_a_failed_start_no_library_cleans_up() {
+fn failed_start_skips_exit_handlers() {
     let code = exit_code_of(|dir| {
         let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let config = config_in(dir, other.local_addr().unwrap().port());
@@ -121,7 +121,7 @@ fn a_stop_does_not_wait_for_commands() {
 }
 
 #[test]
-fn members_and_a_server_alone_name_their_sessions() {
+fn session_id_byte_of_members_and_standalone() {
     for (member, byte) in [(None, 1), (Some(1), 1), (Some(2), 2), (Some(0x1fe), 0xfe)] {
         assert_eq!(session_id_byte(member), byte, "{member:?}");
     }

@@ -282,7 +282,7 @@ mod tests {
     /// The Java server starts regardless. But a server without a key would lock out all clients, so it is better to
     /// fail and leave the previous server in place.
     #[test]
-    fn a_key_that_is_not_there_is_missed_by_the_admin_server_and_stops_all_others() {
+    fn missing_key_is_fatal_except_for_the_admin_server() {
         let admin = "admin.forceHttps=true\nssl.quorum.keyStore.location=/nowhere/key.pem";
         assert!(securities(admin).unwrap().admin.is_none());
         let clients =
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_certificate_that_names_no_client_names_no_user_of_the_admin_server() {
+    async fn certificate_untrusted_for_clients_identifies_no_admin_user() {
         for (settings, status) in [
             ("", "200"),
             ("ssl.trustStore.location=DATA/ca.pem", "200"),

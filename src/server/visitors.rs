@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_line_of_a_session_counts_and_files_have_a_bound() {
+    fn latest_entry_wins_and_files_are_bounded() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("ferrokeeper")).unwrap();
         let file = file(dir.path());

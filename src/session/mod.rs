@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_set_back_gives_nobody_the_session_of_another() {
+    fn ids_stay_unique_after_clock_is_set_back() {
         let before = Sessions::new(1000, 1, 5);
         let ids = [before.new_id(), before.new_id()];
         let after = Sessions::new(1000, 1, 5);
@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn who_looks_after_sessions_need_not_look_while_none_can_end() {
+    fn next_deadline_is_first_bucket_or_one_tick() {
         let sessions = Sessions::new(1000, 1, 0);
         assert_eq!(sessions.next_deadline_ms(100), 1100);
         sessions.track(SessionId(7), 3000, 100);
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn a_touch_moves_the_end() {
+    fn touch_postpones_expiry() {
         let sessions = Sessions::new(1000, 1, 0);
         let session = sessions.track(SessionId(7), 3000, 0);
         sessions.touch(&session, 2500);
@@ -513,7 +513,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_that_changes_often_leaves_nothing_behind() {
+    fn frequent_timeout_changes_do_not_leak_bucket_entries() {
         let sessions = Sessions::new(1000, 1, 0);
         let session = sessions.track(SessionId(7), 60_000, 0);
         for now in 0..10_000 {
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_session_is_given_counts_until_it_is_heard_of() {
+    fn extension_lasts_until_next_touch() {
         let sessions = Sessions::new(1000, 1, 0);
         let session = sessions.track(SessionId(7), 2000, 0);
         let silent_since = session.silent_since_ms();
@@ -543,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_heard_of_before_it_is_given_time_keeps_all_of_its_own() {
+    fn touch_before_extension_keeps_full_timeout() {
         let sessions = Sessions::new(1000, 1, 0);
         let session = sessions.track(SessionId(7), 30_000, 0);
         let mut out = Vec::new();
@@ -576,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_is_kept_is_looked_at_again() {
+    fn kept_session_is_checked_again() {
         let sessions = Sessions::new(1000, 1, 0);
         sessions.track(SessionId(7), 2000, 0);
         let mut out = Vec::new();
@@ -605,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_all_know_is_not_local() {
+    fn global_session_is_not_local() {
         let sessions = Sessions::new(1000, 1, 0);
         assert!(!sessions.track(SessionId(7), 2000, 0).is_local());
         sessions.track_local(SessionId(8), 2000, 0);

@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn no_session_has_no_password() {
+    fn wrong_password_or_null_session_does_not_match() {
         assert!(!matches(SessionId::NONE, &password(SessionId::NONE)));
         assert!(matches(SessionId(5), &password(SessionId(5))));
         assert!(!matches(SessionId(5), &[0; 16]));

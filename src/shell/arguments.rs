@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn options_come_first_and_the_command_keeps_its_own() {
+    fn options_after_the_command_belong_to_the_command() {
         let parsed = parse(&[
             "-server", "a:1/x", "-timeout", "5000", "-Dk=v", "--output", "json", "create", "-s",
             "/n", "-Dx", "-r",
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_meant() {
+    fn suggests_similar_command() {
         let names = ["get", "getAcl", "help", "ls", "version"];
         let meant = |word| similar(word, names.map(clap::Command::new));
         assert_eq!(meant("lss").as_deref(), Some("ls"));
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_goes_on_behind_what_is_no_text() {
+    fn script_continues_after_invalid_utf8() {
         let found: Vec<String> = lines(&b"a\r\n\xe9\n\nb"[..]).collect();
         assert_eq!(found, ["a", "\u{fffd}", "", "b"]);
     }

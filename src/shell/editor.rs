@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_completed_that_not_all_begin_with() {
+    fn capping_completions_keeps_common_prefix() {
         let all: Vec<String> = (0..5000).map(|n| format!("n{n:04}")).collect();
         let some = some_of(all);
         assert_eq!(some.len(), CHILDREN_MAX);
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_begins_behind_any_kind_of_space() {
+    fn completion_splits_on_unicode_whitespace() {
         let completions = Completions {
             client: Arc::default(),
             edited: Arc::default(),
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_name_is_offered_by_its_beginning() {
+    fn long_name_is_truncated_in_completions() {
         assert_eq!(offered("ä"), "ä");
         assert_eq!(offered(&"ä".repeat(65_534)), "ä".repeat(OFFERED_CHARS_MAX));
     }

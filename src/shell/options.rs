@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn options_stand_anywhere_alone_or_together() {
+    fn options_may_appear_anywhere_and_be_combined() {
         for line in ["-s -v 3 /a b", "/a -sv3 b", "/a b -v 3 -s", "-v=3 /a -s b"] {
             let parsed = parsed(line).unwrap();
             assert!(parsed.has("s") && !parsed.has("w"), "{line}");
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong() {
+    fn unknown_options_and_missing_values_are_errors() {
         assert_eq!(parsed("-q"), Err("Unrecognized option: -q".to_owned()));
         assert_eq!(parsed("/a -1"), Err("Unrecognized option: -1".to_owned()));
         assert_eq!(parsed("-sq"), Err("Unrecognized option: -sq".to_owned()));

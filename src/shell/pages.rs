@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stand_in_columns() {
+    fn names_are_laid_out_in_columns() {
         let names = ["a", "bb", "ccc", "d", "e"].map(str::to_owned);
         assert_eq!(columns(&names, 14), "a    bb\nccc  d\ne\n");
         assert_eq!(columns(&names, 1), "a\nbb\nccc\nd\ne\n");

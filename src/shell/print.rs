@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_in_a_table() {
+    fn hex_dump_format() {
         assert_eq!(hex_dump(b""), "");
         let table = hex_dump(b"0123456789abcdef\nz");
         let lines: Vec<&str> = table.lines().collect();

@@ -259,14 +259,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_tells_a_terminal_nothing() {
+    fn control_characters_are_escaped_for_terminals() {
         let data = "a\tb\r\nc\rd\u{1b}[2J";
         assert_eq!(for_terminal(data, true), "a\tb\nc\\rd\\u{1b}[2J");
         assert_eq!(for_terminal(data, false), data);
     }
 
     #[test]
-    fn who_tells_of_an_event_does_not_wait_for_the_reader() {
+    fn events_are_queued_and_printed_before_next_result() {
         let printer = Printer::new(true, false);
         let (print, printed) = std::sync::mpsc::channel();
         printer.print_events_above(Box::new(move |text| drop(print.send(text))));

@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_synced_survives_a_crash_that_leaves_nothing() {
+    fn crash_keeps_synced_writes_and_a_prefix_of_the_rest() {
         // For every seed, synced writes survive, and only a prefix of the unsynced writes does.
         let mut lost_all = 0;
         for seed in 0..200 {
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_cut_above_and_purged_below() {
+    fn truncate_removes_the_tail_and_purge_the_head() {
         let mut log = disk().stable.log;
         log.txns.extend([txn(1, 1), txn(1, 2)]);
         assert_eq!(log.purge_point(txn(1, 2).zxid, 1), txn(1, 1).zxid);

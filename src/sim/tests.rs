@@ -3,7 +3,7 @@
 use super::{Options, run};
 
 #[test]
-fn a_seed_is_the_same_run_every_time() {
+fn runs_are_deterministic() {
     for seed in [1, 77, 4711] {
         let (a, b) = (run(seed, Options::default()), run(seed, Options::default()));
         let figures = |o: &super::Outcome| (o.events, o.committed, o.epochs, o.violation.clone());
@@ -25,7 +25,7 @@ fn a_few_seeds_pass_with_and_without_an_operator() {
 
 /// ZOOKEEPER-1277: leaders repeatedly step down before the zxid counter overflows, and no data is lost.
 #[test]
-fn epochs_that_run_out_of_counters_are_followed_by_others() {
+fn exhausted_zxid_counter_starts_a_new_epoch() {
     let end = |seed: &u64| super::scenario::Scenario::of(*seed, None).0.counter_end;
     let short = (0..100).filter(|seed| end(seed) < u32::MAX);
     let mut has_come_to_it = false;

@@ -229,7 +229,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sorted_it_has_each_key_once_as_it_was_last_put(
+        fn sort_keeps_last_change_per_key(
             changes in proptest::collection::vec((key(), any::<Option<u8>>()), 0..300)
         ) {
             let mut batch = CheckpointBatch::new(1);
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_may_agree_in_more_than_is_sorted_by_words() {
+    fn sort_handles_prefixes_longer_than_depth_max() {
         let long = "x".repeat(2 * DEPTH_MAX);
         let mut batch = CheckpointBatch::new(1);
         for n in (0..100).rev() {

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_set_is_read_again_and_missing_is_not_zero() {
+    fn epochs_round_trip_and_missing_is_none() {
         let dir = tempfile::tempdir().unwrap();
         let mut epochs = Epochs::open(dir.path()).unwrap();
         assert_eq!((epochs.accepted(), epochs.current()), (None, None));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn restored_data_is_known_until_it_is_served() {
+    fn restored_and_fuzzy_flags_persist() {
         let dir = tempfile::tempdir().unwrap();
         let open = || Epochs::open(dir.path()).unwrap();
         assert!(!open().is_restored());
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_committed_is_a_hint_and_no_more() {
+    fn commit_mark_is_monotonic_and_ignored_if_torn() {
         let dir = tempfile::tempdir().unwrap();
         let mut epochs = Epochs::open(dir.path()).unwrap();
         assert_eq!(epochs.committed(), None);
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_transactions_that_mend_a_snapshot_count_without_the_hint() {
+    fn exact_mark_counts_as_committed_without_commit_mark() {
         let dir = tempfile::tempdir().unwrap();
         let open = || Epochs::open(dir.path()).unwrap();
         open().set_fuzzy(true).unwrap();
@@ -225,7 +225,7 @@ mod tests {
 
     /// A member that ran standalone has used zxids that its leader has yet to propose.
     #[test]
-    fn what_was_committed_before_a_snapshot_says_nothing_of_what_follows_it() {
+    fn snapshot_lowers_stale_commit_mark() {
         let dir = tempfile::tempdir().unwrap();
         let open = || Epochs::open(dir.path()).unwrap();
         let mut epochs = open();

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_pushed_comes_out_in_order() {
+    fn pushed_txns_are_read_in_order() {
         let mut group = Vec::new();
         push(&mut group, &txn(5, 0));
         push(&mut group, &txn(6, 3));
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_is_seen() {
+    fn every_truncation_is_detected() {
         let mut group = Vec::new();
         push(&mut group, &txn(5, 2));
         for len in 1..group.len() {

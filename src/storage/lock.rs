@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_ends_with_its_holder_though_somebody_has_a_copy_of_the_descriptor() {
+    fn drop_releases_lock_despite_duplicated_descriptor() {
         let dir = tempfile::tempdir().unwrap();
         let lock = DirectoryLock::take(dir.path()).unwrap();
         let copy = lock.file.try_clone().unwrap();
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn it_holds_though_somebody_deletes_its_file() {
+    fn lock_survives_deletion_of_lock_file() {
         let dir = tempfile::tempdir().unwrap();
         let lock = DirectoryLock::take(dir.path()).unwrap();
         std::fs::remove_file(dir.path().join("LOCK")).unwrap();

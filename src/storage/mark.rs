@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_is_read_again_and_every_flipped_bit_is_seen() {
+    fn mark_round_trips_and_detects_every_bit_flip() {
         let good = encode(0x1_0000_0007);
         assert_eq!(decode(&good), Some(0x1_0000_0007));
         for bit in 0..LEN * 8 {

@@ -167,7 +167,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn decoding_gives_back_what_was_encoded(
+        fn encode_decode_round_trips(
             z in any::<[i64; 6]>(), v in any::<[i32; 3]>(), acl in any::<u32>(),
             same in any::<u8>(), data in any::<Option<Vec<u8>>>(),
         ) {

@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn something_else_leaves_what_clients_may_write() {
+    fn other_files_cannot_use_reserved_space() {
         let left = Left {
             bytes: 100,
             reserved: 40,
@@ -298,7 +298,7 @@ mod tests {
 
     /// Like some network file systems, /proc does not report a size.
     #[test]
-    fn a_disk_that_does_not_know_its_size_is_not_full() {
+    fn disk_of_unknown_size_is_not_full() {
         let room = Room::of(Path::new("/proc"));
         assert!(room.left(1 << 30, 1 << 30, 0).has_place_beside(1 << 40));
         assert!(!room.is_used_up() && room.has_place_for(1 << 40));
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_kept_fits_a_small_disk() {
+    fn reserves_fit_on_small_disk() {
         assert_eq!(file_bytes(100 << 30), 16 * MIB);
         assert_eq!(file_bytes(1 << 30), 16 * MIB);
         for total in [40 * MIB, 100 * MIB, 300 * MIB, 1 << 30] {

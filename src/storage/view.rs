@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn another_handle_sees_what_the_writer_appended_and_changes_nothing() {
+    fn view_sees_appends_and_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let config = StorageConfig::new(dir.path());
         assert!(View::open(&config).is_err(), "there is nothing yet");
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_has_no_hole() {
+    fn view_rejects_log_with_gap() {
         let dir = tempfile::tempdir().unwrap();
         let config = StorageConfig {
             warm_log: false,

@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_has_a_common_policy_if_an_authority_asks_for_one() {
+    fn required_explicit_policy_is_enforced() {
         for (name, is_accepted) in [
             ("with-policy", true),
             ("any-policy", true),
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn authorities_issue_certificates_and_others() {
+    fn chains_are_built_through_intermediate_cas() {
         for (name, length) in [
             ("direct", 1),
             ("below", 3),
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_else_does() {
+    fn unauthorized_issuers_are_rejected() {
         let store = ["authority", "alice", "direct"];
         for name in ["by-alice", "by-leaf", "by-no-signing", "below-beyond"] {
             assert_eq!(
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_of_version_1_are_of_clients_servers_and_roots() {
+    fn version_1_is_accepted_for_leaves_and_roots_only() {
         assert_eq!(judge(&["authority"], "old"), Ok(1));
         assert_eq!(judge(&["authority"], "old-below"), Ok(3));
         assert_eq!(judge(&["old-root"], "by-old-root"), Ok(1));
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_of_names_count_for_all_below() {
+    fn name_constraints_apply_down_the_chain() {
         assert_eq!(judge(&["authority"], "in-team"), Ok(2));
         assert_eq!(judge(&["authority"], "named-in-team"), Ok(2));
         for name in ["no-team", "other-host", "named-elsewhere"] {
@@ -386,12 +386,12 @@ mod tests {
     }
 
     #[test]
-    fn every_curve_that_java_has() {
+    fn p521_chain_is_accepted() {
         assert_eq!(judge(&["p521-authority"], "p521"), Ok(1));
     }
 
     #[test]
-    fn longer_chains_are_not_looked_at() {
+    fn overlong_chain_is_rejected() {
         let mut long = shown("below");
         let more = shown("direct").remove(0);
         long.resize(CERTIFICATES_MAX, more.clone());
@@ -402,13 +402,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_not_ignored() {
+    fn unknown_critical_extension_is_rejected() {
         let refused = Err(CertificateError::UnhandledCriticalExtension);
         assert_eq!(judge(&["authority"], "strange"), refused);
     }
 
     #[test]
-    fn certificates_may_be_for_one_purpose() {
+    fn certificate_purpose_is_enforced() {
         let may = |name: &str, purpose| {
             let own = shown(name).remove(0);
             check_purpose(&parse(&own).unwrap(), purpose).is_ok()

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn no_connection_ends_because_of_the_number_of_its_records() {
+    fn tls12_suites_have_no_record_limit() {
         for suite in by_name(&[]) {
             if let SupportedCipherSuite::Tls12(suite) = suite {
                 assert_eq!(suite.common.confidentiality_limit, u64::MAX, "{suite:?}");

@@ -140,7 +140,7 @@ mod tests {
     use crate::tls::tests::{certificates, data};
 
     #[test]
-    fn a_list_counts_for_a_quarter_of_an_hour_after_its_end() {
+    fn crl_stays_valid_for_15_minutes_after_next_update() {
         let chain = certificates("chains/listed.pem");
         let listed = Certificate::parse(&chain[0]).unwrap();
         let issuer = certificates("chains/listing.pem");

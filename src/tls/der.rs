@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn elements_are_whole_and_have_one_length() {
+    fn truncated_elements_and_non_minimal_lengths_are_rejected() {
         let long = [&[OCTET_STRING, 0x81, 0x80][..], &[7; 128]].concat();
         for (bytes, contents) in [
             (&[4, 0][..], &[][..]),
@@ -170,7 +170,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn anything_is_read_as_what_is_there(bytes in prop::collection::vec(any::<u8>(), 0..300), tag: u8) {
+        fn arbitrary_input_is_parsed_within_bounds(bytes in prop::collection::vec(any::<u8>(), 0..300), tag: u8) {
             let mut reader = Reader::new(&bytes);
             let mut taken = 0;
             while let Some(element) = reader.any() {

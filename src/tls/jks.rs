@@ -146,7 +146,7 @@ mod tests {
     proptest! {
         /// Uses no password, so that the digest does not reject the mutated bytes.
         #[test]
-        fn anything_may_stand_in_a_store(
+        fn corrupt_store_does_not_panic(
             at: prop::sample::Index,
             byte: u8,
             cut: prop::sample::Index,

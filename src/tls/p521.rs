@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_scheme_of_elliptic_curves_may_come_with_this_one() {
+    fn every_ecdsa_scheme_accepts_p521() {
         for wanted in [
             SignatureScheme::ECDSA_NISTP256_SHA256,
             SignatureScheme::ECDSA_NISTP384_SHA384,

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_works_for_as_long_as_a_file_says() {
+    fn excessive_iteration_count_is_rejected() {
         let mut rounds = Pbkdf2Params::hmac_sha256(1, b"salt").unwrap();
         assert_eq!(opened(rounds.into()), Err(Refused::WrongPassword));
         rounds.iteration_count = ROUNDS_MAX + 1;
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn scrypt_takes_no_memory_that_a_file_asks_for() {
+    fn excessive_scrypt_cost_is_rejected() {
         let with = |cost_parameter, block_size, parallelization| {
             let salt = b"salt".as_slice().try_into().unwrap();
             let work = ScryptParams {

@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_works_for_as_long_as_a_store_says() {
+    fn excessive_iteration_count_is_rejected() {
         let sha1 = written(OBJECT_IDENTIFIER, &[&[0x2b, 0x0e, 0x03, 0x02, 0x1a]]);
         let salt = written(OCTET_STRING, &[b"salt"]);
         let rounds = written(INTEGER, &[&[0x7f, 0xff, 0xff, 0xff]]);
@@ -452,7 +452,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn anything_may_stand_in_a_store(
+        fn corrupt_store_does_not_panic(
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
             cut: prop::sample::Index,
             bytes in prop::collection::vec(any::<u8>(), 0..200),

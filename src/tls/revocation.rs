@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_leads_to_the_store_is_asked_for_lists() {
+    fn crls_are_fetched_only_for_the_trusted_chain() {
         let trusted = vec![certificate("chains/authority")];
         let trust = Trust::new(trusted, *p521::ALGORITHMS).unwrap();
         // The second certificate names a CRL, but is not in the chain of the first.
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revoked_authority_cannot_name_the_list_that_judges_it() {
+    fn revoked_ca_cannot_choose_its_own_crl() {
         let trust = Trust::new(vec![certificate("chains/revoking")], *p521::ALGORITHMS).unwrap();
         // `root` is the CRL at the distribution point in the CA's certificate.
         let judge = |root: Option<&str>| {
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_loaded_that_a_revoked_authority_names() {
+    fn nothing_is_fetched_below_a_revoked_ca() {
         let trust = Trust::new(vec![certificate("chains/revoking")], *p521::ALGORITHMS).unwrap();
         let lists = Lists::default();
         let list = std::fs::read(data("chains/revoking.crl")).unwrap();
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_that_has_no_time_left_does_not_renew_an_old_list() {
+    fn timed_out_check_does_not_mark_an_old_crl_fresh() {
         let lists = Lists::default();
         let began = Instant::now() - CHAIN_TIMEOUT;
         let asked = Some(began - FRESH);
@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_version_1_and_lists_of_one_place_count() {
+    fn version_1_and_scoped_crls_are_accepted() {
         for list in ["version-1", "of-this-place"] {
             assert_eq!(judged("unlisted", &[list]), Ok(()), "{list}");
             assert_eq!(judged("listed", &[list]), Err(REVOKED.to_owned()));
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_does_not_count_leaves_the_word_to_its_mirror() {
+    fn invalid_crl_falls_back_to_a_mirror() {
         for list in [
             "expired",
             "forged",
@@ -491,12 +491,12 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_needs_the_right_to_sign_lists() {
+    fn ca_needs_crl_sign_key_usage() {
         assert!(judged("by-no-lists", &["none", "none", "no-lists"]).is_err());
     }
 
     #[test]
-    fn half_a_list_does_not_replace_a_whole_one() {
+    fn truncated_crl_does_not_replace_the_cached_one() {
         let whole = std::fs::read(data("chains/none.crl")).unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, &whole[..whole.len() / 2]).unwrap();
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_does_not_count_leaves_the_word_to_the_one_before() {
+    fn invalid_crl_falls_back_to_the_previous_one() {
         let trust = Trust::new(vec![certificate("chains/listing")], *p521::ALGORITHMS).unwrap();
         let lists = Lists::default();
         let judged = |name: &str, file: &str| {
@@ -524,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_list_takes_no_revocation_back() {
+    fn replayed_old_crl_does_not_undo_a_revocation() {
         let read = |name| std::fs::read(data(&format!("chains/{name}.crl"))).unwrap();
         let (old, new) = (read("before"), read("revoking"));
         // The CRLs arrive in this order. Only `revoking` lists the certificate.
@@ -576,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_followed_to_another_place() {
+    fn redirects_are_followed() {
         let asked = redirected(&["c?d=/", "e", "/f", "http://HOST/g", "//HOST/h"]);
         assert_eq!(
             asked.unwrap(),
@@ -585,7 +585,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_not_followed_to_a_file_nor_for_ever() {
+    fn redirects_to_files_and_redirect_loops_are_rejected() {
         let file = format!("file://{}", data("chains/none.crl").display());
         assert!(redirected(&[&file]).is_err());
         assert!(redirected(&["/a b"]).is_err());
@@ -593,13 +593,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_found_by_the_address_that_java_writes() {
+    fn java_style_file_url_is_accepted() {
         let place = format!("file:{}", data("chains/none.crl").display());
         assert_eq!(fetch(&place, Instant::now()).err(), None);
     }
 
     #[test]
-    fn a_host_is_asked_though_the_one_before_it_took_its_time() {
+    fn fetch_is_attempted_after_an_earlier_timeout() {
         let host = TcpListener::bind("127.0.0.1:0").unwrap();
         let place = format!("http://{}/", host.local_addr().unwrap());
         let began = Instant::now() - TIMEOUT;
@@ -609,7 +609,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_failed_is_asked_again_only_if_no_other_can_tell() {
+    fn failed_host_is_retried_only_without_a_working_mirror() {
         let is_asked_again = |places: &[&str]| {
             let lists = Lists::default();
             let (began, asked) = (Instant::now(), Some(Instant::now() - FRESH / 2));
@@ -631,7 +631,7 @@ mod tests {
     }
 
     #[test]
-    fn kept_lists_are_few() {
+    fn crl_cache_is_a_bounded_lru() {
         let lists = Lists::default();
         for n in 0..LISTS_MAX * 2 {
             lists.place(&n.to_string(), Instant::now());

@@ -108,7 +108,7 @@ fn older_and_encrypted_forms_are_read() {
 }
 
 #[test]
-fn a_pkcs12_store_may_bear_the_name_of_the_other_format() {
+fn store_format_is_detected_from_the_content() {
     let mut misnamed = a_store("server.p12", "secret");
     misnamed.format = StoreFormat::Jks;
     assert_eq!(store::read_keys(&misnamed).unwrap().len(), 1);
@@ -133,7 +133,7 @@ fn trust_stores_hold_the_same_certificate() {
 }
 
 #[test]
-fn complaints_name_the_file_and_the_reason_but_no_password() {
+fn errors_name_the_file_and_the_reason_but_no_password() {
     let cases = [
         (
             "server.jks",
@@ -181,7 +181,7 @@ fn complaints_name_the_file_and_the_reason_but_no_password() {
 }
 
 #[test]
-fn damaged_stores_are_refused_wherever_they_are_cut() {
+fn truncated_stores_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     for name in ["server.jks", "server.p12", "server.pem", "ca.jks", "ca.p12"] {
         let whole = std::fs::read(data(name)).unwrap();
@@ -202,7 +202,7 @@ fn damaged_stores_are_refused_wherever_they_are_cut() {
 }
 
 #[test]
-fn the_password_may_stand_in_a_file() {
+fn password_can_be_read_from_a_file() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("password");
     for (text, is_right) in [
@@ -233,7 +233,7 @@ fn subjects_are_printed_as_java_prints_them() {
 }
 
 #[test]
-fn hosts_are_those_of_the_certificate() {
+fn hosts_are_matched_against_the_certificate() {
     let server = certificate("server.pem");
     for host in ["localhost", "LOCALHOST", "127.0.0.1", "::1", "[::1]"] {
         assert_eq!(names::check_host(&server, host), Ok(()), "{host}");
@@ -339,7 +339,7 @@ fn meet(
 }
 
 #[test]
-fn both_sides_know_one_another_by_certificates_of_the_same_ca() {
+fn mutual_authentication_with_a_shared_ca() {
     let bob = settings("bob.pem", "ca.p12");
     let (client, server, _) = shake_hands(&settings("server.jks", "ca.jks"), &bob, 100).unwrap();
     assert_eq!(
@@ -374,7 +374,7 @@ fn each_direction_can_have_its_own_stores() {
 }
 
 #[test]
-fn who_resumes_a_session_needs_a_certificate_that_is_still_good() {
+fn resumed_session_needs_an_unexpired_certificate() {
     for v1_3 in [true, false] {
         let resumes = Tls {
             resumes: true,
@@ -410,7 +410,7 @@ fn who_resumes_a_session_needs_a_certificate_that_is_still_good() {
 }
 
 #[test]
-fn strangers_and_the_dead_are_refused() {
+fn untrusted_and_expired_certificates_are_rejected() {
     let server = settings("server.jks", "ca.jks");
     for name in ["mallory.pem", "expired.pem"] {
         let told = shake_hands(&server, &settings(name, "ca.pem"), 10_000)
@@ -432,7 +432,7 @@ fn strangers_and_the_dead_are_refused() {
 }
 
 #[test]
-fn a_certificate_that_stands_in_the_store_is_believed_whatever_it_is() {
+fn certificate_in_the_trust_store_is_always_trusted() {
     // Even an expired one, as in Java.
     for name in ["mallory.pem", "expired.pem"] {
         let directory = tempfile::tempdir().unwrap();
@@ -513,7 +513,7 @@ fn every_byte_arrives_once_through_a_socket_that_is_always_full() {
 }
 
 #[test]
-fn records_with_little_data_leave_other_connections_their_turn() {
+fn tiny_records_make_the_reader_yield() {
     let tls = settings("server.pem", "ca.pem");
     for (bytes_in_record, is_interrupted) in [(1, true), (500, false)] {
         let (client, server, mut wire) = shake_hands(&tls, &tls, 1 << 20).unwrap();
@@ -536,7 +536,7 @@ fn records_with_little_data_leave_other_connections_their_turn() {
 }
 
 #[test]
-fn a_handshake_does_not_read_early_data_without_end() {
+fn early_data_in_a_handshake_is_bounded() {
     let sized = |bytes: &[u8]| [&(bytes.len() as u16).to_be_bytes(), bytes].concat();
     let extensions = [
         &[0, 43, 0, 3, 2, 3, 4][..],      // TLS 1.3
@@ -564,7 +564,7 @@ fn a_handshake_does_not_read_early_data_without_end() {
 }
 
 #[test]
-fn keys_that_java_takes_work_on_both_sides() {
+fn version_1_certificates_and_p521_keys_work_on_both_sides() {
     // Version 1 certificates, as `openssl x509 -req` generates them, and P-521 keys.
     for (own, trusted) in [("old", "authority"), ("p521", "p521-authority")] {
         let own = settings(

@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_certificate_says() {
+    fn certificate_fields_are_parsed() {
         let der = der("server");
         let server = Certificate::parse(&der).unwrap();
         assert_eq!(server.version, 3);
@@ -411,7 +411,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn anything_may_be_shown(at: prop::sample::Index, byte: u8, cut: prop::sample::Index) {
+        fn corrupt_certificate_does_not_panic(at: prop::sample::Index, byte: u8, cut: prop::sample::Index) {
             for name in ["server", "chains/in-team", "names"] {
                 let mut der = der(name);
                 let at = at.index(der.len());
@@ -428,7 +428,7 @@ mod tests {
 
     /// Java checks nsCertType only in the leaf, so a CA with a malformed value stays usable.
     #[test]
-    fn netscape_purposes_that_cannot_be_read_are_none() {
+    fn malformed_netscape_cert_type_allows_no_purpose() {
         let kind = [0x60, 0x86, 0x48, 0x01, 0x86, 0xf8, 0x42, 1, 1];
         let mut found = Extensions::default();
         assert!(found.add(&kind, false, Reader::new(&[5, 0])).is_some());

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_relative_path_lies_in_the_current_directory() {
+    fn relative_path_resolves_against_current_directory() {
         let place = |path| first_missing(Path::new(path)).map(|(place, _)| place);
         assert_eq!(place("none/here/file"), Some(Path::new("none")));
         assert_eq!(place("none"), Some(Path::new("none")));

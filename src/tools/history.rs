@@ -274,7 +274,7 @@ mod tests {
 
     /// The server had purged its log between two backups.
     #[test]
-    fn what_follows_a_gap_in_the_files_is_told() {
+    fn transactions_after_gap_are_listed() {
         let (dir, aside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let txns = java::golden_txns();
         let parts = [&txns[..2], &txns[4..6], &txns[8..9]];
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_below_a_node() {
+    fn path_and_subtree_filters() {
         let at = |path: &str| plain("create", Some(path), String::new());
         assert!(wanted(None, Some("/a")).has_change(&at("/a")));
         assert!(wanted(None, Some("/a")).has_change(&at("/a/b")));
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_a_multi_are_told_and_no_hash_of_a_password_is() {
+    fn multi_ops_are_listed_without_password_hashes() {
         let acl = Acl {
             perms: 31,
             id: Id {

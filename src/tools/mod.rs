@@ -345,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_no_node_has_is_no_path() {
+    fn invalid_paths_are_rejected() {
         assert_eq!(path("/a/b"), Ok("/a/b".to_owned()));
         assert!(
             ["a", "/a/", "//a", ""]
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_forges_a_change() {
+    fn control_characters_are_escaped_in_output() {
         let change = Change {
             op: "setAcl",
             path: Some("/a".to_owned()),

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_has_one_number_for_as_long_as_nodes_have_it() {
+    fn acl_id_is_stable_while_referenced() {
         let mut table = AclTable::default();
         let (a, b) = (table.take(list("a")), table.take(list("b")));
         assert_eq!((table.take(list("a")), table.len()), (a, 3));
@@ -232,7 +232,7 @@ mod tests {
 
     /// If id 0 were reused for another ACL, nodes with that ACL would be open to everyone.
     #[test]
-    fn the_open_list_keeps_its_number_when_no_node_has_it() {
+    fn open_acl_keeps_its_id_when_unreferenced() {
         let mut table = AclTable::default();
         let open = table.get(OPEN).clone();
         for _ in 0..3 {
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_was_stored_twice_goes_twice() {
+    fn acl_stored_under_two_ids_is_freed_under_both() {
         let mut table = AclTable::default();
         table.restore(1, list("a"));
         table.restore(2, list("a"));

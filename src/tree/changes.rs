@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_and_goes_between_two_images_is_never_stored() {
+    fn node_created_and_deleted_between_images_is_never_stored() {
         let mut tree = Tree::new(true);
         let mut store = Store::new();
         UnderWay::begin(&mut tree).end(&mut tree, &mut store);
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_several_blocks_is_given_piece_by_piece() {
+    fn node_list_is_read_across_blocks() {
         let mut list = NodeList::default();
         let count = 2 * BLOCK_NODES + 10;
         for id in 0..count as u32 {
@@ -367,7 +367,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_image_is_what_was_when_it_began(steps in proptest::collection::vec(step(), 1..200)) {
+        fn image_is_consistent_as_of_its_start(steps in proptest::collection::vec(step(), 1..200)) {
             let mut tree = Tree::new(true);
             let mut store = Store::new();
             let mut under_way: Option<UnderWay> = None;

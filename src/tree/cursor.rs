@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_ends_among_the_parents_of_a_node() {
+    fn step_can_stop_between_ancestors() {
         let mut tree = Tree::bare(false);
         // Free slots are reused in LIFO order, so the children end up before their parents in the slab.
         for id in ["/x", "/y", "/z"].map(|path| create(&mut tree, path)) {

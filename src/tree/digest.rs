@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_and_data_go_before_the_numbers() {
+    fn crc_covers_path_and_data_then_stat_fields() {
         let numbers = Numbers {
             czxid: 1,
             mzxid: 2,
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_few() {
+    fn digest_history_is_bounded() {
         let mut digest = TreeDigest::default();
         for zxid in 1..=128 * 1030 {
             digest.sum = zxid as u64 * 3;

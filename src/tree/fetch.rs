@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_may_be_anything_and_nodes_may_be_gone() {
+    fn prefetch_tolerates_invalid_paths_and_deleted_nodes() {
         let mut tree = Tree::new(true);
         create(&mut tree, "/a", None);
         create(&mut tree, "/a/long", Some(&[1; 1000]));
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_done_in_pieces() {
+    fn prefetch_consumes_one_batch_per_call() {
         let tree = Tree::new(true);
         let mut paths = std::iter::repeat_n("/zookeeper", AT_ONCE + 1);
         assert_eq!(tree.fetch(&mut paths), AT_ONCE);

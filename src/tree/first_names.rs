@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_names_are_kept_in_whatever_order_they_come() {
+    fn smallest_names_are_kept_regardless_of_input_order() {
         let all = || (0..1000).map(|n| format!("{:03}", n * 7 % 1000));
         let found = first(all());
         let expected: Vec<String> = (0..COUNT_MAX).map(|n| format!("{n:03}")).collect();
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn long_names_make_no_long_answer() {
+    fn page_is_limited_by_bytes() {
         let names =
             |len: usize| first((0..150).map(move |n| format!("{:03}{}", n, "x".repeat(len))));
         let some = names(BYTES_MAX / 10);

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_never_too_full_nor_much_too_large() {
+    fn load_factor_stays_within_bounds() {
         let mut table = Table::default();
         for n in 0..10_000u32 {
             table.insert(Entry::new(n.wrapping_mul(0x9e37_79b9), NodeId(n)));

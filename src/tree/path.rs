@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_that_differs_in_any_byte_or_in_length_is_another() {
+    fn is_joined_detects_any_byte_or_length_difference() {
         for (parent_len, name_len) in (0..40).flat_map(|p| (1..40).map(move |n| (p, n))) {
             let (parent, name) = ("p".repeat(parent_len), "n".repeat(name_len));
             let path = format!("{parent}/{name}").into_bytes();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_found_at_any_place_of_a_path_of_any_length() {
+    fn invalid_sequence_is_detected_at_any_offset() {
         for (front, back) in (1..40).flat_map(|front| (1..40).map(move |back| (front, back))) {
             let with = |middle| format!("/{}{middle}{}", "a".repeat(front), "b".repeat(back));
             assert!(is_valid(&with("/")));

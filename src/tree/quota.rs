@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn readings_of_usage() {
+    fn usage_parsing() {
         for (text, count, bytes) in [
             ("count=3,bytes=10", 3, 10),
             ("bytes=10,count=3", 3, 10),
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_does_not_count_beside_the_rest() {
+    fn malformed_entries_are_ignored() {
         for (text, count) in [
             ("count", -1),
             ("count=3,bytes=x", 3),
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn only_quotas_of_a_path_have_to_be_well_formed() {
+    fn only_limits_and_stats_znodes_are_validated() {
         for (path, text, may) in [
             (
                 "/zookeeper/quota/a/zookeeper_limits",
@@ -545,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn the_deepest_mark_is_charged() {
+    fn nearest_quota_is_charged() {
         let mut index = QuotaIndex::default();
         assert_eq!(index.deepest("/a/b"), None);
         for path in ["/", "", "/a", "/a/b/c", "/x/y"] {
@@ -575,7 +575,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn anything_may_be_stored(data in any::<Vec<u8>>(), near in "(count|bytes|x|=|,|;|[0-9]{1,20}|-){0,9}") {
+        fn arbitrary_quota_data_does_not_panic(data in any::<Vec<u8>>(), near in "(count|bytes|x|=|,|;|[0-9]{1,20}|-){0,9}") {
             for data in [&data[..], near.as_bytes()] {
                 let charged = QuotaUsage::charge(Some(data), i64::MAX, i64::MIN);
                 let _ = exceeds(QuotaUsage::parse(Some(&charged)), QuotaLimits::parse(Some(data)), i64::MAX, 1).count();
@@ -583,7 +583,7 @@ mod tests {
         }
 
         #[test]
-        fn limits_read_what_they_write(count in -1i64.., bytes in -1i64.., count_hard in -1i64.., bytes_hard in -1i64..) {
+        fn limits_round_trip(count in -1i64.., bytes in -1i64.., count_hard in -1i64.., bytes_hard in -1i64..) {
             let written = QuotaLimits { count, bytes, count_hard, bytes_hard };
             prop_assert_eq!(limits(&written.to_string()), written);
         }

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_that_the_root_alone_has_comes_back() {
+    fn acl_used_only_by_root_is_restored() {
         let mut tree = Tree::bare(false);
         let list = AclList::from([AclEntry::world(perm::READ)]);
         tree.restore_acl(1, list.clone());

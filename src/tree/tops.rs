@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_above_a_path_are_found_and_no_others() {
+    fn finds_exactly_the_indexed_ancestors() {
         let mut tops = Tops::<usize>::default();
         for (value, path) in ["/", "/a", "/a/b/c", "/a/bc", "/b"].into_iter().enumerate() {
             tops.insert(path, value);
@@ -168,7 +168,7 @@ mod tests {
 
     /// Regression test: rehashing the path for each ancestor made a write at depth 1,000 take a millisecond.
     #[test]
-    fn a_deep_path_is_read_once() {
+    fn deep_path_is_hashed_in_linear_time() {
         let mut tops = Tops::<(), std::hash::BuildHasherDefault<Counting>>::default();
         let path = "/abcdefgh".repeat(1000);
         tops.insert("/abcdefgh", ());

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn both_count_until_the_newer_one_is_in_force() {
+    fn both_quorums_are_needed_until_newer_config_commits() {
         let old = config("server.1=a:1:2 server.2=b:1:2 server.3=c:1:2 version=5");
         let new = config("server.3=c:1:2 server.4=d:1:2 server.5=e:1:2 version=6");
         let mut configs = Configs::new(ServerId(1), true, old, None);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn older_ones_and_switched_off_ones_are_not_remembered() {
+    fn config_is_ignored_if_older_or_reconfig_is_disabled() {
         let old = config("server.1=a:1:2 version=5");
         let newer = config("server.2=a:1:2 version=6");
         let mut off = Configs::new(ServerId(1), false, old.clone(), Some(newer.clone()));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stays() {
+    fn server_stays_if_it_votes_at_the_same_quorum_address() {
         let old = config("server.1=a:1:2 server.2=b:1:2 server.3=c:1:2");
         let new = config("server.1=a:1:9 server.2=b:7:2 server.3=c:1:2:observer server.4=d:1:2");
         let expected = [(1, true), (2, false), (3, false), (4, false)];

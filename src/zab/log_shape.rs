@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_follows_is_appended() {
+    fn append_rejects_gaps() {
         for (next, expected) in [(z(1, 8), true), (z(2, 1), true), (z(1, 9), false)] {
             let mut shape = LogShape::starting_at(z(1, 7));
             assert_eq!(shape.continues_with(next), expected, "{next}");
@@ -189,7 +189,7 @@ mod tests {
 
     /// The counter overflowed while the server ran standalone.
     #[test]
-    fn a_log_that_counts_on_into_the_next_epoch() {
+    fn counter_may_overflow_into_next_epoch() {
         let runs = [(z(0, u32::MAX - 1), z(0, u32::MAX)), (z(1, 0), z(1, 3))];
         let shape = LogShape::read(z(0, u32::MAX - 2), runs).unwrap();
         assert_eq!(
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_as_the_disk_has_it() {
+    fn read_derives_base_and_rejects_gaps() {
         let runs = [(z(2, 1), z(2, 5)), (z(3, 1), z(3, 1)), (z(3, 2), z(3, 9))];
         let behind = LogShape::read(z(1, 7), runs).unwrap();
         assert_eq!((behind.base(), behind.last()), (z(1, 7), z(3, 9)));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn floors_and_members() {
+    fn floor_contains_and_count_after() {
         let shape = shape(z(1, 3), &[(1, 4, 6), (3, 1, 2)]);
         let cases = [
             (z(1, 2), None, false),
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn cuts() {
+    fn truncate_requires_a_contained_zxid() {
         let whole = shape(z(1, 3), &[(1, 4, 6), (3, 1, 2)]);
         for (at, count) in [(z(3, 2), 5), (z(3, 1), 4), (z(1, 6), 3), (z(1, 3), 0)] {
             let mut cut = whole.clone();

@@ -605,7 +605,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_all_disks_are_full_the_lead_changes_more_and_more_rarely() {
+    fn step_down_backs_off_when_all_disks_are_full() {
         let (mut before, mut times) = (None, Vec::new());
         for second in 0..4000 {
             let now = Timestamp(1000 * second);

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept() {
+    fn proposals_are_kept_until_committed_and_durable() {
         let mut proposals = proposed(&[1..=3, 4..=4]);
         let between = |proposals: &Proposals, after, up_to| {
             let txns = proposals.between(after, up_to);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn how_far_behind() {
+    fn lag_is_measured_per_batch() {
         let mut proposals = proposed(&[1..=3, 4..=4, 5..=6]);
         assert_eq!(proposals.waits_since(z(0)), Some(Timestamp(0)));
         assert_eq!(proposals.waits_since(z(2)), Some(Timestamp(0)));

@@ -200,7 +200,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn met_is_what_the_original_says(membership in memberships(), mask: u8) {
+        fn met_matches_java(membership in memberships(), mask: u8) {
             let quorum = Quorum::new(&membership);
             let agreeing = quorum.voters().iter().filter(|id| mask & (1 << id.0) != 0);
             let agreeing: BTreeSet<ServerId> = agreeing.copied().collect();
@@ -208,7 +208,7 @@ mod tests {
         }
 
         #[test]
-        fn the_horizon_is_the_highest_value_with_a_quorum(membership in memberships(), reached in prop::array::uniform8(0..6_i64)) {
+        fn highest_reached_is_the_highest_value_with_a_quorum(membership in memberships(), reached in prop::array::uniform8(0..6_i64)) {
             let quorum = Quorum::new(&membership);
             let reached = |id: ServerId| reached[id.0 as usize];
             let at_least = |value| {
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn observers_and_strangers_do_not_count() {
+    fn observers_and_unknown_servers_do_not_count() {
         let quorum = Quorum::new(&membership(&[1, 2, 3], "server.4=h:1:2:observer"));
         assert!(!quorum.met(|id| id.0 == 1 || id.0 > 3));
         assert!(quorum.is_voter(ServerId(3)) && !quorum.is_voter(ServerId(4)));
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_no_quorum() {
+    fn empty_or_weightless_membership_has_no_quorum() {
         let quorum = Quorum::new(&Membership::default());
         assert!(!quorum.met(|_| true));
         assert_eq!(quorum.horizon(|_| 7), None);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn three_data_centres_survive_one() {
+    fn three_data_centres_survive_loss_of_one() {
         let text = "group.1=1:2:3\ngroup.2=4:5:6\ngroup.3=7:8:9";
         let quorum = Quorum::new(&membership(&[1, 2, 3, 4, 5, 6, 7, 8, 9], text));
         assert!(quorum.met(|id| [1, 2, 4, 5].contains(&id.0)));

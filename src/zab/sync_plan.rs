@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_that_a_restore_took_back_needs_a_snapshot() {
+    fn epoch_rolled_back_by_restore_needs_snapshot() {
         let (backup, end) = (z(1, 2), z(9, 1));
         let mut log = LogShape::starting_at(backup);
         log.append(end).unwrap();
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_way_is_a_snapshot() {
+    fn long_diff_becomes_snapshot() {
         for (history_max, expected) in [(8, Diff { after: z(2, 3) }), (7, Snap)] {
             assert_eq!(plan_sync(z(2, 3), &log(), z(4, 5), history_max), expected);
         }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_behind_a_state_of_a_new_epoch() {
+    fn plans_for_empty_log_based_at_epoch_start() {
         let base = z(4, 0);
         let empty = LogShape::starting_at(base);
         assert_eq!(plan_sync(base, &empty, base, 10), Diff { after: base });

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn epoch_before_zxid_before_server() {
+    fn votes_order_by_epoch_then_zxid_then_id() {
         let from_worst = [
             vote(i64::MIN, i64::MIN, i64::MIN),
             vote(-1, 9, 9),

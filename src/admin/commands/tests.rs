@@ -5,7 +5,7 @@ use super::*;
 use crate::admin::json;
 
 #[test]
-fn every_name_is_a_command_s_and_only_one_s() {
+fn command_names_are_unique_and_sorted() {
     let mut names: Vec<&str> = COMMANDS.iter().flat_map(|c| c.names).copied().collect();
     for name in &names {
         assert!(find(name).unwrap().names.contains(name));
@@ -19,7 +19,7 @@ fn every_name_is_a_command_s_and_only_one_s() {
 }
 
 #[test]
-fn an_error_of_the_command_s_own_stays_in_its_place() {
+fn error_set_by_command_is_preserved() {
     let own = Object::default().with("error", "why");
     let text = json::print(&finished(own, "leader", None));
     assert_eq!(
@@ -31,7 +31,7 @@ fn an_error_of_the_command_s_own_stays_in_its_place() {
 }
 
 #[test]
-fn the_links_are_where_the_commands_are() {
+fn links_use_the_command_url() {
     let page = links("/other");
     assert!(page.starts_with("<a href=\"/other/configuration\">configuration</a>\n<br/>\n"));
     assert_eq!(page.lines().count(), 2 * COMMANDS.len());

@@ -252,7 +252,7 @@ fn standalone(word: Word) -> String {
 }
 
 #[test]
-fn words_are_their_bytes() {
+fn commands_parse_from_their_bytes() {
     for word in Word::ALL {
         if word != Word::TelnetClose {
             let bytes = word.name().as_bytes().try_into().unwrap();
@@ -293,7 +293,7 @@ fn whitelists() {
 }
 
 #[test]
-fn refusals() {
+fn commands_outside_the_whitelist_are_refused() {
     let refuse = |word| answer(word, &[0; 8], &Whitelist::new(None, false), &fake(None));
     assert_eq!(
         refuse(Word::Stat),
@@ -313,7 +313,7 @@ fn refusals() {
 }
 
 #[test]
-fn a_server_that_does_not_serve() {
+fn responses_while_not_serving() {
     let silent = fake(None);
     let mut leader_without_clients = fake(ServerState::Leader);
     leader_without_clients.serves_clients = false;
@@ -443,7 +443,7 @@ fn dump() {
 }
 
 #[test]
-fn short_answers() {
+fn short_responses() {
     assert_eq!(standalone(Word::Ruok), "imok");
     assert_eq!(standalone(Word::Isro), "rw");
     assert_eq!(ask(&fake(ServerState::ReadOnly), Word::Isro), "ro");
@@ -475,7 +475,7 @@ fn lists_of_watches_are_bounded() {
 }
 
 #[test]
-fn only_so_many_long_lists_of_watches_are_under_way() {
+fn concurrent_large_watch_listings_are_limited() {
     let mut fake = fake(ServerState::Standalone);
     fake.endless = true;
     let (lists, all) = (Lists::default(), Whitelist::new(Some("*"), false));
@@ -631,7 +631,7 @@ fn envi() {
 }
 
 #[test]
-fn the_version_suits_its_parsers() {
+fn version_string_has_the_format_that_clients_parse() {
     // Clients check the major and minor version; monitoring agents split the text at ", " and at the first hyphen.
     let (version, built) = version::FULL.split_once(", built on ").unwrap();
     let (numbers, revision) = version.split_once('-').unwrap();

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn recent_percentiles_are_of_what_came_since() {
+    fn recent_percentiles_cover_values_since_last_call() {
         let (summary, mut recent) = (DetailedSummary::default(), Recent::default());
         let mut look = |summary: &DetailedSummary| recent.percentiles(summary, [0.5, 1.0]);
         assert_eq!(look(&summary), [0, 0]);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn strange_values_find_a_bucket() {
+    fn extreme_values_map_to_a_valid_bucket() {
         for value in [i64::MIN, -1, 0, 1, 1 << 35, i64::MAX] {
             assert!(bucket(value) < BUCKETS);
         }
@@ -205,7 +205,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn buckets_are_near_their_values(value in 0i64..1 << 35) {
+        fn bucket_error_is_bounded(value in 0i64..1 << 35) {
             let found = middle(bucket(value));
             prop_assert!((found - value).abs() <= value / 64, "{} {}", value, found);
         }

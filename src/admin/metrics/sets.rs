@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_never_measured_is_not_among_the_words() {
+    fn keys_without_values_are_omitted_from_mntr() {
         let set = DetailedSummarySet::default();
         let (slow, _silent) = (set.of("1"), set.of("2"));
         slow.record(7);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_cannot_make_keys_without_bound() {
+    fn number_of_keys_is_capped() {
         let set = CounterSet::default();
         for round in 0..2 {
             for key in 0..2 * KEYS_MAX {
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_learner_that_was_heard_of_there_is_everything_at_once() {
+    fn learner_series_are_exposed_before_the_first_value() {
         let (sizes, times) = (SummarySet::default(), DetailedSummarySet::default());
         let mut windows = Windows::new(std::time::Instant::now());
         let mut text = |sizes: &SummarySet, times: &DetailedSummarySet| {

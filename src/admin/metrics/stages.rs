@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_add_up() {
+    fn buckets_are_cumulative() {
         let stages = Stages::default();
         for us in [10, 50, 60, 900, 20_000_000] {
             stages.sync.record(us);

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn old_values_are_forgotten() {
+    fn old_values_leave_the_window() {
         let begin = Instant::now();
         let at = |windows: u32| begin + WINDOW * windows;
         let summary = DetailedSummary::default();

@@ -185,7 +185,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn no_spelling_stands_for_two_keys() {
+    fn spellings_are_unique() {
         let mut seen = BTreeSet::new();
         for key in KEYS {
             assert!(seen.insert(key.name), "{} twice", key.name);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn typing_errors_are_recognised() {
+    fn typos_get_a_suggestion() {
         let cases = [
             ("ticktime", Some("tickTime")),
             ("tickTme", Some("tickTime")),

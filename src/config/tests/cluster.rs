@@ -5,7 +5,7 @@ use crate::ids::ServerId;
 use crate::membership::Membership;
 
 #[test]
-fn a_missing_ensemble_setting_is_told_beside_the_refusal() {
+fn all_missing_ensemble_settings_are_reported() {
     let all = errors("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2").join("\n");
     for expected in [
         "initLimit is not set",
@@ -202,7 +202,7 @@ fn the_peer_type_of_the_server_list_wins() {
 }
 
 #[test]
-fn several_addresses_need_their_switch() {
+fn multi_address_is_enabled_by_key_or_property() {
     for flags in ["", "-Dzookeeper.multiAddress.enabled=true"] {
         let text = if flags.is_empty() {
             "multiAddress.enabled=true\nserver.1=a:1:2|b:1:2"
@@ -219,7 +219,7 @@ fn several_addresses_need_their_switch() {
 }
 
 #[test]
-fn how_servers_find_each_other() {
+fn election_and_quorum_connection_settings() {
     let defaults = read("tickTime=1000\nsyncLimit=5").0.ensemble;
     let election = &defaults.election;
     assert_eq!(election.connect_timeout_ms, 5000);
@@ -267,7 +267,7 @@ fn how_servers_find_each_other() {
 }
 
 #[test]
-fn what_was_proposed_last_is_read_beside_a_dynamic_file() {
+fn proposed_membership_is_read_with_dynamic_file() {
     let with = |next: &str| {
         let mut sources = sources("dataDir=/d\ndynamicConfigFile=/c/zoo.cfg.dynamic.1f");
         sources.dynamic = file("/c/zoo.cfg.dynamic.1f", "server.1=a:1:2;a:2181");
@@ -303,7 +303,7 @@ fn told_to_a_member(text: &str) -> (String, String) {
 }
 
 #[test]
-fn every_key_of_ensembles_is_read_or_named() {
+fn every_ensemble_key_is_read_or_warned_about() {
     let asked = build::asked_for();
     for key in KEYS
         .iter()
@@ -357,7 +357,7 @@ fn a_group_may_end_with_a_colon() {
 
 /// Java members honour these lines. Members that ignored them would form a separate quorum.
 #[test]
-fn the_beginning_of_its_key_makes_a_group_or_a_weight() {
+fn group_and_weight_keys_match_by_prefix() {
     let with = |lines| members_with(&format!("server.1=a:1:2\nserver.2=b:1:2\n{lines}"));
     let usual = with("group.1=1:2\nweight.2=5");
     assert_eq!(with("groups.1=1:2\nweights.2=5"), usual);
@@ -365,7 +365,7 @@ fn the_beginning_of_its_key_makes_a_group_or_a_weight() {
 }
 
 #[test]
-fn a_weight_that_a_reconfiguration_wrote_does_not_stop_the_start() {
+fn negative_weight_from_reconfig_does_not_prevent_startup() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2\nweight.2=-1";
     let members: Membership = text.parse().unwrap();
     let written = crate::config::dynamic::committed_text(&members);

@@ -134,7 +134,7 @@ fn rows() -> Vec<Row> {
 }
 
 #[test]
-fn every_key_has_the_fate_that_administrators_expect() {
+fn every_key_behaves_as_the_table_says() {
     let mut wrong = Vec::new();
     let alone = rows().into_iter().filter(|row| !row.of_members);
     for (row, members) in alone
@@ -199,7 +199,7 @@ fn every_system_property_is_known() {
 }
 
 #[test]
-fn a_slip_in_any_key_is_told_with_the_right_one() {
+fn typo_in_any_key_suggests_the_right_key() {
     for Row { key, fate, .. } in rows() {
         let families = ["authProvider.", "superUser.", "pathStats.", "server."];
         if fate == Passes || families.iter().any(|family| key.starts_with(family)) {
@@ -221,7 +221,7 @@ fn a_slip_in_any_key_is_told_with_the_right_one() {
 }
 
 #[test]
-fn the_table_of_keys_has_no_key_that_is_not_here() {
+fn contract_covers_the_key_table() {
     let rows = rows();
     let known = |name: &str| {
         rows.iter().any(|row| row.key == name)

@@ -4,7 +4,7 @@ use super::*;
 use crate::server;
 
 #[test]
-fn lines_that_operators_look_for() {
+fn familiar_java_log_lines_are_emitted() {
     let (_, notices) = read("clientPortAddress=127.0.0.1\nautopurge.purgeInterval=24");
     let texts: Vec<&str> = notices.iter().map(|notice| notice.text.as_str()).collect();
     for expected in [
@@ -131,7 +131,7 @@ fn java_messages_with_file_line_and_key() {
 }
 
 #[test]
-fn what_must_be_set() {
+fn required_settings() {
     let told = |text: &str| try_read(text, "").unwrap_err().to_string();
     assert!(told("clientPort=2181").contains("dataDir is not set"));
     let address_alone = told("dataDir=/d\nclientPortAddress=127.0.0.1");
@@ -142,7 +142,7 @@ fn what_must_be_set() {
 }
 
 #[test]
-fn every_error_is_told_at_once_in_file_order() {
+fn all_errors_are_reported_in_file_order() {
     let all = errors("tickTime=x\nmaxClientCnxns=y\nstandaloneEnabled=z");
     assert_eq!(all.len(), 3, "{all:?}");
     for (error, line) in all.iter().zip(3..) {
@@ -180,7 +180,7 @@ fn spellings() {
 
 /// Lines that were copied from JVM flags. Java ignores them in the file.
 #[test]
-fn keys_with_the_prefix_of_properties_do_nothing() {
+fn keys_with_zookeeper_prefix_are_ignored() {
     let loaded = read("zookeeper.skipACL=yes\nzookeeper.forceSync=no");
     assert!(!loaded.0.skip_acl && loaded.0.force_sync);
     let told = warnings(&loaded);
@@ -234,7 +234,7 @@ fn relative_paths() {
 }
 
 #[test]
-fn the_report_tells_all_and_hides_secrets() {
+fn report_is_complete_and_hides_secrets() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("zoo.cfg");
     std::fs::write(
@@ -273,7 +273,7 @@ fn the_report_tells_all_and_hides_secrets() {
 }
 
 #[test]
-fn a_file_is_checked_where_its_server_is_not() {
+fn config_can_be_checked_on_another_machine() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("zoo.cfg");
     let check = |text: &str| {

@@ -119,7 +119,7 @@ fn every_silent_key_is_silent() {
 }
 
 #[test]
-fn keys_of_absent_parts_warn_or_refuse() {
+fn keys_of_unsupported_features_warn_or_fail() {
     let absent = KEYS
         .iter()
         .filter(|key| release::is_absent(key.feature) && key.verdict == Verdict::Honour);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn what_nobody_could_do_is_refused() {
+fn enforcing_an_unavailable_scheme_is_rejected() {
     let cases = [
         (
             "enforce.auth.enabled=true\nenforce.auth.schemes=sasl",
@@ -33,7 +33,7 @@ fn what_nobody_could_do_is_refused() {
 
 /// The file may come from a Java server that has these classes, so this server must still start.
 #[test]
-fn classes_that_only_a_jvm_could_load_are_missed() {
+fn custom_java_classes_only_cause_a_warning() {
     for key in [
         "authProvider.1",
         "serverCnxnFactory",
@@ -51,7 +51,7 @@ fn classes_that_only_a_jvm_could_load_are_missed() {
 }
 
 #[test]
-fn values_that_nothing_uses_do_not_stop_the_start() {
+fn invalid_unused_values_do_not_prevent_startup() {
     for text in [
         "initLimit=-1\nsyncLimit=-1",
         "metricsProvider.httpPort=\nmetricsProvider.httpsPort=none",
@@ -69,7 +69,7 @@ fn a_server_without_a_port_for_clients_starts() {
 }
 
 #[test]
-fn port_0_is_any_that_is_free() {
+fn port_0_means_any_free_port() {
     let (config, _) =
         try_read("dataDir=/d\nclientPort=0\nclientPortAddress=127.0.0.1", "").unwrap();
     assert_eq!(
@@ -79,7 +79,7 @@ fn port_0_is_any_that_is_free() {
 }
 
 #[test]
-fn absent_parts_are_named_once() {
+fn one_warning_per_unsupported_feature() {
     let loaded = read("snapCount=5\ntxnLogSizeLimitInKb=7");
     let all = warnings(&loaded);
     assert_eq!(all.len(), 1, "{all:?}");
@@ -93,7 +93,7 @@ fn absent_parts_are_named_once() {
 }
 
 #[test]
-fn who_relies_on_the_admin_server_for_every_address_is_told() {
+fn default_admin_address_causes_a_notice() {
     let told = |text: &str| {
         let notices = read(text).1.into_iter();
         notices.filter(|n| n.text.contains("AdminServer")).count()

@@ -15,7 +15,7 @@ fn nothing_is_required_by_default() {
 }
 
 #[test]
-fn the_file_of_the_jvm() {
+fn jaas_path_accepts_jvm_syntax() {
     for (given, expected) in [
         ("/jaas.conf", "/jaas.conf"),
         ("=/jaas.conf", "/jaas.conf"),
@@ -104,7 +104,7 @@ fn enforcing_sasl_needs_its_scheme() {
 }
 
 #[test]
-fn users_of_kerberos() {
+fn kerberos_settings() {
     let (config, _) = read("");
     let default = Kerberos {
         conf_file: None,

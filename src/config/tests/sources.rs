@@ -22,7 +22,7 @@ fn the_file_wins_over_properties_and_properties_over_defaults() {
 }
 
 #[test]
-fn keys_of_the_file_do_not_look_at_properties() {
+fn file_only_keys_ignore_system_properties() {
     let loaded = read_with("", "-Dzookeeper.tickTime=1");
     assert_eq!(loaded.0.tick_ms, 3000);
     assert_eq!(
@@ -32,7 +32,7 @@ fn keys_of_the_file_do_not_look_at_properties() {
 }
 
 #[test]
-fn properties_without_effect_are_named() {
+fn properties_without_effect_cause_a_warning() {
     let told = |flags: &str| warnings(&read_with("", flags));
     assert_eq!(
         told("-DsnapCount=5"),
@@ -115,7 +115,7 @@ fn starts_without_a_file() {
 }
 
 #[test]
-fn files_are_found_and_missed() {
+fn files_are_loaded_or_reported_missing() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("zoo.cfg");
     let none = SystemProperties::default();

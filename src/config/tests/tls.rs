@@ -71,7 +71,7 @@ fn protocols_are_listed_or_follow_from_the_newest() {
 }
 
 #[test]
-fn suites_that_there_are_not_are_left_out() {
+fn unsupported_cipher_suites_are_skipped() {
     let text = "ssl.ciphersuites=TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
     assert_eq!(
         client(text).tls.cipher_suites,
@@ -97,7 +97,7 @@ fn suites_that_there_are_not_are_left_out() {
 }
 
 #[test]
-fn what_cannot_be_done_is_refused_with_a_way_out() {
+fn unsupported_settings_are_rejected_with_advice() {
     let cases = [
         (
             "ssl.clientAuth=maybe",
@@ -148,7 +148,7 @@ fn what_cannot_be_done_is_refused_with_a_way_out() {
 }
 
 #[test]
-fn what_nothing_depends_on_is_no_reason_to_refuse() {
+fn unused_unsupported_settings_are_accepted() {
     // No port uses these settings.
     for text in ["ssl.ocsp=true", "ssl.context.supplier.class=x.Y"] {
         assert_eq!(warnings(&read(text)), Vec::<String>::new(), "{text}");
@@ -194,7 +194,7 @@ fn the_scheme_x509_comes_with_tls() {
 }
 
 #[test]
-fn servers_have_a_set_of_their_own() {
+fn quorum_tls_has_separate_settings() {
     let quorum = "ssl.quorum.keyStore.location=/q.pem\nssl.quorum.trustStore.location=/t.pem\n";
     let member = |text: &str| {
         let text = format!("{BASE}{MEMBERS}{quorum}{text}");
@@ -223,7 +223,7 @@ fn servers_have_a_set_of_their_own() {
 }
 
 #[test]
-fn a_port_for_both_without_a_key_store_takes_plaintext() {
+fn unified_port_without_key_store_is_plaintext_only() {
     let told = only_warning("client.portUnification=true");
     assert!(
         told.ends_with("only plaintext is taken, because ssl.keyStore.location is not set"),
@@ -234,7 +234,7 @@ fn a_port_for_both_without_a_key_store_takes_plaintext() {
 }
 
 #[test]
-fn an_admin_server_without_certificates_is_missed() {
+fn https_admin_server_without_key_store_is_disabled() {
     let told = only_warning("admin.forceHttps=true\nadmin.serverAddress=127.0.0.1");
     assert!(
         told.starts_with("the AdminServer is not started: ./zoo.cfg:3: admin.forceHttps: Keystore"),
@@ -332,7 +332,7 @@ fn load(sources: &Sources) -> Result<Config, String> {
 }
 
 #[test]
-fn the_secure_port_may_stand_in_the_server_line() {
+fn secure_port_can_be_set_in_the_server_line() {
     let with = |text| load(&member(";;a:7", &format!("{STORES}{text}")));
     for text in ["", "secureClientPort=7"] {
         let config = with(text).unwrap();

@@ -241,7 +241,7 @@ fn bad_property_values_fall_back_as_in_java_and_say_so() {
 }
 
 #[test]
-fn switches_with_words_of_their_own() {
+fn yes_no_switches_need_the_exact_word() {
     assert!(!read("forceSync=no").0.force_sync);
     assert!(read("forceSync=yes").0.force_sync);
     let loud = only_warning("forceSync=no");
@@ -258,7 +258,7 @@ fn switches_with_words_of_their_own() {
 }
 
 #[test]
-fn an_unknown_four_letter_word_is_named() {
+fn unknown_four_letter_command_causes_a_warning() {
     let loaded = read("4lw.commands.whitelist=ruok,foo");
     assert!(warnings(&loaded)[0].contains("there is no command foo"));
     assert!(loaded.0.four_letter_whitelist.allows("ruok"));

@@ -136,7 +136,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn there_and_back(key in prop_oneof![Just(16_usize), Just(32)], plain in proptest::collection::vec(any::<u8>(), 16..100)) {
+        fn round_trip(key in prop_oneof![Just(16_usize), Just(32)], plain in proptest::collection::vec(any::<u8>(), 16..100)) {
             let key = vec![3; key];
             let sealed = encrypt(&key, &plain);
             prop_assert_eq!(sealed.len(), plain.len());

@@ -105,7 +105,7 @@ mod tests {
 
     /// RFC 3961, A.1.
     #[test]
-    fn folds() {
+    fn n_fold_vectors() {
         assert_eq!(hex(&fold::<8>(b"012345")), "be072631276b1955");
         assert_eq!(hex(&fold::<7>(b"password")), "78a07b6caf85fa");
         assert_eq!(
@@ -125,7 +125,7 @@ mod tests {
 
     /// RFC 8009, appendix A.
     #[test]
-    fn keys_of_sha2() {
+    fn sha2_key_derivation_vectors() {
         let all = |enctype, base: &str| {
             [Purpose::Checksum, Purpose::Encryption, Purpose::Integrity]
                 .map(|purpose| hex(&key(enctype, &bytes(base), 2, purpose)))

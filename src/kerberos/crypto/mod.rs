@@ -252,7 +252,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn only_what_was_encrypted_is_decrypted(
+        fn decrypt_rejects_tampering_and_wrong_usage(
             which in 0..4_usize,
             usage in 0..40_u32,
             plain in proptest::collection::vec(any::<u8>(), 0..100),
@@ -270,7 +270,7 @@ mod tests {
         }
 
         #[test]
-        fn a_checksum_is_of_one_text(
+        fn checksum_is_bound_to_message_and_usage(
             which in 0..4_usize,
             text in proptest::collection::vec(any::<u8>(), 1..50),
             place: proptest::sample::Index,
@@ -289,7 +289,7 @@ mod tests {
         }
 
         #[test]
-        fn anything_is_decrypted_or_refused(which in 0..4_usize, bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
+        fn random_bytes_do_not_decrypt(which in 0..4_usize, bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
             prop_assert_eq!(key(ALL[which]).decrypt(2, &bytes), None);
         }
     }

@@ -132,7 +132,7 @@ fn exchange(
 }
 
 #[test]
-fn clients_of_others() {
+fn mit_and_jdk_clients_authenticate() {
     for (token, choice, time) in [
         (MIT_TOKEN, MIT_CHOICE, MIT_TIME),
         (MIT_SEALED_TOKEN, MIT_SEALED_CHOICE, MIT_SEALED_TIME),
@@ -164,7 +164,7 @@ fn clients_of_others() {
 }
 
 #[test]
-fn a_proof_is_given_to_whom_wants_it() {
+fn ap_rep_is_sent_only_on_request() {
     let accepted = acceptor()
         .accept(&bytes(MUTUAL_TOKEN), MUTUAL_TIME, &fresh())
         .unwrap();
@@ -177,7 +177,7 @@ fn a_proof_is_given_to_whom_wants_it() {
 }
 
 #[test]
-fn damage_anywhere_in_what_counts_is_noticed() {
+fn corrupt_token_never_authenticates_another_client() {
     let acceptor = acceptor();
     let good = bytes(JDK_TOKEN);
     for at in 0..good.len() {

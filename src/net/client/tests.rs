@@ -114,7 +114,7 @@ async fn is_heard(rig: &Rig, client: &Client, other: &mut TcpStream, says: [&[u8
 }
 
 #[tokio::test]
-async fn who_always_has_more_to_ask_lets_others_have_their_turn() {
+async fn pipelining_client_yields_to_other_connections() {
     let rig = Rig::new();
     let (mut other, client, serving) = established(&rig).await;
     // Large requests with small responses, which this client does not read.
@@ -141,7 +141,7 @@ async fn who_always_has_more_to_ask_lets_others_have_their_turn() {
 }
 
 #[tokio::test]
-async fn who_takes_long_answers_at_once_lets_others_have_their_turn() {
+async fn fast_reader_of_large_responses_yields_to_other_connections() {
     let rig = Rig::new();
     // This client's responses bypass the socket, so there is no backpressure.
     let peer = rig.connected();
@@ -221,19 +221,19 @@ async fn most_forgotten_at_once(path_bytes: usize) -> usize {
 }
 
 #[tokio::test]
-async fn sockets_are_read_between_the_ends_of_connections_that_watch_much() {
+async fn sockets_are_polled_between_large_watch_removals() {
     let most = most_forgotten_at_once(900_000).await;
     assert!(most <= 2, "{most} at once");
 }
 
 #[tokio::test]
-async fn connections_that_watch_less_end_together() {
+async fn small_watch_removals_are_batched() {
     let most = most_forgotten_at_once(20_000).await;
     assert!(most >= 10, "{most} at once");
 }
 
 #[tokio::test]
-async fn an_ended_connection_holds_nothing_while_its_watches_are_forgotten() {
+async fn closed_connection_holds_no_permit_during_watch_removal() {
     let rig = Rig::new();
     let (mut other, client, _) = established(&rig).await;
     let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(100_000), 1));
@@ -261,7 +261,7 @@ async fn settle() {
 }
 
 #[tokio::test]
-async fn the_line_of_long_writes_does_not_wait_for_that_of_a_thread() {
+async fn write_queue_does_not_wait_for_thread_queue() {
     let rig = Rig::new();
     let (mut other, client, _) = established(&rig).await;
     let _of_thread = client.outbox().line.join().await;
@@ -276,7 +276,7 @@ async fn the_line_of_long_writes_does_not_wait_for_that_of_a_thread() {
 }
 
 #[tokio::test]
-async fn a_request_that_waits_for_the_throttle_does_not_hold_the_line_of_its_thread() {
+async fn throttled_request_does_not_block_thread_queue() {
     let rig = Rig::throttled(1);
     let (mut other, client, _) = established(&rig).await;
     let line = &client.outbox().line;
@@ -297,7 +297,7 @@ async fn a_request_that_waits_for_the_throttle_does_not_hold_the_line_of_its_thr
 
 /// This happens when a session has moved. The client may take seconds to close.
 #[tokio::test]
-async fn who_was_told_its_end_takes_no_place_at_the_throttle() {
+async fn closing_connection_releases_throttle_permit() {
     let rig = Rig::throttled(1);
     let (mut other, client, _) = established(&rig).await;
     let throttle = rig.pipeline.request_throttle().unwrap();
@@ -314,7 +314,7 @@ async fn who_was_told_its_end_takes_no_place_at_the_throttle() {
 
 /// The socket is briefly full, as during a burst of watch events.
 #[tokio::test]
-async fn who_has_output_keeps_its_place_in_the_line_but_does_not_hold_it_up() {
+async fn backpressured_connection_stays_queued_without_blocking_the_queue() {
     let rig = Rig::new();
     let (mut other, client, _) = established(&rig).await;
     let line = &client.outbox().line;
@@ -336,7 +336,7 @@ async fn who_has_output_keeps_its_place_in_the_line_but_does_not_hold_it_up() {
 }
 
 #[tokio::test]
-async fn a_word_that_takes_long_does_not_keep_the_thread() {
+async fn slow_four_letter_command_runs_off_the_io_thread() {
     for (word, is_answered_here) in [(b"here", true), (b"long", false), (b"much", false)] {
         let (mut other, serve) = served(&Rig::new(), Arc::default());
         other.write_all(word).unwrap();
@@ -370,7 +370,7 @@ impl Words for LongWords {
 }
 
 #[tokio::test]
-async fn answers_to_words_do_not_pile_up_on_a_server_without_sessions() {
+async fn unsent_four_letter_responses_are_bounded_without_sessions() {
     let rig = Rig::of(Settings {
         memory_share_bytes: 25 << 20,
         ..settings()
@@ -409,7 +409,7 @@ impl Words for NotedWords {
 }
 
 #[tokio::test]
-async fn addresses_whose_words_wait_take_turns() {
+async fn queued_four_letter_commands_alternate_between_addresses() {
     let rig = Rig::new();
     let words = Arc::new(NotedWords(Arc::new(Turns::new(1, 0)), Default::default()));
     let [many, one] = [1, 2].map(|n| SocketAddr::from(([10, 0, 0, n], 1)));
@@ -425,7 +425,7 @@ async fn addresses_whose_words_wait_take_turns() {
 }
 
 #[tokio::test]
-async fn a_client_is_heard_while_its_request_comes() {
+async fn partial_request_touches_the_session() {
     let rig = Rig::new();
     let (mut other, client, serving) = established(&rig).await;
     let long = vec![0; 10_000];
@@ -435,7 +435,7 @@ async fn a_client_is_heard_while_its_request_comes() {
 }
 
 #[tokio::test]
-async fn a_client_is_heard_while_it_takes_a_long_answer() {
+async fn pings_touch_the_session_during_a_large_response() {
     let rig = Rig::new();
     let long = SetDataRequest {
         path: Text::from("/"),
@@ -458,7 +458,7 @@ async fn a_client_is_heard_while_it_takes_a_long_answer() {
 }
 
 #[tokio::test]
-async fn long_writes_wait_for_room_and_short_ones_pass_them() {
+async fn small_writes_bypass_queued_large_writes() {
     let write = |bytes| {
         let record = SetDataRequest {
             path: Text::from("/"),

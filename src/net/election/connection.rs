@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_talks_without_end_is_heard_again_in_the_next_second() {
+    fn flooding_peer_is_paused_until_the_next_second() {
         let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
         let mut pace = Pace {

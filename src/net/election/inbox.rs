@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_are_heard_whoever_else_talks() {
+    async fn members_have_priority_over_unlisted_servers() {
         let (ring, mut inbox) = new();
         ring.put(ServerId(1), said(1), true);
         ring.put(ServerId(2), said(1), true);

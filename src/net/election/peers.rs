@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_before_the_members_changed_is_not_repeated() {
+    fn old_messages_are_not_resent_after_a_membership_change() {
         let mut peers = Peers::new(ME);
         let hears = |peers: &mut Peers| {
             let worker = peers.begin_connection(PEER, false).unwrap();
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn the_larger_number_owns_the_connection() {
+    fn the_larger_id_owns_the_connection() {
         let mut peers = Peers::new(ME);
         assert_eq!(peers.break_tie(ServerId(6)), Tie::Keep(ServerId(6)));
         assert_eq!(peers.break_tie(ME), Tie::Myself);
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_answered_while_they_are_there() {
+    fn unlisted_servers_get_messages_only_while_connected() {
         let mut peers = Peers::new(ME);
         let stranger = ServerId(99);
         assert!(!peers.post(stranger, frame(1), false));
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_make_room_for_one_another_and_take_none_of_members() {
+    fn unlisted_servers_evict_each_other_but_not_members() {
         let mut peers = Peers::new(ME);
         peers.post(PEER, frame(1), true);
         peers.begin_connection(PEER, true).unwrap();

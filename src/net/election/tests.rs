@@ -84,7 +84,7 @@ async fn frame_of(stream: &mut TcpStream) -> Notification {
 }
 
 #[tokio::test]
-async fn whoever_sends_first_both_hear_each_other() {
+async fn either_server_can_send_first() {
     for first in [0, 1] {
         let committed = membership(&ports::<2>());
         let mut ends = [start(1, &committed).await, start(2, &committed).await];
@@ -98,7 +98,7 @@ async fn whoever_sends_first_both_hear_each_other() {
 
 /// Elections resend their messages, but with growing backoff.
 #[tokio::test]
-async fn who_can_be_reached_later_is_told_then() {
+async fn pending_message_reaches_a_server_that_starts_late() {
     for (sender, late) in [(1, 2), (2, 1)] {
         let committed = membership(&ports::<2>());
         let (net, _inbox) = start(sender, &committed).await;
@@ -119,7 +119,7 @@ async fn a_message_to_oneself_arrives() {
 }
 
 #[tokio::test]
-async fn a_smaller_server_is_dialled_back_where_it_says() {
+async fn smaller_server_is_dialled_back_at_its_advertised_address() {
     let [own, elsewhere] = ports();
     let committed = membership(&[1, own]);
     let (net, mut inbox) = start(2, &committed).await;
@@ -141,7 +141,7 @@ async fn a_smaller_server_is_dialled_back_where_it_says() {
 }
 
 #[tokio::test]
-async fn a_member_that_tells_a_wrong_address_is_dialled_back_where_it_is_listed() {
+async fn wrong_advertised_address_falls_back_to_the_configured_one() {
     let listed = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let [own] = ports();
     let committed = membership(&[listed.local_addr().unwrap().port(), own]);
@@ -196,7 +196,7 @@ async fn a_greeting_has_the_name_from_the_configuration() {
 }
 
 #[tokio::test]
-async fn a_newer_connection_takes_the_place_of_an_older_one_and_hears_the_last_message() {
+async fn new_connection_replaces_the_old_and_gets_the_last_message() {
     let [own] = ports();
     let committed = membership(&[own, 1]);
     let (net, mut inbox) = start(1, &committed).await;
@@ -211,7 +211,7 @@ async fn a_newer_connection_takes_the_place_of_an_older_one_and_hears_the_last_m
 }
 
 #[tokio::test]
-async fn strangers_with_larger_numbers_are_heard_and_answered() {
+async fn unlisted_server_with_a_larger_id_can_exchange_messages() {
     let [own] = ports();
     let (net, mut inbox) = start(1, &membership(&[own])).await;
     let mut stranger = greet(own, 9, 1).await;
@@ -253,7 +253,7 @@ async fn malformed_bytes_close_the_connection() {
 }
 
 #[tokio::test]
-async fn who_says_nothing_is_cut() {
+async fn silent_connection_times_out() {
     let [own] = ports();
     let mut config = config(1, &membership(&[own]));
     config.handshake_timeout = Duration::from_millis(20);
@@ -263,7 +263,7 @@ async fn who_says_nothing_is_cut() {
 }
 
 #[tokio::test]
-async fn the_silent_keep_nobody_out() {
+async fn silent_connections_do_not_lock_out_members() {
     let [own] = ports();
     let (_net, mut inbox) = start(1, &membership(&[own, 1])).await;
     let mut silent = Vec::new();
@@ -276,7 +276,7 @@ async fn the_silent_keep_nobody_out() {
 }
 
 #[tokio::test]
-async fn a_new_address_is_listened_on_and_known_to_greetings() {
+async fn new_address_is_bound_and_advertised() {
     let [own, moved, peer] = ports();
     let (net, mut inbox) = start(1, &membership(&[own, peer])).await;
     let now = membership(&[moved, peer]);
@@ -303,7 +303,7 @@ async fn a_new_address_is_listened_on_and_known_to_greetings() {
 }
 
 #[tokio::test]
-async fn who_is_listed_again_at_the_same_place_listens_all_the_time() {
+async fn port_stays_open_while_removed_and_readded() {
     let [own, peer] = ports();
     let both = membership(&[own, peer]);
     let (net, _inbox) = start(1, &both).await;
@@ -364,7 +364,7 @@ async fn any_thread_may_send() {
 }
 
 #[tokio::test]
-async fn a_member_says_how_it_is_and_takes_part_all_the_same() {
+async fn status_query_is_independent_of_the_election_connection() {
     let committed = membership(&ports::<2>());
     let (one, _inbox) = start(1, &committed).await;
     let (two, mut inbox) = start(2, &committed).await;
@@ -380,7 +380,7 @@ async fn a_member_says_how_it_is_and_takes_part_all_the_same() {
 }
 
 #[tokio::test]
-async fn questions_whose_connections_are_gone_leave_no_work_behind() {
+async fn abandoned_status_queries_leave_no_work_queued() {
     let (net, _inbox) = start(1, &membership(&ports::<1>())).await;
     let answers = Arc::new(tokio::sync::Mutex::new(0));
     let made = answers.clone();
@@ -457,7 +457,7 @@ async fn the_addresses_of_a_stranger_are_dialled_one_after_the_other() {
 }
 
 #[tokio::test]
-async fn what_one_read_brings_is_not_heard_at_once() {
+async fn rate_limit_applies_within_one_read() {
     for (count, config_bytes) in [(20_000, 1), (100, 200_000)] {
         let [own] = ports();
         let (net, mut inbox) = start(1, &membership(&[own, 1])).await;

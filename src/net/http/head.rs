@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_head_says() {
+    fn head_fields_are_parsed() {
         let one = head(
             "GET /commands/stmk?traceMask=1&traceMask=2&a%20b=c+d HTTP/1.1\r\nHost: h\r\nAuthorization:  digest a:b \r\n\r\n",
         );
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused() {
+    fn malformed_heads_are_rejected() {
         for (text, status) in [
             ("GET / HTTP/1.1\r\n\r\n", 400),
             ("GET / HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n", 400),
@@ -352,7 +352,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn anything_may_come(bytes in proptest::collection::vec(any::<u8>(), 0..200), cut in 0..80usize) {
+        fn arbitrary_input_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), cut in 0..80usize) {
             let _ = parse(&bytes);
             let _ = chunk_line(&bytes);
             let good = b"POST /a?b=c HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\n";
@@ -363,7 +363,7 @@ mod tests {
         }
 
         #[test]
-        fn a_head_that_comes_in_pieces_is_the_same(cut in 1..50usize) {
+        fn partial_head_is_incomplete(cut in 1..50usize) {
             let text = b"GET /a HTTP/1.1\r\nHost: h\r\nAuthorization: x\r\n\r\n";
             let cut = cut.min(text.len() - 1);
             prop_assert_eq!(parse(&text[..cut]), Ok(None));

@@ -86,7 +86,7 @@ async fn contents(pieces: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn requests_follow_one_another() {
+async fn pipelined_requests_are_served_in_order() {
     let two = "GET /a HTTP/1.1\r\nHost: h\r\n\r\nPOST /b HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\nabc";
     assert_eq!(contents(&[two]).await, ["GET /a ", "POST /b abc"]);
     let (first, second) = two.split_at(30);
@@ -96,7 +96,7 @@ async fn requests_follow_one_another() {
 }
 
 #[tokio::test]
-async fn bodies_in_chunks_and_bodies_that_nobody_reads() {
+async fn chunked_and_unread_bodies() {
     let chunked = "POST /c HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n2;x\r\nde\r\n0\r\nT: x\r\n\r\n";
     let then = "GET /d HTTP/1.1\r\nHost: h\r\n\r\n";
     assert_eq!(
@@ -118,7 +118,7 @@ async fn bodies_in_chunks_and_bodies_that_nobody_reads() {
 }
 
 #[tokio::test]
-async fn a_line_feed_alone_ends_no_line_between_chunks() {
+async fn bare_lf_in_chunked_framing_is_rejected() {
     let head = "POST /c HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n";
     for body in [
         "2;x\nab\r\n0\r\n\r\n",
@@ -132,7 +132,7 @@ async fn a_line_feed_alone_ends_no_line_between_chunks() {
 }
 
 #[tokio::test]
-async fn the_silent_leave_when_others_have_something_to_say() {
+async fn silent_connections_are_evicted_for_new_ones() {
     let (port, address) = patient_port(Arc::new(Echo));
     let server = tokio::spawn(port.run());
     let mut silent = Vec::new();
@@ -149,7 +149,7 @@ async fn the_silent_leave_when_others_have_something_to_say() {
 }
 
 #[tokio::test]
-async fn who_waits_for_a_word_gets_it() {
+async fn expect_header_gets_100_continue() {
     let head = "POST /e HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n";
     assert_eq!(contents(&[head, "ok"]).await, ["continue", "POST /e ok"]);
 }
@@ -195,7 +195,7 @@ impl Site for Files {
 }
 
 #[tokio::test]
-async fn a_file_that_nobody_takes_ends_when_its_place_is_wanted() {
+async fn stalled_download_is_aborted_on_eviction() {
     let (places, file) = (Places::new(1), tempfile::tempfile().unwrap());
     file.set_len(FILE_BYTES).unwrap();
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -225,7 +225,7 @@ impl Site for Long {
 }
 
 #[tokio::test]
-async fn long_answers_that_nobody_takes_are_few() {
+async fn unsent_large_responses_are_bounded() {
     const BYTES: u64 = 64 << 20;
     let (port, address) = patient_port(Arc::new(Long(vec![0; BYTES as usize].into())));
     let server = tokio::spawn(port.run());
@@ -264,7 +264,7 @@ impl Site for Worker {
 }
 
 #[tokio::test]
-async fn however_much_work_is_asked_for_it_is_found_alive() {
+async fn liveness_probe_succeeds_under_overload() {
     let site = Arc::new(Worker::default());
     let (port, address) = patient_port(site.clone());
     let server = tokio::spawn(port.run());
@@ -294,7 +294,7 @@ async fn however_much_work_is_asked_for_it_is_found_alive() {
 }
 
 #[tokio::test]
-async fn who_asks_for_much_work_leaves_a_turn_to_others() {
+async fn busy_source_does_not_starve_others() {
     let site = Arc::new(Worker::default());
     let (port, address) = patient_port(site.clone());
     let server = tokio::spawn(port.run());
@@ -333,7 +333,7 @@ impl Site for Counter {
 }
 
 #[tokio::test]
-async fn who_always_has_more_to_ask_lets_others_have_their_turn() {
+async fn pipelining_client_yields_between_requests() {
     const REQUESTS: usize = 100;
     let site = Arc::new(Counter::default());
     let (port, address) = patient_port(site.clone());
@@ -375,19 +375,19 @@ async fn is_answered_beside(first: &str, more: &str) -> bool {
 }
 
 #[tokio::test]
-async fn requests_without_end_keep_nobody_out() {
+async fn endless_requests_do_not_lock_out_others() {
     assert!(is_answered_beside("", "GET / HTTP/1.1\r\nHost: h\r\n\r\n").await);
 }
 
 #[tokio::test]
-async fn bodies_without_end_keep_nobody_out() {
+async fn endless_bodies_do_not_lock_out_others() {
     let head = "POST /ignored HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n";
     let first = format!("GET / HTTP/1.1\r\nHost: h\r\n\r\n{head}");
     assert!(is_answered_beside(&first, &format!("T: {}\r\n", "x".repeat(4000))).await);
 }
 
 #[tokio::test]
-async fn bodies_that_do_not_come_keep_nobody_out() {
+async fn stalled_bodies_do_not_lock_out_others() {
     let (port, address) = patient_port(Arc::new(Echo));
     let server = tokio::spawn(port.run());
     let head = b"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n";

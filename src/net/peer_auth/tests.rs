@@ -35,7 +35,7 @@ async fn meet(dialler: &PeerAuth, listener: &PeerAuth) -> (io::Result<()>, io::R
 const HELLO: &[u8] = b"hello, listener";
 
 #[tokio::test]
-async fn members_with_the_same_accounts_meet() {
+async fn matching_credentials_authenticate() {
     let one = member("test", "secret", true);
     let (dialled, accepted) = meet(&one, &one).await;
     dialled.unwrap();
@@ -43,7 +43,7 @@ async fn members_with_the_same_accounts_meet() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_told_to_both_without_the_password() {
+async fn wrong_password_fails_both_sides_without_leaking_it() {
     let listener = member("test", "secret", true);
     let refused = |dialler: PeerAuth| {
         let listener = listener.clone();
@@ -69,7 +69,7 @@ async fn a_wrong_password_is_told_to_both_without_the_password() {
 }
 
 #[tokio::test]
-async fn whoever_says_nothing_is_let_in_only_where_it_may_be() {
+async fn unauthenticated_peer_is_accepted_only_if_auth_is_optional() {
     let silent = PeerAuth::default();
     let (dialled, accepted) = meet(&silent, &member("test", "secret", false)).await;
     dialled.unwrap();
@@ -80,7 +80,7 @@ async fn whoever_says_nothing_is_let_in_only_where_it_may_be() {
 }
 
 #[tokio::test]
-async fn where_it_is_not_required_a_failure_ends_only_the_diallers_side() {
+async fn optional_auth_failure_fails_only_the_dialler() {
     let listener = member("test", "secret", false);
     let (dialled, accepted) = meet(&member("test", "typo", true), &listener).await;
     dialled.unwrap_err();
@@ -88,7 +88,7 @@ async fn where_it_is_not_required_a_failure_ends_only_the_diallers_side() {
 }
 
 #[tokio::test]
-async fn a_connection_that_ends_at_once_is_like_one_that_says_nothing() {
+async fn early_eof_counts_as_unauthenticated() {
     async fn ask(listener: &PeerAuth, sent: &[u8]) -> io::Result<BytesMut> {
         let (mut near, mut far): (DuplexStream, DuplexStream) = tokio::io::duplex(64);
         near.write_all(sent).await.unwrap();
@@ -107,7 +107,7 @@ async fn a_connection_that_ends_at_once_is_like_one_that_says_nothing() {
 
 /// Bytes read along with the greeting belong to the exchange, or to what follows it.
 #[tokio::test]
-async fn what_was_read_ahead_counts() {
+async fn read_ahead_bytes_are_preserved() {
     let listener = member("test", "secret", false);
     let (_near, mut far) = tokio::io::duplex(64);
     let read = BytesMut::from(&b"frames of the dialler"[..]);
@@ -118,7 +118,7 @@ async fn what_was_read_ahead_counts() {
 }
 
 #[tokio::test]
-async fn a_server_that_cannot_prove_itself_is_no_server() {
+async fn server_with_wrong_rspauth_is_rejected() {
     let learner = member("test", "secret", true);
     let (mut near, mut far) = tokio::io::duplex(1 << 16);
     let impostor = async move {
@@ -140,7 +140,7 @@ async fn a_server_that_cannot_prove_itself_is_no_server() {
 }
 
 #[tokio::test]
-async fn a_token_that_is_too_long_is_not_waited_for() {
+async fn oversized_token_is_rejected_before_reading_it() {
     let mut bytes = BytesMut::new();
     bytes.extend_from_slice(&QuorumAuthPacket::MAGIC.to_be_bytes());
     bytes.extend_from_slice(&[0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff]);
@@ -149,7 +149,7 @@ async fn a_token_that_is_too_long_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn a_listener_may_speak_at_once() {
+async fn bytes_right_after_the_exchange_reach_the_dialler() {
     let one = member("test", "secret", true);
     let (mut near, mut far) = tokio::io::duplex(1 << 16);
     let accept = async {

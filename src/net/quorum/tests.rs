@@ -109,7 +109,7 @@ fn test<F: Future<Output = ()>>(body: F) {
 }
 
 #[test]
-fn what_came_together_is_told_together_and_a_refusal_ends_it() {
+fn packets_are_delivered_in_batches_and_an_error_closes_the_link() {
     test(async {
         let mut pair = pair(Heard::default()).await;
         let commit = |zxid| QuorumPacket::new(PacketKind::COMMIT, zxid);
@@ -140,7 +140,7 @@ fn what_came_together_is_told_together_and_a_refusal_ends_it() {
 }
 
 #[test]
-fn who_always_has_more_to_say_lets_others_have_their_turn() {
+fn busy_link_yields_to_other_tasks() {
     test(async {
         let pair = pair(Heard::default()).await;
         let packet = bytes_of(&[QuorumPacket::new(PacketKind::PING, 1)]);
@@ -208,7 +208,7 @@ fn a_complete_snapshot_without_the_packet_behind_it_ends_the_link() {
 }
 
 #[test]
-fn behind_a_snapshot_a_link_may_be_silent_again() {
+fn snapshot_timeout_ends_with_the_next_packet() {
     test(async {
         let mut pair = pair(Heard {
             stream_len: 1000,
@@ -244,7 +244,7 @@ impl Waits for Sent {
 }
 
 #[test]
-fn packets_that_wait_are_known_to_wait() {
+fn queueing_time_is_recorded() {
     test(async {
         let Pair {
             heard,
@@ -311,7 +311,7 @@ impl Pieces for Zeros {
 }
 
 #[test]
-fn a_snapshot_that_is_not_taken_ends_the_link() {
+fn stalled_snapshot_receiver_closes_the_link() {
     test(async {
         let mut pair = pair(Heard::default()).await;
         let stuck = async {
@@ -343,7 +343,7 @@ impl Pieces for Slow {
 }
 
 #[tokio::test]
-async fn pieces_for_learners_that_left_do_not_pile_up() {
+async fn chunks_for_disconnected_learners_are_bounded() {
     let links = Links::default();
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
     let mut come_and_leave = |host: u8| {
@@ -361,7 +361,7 @@ async fn pieces_for_learners_that_left_do_not_pile_up() {
 }
 
 #[test]
-fn the_silent_make_room() {
+fn silent_connections_are_evicted() {
     test(async {
         let listener = listen("127.0.0.1", 0, false).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -395,7 +395,7 @@ fn the_silent_make_room() {
 
 /// A learner that stalls after its first bytes can be evicted. One that is served cannot.
 #[test]
-fn learners_keep_their_place_once_they_are_served() {
+fn served_learners_are_not_evicted() {
     test(async {
         let room = Room {
             silent: Places::new(1),
@@ -422,7 +422,7 @@ fn learners_keep_their_place_once_they_are_served() {
 }
 
 #[test]
-fn a_packet_that_takes_long_is_heard_while_it_comes() {
+fn progress_on_a_partial_packet_is_reported() {
     test(async {
         let mut pair = pair(Heard::default()).await;
         let long = vec![0; 1 << 19];
@@ -447,7 +447,7 @@ fn a_packet_that_takes_long_is_heard_while_it_comes() {
 
 /// A leader drops a learner whose pings arrive late.
 #[test]
-fn what_clients_ask_keeps_nothing_else_waiting() {
+fn pings_overtake_forwarded_requests() {
     const ASKED: i64 = 640;
     test(async {
         let mut pair = pair(Heard::default()).await;
@@ -487,7 +487,7 @@ fn what_clients_ask_keeps_nothing_else_waiting() {
 
 /// Anybody may connect, and each connection buffers the bytes that it has received.
 #[test]
-fn who_is_not_served_yet_has_little_to_say() {
+fn packet_size_is_limited_until_the_learner_is_served() {
     test(async {
         let room = Room::default();
         let remote = SocketAddr::from(([127, 0, 0, 1], 9));
@@ -573,7 +573,7 @@ fn a_leader_that_is_silent_at_one_address_is_found_at_another() {
 }
 
 #[test]
-fn all_addresses_are_those_of_both_families_whatever_the_own_name_is() {
+fn wildcard_listener_accepts_ipv4_and_ipv6() {
     test(async {
         for (host, on_all) in [("0.0.0.0", false), ("127.0.0.1", true), ("", true)] {
             let listener = listen(host, 0, on_all).await.unwrap();
@@ -587,7 +587,7 @@ fn all_addresses_are_those_of_both_families_whatever_the_own_name_is() {
 }
 
 #[test]
-fn bytes_that_are_allowed_do_not_close_a_link() {
+fn allowance_raises_the_unsent_limit() {
     test(async {
         let mut pair = pair(Heard::default()).await;
         tokio::select! {

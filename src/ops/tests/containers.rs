@@ -19,7 +19,7 @@ fn pass(server: &mut Server, milliseconds: i64) {
 }
 
 #[test]
-fn a_node_that_was_written_a_moment_ago_has_its_time_again() {
+fn outstanding_write_resets_ttl() {
     let mut server = Server::new(Tree::new(true));
     let request = CreateTtlRequest {
         path: Text::from("/a"),
@@ -44,7 +44,7 @@ fn a_node_that_was_written_a_moment_ago_has_its_time_again() {
 }
 
 #[test]
-fn a_container_that_was_made_anew_waits_for_its_first_child() {
+fn recreated_container_is_kept_until_it_has_had_a_child() {
     let mut server = Server::new(Tree::new(true));
     let make = |server: &mut Server| {
         server.submit(1, OpCode::CREATE_CONTAINER, &create("/c", b"", CONTAINER));

@@ -100,7 +100,7 @@ impl Server {
 }
 
 #[test]
-fn each_does_what_it_says_and_is_written_down_as_java_does() {
+fn extensions_produce_java_compatible_transactions() {
     let of = |paths: &[&str], op, body: &[u8]| Server::of(paths).told(op, body);
     let done = |parts: &[&str]| {
         (
@@ -186,7 +186,7 @@ fn each_does_what_it_says_and_is_written_down_as_java_does() {
 }
 
 #[test]
-fn the_stat_that_is_checked_is_the_one_that_clients_see() {
+fn check_stat_uses_client_visible_stat() {
     let mut server = Server::of(&["/a", "/a/b", "/a/c"]);
     server.submit(1, OpCode::DELETE, &version("/a/b", -1));
     server.apply(usize::MAX);
@@ -196,7 +196,7 @@ fn the_stat_that_is_checked_is_the_one_that_clients_see() {
 }
 
 #[test]
-fn a_multi_is_answered_part_by_part() {
+fn multi_returns_one_result_per_operation() {
     let parts = [
         (OpCode::REMOVE_RECURSIVE, remove("/a", ALL)),
         (OpCode::CREATE_IF_NOT_EXISTS, create("/a", b"new", 0)),
@@ -244,7 +244,7 @@ fn a_multi_is_answered_part_by_part() {
 }
 
 #[test]
-fn what_does_not_fit_into_a_transaction_stays() {
+fn removal_exceeding_txn_size_deletes_nothing() {
     let mut server = Server::of(&["/a"]);
     server.rules.txn_bytes_max = 1000;
     for n in 0..100 {
@@ -257,7 +257,7 @@ fn what_does_not_fit_into_a_transaction_stays() {
 
 /// After NotEmpty, ClickHouse falls back to deleting znodes one by one. After MarshallingError, it closes the session.
 #[test]
-fn what_does_not_fit_behind_the_other_parts_of_a_multi_stays() {
+fn removal_exceeding_remaining_multi_size_fails_with_not_empty() {
     let mut server = Server::of(&["/a", "/b"]);
     server.rules.txn_bytes_max = 1000;
     for n in 0..35 {
@@ -274,7 +274,7 @@ fn what_does_not_fit_behind_the_other_parts_of_a_multi_stays() {
 
 /// Each operation sees the outstanding changes of the earlier ones, just as it may see those of other clients.
 #[test]
-fn removals_are_not_refused_for_what_is_promised_elsewhere() {
+fn unrelated_outstanding_changes_do_not_fail_removals() {
     let paths: Vec<_> = (0..3000).map(|n| format!("/{n}")).collect();
     let paths: Vec<_> = paths.iter().map(String::as_str).collect();
     let mut server = Server::of(&paths);
@@ -287,7 +287,7 @@ fn removals_are_not_refused_for_what_is_promised_elsewhere() {
 
 /// Each removal overlaps the outstanding deletes of the first one.
 #[test]
-fn a_multi_does_not_go_through_many_or_long_promises_again_and_again() {
+fn repeated_scans_of_outstanding_changes_hit_work_limit() {
     let long = vec![format!("/a/{}", "n".repeat(500_000))];
     let many = (0..3000).map(|n| format!("/a/{n}")).collect();
     for below in [long, many] {
@@ -309,7 +309,7 @@ fn a_multi_does_not_go_through_many_or_long_promises_again_and_again() {
 
 /// A large removal would block other requests.
 #[test]
-fn a_small_request_does_not_delete_a_large_tree() {
+fn recursive_removal_is_limited_by_znode_count() {
     let mut server = Server::of(&["/a"]);
     for n in 0..10_000 {
         server.submit(1, OpCode::CREATE, &create(&format!("/a/{n}"), b"", 0));
@@ -323,7 +323,7 @@ fn a_small_request_does_not_delete_a_large_tree() {
 }
 
 #[test]
-fn where_they_are_not_served_a_multi_with_one_is_refused_as_by_java() {
+fn extended_multi_is_rejected_when_extensions_are_unavailable() {
     let mut server = Server::of(&[]);
     server.rules.extensions.set_reach(keeper::Reach::Nowhere);
     let body = multi(&[(OpCode::TRY_REMOVE, version("/a", -1))], false);
@@ -336,7 +336,7 @@ fn where_they_are_not_served_a_multi_with_one_is_refused_as_by_java() {
 proptest! {
     /// Holds no matter how many of the earlier requests are still outstanding.
     #[test]
-    fn all_below_a_node_goes_and_nothing_else(
+    fn recursive_removal_deletes_exactly_the_subtree(
         steps in proptest::collection::vec((0..10usize, 0..12usize, 0..4usize), 1..80),
     ) {
         let paths = ["/a", "/a/a", "/a/a/a", "/a/a/b", "/a/b", "/a/b/a", "/a-", "/b", "/b/a", "/b/a/a", "/c", "/c/a"];
@@ -375,7 +375,7 @@ proptest! {
 }
 
 #[test]
-fn quotas_count_and_limit_them() {
+fn quotas_apply_to_extension_writes() {
     let usage = "/zookeeper/quota/a/zookeeper_stats";
     let mut server = Server::of(&["/a", "/a/b", "/zookeeper/quota/a", usage]);
     server.rules.enforce_quota = true;

@@ -53,7 +53,7 @@ fn mine() -> Vec<Acl<'static>> {
 }
 
 #[test]
-fn what_members_could_not_read_is_refused_and_promises_nothing() {
+fn oversized_txn_is_rejected_and_rolled_back() {
     let mut server = Server::new(Tree::new(true));
     server.rules.txn_bytes_max = 10_000;
     let user = |n| auth::Id::new("digest", format!("user-{n}:{}", "x".repeat(28)));
@@ -83,7 +83,7 @@ fn what_members_could_not_read_is_refused_and_promises_nothing() {
 }
 
 #[test]
-fn the_end_of_a_session_can_always_be_written() {
+fn close_session_always_fits_txn_size_limit() {
     let mut server = Server::new(Tree::new(true));
     server.rules.txn_bytes_max = 300;
     for node in 0..20 {
@@ -101,7 +101,7 @@ fn the_end_of_a_session_can_always_be_written() {
 
 /// A fuzzy snapshot may contain a parent from before the closeSession, but none of its ephemerals.
 #[test]
-fn a_list_that_is_cut_tells_of_every_parent() {
+fn truncated_close_session_list_covers_every_parent() {
     let mut server = Server::new(Tree::new(true));
     server.rules.txn_bytes_max = 300;
     for parent in ["/a", "/z"] {
@@ -122,7 +122,7 @@ fn a_list_that_is_cut_tells_of_every_parent() {
 }
 
 #[test]
-fn a_lock_that_changed_hands_outlives_the_session_that_had_it() {
+fn recreated_ephemeral_survives_close_of_previous_owner() {
     let mut server = Server::new(Tree::new(true));
     server.submit(1, OpCode::CREATE, &create("/lock", b"", EPHEMERAL));
     server.apply(1);
@@ -139,7 +139,7 @@ fn a_lock_that_changed_hands_outlives_the_session_that_had_it() {
 }
 
 #[test]
-fn a_session_owns_no_more_than_can_go_at_once() {
+fn ephemeral_path_bytes_are_limited_per_session() {
     let mut server = Server::new(Tree::new(true));
     let long = |node: u32| create(&format!("/{node}{}", "x".repeat(1 << 20)), b"", EPHEMERAL);
     for node in 0..7 {
@@ -156,7 +156,7 @@ fn a_session_owns_no_more_than_can_go_at_once() {
 }
 
 #[test]
-fn a_multi_read_has_an_end() {
+fn multi_read_limits_ops_and_response_size() {
     let mut server = Server::new(Tree::new(true));
     server.submit(1, OpCode::CREATE, &create("/big", &vec![1; 1_000_000], 0));
     server.apply(1);
@@ -211,7 +211,7 @@ fn a_multi_read_has_an_end() {
 }
 
 #[test]
-fn clickhouse_gets_a_longer_answer_from_a_tree_that_has_as_much() {
+fn clickhouse_response_limit_grows_with_tree_size() {
     let mut server = Server::new(Tree::new(false));
     server.rules.multi_read.bytes_max = 100_000;
     let part = (OpCode::GET_DATA, jute::to_vec(&("/0", false)).unwrap());
@@ -228,7 +228,7 @@ fn clickhouse_gets_a_longer_answer_from_a_tree_that_has_as_much() {
 }
 
 #[test]
-fn children_are_not_gone_through_for_each_part_of_a_multi_read() {
+fn repeated_filtered_lists_hit_work_limit() {
     let mut server = Server::new(Tree::new(false));
     server.submit(1, OpCode::CREATE, &create("/many", b"", 0));
     for child in 0..1000 {
@@ -267,7 +267,7 @@ fn children_are_not_gone_through_for_each_part_of_a_multi_read() {
 }
 
 #[test]
-fn a_tree_is_not_gone_through_for_each_part_of_a_multi_read() {
+fn repeated_recursive_lists_hit_work_limit() {
     let mut server = Server::new(Tree::new(false));
     for child in 0..1000 {
         server.submit(1, OpCode::CREATE, &create(&format!("/{child}"), b"", 0));
@@ -279,7 +279,7 @@ fn a_tree_is_not_gone_through_for_each_part_of_a_multi_read() {
 }
 
 #[test]
-fn nodes_that_a_recursive_list_leaves_out_count_like_the_others() {
+fn recursive_list_charges_for_omitted_znodes() {
     let mut server = Server::new(Tree::new(false));
     for child in 0..1000 {
         let path = format!("/{child}");
@@ -295,7 +295,7 @@ fn nodes_that_a_recursive_list_leaves_out_count_like_the_others() {
 }
 
 #[test]
-fn an_access_list_that_many_nodes_have_is_checked_once_for_a_read() {
+fn shared_acl_is_checked_once_per_read() {
     let mut server = Server::new(Tree::new(false));
     let ids = [auth::Id::new("ip", "10.0.0.1")];
     let list = |network: u8| -> crate::tree::acl::AclList {
@@ -365,7 +365,7 @@ fn read_for_clickhouse(
 
 /// Large child lists are not cached, so each request rebuilds the list from all children.
 #[test]
-fn long_lists_are_not_made_for_each_part_of_a_multi_read() {
+fn uncached_list_is_rejected_over_work_limit() {
     let mut server = Server::new(Tree::new(false));
     server.submit(1, OpCode::CREATE, &create("/many", b"", 0));
     server.submit(1, OpCode::CREATE, &create("/many/child", b"", 0));
@@ -399,7 +399,7 @@ fn long_lists_are_not_made_for_each_part_of_a_multi_read() {
 }
 
 #[test]
-fn a_long_access_list_is_not_gone_through_for_each_part_of_a_multi() {
+fn repeated_large_acl_checks_hit_work_limit() {
     let mut server = Server::new(Tree::new(true));
     let ids = [auth::Id::new("digest", "somebody:else")];
     let entry = |user: u32| Acl {
@@ -437,7 +437,7 @@ fn a_long_access_list_is_not_gone_through_for_each_part_of_a_multi() {
 }
 
 #[test]
-fn access_lists_for_nodes_that_exist_do_not_take_all_time() {
+fn acl_expansion_for_existing_znodes_hits_work_limit() {
     let mut server = Server::new(Tree::new(true));
     let user = |n| auth::Id::new("digest", format!("user-{n}:x"));
     let ids: Vec<_> = (0..200).map(user).collect();
@@ -463,7 +463,7 @@ fn access_lists_for_nodes_that_exist_do_not_take_all_time() {
 }
 
 #[test]
-fn a_quota_is_a_short_text() {
+fn quota_data_size_is_limited() {
     let mut server = Server::new(Tree::new(true));
     let usage = "/zookeeper/quota/a/zookeeper_stats";
     server.submit(1, OpCode::CREATE, &create("/zookeeper/quota/a", b"", 0));
@@ -487,7 +487,7 @@ fn a_quota_is_a_short_text() {
 }
 
 #[test]
-fn a_quota_has_few_entries() {
+fn quota_entry_count_is_limited() {
     let mut server = Server::new(Tree::new(true));
     server.submit(1, OpCode::CREATE, &create("/zookeeper/quota/a", b"", 0));
     let text = |entries| (0..entries).map(|n| format!("{n}=1;")).collect::<String>();
@@ -511,7 +511,7 @@ fn a_soft_limit_does_not_warn_with_every_write() {
 }
 
 #[test]
-fn a_path_is_long_or_deep_but_not_both() {
+fn path_depth_times_length_is_limited() {
     let mut server = Server::new(Tree::new(true));
     let mut path = String::new();
     let depth = loop {
@@ -531,7 +531,7 @@ fn a_path_is_long_or_deep_but_not_both() {
 }
 
 #[test]
-fn lists_that_fail_count_for_the_length_of_a_multi_read() {
+fn failed_lists_count_towards_multi_read_size() {
     let mut server = Server::new(Tree::new(false));
     server.rules.multi_read.bytes_max = 100_000;
     let long = |name: &str| format!("/d/{}", name.repeat(10_000));
@@ -569,7 +569,7 @@ fn lists_that_fail_count_for_the_length_of_a_multi_read() {
 }
 
 #[test]
-fn the_length_of_a_list_is_known_before_it_is_made() {
+fn listing_bytes_matches_encoded_listing() {
     let mut server = Server::new(Tree::new(false));
     for path in ["/d", "/d/a", "/d/a-longer-name", "/d/gone", "/d/b"] {
         server.submit(1, OpCode::CREATE, &create(path, b"", 0));
@@ -585,7 +585,7 @@ fn the_length_of_a_list_is_known_before_it_is_made() {
 }
 
 #[test]
-fn ephemerals_count_before_they_are_applied() {
+fn outstanding_ephemerals_count_towards_session_limit() {
     let mut server = Server::new(Tree::new(false));
     let path = |node: u32| format!("/{node}{}", "x".repeat(1 << 20));
     let long = |node| create(&path(node), b"", EPHEMERAL);
@@ -604,7 +604,7 @@ fn ephemerals_count_before_they_are_applied() {
 }
 
 #[test]
-fn the_estimate_of_a_read_covers_its_node_in_any_tree() {
+fn read_estimate_covers_znode_data() {
     let mut server = Server::new(Tree::new(true));
     let mut estimate_with = |path: &str, bytes: usize| {
         server.submit(1, OpCode::CREATE, &create(path, &vec![0; bytes], 0));

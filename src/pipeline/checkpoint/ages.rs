@@ -48,7 +48,7 @@ mod tests {
     const AGE: Duration = Duration::from_secs(7200);
 
     #[test]
-    fn a_clock_that_is_set_makes_nothing_older() {
+    fn wall_clock_jump_does_not_age_entries() {
         let begin = Instant::now();
         let mut ages = Ages::new(100, begin);
         let mut outdated = |minutes: u64, last, by_time: i64| {
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_bounded_and_forgets_what_was_cut() {
+    fn samples_are_bounded_and_dropped_on_truncation() {
         let begin = Instant::now();
         let mut ages = Ages::new(0, begin);
         for seconds in 0..20_000 {

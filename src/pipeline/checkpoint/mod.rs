@@ -609,7 +609,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_beside_writes_and_the_log_after_it_are_the_tree() {
+    fn checkpoint_during_writes_plus_log_replay_restores_tree() {
         let dir = tempfile::tempdir().unwrap();
         let config = StorageConfig {
             warm_log: false,
@@ -684,7 +684,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_without_space_begins_anew_when_nodes_are_deleted() {
+    fn checkpoint_on_full_disk_restarts_after_deletes() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(40);
             let config = StorageConfig {
@@ -733,7 +733,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_without_space_gives_its_tables_up_when_deletes_are_refused() {
+    fn checkpoint_on_full_disk_drops_tables_when_deletes_are_rejected() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(100);
             let config = StorageConfig {
@@ -769,7 +769,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_of_a_tree_on_disk_includes_its_access_lists() {
+    fn stored_size_includes_acls() {
         let mut tree = Tree::new(true);
         let empty = stored_bytes(&tree);
         let entry = crate::auth::AclEntry::new(31, "digest", "x".repeat(MIB));
@@ -788,7 +788,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_gets_the_space_of_the_log_that_no_restart_needs() {
+    fn checkpoint_on_full_disk_purges_obsolete_log() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(40);
             let config = StorageConfig {

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_follow_one_another_and_hold_every_node_once() {
+    fn ranges_are_ordered_and_hold_every_node_once() {
         let tree = tree(5000, |n| 10 * usize::from(n < 100));
         let parts = divided(&tree, 64 << 10);
         assert!((8..40).contains(&parts.len()), "{} parts", parts.len());
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tree_comes_back_and_has_no_tables_that_wait_to_be_merged() {
+    fn installed_tree_round_trips_and_needs_no_compaction() {
         let dir = tempfile::tempdir().unwrap();
         let config = StorageConfig {
             warm_log: false,

@@ -403,7 +403,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_slow_write_among_many_is_no_slow_disk() {
+    fn single_slow_write_does_not_mark_disk_slow() {
         let disk = Disk::default();
         let write = |us| {
             disk.took(Duration::from_micros(us));

@@ -244,7 +244,7 @@ mod tests {
     };
 
     #[test]
-    fn space_for_a_large_merge_does_not_delay_the_end_of_a_shortage() {
+    fn large_compaction_reserve_does_not_delay_recovery() {
         let space = Space::default();
         let for_merge = 1 << 30;
         let reserved = LEFT.reserved + for_merge;
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_of_the_state_refuses_no_deletes_and_has_no_log_purged() {
+    fn full_state_disk_allows_deletes_and_does_not_purge_log() {
         let space = Space::default();
         space.note(0, LEFT, Some(Left { bytes: -1, ..LEFT }));
         assert!(space.left_to_all() < 0 && space.is_low());
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_are_said_to_be_accepted_only_when_both_disks_have_room() {
+    fn recovery_is_logged_only_when_both_disks_have_room() {
         let space = Space::default();
         let full = Left { bytes: 0, ..LEFT };
         let told = |log, state| {
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_fills_up_is_told_once() {
+    fn low_space_warning_is_logged_once() {
         let space = Space::default();
         let tells = |times| {
             let bytes = times * LEFT.reserved;
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_is_looked_at_by_what_is_written_and_by_the_time() {
+    fn free_space_is_polled_by_bytes_written_and_by_time() {
         let space = Space::default();
         assert!(space.wants_a_look(0), "never yet");
         space.note(5, LEFT, None);

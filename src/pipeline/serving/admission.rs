@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn places_run_out_and_come_back() {
+    fn permits_are_exhausted_and_released() {
         let throttle = RequestThrottle::new(settings());
         let first = throttle.try_enter().unwrap();
         let second = held(throttle.try_enter(), None);
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_comes_before_who_asks_later_and_who_gives_up_holds_nothing() {
+    fn permits_are_fifo_and_cancelled_waiter_holds_none() {
         let throttle = RequestThrottle::new(RequestThrottleSettings {
             requests_max: 1,
             ..settings()
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn stale_is_what_nobody_waits_for() {
+    fn requests_go_stale_on_disconnect_or_timeout() {
         let timeout = Duration::from_secs(1);
         let longer = Duration::from_millis(1001);
         let throttle = RequestThrottle::new(settings());
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn drops_of_bytes_take_no_more_room() {
+    fn arrival_list_is_bounded() {
         let began = Instant::now();
         let mut waited = Waited::new(1, began);
         for ms in 0..1000 {
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_are_never_too_late() {
+    fn session_requests_are_exempt_from_wait_limit() {
         let throttle = RequestThrottle::new(settings());
         let (limit, long) = (Duration::from_millis(50), Duration::from_millis(51));
         assert!(!throttle.is_too_late(OpCode::CREATE, limit));
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn large_requests_share_their_bytes_until_they_are_done() {
+    fn large_requests_hold_budget_until_dropped() {
         let large = LargeRequests::new(100, 250);
         assert!(large.enter(100).unwrap().is_none());
         assert!(large.has_room(250) && !large.has_room(251) && large.has_room(100));
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_cannot_be_are_refused_without_overflow() {
+    fn huge_lengths_do_not_overflow() {
         let large = LargeRequests::new(1, usize::MAX);
         let _first = large.enter(2).unwrap();
         assert!(large.has_room(usize::MAX));

@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn long_names_are_whole_only_in_the_first_record_of_a_request() {
+    fn long_user_list_is_truncated_after_first_record() {
         let common = Common {
             users: "€".repeat(5000),
             ..common()
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_those_of_the_original() {
+    fn records_match_java_format() {
         let create = CreateRequest {
             path: "/a-".into(),
             data: jute::Buffer::NULL,
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn a_multi_is_told_by_its_parts_or_as_one_failure() {
+    fn multi_is_logged_per_operation_or_as_one_failure() {
         let mut body = Vec::new();
         for path in ["/a", "/b"] {
             jute::write(&mut body, &MultiHeader::request(OpCode::DELETE)).unwrap();

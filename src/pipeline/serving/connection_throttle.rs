@@ -117,14 +117,14 @@ mod tests {
     }
 
     #[test]
-    fn a_full_bucket_lets_as_many_in_as_it_holds() {
+    fn full_bucket_admits_its_capacity() {
         let mut throttle = ConnectionThrottle::new(settings(), 0);
         assert_eq!(admitted(&mut throttle, 10, 50), 4);
         assert_eq!(throttle.deficit(), 4);
     }
 
     #[test]
-    fn tokens_come_back_with_time_and_never_more_than_fit() {
+    fn tokens_refill_up_to_capacity() {
         let mut throttle = ConnectionThrottle::new(settings(), 0);
         admitted(&mut throttle, 4, 0);
         // The interval must be exceeded, not just reached.
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_bucket_raises_the_chance_once_a_period() {
+    fn empty_bucket_raises_drop_probability_once_per_period() {
         let blue = ConnectionThrottleSettings {
             freeze_ms: Some(10),
             fill_interval_ms: 1000,
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_chance_turns_clients_away_and_shrinks_while_tokens_are_there() {
+    fn drop_probability_rejects_clients_and_decays_with_spare_tokens() {
         let blue = ConnectionThrottleSettings {
             freeze_ms: Some(10),
             ..settings()
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn without_periods_no_chance() {
+    fn no_early_drop_without_freeze_time() {
         let mut throttle = ConnectionThrottle::new(settings(), 0);
         admitted(&mut throttle, 10, 0);
         throttle.admit(true, 50, 0.0);

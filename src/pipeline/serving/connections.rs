@@ -627,7 +627,7 @@ mod tests {
     use crate::pipeline::tests::Rig;
 
     #[test]
-    fn a_long_access_list_is_not_checked_for_each_event_of_a_transaction() {
+    fn long_acl_is_not_rechecked_for_each_event() {
         let rig = Rig::new();
         let (pipeline, to) = (&rig.pipeline, [rig.connected().client.id]);
         let list = |perms| AclList::from(vec![AclEntry::world(perms); 1000]);

@@ -201,7 +201,7 @@ mod tests {
 
     /// If each connection scanned all events, this would take hours.
     #[test]
-    fn a_connection_with_one_event_does_not_look_at_the_others() {
+    fn connection_does_not_scan_events_of_others() {
         const CONNS: u32 = 300_000;
         let mut gathered = Gathered::default();
         for conn in (0..CONNS).map(ConnId) {

@@ -421,7 +421,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readers_wait_for_few_transactions_or_one_that_is_long() {
+    fn apply_chunks_are_bounded_by_count_and_bytes() {
         let pieces = |bytes: usize, count: usize| {
             let txn = |n| Queued {
                 start: n * bytes,

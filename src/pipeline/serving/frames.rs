@@ -417,7 +417,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_at_the_wrong_port_is_told_so() {
+    fn http_and_tls_on_client_port_are_recognised() {
         assert!(wrong_port(b"GET / HTTP/1.1").contains("HTTP"));
         assert!(wrong_port(&[0x16, 3, 1, 2, 0]).contains("TLS"));
         assert_eq!(wrong_port(&[0x7f, 0, 0, 0]), "");

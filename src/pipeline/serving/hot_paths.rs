@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn few_requests_are_all_counted_and_forgotten_in_time() {
+    fn low_traffic_is_counted_exactly_and_decays() {
         let hot = HotPaths::default();
         assert!(!hot.is_counting());
         hot.beat(0);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_most_stays_however_many_others_there_are() {
+    fn hottest_path_is_not_evicted() {
         let hot = HotPaths::default();
         for round in 0..20 {
             hot.beat(0);
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_requests_some_stand_for_all_and_most_are_not_looked_at() {
+    fn high_traffic_is_sampled_proportionally() {
         let hot = HotPaths::default();
         let mut looked_at = Vec::new();
         for _ in 0..8 {
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_without_a_path_of_a_node_are_left_out() {
+    fn requests_without_znode_path_are_ignored() {
         let long = "/".to_owned() + &"x".repeat(PATH_BYTES_MAX);
         let frames = [
             Vec::new(),

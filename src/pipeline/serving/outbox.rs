@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn few_are_sent_at_once() {
+    fn few_connections_are_flushed_directly() {
         let outbox = Arc::<Outbox>::default();
         let (clients, sends) = with_output(DIRECT_SENDS_MAX, &outbox);
         deliver(clients);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn many_wake_the_thread_of_each_once() {
+    fn many_connections_wake_each_thread_once() {
         let outboxes = [Arc::<Outbox>::default(), Arc::default()];
         let wakes = Arc::new(Counted::default());
         let waker = Waker::from(wakes.clone());

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_acts_as_somebody_else() {
+    fn impersonation_is_rejected() {
         let acting_as = |other: &str, proof: &str| {
             let server = digest_md5::Server::new(Service::CLIENTS, "n".to_owned());
             let response = format!(
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_failure_leads_to() {
+    fn failure_error_depends_on_settings() {
         let sasl = ["digest".to_owned(), "sasl".to_owned()];
         let digest = ["digest".to_owned()];
         let mut settings = settings();

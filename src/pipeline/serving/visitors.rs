@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_a_client() {
+    fn one_line_per_client() {
         let visitors = Visitors::default();
         let remote = SocketAddr::from(([10, 0, 0, 7], 4711));
         let ids = [
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_takes_has_a_bound() {
+    fn unwritten_entries_are_bounded() {
         let visitors = Visitors::default();
         let remote = SocketAddr::from(([10, 0, 0, 7], 4711));
         (0..100_000).for_each(|n| visitors.note(SessionId(n), remote, &[]));

@@ -5,7 +5,7 @@ use super::*;
 use crate::ids::Epoch;
 
 #[test]
-fn a_write_is_recorded_once_although_its_client_hangs_up() {
+fn write_is_audited_once_after_client_disconnects() {
     let audited = || Settings {
         audit: true,
         ..settings()

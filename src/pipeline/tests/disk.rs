@@ -70,7 +70,7 @@ pub(super) fn wait_until(mut done: impl FnMut() -> bool) {
 const FOR_EVER_MS: u64 = 3_600_000;
 
 #[test]
-fn a_group_waits_for_more_until_nothing_comes_or_the_delay_is_over_or_it_is_full() {
+fn group_is_flushed_on_idle_timeout_delay_or_size() {
     for (flush_delay_ms, write_queue_poll_ms, batch_max) in [
         (20, FOR_EVER_MS, 1000),
         (FOR_EVER_MS, 5, 1000),
@@ -92,7 +92,7 @@ fn a_group_waits_for_more_until_nothing_comes_or_the_delay_is_over_or_it_is_full
 }
 
 #[test]
-fn a_lone_writer_is_answered_before_its_task_goes_on() {
+fn single_writer_is_flushed_inline() {
     let rig = Rig::new();
     let written = with_disk(&rig, || {
         let peer = opened(&rig);
@@ -115,7 +115,7 @@ fn a_lone_writer_is_answered_before_its_task_goes_on() {
 }
 
 #[test]
-fn many_writers_get_one_history_and_their_answers_in_order() {
+fn concurrent_writers_get_one_history_and_ordered_responses() {
     const WRITERS: usize = 4;
     const WRITES: i32 = 500;
     let rig = Rig::new();
@@ -156,7 +156,7 @@ fn many_writers_get_one_history_and_their_answers_in_order() {
 }
 
 #[test]
-fn what_was_accepted_is_finished_when_it_stops() {
+fn stop_drains_accepted_writes() {
     let rig = Rig::new();
     let peer = rig.connected();
     let before = rig.pipeline.tree().last_zxid().0;
@@ -173,7 +173,7 @@ fn what_was_accepted_is_finished_when_it_stops() {
 }
 
 #[test]
-fn after_an_error_nothing_that_waits_gets_the_log() {
+fn queued_jobs_do_not_run_after_log_error() {
     let rig = Rig::new();
     let dir = tempfile::tempdir().unwrap();
     let (log, _state) = log(dir.path());
@@ -209,7 +209,7 @@ fn leave(rig: &Rig, bytes: i64) {
 }
 
 #[test]
-fn a_nearly_full_disk_lets_in_who_deletes() {
+fn nearly_full_disk_still_accepts_deletes() {
     let rig = Rig::new();
     let before = rig.connected();
     let nodes = ["/a", "/b", "/c"].map(|path| create(1, path, 0));
@@ -254,7 +254,7 @@ fn delete_together(xid: i32, path: &'static str) -> Vec<u8> {
 }
 
 #[test]
-fn what_gathers_for_the_disk_counts_as_written() {
+fn open_group_counts_against_free_space() {
     let rig = Rig::new();
     let peer = rig.connected();
     leave(&rig, 1000 + 5000);
@@ -272,7 +272,7 @@ fn what_gathers_for_the_disk_counts_as_written() {
 
 /// Lagging members need the log, but on a full disk no write can succeed.
 #[test]
-fn a_disk_without_space_keeps_no_log_for_others() {
+fn full_disk_purges_log_needed_by_other_members() {
     let mut server = Server::leader();
     server.told.needs_log.store(true, Ordering::Relaxed);
     let log = server.log.as_mut().unwrap();

@@ -59,7 +59,7 @@ fn told(peer: &Peer) -> (usize, Vec<String>) {
 }
 
 #[test]
-fn the_events_of_a_group_come_before_the_answers_behind_them() {
+fn batched_events_precede_later_responses() {
     let rig = Rig::new();
     let writer = rig.connected();
     rig.send(&writer, &create(1, "/a", 0));
@@ -74,7 +74,7 @@ fn the_events_of_a_group_come_before_the_answers_behind_them() {
 }
 
 #[test]
-fn connections_have_no_copy_each_of_thousands_of_events() {
+fn many_events_are_shared_between_connections() {
     let rig = Rig::new();
     let writer = rig.connected();
     for path in ["/a", "/b", "/c"] {
@@ -125,7 +125,7 @@ const BELOW: [&str; 10] = [
 
 /// Each change has a different audience than the previous one.
 #[test]
-fn who_watches_nearly_the_same_as_others_hears_of_everything() {
+fn overlapping_audiences_receive_all_events() {
     let rig = Rig::new();
     let writer = rig.connected();
     for path in ABOVE.into_iter().chain(BELOW) {
@@ -149,7 +149,7 @@ fn who_watches_nearly_the_same_as_others_hears_of_everything() {
 
 /// The recipients must be computed separately for each of many long ACLs.
 #[test]
-fn who_hears_of_too_much_is_disconnected() {
+fn watchers_are_disconnected_when_dispatch_limit_is_exceeded() {
     let rig = Rig::new();
     let writer = rig.connected();
     for (n, path) in ABOVE.into_iter().enumerate() {
@@ -207,7 +207,7 @@ fn with_long_entry(rig: &Rig) -> Peer {
 }
 
 #[test]
-fn a_long_entry_of_an_access_list_counts_as_many() {
+fn long_acl_entry_is_charged_as_many() {
     let rig = Rig::new();
     let peer = with_long_entry(&rig);
     rig.send(
@@ -222,7 +222,7 @@ fn a_long_entry_of_an_access_list_counts_as_many() {
 }
 
 #[test]
-fn connections_have_no_copy_each_of_long_paths() {
+fn events_with_long_paths_are_shared_between_connections() {
     let rig = Rig::new();
     let writer = rig.connected();
     let path: &str = format!("/{}", "x".repeat(100_000)).leak();
@@ -237,7 +237,7 @@ fn connections_have_no_copy_each_of_long_paths() {
 }
 
 #[test]
-fn watches_that_take_too_many_checks_are_not_dropped_in_silence() {
+fn too_expensive_set_watches_closes_connection() {
     let rig = Rig::new();
     let peer = with_long_entry(&rig);
     let watches = SetWatches {

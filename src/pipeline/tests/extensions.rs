@@ -44,7 +44,7 @@ fn data_of(body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_client_finds_out_by_nodes_that_are_in_no_tree() {
+fn features_are_discovered_through_virtual_znodes() {
     let rig = Rig::new();
     let peer = rig.connected();
     let ask = |paths: &[&'static str]| {
@@ -76,7 +76,7 @@ fn a_client_finds_out_by_nodes_that_are_in_no_tree() {
 }
 
 #[test]
-fn all_reads_find_the_nodes_that_are_in_no_tree() {
+fn all_reads_see_virtual_znodes() {
     use crate::proto::Stat;
     const TOP: &str = "/keeper";
     let rig = Rig::new();
@@ -134,7 +134,7 @@ fn all_reads_find_the_nodes_that_are_in_no_tree() {
 }
 
 #[test]
-fn the_nodes_that_are_in_no_tree_are_neither_removed_nor_missing() {
+fn virtual_znodes_reject_removal_and_check_not_exists() {
     let rig = Rig::new();
     let peer = rig.connected();
     let ask = |frame: Vec<u8>| {
@@ -162,7 +162,7 @@ fn the_nodes_that_are_in_no_tree_are_neither_removed_nor_missing() {
 
 /// Curator and Kazoo create a path by creating each ancestor that does not exist.
 #[test]
-fn an_application_can_make_its_path_below_a_node_keeper() {
+fn application_can_create_paths_under_keeper() {
     let rig = Rig::new();
     let peer = rig.connected();
     for path in ["/keeper", "/keeper/locks"] {
@@ -174,7 +174,7 @@ fn an_application_can_make_its_path_below_a_node_keeper() {
 }
 
 #[test]
-fn who_cannot_rely_on_them_is_told_nothing() {
+fn extensions_are_not_advertised_unless_all_members_have_them() {
     let rig = Rig::new();
     let peer = rig.connected();
     let list = FilteredListRequest {
@@ -197,7 +197,7 @@ fn who_cannot_rely_on_them_is_told_nothing() {
 }
 
 #[test]
-fn lists_say_what_they_were_asked_for() {
+fn list_requests_honour_filters_and_limits() {
     let rig = Rig::new();
     let peer = rig.connected();
     let made = [
@@ -265,7 +265,7 @@ fn lists_say_what_they_were_asked_for() {
 }
 
 #[test]
-fn a_multi_read_has_every_read_and_their_watches() {
+fn extended_multi_read_supports_more_reads_and_watches() {
     let rig = Rig::new();
     let (peer, other) = (rig.connected(), rig.connected());
     rig.send(&peer, &get(1, "/keeper/feature_flags"));
@@ -302,7 +302,7 @@ fn a_multi_read_has_every_read_and_their_watches() {
 }
 
 #[test]
-fn writes_are_answered_in_the_words_of_their_request() {
+fn extended_writes_get_responses_of_their_own_type() {
     let rig = Rig::new();
     let peer = rig.connected();
     let create_as = |op: OpCode| {
@@ -341,7 +341,7 @@ fn writes_are_answered_in_the_words_of_their_request() {
 }
 
 #[test]
-fn who_does_not_ask_for_them_has_the_multi_read_of_java() {
+fn multi_read_behaves_like_java_until_flags_are_read() {
     let rig = Rig::new();
     let peer = rig.connected();
     let multi_read = |op| {
@@ -383,7 +383,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 
 /// Requests recorded from a table engine of ClickHouse 26.11, and responses that the engine accepts.
 #[test]
-fn what_was_recorded_of_clickhouse_is_answered_as_it_was() {
+fn recorded_clickhouse_requests_get_recorded_responses() {
     let rig = Rig::new();
     let peer = rig.connected();
     rig.send(&peer, &get(1, "/keeper/feature_flags"));
@@ -407,7 +407,7 @@ fn what_was_recorded_of_clickhouse_is_answered_as_it_was() {
 
 /// The bytes are written by hand from ClickHouse Keeper's layout, so they do not depend on the records of `proto`.
 #[test]
-fn each_record_has_the_bytes_of_clickhouse_keeper() {
+fn records_match_clickhouse_keeper_wire_format() {
     const A: &str = "00000002 2f61";
     const B: &str = "00000004 2f612f62";
     const DATA_AND_ACL: &str =
@@ -487,7 +487,7 @@ fn each_record_has_the_bytes_of_clickhouse_keeper() {
 }
 
 #[test]
-fn who_has_no_right_to_a_part_of_a_tree_lists_the_rest_and_removes_nothing() {
+fn forbidden_subtree_is_skipped_by_list_and_blocks_removal() {
     let rig = Rig::new();
     let peer = rig.connected();
     let made = ["/a", "/a/b", "/a/c", "/a/b/d"].map(|path| create(1, path, 0));
@@ -537,7 +537,7 @@ fn who_has_no_right_to_a_part_of_a_tree_lists_the_rest_and_removes_nothing() {
 
 /// A watcher gets an event for each removed znode, and none for a createIfNotExists of an existing znode.
 #[test]
-fn watches_see_what_was_done() {
+fn watches_fire_only_for_actual_changes() {
     let rig = Rig::new();
     let (peer, other) = (rig.connected(), rig.connected());
     rig.send(&other, &[create(1, "/a", 0), create(2, "/a/b", 0)].concat());

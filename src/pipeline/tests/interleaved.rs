@@ -18,7 +18,7 @@ fn without_owner(pipeline: &Pipeline) -> usize {
 
 #[test]
 #[should_panic = "an ephemeral node has no owner"]
-fn a_session_that_is_asked_too_early_leaves_an_ephemeral() {
+fn checking_session_too_early_orphans_an_ephemeral() {
     mistake::make(Some(Mistake::ClosingAskedEarly));
     no_ephemeral_outlives_its_session();
 }
@@ -60,7 +60,7 @@ fn no_ephemeral_outlives_its_session() {
 
 /// A local session's expiry races with its upgrade. Exactly one of the two wins.
 #[test]
-fn a_local_session_expires_or_becomes_known() {
+fn local_session_either_expires_or_is_upgraded() {
     let (mut expired, mut known) = (0, 0);
     for seed in 0..SEEDS / 4 {
         let (mut leader, learner) = super::local::leader_and_learner(true);
@@ -166,7 +166,7 @@ fn a_local_session_that_is_closed_while_it_is_resumed_leaves_no_connection() {
 }
 
 #[test]
-fn a_connection_that_was_replaced_takes_no_answers_from_the_one_that_closes() {
+fn replaced_connection_does_not_kill_the_closing_one() {
     let (_leader, learner) = super::local::leader_and_learner(true);
     let (old, session) = super::local::client_of(&learner);
     let (rig, new) = (&learner.rig, learner.rig.peer());

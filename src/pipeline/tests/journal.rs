@@ -9,7 +9,7 @@ use crate::pipeline::journal::{Final, Group, LogJob, Role, Wake};
 use crate::zab::Txn;
 
 #[test]
-fn what_waits_for_a_log_that_stalls_is_proposed_and_written_in_order() {
+fn groups_behind_stalled_log_are_proposed_and_written_in_order() {
     let mut leader = Server::leader();
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
@@ -49,7 +49,7 @@ fn what_waits_for_a_log_that_stalls_is_proposed_and_written_in_order() {
 }
 
 #[test]
-fn the_end_of_a_role_forgets_what_was_asked_and_keeps_what_is_logged() {
+fn role_end_drops_unproposed_and_keeps_logged_txns() {
     let mut leader = Server::leader();
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
@@ -73,7 +73,7 @@ fn the_end_of_a_role_forgets_what_was_asked_and_keeps_what_is_logged() {
 }
 
 #[test]
-fn what_came_before_the_role_is_read_from_the_log_and_the_rest_is_at_hand() {
+fn txns_logged_before_and_after_role_start_are_delivered() {
     let (mut leader, mut learner) = (Server::leader(), Server::new());
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
@@ -99,7 +99,7 @@ fn what_came_before_the_role_is_read_from_the_log_and_the_rest_is_at_hand() {
 }
 
 #[test]
-fn who_brings_few_proposals_writes_them_while_the_disk_is_quick() {
+fn few_proposals_are_written_inline_on_fast_disk() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
@@ -137,7 +137,7 @@ fn who_brings_few_proposals_writes_them_while_the_disk_is_quick() {
 }
 
 #[test]
-fn a_member_knows_how_long_its_disk_takes() {
+fn member_tracks_disk_latency() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
@@ -151,7 +151,7 @@ fn a_member_knows_how_long_its_disk_takes() {
 }
 
 #[test]
-fn what_a_peer_wants_written_first_is_written_before_the_group() {
+fn quorum_jobs_run_before_group_is_written() {
     let mut server = Server::leader();
     let order = Arc::new(Mutex::new(Vec::new()));
     let noted = order.clone();
@@ -169,7 +169,7 @@ fn what_a_peer_wants_written_first_is_written_before_the_group() {
 }
 
 #[test]
-fn jobs_are_taken_out_from_among_groups() {
+fn take_log_jobs_leaves_groups_queued() {
     let mut server = Server::leader();
     let peer = server.rig.peer();
     server.pipeline().journal.log_job(Box::new(|_| Ok(())));
@@ -210,7 +210,7 @@ fn a_leader_and_a_learner_measure_how_long_a_transaction_takes() {
 }
 
 #[test]
-fn what_is_caught_up_with_is_not_measured() {
+fn catch_up_txns_are_excluded_from_latency_metrics() {
     let mut leader = Server::leader();
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());

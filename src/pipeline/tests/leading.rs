@@ -5,7 +5,7 @@ use super::*;
 use crate::ids::{Epoch, LinkId, Zxid};
 
 #[test]
-fn a_leader_answers_when_it_is_committed_and_not_before() {
+fn leader_responds_only_after_commit() {
     let mut leader = Server::leader();
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
@@ -25,7 +25,7 @@ fn a_leader_answers_when_it_is_committed_and_not_before() {
 }
 
 #[test]
-fn a_leaders_own_sync_waits_for_what_others_may_have_seen() {
+fn sync_on_leader_waits_for_quorum_and_earlier_writes() {
     let mut leader = Server::leader();
     let (writer, reader) = (leader.rig.peer(), leader.rig.peer());
     for peer in [&writer, &reader] {
@@ -53,7 +53,7 @@ fn a_leaders_own_sync_waits_for_what_others_may_have_seen() {
 
 /// All requests are sent and applied together. Each read sees the earlier writes and none of the later ones.
 #[test]
-fn a_leaders_own_sync_may_have_writes_behind_it() {
+fn sync_on_leader_keeps_order_with_later_writes() {
     let mut leader = Server::leader();
     let (writer, peer) = (leader.rig.peer(), leader.rig.peer());
     for peer in [&writer, &peer] {
@@ -90,7 +90,7 @@ fn a_leaders_own_sync_may_have_writes_behind_it() {
 }
 
 #[test]
-fn a_session_that_moved_is_refused_at_its_old_place() {
+fn moved_session_cannot_write_on_old_server() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap().id;
@@ -112,7 +112,7 @@ fn a_session_that_moved_is_refused_at_its_old_place() {
 }
 
 #[test]
-fn a_late_report_from_its_old_place_leaves_a_session_its_new_timeout() {
+fn late_touch_from_old_server_keeps_new_timeout() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let before = client_of(&mut learner, &mut leader);
     let id = before.client.session().unwrap().id;
@@ -124,7 +124,7 @@ fn a_late_report_from_its_old_place_leaves_a_session_its_new_timeout() {
 
 /// Java's leader rejects such reads too: the client could miss what the session did on another server.
 #[test]
-fn a_session_that_moved_reads_nothing_at_its_old_place() {
+fn moved_session_cannot_read_on_leader() {
     let mut leader = Server::leader();
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
@@ -140,7 +140,7 @@ fn a_session_that_moved_reads_nothing_at_its_old_place() {
 }
 
 #[test]
-fn zookeeper_1277_an_epoch_ends_before_its_counters_do() {
+fn zookeeper_1277_epoch_ends_before_zxid_counter_overflows() {
     let mut leader = Server::leader();
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
@@ -167,7 +167,7 @@ fn zookeeper_1277_an_epoch_ends_before_its_counters_do() {
 }
 
 #[test]
-fn whatever_is_wrong_with_a_remote_request_it_gets_one_transaction() {
+fn invalid_forwarded_request_yields_exactly_one_txn() {
     let mut leader = Server::leader();
     let unknown = SessionId(0x77);
     create_as(&leader, LINK, unknown, 1, "/a");
@@ -198,7 +198,7 @@ fn whatever_is_wrong_with_a_remote_request_it_gets_one_transaction() {
 }
 
 #[test]
-fn only_a_leader_ends_sessions() {
+fn only_leader_expires_sessions() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap();
@@ -210,7 +210,7 @@ fn only_a_leader_ends_sessions() {
 }
 
 #[test]
-fn a_leader_that_leaves_clients_to_the_others_takes_none() {
+fn leader_serves_off_rejects_clients() {
     let server = Server::of(Settings {
         leader_serves: false,
         ..settings()

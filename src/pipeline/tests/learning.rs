@@ -5,7 +5,7 @@ use super::*;
 use crate::ids::{Epoch, Zxid};
 
 #[test]
-fn without_a_leader_nobody_is_served() {
+fn clients_are_rejected_without_a_leader() {
     let server = Server::new();
     let peer = server.rig.peer();
     server.rig.send(&peer, &connect());
@@ -14,7 +14,7 @@ fn without_a_leader_nobody_is_served() {
 }
 
 #[test]
-fn a_learners_write_is_answered_by_its_transaction() {
+fn forwarded_write_completes_when_its_txn_is_delivered() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let (a, b) = (create(1, "/a", 0), create(2, "/a", 0));
@@ -35,7 +35,7 @@ fn a_learners_write_is_answered_by_its_transaction() {
 }
 
 #[test]
-fn others_transactions_answer_nothing() {
+fn txns_of_other_sessions_complete_no_request() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(&peer, &create(1, "/a", 0));
@@ -53,7 +53,7 @@ fn others_transactions_answer_nothing() {
 }
 
 #[test]
-fn syncs_are_answered_in_their_order_and_behind_earlier_writes() {
+fn syncs_complete_in_order_after_earlier_writes() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(
@@ -87,7 +87,7 @@ fn syncs_are_answered_in_their_order_and_behind_earlier_writes() {
 }
 
 #[test]
-fn what_waits_for_the_leader_counts_until_it_is_answered_or_given_up() {
+fn forwarded_write_is_outstanding_until_response_or_disconnect() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let writes = [create(1, "/a", 0), create(2, "/b", 0)];
@@ -104,7 +104,7 @@ fn what_waits_for_the_leader_counts_until_it_is_answered_or_given_up() {
 }
 
 #[test]
-fn a_client_that_comes_back_waits_for_the_leaders_word() {
+fn reconnect_waits_for_revalidation() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let old = client_of(&mut learner, &mut leader);
     let id = old.client.session().unwrap().id;
@@ -131,7 +131,7 @@ fn a_client_that_comes_back_waits_for_the_leaders_word() {
 }
 
 #[test]
-fn touched_sessions_are_told_once() {
+fn touched_sessions_are_reported_once() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let id = peer.client.session().unwrap().id;
@@ -146,7 +146,7 @@ fn touched_sessions_are_told_once() {
 }
 
 #[test]
-fn a_session_keeps_its_new_timeout_when_its_beginning_is_applied_late() {
+fn late_create_session_keeps_new_timeout() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let first = leader.rig.peer();
     leader.rig.send(&first, &connect());
@@ -176,7 +176,7 @@ fn a_report_with_the_old_timeout_is_corrected_when_the_session_is_resumed() {
 
 /// Transactions may overtake the leader's response, especially on a follower that relays both to an observer.
 #[test]
-fn a_session_that_ends_while_the_leader_is_asked_is_not_resumed() {
+fn session_closed_during_revalidation_is_not_resumed() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let old = client_of(&mut learner, &mut leader);
     let other = client_of(&mut learner, &mut leader);
@@ -216,7 +216,7 @@ fn a_learner_forgets_sessions_that_ended() {
 }
 
 #[test]
-fn a_learner_refuses_by_its_own_lists_what_the_leader_need_not_hear_of() {
+fn eager_acl_check_rejects_without_forwarding() {
     let mut server = Server::of(Settings {
         eager_acl_check: true,
         ..settings()
@@ -253,7 +253,7 @@ fn a_learner_refuses_by_its_own_lists_what_the_leader_need_not_hear_of() {
 }
 
 #[test]
-fn a_learner_takes_on_no_more_than_fits_on_the_way_to_its_leader() {
+fn forwarded_bytes_are_bounded() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let data = vec![0; 1_000_000];
@@ -297,7 +297,7 @@ fn told_to(server: &Server, session: SessionId, seen: Zxid) -> Zxid {
 
 /// Java's learners reject a client that has seen this zxid, although Java's leader sends it.
 #[test]
-fn the_beginning_of_an_epoch_is_told_only_to_who_has_seen_it() {
+fn epoch_start_zxid_is_sent_only_to_clients_that_saw_it() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap().id;

@@ -21,7 +21,7 @@ fn identify(user: &str) -> Vec<u8> {
 }
 
 #[test]
-fn who_wants_to_be_everybody_is_sent_away() {
+fn too_many_identities_close_connection() {
     let rig = Rig::new();
     let peer = rig.connected();
     for user in 0..100 {
@@ -63,7 +63,7 @@ fn receive_late(rig: &Rig, peer: &Peer, input: &[u8], takes_long: bool) -> Recei
 }
 
 #[test]
-fn who_asks_for_much_lets_others_have_their_turn() {
+fn connection_yields_after_its_time_slice() {
     let rig = Rig::new();
     let peer = rig.connected();
     // How many of 20 requests are consumed.
@@ -93,7 +93,7 @@ fn holds_thread(rig: &Rig, peer: &Peer, frame: &[u8], time: std::time::Duration)
 }
 
 #[test]
-fn costly_requests_of_a_thread_count_together() {
+fn expensive_requests_share_thread_time_slice() {
     let rig = Rig::new();
     let peer = rig.connected();
     let count = request(1, OpCode::GET_ALL_CHILDREN_NUMBER, &"/");
@@ -112,7 +112,7 @@ fn create_long_names(rig: &Rig, peer: &Peer, count: usize) {
 }
 
 #[test]
-fn a_long_list_waits_in_the_line_of_its_thread() {
+fn large_child_list_waits_in_thread_queue() {
     let rig = Rig::new();
     let peer = rig.connected();
     create_long_names(&rig, &peer, 300);
@@ -126,7 +126,7 @@ fn a_long_list_waits_in_the_line_of_its_thread() {
 }
 
 #[test]
-fn requests_of_any_kind_that_are_slow_form_the_line_and_join_it() {
+fn repeatedly_slow_requests_join_thread_queue() {
     let rig = Rig::new();
     let peer = rig.connected();
     assert!(holds_thread(&rig, &peer, &get(1, "/"), 2 * HELD_MAX));
@@ -149,7 +149,7 @@ fn requests_of_any_kind_that_are_slow_form_the_line_and_join_it() {
 }
 
 #[test]
-fn a_list_that_has_to_be_made_anew_waits_in_the_line_of_its_thread() {
+fn uncached_child_list_waits_in_thread_queue() {
     let rig = Rig::new();
     let peer = rig.connected();
     create_long_names(&rig, &peer, 20);
@@ -164,7 +164,7 @@ fn a_list_that_has_to_be_made_anew_waits_in_the_line_of_its_thread() {
 }
 
 #[test]
-fn an_access_list_that_stands_for_a_long_one_waits_in_the_line_of_its_thread() {
+fn expanding_auth_acl_waits_in_thread_queue() {
     let rig = Rig::new();
     let peer = rig.connected();
     for user in 0..20 {
@@ -184,7 +184,7 @@ fn an_access_list_that_stands_for_a_long_one_waits_in_the_line_of_its_thread() {
 
 /// All queued reads would be served at once, blocking other clients.
 #[test]
-fn what_takes_long_is_not_piled_up_behind_a_write() {
+fn expensive_reads_are_not_queued_behind_a_write() {
     let rig = Rig::new();
     let peer = rig.connected();
     let count = GetAllChildrenNumberRequest {
@@ -198,7 +198,7 @@ fn what_takes_long_is_not_piled_up_behind_a_write() {
 
 /// The leader may be slow to respond, and all forwarded requests share one connection.
 #[test]
-fn long_syncs_are_not_piled_up() {
+fn large_syncs_trigger_backpressure() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let long = SyncRequest {
@@ -237,7 +237,7 @@ fn send_in_pieces(rig: &Rig, peer: &Peer, bytes: &[u8]) -> usize {
 }
 
 #[test]
-fn a_request_that_is_too_long_is_refused_and_its_session_lives() {
+fn oversized_request_is_rejected_and_session_survives() {
     let rig = Rig::new();
     let peer = rig.connected();
     let data = vec![1; 3 << 20];
@@ -290,7 +290,7 @@ fn a_multi_read_of_clickhouse_may_be_longer_than_other_requests() {
 
 /// The rest of the request may arrive in chunks of any length, none of which starts a frame.
 #[test]
-fn what_is_read_past_is_not_waited_for() {
+fn discarded_bytes_are_not_parsed_as_a_frame() {
     let rig = Rig::new();
     let peer = rig.connected();
     let mut frame = request(1, OpCode::SET_DATA, &vec![0i32; 5000]);
@@ -300,7 +300,7 @@ fn what_is_read_past_is_not_waited_for() {
 }
 
 #[test]
-fn what_will_be_read_past_is_not_kept_while_others_have_their_turn() {
+fn oversized_request_is_not_buffered_while_yielding() {
     let rig = Rig::new();
     let peer = rig.connected();
     let beginning = (100u32 << 20).to_be_bytes();
@@ -310,7 +310,7 @@ fn what_will_be_read_past_is_not_kept_while_others_have_their_turn() {
 }
 
 #[test]
-fn what_is_far_too_long_or_has_to_be_done_costs_the_connection() {
+fn huge_or_essential_oversized_request_closes_connection() {
     let rig = Rig::new();
     let begin = |op: OpCode, length: u32| {
         let peer = rig.connected();
@@ -331,7 +331,7 @@ fn what_is_far_too_long_or_has_to_be_done_costs_the_connection() {
 
 /// A client that reconnects with its watches assumes that they are set.
 #[test]
-fn who_cannot_watch_again_what_it_watched_is_sent_away() {
+fn set_watches_over_budget_closes_connection() {
     let rig = Rig::of(Settings {
         memory_share_bytes: 10_000,
         ..settings()
@@ -386,7 +386,7 @@ fn a_quota_that_is_malformed_or_has_no_path_is_refused() {
 }
 
 #[test]
-fn nodes_that_clients_can_hardly_take_are_known() {
+fn znodes_near_client_limit_are_reported() {
     let rig = Rig::new();
     let peer = rig.connected();
     let data = SetDataRequest {
@@ -420,7 +420,7 @@ fn nodes_that_clients_can_hardly_take_are_known() {
 }
 
 #[test]
-fn a_learner_sends_few_short_requests_that_may_cost_its_leader_much() {
+fn learner_limits_short_but_expensive_requests() {
     let multi = |op, frame: &[u8], parts| {
         framed(|out| {
             put(
@@ -496,7 +496,7 @@ fn a_filtered_list_behind_a_write_stays_in_the_input() {
 }
 
 #[test]
-fn writes_count_at_a_learner_although_their_client_hangs_up() {
+fn forwarded_writes_stay_charged_after_disconnect() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let under_way = |learner: &Server| learner.pipeline().upstream.outstanding_bytes();
     let peer = client_of(&mut learner, &mut leader);
@@ -527,7 +527,7 @@ fn a_client_of_the_leader_cannot_use_the_number_of_a_learners_write() {
 }
 
 #[test]
-fn a_write_that_is_delivered_while_its_connection_ends_counts_no_more() {
+fn write_delivered_during_disconnect_is_not_charged() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(&peer, &delete(1, "/a"));
@@ -539,7 +539,7 @@ fn a_write_that_is_delivered_while_its_connection_ends_counts_no_more() {
 }
 
 #[test]
-fn syncs_count_at_a_learner_although_their_client_hangs_up() {
+fn forwarded_syncs_stay_charged_after_disconnect() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(&peer, &super::member::sync(1));

@@ -106,7 +106,7 @@ fn a_session_begins_without_a_transaction() {
 }
 
 #[test]
-fn it_writes_what_is_no_ephemeral_without_anybody_knowing_it() {
+fn non_ephemeral_writes_need_no_upgrade() {
     let (mut leader, mut learner) = leader_and_learner(true);
     let (peer, session) = client_of(&learner);
     learner.rig.send(&peer, &create(1, "/a", 0));
@@ -121,7 +121,7 @@ fn it_writes_what_is_no_ephemeral_without_anybody_knowing_it() {
 }
 
 #[test]
-fn an_ephemeral_makes_it_known_to_all_first() {
+fn ephemeral_upgrades_session_on_learner() {
     let (mut leader, mut learner) = leader_and_learner(true);
     let (peer, session) = client_of(&learner);
     learner.rig.send(&peer, &create(7, "/e", EPHEMERAL));
@@ -144,7 +144,7 @@ fn an_ephemeral_makes_it_known_to_all_first() {
 }
 
 #[test]
-fn the_same_on_a_leader() {
+fn ephemeral_upgrades_session_on_leader() {
     let mut leader = leader_and_learner(true).0;
     let (peer, session) = client_of(&leader);
     leader.rig.send(&peer, &multi(1, true));
@@ -157,7 +157,7 @@ fn the_same_on_a_leader() {
 }
 
 #[test]
-fn what_makes_it_known_is_nobodys_answer() {
+fn upgrade_txn_completes_no_request() {
     let (mut leader, mut learner) = leader_and_learner(true);
     let (peer, _) = client_of(&learner);
     // Use the same cxid as the upgrade transaction.
@@ -171,7 +171,7 @@ fn what_makes_it_known_is_nobodys_answer() {
 }
 
 #[test]
-fn without_upgrades_it_owns_no_ephemerals() {
+fn ephemerals_are_rejected_without_upgrades() {
     let (mut leader, mut learner) = leader_and_learner(false);
     let refused = ErrorCode::EPHEMERAL_ON_LOCAL_SESSION.0;
     let (peer, session) = client_of(&learner);
@@ -197,7 +197,7 @@ fn without_upgrades_it_owns_no_ephemerals() {
 }
 
 #[test]
-fn its_end_is_no_transaction_and_has_its_turn() {
+fn close_needs_no_txn_and_keeps_request_order() {
     let (mut leader, mut learner) = leader_and_learner(true);
     let (peer, session) = client_of(&learner);
     // Requests after the close are ignored.
@@ -213,7 +213,7 @@ fn its_end_is_no_transaction_and_has_its_turn() {
 }
 
 #[test]
-fn a_client_that_does_not_wait_for_the_end_leaves_nothing_behind() {
+fn disconnect_before_close_completes_removes_session() {
     let (_leader, learner) = leader_and_learner(true);
     let (peer, session) = client_of(&learner);
     learner
@@ -224,7 +224,7 @@ fn a_client_that_does_not_wait_for_the_end_leaves_nothing_behind() {
 }
 
 #[test]
-fn the_end_behind_an_upgrade_is_everybodys() {
+fn close_after_upgrade_is_global() {
     // ZOOKEEPER-3471: the close was treated as local, so the ephemeral stayed until the leader expired the session.
     let (mut leader, mut learner) = leader_and_learner(true);
     let (peer, session) = client_of(&learner);
@@ -240,7 +240,7 @@ fn the_end_behind_an_upgrade_is_everybodys() {
 }
 
 #[test]
-fn it_expires_where_it_is_and_nobody_hears_of_it() {
+fn local_session_expires_without_txn() {
     let (mut leader, mut learner) = leader_and_learner(true);
     let (silent, _) = client_of(&learner);
     let (upgraded, session) = client_of(&learner);
@@ -255,7 +255,7 @@ fn it_expires_where_it_is_and_nobody_hears_of_it() {
 }
 
 #[test]
-fn it_goes_on_where_it_was_and_nowhere_else() {
+fn local_session_resumes_only_on_its_own_server() {
     let (mut leader, learner) = leader_and_learner(true);
     let (old, session) = client_of(&learner);
     let again = learner.rig.peer();
@@ -282,7 +282,7 @@ fn it_goes_on_where_it_was_and_nowhere_else() {
 }
 
 #[test]
-fn a_leader_believes_in_sessions_of_other_servers_only() {
+fn leader_accepts_unknown_sessions_only_from_other_servers() {
     let mut leader = leader_and_learner(true).0;
     let of = |server: u8| SessionId((i64::from(server) << 56) | 0x77);
     let frame = create(1, "/a", 0);
@@ -295,7 +295,7 @@ fn a_leader_believes_in_sessions_of_other_servers_only() {
 }
 
 #[test]
-fn a_server_alone_has_none() {
+fn standalone_server_has_no_local_sessions() {
     let rig = Rig::of(Settings {
         local_sessions: true,
         ..settings()

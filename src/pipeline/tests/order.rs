@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::*;
 
 #[test]
-fn a_read_sees_the_writes_before_it_and_none_behind() {
+fn read_sees_earlier_writes_but_not_later_ones() {
     let rig = Rig::new();
     let peer = rig.connected();
     let burst = [
@@ -38,7 +38,7 @@ fn other_sessions_do_not_wait() {
 }
 
 #[test]
-fn nothing_is_acknowledged_before_the_disk() {
+fn write_is_not_acknowledged_before_fsync() {
     let rig = Rig::new();
     let peer = rig.connected();
     rig.send(&peer, &create(1, "/a", 0));
@@ -49,7 +49,7 @@ fn nothing_is_acknowledged_before_the_disk() {
 }
 
 #[test]
-fn an_answer_that_is_ready_early_keeps_its_turn() {
+fn early_error_response_keeps_request_order() {
     let rig = Rig::new();
     let peer = rig.connected();
     let mut cut = request(
@@ -94,7 +94,7 @@ fn closing_ends_the_session_and_its_ephemerals() {
 }
 
 #[test]
-fn a_client_that_waits_for_its_session_is_read_until_it_says_more() {
+fn connecting_client_is_paused_only_if_it_sends_more() {
     let rig = Rig::new();
     let peer = rig.peer();
     rig.send(&peer, &connect());
@@ -121,7 +121,7 @@ fn a_session_whose_client_left_before_it_began_can_expire() {
 }
 
 #[test]
-fn a_client_that_left_is_not_answered_and_its_writes_count() {
+fn writes_of_disconnected_client_apply_without_response() {
     let rig = Rig::new();
     let peer = rig.connected();
     rig.send(&peer, &create(1, "/a", 0));
@@ -133,7 +133,7 @@ fn a_client_that_left_is_not_answered_and_its_writes_count() {
 }
 
 #[test]
-fn answers_that_nobody_takes_stop_the_reading() {
+fn unsent_responses_apply_backpressure() {
     let rig = Rig::new();
     let peer = rig.connected();
     rig.send(&peer, &create(1, "/a", 0));
@@ -157,7 +157,7 @@ fn answers_that_nobody_takes_stop_the_reading() {
 }
 
 #[test]
-fn a_session_bears_the_number_of_the_server_that_made_it() {
+fn session_id_contains_server_id() {
     let rig = Rig::new();
     let peer = rig.connected();
     let session = peer.client.state().session.as_ref().map(|s| s.id.0 as u64);

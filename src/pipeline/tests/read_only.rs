@@ -47,7 +47,7 @@ fn answer(peer: &Peer) -> Option<(i64, bool)> {
 const NOT_READ_ONLY: i32 = ErrorCode::NOT_READ_ONLY.0;
 
 #[test]
-fn it_serves_those_who_said_that_they_only_read() {
+fn serves_only_clients_that_allow_read_only() {
     let (server, _) = secluded(true);
     let demanding = greeted(&server, SessionId::NONE, false);
     assert!(has_ended(&demanding));
@@ -90,7 +90,7 @@ fn it_serves_those_who_said_that_they_only_read() {
 }
 
 #[test]
-fn it_writes_nothing() {
+fn read_only_server_writes_nothing() {
     let (mut server, _) = secluded(true);
     let zxid = server.pipeline().tree().last_zxid();
     let peer = greeted(&server, SessionId::NONE, true);
@@ -105,7 +105,7 @@ fn it_writes_nothing() {
 }
 
 #[test]
-fn sessions_that_all_know_have_to_wait_for_a_leader() {
+fn global_sessions_cannot_resume() {
     for local_sessions in [true, false] {
         let (server, global) = secluded(local_sessions);
         let peer = greeted(&server, global, true);
@@ -115,7 +115,7 @@ fn sessions_that_all_know_have_to_wait_for_a_leader() {
 }
 
 #[test]
-fn without_local_sessions_none_can_begin() {
+fn new_sessions_require_local_sessions() {
     let (server, _) = secluded(false);
     let peer = greeted(&server, SessionId::NONE, true);
     assert!(has_ended(&peer));
@@ -129,7 +129,7 @@ fn without_local_sessions_none_can_begin() {
 }
 
 #[test]
-fn with_a_leader_everybody_comes_again() {
+fn leaving_read_only_mode_disconnects_clients() {
     let (server, global) = secluded(true);
     let peer = greeted(&server, SessionId::NONE, true);
     let (session, _) = answer(&peer).unwrap();
@@ -146,7 +146,7 @@ fn with_a_leader_everybody_comes_again() {
 
 /// A client that resumes an unknown session may vanish without closing it.
 #[test]
-fn sessions_that_fell_silent_are_forgotten() {
+fn timed_out_sessions_are_forgotten() {
     let (mut server, _) = secluded(false);
     for id in 0..10 {
         let peer = greeted(&server, SessionId(0x7700 + id), true);

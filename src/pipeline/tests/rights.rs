@@ -7,7 +7,7 @@ use crate::proto::client::{
 };
 
 #[test]
-fn who_comes_back_hears_only_of_what_it_may_read() {
+fn set_watches_fires_only_for_readable_znodes() {
     let rig = Rig::new();
     let owner = rig.connected();
     for (xid, path) in [(1, "/open"), (2, "/closed")] {
@@ -31,7 +31,7 @@ fn who_comes_back_hears_only_of_what_it_may_read() {
 }
 
 #[test]
-fn who_has_shown_a_certificate_may_ask_for_its_identity() {
+fn x509_auth_requires_client_certificate() {
     let rig = Rig::new();
     let (shown, other) = (rig.connected(), rig.connected());
     shown.client.state().ids = rig.pipeline.rules().providers.x509_ids("CN=a").into();
@@ -44,7 +44,7 @@ fn who_has_shown_a_certificate_may_ask_for_its_identity() {
 }
 
 #[test]
-fn who_has_many_identities_hears_of_what_one_of_them_may_read() {
+fn events_respect_acls_with_many_identities() {
     let rig = Rig::new();
     let peers = [rig.connected(), rig.connected()];
     for (peer, first) in peers.iter().zip([0, 100]) {
@@ -166,7 +166,7 @@ fn only_servers_delete_containers() {
 }
 
 #[test]
-fn a_set_acl_counts_for_the_requests_behind_it_before_it_is_applied() {
+fn outstanding_set_acl_applies_to_later_requests() {
     let rig = Rig::new();
     let peer = rig.connected();
     let asked = [
@@ -181,7 +181,7 @@ fn a_set_acl_counts_for_the_requests_behind_it_before_it_is_applied() {
 }
 
 #[test]
-fn lists_come_in_pages_to_who_may_read_them() {
+fn paginated_list_requires_read_permission() {
     let rig = Rig::new();
     let peer = rig.connected();
     for (xid, path) in (1..).zip(["/a", "/a/3", "/a/1", "/a/4", "/a/2"]) {

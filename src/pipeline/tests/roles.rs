@@ -17,7 +17,7 @@ use crate::tree::stored::StoredNode;
 use crate::tree::{Kind, NewNode};
 
 #[test]
-fn who_leads_no_more_asks_for_nothing_and_logs_what_it_is_sent() {
+fn former_leader_prepares_nothing_and_logs_proposals() {
     let (mut next, mut old) = (Server::new(), Server::leader());
     next.pipeline().lead(Epoch(2));
     let writer = next.rig.peer();
@@ -45,7 +45,7 @@ fn who_leads_no_more_asks_for_nothing_and_logs_what_it_is_sent() {
 }
 
 #[test]
-fn nothing_is_removed_while_another_tree_takes_the_place() {
+fn containers_are_not_removed_during_restore() {
     let dir = tempfile::tempdir().unwrap();
     let config = StorageConfig {
         warm_log: false,
@@ -94,7 +94,7 @@ fn nothing_is_removed_while_another_tree_takes_the_place() {
 
 /// Servers reject a client that has seen a later zxid, and no session may continue with stale knowledge.
 #[test]
-fn who_has_seen_what_is_gone_begins_anew() {
+fn restoring_older_tree_advances_zxid_and_closes_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let config = StorageConfig {
         warm_log: false,
@@ -137,7 +137,7 @@ fn who_has_seen_what_is_gone_begins_anew() {
 }
 
 #[test]
-fn a_tree_for_which_there_is_no_space_changes_nothing() {
+fn restore_without_disk_space_changes_nothing() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(30);
         let config = StorageConfig {
@@ -171,7 +171,7 @@ fn a_tree_for_which_there_is_no_space_changes_nothing() {
 
 /// Otherwise a link could seal the open group, queue a job behind it and append more, which would be written first.
 #[test]
-fn nothing_comes_between_what_is_sealed_and_what_gathers() {
+fn queue_stays_locked_between_sealed_check_and_open_group() {
     let mut leader = Server::leader();
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
@@ -185,7 +185,7 @@ fn nothing_comes_between_what_is_sealed_and_what_gathers() {
 
 /// A member that lost its leader may still be applying transactions when the next leader's snapshot arrives.
 #[test]
-fn what_was_committed_for_one_tree_does_not_get_into_the_next() {
+fn old_commits_are_not_applied_to_installed_snapshot() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap().id;
@@ -234,7 +234,7 @@ fn resumed(learner: &Server, leader: &Server, session: SessionId) -> Peer {
 
 /// Some clients restart their xids on each connection.
 #[test]
-fn what_was_asked_over_an_earlier_connection_answers_nothing() {
+fn txn_from_earlier_connection_completes_no_request() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap().id;
@@ -266,7 +266,7 @@ fn what_was_asked_over_an_earlier_connection_answers_nothing() {
 }
 
 #[test]
-fn a_sync_is_answered_to_whoever_asked() {
+fn sync_response_is_routed_to_its_requester() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let observer = LinkId(9);
@@ -284,7 +284,7 @@ fn a_sync_is_answered_to_whoever_asked() {
 
 /// Connections are closed one by one, after the role has already ended.
 #[test]
-fn a_sync_is_not_answered_while_connections_outlast_their_leader() {
+fn sync_gets_no_response_after_role_ends() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let pipeline = learner.pipeline();
@@ -298,7 +298,7 @@ fn a_sync_is_not_answered_while_connections_outlast_their_leader() {
 /// The stalled writer's thread may be the one that polls the sockets. Without a replacement thread, the leader would
 /// get no heartbeats for this server's clients and would expire their sessions.
 #[test]
-fn a_learner_whose_disk_stalls_goes_on_with_everything_else() {
+fn learner_reports_stalled_disk() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
@@ -326,7 +326,7 @@ fn a_learner_whose_disk_stalls_goes_on_with_everything_else() {
 }
 
 #[test]
-fn who_could_not_be_heard_is_not_silent() {
+fn server_pause_does_not_expire_sessions() {
     let rig = Rig::new();
     let (peer, gone) = (rig.connected(), rig.connected());
     rig.pipeline.disconnect(&gone.client);
@@ -353,7 +353,7 @@ fn who_could_not_be_heard_is_not_silent() {
 
 /// The client's machine lost power, so its connection stays open.
 #[test]
-fn a_disk_that_stalls_now_and_then_keeps_nobody_alive() {
+fn periodic_disk_stalls_do_not_keep_dead_session_alive() {
     let rig = Rig::new();
     let gone = rig.connected().client.session().unwrap();
     let began = rig.pipeline.now_ms();

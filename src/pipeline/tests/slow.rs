@@ -96,7 +96,7 @@ fn ask(rig: &Rig, client: &Arc<Client>) {
 }
 
 #[test]
-fn who_left_takes_no_room_from_others() {
+fn disconnected_client_releases_response_budget() {
     let (rig, clients) = crowd(3);
     clients[..2]
         .iter()
@@ -113,7 +113,7 @@ fn who_left_takes_no_room_from_others() {
 }
 
 #[test]
-fn who_has_not_taken_its_answers_for_longest_makes_room_for_others() {
+fn longest_stalled_client_is_evicted_first() {
     let (rig, clients) = crowd(4);
     let ask = |client| ask(&rig, client);
     let open = || -> Vec<bool> {
@@ -142,7 +142,7 @@ fn kept_bytes(clients: &[(Arc<Client>, Narrow)]) -> usize {
 }
 
 #[test]
-fn answers_behind_the_writes_of_one_group_do_not_take_all_memory() {
+fn responses_queued_behind_one_group_are_bounded() {
     let (rig, clients) = crowd(40);
     let quick = rig.connected();
     let burst = [delete(1, "/none"), get(2, "/big"), get(3, "/big")].concat();
@@ -156,7 +156,7 @@ fn answers_behind_the_writes_of_one_group_do_not_take_all_memory() {
 }
 
 #[test]
-fn events_of_one_group_do_not_take_all_memory() {
+fn events_of_one_group_are_bounded() {
     let (rig, clients) = crowd(20);
     let path = &*format!("/{}", "x".repeat(100_000)).leak();
     let watch = AddWatchRequest {
@@ -175,7 +175,7 @@ fn events_of_one_group_do_not_take_all_memory() {
 }
 
 #[test]
-fn answers_behind_syncs_do_not_take_all_memory() {
+fn responses_queued_behind_syncs_are_bounded() {
     let (rig, clients) = crowd(10);
     rig.pipeline.learn(crate::ids::Epoch(1));
     let burst = [member::sync(1), get(2, "/big"), get(3, "/big")].concat();
@@ -190,7 +190,7 @@ fn answers_behind_syncs_do_not_take_all_memory() {
 }
 
 #[test]
-fn who_takes_a_long_answer_is_told_of_events_behind_it() {
+fn event_after_huge_response_does_not_close_connection() {
     let (rig, client, socket) = slow();
     let writer = rig.connected();
     {
@@ -213,7 +213,7 @@ fn who_takes_a_long_answer_is_told_of_events_behind_it() {
 }
 
 #[test]
-fn long_answers_behind_a_write_come_a_few_at_a_time() {
+fn large_responses_behind_a_write_come_a_few_at_a_time() {
     let rig = Rig::new();
     let peer = rig.connected();
     rig.send(&peer, &create(1, "/big", 0));
@@ -257,7 +257,7 @@ fn long_answers_behind_a_write_come_a_few_at_a_time() {
 }
 
 #[test]
-fn answers_arrive_whole_and_in_order_however_little_the_socket_takes() {
+fn partial_sends_keep_responses_intact_and_ordered() {
     let (rig, peer) = (Rig::new(), Wire::default());
     let (room, wire) = (Narrow::default(), peer.clone());
     struct Both(Narrow, Wire);
@@ -292,7 +292,7 @@ fn answers_arrive_whole_and_in_order_however_little_the_socket_takes() {
 }
 
 #[test]
-fn nobody_tries_a_socket_that_is_full_but_who_waits_for_it() {
+fn only_connection_task_retries_full_socket() {
     let (rig, client, socket) = slow();
     rig.pipeline.receive(&client, &get(1, "/big"), None);
     client.flush();
@@ -311,7 +311,7 @@ fn nobody_tries_a_socket_that_is_full_but_who_waits_for_it() {
 }
 
 #[test]
-fn who_takes_nothing_after_its_session_has_ended_is_sent_away() {
+fn stalled_client_times_out_after_session_close() {
     let (rig, client, socket) = slow();
     let last = [get(1, "/big"), close(2)].concat();
     let received = rig.pipeline.receive(&client, &last, None);
@@ -330,7 +330,7 @@ fn who_takes_nothing_after_its_session_has_ended_is_sent_away() {
 }
 
 #[test]
-fn who_waits_for_a_slow_disk_is_not_taken_for_silent() {
+fn waiting_for_slow_disk_does_not_expire_session() {
     let (rig, client, socket) = slow();
     let session = client.session().unwrap();
     let burst = [create(1, "/a", 0), get(2, "/big"), get(3, "/big")].concat();
@@ -348,7 +348,7 @@ fn who_waits_for_a_slow_disk_is_not_taken_for_silent() {
 }
 
 #[test]
-fn a_session_alone_tells_whether_its_client_is_there() {
+fn idle_timeout_applies_only_without_session() {
     let (rig, client, _) = slow();
     rig.pipeline.receive(&client, &get(1, "/big"), None);
     client.flush();
@@ -361,7 +361,7 @@ fn a_session_alone_tells_whether_its_client_is_there() {
 }
 
 #[test]
-fn who_takes_a_long_answer_is_alive() {
+fn reading_large_response_keeps_session_alive() {
     let (rig, client, socket) = slow();
     rig.pipeline.receive(&client, &get(1, "/big"), None);
     client.flush();
@@ -384,7 +384,7 @@ fn who_takes_a_long_answer_is_alive() {
 }
 
 #[test]
-fn who_speaks_while_its_thread_is_busy_is_not_silent() {
+fn busy_io_thread_does_not_expire_session() {
     let rig = Rig::new();
     let client = rig.connected().client;
     let session = client.session().unwrap();
@@ -411,7 +411,7 @@ fn who_speaks_while_its_thread_is_busy_is_not_silent() {
 }
 
 #[test]
-fn whose_request_does_not_come_to_its_end_makes_room_for_others() {
+fn oldest_partial_request_is_evicted_first() {
     let rig = Rig::of(Settings {
         memory_share_bytes: 2_500_000,
         ..settings()
@@ -447,7 +447,7 @@ fn in_rounds(rig: &Rig, peer: &Peer, mut rest: &[u8]) -> Vec<usize> {
 }
 
 #[test]
-fn writes_may_make_the_answers_behind_them_long() {
+fn queued_reads_are_charged_for_growth_by_earlier_writes() {
     let rig = Rig::new();
     let peer = rig.connected();
     let reads = get(3, "/a").repeat(80);
@@ -465,7 +465,7 @@ fn writes_may_make_the_answers_behind_them_long() {
 }
 
 #[test]
-fn a_long_read_behind_a_write_is_answered_by_its_own_task() {
+fn expensive_read_behind_a_write_is_served_by_its_own_task() {
     let rig = Rig::new();
     let peer = rig.connected();
     let reads = [request(2, OpCode::GET_EPHEMERALS, &"/"), get(3, "/a")].concat();
@@ -482,7 +482,7 @@ fn a_long_read_behind_a_write_is_answered_by_its_own_task() {
 }
 
 #[test]
-fn few_checks_of_a_long_access_list_wait_behind_a_write() {
+fn few_reads_with_long_acl_are_queued_behind_a_write() {
     let rig = Rig::new();
     let (writer, early) = (rig.connected(), rig.connected());
     let long = format!("user:{}", "x".repeat(500_000));
@@ -501,7 +501,7 @@ fn few_checks_of_a_long_access_list_wait_behind_a_write() {
 }
 
 #[test]
-fn a_client_that_asks_on_does_not_keep_the_thread_that_sends() {
+fn chatty_client_does_not_monopolise_flushing_thread() {
     /// A sink that receives a new request during each send.
     #[derive(Clone)]
     struct Asking(Arc<Pipeline>, Arc<Mutex<Vec<Arc<Client>>>>);
@@ -535,7 +535,7 @@ fn a_client_that_asks_on_does_not_keep_the_thread_that_sends() {
 }
 
 #[test]
-fn a_node_that_grows_is_not_read_without_end_behind_the_writes_of_others() {
+fn queued_reads_of_growing_znode_are_bounded() {
     let rig = Rig::new();
     let writer = rig.connected();
     let readers = [(); 8].map(|()| rig.connected());
@@ -553,7 +553,7 @@ fn a_node_that_grows_is_not_read_without_end_behind_the_writes_of_others() {
 }
 
 #[test]
-fn few_connections_have_much_to_read_behind_their_writes() {
+fn heavy_readers_are_limited() {
     let rig = Rig::new();
     let peers = [(); 40].map(|()| rig.connected());
     rig.send(&peers[0], &set(1, "/", 200_000));
@@ -576,7 +576,7 @@ fn few_connections_have_much_to_read_behind_their_writes() {
 }
 
 #[test]
-fn a_list_that_grows_is_not_made_once_for_each_connection() {
+fn queued_reads_of_growing_child_list_are_bounded() {
     let rig = Rig::new();
     let (writer, modest) = (rig.connected(), rig.connected());
     let readers = [(); 40].map(|()| rig.connected());
@@ -622,7 +622,7 @@ fn short_multi_reads_do_not_hold_up_the_writes_behind_them() {
 }
 
 #[test]
-fn reads_behind_a_write_count_the_identities_that_they_check() {
+fn queued_reads_are_charged_for_identity_checks() {
     let rig = Rig::new();
     let peer = rig.connected();
     let acl = ("/", vec![(31, "digest", "other:hash")], -1);

@@ -49,7 +49,7 @@ fn the_examples_of_the_rfc() {
 
 /// This client's response to the challenge in the RFC's example.
 #[test]
-fn a_client_answers_the_challenge_of_the_rfc() {
+fn client_responds_to_rfc_challenge() {
     let imap = Service {
         protocol: "imap",
         host: "elwood.innosoft.com",
@@ -78,7 +78,7 @@ fn a_client_answers_the_challenge_of_the_rfc() {
 
 /// The response in the RFC's example, verified by a server with the same name.
 #[test]
-fn a_server_believes_the_response_of_the_rfc() {
+fn server_accepts_rfc_response() {
     let imap = Service {
         protocol: "imap",
         host: "elwood.innosoft.com",
@@ -102,7 +102,7 @@ fn a_server_believes_the_response_of_the_rfc() {
 }
 
 #[test]
-fn the_challenge_has_the_form_of_javas() {
+fn challenge_matches_java_format() {
     let server = Server::new(Service::MEMBERS, "n".to_owned());
     assert_eq!(
         server.challenge(),
@@ -111,7 +111,7 @@ fn the_challenge_has_the_form_of_javas() {
 }
 
 #[test]
-fn what_was_not_offered_is_refused() {
+fn response_must_match_challenge() {
     let bob = accounts("bob", "secret");
     let me = login("bob", "secret");
     let response = |change: (&str, &str)| {
@@ -176,7 +176,7 @@ fn what_was_not_offered_is_refused() {
 }
 
 #[test]
-fn nobody_acts_as_somebody_else() {
+fn impersonation_is_rejected() {
     let as_whom = |authorization: Option<&str>| Verified {
         user: "bob".to_owned(),
         authorization: authorization.map(str::to_owned),
@@ -188,7 +188,7 @@ fn nobody_acts_as_somebody_else() {
 }
 
 #[test]
-fn a_client_does_not_take_any_answer() {
+fn client_rejects_bad_challenge_and_rspauth() {
     let me = login("bob", "secret");
     let server = Server::new(Service::MEMBERS, "n".to_owned());
     let client = || Client::new(Service::MEMBERS, &me, "c".to_owned());
@@ -256,7 +256,7 @@ proptest! {
     }
 
     #[test]
-    fn any_token_is_answered(token in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn random_token_never_panics(token in prop::collection::vec(any::<u8>(), 0..200)) {
         let me = login("bob", "secret");
         let _ = Server::new(Service::CLIENTS, "n".to_owned()).verify(&token, &accounts("bob", "secret"));
         let _ = Client::new(Service::CLIENTS, &me, "c".to_owned()).respond(&token);

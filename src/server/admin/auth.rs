@@ -132,7 +132,7 @@ mod tests {
     use crate::net::http::head;
 
     #[test]
-    fn nobody_gives_himself_an_address() {
+    fn client_cannot_spoof_its_address() {
         let of = |lines: &str| {
             let text = format!("GET / HTTP/1.0\r\n{lines}\r\n");
             let (head, _) = head::parse(text.as_bytes())
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_turned_away_as_a_client_is_here_too() {
+    fn enforced_auth_schemes_apply_to_http() {
         let providers = Providers::new(Default::default()).expect("they are valid");
         let ids = |all: &[&str]| -> Vec<Id> { all.iter().map(|s| Id::new(*s, "a")).collect() };
         let (nobody, address, bob) = (ids(&[]), ids(&["ip"]), ids(&["digest"]));

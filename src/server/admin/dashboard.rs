@@ -528,7 +528,7 @@ mod tests {
     use crate::tree::{Kind, NewNode};
 
     #[tokio::test]
-    async fn every_view_waits_for_its_turn() {
+    async fn every_view_waits_for_a_permit() {
         let dir = tempfile::tempdir().expect("there is room");
         let (config, status, _backup) = parts(dir.path());
         let dashboard = Dashboard::new(status, &config);
@@ -554,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_long_acl_only_the_beginning_is_shown() {
+    fn long_acl_is_truncated() {
         let entry = |bytes| AclEntry::new(perm::READ, "digest", "x".repeat(bytes).as_str());
         let counts = |acl: &[AclEntry]| {
             let (shown, left_out) = split_acl(acl);
@@ -566,7 +566,7 @@ mod tests {
     }
 
     #[test]
-    fn names_below_a_node_are_for_who_may_list_it() {
+    fn path_is_visible_only_if_ancestors_are_readable() {
         let acl = vec![AclEntry::new(perm::READ, "digest", "bob:x")];
         let tree = tree(&[("/a", acl), ("/a/open", vec![AclEntry::world(perm::ALL)])]);
         let providers = Providers::new(AuthSettings::default()).expect("they are valid");
@@ -589,7 +589,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_below_many_long_access_lists_is_for_the_super_user() {
+    fn path_below_many_long_acls_needs_the_super_user() {
         let entry = |n| AclEntry::new(perm::READ, "digest", format!("user{n}:x"));
         let acl: Vec<_> = (0..1000).map(entry).collect();
         let paths: Vec<_> = (1..=6).map(|depth| "/a".repeat(depth)).collect();
@@ -603,7 +603,7 @@ mod tests {
     }
 
     #[test]
-    fn long_text_is_text() {
+    fn truncated_utf8_is_still_shown_as_text() {
         let text = "é".repeat(DATA_BYTES_MAX);
         for from in [0, 1] {
             let text = format!("{}{text}", &"x"[from..]);
@@ -615,7 +615,7 @@ mod tests {
     }
 
     #[test]
-    fn long_paths_are_cut() {
+    fn long_paths_are_truncated() {
         assert_eq!(cut("/a".to_owned()), "/a");
         let cut = cut(format!("/{}", "é".repeat(PATH_BYTES_MAX)));
         assert!(cut.len() < PATH_BYTES_MAX + 4 && cut.ends_with("é…"));

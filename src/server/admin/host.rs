@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_a_page_can_have_is_not_ours_unless_we_know_it() {
+    fn public_host_names_are_rejected_unless_known() {
         let hosts = Hosts(vec!["zk1.example.com".to_owned()]);
         for ours in [
             "",

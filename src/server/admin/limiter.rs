@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_in_an_interval() {
+    fn allows_one_call_per_interval() {
         let limiter = Limiter::new(Duration::from_secs(10));
         let at = |seconds| limiter.allow_at(begin() + Duration::from_secs(seconds));
         assert!(at(1));

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn long_ones_that_nobody_takes_are_few() {
+    async fn unsent_large_lists_are_limited() {
         let lists = Lists::default();
         let mut untaken = Vec::new();
         for _ in 0..=UNTAKEN_MAX {
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_is_made_at_a_time_and_few_wait() {
+    async fn lists_are_built_one_at_a_time_with_a_bounded_queue() {
         let lists = Lists::default();
         let turn = lists.turn.lock().await;
         let mut waiting = Vec::new();

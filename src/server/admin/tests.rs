@@ -35,7 +35,7 @@ pub(super) fn parts(dir: &std::path::Path) -> (Config, Arc<Status>, Backup) {
 }
 
 #[tokio::test]
-async fn commands_take_turns_and_a_disk_that_hangs_holds_up_only_its_own() {
+async fn commands_wait_for_permits_and_a_hung_disk_blocks_only_directory_commands() {
     let dir = tempfile::tempdir().unwrap();
     let (config, status, backup) = parts(dir.path());
     let port = AdminServer::open(&config, None, status.clone(), backup);

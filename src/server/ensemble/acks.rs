@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn one_in_so_many_is_measured_whoever_comes_last() {
+    fn every_nth_proposal_is_sampled_for_each_member() {
         let (metrics, mut acks) = rig(10);
         acks.acked(LinkId(7), z(0), || 0);
         // 0x1_0000_0000 is 4294967296. As in Java, the sampled zxids are those that end in a zero in decimal.
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_proposed_before_a_learner_came_is_not_measured_of_it() {
+    fn proposals_before_a_learner_joined_are_not_measured() {
         let (metrics, mut acks) = rig(1);
         acks.proposed(&proposals(1..=5));
         acks.acked(LinkId(7), z(4), || panic!("it has not come so far"));
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_without_end_or_measured_when_it_is_switched_off() {
+    fn samples_are_bounded_and_can_be_disabled() {
         let (_, mut acks) = rig(1);
         for first in (0..5).map(|hundreds| hundreds * 1000 + 1) {
             acks.proposed(&proposals(first..=first + 999));

@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn proposals_and_commits_are_measured_from_when_they_were_made() {
+    fn proposal_and_commit_latency_start_at_creation() {
         let (mut heard, metrics) = (Heard::default(), Metrics::default());
         let sums = |metrics: &Metrics| {
             let (proposed, committed) = (
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_differ_are_told_once_a_minute() {
+    fn clock_skew_is_reported_once_a_minute() {
         let metrics = Metrics::default();
         let proposal = [with_txn(PacketKind::PROPOSAL, 5)];
         // Every proposal is created at time 3. `first` is the first arrival time, `told` the expected skew.
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_for_a_learner_is_told_under_its_number() {
+    fn learner_queue_metrics_are_keyed_by_server_id() {
         let metrics = Metrics::default();
         let waits = ForLearner::new(ServerId(3), &metrics);
         waits.sent(1, Duration::ZERO);

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_works_for_others_for_ever() {
+    fn combining_is_time_limited() {
         let (work, left, done) = (InOrder::default(), Cell::new(0), RefCell::new(Vec::new()));
         let leave_one = |queue: &mut VecDeque<i32>| {
             left.set(left.get() + 1);

@@ -747,7 +747,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn of_acknowledgements_in_a_row_the_last_one_is_kept() {
+    fn consecutive_acks_are_coalesced() {
         let new_leader = Zxid::new(crate::ids::Epoch(2), 0).0;
         let packet = |(kind, zxid)| QuorumPacket::new(kind, zxid);
         let came = [
@@ -764,7 +764,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_a_leader_proposes_is_a_transaction_of_that_zxid() {
+    fn proposal_must_hold_a_valid_transaction_with_its_zxid() {
         let good = txn(ZXID);
         let cases = [
             (&good[..], ""),

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_gets_a_turn() {
+    fn each_attempt_starts_with_the_next_voter() {
         let mut masters = Masters::default();
         // With this `chance` the shuffled order is always 2, 3, 1.
         masters.next(&ids(&[1, 2, 3]), |_| 0);

@@ -335,7 +335,7 @@ mod tests {
     use crate::config::SystemProperties;
 
     #[test]
-    fn an_empty_directory_has_lost_nothing_where_somebody_says_so() {
+    fn empty_directory_counts_as_data_loss_unless_declared_new() {
         let dir = tempfile::tempdir().unwrap();
         let empty = LogShape::read(Zxid(0), []).unwrap();
         let lost = |autocreate, shape: &LogShape| {
@@ -360,7 +360,7 @@ mod tests {
 
     /// The server was killed after the leader's snapshot, but before the end of the transactions that follow.
     #[test]
-    fn half_of_what_a_leader_sent_is_no_vote_at_the_next_start_either() {
+    fn incomplete_sync_prevents_voting_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let snapshot = LogShape::read(Zxid::new(Epoch(1), 7), []).unwrap();
         let open = || Epochs::open(dir.path()).unwrap();
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_ran_alone_has_its_data() {
+    fn formerly_standalone_server_has_lost_no_data() {
         let dir = tempfile::tempdir().unwrap();
         let used = LogShape::read(Zxid(0), [(Zxid::new(Epoch(1), 1), Zxid::new(Epoch(1), 2))]);
         let used = used.unwrap();
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_operator_sets_for_leaders_reaches_them() {
+    fn leader_settings_reach_the_peer_config() {
         let limits = |config: &PeerConfig| {
             let syncs = (config.snapshot_syncs_max, config.diff_syncs_max);
             (config.always_snapshot, syncs, config.epoch_wait_ms_max)

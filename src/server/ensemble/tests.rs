@@ -256,7 +256,7 @@ fn last(log: &LogHandle) -> Zxid {
 /// If the leader sent faster than the disk writes, the member would never finish stopping. So the member first stops
 /// accepting packets.
 #[tokio::test]
-async fn a_member_that_is_told_to_stop_takes_nothing_more() {
+async fn stopping_member_accepts_no_new_proposals() {
     let mut follower = Follower::serving().await;
     follower.say(&[proposal(1)]).await;
     follower.acknowledges(1).await;
@@ -279,7 +279,7 @@ async fn a_member_that_is_told_to_stop_takes_nothing_more() {
 }
 
 #[tokio::test]
-async fn a_follower_measures_what_its_leader_says() {
+async fn follower_records_metrics_for_leader_packets() {
     let mut follower = Follower::serving().await;
     while follower.member.pipeline.role() != Role::Learning {
         tokio::task::yield_now().await;
@@ -314,7 +314,7 @@ async fn a_follower_measures_what_its_leader_says() {
 
 /// Pings can be late because they queue behind everything else that the leader sends.
 #[tokio::test]
-async fn a_leader_whose_pings_are_late_is_told_who_is_alive() {
+async fn follower_sends_touches_when_pings_are_late() {
     let mut follower = Follower::serving().await;
     let pipeline = follower.member.pipeline.clone();
     while pipeline.role() != Role::Learning {
@@ -346,7 +346,7 @@ async fn a_leader_whose_pings_are_late_is_told_who_is_alive() {
 
 /// Every proposal that the member accepted is on disk at exit.
 #[tokio::test]
-async fn a_member_that_is_told_to_stop_finishes_what_it_took() {
+async fn stopping_member_logs_accepted_proposals() {
     let follower = Follower::serving().await;
     let links: Vec<LinkId> = follower.member.links.lock().keys().copied().collect();
     let taken = links.iter().map(|link| Input::Packet(*link, proposal(1)));
@@ -359,7 +359,7 @@ async fn a_member_that_is_told_to_stop_finishes_what_it_took() {
 
 /// The leader is the only voter, and so stays leader through any other change.
 #[tokio::test]
-async fn a_leader_listens_where_the_configuration_in_force_says() {
+async fn leader_moves_its_quorum_port_on_reconfig() {
     let dir = tempfile::tempdir().unwrap();
     let host = own_host();
     let line = |quorum_port: u16| format!("server.1={host}:{quorum_port}:9889:participant;2181");
@@ -438,7 +438,7 @@ async fn a_leader_proposes_an_empty_transaction_when_its_peer_asks() {
 
 /// A stopping leader no longer receives session touches, but the followers would still commit the expirations.
 #[tokio::test]
-async fn a_leader_that_stops_ends_no_session() {
+async fn stopping_leader_expires_no_sessions() {
     let dir = tempfile::tempdir().unwrap();
     let (member, disk) = only_voter(dir.path()).await;
     let pipeline = &member.pipeline;
@@ -455,7 +455,7 @@ async fn a_leader_that_stops_ends_no_session() {
 }
 
 #[tokio::test]
-async fn a_leader_that_stops_ends_links_that_come_later() {
+async fn stopping_leader_closes_new_links() {
     let dir = tempfile::tempdir().unwrap();
     let (member, disk) = only_voter(dir.path()).await;
     let config = member.core.lock().peer.committed_config().clone();
@@ -651,7 +651,7 @@ async fn any_leader_ends_the_sessions_of_a_backup() {
 /// A role ends only after all transactions are applied, and a snapshot could overtake that. A client that read from the
 /// new tree would see the new zxid, and never get events for the watched changes.
 #[tokio::test]
-async fn a_member_joins_a_leader_when_the_clients_of_its_last_role_are_gone() {
+async fn member_joins_a_leader_only_after_its_previous_role_ends() {
     let follower = Follower::serving().await;
     let member = follower.member;
     let (begin, began) = std::sync::mpsc::channel();
@@ -698,7 +698,7 @@ async fn a_member_joins_a_leader_when_the_clients_of_its_last_role_are_gone() {
 
 /// A fuzzy snapshot may contain half of a multi until the following transactions are applied.
 #[tokio::test]
-async fn a_snapshot_alone_is_not_served_read_only() {
+async fn fuzzy_snapshot_is_not_served_read_only() {
     for (is_completed, role) in [(false, Role::Idle), (true, Role::ReadOnly)] {
         let mut follower = Follower::connected("participant", "").await;
         let member = follower.member.clone();
@@ -736,7 +736,7 @@ async fn a_snapshot_alone_is_not_served_read_only() {
 
 /// The data is older than the dynamic configuration files, for example after restoring a volume snapshot.
 #[tokio::test]
-async fn an_epoch_that_counts_as_accepted_is_in_its_file() {
+async fn accepted_epoch_from_config_version_is_persisted() {
     let dir = tempfile::tempdir().unwrap();
     let members = dir.path().join("zoo.cfg.dynamic.200000005");
     let line = format!("server.1={}:9888:9889:participant;2181", own_host());

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_clients_connect() {
+    fn client_string_lists_client_addresses() {
         let config = "server.1=a:1:2:participant;0.0.0.0:2181\nserver.2=b:1:2:participant;2182\nversion=100000000";
         assert_eq!(client_string(config), "100000000 0.0.0.0:2181,0.0.0.0:2182");
         assert_eq!(client_string("version=0"), "0 ");

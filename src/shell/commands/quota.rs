@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_as_the_original_writes_them() {
+    fn stats_track_format_matches_java() {
         let mut track = Track::default();
         assert_eq!(track.to_string(), "count=-1,bytes=-1");
         for (_, name, _) in OPTIONS {

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_needs_two_quorums_and_everything_else_one() {
+    fn only_a_reconfig_needs_two_quorums() {
         let mut configs = Configs::new(config("server.1=a:1:2 server.2=b:1:2 server.3=c:1:2"));
         let next = config("server.3=c:1:2 server.4=d:1:2 server.5=e:1:2 version=5");
         configs.configured(0, &next).unwrap();
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_a_change_needs_the_old_members_until_its_commit_is_known() {
+    fn txn_after_reconfig_needs_old_quorum_until_commit_is_known() {
         let mut configs = Configs::new(config("server.1=a:1:2 server.2=b:1:2 server.3=c:1:2"));
         let next = config("server.3=c:1:2 server.4=d:1:2 server.5=e:1:2 version=5");
         configs.configured(0, &next).unwrap();

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_side_by_side_may_come_in_any_order() {
+    fn concurrent_operations_may_take_effect_in_any_order() {
         let history = [
             op(CREATE, 0, Some((10, Answer::Done))),
             op(set(2), 20, Some((50, Answer::Done))),
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_read_has_no_explanation() {
+    fn stale_read_is_not_linearizable() {
         let history = [
             op(CREATE, 0, Some((10, Answer::Done))),
             op(set(2), 20, Some((30, Answer::Done))),
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_was_acknowledged_and_lost_has_no_explanation() {
+    fn lost_acknowledged_write_is_not_linearizable() {
         let history = [
             op(CREATE, 0, Some((10, Answer::Done))),
             op(set(2), 20, Some((30, Answer::Done))),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_an_answer_happened_late_or_never() {
+    fn unanswered_write_takes_effect_late_or_never() {
         let mut history = vec![
             op(CREATE, 0, Some((10, Answer::Done))),
             op(set(2), 20, None),
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_of_two_that_expect_the_same_version_succeeds() {
+    fn only_one_compare_and_set_of_a_version_succeeds() {
         let cas = |value| Call::Set { value, expected: 0 };
         let history = [
             op(CREATE, 0, Some((10, Answer::Done))),

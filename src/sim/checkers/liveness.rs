@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_late_is_a_violation() {
+    fn waiting_is_a_violation_only_after_the_limit() {
         let waiting = || Some("no leader".to_owned());
         assert!(in_time(waiting(), 1000, 2000, 1000).is_ok());
         assert!(in_time(waiting(), 1000, 2001, 1000).is_err());

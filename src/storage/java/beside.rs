@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_file_and_a_log_that_grows_are_seen() {
+    fn new_file_and_grown_log_are_detected() {
         let dir = directory();
         let (log, snapshot) = ("version-2/log.1", "version-2/snapshot.9");
         fs::write(dir.path().join(log), b"12345").unwrap();
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn who_writes_to_a_log_is_found() {
+    fn process_writing_to_log_is_found() {
         let dir = directory();
         let path = dir.path().join("version-2/log.1");
         fs::write(&path, b"1").unwrap();

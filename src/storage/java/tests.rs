@@ -75,7 +75,7 @@ fn log_of(numbers: std::ops::RangeInclusive<i64>, tail: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_log_of_java_gives_the_tree_of_its_snapshot() {
+fn replaying_java_log_matches_java_snapshot() {
     let dir = directory(&[
         ("log.500000001", &golden("log ")),
         ("snapshot.500000017", &golden("snapshot ")),
@@ -106,7 +106,7 @@ fn a_log_of_java_gives_the_tree_of_its_snapshot() {
 }
 
 #[test]
-fn what_is_written_is_what_java_writes() {
+fn written_files_match_java_format() {
     assert_eq!(log_of(1..=23, b""), golden("log "));
     let source = directory(&[("snapshot.500000017", &golden("snapshot "))]);
     let tree = || Tree::bare(true);
@@ -126,7 +126,7 @@ fn what_is_written_is_what_java_writes() {
 }
 
 #[test]
-fn logs_follow_one_another() {
+fn consecutive_logs_are_read_in_order() {
     let (a, b, c) = (
         log_of(1..=9, &[0; 99]),
         log_of(10..=10, b""),
@@ -169,7 +169,7 @@ fn write_log(dir: &Path, zxids: &[i64]) {
 
 /// A standalone server does not start a new epoch when its zxid counter overflows.
 #[test]
-fn a_log_goes_on_beyond_32_bits() {
+fn log_continues_past_counter_overflow() {
     let dir = tempfile::tempdir().unwrap();
     let all: Vec<i64> = (0xffff_fffe..0x1_0000_0003).collect();
     write_log(dir.path(), &all);
@@ -204,7 +204,7 @@ fn a_log_from_the_beginning_needs_no_snapshot() {
 
 /// The log of an ensemble that started as a standalone server lacks the standalone server's data.
 #[test]
-fn a_log_is_not_whole_beside_snapshots_that_cannot_be_read() {
+fn ensemble_log_with_unreadable_snapshot_is_incomplete() {
     for (first, is_whole) in [(1, true), (0x1_0000_0001, false)] {
         let dir = tempfile::tempdir().unwrap();
         write_log(dir.path(), &[first, first + 1]);
@@ -240,7 +240,7 @@ fn the_end_of_the_last_log_is_known() {
 
 /// As after a power failure, when parts of the last writes reached the disk in arbitrary order.
 #[test]
-fn what_a_server_left_half_written_is_nobody_who_goes_on() {
+fn torn_tail_is_not_mistaken_for_new_writes() {
     let whole = golden("log ");
     let (sum, len, nothing) = ([0, 0, 0, 0, 9, 9, 9, 9], [0, 0, 0, 80], [0; 99]);
     for tail in [
@@ -266,7 +266,7 @@ fn what_a_server_left_half_written_is_nobody_who_goes_on() {
 }
 
 #[test]
-fn missing_transactions_are_seen() {
+fn missing_transactions_are_detected() {
     let whole = golden("log ");
     let torn = log_of(1..=9, &[0, 0, 0, 0, 9, 9, 9, 9, 0, 0, 0, 80, 1, 2, 3]);
     for (first, what) in [(&log_of(1..=8, b""), "gap"), (&torn, "torn")] {
@@ -308,7 +308,7 @@ fn missing_transactions_are_seen() {
 }
 
 #[test]
-fn the_newest_whole_snapshot_counts() {
+fn newest_complete_snapshot_is_used() {
     let good = golden("snapshot ");
     let dir = directory(&[
         ("snapshot.500000017", &good),
@@ -332,7 +332,7 @@ fn the_newest_whole_snapshot_counts() {
 }
 
 #[test]
-fn a_log_in_the_wrong_directory_is_not_passed_over() {
+fn log_in_wrong_directory_is_an_error() {
     let (snapshot, log) = (golden("snapshot "), golden("log "));
     let both = directory(&[("snapshot.500000010", &snapshot), ("log.500000001", &log)]);
     let elsewhere = directory(&[]);

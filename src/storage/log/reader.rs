@@ -171,7 +171,7 @@ mod tests {
 
     /// New logs have no gaps, but logs written by earlier versions may.
     #[test]
-    fn runs_leave_out_what_is_before_a_hole() {
+    fn runs_omit_everything_before_a_gap() {
         let epoch = 1 << 32;
         let mut found = Runs::default();
         for (next, base, runs) in [

@@ -109,7 +109,7 @@ fn files_and_streams_of_java_are_read() {
 }
 
 #[test]
-fn any_pieces_give_the_same() {
+fn result_is_independent_of_chunk_size() {
     for (file, kind) in [(true, "snapshot"), (false, "packet")] {
         let bytes = golden_bytes(kind);
         let whole = content(&read(file, &bytes, usize::MAX).unwrap().tree);
@@ -121,7 +121,7 @@ fn any_pieces_give_the_same() {
 }
 
 #[test]
-fn what_follows_a_stream_is_left_alone() {
+fn bytes_after_stream_are_not_consumed() {
     let mut bytes = golden_bytes("packet");
     let len = bytes.len();
     bytes.extend_from_slice(b"the next packet");
@@ -138,7 +138,7 @@ fn what_follows_a_stream_is_left_alone() {
 }
 
 #[test]
-fn what_is_written_is_read_back_and_written_again() {
+fn snapshot_round_trips() {
     let tree = read(true, &golden_bytes("snapshot"), 1000).unwrap().tree;
     for piece in [1, 50, 1 << 20] {
         let file = write(SnapshotWriter::file(&tree), &tree, piece);
@@ -207,7 +207,7 @@ fn the_state_on_disk_becomes_a_file_of_the_same_tree() {
 
 /// Transactions already included in a fuzzy snapshot are replayed. Their digests do not match the tree yet.
 #[test]
-fn a_fuzzy_tree_is_compared_when_it_is_exact() {
+fn fuzzy_tree_checks_digests_once_consistent() {
     let txns = || crate::storage::java::golden_txns();
     let mut late = Tree::new(true);
     let mut early = Tree::new(true);
@@ -232,7 +232,7 @@ fn a_fuzzy_tree_is_compared_when_it_is_exact() {
 
 /// Earlier digests would look like corruption when servers are compared.
 #[test]
-fn a_fuzzy_tree_remembers_digests_once_it_is_exact() {
+fn fuzzy_tree_records_digests_once_consistent() {
     let mut tree = Tree::new(true);
     tree.shows(0x180);
     for zxid in [0x80, 0x100, 0x180, 0x200] {
@@ -245,7 +245,7 @@ fn a_fuzzy_tree_remembers_digests_once_it_is_exact() {
 /// Found by the fault simulation, seed 478065564: a node was still a child when its parent was sent, but was deleted
 /// before it was sent itself.
 #[test]
-fn a_tree_that_lacks_what_was_deleted_meanwhile_is_compared_once_it_is_right() {
+fn digest_checks_start_after_first_match() {
     let mut tree = Tree::new(true);
     tree.shows(0x100);
     tree.was_sent();
@@ -288,7 +288,7 @@ fn sent_and_wrong() -> (Tree, Option<TxnDigest>) {
 
 /// The snapshot's nodes may be several epochs old, and any number of transactions may commit during the transfer.
 #[test]
-fn the_time_to_settle_counts_from_when_a_member_serves() {
+fn digest_grace_period_starts_when_member_serves() {
     let (mut tree, wrong) = sent_and_wrong();
     for zxid in [0x5_0000_0018, 0x5_0010_0000, 0x6_0000_0001, 0x6_0010_0000] {
         tree.finish_txn(Zxid(zxid), wrong);
@@ -302,7 +302,7 @@ fn the_time_to_settle_counts_from_when_a_member_serves() {
 }
 
 #[test]
-fn the_time_to_settle_counts_from_the_end_of_a_file() {
+fn digest_grace_period_starts_at_end_of_file() {
     let mut tree = read(true, &golden_bytes("snapshot"), 64).unwrap().tree;
     let wrong = sent_and_wrong().1;
     for (later, mismatches) in [(0xffff, 0), (0x1_0000, 1)] {
@@ -319,7 +319,7 @@ fn a_transaction_without_a_digest_does_not_settle_a_tree() {
 }
 
 #[test]
-fn the_last_parts_of_a_file_may_be_missing() {
+fn trailer_sections_are_optional() {
     let bytes = golden_bytes("snapshot");
     let (seal, digest, zxid) = (8 + 4 + 1, 8 + 4 + 8, 8);
     let last = seal + zxid;
@@ -341,7 +341,7 @@ fn the_last_parts_of_a_file_may_be_missing() {
 }
 
 #[test]
-fn every_cut_and_every_flipped_bit_of_a_file_is_seen() {
+fn truncation_and_bit_flips_are_detected() {
     let bytes = golden_bytes("snapshot");
     let (seal, digest, zxid) = (13, 20, 8);
     let good = [0, seal + zxid, seal + zxid + seal + digest];
@@ -362,7 +362,7 @@ fn every_cut_and_every_flipped_bit_of_a_file_is_seen() {
 }
 
 #[test]
-fn errors_name_the_place() {
+fn errors_report_the_offset() {
     let error = read(true, b"PK\x03\x04 and so on, no snapshot", 5)
         .err()
         .unwrap();
@@ -406,7 +406,7 @@ fn errors_name_the_place() {
 }
 
 #[test]
-fn strangers_counts_reserve_nothing() {
+fn untrusted_counts_do_not_preallocate() {
     for bytes in [
         &[0x7f, 0xff, 0xff, 0xff][..],
         &[0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff],
@@ -453,7 +453,7 @@ proptest! {
     /// Writes continue between chunks. A node that existed throughout appears once, after its parent, with its own ACL
     /// or the deny-all ACL. A node created after the start does not appear.
     #[test]
-    fn snapshots_are_taken_beside_writes(
+    fn snapshot_tolerates_concurrent_writes(
         before in proptest::collection::vec((0..60usize, 1..31), 1..80),
         during in proptest::collection::vec((0..3u8, 0..60usize, 1..31), 0..60),
         piece in 1..300usize,
@@ -526,7 +526,7 @@ proptest! {
     /// transactions after the snapshot's zxid must restore the exact tree: data, ACLs, counters, and the zxids that
     /// watches use to detect missed events.
     #[test]
-    fn the_transactions_behind_a_snapshot_mend_it(
+    fn replay_makes_fuzzy_snapshot_consistent(
         before in proptest::collection::vec(any::<(u8, u8)>(), 0..60),
         during in proptest::collection::vec(any::<(u8, u8)>(), 0..80),
         pace in 1..8usize,

@@ -101,7 +101,7 @@ fn a_tail_torn_below_the_mark_is_damage() {
 }
 
 #[test]
-fn a_flipped_bit_anywhere_in_the_wal_is_seen() {
+fn bit_flip_anywhere_in_wal_is_detected() {
     let image = image_of(20);
     let file = wal(image.path());
     let end = find(&file, 20) + txn(20, "/n20", Some(&[0; 100])).len();
@@ -117,7 +117,7 @@ fn a_flipped_bit_anywhere_in_the_wal_is_seen() {
 }
 
 #[test]
-fn a_missing_wal_is_seen() {
+fn missing_wal_is_detected() {
     let image = image_of(20);
     fs::remove_file(wal(image.path())).unwrap();
     let error = refusal(image.path());
@@ -125,7 +125,7 @@ fn a_missing_wal_is_seen() {
 }
 
 #[test]
-fn a_missing_or_damaged_mark_is_seen() {
+fn missing_or_corrupt_ack_mark_is_detected() {
     let image = image_of(3);
     let mark = image.path().join("ferrokeeper/log/ack-mark");
     flip(&mark, 9);
@@ -165,7 +165,7 @@ fn noise(seed: i64) -> Vec<u8> {
 }
 
 #[test]
-fn a_damaged_block_of_the_state_is_never_a_smaller_tree() {
+fn corrupt_state_block_never_yields_partial_tree() {
     let image = tables();
     let table = files(&state_db(image.path()), ".sst").remove(0);
     let name = table.file_name().unwrap();
@@ -193,7 +193,7 @@ fn a_damaged_block_of_the_state_is_never_a_smaller_tree() {
 }
 
 #[test]
-fn a_missing_or_short_table_is_seen() {
+fn missing_or_truncated_table_is_detected() {
     for dir in [state_db, log_db] {
         let image = tables();
         let table = files(&dir(image.path()), ".sst").pop().unwrap();
@@ -208,7 +208,7 @@ fn a_missing_or_short_table_is_seen() {
 }
 
 #[test]
-fn a_damaged_manifest_or_current_is_seen() {
+fn corrupt_manifest_or_missing_current_is_detected() {
     for dir in [state_db, log_db] {
         let image = tables();
         let manifest = files(&dir(image.path()), "MANIFEST").remove(0);
@@ -255,7 +255,7 @@ fn a_damaged_manifest_or_current_is_seen() {
 }
 
 #[test]
-fn a_lost_log_is_seen() {
+fn lost_log_is_detected() {
     let image = tables();
     fs::remove_dir_all(log_db(image.path())).unwrap();
     let error = refusal(image.path());
@@ -269,7 +269,7 @@ fn a_lost_log_is_seen() {
 }
 
 #[test]
-fn an_old_backup_of_one_half_is_seen() {
+fn old_log_with_newer_state_is_detected() {
     let image = tables();
     let older = crash_image(image.path());
     let (mut storage, _) = open_at(image.path()).unwrap();
@@ -314,7 +314,7 @@ fn every_file() -> tempfile::TempDir {
 }
 
 #[test]
-fn whatever_file_is_damaged_all_is_there_or_nothing_is_served() {
+fn any_corrupt_file_yields_full_tree_or_error() {
     let image = every_file();
     let whole = open_at(crash_image(image.path()).path()).unwrap().1.twin;
     assert_eq!(whole.nodes.len(), 995);
@@ -361,7 +361,7 @@ fn whatever_file_is_damaged_all_is_there_or_nothing_is_served() {
 
 /// The ack mark does not detect this, because the end of the log is intact.
 #[test]
-fn a_hole_in_the_middle_of_the_log_is_seen() {
+fn gap_in_middle_of_log_is_detected() {
     for (lost, replay) in [(1, Replay::All), (3, Replay::All), (3, Replay::None)] {
         let image = image_of(5);
         open_at(image.path()).unwrap().0.log.handle().lose(lost);
@@ -377,7 +377,7 @@ fn a_hole_in_the_middle_of_the_log_is_seen() {
 /// RocksDB silently skips a WAL block that starts with zeros. Zxids jump between epochs, so they alone do not reveal
 /// the gap.
 #[test]
-fn a_hole_that_ends_with_an_epoch_is_seen_or_mended() {
+fn gap_at_epoch_boundary_is_detected_or_filled() {
     let zxids = [(1, 1), (1, 2), (1, 3), (2, 1), (4, 1), (4, 2), (5, 1)];
     let zxids = zxids.map(|(epoch, counter): (i64, i64)| epoch << 32 | counter);
     let dir = tempfile::tempdir().unwrap();
@@ -402,7 +402,7 @@ fn a_hole_that_ends_with_an_epoch_is_seen_or_mended() {
 }
 
 #[test]
-fn a_new_epoch_repeats_nothing_that_is_cut_off_or_in_a_table_or_long() {
+fn new_epoch_does_not_repeat_truncated_flushed_or_large_groups() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     let (log, [second, third, fourth]) = (&mut storage.log, [2, 3, 4].map(|e| e << 32 | 1));

@@ -23,7 +23,7 @@ fn tree(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_second_opener_is_refused_and_told_who_has_it() {
+fn second_open_is_refused_with_holder_pid() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, _) = open_at(dir.path()).unwrap();
     let error = refusal(dir.path());
@@ -42,7 +42,7 @@ fn a_second_opener_is_refused_and_told_who_has_it() {
 }
 
 #[test]
-fn a_lock_file_left_behind_is_no_lock() {
+fn stale_lock_file_does_not_block() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("LOCK"), "4711\n").unwrap();
     DirectoryLock::take(dir.path()).unwrap();
@@ -67,7 +67,7 @@ fn a_java_directory_is_refused_and_not_changed() {
 
 /// The import created the directories, but had no space for one of the two FORMAT files.
 #[test]
-fn an_import_that_failed_at_once_lets_no_empty_server_start() {
+fn early_import_failure_prevents_empty_start() {
     for store in ["log", "state"] {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("version-2")).unwrap();
@@ -87,7 +87,7 @@ fn an_import_that_failed_at_once_lets_no_empty_server_start() {
 }
 
 #[test]
-fn a_store_beside_which_java_went_on_is_not_started_from() {
+fn startup_is_refused_after_later_java_writes() {
     let (dir, log_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let files = |dir: &Path| dir.join("version-2");
     for dir in [&dir, &log_dir] {
@@ -127,7 +127,7 @@ fn a_store_beside_which_java_went_on_is_not_started_from() {
 }
 
 #[test]
-fn who_reads_where_no_server_was_yet_is_told_so() {
+fn view_of_empty_directory_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let error = View::open(&config(dir.path())).map(drop).unwrap_err();
     assert!(matches!(error, StorageError::Foreign { .. }), "{error}");
@@ -201,7 +201,7 @@ fn a_directory_of_something_else_is_refused_and_not_changed() {
 }
 
 #[test]
-fn a_first_start_that_was_cut_short_is_started_again() {
+fn interrupted_first_startup_is_recovered() {
     // The files that may exist, in the order in which they are written.
     let steps: [&[&str]; 4] = [
         &[],
@@ -276,7 +276,7 @@ fn a_log_moved_to_a_directory_of_its_own_is_found_there() {
 }
 
 #[test]
-fn directories_that_were_mixed_up_are_no_new_server() {
+fn swapped_directories_are_refused() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let right = StorageConfig {
         data_log_dir: two.path().to_owned(),
@@ -307,7 +307,7 @@ fn directories_that_were_mixed_up_are_no_new_server() {
 }
 
 #[test]
-fn without_autocreate_a_missing_directory_is_an_error_in_javas_words() {
+fn missing_directory_without_autocreate_gives_java_error() {
     let dir = tempfile::tempdir().unwrap();
     let config = StorageConfig {
         autocreate: false,
@@ -330,7 +330,7 @@ fn without_autocreate_a_missing_directory_is_an_error_in_javas_words() {
 }
 
 #[test]
-fn directories_that_cannot_be_made_or_written_say_so() {
+fn uncreatable_or_unwritable_directory_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     fs::write(&file, "").unwrap();
@@ -363,7 +363,7 @@ fn directories_that_cannot_be_made_or_written_say_so() {
 
 /// Root may have created the files. Nothing is corrupt, so the error must not advise restoring a backup.
 #[test]
-fn files_that_the_user_may_not_read_are_not_damaged() {
+fn permission_error_is_not_reported_as_corruption() {
     let why = "Invalid argument: Found options incompatible with filesystem: IO error: While open a file for random read: \
                /d/CURRENT: Permission denied";
     for kind in [DirectoryKind::Log, DirectoryKind::State] {
@@ -378,7 +378,7 @@ fn files_that_the_user_may_not_read_are_not_damaged() {
 }
 
 #[test]
-fn the_ballast_comes_back_when_it_was_given_up() {
+fn deleted_ballast_is_recreated() {
     let dir = tempfile::tempdir().unwrap();
     drop(open_at(dir.path()).unwrap());
     let ballast = dir.path().join("ferrokeeper/log/ballast");

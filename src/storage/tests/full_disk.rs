@@ -104,7 +104,7 @@ fn a_write_that_fails_half_way_stops_the_log_and_loses_nothing() {
 }
 
 #[test]
-fn a_full_disk_stops_the_log_and_the_ballast_starts_it_again() {
+fn full_disk_stops_log_and_ballast_allows_restart() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(40);
         let (mut storage, _) = open_at(disk.dir.path()).unwrap();
@@ -136,7 +136,7 @@ fn a_full_disk_stops_the_log_and_the_ballast_starts_it_again() {
 
 /// An export, or a startup that finds no leader, must not let further log entries use up the ballast's space.
 #[test]
-fn a_log_is_known_to_be_outgrown_until_it_grows_or_a_snapshot_is_tried() {
+fn out_of_space_marker_persists_until_append_or_install() {
     let dir = tempfile::tempdir().unwrap();
     let open = || open_at(dir.path()).unwrap().0;
     let ways_on: [fn(&mut Storage); 2] = [
@@ -156,7 +156,7 @@ fn a_log_is_known_to_be_outgrown_until_it_grows_or_a_snapshot_is_tried() {
 
 /// An ensemble member restarts repeatedly while its leader has more transactions to send.
 #[test]
-fn who_cannot_refuse_what_comes_starts_again_as_often_as_it_likes() {
+fn member_on_full_disk_can_restart_repeatedly() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(40);
         let mut last = 0;
@@ -172,7 +172,7 @@ fn who_cannot_refuse_what_comes_starts_again_as_often_as_it_likes() {
 }
 
 #[test]
-fn the_log_is_purged_when_no_file_of_it_fits_any_more() {
+fn purge_works_with_less_than_one_log_file_free() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(40);
         let (mut storage, _) = open_at(disk.dir.path()).unwrap();
@@ -190,7 +190,7 @@ fn the_log_is_purged_when_no_file_of_it_fits_any_more() {
 }
 
 #[test]
-fn the_state_waits_for_space_and_the_log_has_the_rest() {
+fn checkpoint_without_space_is_retried_and_loses_nothing() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(12);
         let log_dir = tempfile::tempdir().unwrap();
@@ -298,7 +298,7 @@ fn a_tree_that_is_overwritten_does_not_fill_a_disk_of_five_times_its_size() {
 }
 
 #[test]
-fn a_tree_that_compresses_well_is_merged_although_it_is_larger_than_its_disk() {
+fn compressible_tree_larger_than_disk_is_compacted() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(30);
         let (mut storage, _) = open_at(disk.dir.path()).unwrap();
@@ -318,7 +318,7 @@ fn takes_writes(storage: &Storage) -> bool {
 }
 
 #[test]
-fn clients_that_have_filled_the_disk_get_back_what_they_delete() {
+fn deletes_reclaim_space_on_full_disk() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(40);
         fill_and_delete_half(open_at(disk.dir.path()).unwrap().0);
@@ -326,7 +326,7 @@ fn clients_that_have_filled_the_disk_get_back_what_they_delete() {
 }
 
 #[test]
-fn clients_that_have_filled_a_disk_with_the_state_alone_get_back_what_they_delete() {
+fn deletes_reclaim_space_on_full_separate_state_disk() {
     in_mount_namespace(|| {
         let (disk, log_disk) = (SmallDisk::mount(40), SmallDisk::mount(40));
         let config = StorageConfig {
@@ -355,7 +355,7 @@ fn fill_and_delete_half(mut storage: Storage) {
 }
 
 #[test]
-fn a_restart_does_not_give_the_space_of_a_merge_to_writes() {
+fn compaction_reserve_survives_restart() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(60);
         let (mut storage, _) = open_at(disk.dir.path()).unwrap();
@@ -370,7 +370,7 @@ fn a_restart_does_not_give_the_space_of_a_merge_to_writes() {
 }
 
 #[test]
-fn a_member_counts_the_log_from_before_its_start_as_still_to_be_written() {
+fn member_counts_unreplayed_log_as_not_checkpointed() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     for zxid in 1..=32 {
@@ -408,7 +408,7 @@ fn backups_fit(sizes: [u64; 2], expected: [bool; 2], fill: impl Fn(&mut Storage,
 }
 
 #[test]
-fn a_backup_does_not_get_the_space_of_a_merge() {
+fn backup_cannot_use_compaction_reserve() {
     let sizes = [8 * NODE_BYTES, 32 * NODE_BYTES];
     backups_fit(sizes, [true, false], |storage, disk| {
         checkpoint_of(storage, 0..32, false);
@@ -417,7 +417,7 @@ fn a_backup_does_not_get_the_space_of_a_merge() {
 }
 
 #[test]
-fn a_backup_does_not_get_the_space_of_a_checkpoint() {
+fn backup_cannot_use_checkpoint_reserve() {
     backups_fit([1 << 20, 5 << 20], [true, false], |storage, disk| {
         for zxid in 1..=64 {
             append(&mut storage.log, zxid..=zxid, 1 << 16);
@@ -429,7 +429,7 @@ fn a_backup_does_not_get_the_space_of_a_checkpoint() {
 }
 
 #[test]
-fn a_merge_that_barely_fits_does_not_wait_for_more_deletes() {
+fn compaction_that_barely_fits_runs_immediately() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(60);
         let (mut storage, _) = open_at(disk.dir.path()).unwrap();
@@ -464,7 +464,7 @@ fn deletes_leave_the_space_that_their_checkpoint_needs() {
 }
 
 #[test]
-fn a_checkpoint_does_not_take_the_space_of_a_merge_that_has_begun() {
+fn checkpoint_leaves_space_for_running_compaction() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(60);
         let (mut storage, _) = open_at(disk.dir.path()).unwrap();
@@ -484,7 +484,7 @@ fn a_checkpoint_does_not_take_the_space_of_a_merge_that_has_begun() {
 
 /// Another checkpoint may add a whole tree, after which no compaction would ever fit.
 #[test]
-fn a_merge_comes_before_a_checkpoint_if_only_one_of_them_fits() {
+fn compaction_precedes_checkpoint_if_only_one_fits() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(60);
         let (mut storage, _) = open_at(disk.dir.path()).unwrap();
@@ -504,7 +504,7 @@ fn a_merge_comes_before_a_checkpoint_if_only_one_of_them_fits() {
 
 /// Until the next checkpoint the tables still hold the deleted nodes, and a compaction would rewrite them.
 #[test]
-fn deleted_nodes_give_their_space_back_after_a_checkpoint() {
+fn space_of_deleted_nodes_is_reclaimed_after_checkpoint() {
     in_mount_namespace(|| {
         for is_restarted in [false, true] {
             let disk = SmallDisk::mount(40);
@@ -531,7 +531,7 @@ fn deleted_nodes_give_their_space_back_after_a_checkpoint() {
 }
 
 #[test]
-fn a_merge_that_had_no_space_does_not_stop_later_checkpoints() {
+fn out_of_space_compaction_does_not_stop_checkpoints() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(60);
         let (mut storage, _) = open_at(disk.dir.path()).unwrap();
@@ -547,7 +547,7 @@ fn a_merge_that_had_no_space_does_not_stop_later_checkpoints() {
 }
 
 #[test]
-fn a_merge_that_meets_damage_stops_checkpoints() {
+fn corruption_during_compaction_stops_checkpoints() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(40);
         let (mut storage, _) = open_at(disk.dir.path()).unwrap();
@@ -567,7 +567,7 @@ fn a_merge_that_meets_damage_stops_checkpoints() {
 }
 
 #[test]
-fn the_log_behind_a_snapshot_is_not_warmed_when_space_is_short() {
+fn log_is_not_warmed_after_install_on_low_space() {
     in_mount_namespace(|| {
         let disk = SmallDisk::mount(64);
         let config = StorageConfig::new(disk.dir.path());

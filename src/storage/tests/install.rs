@@ -98,7 +98,7 @@ fn installs_may_follow_one_another() {
 }
 
 #[test]
-fn an_install_that_is_given_up_leaves_nothing() {
+fn aborted_install_leaves_no_files() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=20, 10);
@@ -207,7 +207,7 @@ fn lost_stores_are_damage_after_an_install_too() {
 }
 
 #[test]
-fn stores_that_nobody_points_to_any_more_are_kept() {
+fn stores_are_kept_if_generation_file_is_wrong() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, zxid) = installed(dir.path());
     drop(storage);
@@ -228,7 +228,7 @@ fn stores_that_nobody_points_to_any_more_are_kept() {
 }
 
 #[test]
-fn a_member_of_an_ensemble_keeps_its_tail_as_log() {
+fn ensemble_member_does_not_replay_log_on_open() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=20, 10);

@@ -43,7 +43,7 @@ fn reading_begins_within_a_group() {
 }
 
 #[test]
-fn a_cut_within_a_group_holds_after_a_crash_and_the_log_goes_on() {
+fn truncate_within_group_survives_crash_and_allows_appends() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=5, 10);
@@ -62,7 +62,7 @@ fn a_cut_within_a_group_holds_after_a_crash_and_the_log_goes_on() {
 }
 
 #[test]
-fn a_cut_between_groups_and_down_to_nothing() {
+fn truncate_between_groups_and_to_empty() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=2, 10);
@@ -79,7 +79,7 @@ fn a_cut_between_groups_and_down_to_nothing() {
 }
 
 #[test]
-fn the_ack_mark_follows_to_the_disk_by_itself_and_at_the_end() {
+fn ack_mark_is_synced_periodically_and_on_drop() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     let handle = storage.log.handle();
@@ -117,7 +117,7 @@ fn a_failed_write_poisons_the_log() {
 
 #[test]
 #[should_panic(expected = "does not follow")]
-fn a_group_that_goes_back_is_a_broken_invariant() {
+fn append_of_older_zxid_panics() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=6, 10);
@@ -126,7 +126,7 @@ fn a_group_that_goes_back_is_a_broken_invariant() {
 
 #[test]
 #[should_panic(expected = "0x6 is below the state's 0x7")]
-fn cutting_off_what_the_state_holds_is_a_broken_invariant() {
+fn truncate_below_state_panics() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=9, 10);
@@ -143,7 +143,7 @@ fn size(dir: &Path) -> u64 {
 }
 
 #[test]
-fn the_age_of_what_was_logged_is_known() {
+fn last_before_finds_group_by_timestamp() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     let handle = storage.log.handle();
@@ -254,7 +254,7 @@ fn a_purge_that_keeps_more_than_the_last_one_does_not_lower_the_mark() {
 }
 
 #[test]
-fn of_a_log_that_is_too_large_the_newest_part_stays() {
+fn size_cap_retains_newest_entries() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     for zxid in 1..=4000 {
@@ -272,7 +272,7 @@ fn of_a_log_that_is_too_large_the_newest_part_stays() {
 }
 
 #[test]
-fn a_lost_state_is_made_again_from_a_log_that_was_never_purged() {
+fn lost_state_is_rebuilt_from_unpurged_log() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=9, 10);
@@ -302,7 +302,7 @@ fn without_force_sync_everything_is_still_there_after_a_sigkill() {
 }
 
 #[test]
-fn who_need_not_wait_for_the_disk_may_have_to_later() {
+fn sync_on_append_can_be_toggled() {
     let dir = tempfile::tempdir().unwrap();
     let mut storage = open(&config(dir.path()), &mut Restored::default()).unwrap();
     let acknowledged = |dir: &Path| {
@@ -333,7 +333,7 @@ fn who_need_not_wait_for_the_disk_may_have_to_later() {
 }
 
 #[test]
-fn a_warmed_log_recycles_from_the_start_and_holds_the_same() {
+fn warming_recycles_wals_and_preserves_content() {
     let dir = tempfile::tempdir().unwrap();
     let config = StorageConfig {
         warm_log: true,

@@ -4,7 +4,7 @@ use super::*;
 use proptest::prelude::*;
 
 #[test]
-fn a_batch_with_room_for_some_nodes_does_not_grow_for_them() {
+fn reserved_batch_does_not_reallocate() {
     let data = [7; 1000];
     let node = NodeRecord {
         data: Some(&data),
@@ -60,7 +60,7 @@ fn acls_sessions_and_nodes_come_back_parents_first() {
 }
 
 #[test]
-fn a_checkpoint_is_not_there_before_its_end_and_the_log_covers_it() {
+fn unfinished_checkpoint_is_invisible_and_covered_by_log() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=7, 1);
@@ -94,7 +94,7 @@ fn a_checkpoint_is_not_there_before_its_end_and_the_log_covers_it() {
 }
 
 #[test]
-fn what_a_start_replays_is_behind_until_the_next_checkpoint() {
+fn replayed_bytes_count_until_next_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=7, 100);
@@ -109,7 +109,7 @@ fn what_a_start_replays_is_behind_until_the_next_checkpoint() {
 }
 
 #[test]
-fn what_was_said_last_of_a_key_counts() {
+fn last_change_to_a_key_wins() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=1, 1);
@@ -142,7 +142,7 @@ fn what_was_said_last_of_a_key_counts() {
 }
 
 #[test]
-fn an_idle_store_gives_its_log_back() {
+fn idle_store_flushes_its_log() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=700, 200);
@@ -166,7 +166,7 @@ fn an_idle_store_gives_its_log_back() {
 }
 
 #[test]
-fn a_few_writes_between_pauses_make_no_table() {
+fn idle_flush_skips_small_memtable() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     for (zxids, is_enough) in [(1..=20, false), (21..=700, true), (701..=720, false)] {
@@ -177,7 +177,7 @@ fn a_few_writes_between_pauses_make_no_table() {
 
 #[test]
 #[should_panic(expected = "a checkpoint of 0x8 between")]
-fn a_state_ahead_of_the_log_is_a_broken_invariant() {
+fn checkpoint_ahead_of_log_panics() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
     append(&mut storage.log, 1..=7, 1);
@@ -185,7 +185,7 @@ fn a_state_ahead_of_the_log_is_a_broken_invariant() {
 }
 
 #[test]
-fn a_refusal_of_the_tree_stops_the_start() {
+fn restore_error_aborts_startup() {
     struct Refuses;
     impl Restore for Refuses {
         fn acl(&mut self, _: u32, _: &[u8]) -> Result<(), String> {

@@ -211,12 +211,12 @@ fn every_step(fault: impl Fn(usize) -> Fault) {
 }
 
 #[test]
-fn a_store_starts_again_whatever_it_was_killed_at() {
+fn store_reopens_after_kill_at_any_syscall() {
     every_step(|_| Fault::Kill);
 }
 
 #[test]
-fn a_store_starts_again_whatever_call_failed() {
+fn store_reopens_after_failure_of_any_syscall() {
     let errors = [libc::EIO, libc::ENOSPC, libc::EACCES];
     every_step(|at| Fault::Error(errors[at % errors.len()]));
 }

@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read_and_every_change_is_seen() {
+    fn manifest_round_trips_and_detects_corruption() {
         let text = manifest().text();
         assert_eq!(parse(&text), Ok(manifest()));
         for at in 0..text.len() - 1 {
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_of_years_is_read() {
+    fn large_manifest_is_read_completely() {
         let dir = tempfile::tempdir().unwrap();
         let mut many = manifest();
         many.segments
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_base_that_is_taken_again_is_as_old_as_before() {
+    fn retaken_base_keeps_earlier_timestamp() {
         let mut manifest = manifest();
         let again = |zxid, taken_ms| Base {
             zxid,
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_has_no_hole() {
+    fn chain_requires_contiguous_segments() {
         let mut manifest = manifest();
         let ends = |chain: Option<Vec<&Segment>>| {
             chain.map(|chain| chain.iter().map(|s| s.last).collect::<Vec<_>>())

@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_goes_on_with_the_data_that_it_began_with() {
+    fn incremental_backup_requires_same_history() {
         let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
         let (to, txns) = (dirs[0].path(), golden_txns());
         let idle = server(dirs[1].path(), &txns[..5]);
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_begins_where_the_backup_ends_has_to_follow_the_same_tree() {
+    fn log_starting_at_backup_end_requires_same_tree() {
         let txns = golden_txns();
         let mut others = txns.clone();
         for (_, txn) in &mut others {
@@ -511,7 +511,7 @@ mod tests {
 
     /// After a restart, a member does not know how much of its log is committed until it has a leader.
     #[test]
-    fn a_member_that_was_restarted_has_the_data_that_it_had() {
+    fn restarted_member_with_lower_commit_point_adds_nothing() {
         let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
         let (to, txns) = (dirs[0].path(), golden_txns());
         take(&server(dirs[1].path(), &txns[..8]), to, false).unwrap();
@@ -540,7 +540,7 @@ mod tests {
 
     /// In a snapshot, nodes without data take ten times the size of their paths.
     #[test]
-    fn nodes_without_data_are_not_backed_up_to_the_space_of_the_server() {
+    fn snapshot_of_empty_nodes_respects_server_disk_reserve() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(40);
             let config = server(disk.dir.path(), &golden_txns()[..5]);
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn data_that_a_java_server_went_on_from_is_not_backed_up() {
+    fn backup_is_refused_after_later_java_writes() {
         let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let config = server(dir.path(), &golden_txns()[..5]);
         let files = java::version_dir(dir.path()).unwrap();
@@ -578,7 +578,7 @@ mod tests {
 
     /// A leader's fuzzy snapshot may contain half of a multi.
     #[test]
-    fn a_snapshot_alone_is_not_backed_up() {
+    fn fuzzy_member_is_not_backed_up() {
         let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let mut config = server(dir.path(), &golden_txns()[..5]);
         config.membership = "server.1=a:1:2\nserver.2=b:1:2".parse().unwrap();
@@ -590,7 +590,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_begins_where_a_snapshot_is_mended() {
+    fn backup_starts_where_fuzzy_snapshot_becomes_consistent() {
         let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let txns = golden_txns();
         let config = server(dir.path(), &txns[..5]);
@@ -621,7 +621,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tree_of_a_restored_member_says_that_its_sessions_are_over() {
+    fn restored_member_marks_sessions_for_expiry() {
         let [from, to, new] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let mut config = server(from.path(), &golden_txns()[..5]);
         take(&config, to.path(), false).unwrap();
@@ -636,7 +636,7 @@ mod tests {
 
     /// Old clients have seen later zxids and data that no longer exists.
     #[test]
-    fn who_knew_a_server_before_begins_anew_when_it_is_restored() {
+    fn restore_closes_sessions_and_starts_new_epoch() {
         let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().unwrap()).collect();
         let (to, txns) = (dirs[0].path(), golden_txns());
         take(&server(dirs[1].path(), &txns[..5]), to, false).unwrap();
@@ -665,7 +665,7 @@ mod tests {
     }
 
     #[test]
-    fn no_backup_lies_where_a_java_server_would_have_its_files() {
+    fn backup_into_own_data_directory_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let config = server(dir.path(), &golden_txns()[..5]);
         let refused = take(&config, &dir.path().join("."), false).unwrap_err();
@@ -676,7 +676,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_is_as_young_as_what_is_in_it() {
+    fn snapshot_time_is_not_before_its_last_transaction() {
         let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (mut txns, later) = (golden_txns(), now_ms() + 3_600_000);
         // The transaction is an hour ahead of this machine's clock.
@@ -687,7 +687,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_ahead_is_not_believed_for_ever() {
+    fn future_until_time_is_corrected_by_next_backup() {
         let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let config = server(dir.path(), &golden_txns()[..5]);
         take(&config, to.path(), false).unwrap();
@@ -700,7 +700,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_that_fails_leaves_nothing_half() {
+    fn failed_backup_leaves_no_partial_files() {
         let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let txns = golden_txns();
         let config = server(dir.path(), &txns[..5]);
@@ -729,7 +729,7 @@ mod tests {
 
     /// No manifest would list the snapshot, and it would permanently use the space that the next one needs.
     #[test]
-    fn a_backup_whose_log_does_not_fit_leaves_no_tree() {
+    fn backup_whose_log_does_not_fit_leaves_no_snapshot() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(1);
             let (dir, mut txns) = (tempfile::tempdir().unwrap(), golden_txns());
@@ -757,7 +757,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_in_the_log_does_not_get_into_a_backup() {
+    fn log_gap_forces_new_snapshot() {
         let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
         let (to, txns) = (dirs[0].path(), golden_txns());
         take(&server(dirs[1].path(), &txns[..5]), to, false).unwrap();
@@ -768,7 +768,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_that_ends_with_a_tree_does_not_go_on_with_other_data() {
+    fn backup_ending_in_snapshot_rejects_other_history() {
         let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
         let (to, txns) = (dirs[0].path(), golden_txns());
         take(&server(dirs[1].path(), &txns[..9]), to, false).unwrap();
@@ -786,7 +786,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_that_ends_where_an_epoch_begins_goes_on_at_another_member() {
+    fn backup_ending_at_epoch_start_continues_on_another_member() {
         let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
         let (to, mut txns) = (dirs[0].path(), golden_txns());
         take(&server(dirs[1].path(), &txns[..5]), to, false).unwrap();
@@ -820,7 +820,7 @@ mod tests {
 
     /// Many small copies would fill the disk.
     #[test]
-    fn a_short_copy_of_the_log_does_not_take_the_space_of_the_server() {
+    fn small_log_copy_respects_server_disk_reserve() {
         in_mount_namespace(|| {
             let disk = SmallDisk::mount(40);
             let (to, txns) = (disk.dir.path().join("backup"), golden_txns());

@@ -280,7 +280,7 @@ mod tests {
 
     /// The server had purged its log by the time of the second snapshot.
     #[test]
-    fn times_of_which_the_log_is_missing_are_refused() {
+    fn times_in_log_gap_are_refused() {
         let mut manifest = manifest();
         manifest.segments = vec![manifest.segments[0].clone()];
         manifest.segments[0].last_time_ms = 150;
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_of_before_says_by_its_files_how_far_it_goes() {
+    fn manifest_without_until_uses_file_times() {
         let mut manifest = Manifest {
             until_ms: 0,
             ..manifest()
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_ahead_for_a_moment_ends_nothing() {
+    fn timestamp_spike_does_not_end_restore_early() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("zoo.cfg");
         fs::write(

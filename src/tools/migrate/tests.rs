@@ -80,7 +80,7 @@ fn imported() -> (tempfile::TempDir, Config) {
 }
 
 #[test]
-fn a_snapshot_taken_under_load_comes_over_and_goes_back() {
+fn fuzzy_snapshot_survives_import_and_export() {
     let last = golden_txns().len() - 1;
     for named in 0..=last {
         for written in [named, (named + 4).min(last), last] {
@@ -121,7 +121,7 @@ fn write_digest(data: &Path, zxid: i64, sum: u64) {
 
 /// Java records the digest after a transaction, and by then the snapshot may contain parts of the next one.
 #[test]
-fn a_digest_from_before_what_the_snapshot_shows_is_no_difference() {
+fn digest_older_than_snapshot_content_is_no_mismatch() {
     let txns = golden_txns();
     let mut tree = Tree::new(true);
     for (at, (zxid, txn)) in txns.iter().enumerate() {
@@ -144,7 +144,7 @@ fn a_digest_from_before_what_the_snapshot_shows_is_no_difference() {
 }
 
 #[test]
-fn a_restore_begins_an_epoch_that_a_backup_does_not_know_of() {
+fn restore_picks_unseen_epoch() {
     const HOUR_MS: i64 = 3_600_000;
     let (end, now) = (Zxid::new(Epoch(3), 7), 1_798_000_000_000);
     let first = unseen_epoch(end, now);
@@ -187,7 +187,7 @@ fn an_export_by_root_leaves_the_server_its_files() {
 }
 
 #[test]
-fn nothing_is_exported_from_where_no_server_was() {
+fn export_without_data_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
     let to = dir.path().join("java");
@@ -197,7 +197,7 @@ fn nothing_is_exported_from_where_no_server_was() {
 }
 
 #[test]
-fn half_of_what_was_given_back_is_nothing_to_start_from() {
+fn java_cannot_start_from_partial_export() {
     let (dir, config) = imported();
     let (back, no_directory) = (dir.path().join("back"), dir.path().join("link"));
     std::os::unix::fs::symlink("nowhere", &no_directory).unwrap();
@@ -263,7 +263,7 @@ fn no_exported_epoch_is_older_than_the_last_transaction() {
 
 /// A leader's snapshot may silently lack nodes that later transactions delete.
 #[test]
-fn an_export_begins_where_a_snapshot_is_mended() {
+fn export_starts_where_fuzzy_snapshot_becomes_consistent() {
     let (dir, config) = imported();
     let mended = golden_txns()[6].0;
     {
@@ -326,7 +326,7 @@ fn an_export_that_is_killed_leaves_no_snapshot_and_no_log() {
 }
 
 #[test]
-fn data_that_is_there_is_not_changed() {
+fn import_leaves_existing_data_unchanged() {
     let (_dir, config) = imported();
     // An import that started by writing its marker file would fail here. If killed, such an import would also leave the
     // marker behind.
@@ -337,7 +337,7 @@ fn data_that_is_there_is_not_changed() {
 }
 
 #[test]
-fn no_older_tree_takes_the_place_of_one_that_cannot_be_read() {
+fn fallback_to_older_snapshot_requires_complete_log() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
     let last = golden_txns().len() - 1;
@@ -400,7 +400,7 @@ fn a_length_that_hides_the_rest_of_the_log_is_damage() {
 }
 
 #[test]
-fn junk_from_a_length_on_is_damage() {
+fn garbage_over_entry_length_is_corruption() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
     let (_, entry) = with_sixth_entry(&config, |entry| entry[10..40].fill(0xe7));
@@ -409,7 +409,7 @@ fn junk_from_a_length_on_is_damage() {
 }
 
 #[test]
-fn damage_is_seen_where_the_next_log_shows_no_gap() {
+fn corruption_is_detected_without_zxid_gap() {
     let txns = golden_txns();
     let new_epoch = Zxid::new(Epoch(6), 1).0;
     // A Java server that was started on the corrupt log has logged the missing transactions again.
@@ -442,7 +442,7 @@ fn damage_is_seen_where_the_next_log_shows_no_gap() {
 }
 
 #[test]
-fn a_transaction_that_never_was_is_not_to_be_had() {
+fn restore_to_nonexistent_zxid_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
     let from = dir.path().join("from");
@@ -456,7 +456,7 @@ fn a_transaction_that_never_was_is_not_to_be_had() {
 }
 
 #[test]
-fn a_snapshot_without_its_log_is_followed_by_later_zxids() {
+fn fuzzy_snapshot_without_log_advances_zxid() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
     java_directory(&config.data_dir, 3, golden_txns().len() - 1);
@@ -475,7 +475,7 @@ fn a_snapshot_without_its_log_is_followed_by_later_zxids() {
 }
 
 #[test]
-fn nodes_with_a_time_to_live_are_not_taken_for_ephemerals() {
+fn ttl_nodes_require_extended_types() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path());
     java_directory(&config.data_dir, 3, 3);
@@ -488,7 +488,7 @@ fn nodes_with_a_time_to_live_are_not_taken_for_ephemerals() {
 
 /// Either directory would bring the data back, so the advice must name both.
 #[test]
-fn both_directories_are_to_be_moved_away() {
+fn existing_data_error_names_both_directories() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path());
     java_directory(&config.data_dir, 3, 3);
@@ -511,7 +511,7 @@ fn both_directories_are_to_be_moved_away() {
 }
 
 #[test]
-fn a_log_whose_disk_is_not_mounted_is_missed() {
+fn unmounted_log_directory_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path());
     java_directory(&config.data_dir, 3, 3);
@@ -564,7 +564,7 @@ fn an_export_leaves_the_files_of_a_java_server_alone() {
 }
 
 #[test]
-fn data_that_a_java_server_went_on_from_is_not_exported() {
+fn export_is_refused_after_later_java_writes() {
     let (dir, config) = imported();
     let (files, to) = (config.data_dir.join("version-2"), dir.path().join("java"));
     fs::write(files.join("log.600000001"), b"").unwrap();

@@ -23,7 +23,7 @@ fn add(watches: &mut Watches, conn: ConnId, path: &str, modes: Modes) {
 }
 
 #[test]
-fn a_piece_of_the_list_has_few_watches_however_many_watch_each_path() {
+fn listing_batch_is_bounded_by_watch_count() {
     let (mut watches, conns, paths) = (Watches::default(), 7, CHUNK + 10);
     for path in 0..paths {
         for conn in 0..conns {
@@ -65,7 +65,7 @@ fn one_shot_fires_once_and_leaves_nothing() {
 }
 
 #[test]
-fn the_next_event_of_a_node_reaches_those_who_watch_by_then() {
+fn watch_changes_invalidate_cached_watchers() {
     let mut w = Watches::default();
     add(&mut w, A, "/a", Modes::PERSISTENT);
     assert_eq!(fired(&mut w, "/a", Table::Data), [1]);
@@ -79,7 +79,7 @@ fn the_next_event_of_a_node_reaches_those_who_watch_by_then() {
 }
 
 #[test]
-fn recursive_hears_descendants_once_and_nothing_of_children_lists() {
+fn recursive_watch_fires_once_for_descendants_and_not_for_child_events() {
     let mut w = Watches::default();
     add(&mut w, A, "/", Modes::RECURSIVE);
     add(&mut w, A, "/a/b", Modes::RECURSIVE);
@@ -95,7 +95,7 @@ fn recursive_hears_descendants_once_and_nothing_of_children_lists() {
 
 /// Strings like "xa" hash like "/a", so every change under "/a" would be compared with each of them.
 #[test]
-fn what_is_no_path_is_above_nothing() {
+fn non_path_is_not_indexed_as_recursive() {
     let mut w = Watches::default();
     for path in ["", "x", "xa", "ya"] {
         add(&mut w, A, path, Modes::RECURSIVE);
@@ -105,7 +105,7 @@ fn what_is_no_path_is_above_nothing() {
 }
 
 #[test]
-fn who_watches_at_every_level_is_listed_once() {
+fn connection_watching_every_level_is_notified_once() {
     let mut w = Watches::default();
     for depth in 1..=200 {
         add(&mut w, B, &"/a".repeat(depth), Modes::RECURSIVE);
@@ -116,7 +116,7 @@ fn who_watches_at_every_level_is_listed_once() {
 }
 
 #[test]
-fn a_change_does_not_look_at_each_connection_at_each_level() {
+fn trigger_does_not_scan_each_connection_at_each_level() {
     const LEVELS: u32 = 100;
     let mut w = Watches::default();
     let conns = || (0..640).map(|n| n * 1000);
@@ -139,7 +139,7 @@ fn a_change_does_not_look_at_each_connection_at_each_level() {
 }
 
 #[test]
-fn watches_of_the_other_table_are_passed_only_once() {
+fn watches_of_the_other_table_are_skipped_only_once() {
     for (table, other) in [(Table::Child, Modes::DATA), (Table::Data, Modes::CHILD)] {
         let mut w = Watches::default();
         add(&mut w, A, "/a", Modes::PERSISTENT);
@@ -156,7 +156,7 @@ fn watches_of_the_other_table_are_passed_only_once() {
 }
 
 #[test]
-fn a_connection_takes_its_watches_along() {
+fn closing_connection_removes_its_watches() {
     let mut w = Watches::default();
     for i in 0..100 {
         add(&mut w, A, &format!("/{i}"), Modes::PERSISTENT);
@@ -171,7 +171,7 @@ fn a_connection_takes_its_watches_along() {
 }
 
 #[test]
-fn a_large_connection_goes_in_pieces_and_others_stay() {
+fn watches_of_closed_connection_are_removed_in_batches() {
     let mut w = Watches::default();
     add(&mut w, B, "/1", Modes::CHILD);
     for i in 0..2 * PIECE_WATCHES + 1 {
@@ -186,7 +186,7 @@ fn a_large_connection_goes_in_pieces_and_others_stay() {
 }
 
 #[test]
-fn a_piece_has_few_long_paths() {
+fn removal_batch_is_bounded_by_path_bytes() {
     let mut w = Watches::default();
     for i in 0..10 {
         add(&mut w, A, &format!("/{i}").repeat(50_000), Modes::RECURSIVE);
@@ -196,7 +196,7 @@ fn a_piece_has_few_long_paths() {
 }
 
 #[test]
-fn who_watches_more_than_others_gets_no_more_when_it_is_too_much_together() {
+fn fair_share_applies_when_watch_budget_is_exhausted() {
     const PATHS: [&str; 10] = ["/0", "/1", "/2", "/3", "/4", "/5", "/6", "/7", "/8", "/9"];
     let each = WATCH_BYTES + 2;
     let mut w = Watches::new(10 * each);
@@ -218,7 +218,7 @@ fn who_watches_more_than_others_gets_no_more_when_it_is_too_much_together() {
 }
 
 #[test]
-fn a_connection_that_watches_too_much_is_told_and_others_are_not() {
+fn per_connection_limit_does_not_affect_other_connections() {
     let mut w = Watches::default();
     add(&mut w, A, "/a", Modes::DATA);
     w.by_conn.get_mut(&A).expect("it watches").bytes += CONN_BYTES_MAX - 2 * WATCH_BYTES - 4;
@@ -279,7 +279,7 @@ fn trigger(twin: &mut Twin, path: &str, table: Table) -> Vec<u32> {
 
 proptest! {
     #[test]
-    fn it_says_what_the_obvious_table_says(steps in proptest::collection::vec(step(), 1..200)) {
+    fn matches_reference_model(steps in proptest::collection::vec(step(), 1..200)) {
         let (mut w, mut twin) = (Watches::default(), Twin::new());
         for step in steps {
             match step {

@@ -100,7 +100,7 @@ fn decided(status: Status) -> Option<Outcome> {
 }
 
 #[test]
-fn an_election_begins_with_a_vote_for_oneself_to_every_other_voter() {
+fn election_starts_by_sending_self_vote_to_other_voters() {
     let server = Server::looking(2, candidacy(1, 5));
     assert_eq!(
         server.said(),
@@ -110,7 +110,7 @@ fn an_election_begins_with_a_vote_for_oneself_to_every_other_voter() {
 }
 
 #[test]
-fn voters_of_a_proposed_configuration_are_asked_too_and_have_to_agree() {
+fn election_needs_quorum_of_proposed_config_too() {
     let seen: Membership = "server.1=a:1:2\nserver.5=e:1:2\nserver.6=f:1:2\nversion=100000005"
         .parse()
         .unwrap();
@@ -133,7 +133,7 @@ fn voters_of_a_proposed_configuration_are_asked_too_and_have_to_agree() {
 
 /// Seed 286 of the simulated operator: servers that had seen a never-committed configuration waited for each other.
 #[test]
-fn a_leader_is_joined_though_a_configuration_was_seen_that_it_does_not_know() {
+fn joins_leader_that_does_not_know_last_seen_config() {
     let seen: Membership = "server.1=a:1:2\nserver.5=e:1:2\nversion=100000005"
         .parse()
         .unwrap();
@@ -151,7 +151,7 @@ fn a_leader_is_joined_though_a_configuration_was_seen_that_it_does_not_know() {
 /// Seed 508 of the simulated operator: the only voter crashed before its proposed reconfiguration was durable. It needs
 /// the vote of the joining server, which has the reconfiguration.
 #[test]
-fn who_has_no_candidate_votes_for_any_candidate() {
+fn non_candidate_votes_for_any_candidate() {
     let mut server = Server::looking(9, candidacy(3, 7));
     server.hears(1, told(Looking, 1, 5, 1, 3));
     assert_eq!(server.said()[0], (1, Looking, 1, 5, 1, 3));
@@ -161,7 +161,7 @@ fn who_has_no_candidate_votes_for_any_candidate() {
 
 /// Seed 351: the only candidate never learned the other servers' round.
 #[test]
-fn who_has_no_candidate_takes_the_round_of_those_who_have_one() {
+fn non_candidate_adopts_round_of_candidate() {
     let mut server = Server::looking(9, candidacy(3, 7));
     server.election.begin_anew();
     for _ in 0..3 {
@@ -178,7 +178,7 @@ fn who_has_no_candidate_takes_the_round_of_those_who_have_one() {
 }
 
 #[test]
-fn a_better_vote_is_adopted_and_told_and_a_worse_one_answered_once() {
+fn better_vote_is_broadcast_and_worse_vote_answered_once() {
     let mut server = Server::looking(2, candidacy(1, 5));
     assert_eq!(server.hears(1, told(Looking, 1, 4, 1, 1)), None);
     assert_eq!(server.said(), [(1, Looking, 2, 5, 1, 1)]);
@@ -199,7 +199,7 @@ fn a_better_vote_is_adopted_and_told_and_a_worse_one_answered_once() {
 /// Seed 1026419 of the simulated operator: a leader had truncated this server's log, and servers unaware of that still
 /// voted for it.
 #[test]
-fn a_vote_for_what_this_server_has_no_longer_ends_the_round() {
+fn stale_vote_for_self_starts_new_round() {
     let mut server = Server::looking(2, candidacy(1, 5));
     assert_eq!(server.hears(1, told(Looking, 2, 9, 1, 1)), None);
     assert_eq!(
@@ -214,7 +214,7 @@ fn a_vote_for_what_this_server_has_no_longer_ends_the_round() {
 }
 
 #[test]
-fn a_vote_for_what_this_server_has_no_longer_loses_against_a_better_one() {
+fn stale_vote_for_self_loses_to_better_vote() {
     let mut server = Server::looking(2, candidacy(1, 5));
     server.hears(3, told(Looking, 3, 0, 1, 2));
     server.hears(1, told(Looking, 2, 9, 1, 1));
@@ -222,7 +222,7 @@ fn a_vote_for_what_this_server_has_no_longer_loses_against_a_better_one() {
 }
 
 #[test]
-fn enough_equal_votes_win_after_a_silence() {
+fn quorum_wins_after_finalize_wait() {
     let mut server = Server::looking(3, candidacy(1, 5));
     assert_eq!(server.hears(1, told(Looking, 3, 5, 1, 1)), None);
     assert_eq!(server.election.deadline(), Some(NOW.after(WAIT)));
@@ -237,7 +237,7 @@ fn enough_equal_votes_win_after_a_silence() {
 }
 
 #[test]
-fn when_everybody_agrees_nothing_is_waited_for() {
+fn unanimous_vote_skips_finalize_wait() {
     let mut server = Server::looking(3, candidacy(1, 5));
     server.hears(1, told(Looking, 3, 5, 1, 1));
     // A worse vote is answered with the proposal.
@@ -249,7 +249,7 @@ fn when_everybody_agrees_nothing_is_waited_for() {
 }
 
 #[test]
-fn nobody_waits_for_the_vote_of_a_leader_that_was_lost() {
+fn lost_leaders_vote_is_not_awaited() {
     let lost = Some(ServerId(3));
     let mut server = Server::looking(2, candidacy(1, 5));
     server
@@ -270,7 +270,7 @@ fn nobody_waits_for_the_vote_of_a_leader_that_was_lost() {
 }
 
 #[test]
-fn who_lost_another_leader_than_the_one_that_is_missing_waits_for_it() {
+fn missing_voter_is_awaited_unless_it_is_the_lost_leader() {
     let mut server = Server::looking(2, candidacy(1, 5));
     let lost = Some(ServerId(1));
     server
@@ -282,7 +282,7 @@ fn who_lost_another_leader_than_the_one_that_is_missing_waits_for_it() {
 }
 
 #[test]
-fn a_better_vote_during_the_silence_continues_the_election() {
+fn better_vote_during_finalize_wait_continues_election() {
     let mut server = Server::looking(2, candidacy(1, 5));
     server.hears(1, told(Looking, 2, 5, 1, 1));
     let later = NOW.after(100);
@@ -300,7 +300,7 @@ fn a_better_vote_during_the_silence_continues_the_election() {
 }
 
 #[test]
-fn other_messages_prolong_the_silence() {
+fn other_notifications_extend_finalize_wait() {
     let mut server = Server::looking(3, candidacy(1, 5));
     server.hears(1, told(Looking, 3, 5, 1, 1));
     server.hears_at(NOW.after(150), 2, told(Looking, 2, 5, 1, 1));
@@ -312,7 +312,7 @@ fn other_messages_prolong_the_silence() {
 }
 
 #[test]
-fn one_voter_is_enough_for_itself() {
+fn sole_voter_elects_itself() {
     let alone: Membership = "server.7=a:1:2\nversion=0".parse().unwrap();
     let mut election = Election::new(settings(7), candidacy(1, 5), &alone, None);
     let mut out = Vec::new();
@@ -322,7 +322,7 @@ fn one_voter_is_enough_for_itself() {
 }
 
 #[test]
-fn a_higher_round_starts_the_count_anew_with_the_better_of_both_votes() {
+fn higher_round_restarts_count_with_better_vote() {
     let mut server = Server::looking(2, candidacy(1, 5));
     server.hears(3, told(Looking, 3, 5, 4, 1));
     assert_eq!(
@@ -352,7 +352,7 @@ fn a_lower_round_is_answered_and_does_not_count() {
 }
 
 #[test]
-fn the_proposal_is_repeated_less_and_less_often() {
+fn proposal_is_resent_with_backoff() {
     let mut server = Server::looking(2, candidacy(1, 5));
     let mut at = NOW;
     for wait in [
@@ -392,7 +392,7 @@ fn votes_that_may_have_lost_data_neither_count_nor_win() {
 }
 
 #[test]
-fn strangers_and_votes_for_strangers_do_not_count() {
+fn votes_from_or_for_non_voters_do_not_count() {
     let mut server = Server::looking(2, candidacy(1, 5));
     assert_eq!(server.hears(1, told(Looking, 4, 9, 1, 9)), None);
     assert_eq!(
@@ -406,7 +406,7 @@ fn strangers_and_votes_for_strangers_do_not_count() {
 }
 
 #[test]
-fn a_leader_is_joined_when_it_says_so_and_enough_follow_it() {
+fn joins_leader_that_reports_leading_and_has_quorum() {
     let mut server = Server::looking(1, candidacy(1, 5));
     assert_eq!(server.hears(2, told(Following, 3, 4, 9, 2)), None);
     assert_eq!(
@@ -451,7 +451,7 @@ fn in_the_same_round_the_leader_is_enough() {
 }
 
 #[test]
-fn who_is_followed_leads_only_in_an_election_of_its_own() {
+fn followed_server_leads_only_in_its_current_round() {
     let follows_me = |round| told(Following, 1, 5, round, 1);
     let mut server = Server::looking(1, candidacy(1, 5));
     server.hears(2, follows_me(3));
@@ -465,14 +465,14 @@ fn who_is_followed_leads_only_in_an_election_of_its_own() {
 }
 
 #[test]
-fn observing_servers_say_nothing_about_a_leader() {
+fn observing_notifications_do_not_support_a_leader() {
     let mut server = Server::looking(1, candidacy(1, 5));
     server.hears(3, told(Observing, 2, 5, 1, 1));
     assert_eq!(server.hears(2, told(Leading, 2, 5, 1, 1)), None);
 }
 
 #[test]
-fn those_who_have_a_leader_answer_those_who_look() {
+fn settled_server_answers_only_looking_servers() {
     let mut server = Server::looking(2, candidacy(1, 5));
     server.hears(3, told(Looking, 3, 5, 1, 1));
     assert_eq!(
@@ -491,7 +491,7 @@ fn those_who_have_a_leader_answer_those_who_look() {
 }
 
 #[test]
-fn who_has_no_vote_is_answered_with_the_clock() {
+fn non_voter_is_answered_with_current_round() {
     let mut server = Server::looking(2, candidacy(1, 5));
     server.hears(3, told(Looking, 2, 5, 6, 1));
     server.hears(4, told(Looking, i64::MIN, i64::MIN, 1, i64::MIN));
@@ -517,7 +517,7 @@ fn in_state(id: i64, has_leader: bool) -> Server {
 
 /// Server 4 is an observer, and server 9 is unlisted. One may have contacted the other while that was still a voter.
 #[test]
-fn answers_are_not_answered_for_ever() {
+fn responses_do_not_loop_forever() {
     for ids in [[4, 9], [9, 4], [1, 4], [4, 1], [1, 9], [9, 1]] {
         for have_leader in [[false, false], [false, true], [true, false], [true, true]] {
             let mut servers = [0, 1].map(|at| in_state(ids[at], have_leader[at]));
@@ -539,7 +539,7 @@ fn answers_are_not_answered_for_ever() {
 
 /// The non-voter may be the only server whose address the other one knows.
 #[test]
-fn a_server_without_a_vote_tells_of_its_leader_and_of_a_newer_configuration() {
+fn non_voter_reports_its_leader_and_newer_config() {
     let mut server = in_state(4, true);
     server.hears(9, told(Looking, 9, 5, 1, 1));
     assert_eq!(server.said(), [(9, Observing, 2, 5, 3, 1)]);
@@ -611,7 +611,7 @@ fn a_weightless_server_votes_for_one_that_can_win() {
 }
 
 #[test]
-fn a_newer_configuration_is_handed_up_while_looking() {
+fn newer_config_is_returned_only_while_looking() {
     let newer: Membership = three()
         .to_string()
         .replace("version=1", "version=2")
@@ -645,7 +645,7 @@ fn a_newer_configuration_is_handed_up_while_looking() {
 }
 
 #[test]
-fn a_configuration_that_cannot_be_read_does_not_spoil_the_vote() {
+fn unparsable_config_does_not_invalidate_vote() {
     let mut server = Server::looking(2, candidacy(1, 5));
     let mut odd = told(Looking, 3, 5, 1, 1);
     odd.config = Some("server.1=a:b:c;;;;\nversion=ffffffff".into());

@@ -84,7 +84,7 @@ fn recover(cluster: &mut Cluster) {
 const SEEDS: u64 = 40;
 
 #[test]
-fn three_servers_survive_bad_luck() {
+fn three_servers_survive_random_faults() {
     for seed in 0..SEEDS {
         println!("seed {seed}");
         recover(&mut suffer(seed, 3));
@@ -92,7 +92,7 @@ fn three_servers_survive_bad_luck() {
 }
 
 #[test]
-fn five_servers_survive_bad_luck() {
+fn five_servers_survive_random_faults() {
     for seed in 0..SEEDS {
         println!("seed {seed}");
         recover(&mut suffer(seed, 5));
@@ -100,7 +100,7 @@ fn five_servers_survive_bad_luck() {
 }
 
 #[test]
-fn bad_luck_leaves_something_to_do() {
+fn random_faults_still_allow_progress() {
     let delivered: usize = (0..20).map(|seed| suffer(seed, 3).history.len()).sum();
     assert!(delivered > 200, "{delivered} transactions");
 }

@@ -34,7 +34,7 @@ fn one_voter_is_an_ensemble() {
 }
 
 #[test]
-fn the_others_go_on_when_the_leader_dies_and_it_comes_back_as_a_follower() {
+fn failover_and_old_leader_rejoins_as_follower() {
     let mut cluster = running(3, 0);
     cluster.commit(3);
     cluster.crash(3);
@@ -60,7 +60,7 @@ fn a_leader_without_a_quorum_steps_down() {
 }
 
 #[test]
-fn a_tail_that_nobody_else_has_is_dropped_and_the_rest_kept() {
+fn unreplicated_tail_is_truncated() {
     let mut cluster = running(3, 0);
     cluster.commit(3);
     cluster.cut_off(3);
@@ -83,7 +83,7 @@ fn a_tail_that_nobody_else_has_is_dropped_and_the_rest_kept() {
 }
 
 #[test]
-fn a_newcomer_gets_a_snapshot_when_the_log_does_not_reach_back() {
+fn learner_behind_purged_log_gets_snapshot() {
     let mut cluster = running(3, 0);
     cluster.crash(1);
     cluster.commit(10);
@@ -215,7 +215,7 @@ fn reconfigure(cluster: &mut Cluster, mut config: Membership) {
 }
 
 #[test]
-fn a_server_joins_as_a_guest_and_becomes_a_voter() {
+fn server_joins_as_non_voter_and_becomes_voter() {
     let mut cluster = running(3, 0);
     cluster.commit(2);
     // The new server starts with a configuration that lists itself and the existing servers.

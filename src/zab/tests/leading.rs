@@ -7,7 +7,7 @@ use crate::proto::quorum::{NO_ZXID, PacketKind};
 pub(super) const NONE: [&str; 0] = [];
 
 #[test]
-fn an_epoch_is_proposed_when_a_quorum_said_what_it_accepted_and_it_is_durable() {
+fn new_epoch_is_sent_once_quorum_reported_and_it_is_durable() {
     let mut script = Script::leading(used(3, 3));
     assert_eq!(
         script.greet(4, 8),
@@ -27,7 +27,7 @@ fn an_epoch_is_proposed_when_a_quorum_said_what_it_accepted_and_it_is_durable() 
 
 /// Otherwise that voter could not follow for as long as this epoch lasts.
 #[test]
-fn a_voter_that_accepted_a_later_epoch_makes_the_leader_look_again_and_go_above_it() {
+fn voter_with_later_epoch_forces_election_with_higher_epoch() {
     let mut script = Script::leading_two(used(3, 3));
     assert_eq!(
         script.greet(4, 20),
@@ -74,7 +74,7 @@ fn history_is_sent_when_the_epoch_is_durable() {
 }
 
 #[test]
-fn zookeeper_3104_newleader_comes_behind_all_that_completes_a_snapshot() {
+fn zookeeper_3104_newleader_follows_snapshot_and_its_txns() {
     let mut script = Script::leading(used(3, 1));
     script.greet(1, 0);
     script.persist_all();
@@ -99,7 +99,7 @@ fn zookeeper_3104_newleader_comes_behind_all_that_completes_a_snapshot() {
 /// Java learners keep their log when they get a snapshot, and on restart replay the entries above the snapshot's zxid.
 /// That zxid is above all entries of earlier epochs only if the leader is serving.
 #[test]
-fn a_leader_that_does_not_serve_yet_has_a_tail_of_a_later_epoch_cut() {
+fn leader_not_yet_serving_truncates_tail_of_later_epoch() {
     let entered = || Durable {
         accepted_epoch: Epoch(3),
         current_epoch: Epoch(3),
@@ -129,7 +129,7 @@ fn a_leader_that_does_not_serve_yet_has_a_tail_of_a_later_epoch_cut() {
 /// A fuzzy snapshot contains parts of the transactions applied while it is sent. A learner that served without the rest
 /// would expose half a transaction.
 #[test]
-fn what_changed_while_the_tree_was_sent_comes_before_newleader() {
+fn txns_committed_during_snapshot_precede_newleader() {
     let mut script = Script::leading_two(used(3, 3));
     script.greet(4, 0);
     assert_eq!(script.ack_epoch(4, 0, Zxid(-1)), ["4 <- snapshot"]);
@@ -146,7 +146,7 @@ fn what_changed_while_the_tree_was_sent_comes_before_newleader() {
 }
 
 #[test]
-fn a_more_recent_history_ends_the_connection_and_an_old_promise_does_not_count() {
+fn newer_history_disconnects_and_repeated_ackepoch_does_not_count() {
     let mut script = Script::leading(used(3, 3));
     script.greet(1, 1);
     script.greet(2, 1);
@@ -164,7 +164,7 @@ fn a_more_recent_history_ends_the_connection_and_an_old_promise_does_not_count()
 }
 
 #[test]
-fn zookeeper_4685_the_ack_of_newleader_may_come_behind_those_of_proposals() {
+fn zookeeper_4685_newleader_ack_may_follow_proposal_acks() {
     let mut script = Script::leading(used(3, 3));
     script.greet(1, 1);
     script.persist_all();
@@ -277,7 +277,7 @@ fn a_quorum_commits_with_or_without_this_server() {
 }
 
 #[test]
-fn an_ack_counts_for_all_before_it_and_one_for_nothing_ends_the_connection() {
+fn acks_are_cumulative_and_unproposed_ack_disconnects() {
     let mut script = Script::leading_two(used(3, 3));
     script.propose([z(2, 1), z(2, 2), z(2, 3)]);
     script.persist();
@@ -289,7 +289,7 @@ fn an_ack_counts_for_all_before_it_and_one_for_nothing_ends_the_connection() {
 }
 
 #[test]
-fn what_a_follower_acknowledged_before_it_came_again_does_not_count() {
+fn acks_from_before_reconnect_do_not_count() {
     let mut script = Script::leading_two(used(3, 3));
     script.step(Input::Down(LinkId(2)));
     script.propose([z(2, 1)]);
@@ -324,7 +324,7 @@ fn an_observer_does_not_count() {
 }
 
 #[test]
-fn the_answer_to_a_sync_comes_behind_the_commits_that_it_waits_for() {
+fn sync_response_follows_awaited_commits() {
     let mut script = Script::leading_two(used(3, 3));
     script.propose([z(2, 1)]);
     script.persist();
@@ -365,7 +365,7 @@ fn a_sync_does_not_overtake_a_request_that_is_prepared_and_not_yet_proposed() {
 }
 
 #[test]
-fn the_answer_to_a_sync_does_not_fall_behind_later_commits() {
+fn sync_response_precedes_later_commits() {
     let mut script = Script::leading_two(used(3, 3));
     script.propose([z(2, 1)]);
     script.step(Input::Sync(LinkId(1), z(2, 1)));
@@ -430,7 +430,7 @@ fn a_sync_is_answered_when_a_quorum_still_follows() {
 }
 
 #[test]
-fn who_only_says_who_is_alive_there_has_answered_no_ping() {
+fn session_report_does_not_count_as_ping_response() {
     let mut script = Script::leading_two(used(3, 3));
     assert_eq!(script.step(Input::SyncHere(z(2, 0))).len(), 2);
     let out = script.from(1, PacketKind::PING, Zxid(NO_ZXID));
@@ -441,7 +441,7 @@ fn who_only_says_who_is_alive_there_has_answered_no_ping() {
 
 /// The follower's FOLLOWERINFO and ACK may have been in flight for a long time.
 #[test]
-fn a_follower_that_joins_has_not_answered_for_syncs_of_before() {
+fn joining_follower_does_not_confirm_earlier_syncs() {
     let mut script = Script::leading_two(used(3, 3));
     script.step(Input::Down(LinkId(2)));
     script.greet(2, 2);
@@ -456,7 +456,7 @@ fn a_follower_that_joins_has_not_answered_for_syncs_of_before() {
 
 /// The client may have pipelined a write after its sync, and gets its responses in order.
 #[test]
-fn what_is_committed_behind_a_sync_answers_it_before() {
+fn later_commit_releases_pending_sync_first() {
     let mut script = Script::leading_two(used(3, 3));
     assert_eq!(script.step(Input::SyncHere(z(2, 0))).len(), 2);
     script.step(Input::Sync(LinkId(1), z(2, 0)));
@@ -475,7 +475,7 @@ fn what_is_committed_behind_a_sync_answers_it_before() {
 
 /// No other server can lead.
 #[test]
-fn a_leader_alone_answers_syncs_at_once() {
+fn sole_voter_answers_syncs_immediately() {
     let mut script = Script::new(config(1, members(1, 0)), used(3, 3));
     script.tick();
     while script.peer.serving().is_none() {
@@ -488,7 +488,7 @@ fn a_leader_alone_answers_syncs_at_once() {
 }
 
 #[test]
-fn requests_and_touches_go_up_from_those_who_serve() {
+fn requests_and_touches_are_forwarded_only_from_live_learners() {
     let mut script = Script::leading_two(used(3, 3));
     for kind in [
         PacketKind::REQUEST,
@@ -532,7 +532,7 @@ fn a_leader_whose_followers_are_silent_steps_down() {
 }
 
 #[test]
-fn who_is_saying_something_long_is_not_silent() {
+fn partial_packet_resets_learner_timeout() {
     let mut script = Script::leading_two(used(3, 3));
     for _ in 0..20 {
         script.step(Input::Heard(LinkId(1)));
@@ -555,7 +555,7 @@ fn a_leader_without_a_quorum_in_time_looks_again() {
 }
 
 #[test]
-fn observers_that_come_do_not_keep_a_leader_without_a_quorum() {
+fn joining_observers_do_not_extend_wait_for_quorum() {
     let mut script = Script::leading(used(3, 3));
     script.greet(1, 1);
     script.persist_all();
@@ -571,7 +571,7 @@ fn observers_that_come_do_not_keep_a_leader_without_a_quorum() {
 
 /// A large tree on a slow network may take longer than initLimit, and the next leader would have to send it again.
 #[test]
-fn a_leader_waits_for_a_voter_that_is_being_sent_what_it_lacks() {
+fn leader_waits_for_voter_that_is_receiving_history() {
     let mut script = Script::leading(used(3, 3));
     script.greet(1, 1);
     script.persist_all();
@@ -590,7 +590,7 @@ fn a_leader_waits_for_a_voter_that_is_being_sent_what_it_lacks() {
 }
 
 #[test]
-fn a_follower_that_acknowledges_too_late_is_cut() {
+fn follower_with_late_acks_is_disconnected() {
     let mut script = Script::leading_two(used(3, 3));
     script.propose([z(2, 1)]);
     script.persist();
@@ -653,7 +653,7 @@ fn stalled(acknowledge: &[i64]) -> Vec<String> {
 }
 
 #[test]
-fn a_leader_whose_disk_is_too_late_for_the_others_looks_again() {
+fn leader_steps_down_when_its_disk_lags_behind_commits() {
     let out = stalled(&[1, 2]);
     assert!(out.iter().any(|line| line == "became Looking"), "{out:?}");
     let out = stalled(&[1]);
@@ -662,7 +662,7 @@ fn a_leader_whose_disk_is_too_late_for_the_others_looks_again() {
 
 /// The leader would reject all writes, although other servers may have space.
 #[test]
-fn a_leader_without_space_leaves_the_lead_to_others_if_they_are_enough() {
+fn leader_with_full_disk_steps_down_if_followers_form_quorum() {
     let mut script = Script::leading_two(used(3, 3));
     let out = script.step(Input::OutOfSpace);
     assert_eq!(out, ["1 close", "2 close", "became Looking"]);
@@ -679,7 +679,7 @@ fn a_leader_without_space_leaves_the_lead_to_others_if_they_are_enough() {
 }
 
 #[test]
-fn a_follower_is_cut_when_it_is_too_far_behind_the_quorum() {
+fn follower_too_far_behind_quorum_is_disconnected() {
     let mut config = config(3, members(3, 0));
     // A test transaction has 11 bytes.
     config.bytes_in_flight_max = 30;
@@ -702,7 +702,7 @@ fn a_follower_is_cut_when_it_is_too_far_behind_the_quorum() {
 }
 
 #[test]
-fn strangers_are_refused() {
+fn invalid_learner_info_is_rejected() {
     use crate::proto::quorum::LearnerInfo;
     let greeting = |serverid, protocol_version, config_version| {
         let info = LearnerInfo {
@@ -761,7 +761,7 @@ fn a_learner_that_connects_again_replaces_its_older_connection() {
 }
 
 #[test]
-fn a_second_server_with_the_number_of_a_live_one_is_sent_away() {
+fn duplicate_id_of_live_learner_is_rejected() {
     let (mut script, _) = connect_again();
     script.pass(500);
     script.from(1, PacketKind::PING, z(2, 0));
@@ -771,7 +771,7 @@ fn a_second_server_with_the_number_of_a_live_one_is_sent_away() {
 }
 
 #[test]
-fn a_silent_learner_is_cut_but_not_while_a_history_is_on_its_way() {
+fn silent_learner_is_disconnected_except_during_transfer() {
     let link = LinkId(4);
     for (last, history, sent) in [
         (

@@ -13,7 +13,7 @@ fn leader_info(epoch: i64) -> QuorumPacket {
 }
 
 #[test]
-fn an_epoch_is_promised_when_the_promise_is_durable() {
+fn ackepoch_is_sent_once_accepted_epoch_is_durable() {
     let mut script = Script::following(used(3, 3));
     assert_eq!(
         script.step(Input::Connected(ServerId(2), UP)),
@@ -27,7 +27,7 @@ fn an_epoch_is_promised_when_the_promise_is_durable() {
 }
 
 #[test]
-fn an_epoch_that_was_promised_before_is_not_promised_again() {
+fn already_accepted_epoch_is_acked_with_minus_one() {
     let mut durable = used(3, 3);
     durable.accepted_epoch = Epoch(4);
     let mut script = Script::following(durable);
@@ -39,7 +39,7 @@ fn an_epoch_that_was_promised_before_is_not_promised_again() {
 }
 
 #[test]
-fn a_leader_of_an_old_epoch_is_left() {
+fn learner_leaves_leader_with_old_epoch() {
     let mut durable = used(3, 3);
     durable.accepted_epoch = Epoch(4);
     let mut script = Script::following(durable);
@@ -79,7 +79,7 @@ fn zookeeper_4646_4785_a_proposal_is_acknowledged_when_it_is_durable() {
 }
 
 #[test]
-fn what_was_not_committed_in_the_synchronisation_is_acknowledged_behind_uptodate() {
+fn uncommitted_proposals_from_sync_are_acked_after_uptodate() {
     let mut script = Script::asking(used(3, 3), 2);
     script.up(PacketKind::DIFF, z(1, 5));
     script.up_proposal(z(1, 4));
@@ -103,7 +103,7 @@ fn zookeeper_4882_nothing_is_delivered_before_it_is_durable_here() {
 
 /// The COMMIT comes between NEWLEADER and UPTODATE, for a proposal from before NEWLEADER.
 #[test]
-fn zookeeper_4394_a_commit_may_come_behind_newleader() {
+fn zookeeper_4394_commit_may_follow_newleader() {
     let mut script = Script::asking(used(3, 3), 2);
     script.up(PacketKind::DIFF, z(1, 4));
     script.up_proposal(z(1, 4));
@@ -122,7 +122,7 @@ fn zookeeper_4394_a_commit_may_come_behind_newleader() {
 
 /// Java leaders send the last proposed configuration, whether or not it is committed.
 #[test]
-fn members_that_are_only_proposed_are_not_put_in_force_by_uptodate() {
+fn uptodate_does_not_activate_uncommitted_config() {
     for (version, in_force) in [(z(2, 0), true), (z(1, 4), true), (z(2, 1), false)] {
         let mut script = Script::asking(used(3, 3), 2);
         script.up(PacketKind::DIFF, z(1, 3));
@@ -140,7 +140,7 @@ fn members_that_are_only_proposed_are_not_put_in_force_by_uptodate() {
 
 /// Otherwise the log would end in an epoch that this server never accepted, and the server could not restart.
 #[test]
-fn nothing_is_logged_of_an_epoch_above_the_leaders() {
+fn data_from_epoch_above_leaders_is_rejected() {
     let mut joining = Script::asking(used(3, 3), 2);
     joining.up(PacketKind::DIFF, z(1, 3));
     let mut serving = Script::serving(used(3, 3));
@@ -202,7 +202,7 @@ fn a_restored_server_takes_a_snapshot() {
 
 /// The leader that was going to send the snapshot has to be re-elected, and may need this ACKEPOCH for its quorum.
 #[test]
-fn who_asks_for_a_snapshot_promises_a_new_epoch_all_the_same() {
+fn learner_wanting_snapshot_still_counts_for_new_epoch() {
     let mut script = Script::asking(used(3, 3), 3);
     script.up(PacketKind::DIFF, z(1, 5));
     script.up_proposal(z(1, 5));
@@ -234,7 +234,7 @@ fn zookeeper_3642_half_a_snapshot_is_dropped() {
 /// The snapshot is older than this server's log, which has the transactions after it. Installing the snapshot would
 /// leave committed transactions without a quorum until they are written again.
 #[test]
-fn a_snapshot_takes_nothing_away_that_the_leader_has_too() {
+fn snapshot_does_not_discard_entries_shared_with_leader() {
     let mut script = Script::asking(used(5, 2), 3);
     script.up(PacketKind::SNAP, z(1, 3));
     assert_eq!(script.up_proposal(z(1, 4)), NONE);
@@ -265,7 +265,7 @@ fn a_snapshot_replaces_a_tree_of_the_same_zxid() {
 }
 
 #[test]
-fn a_snapshot_replaces_a_tree_that_went_another_way() {
+fn snapshot_replaces_diverged_tree() {
     let mut script = Script::asking(used(5, 5), 3);
     script.up(PacketKind::SNAP, z(1, 3));
     script.up_proposal(z(2, 1));
@@ -275,7 +275,7 @@ fn a_snapshot_replaces_a_tree_that_went_another_way() {
 }
 
 #[test]
-fn what_a_snapshot_contains_may_come_again() {
+fn txns_already_in_snapshot_are_ignored() {
     let mut script = Script::asking(used(3, 3), 2);
     script.up(PacketKind::SNAP, z(1, 9));
     assert_eq!(script.up_proposal(z(1, 8)), ["write snapshot 1.9"]);
@@ -331,7 +331,7 @@ fn zookeeper_4712_no_election_before_the_disk_is_done() {
 }
 
 #[test]
-fn a_cut_within_what_is_not_delivered() {
+fn trunc_drops_undelivered_entries() {
     let mut script = Script::asking(used(5, 3), 2);
     assert_eq!(script.up(PacketKind::TRUNC, z(1, 4)), ["write cut 1.4"]);
     assert_eq!(
@@ -343,7 +343,7 @@ fn a_cut_within_what_is_not_delivered() {
 }
 
 #[test]
-fn a_cut_that_is_not_possible_is_answered_by_asking_for_a_snapshot() {
+fn impossible_trunc_triggers_snapshot_request() {
     for (name, at) in [("delivered", z(1, 2)), ("unknown", z(1, 9))] {
         let mut script = Script::asking(used(5, 3), 2);
         let out = script.up(PacketKind::TRUNC, at);
@@ -353,7 +353,7 @@ fn a_cut_that_is_not_possible_is_answered_by_asking_for_a_snapshot() {
 
 /// If the leader failed after the truncation, this server would vote without transactions that it has acknowledged.
 #[test]
-fn the_whole_log_is_not_cut_even_if_nothing_is_delivered() {
+fn whole_log_is_not_truncated_even_if_nothing_is_delivered() {
     let durable = Durable {
         delivered: Zxid::ZERO,
         ..used(5, 3)
@@ -380,7 +380,7 @@ fn commits_come_in_order() {
 }
 
 #[test]
-fn packets_out_of_place_end_the_connection() {
+fn unexpected_packets_close_the_connection() {
     let mut script = Script::asking(used(3, 3), 2);
     assert_eq!(
         script.up(PacketKind::NEWLEADER, z(2, 0)),
@@ -429,7 +429,7 @@ fn unknown_packets_are_skipped() {
 }
 
 #[test]
-fn pings_are_answered_by_those_who_serve() {
+fn only_serving_learners_answer_pings() {
     let mut script = Script::asking(used(3, 3), 2);
     script.up(PacketKind::DIFF, z(1, 3));
     assert_eq!(script.up(PacketKind::PING, z(1, 3)), NONE);
@@ -438,7 +438,7 @@ fn pings_are_answered_by_those_who_serve() {
 }
 
 #[test]
-fn an_answer_to_a_sync_waits_for_what_was_committed_before_it() {
+fn sync_response_waits_for_earlier_commits() {
     let mut script = Script::serving(used(3, 3));
     assert_eq!(script.up(PacketKind::SYNC, Zxid::ZERO), ["9 upward SYNC"]);
     script.up_proposal(z(2, 1));
@@ -453,7 +453,7 @@ fn an_answer_to_a_sync_waits_for_what_was_committed_before_it() {
 /// A client may have pipelined a write after its sync, so the sync response has to go out before that write is
 /// delivered.
 #[test]
-fn an_answer_to_a_sync_comes_before_what_was_committed_behind_it() {
+fn sync_response_precedes_later_commits() {
     let mut script = Script::serving(used(3, 3));
     for counter in [1, 2, 3] {
         script.up_proposal(z(2, counter));
@@ -480,7 +480,7 @@ fn an_answer_to_a_sync_comes_before_what_was_committed_behind_it() {
 }
 
 #[test]
-fn answers_to_syncs_of_a_role_that_ended_are_forgotten() {
+fn sync_responses_are_dropped_when_role_ends() {
     let mut script = Script::serving(used(3, 3));
     script.up_proposal(z(2, 1));
     script.up(PacketKind::COMMIT, z(2, 1));
@@ -490,7 +490,7 @@ fn answers_to_syncs_of_a_role_that_ended_are_forgotten() {
 }
 
 #[test]
-fn silence_is_the_end_after_init_limit_and_later_after_sync_limit() {
+fn leader_timeout_is_init_limit_then_sync_limit() {
     let mut script = Script::asking(used(3, 3), 2);
     assert_eq!(script.pass(9_999), NONE);
     assert_eq!(script.pass(1), LOOKING);
@@ -505,7 +505,7 @@ fn silence_is_the_end_after_init_limit_and_later_after_sync_limit() {
 }
 
 #[test]
-fn a_leader_that_cannot_be_reached_is_left() {
+fn learner_leaves_unreachable_leader() {
     let mut script = Script::following(used(3, 3));
     assert_eq!(
         script.step(Input::Unreachable(ServerId(3))),
@@ -519,7 +519,7 @@ fn a_leader_that_cannot_be_reached_is_left() {
 }
 
 #[test]
-fn a_connection_that_nobody_waits_for_is_closed() {
+fn unexpected_connection_is_closed() {
     let mut script = Script::following(used(3, 3));
     assert_eq!(
         script.step(Input::Connected(ServerId(3), LinkId(5))),
@@ -556,7 +556,7 @@ fn a_server_that_may_have_lost_data_does_not_vote_and_gets_a_snapshot() {
 
 /// Otherwise there would be no leader if a quorum needs such a server.
 #[test]
-fn a_promise_counts_though_the_log_has_outgrown_its_disk() {
+fn ackepoch_counts_although_log_is_out_of_space() {
     let mut script = Script::new(config(1, members(3, 0)), used(3, 3));
     script.peer.log_is_outgrown();
     script.find_leader();
@@ -603,7 +603,7 @@ fn a_server_whose_log_has_outgrown_its_disk_gets_a_snapshot() {
 
 /// Commits may depend on this server's ACKs, and the leader may fail before it has resent those transactions.
 #[test]
-fn half_of_what_a_leader_sends_takes_nothing_from_a_log_that_has_outgrown_its_disk() {
+fn interrupted_sync_keeps_log_that_is_out_of_space() {
     let mut script = outgrown();
     script.up(PacketKind::SNAP, z(1, 3));
     assert_eq!(script.up_proposal(z(1, 4)), NONE);
@@ -612,7 +612,7 @@ fn half_of_what_a_leader_sends_takes_nothing_from_a_log_that_has_outgrown_its_di
 }
 
 #[test]
-fn a_server_that_may_have_lost_data_does_not_vote_with_half_of_what_a_leader_sends() {
+fn server_that_may_have_lost_data_does_not_vote_after_interrupted_sync() {
     let mut durable = fresh();
     durable.may_have_lost_data = true;
     let mut script = Script::asking(durable, 2);
@@ -650,7 +650,7 @@ fn a_server_that_may_have_lost_data_does_not_vote_with_a_history_that_has_a_hole
 
 /// The server crashed after logging a transaction of an epoch, but before writing the epoch file.
 #[test]
-fn an_epoch_that_the_log_proves_is_entered_at_the_start() {
+fn current_epoch_is_recovered_from_log_at_startup() {
     let mut durable = used(3, 3);
     (durable.accepted_epoch, durable.current_epoch) = (Epoch(2), Epoch(0));
     let mut script = Script::new(config(1, members(3, 0)), durable);
@@ -736,7 +736,7 @@ fn an_observer_pauses_before_it_looks_again() {
 }
 
 #[test]
-fn a_proposed_configuration_is_remembered_and_one_that_is_activated_in_force() {
+fn config_is_stored_on_proposal_and_activated_on_commit() {
     let mut script = Script::serving(used(3, 3));
     let mut config = members(3, 1);
     config.version = z(2, 1).0;
@@ -803,7 +803,7 @@ fn very_long_proposal(zxid: Zxid) -> Input {
 }
 
 #[test]
-fn a_long_history_behind_a_snapshot_is_written_once_it_has_passed_the_own_log() {
+fn long_history_after_snapshot_is_written_once_past_local_log() {
     let mut script = Script::asking(used(5, 2), 2);
     script.up(PacketKind::SNAP, z(1, 3));
     for counter in 4..=6 {

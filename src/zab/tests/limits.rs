@@ -8,7 +8,7 @@ use crate::proto::quorum::PacketKind;
 const NONE: [&str; 0] = [];
 /// Even a learner that is fully up to date.
 #[test]
-fn every_learner_gets_a_snapshot_where_that_is_asked_for() {
+fn force_snapshot_sync_applies_to_every_learner() {
     let mut config = config(3, members(3, 1));
     config.always_snapshot = true;
     let mut script = Script::elected(config, used(3, 3));
@@ -35,7 +35,7 @@ fn limited() -> Script {
 }
 
 #[test]
-fn observers_beyond_the_limit_come_again_when_another_is_up_to_date() {
+fn observers_over_sync_limit_are_rejected_until_a_slot_frees() {
     let link = LinkId(4);
     for (last, first, second, sent) in [
         (z(1, 3), "4 <- DIFF 1.3", "5 <- DIFF 1.3", Input::Sent(link)),
@@ -72,7 +72,7 @@ fn observers_beyond_the_limit_come_again_when_another_is_up_to_date() {
 }
 
 #[test]
-fn snapshots_and_transactions_are_counted_apart() {
+fn snapshot_and_diff_syncs_are_counted_separately() {
     let mut script = limited();
     script.greet(4, 1);
     script.greet(5, 1);
@@ -85,7 +85,7 @@ fn snapshots_and_transactions_are_counted_apart() {
 }
 
 #[test]
-fn followers_are_brought_up_to_date_at_once_and_count() {
+fn followers_bypass_sync_limit_but_count_towards_it() {
     let mut script = limited();
     script.greet(4, 1);
     script.ack_epoch(4, 1, z(1, 3));
@@ -126,7 +126,7 @@ fn voter_looks(by: &[i64], voter: i64, max: Option<u64>, after: u64) -> (Vec<Str
 }
 
 #[test]
-fn a_leader_whose_voter_looks_again_gives_up_when_it_waited_for_long() {
+fn leader_past_epoch_wait_gives_up_when_voter_is_looking() {
     let gives_up = (vec!["became Looking".to_owned()], 1);
     let goes_on = (Vec::new(), 0);
     assert_eq!(voter_looks(&[1, 2], 1, Some(1000), 1001), gives_up);
@@ -164,7 +164,7 @@ fn leads_on_ms(leader: i64, round: i64, is_joined: bool) -> u64 {
 }
 
 #[test]
-fn a_leader_whose_voter_takes_its_vote_back_does_not_wait_for_long() {
+fn leader_gives_up_early_when_vote_is_withdrawn() {
     let config = config(3, members(3, 0));
     let (short, long) = (config.tick_ms / 2, config.tick_ms * config.init_limit);
     assert_eq!(leads_on_ms(2, 1, false), short, "another candidate");
@@ -227,7 +227,7 @@ fn a_leader_whose_voter_is_ahead_does_not_wait_for_long() {
 }
 
 #[test]
-fn a_leader_that_has_an_epoch_waits_whoever_looks() {
+fn leader_with_fixed_epoch_ignores_looking_voters() {
     let mut config = config(3, members(3, 0));
     config.epoch_wait_ms_max = Some(0);
     let mut script = Script::elected(config, used(3, 3));

@@ -70,7 +70,7 @@ fn an_observer_without_a_history_gets_a_snapshot() {
 }
 
 #[test]
-fn what_the_leader_commits_is_passed_on_and_nothing_else() {
+fn only_committed_txns_are_forwarded() {
     let mut script = with_observer();
     assert_eq!(script.up_proposal(z(2, 1)), ["write log 2.1"]);
     assert_eq!(
@@ -88,7 +88,7 @@ fn what_the_leader_commits_is_passed_on_and_nothing_else() {
 }
 
 #[test]
-fn what_is_committed_meanwhile_comes_behind_uptodate() {
+fn txns_committed_during_sync_follow_uptodate() {
     let mut script = master();
     script.greet(4, 1);
     script.ack_epoch(4, 1, z(1, 3));
@@ -109,7 +109,7 @@ fn what_is_committed_meanwhile_comes_behind_uptodate() {
 
 /// Java would skip these transactions, because they were proposed before the follower started serving observers.
 #[test]
-fn what_was_proposed_before_is_passed_on_when_it_can_be_read() {
+fn earlier_proposals_are_forwarded_once_readable_from_log() {
     let mut script = following(used(3, 3));
     script.ask(2);
     script.up(PacketKind::DIFF, z(1, 3));
@@ -145,7 +145,7 @@ fn an_observers_sync_is_answered_before_what_is_committed_later() {
 
 /// The transaction is committed, but cannot be read from the log yet.
 #[test]
-fn an_observers_sync_is_answered_behind_what_it_waits_for() {
+fn observer_sync_response_follows_awaited_txns() {
     let mut script = following(used(3, 3));
     script.ask(2);
     script.up(PacketKind::DIFF, z(1, 3));
@@ -172,7 +172,7 @@ fn an_observers_sync_is_answered_behind_what_it_waits_for() {
 }
 
 #[test]
-fn requests_and_sessions_go_up() {
+fn requests_and_touches_are_forwarded() {
     let mut script = with_observer();
     for kind in [
         PacketKind::REQUEST,
@@ -184,7 +184,7 @@ fn requests_and_sessions_go_up() {
 }
 
 #[test]
-fn only_observers_are_served_and_only_where_it_is_wanted() {
+fn only_observers_are_served_and_only_if_enabled() {
     assert_eq!(master().greet(3, 1), ["3 close"]);
     let mut too_early = following(used(3, 3));
     assert_eq!(
@@ -204,7 +204,7 @@ fn an_observer_acknowledges_no_transaction() {
 }
 
 #[test]
-fn observers_are_pinged_and_those_that_are_silent_are_cut() {
+fn observers_are_pinged_and_disconnected_when_silent() {
     let mut script = with_observer();
     assert_eq!(script.pass(500), ["4 <- PING 1.3"]);
     for _ in 0..9 {
@@ -216,7 +216,7 @@ fn observers_are_pinged_and_those_that_are_silent_are_cut() {
 }
 
 #[test]
-fn a_second_observer_with_the_number_of_a_live_one_is_sent_away() {
+fn duplicate_id_of_live_observer_is_rejected() {
     for is_alive in [true, false] {
         let mut script = with_observer();
         script.step(Input::Accepted(LinkId(7)));
@@ -237,13 +237,13 @@ fn a_second_observer_with_the_number_of_a_live_one_is_sent_away() {
 }
 
 #[test]
-fn observers_go_with_the_role() {
+fn observers_are_disconnected_when_role_ends() {
     let mut script = with_observer();
     assert_eq!(script.step(Input::Down(UP)), ["4 close", "became Looking"]);
 }
 
 #[test]
-fn an_observer_that_goes_is_no_loss() {
+fn observer_disconnect_does_not_affect_follower() {
     let mut script = with_observer();
     assert_eq!(script.step(Input::Down(LinkId(4))), NONE);
     script.up_proposal(z(2, 1));
@@ -263,7 +263,7 @@ fn activate(script: &mut Script) -> Vec<String> {
 }
 
 #[test]
-fn a_configuration_in_force_is_passed_on_as_one() {
+fn committed_config_is_forwarded_as_informandactivate() {
     let out = activate(&mut with_observer());
     assert!(
         out.contains(&"4 <- INFORMANDACTIVATE 2.1".to_owned()),
@@ -273,7 +273,7 @@ fn a_configuration_in_force_is_passed_on_as_one() {
 
 /// The observer got the old configuration in NEWLEADER, and the packets after UPTODATE do not change that.
 #[test]
-fn an_observer_that_joins_while_the_members_change_comes_again() {
+fn observer_joining_during_reconfig_is_disconnected() {
     let mut script = master();
     script.greet(4, 1);
     script.ack_epoch(4, 1, z(1, 3));
@@ -283,7 +283,7 @@ fn an_observer_that_joins_while_the_members_change_comes_again() {
 
 /// Java observers activate the configuration in NEWLEADER, and pass it to voters in the next election.
 #[test]
-fn an_observer_that_joins_is_not_told_members_that_are_only_proposed() {
+fn joining_observer_gets_committed_config() {
     let mut script = master();
     let mut config = members(2, 1);
     config.version = z(2, 1).0;

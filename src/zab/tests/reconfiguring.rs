@@ -83,7 +83,7 @@ fn new_members_that_acknowledge_a_later_proposal_do_not_need_the_old_ones() {
 /// A follower that becomes an observer disconnects at the commit, and never acknowledges the writes that were in
 /// flight.
 #[test]
-fn an_old_member_that_comes_back_with_the_new_configuration_is_not_waited_for() {
+fn old_member_reconnecting_with_new_config_is_not_awaited() {
     let delivers = |serverid, config_version| {
         let mut script = grown();
         script.step(Input::Down(LinkId(1)));
@@ -141,7 +141,7 @@ fn a_leader_does_not_wait_for_ever_for_old_members_that_are_gone() {
 /// The followers switch to the next leader immediately. But a local client that removed this server still waits for its
 /// response.
 #[test]
-fn who_hands_over_leaves_when_it_has_applied_what_the_others_committed() {
+fn outgoing_leader_applies_commits_before_handover() {
     let mut script = Script::leading_two(used(3, 3));
     let mut config = members(2, 0);
     config.version = z(2, 1).0;
@@ -157,7 +157,7 @@ fn who_hands_over_leaves_when_it_has_applied_what_the_others_committed() {
 }
 
 #[test]
-fn who_is_synced_is_told_when_it_changes() {
+fn synced_followers_are_reported_on_change() {
     let mut script = Script::leading_two(used(3, 3));
     let mut synced = |input| {
         let mut out = Vec::new();
@@ -175,7 +175,7 @@ fn who_is_synced_is_told_when_it_changes() {
 
 /// Seed 3079 of the simulated operator: UPTODATE made a joining server activate a configuration that no quorum had yet.
 #[test]
-fn who_joins_during_a_reconfiguration_is_told_the_members_in_force() {
+fn learner_joining_during_reconfig_gets_committed_config() {
     let mut script = Script::leading_two(used(3, 3));
     let in_force = script.peer.committed_config().clone();
     let mut config = members(2, 0);
@@ -198,7 +198,7 @@ fn who_joins_during_a_reconfiguration_is_told_the_members_in_force() {
 /// Seed 429 of the simulated operator: the proposed configuration needs the vote of a server that is an observer until
 /// the configuration is active.
 #[test]
-fn an_observer_that_is_to_vote_counts_when_the_new_members_are_needed() {
+fn promoted_observer_counts_towards_new_quorum() {
     let mut config = config(3, members(3, 1));
     let mut newer = members(3, 0);
     newer.servers = members(5, 0).servers;

@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_surplus_byte_is_not_overlooked() {
+    fn trailing_byte_is_detected() {
         let mut view = View::new(0);
         let sync = Request::new(9, vec![]);
         assert_eq!(view.body(&sync, 0, b"\0\0\0\x02/a").0, "path=\"/a\"");
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_changes_for_a_transaction_shows() {
+    fn changed_timestamp_of_a_transaction_is_detected() {
         let mut view = View::new(0);
         assert_eq!(view.time(5, 100), "ok");
         assert_eq!(view.time(5, 101), "changed");

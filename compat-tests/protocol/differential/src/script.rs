@@ -393,7 +393,7 @@ mod tests {
     use crate::profile::Profile;
 
     #[test]
-    fn text_form_returns_the_same_script() {
+    fn text_form_round_trips() {
         for seed in 0..200 {
             let name = if seed % 10 == 0 { "keeper" } else { "plain" };
             let script = generate(seed, &Profile::named(name).unwrap());

@@ -155,7 +155,7 @@ mod tests {
     use crate::profile::Profile;
 
     #[test]
-    fn two_requests_remain_of_many() {
+    fn shrinks_to_the_two_relevant_requests() {
         let script = generate(7, &Profile::named("plain").unwrap());
         let has = |s: &Script, op| {
             s.steps

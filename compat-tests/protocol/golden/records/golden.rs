@@ -122,7 +122,7 @@ where
 }
 
 #[test]
-fn every_record_has_the_bytes_of_the_original() {
+fn every_record_encodes_as_in_java() {
     let golden: &'static BTreeMap<_, _> = Box::leak(Box::new(golden()));
     let mut seen: BTreeSet<&str> = UNUSED.into();
     // A `QuorumPacket` is unframed and arrives incrementally, so it has its own decoder: see `servers.rs`.
@@ -147,7 +147,7 @@ fn every_record_has_the_bytes_of_the_original() {
 }
 
 #[test]
-fn every_number_has_the_name_of_the_original() {
+fn every_code_is_named_as_in_java() {
     fn ours<T: Copy>(named: &[(T, &str)], number: fn(T) -> i32) -> BTreeMap<String, i32> {
         let plain = |name: &str| name.replace('_', "").to_lowercase();
         let entries = named.iter();

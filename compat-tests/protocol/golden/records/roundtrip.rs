@@ -79,7 +79,7 @@ where
 }
 
 #[test]
-fn random_records_survive() {
+fn random_records_round_trip() {
     let entropy = vec(any::<u8>(), 0..300);
     TestRunner::default()
         .run(&entropy, |entropy| {
@@ -106,7 +106,7 @@ fn has_surrogates(encoded: &[u8]) -> bool {
 
 /// If corrupted bytes decode at all, the result round-trips like any other record.
 #[test]
-fn nearly_right_bytes_do_no_harm() {
+fn corrupted_bytes_decode_safely() {
     let golden: Vec<Vec<u8>> = golden().into_values().collect();
     let edits = vec((any::<prop::sample::Index>(), any::<u8>()), 0..4);
     let mutated = (prop::sample::select(golden), edits).prop_map(|(mut bytes, edits)| {

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_search_goes_on_in_its_next_turn() {
+    fn long_scan_resumes_after_yielding() {
         let rig = Rig::new();
         let peer = rig.connected();
         for n in 0..3 {
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_does_not_go_on_behind_a_new_child_of_the_same_name() {
+    fn scan_restarts_if_its_last_child_was_recreated() {
         let rig = Rig::new();
         let peer = rig.connected();
         let path = &*format!("/{}", "x".repeat(NAMES_BYTES_MAX)).leak();
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_has_few_long_names_and_leaves_the_rest() {
+    fn chunk_is_limited_by_count_and_bytes() {
         for (bytes, count) in [
             (1, CHILDREN_SEEN_MAX),
             (NAMES_BYTES_MAX / 4, 4),

@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_are_read_as_a_whole_or_not_at_all() {
+    fn acl_is_parsed_completely_or_rejected() {
         let list =
             parse_list("world:anyone:r,digest:a:b:cdrwa\nip:10.0.0.0/8:rw\n").expect("valid");
         let told: Vec<String> = list

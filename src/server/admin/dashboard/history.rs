@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_ones_are_kept_and_told_once() {
+    fn keeps_the_latest_samples_and_skips_seen_ones() {
         let history = History::default();
         let told = |seen| match history.show(seen).get("samples") {
             Some(Json::List(samples)) => samples.len(),

@@ -307,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_member_says_is_read_and_what_is_no_answer_is_none() {
+    fn parses_status_reports_and_rejects_garbage() {
         let java = "Zookeeper version: 3.9.5-x, built on y\nLatency min/avg/max: 0/0.0/0\nZxid: 0x100000005\nMode: follower\nNode count: 5\n";
         let told = parse(java).expect("it is an answer");
         assert_eq!((&*told.state, told.zxid), ("follower", Some(0x1_0000_0005)));

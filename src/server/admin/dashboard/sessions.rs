@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_are_told_without_their_passwords() {
+    fn users_are_shown_without_password_digests() {
         let ids = [
             Id::new(scheme::IP, "10.0.0.1"),
             Id::new("digest", "bob:hash"),
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn long_names_of_users_are_cut() {
+    fn long_user_names_are_truncated() {
         let name = "é".repeat(300);
         let ids = vec![Id::new("sasl", name.as_str()); 20];
         assert_eq!(users(&ids), [name, "é".repeat(211) + "…"]);

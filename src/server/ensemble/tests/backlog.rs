@@ -102,7 +102,7 @@ fn write(cxid: i32, op: OpCode, record: Vec<u8>) -> QuorumPacket {
 }
 
 #[tokio::test]
-async fn a_follower_keeps_its_leader_whatever_an_observer_asks() {
+async fn follower_keeps_its_leader_when_an_observer_floods_it() {
     let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
     let member = follower.member.clone();
     let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
@@ -234,7 +234,7 @@ async fn leader(
 }
 
 #[tokio::test]
-async fn a_leader_hears_a_follower_whose_requests_wait() {
+async fn leader_handles_pings_while_requests_are_backlogged() {
     let dir = tempfile::tempdir().unwrap();
     let (member, mut follower, disk) = leader(dir.path()).await;
     let is_heard = || {

@@ -47,7 +47,7 @@ async fn the_extensions_last_as_long_as_the_clients_of_a_role() {
 }
 
 #[tokio::test]
-async fn a_leader_tells_of_the_extensions_while_all_members_have_them() {
+async fn leader_advertises_extensions_only_while_all_members_support_them() {
     let dir = tempfile::tempdir().unwrap();
     let host = own_host();
     let zoo_cfg = format!(

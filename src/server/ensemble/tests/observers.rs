@@ -4,7 +4,7 @@ use super::*;
 
 /// A serving observer need not wait for the disk. A voter must, regardless of the configuration.
 #[tokio::test]
-async fn only_an_observer_may_be_told_not_to_wait_for_its_disk() {
+async fn sync_enabled_false_applies_only_to_observers() {
     for (role, lines, waits) in [
         ("observer", "peerType=observer\nsyncEnabled=false\n", false),
         ("observer", "peerType=observer\n", true),
