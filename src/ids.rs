@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 
 /// A transaction id: the leader's epoch in the upper 32 bits, a counter in the lower 32. Only this file knows the
 /// layout.
@@ -33,10 +33,10 @@ impl Zxid {
     /// Whether this zxid follows `last` without a gap, as the next number or the first zxid of a later epoch. When the
     /// counter overflows, a standalone server continues with the next number instead of starting a new epoch.
     pub fn follows(self, last: Zxid) -> bool {
-        if makes(Mistake::PurgedLogSkipped) {
+        if is_enabled(InjectedBug::PurgedLogSkipped) {
             return self > last;
         }
-        if makes(Mistake::CounterMayNotWrap) && self.counter() == 0 {
+        if is_enabled(InjectedBug::CounterMayNotWrap) && self.counter() == 0 {
             return false;
         }
         last.0.checked_add(1) == Some(self.0)

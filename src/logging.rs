@@ -23,34 +23,34 @@ use tracing_subscriber::registry::LookupSpan;
 
 use crate::json;
 use crate::timestamp;
-use flood::Flood;
-use outlet::Outlet;
+use flood::CallSiteLimiter;
+use outlet::LossyWriter;
 
 /// Set once the configuration is read.
 static MY_ID: OnceLock<i64> = OnceLock::new();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shape {
+pub enum LogFormat {
     Text,
     Json,
 }
 
-impl Shape {
+impl LogFormat {
     /// From `--log-format` or `FERROKEEPER_LOG_FORMAT`.
-    pub fn named(name: &str) -> Option<Shape> {
+    pub fn named(name: &str) -> Option<LogFormat> {
         match name {
-            "text" => Some(Shape::Text),
-            "json" => Some(Shape::Json),
+            "text" => Some(LogFormat::Text),
+            "json" => Some(LogFormat::Json),
             _ => None,
         }
     }
 }
 
 /// Starts logging to stderr. `RUST_LOG` has precedence over `level`.
-pub fn begin(level: &str, shape: Shape) {
+pub fn begin(level: &str, shape: LogFormat) {
     let wanted = std::env::var("RUST_LOG").ok();
     let wanted = wanted.and_then(|targets| targets.parse::<Targets>().ok());
-    let stderr = Outlet::new(std::io::stderr(), shape, outlet::PATIENCE);
+    let stderr = LossyWriter::new(std::io::stderr(), shape, outlet::WRITE_TIMEOUT);
     let lines = tracing_subscriber::fmt::layer()
         // Otherwise a write error would be reported on stderr, which panics. The server must keep running if the log's
         // reader exits or the log's disk is full.
@@ -72,18 +72,18 @@ pub fn set_my_id(id: i64) {
 /// Suppresses repeated log lines for an ongoing problem, which is logged on first occurrence, on change, and once a
 /// minute.
 #[derive(Default)]
-pub struct Trouble {
+pub struct RepeatFilter {
     told: Option<(String, Instant)>,
 }
 
-const TOLD_AGAIN: Duration = Duration::from_secs(60);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
-impl Trouble {
+impl RepeatFilter {
     /// Whether the problem should be logged now.
-    pub fn is_news(&mut self, what: &str, now: Instant) -> bool {
+    pub fn should_log(&mut self, what: &str, now: Instant) -> bool {
         if let Some((told, at)) = &self.told
             && told == what
-            && now < *at + TOLD_AGAIN
+            && now < *at + REPEAT_INTERVAL
         {
             return false;
         }
@@ -99,15 +99,15 @@ impl Trouble {
 }
 
 /// Target prefix of audit records, which use Java's logger name. They are never rate-limited or truncated.
-const RECORDS: &str = "org.apache.";
+const AUDIT_TARGET_PREFIX: &str = "org.apache.";
 
 struct Lines {
-    shape: Shape,
-    flood: parking_lot::Mutex<Flood<Identifier>>,
+    shape: LogFormat,
+    flood: parking_lot::Mutex<CallSiteLimiter<Identifier>>,
 }
 
 impl Lines {
-    fn new(shape: Shape) -> Lines {
+    fn new(shape: LogFormat) -> Lines {
         Lines {
             shape,
             flood: Default::default(),
@@ -127,9 +127,9 @@ where
         event: &Event<'_>,
     ) -> fmt::Result {
         let about = event.metadata();
-        let mut said = Said::default();
+        let mut said = EventText::default();
         // DEBUG and TRACE are opt-in, so they are neither rate-limited nor truncated.
-        if *about.level() <= Level::INFO && !about.target().starts_with(RECORDS) {
+        if *about.level() <= Level::INFO && !about.target().starts_with(AUDIT_TARGET_PREFIX) {
             let admitted = self.flood.lock().admit(about.callsite(), Instant::now());
             let Some(left_out) = admitted else {
                 return Ok(());
@@ -156,8 +156,8 @@ where
             said: &said,
         };
         match self.shape {
-            Shape::Text => line.text(&mut out),
-            Shape::Json => line.json(&mut out),
+            LogFormat::Text => line.text(&mut out),
+            LogFormat::Json => line.json(&mut out),
         }
     }
 }
@@ -169,7 +169,7 @@ struct Line<'a> {
     thread: &'a str,
     logger: &'a str,
     number: u32,
-    said: &'a Said,
+    said: &'a EventText,
 }
 
 impl Line<'_> {
@@ -238,19 +238,19 @@ fn short(logger: &str) -> &str {
 
 /// The message and the fields of an event.
 #[derive(Default)]
-struct Said {
+struct EventText {
     message: String,
     fields: Vec<(&'static str, String)>,
 }
 
-impl Said {
+impl EventText {
     fn cut(&mut self) {
         let fields = self.fields.iter_mut().map(|(_, value)| value);
         fields.chain([&mut self.message]).for_each(flood::cut);
     }
 }
 
-impl Visit for Said {
+impl Visit for EventText {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         if field.name() == "message" {
             let _ = write!(self.message, "{value:?}");
@@ -291,7 +291,7 @@ mod tests {
     use super::*;
     use crate::child_process;
 
-    fn line(said: &Said) -> Line<'_> {
+    fn line(said: &EventText) -> Line<'_> {
         Line {
             unix_ms: 1_795_235_426_042,
             my_id: Some(3),
@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn text_and_json_formats() {
-        let said = Said {
+        let said = EventText {
             message: "binding to \"port\"".to_owned(),
             fields: vec![("remote", "/10.0.0.1:7".to_owned())],
         };
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn control_characters_cannot_forge_a_line() {
-        let said = Said {
+        let said = EventText {
             message: "a\tb\n2026-01-05 c\r".to_owned(),
             fields: vec![("path", "/\u{1b}[2J\u{85}".to_owned())],
         };
@@ -337,22 +337,22 @@ mod tests {
 
     #[test]
     fn problem_is_logged_once_a_minute_or_when_it_changes() {
-        let (mut trouble, now) = (Trouble::default(), Instant::now());
+        let (mut trouble, now) = (RepeatFilter::default(), Instant::now());
         let soon = now + Duration::from_secs(1);
-        assert!(trouble.is_news("refused", now));
-        assert!(!trouble.is_news("refused", soon));
-        assert!(trouble.is_news("timed out", soon));
-        assert!(!trouble.is_news("timed out", soon + TOLD_AGAIN / 2));
-        assert!(trouble.is_news("timed out", soon + TOLD_AGAIN));
+        assert!(trouble.should_log("refused", now));
+        assert!(!trouble.should_log("refused", soon));
+        assert!(trouble.should_log("timed out", soon));
+        assert!(!trouble.should_log("timed out", soon + REPEAT_INTERVAL / 2));
+        assert!(trouble.should_log("timed out", soon + REPEAT_INTERVAL));
         assert!(trouble.ends());
         assert!(!trouble.ends(), "told already");
-        assert!(trouble.is_news("timed out", soon));
+        assert!(trouble.should_log("timed out", soon));
     }
 
     #[test]
     fn unwritable_log_does_not_crash_the_process() {
         if child_process::directory().is_some() {
-            begin("info", Shape::Text);
+            begin("info", LogFormat::Text);
             return tracing::info!("nobody reads this");
         }
         let full = std::fs::File::options().write(true).open("/dev/full");

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use ferrokeeper::cli::{self, Command, Start};
 use ferrokeeper::client::tls::Properties;
 use ferrokeeper::config::{self, Config, Invalid, Level, Notice, SystemProperties};
-use ferrokeeper::logging::{self, Shape};
+use ferrokeeper::logging::{self, LogFormat};
 use ferrokeeper::server::{self, ServerError};
 use ferrokeeper::tools::migrate::{self, Migrated};
 use ferrokeeper::{shell, tools};
@@ -56,7 +56,7 @@ const INVALID: u8 = 2;
 const ADMIN_SERVER: u8 = 4;
 
 fn main() -> ExitCode {
-    std::panic::set_hook(Box::new(stop_at_once));
+    std::panic::set_hook(Box::new(abort_on_panic));
     huge_pages_from_now_on();
     match Command::parse(std::env::args_os(), VERSION) {
         Ok(Command::Run { start, definitions }) => run(&start, &properties(&definitions)),
@@ -136,7 +136,7 @@ fn main() -> ExitCode {
 
 /// Aborts the process on a panic, which is a bug in a stage that other stages wait for. All acknowledged transactions
 /// are on disk, so a restart recovers a known state.
-fn stop_at_once(panic: &std::panic::PanicHookInfo<'_>) {
+fn abort_on_panic(panic: &std::panic::PanicHookInfo<'_>) {
     let trace = std::backtrace::Backtrace::force_capture();
     eprintln!("ferrokeeper stops, this is a bug: {panic}\n{trace}");
     tracing::error!("stopping: {panic}");
@@ -189,8 +189,8 @@ fn begin_logging(level: &str) {
         level,
         shape
             .ok()
-            .and_then(|name| Shape::named(&name))
-            .unwrap_or(Shape::Text),
+            .and_then(|name| LogFormat::named(&name))
+            .unwrap_or(LogFormat::Text),
     );
 }
 
@@ -264,7 +264,7 @@ fn explain(error: ServerError) -> u8 {
         ServerError::Admin { .. } => ("Unable to start AdminServer", ADMIN_SERVER),
         _ => ("Unexpected exception", UNEXPECTED),
     };
-    last_words(what, &format!("{error}{}", error.advice()));
+    report_fatal(what, &format!("{error}{}", error.advice()));
     code
 }
 
@@ -274,12 +274,12 @@ fn refuse(invalid: &Invalid) -> u8 {
     notices
         .filter(|notice| notice.level > Level::Info && notice.line.is_some())
         .for_each(log);
-    last_words("Invalid config", &invalid.to_string());
+    report_fatal("Invalid config", &invalid.to_string());
     INVALID
 }
 
 /// Reports a fatal startup error: as plain text on a terminal, otherwise as log lines.
-fn last_words(what: &str, why: &str) {
+fn report_fatal(what: &str, why: &str) {
     let first = format!("{what}, exiting abnormally");
     if io::stderr().is_terminal() {
         eprintln!("{first}\n{why}");

@@ -1,20 +1,20 @@
 //! Bugs that can be injected into a server, one at a time, to check that the simulators detect them. In all other
-//! builds [`makes`] is constant false and the bugs are compiled out. Numbers refer to ZOOKEEPER tickets.
+//! builds [`is_enabled`] is constant false and the bugs are compiled out. Numbers refer to ZOOKEEPER tickets.
 
-macro_rules! mistakes {
+macro_rules! injected_bugs {
     ($($list:ident { $($(#[$doc:meta])+ $name:ident,)+ })+) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Mistake {
+        pub enum InjectedBug {
             $($($(#[$doc])+ $name,)+)+
         }
 
-        impl Mistake {
-            $(pub const $list: &[Mistake] = &[$(Mistake::$name),+];)+
+        impl InjectedBug {
+            $(pub const $list: &[InjectedBug] = &[$(InjectedBug::$name),+];)+
         }
     };
 }
 
-mistakes! {
+injected_bugs! {
     OF_PROTOCOL {
         /// A follower acknowledges a proposal that is not yet durable (4646, 4785).
         AckBeforeDurable,
@@ -136,10 +136,10 @@ mistakes! {
     }
 }
 
-impl Mistake {
+impl InjectedBug {
     /// Whether only tests with reconfigurations detect this bug.
-    pub fn is_about_members(self) -> bool {
-        use Mistake::{
+    pub fn needs_reconfig(self) -> bool {
+        use InjectedBug::{
             MembersByNewQuorum, MembersByOldQuorum, MembersForgotten, OverlapByNewQuorum,
         };
         matches!(
@@ -149,40 +149,42 @@ impl Mistake {
     }
 
     /// Looks up a bug by name, among those that the simulators detect.
-    pub fn named(name: &str) -> Option<Mistake> {
-        let mut all = Mistake::OF_PROTOCOL.iter().chain(Mistake::OF_SERVERS);
+    pub fn named(name: &str) -> Option<InjectedBug> {
+        let mut all = InjectedBug::OF_PROTOCOL
+            .iter()
+            .chain(InjectedBug::OF_SERVERS);
         all.find(|mistake| format!("{mistake:?}") == name).copied()
     }
 }
 
 #[cfg(any(test, feature = "sim"))]
 mod switch {
-    use super::Mistake;
+    use super::InjectedBug;
     use std::cell::Cell;
 
     thread_local! {
-        static MADE: Cell<Option<Mistake>> = const { Cell::new(None) };
+        static ENABLED: Cell<Option<InjectedBug>> = const { Cell::new(None) };
     }
 
     /// Injects this bug, or none, into the servers on this thread.
-    pub fn make(mistake: Option<Mistake>) {
-        MADE.set(mistake);
+    pub fn inject(mistake: Option<InjectedBug>) {
+        ENABLED.set(mistake);
     }
 
     /// The bug that is injected on this thread.
-    pub fn made() -> Option<Mistake> {
-        MADE.get()
+    pub fn injected() -> Option<InjectedBug> {
+        ENABLED.get()
     }
 
-    pub fn makes(mistake: Mistake) -> bool {
-        MADE.get() == Some(mistake)
+    pub fn is_enabled(mistake: InjectedBug) -> bool {
+        ENABLED.get() == Some(mistake)
     }
 }
 
 #[cfg(any(test, feature = "sim"))]
-pub use switch::{made, make, makes};
+pub use switch::{inject, injected, is_enabled};
 
 #[cfg(not(any(test, feature = "sim")))]
-pub const fn makes(_: Mistake) -> bool {
+pub const fn is_enabled(_: InjectedBug) -> bool {
     false
 }

@@ -14,20 +14,20 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::hashing::RandomState;
 
-pub struct Turns {
+pub struct FairSemaphore {
     shared: Arc<Semaphore>,
     /// The sources that hold a spare permit.
     spare: Arc<Mutex<Vec<IpAddr>>>,
     spare_max: usize,
     /// One wait queue for each source that has waiters.
-    lines: Arc<Lines>,
+    queues: Arc<WaitQueues>,
 }
 
-type Lines = Mutex<HashMap<IpAddr, Line, RandomState>>;
+type WaitQueues = Mutex<HashMap<IpAddr, WaitQueue, RandomState>>;
 
 /// The waiters of one source. Only the first competes for a permit.
 #[derive(Default)]
-pub struct Line {
+pub struct WaitQueue {
     length: usize,
     first: Arc<tokio::sync::Mutex<()>>,
     /// Signalled when this source releases its spare permit.
@@ -35,57 +35,61 @@ pub struct Line {
 }
 
 /// Counts as a waiter in the source's queue until dropped.
-struct InLine<'a>(&'a Turns, IpAddr);
+struct Waiter<'a>(&'a FairSemaphore, IpAddr);
 
 /// Released on drop.
-pub enum Turn {
+pub enum Permit {
     Shared { _permit: OwnedSemaphorePermit },
-    Spare(Arc<Mutex<Vec<IpAddr>>>, Arc<Lines>, IpAddr),
+    Spare(Arc<Mutex<Vec<IpAddr>>>, Arc<WaitQueues>, IpAddr),
 }
 
-impl Turns {
-    pub fn new(shared_max: usize, spare_max: usize) -> Turns {
-        Turns {
+impl FairSemaphore {
+    pub fn new(shared_max: usize, spare_max: usize) -> FairSemaphore {
+        FairSemaphore {
             shared: Arc::new(Semaphore::new(shared_max)),
             spare: Arc::default(),
             spare_max,
-            lines: Arc::default(),
+            queues: Arc::default(),
         }
     }
 
-    pub fn take(&self, remote: IpAddr) -> Option<Turn> {
+    pub fn take(&self, remote: IpAddr) -> Option<Permit> {
         if let Ok(_permit) = self.shared.clone().try_acquire_owned() {
-            return Some(Turn::Shared { _permit });
+            return Some(Permit::Shared { _permit });
         }
         self.take_spare(network(remote))
     }
 
-    fn take_spare(&self, source: IpAddr) -> Option<Turn> {
+    fn take_spare(&self, source: IpAddr) -> Option<Permit> {
         let mut spare = self.spare.lock();
         if spare.len() >= self.spare_max || spare.contains(&source) {
             return None;
         }
         spare.push(source);
-        Some(Turn::Spare(self.spare.clone(), self.lines.clone(), source))
+        Some(Permit::Spare(
+            self.spare.clone(),
+            self.queues.clone(),
+            source,
+        ))
     }
 
     /// Waits for a shared permit.
-    pub async fn wait(&self) -> io::Result<Turn> {
+    pub async fn wait(&self) -> io::Result<Permit> {
         let permit = self.shared.clone().acquire_owned().await;
         let _permit = permit.map_err(io::Error::other)?;
-        Ok(Turn::Shared { _permit })
+        Ok(Permit::Shared { _permit })
     }
 
     /// Waits for a permit behind all earlier waiters of this source, but behind only one waiter of each other source.
     /// Their work may be slow, so this source's spare permit is used too when free.
-    async fn wait_in_line(&self, source: IpAddr) -> io::Result<Turn> {
+    async fn wait_fairly(&self, source: IpAddr) -> io::Result<Permit> {
         let (first, spare_ended) = {
-            let mut lines = self.lines.lock();
-            let line = lines.entry(source).or_default();
-            line.length += 1;
-            (line.first.clone(), line.spare_ended.clone())
+            let mut queues = self.queues.lock();
+            let queue = queues.entry(source).or_default();
+            queue.length += 1;
+            (queue.first.clone(), queue.spare_ended.clone())
         };
-        let _in_line = InLine(self, source);
+        let _waiter = Waiter(self, source);
         let _first = first.lock().await;
         let mut shared = std::pin::pin!(self.wait());
         loop {
@@ -109,7 +113,7 @@ impl Turns {
     ) -> io::Result<T> {
         let turn = match self.take(remote) {
             Some(turn) => turn,
-            None => self.wait_in_line(network(remote)).await?,
+            None => self.wait_fairly(network(remote)).await?,
         };
         let done = tokio::task::spawn_blocking(move || {
             let _turn = turn;
@@ -119,25 +123,25 @@ impl Turns {
     }
 }
 
-impl Drop for InLine<'_> {
+impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let InLine(turns, source) = self;
-        let mut lines = turns.lines.lock();
-        if let Some(line) = lines.get_mut(source) {
-            line.length -= 1;
-            if line.length == 0 {
-                lines.remove(source);
+        let Waiter(turns, source) = self;
+        let mut queues = turns.queues.lock();
+        if let Some(queue) = queues.get_mut(source) {
+            queue.length -= 1;
+            if queue.length == 0 {
+                queues.remove(source);
             }
         }
     }
 }
 
-impl Drop for Turn {
+impl Drop for Permit {
     fn drop(&mut self) {
-        if let Turn::Spare(spare, lines, source) = self {
+        if let Permit::Spare(spare, queues, source) = self {
             spare.lock().retain(|other| other != source);
-            if let Some(line) = lines.lock().get(source) {
-                line.spare_ended.notify_one();
+            if let Some(queue) = queues.lock().get(source) {
+                queue.spare_ended.notify_one();
             }
         }
     }
@@ -163,7 +167,7 @@ mod tests {
 
     #[test]
     fn limited_sources_get_one_spare_permit_each() {
-        let turns = Turns::new(1, 2);
+        let turns = FairSemaphore::new(1, 2);
         let mut taken = [1, 1, 1, 2, 3].map(|n| turns.take(source(n)));
         assert_eq!(
             taken.each_ref().map(Option::is_some),
@@ -175,7 +179,7 @@ mod tests {
 
     #[tokio::test]
     async fn cancelled_work_does_not_pile_up() {
-        let turns = Turns::new(1, 2);
+        let turns = FairSemaphore::new(1, 2);
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
         // Each job runs until its sender is dropped.
         let ends = [(); 4].map(|()| {
@@ -193,7 +197,7 @@ mod tests {
 
     #[tokio::test]
     async fn waiting_sources_are_served_round_robin() {
-        let turns = Arc::new(Turns::new(1, 0));
+        let turns = Arc::new(FairSemaphore::new(1, 0));
         let (taken, order) = (turns.take(source(1)), Arc::new(Mutex::new(Vec::new())));
         let tasks = [1, 1, 1, 1, 2, 2, 3].map(|n| {
             let (turns, order) = (turns.clone(), order.clone());
@@ -209,21 +213,21 @@ mod tests {
         let mut first = order.lock()[..3].to_vec();
         first.sort_unstable();
         assert_eq!(first, [1, 2, 3]);
-        assert!(turns.lines.lock().is_empty());
+        assert!(turns.queues.lock().is_empty());
     }
 
     #[tokio::test]
     async fn waiter_gets_the_spare_permit_of_its_source() {
-        let turns = Turns::new(1, 1);
+        let turns = FairSemaphore::new(1, 1);
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
         let (_shared, mut spare) = (turns.take(source(1)), turns.take(source(2)));
-        let mut line = [(); 3].map(|()| Box::pin(turns.wait_in_line(source(2))));
-        for next in 0..line.len() {
-            for waiting in &mut line[next..] {
+        let mut queue = [(); 3].map(|()| Box::pin(turns.wait_fairly(source(2))));
+        for next in 0..queue.len() {
+            for waiting in &mut queue[next..] {
                 assert!(waiting.as_mut().poll(&mut cx).is_pending());
             }
             drop(spare);
-            let std::task::Poll::Ready(turn) = line[next].as_mut().poll(&mut cx) else {
+            let std::task::Poll::Ready(turn) = queue[next].as_mut().poll(&mut cx) else {
                 panic!("it waits for the turn that another source keeps");
             };
             spare = Some(turn.unwrap());

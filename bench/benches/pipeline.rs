@@ -75,7 +75,7 @@ impl Server {
             ids: &self.ids,
             zxid: self.zxid,
             time: 1_700_000_000_000,
-            compared: Default::default(),
+            work_meter: Default::default(),
         };
         let written = ops::write(&mut cx, 1, op, body, &mut self.log);
         assert_eq!(written, Written::Txn);
@@ -106,7 +106,7 @@ impl Server {
             conn: ConnId(1),
             session: SESSION,
             ids: &self.ids,
-            compared: Default::default(),
+            work_meter: Default::default(),
             is_extended: &Default::default(),
         };
         ops::read(&mut cx, op, body, out, &mut Vec::new()).expect("the node is there");

@@ -16,7 +16,7 @@ const STAT_BYTES: usize = 68;
 
 struct Peer {
     conn: Conn,
-    is_greeted: bool,
+    handshake_done: bool,
     watches: bool,
     ends: bool,
 }
@@ -46,7 +46,7 @@ pub fn serve(address: SocketAddr, data: &[u8]) -> Result<()> {
                     }
                     peers[token] = Some(Peer {
                         conn: Conn::new(stream),
-                        is_greeted: false,
+                        handshake_done: false,
                         watches: false,
                         ends: false,
                     });
@@ -56,7 +56,7 @@ pub fn serve(address: SocketAddr, data: &[u8]) -> Result<()> {
             let Some(peer) = &mut peers[token] else {
                 continue;
             };
-            let still_open = !readable || peer.hear(&mut scratch, data, &mut notifications);
+            let still_open = !readable || peer.handle_input(&mut scratch, data, &mut notifications);
             let still_open = still_open && peer.conn.flush(&epoll, token).is_ok() && !peer.ends;
             if !still_open {
                 peers[token] = None;
@@ -80,16 +80,21 @@ pub fn serve(address: SocketAddr, data: &[u8]) -> Result<()> {
 
 impl Peer {
     /// Returns `false` if the connection is closed, or its input cannot be read or parsed.
-    fn hear(&mut self, scratch: &mut [u8], data: &[u8], notifications: &mut Vec<u8>) -> bool {
+    fn handle_input(
+        &mut self,
+        scratch: &mut [u8],
+        data: &[u8],
+        notifications: &mut Vec<u8>,
+    ) -> bool {
         let Peer {
             conn,
-            is_greeted,
+            handshake_done,
             watches,
             ends,
         } = self;
         let heard = conn.receive(scratch, |conn, frame| {
-            if !std::mem::replace(is_greeted, true) {
-                wire::welcome(&mut conn.out);
+            if !std::mem::replace(handshake_done, true) {
+                wire::connect_response(&mut conn.out);
                 return Ok(());
             }
             ensure!(frame.len() >= 8, "a request without a header");
@@ -104,27 +109,27 @@ impl Peer {
             };
             let path = || wire::str_at(body, 0).map(|(path, _)| path);
             match what {
-                op::GET_DATA => wire::answer(&mut conn.out, xid, code, |out| {
+                op::GET_DATA => wire::write_reply(&mut conn.out, xid, code, |out| {
                     wire::put_bytes(out, data);
                     out.extend_from_slice(&[0; STAT_BYTES]);
                 }),
-                op::EXISTS | op::SET_DATA => wire::answer(&mut conn.out, xid, code, |out| {
+                op::EXISTS | op::SET_DATA => wire::write_reply(&mut conn.out, xid, code, |out| {
                     out.extend_from_slice(&[0; STAT_BYTES]);
                 }),
                 op::CREATE => {
                     let path = path()?;
-                    wire::answer(&mut conn.out, xid, code, |out| {
+                    wire::write_reply(&mut conn.out, xid, code, |out| {
                         wire::put_bytes(out, path.as_bytes());
                     });
                 }
                 // The client only reads whether the first result is a success.
-                op::MULTI => wire::answer(&mut conn.out, xid, code, |out| {
+                op::MULTI => wire::write_reply(&mut conn.out, xid, code, |out| {
                     out.extend_from_slice(&op::CREATE.to_be_bytes());
                 }),
-                _ => wire::answer(&mut conn.out, xid, code, |_| ()),
+                _ => wire::write_reply(&mut conn.out, xid, code, |_| ()),
             }
             match what {
-                op::SET_DATA => wire::changed(notifications, path()?),
+                op::SET_DATA => wire::data_changed_event(notifications, path()?),
                 op::ADD_WATCH => *watches = true,
                 op::CLOSE => *ends = true,
                 _ => {}

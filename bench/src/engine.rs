@@ -1,6 +1,6 @@
 //! Sends requests and reads replies, on one thread for all connections. In a closed loop, every connection keeps
 //! `depth` requests in flight. In an open loop, requests are sent at a fixed rate regardless of the server's speed, and
-//! latency is measured from the scheduled send time. A `Work` generates the requests and checks the replies.
+//! latency is measured from the scheduled send time. A `Workload` generates the requests and checks the replies.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -37,7 +37,7 @@ pub struct Limits {
     pub session_timeout_ms: i32,
 }
 
-pub trait Work {
+pub trait Workload {
     /// Appends the next request of a connection and returns its kind; `None` if there are no more requests.
     fn request(&mut self, conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32>;
 
@@ -52,7 +52,7 @@ pub trait Work {
     }
 }
 
-struct Waiting {
+struct InFlight {
     begun: u64,
     kind: u32,
     xid: i32,
@@ -63,14 +63,14 @@ struct Run<'a, W> {
     work: &'a mut W,
     meter: &'a mut Meter,
     conns: Vec<Conn>,
-    waiting: Vec<VecDeque<Waiting>>,
+    waiting: Vec<VecDeque<InFlight>>,
     in_flight: usize,
     sending: bool,
     epoll: Epoll,
     last_reply: u64,
 }
 
-pub fn run<W: Work>(limits: &Limits, work: &mut W, meter: &mut Meter) -> Result<()> {
+pub fn run<W: Workload>(limits: &Limits, work: &mut W, meter: &mut Meter) -> Result<()> {
     let conns = Conn::open(
         &limits.servers,
         limits.connections,
@@ -91,7 +91,7 @@ pub fn run<W: Work>(limits: &Limits, work: &mut W, meter: &mut Meter) -> Result<
     Conn::close(run.conns)
 }
 
-impl<W: Work> Run<'_, W> {
+impl<W: Workload> Run<'_, W> {
     fn drive(&mut self) -> Result<()> {
         for (token, conn) in self.conns.iter().enumerate() {
             self.epoll.add(conn.fd(), token, false)?;
@@ -191,7 +191,7 @@ impl<W: Work> Run<'_, W> {
                 self.sending = false;
                 return;
             };
-            self.waiting[token].push_back(Waiting { begun, kind, xid });
+            self.waiting[token].push_back(InFlight { begun, kind, xid });
             self.in_flight += 1;
         }
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use anyhow::Result;
 
 use crate::client::Client;
-use crate::engine::Work;
+use crate::engine::Workload;
 use crate::tree_shape::FillTree;
 use crate::wire::{self, KEY_DIGITS, Reply, Template, body, op};
 
@@ -75,7 +75,7 @@ impl ReadWrite {
     }
 }
 
-impl Work for ReadWrite {
+impl Workload for ReadWrite {
     fn request(&mut self, _conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
         let key = self.random.below(self.nodes);
         let reads = self.reads_percent >= 100 || self.random.below(100) < self.reads_percent;
@@ -104,7 +104,7 @@ impl Children {
     }
 }
 
-impl Work for Children {
+impl Workload for Children {
     fn request(&mut self, _conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
         let start = out.len();
         out.extend_from_slice(&self.request);
@@ -165,16 +165,16 @@ impl Numbered {
         Ok(())
     }
 
-    pub fn share_evenly(self, ops: u64) -> Shared {
+    pub fn share_evenly(self, ops: u64) -> EvenShares {
         let share = ops.div_ceil(self.per_conn.len() as u64);
-        Shared {
+        EvenShares {
             numbered: self,
             share,
         }
     }
 }
 
-impl Work for Numbered {
+impl Workload for Numbered {
     fn request(&mut self, conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
         self.left = self.left.checked_sub(1)?;
         let (template, next) = &mut self.per_conn[conn];
@@ -186,12 +186,12 @@ impl Work for Numbered {
 
 /// A numbered workload with a fixed share per connection. The measurement ends when the fastest connection has finished
 /// its share.
-pub struct Shared {
+pub struct EvenShares {
     numbered: Numbered,
     share: u64,
 }
 
-impl Work for Shared {
+impl Workload for EvenShares {
     fn request(&mut self, conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
         if self.numbered.per_conn[conn].1 >= self.share {
             return None;
@@ -233,7 +233,7 @@ impl Multi {
     }
 }
 
-impl Work for Multi {
+impl Workload for Multi {
     fn request(&mut self, _conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
         let start = out.len();
         out.extend_from_slice(&self.request);
@@ -288,7 +288,7 @@ impl Fill {
     }
 }
 
-impl Work for Fill {
+impl Workload for Fill {
     fn request(&mut self, _conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
         let n = self.batch.min(self.tree.leaves() - self.next);
         if n == 0 {
@@ -341,7 +341,7 @@ impl SetFilled {
     }
 }
 
-impl Work for SetFilled {
+impl Workload for SetFilled {
     fn request(&mut self, _conn: usize, xid: i32, out: &mut Vec<u8>) -> Option<u32> {
         let leaf = self.random.below(self.tree.leaves());
         wire::set(out, xid, &self.tree.leaf(leaf), &self.data);

@@ -224,7 +224,7 @@ pub fn connect(out: &mut Vec<u8>, timeout_ms: i32) {
 }
 
 /// The server's response to [`connect`].
-pub fn welcome(out: &mut Vec<u8>) {
+pub fn connect_response(out: &mut Vec<u8>) {
     put_i32(out, 37);
     put_i32(out, 0);
     put_i32(out, 30_000);
@@ -234,7 +234,7 @@ pub fn welcome(out: &mut Vec<u8>) {
 }
 
 /// The server's reply to a request.
-pub fn answer(out: &mut Vec<u8>, xid: i32, err: i32, body: impl FnOnce(&mut Vec<u8>)) {
+pub fn write_reply(out: &mut Vec<u8>, xid: i32, err: i32, body: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     put_i32(out, 0);
     put_i32(out, xid);
@@ -246,10 +246,10 @@ pub fn answer(out: &mut Vec<u8>, xid: i32, err: i32, body: impl FnOnce(&mut Vec<
 }
 
 /// The server's NodeDataChanged notification.
-pub fn changed(out: &mut Vec<u8>, path: &str) {
+pub fn data_changed_event(out: &mut Vec<u8>, path: &str) {
     const DATA_CHANGED: i32 = 3;
     const CONNECTED: i32 = 3;
-    answer(out, XID_NOTIFICATION, 0, |out| {
+    write_reply(out, XID_NOTIFICATION, 0, |out| {
         put_i32(out, DATA_CHANGED);
         put_i32(out, CONNECTED);
         put_bytes(out, path.as_bytes());

@@ -1,6 +1,6 @@
 //! Runs many seeds of both simulators on the optimised library: no seed fails, and every injected bug is detected.
 
-use ferrokeeper::mistake::Mistake;
+use ferrokeeper::mistake::InjectedBug;
 use ferrokeeper::sim::real::seeds::{Search, run_world_if_asked};
 use ferrokeeper::sim::{Options, run};
 
@@ -29,16 +29,16 @@ fn servers_as_they_ship_lose_nothing() {
     let seeds = count("SIM_REAL_SEEDS", 200);
     let found = SEARCH.run(0..seeds);
     assert_eq!(found.failures, []);
-    assert!(found.figures.txns > 100 * seeds, "{}", found.figures);
-    assert!(found.figures.snapshots > seeds / 4, "{}", found.figures);
+    assert!(found.stats.txns > 100 * seeds, "{}", found.stats);
+    assert!(found.stats.snapshots > seeds / 4, "{}", found.stats);
 }
 
 #[test]
 fn injected_server_bugs_are_detected() {
-    use Mistake::{CommitWithoutQuorum, LeaderForgetsTail, UncommittedDelivered};
+    use InjectedBug::{CommitWithoutQuorum, LeaderForgetsTail, UncommittedDelivered};
     let of_protocol = [CommitWithoutQuorum, LeaderForgetsTail, UncommittedDelivered];
     let mut unnoticed = Vec::new();
-    for mistake in Mistake::OF_SERVERS.iter().chain(&of_protocol) {
+    for mistake in InjectedBug::OF_SERVERS.iter().chain(&of_protocol) {
         let search = Search {
             mistake: Some(*mistake),
             ..SEARCH
@@ -82,10 +82,10 @@ const SEEDS_MAX: u64 = 300;
 
 #[test]
 fn injected_protocol_bugs_are_detected() {
-    for mistake in Mistake::OF_PROTOCOL {
+    for mistake in InjectedBug::OF_PROTOCOL {
         let options = Options {
             mistake: Some(*mistake),
-            operator: mistake.is_about_members(),
+            operator: mistake.needs_reconfig(),
             ..Options::default()
         };
         let noticed = (0..SEEDS_MAX).find(|seed| run(*seed, options).violation.is_some());

@@ -23,7 +23,7 @@ pub use stages::Stages;
 pub use windows::Windows;
 
 /// The namespace that exists on every server.
-const NAMESPACE_OF_ALL: &str = "zookeeper";
+const SYSTEM_NAMESPACE: &str = "zookeeper";
 /// The quantiles of plain summaries.
 const MEDIAN: [(&str, f64); 1] = [("0.5", 0.5)];
 
@@ -77,7 +77,7 @@ macro_rules! metrics {
                 $(self.$counter_set.expose(stringify!($counter_set), out);)*
                 $(windows.expose(stringify!($summary), &self.$summary, &MEDIAN, out);)*
                 $(windows.expose(stringify!($detailed), &self.$detailed, &DETAILED_QUANTILES, out);)*
-                $(self.$summary_set.expose(stringify!($summary_set), Some(NAMESPACE_OF_ALL), out);)*
+                $(self.$summary_set.expose(stringify!($summary_set), Some(SYSTEM_NAMESPACE), out);)*
                 $(self.$of_learners.expose(stringify!($of_learners), None, out);)*
                 $(self.$detailed_of_learners.expose(
                     stringify!($detailed_of_learners), windows, &DETAILED_QUANTILES, out);)*

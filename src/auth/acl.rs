@@ -41,10 +41,10 @@ const EXPANDED_BYTES_MAX: usize = 4 << 20;
 const ENTRIES_MAX: usize = 1024;
 
 /// While entries times identities is at most this, all pairs are compared instead of building an index.
-const COMPARED_ALL_MAX: usize = 256;
+const PAIRWISE_COMPARISONS_MAX: usize = 256;
 
 /// A client's identities, indexed for repeated permission checks when there are many.
-pub struct Asker<I> {
+pub struct IndexedIds<I> {
     ids: I,
     /// Indexes into `ids`, keyed by scheme and id.
     named: HashTable<usize>,
@@ -54,7 +54,7 @@ pub struct Asker<I> {
     is_super: bool,
 }
 
-impl<I: Deref<Target = [Id]>> Asker<I> {
+impl<I: Deref<Target = [Id]>> IndexedIds<I> {
     pub fn ids(&self) -> &I {
         &self.ids
     }
@@ -77,7 +77,7 @@ impl Providers {
         ids: &[Id],
     ) -> Result<Vec<AclEntry>, AclError> {
         let requested = requested.unwrap_or_default();
-        stumble_over_null(&requested)?;
+        check_nulls_like_java(&requested)?;
         let requested = without_duplicates(requested);
         if requested.is_empty() {
             return Err(AclError::Invalid);
@@ -152,14 +152,14 @@ impl Providers {
 
     /// Whether `acl` grants any of the permissions in `perm` to a client with `ids`.
     pub fn check(&self, acl: &Acl, perm: i32, ids: &[Id]) -> bool {
-        self.is_for_all(acl, perm)
+        self.allows_everyone(acl, perm)
             || ids.iter().any(|id| &*id.scheme == scheme::SUPER)
-            || self.one_matches(acl, perm, ids)
+            || self.any_entry_matches(acl, perm, ids)
     }
 
     /// Fast path: nearly every ACL is open to the world, and then the identities do not matter. The order of the checks
     /// does not affect the result.
-    fn is_for_all(&self, acl: &Acl, perm: i32) -> bool {
+    fn allows_everyone(&self, acl: &Acl, perm: i32) -> bool {
         self.skip_acl
             || acl.is_empty()
             || acl
@@ -167,24 +167,24 @@ impl Providers {
                 .any(|entry| entry.perms & perm != 0 && entry.is_world())
     }
 
-    fn one_matches(&self, acl: &Acl, perm: i32, ids: &[Id]) -> bool {
-        if acl.len().saturating_mul(ids.len()) <= COMPARED_ALL_MAX {
+    fn any_entry_matches(&self, acl: &Acl, perm: i32, ids: &[Id]) -> bool {
+        if acl.len().saturating_mul(ids.len()) <= PAIRWISE_COMPARISONS_MAX {
             let mut entries = acl.iter().filter(|entry| entry.perms & perm != 0);
             return entries.any(|entry| self.entry_matches(entry, ids))
                 || address_matches(acl, perm, ids);
         }
-        self.check_asker(acl, perm, &self.asker(ids))
+        self.check_indexed(acl, perm, &self.indexed_ids(ids))
     }
 
-    pub fn asker<I: Deref<Target = [Id]>>(&self, ids: I) -> Asker<I> {
+    pub fn indexed_ids<I: Deref<Target = [Id]>>(&self, ids: I) -> IndexedIds<I> {
         let seed = RandomState::default();
         let hash = |id: &Id| seed.hash_one((&*id.scheme, hashed(&id.id)));
         let mut named = HashTable::with_capacity(ids.len());
         for (at, id) in ids.iter().enumerate() {
             named.insert_unique(hash(id), at, |at| hash(&ids[*at]));
         }
-        let others = ids.iter().filter(|id| self.matches_others(id));
-        Asker {
+        let others = ids.iter().filter(|id| self.can_match_inexactly(id));
+        IndexedIds {
             others: others.cloned().collect(),
             is_super: ids.iter().any(|id| &*id.scheme == scheme::SUPER),
             ids,
@@ -194,26 +194,28 @@ impl Providers {
     }
 
     /// Like [`Providers::check`], but the cost does not depend on the number of identities.
-    pub fn check_asker<I: Deref<Target = [Id]>>(
+    pub fn check_indexed<I: Deref<Target = [Id]>>(
         &self,
         acl: &Acl,
         perm: i32,
-        asker: &Asker<I>,
+        indexed_ids: &IndexedIds<I>,
     ) -> bool {
         let mut entries = acl.iter().filter(|entry| entry.perms & perm != 0);
-        self.is_for_all(acl, perm)
-            || asker.is_super
+        self.allows_everyone(acl, perm)
+            || indexed_ids.is_super
             || entries.any(|entry| match self.provider(&entry.scheme) {
-                Some(Provider::Digest | Provider::X509 | Provider::Sasl) if asker.has(entry) => {
+                Some(Provider::Digest | Provider::X509 | Provider::Sasl)
+                    if indexed_ids.has(entry) =>
+                {
                     true
                 }
-                _ => self.entry_matches(entry, &asker.others),
+                _ => self.entry_matches(entry, &indexed_ids.others),
             })
-            || address_matches(acl, perm, &asker.others)
+            || address_matches(acl, perm, &indexed_ids.others)
     }
 
     /// Whether an identity can match an entry without being equal to it.
-    fn matches_others(&self, id: &Id) -> bool {
+    fn can_match_inexactly(&self, id: &Id) -> bool {
         match &*id.scheme {
             scheme::IP => true,
             scheme::X509 => self.x509_super_user.as_deref() == Some(&*id.id),
@@ -288,13 +290,13 @@ pub(super) fn hashed(id: &str) -> &[u8] {
 
 /// Reproduces Java's duplicate removal, which compares each entry with the earlier distinct entries and fails if a
 /// comparison hits a null.
-fn stumble_over_null(list: &[RequestedAcl<'_>]) -> Result<(), AclError> {
+fn check_nulls_like_java(list: &[RequestedAcl<'_>]) -> Result<(), AclError> {
     if list.iter().all(|e| e.scheme.is_some() && e.id.is_some()) {
         return Ok(());
     }
     let mut kept: Vec<&RequestedAcl<'_>> = Vec::new();
     for (at, entry) in list.iter().enumerate() {
-        if at == NULLS_LOOKED_AT_MAX {
+        if at == NULL_CHECK_ENTRIES_MAX {
             return Err(AclError::Invalid);
         }
         let mut known = false;
@@ -319,7 +321,7 @@ fn stumble_over_null(list: &[RequestedAcl<'_>]) -> Result<(), AclError> {
 
 /// Limit on the entries, including duplicates, in that comparison. An ACL with nulls is always a mistake, so longer
 /// ones are rejected.
-const NULLS_LOOKED_AT_MAX: usize = 256;
+const NULL_CHECK_ENTRIES_MAX: usize = 256;
 
 /// Removes exact duplicates, keeping the first occurrence. Nearly all ACLs are tiny; long ones use a set to keep the
 /// cost linear.

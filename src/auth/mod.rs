@@ -16,7 +16,7 @@ pub mod x509;
 
 mod acl;
 
-pub use acl::{AclError, Asker, RequestedAcl};
+pub use acl::{AclError, IndexedIds, RequestedAcl};
 
 use std::net::IpAddr;
 

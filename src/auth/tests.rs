@@ -567,8 +567,8 @@ proptest! {
             providers.check(std::slice::from_ref(entry), perm::READ, std::slice::from_ref(id))
         });
         prop_assert_eq!(providers.check(&acl, perm::READ, &ids), one || acl.is_empty());
-        let asker = providers.asker(&ids[..]);
-        prop_assert_eq!(providers.check_asker(&acl, perm::READ, &asker), one || acl.is_empty());
+        let indexed_ids = providers.indexed_ids(&ids[..]);
+        prop_assert_eq!(providers.check_indexed(&acl, perm::READ, &indexed_ids), one || acl.is_empty());
     }
 
     #[test]
@@ -605,8 +605,11 @@ fn check_uses_pre_parsed_ip_entries() {
         let ids = [id("ip", address)];
         assert_eq!(providers.check(&list, perm::READ, &ids), may);
         assert!(!providers.check(&list, perm::WRITE, &ids));
-        let asker = providers.asker(&ids[..]);
-        assert_eq!(providers.check_asker(&list, perm::READ, &asker), may);
+        let indexed_ids = providers.indexed_ids(&ids[..]);
+        assert_eq!(
+            providers.check_indexed(&list, perm::READ, &indexed_ids),
+            may
+        );
     }
 }
 
@@ -615,9 +618,12 @@ fn long_ids_are_hashed_by_suffix_and_compared_in_full() {
     let providers = default();
     let [own, other] = ["a", "b"].map(|user| format!("{user}:{}", "x".repeat(1000)));
     assert_eq!(acl::hashed(&own), acl::hashed(&other));
-    let asker = providers.asker(vec![id("digest", &own)]);
+    let indexed_ids = providers.indexed_ids(vec![id("digest", &own)]);
     for (listed, may) in [(own, true), (other, false)] {
         let list = [entry(perm::READ, "digest", &listed)];
-        assert_eq!(providers.check_asker(&list, perm::READ, &asker), may);
+        assert_eq!(
+            providers.check_indexed(&list, perm::READ, &indexed_ids),
+            may
+        );
     }
 }

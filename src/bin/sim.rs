@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use ferrokeeper::mistake::Mistake;
+use ferrokeeper::mistake::InjectedBug;
 use ferrokeeper::sim::real::seeds::{Search, run_world_if_asked};
 use ferrokeeper::sim::{self, Options};
 
@@ -70,10 +70,10 @@ fn range(text: &str) -> Result<(u64, u64), String> {
     Ok((number(from)?, number(to)?))
 }
 
-fn named(name: &str, is_real: bool) -> Result<Mistake, String> {
-    match Mistake::named(name) {
-        None => Err(format!("{name} is none of {:?}", Mistake::OF_PROTOCOL)),
-        Some(mistake) if !is_real && Mistake::OF_SERVERS.contains(&mistake) => {
+fn named(name: &str, is_real: bool) -> Result<InjectedBug, String> {
+    match InjectedBug::named(name) {
+        None => Err(format!("{name} is none of {:?}", InjectedBug::OF_PROTOCOL)),
+        Some(mistake) if !is_real && InjectedBug::OF_SERVERS.contains(&mistake) => {
             Err(format!("{name} is a mistake of real servers: --real"))
         }
         Some(mistake) => Ok(mistake),
@@ -81,11 +81,11 @@ fn named(name: &str, is_real: bool) -> Result<Mistake, String> {
 }
 
 /// For each injected bug, prints the first seed that detects the bug, and the violation.
-fn bite(seeds: Range<u64>, is_real: bool) -> ExitCode {
+fn detect_all_bugs(seeds: Range<u64>, is_real: bool) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let mistakes = match is_real {
-        true => Mistake::OF_SERVERS,
-        false => Mistake::OF_PROTOCOL,
+        true => InjectedBug::OF_SERVERS,
+        false => InjectedBug::OF_PROTOCOL,
     };
     let (mut passed, mut missed) = (0, 0);
     for mistake in mistakes {
@@ -98,7 +98,7 @@ fn bite(seeds: Range<u64>, is_real: bool) -> ExitCode {
                 };
                 search.run(seeds.clone()).failures.into_iter().next()
             }
-            false => notices(seeds.clone(), *mistake),
+            false => first_detecting_seed(seeds.clone(), *mistake),
         };
         match caught {
             Some((seed, what)) => {
@@ -118,16 +118,16 @@ fn bite(seeds: Range<u64>, is_real: bool) -> ExitCode {
     }
 }
 
-fn notices(mut seeds: Range<u64>, mistake: Mistake) -> Option<(u64, String)> {
+fn first_detecting_seed(mut seeds: Range<u64>, mistake: InjectedBug) -> Option<(u64, String)> {
     let options = Options {
         mistake: Some(mistake),
-        operator: mistake.is_about_members(),
+        operator: mistake.needs_reconfig(),
         ..Options::default()
     };
     seeds.find_map(|seed| Some((seed, sim::run(seed, options).violation?.to_string())))
 }
 
-fn run_real(seeds: Range<u64>, mistake: Option<Mistake>, args: &Args) -> ExitCode {
+fn run_real(seeds: Range<u64>, mistake: Option<InjectedBug>, args: &Args) -> ExitCode {
     let search = Search {
         arguments: &[],
         mistake,
@@ -148,7 +148,7 @@ fn run_real(seeds: Range<u64>, mistake: Option<Mistake>, args: &Args) -> ExitCod
         "{passed} seeds in {:.1} s, {} with an operator: {}",
         began.elapsed().as_secs_f64(),
         found.reconfigured,
-        found.figures
+        found.stats
     );
     println!("sim: {passed} passed, {failed} failed");
     match failed {
@@ -165,7 +165,7 @@ fn main() -> ExitCode {
         None => args.seeds.unwrap_or((0, 1000)),
     };
     if args.mistake.as_deref() == Some("all") {
-        return bite(from..to, args.real);
+        return detect_all_bugs(from..to, args.real);
     }
     let mistake = args.mistake.as_ref().map(|name| named(name, args.real));
     let mistake = match mistake.transpose() {

@@ -44,7 +44,7 @@ pub struct Created {
 
 /// The kind of watches to remove, sent with Java's numeric values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Removed {
+pub enum WatcherType {
     Children,
     Data,
     Any,
@@ -52,15 +52,15 @@ pub enum Removed {
     Recursive,
 }
 
-impl Removed {
+impl WatcherType {
     fn on_wire(self) -> (i32, &'static [WatchKind]) {
         use WatchKind::*;
         match self {
-            Removed::Children => (1, &[Children]),
-            Removed::Data => (2, &[Data, Exists]),
-            Removed::Any => (3, &[Children, Data, Exists, Persistent, Recursive]),
-            Removed::Persistent => (4, &[Persistent]),
-            Removed::Recursive => (5, &[Recursive]),
+            WatcherType::Children => (1, &[Children]),
+            WatcherType::Data => (2, &[Data, Exists]),
+            WatcherType::Any => (3, &[Children, Data, Exists, Persistent, Recursive]),
+            WatcherType::Persistent => (4, &[Persistent]),
+            WatcherType::Recursive => (5, &[Recursive]),
         }
     }
 }
@@ -69,10 +69,10 @@ impl Client {
     /// Validates the path and prepends the chroot.
     pub(super) fn inside(&self, path: &str) -> Call<String> {
         path::validate(path).map_err(CallError::Path)?;
-        Ok(self.below_chroot(path))
+        Ok(self.prepend_chroot(path))
     }
 
-    fn below_chroot(&self, path: &str) -> String {
+    fn prepend_chroot(&self, path: &str) -> String {
         match (&self.chroot, path) {
             (None, path) => path.to_owned(),
             (Some(chroot), "/") => chroot.clone(),
@@ -81,7 +81,7 @@ impl Client {
     }
 
     /// Strips the chroot from a server path.
-    pub(super) fn above_chroot(&self, path: &str) -> String {
+    pub(super) fn strip_chroot(&self, path: &str) -> String {
         let inside = self
             .chroot
             .as_deref()
@@ -122,7 +122,7 @@ impl Client {
         } else {
             path::validate(path).map_err(CallError::Path)?;
         }
-        let server_path = self.below_chroot(path);
+        let server_path = self.prepend_chroot(path);
         let acl = not_empty(acl)?;
         let data = data.map_or(Buffer::NULL, Buffer::from);
         let read = |answer: &[u8]| {
@@ -361,7 +361,7 @@ impl Client {
         self.call(op, Some(path), &request, registration, |_| Ok(()))
     }
 
-    pub fn remove_watches(&self, path: &str, what: Removed, local: bool) -> Call<()> {
+    pub fn remove_watches(&self, path: &str, what: WatcherType, local: bool) -> Call<()> {
         let server_path = self.inside(path)?;
         let (kind, kinds) = what.on_wire();
         let request = RemoveWatchesRequest {
@@ -408,7 +408,7 @@ impl Client {
         let mut body = Vec::new();
         let written = paths.iter().try_for_each(|path| {
             jute::write(&mut body, &MultiHeader::request(OpCode::DELETE))?;
-            let path = self.below_chroot(path).into();
+            let path = self.prepend_chroot(path).into();
             jute::write(&mut body, &DeleteRequest { path, version: -1 })
         });
         match written.and_then(|()| jute::write(&mut body, &MultiHeader::END)) {

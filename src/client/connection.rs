@@ -31,7 +31,7 @@ pub(super) struct Identity {
 }
 
 /// The server's connect response. A zero timeout means that the session has expired.
-pub(super) struct Greeting {
+pub(super) struct Handshake {
     pub id: i64,
     pub password: Vec<u8>,
     pub timeout: Duration,
@@ -43,9 +43,9 @@ pub(super) struct Connection {
     codec: FrameCodec,
     input: BytesMut,
     /// When bytes were last received.
-    heard: Instant,
+    last_received: Instant,
     /// Shorter than the session timeout, to leave time to fail over to another server.
-    silence_max: Duration,
+    read_timeout: Duration,
 }
 
 impl Connection {
@@ -58,7 +58,7 @@ impl Connection {
         last: &mut Option<SocketAddr>,
         tls: Option<&Arc<ClientTls>>,
         identity: &Identity,
-    ) -> io::Result<(Connection, Greeting)> {
+    ) -> io::Result<(Connection, Handshake)> {
         let addresses = within(limit, lookup_host((host.as_str(), *port))).await?;
         let dial = |address| Self::dial_address(address, host, tls, identity);
         try_each(addresses.collect(), limit, first, last, dial).await
@@ -69,13 +69,13 @@ impl Connection {
         host: &str,
         tls: Option<&Arc<ClientTls>>,
         identity: &Identity,
-    ) -> io::Result<(Connection, Greeting)> {
+    ) -> io::Result<(Connection, Handshake)> {
         let mut connection = Connection {
             stream: open(address, host, tls).await?,
             codec: FrameCodec::new(FRAME_BYTES_MAX),
             input: BytesMut::new(),
-            heard: Instant::now(),
-            silence_max: identity.timeout,
+            last_received: Instant::now(),
+            read_timeout: identity.timeout,
         };
         let request = ConnectRequest {
             protocol_version: 0,
@@ -89,14 +89,14 @@ impl Connection {
         connection.write(&request).await?;
         let answer = connection.frame().await?;
         let answer: ConnectResponse<'_> = jute::from_slice(&answer).map_err(io::Error::other)?;
-        let greeting = Greeting {
+        let handshake = Handshake {
             id: answer.session_id,
             password: answer.passwd.or_empty().to_vec(),
             timeout: Duration::from_millis(u64::try_from(answer.time_out).unwrap_or(0)),
             read_only: answer.read_only.0.unwrap_or(false),
         };
-        connection.silence_max = greeting.timeout * 2 / 3;
-        Ok((connection, greeting))
+        connection.read_timeout = handshake.timeout * 2 / 3;
+        Ok((connection, handshake))
     }
 
     /// Reads the next frame. Cancel-safe.
@@ -113,15 +113,15 @@ impl Connection {
         if self.stream.read_buf(&mut self.input).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        self.heard = Instant::now();
+        self.last_received = Instant::now();
         Ok(())
     }
 
     /// Resolves when the read timeout expires, counted from the last bytes received before this call.
     pub(super) fn silence(&self) -> impl Future<Output = io::Error> + use<> {
-        let (heard, limit) = (self.heard, self.silence_max);
+        let (last_received, limit) = (self.last_received, self.read_timeout);
         async move {
-            sleep_until(heard + limit).await;
+            sleep_until(last_received + limit).await;
             io::Error::other(format!("the server said nothing for {limit:?}"))
         }
     }
@@ -162,7 +162,7 @@ async fn open(
 }
 
 /// Returns an address of this host that reports read-write mode to `isro`.
-pub(super) async fn writing_address(
+pub(super) async fn read_write_address(
     (host, port): &(String, u16),
     limit: Duration,
     tls: Option<&Arc<ClientTls>>,
@@ -199,7 +199,7 @@ async fn try_each<T, F: Future<Output = io::Result<T>>>(
                 return Ok(connected);
             }
             // An error from a server that was reached is more informative than a failure to connect.
-            Err(_) if word::is_of_server(&failed) => {}
+            Err(_) if word::reached_server(&failed) => {}
             Err(why) => failed = why,
         }
     }
@@ -234,8 +234,8 @@ mod tests {
         let greet = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             // Frame length, protocol version, timeout in ms, session id, empty password.
-            let greeting = jute::to_vec(&(20, 0, timeout_ms, 1_i64, 0)).unwrap();
-            stream.write_all(&greeting).await.unwrap();
+            let handshake = jute::to_vec(&(20, 0, timeout_ms, 1_i64, 0)).unwrap();
+            stream.write_all(&handshake).await.unwrap();
             stream
         };
         let mut last = None;

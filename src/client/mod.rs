@@ -27,7 +27,7 @@ use tokio::sync::{Notify, mpsc};
 
 use crate::proto::{ErrorCode, EventType, KeeperState, OpCode};
 use crate::sasl::Login;
-pub use calls::{Batch, CallError, CreateKind, Created, Removed};
+pub use calls::{Batch, CallError, CreateKind, Created, WatcherType};
 use connect_string::ConnectString;
 pub use watches::WatchKind;
 use watches::{Registration, Watches};
@@ -105,7 +105,7 @@ pub struct Failure {
 
 /// Why the client is not connected.
 #[derive(Clone)]
-struct Trouble {
+struct ConnectFailure {
     why: String,
     /// The server, if it accepted the connection but granted no session.
     reached: Option<(String, u16)>,
@@ -120,7 +120,7 @@ struct Shared {
     watches: Mutex<Watches>,
     listener: Listener,
     /// Why the last attempt to connect failed, for error messages.
-    trouble: Mutex<Option<Trouble>>,
+    last_failure: Mutex<Option<ConnectFailure>>,
     closing: Notify,
 }
 
@@ -149,7 +149,7 @@ impl Client {
             session_id: Mutex::new(0),
             watches: Mutex::new(Watches::new(chroot.clone())),
             listener,
-            trouble: Mutex::new(None),
+            last_failure: Mutex::new(None),
             closing: Notify::new(),
         });
         let (requests, incoming) = mpsc::channel(REQUESTS_WAITING_MAX);
@@ -178,12 +178,12 @@ impl Client {
     }
 
     /// Describes the last connection failure, if any. If that server was reachable, probes it for the cause.
-    pub fn trouble(&self) -> Option<String> {
-        let Trouble { why, reached } = self.shared.trouble.lock().clone()?;
+    pub fn last_failure(&self) -> Option<String> {
+        let ConnectFailure { why, reached } = self.shared.last_failure.lock().clone()?;
         let Some((host, port)) = reached else {
             return Some(why);
         };
-        let told = word::why_not((&host, port), self.by_tls);
+        let told = word::diagnose((&host, port), self.by_tls);
         Some(told.map_or(why, |told| format!("{host}:{port}: {told}")))
     }
 

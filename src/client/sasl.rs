@@ -22,7 +22,7 @@ const SECTION: &str = "Client";
 
 /// The SASL settings derived from the properties.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Asked {
+pub struct ClientSaslSettings {
     /// `None`: no authentication.
     pub login: Option<Login>,
     /// A warning to show the user.
@@ -30,7 +30,7 @@ pub struct Asked {
 }
 
 /// A JAAS file without a `Client` section is not an error: scripts often pass the same `JVMFLAGS` to server and client.
-pub fn asked(properties: &Properties) -> Result<Asked, String> {
+pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, String> {
     let is = |name: &str, default: bool| {
         let value = properties.get(name);
         value.map_or(default, |value| value.eq_ignore_ascii_case("true"))
@@ -38,7 +38,7 @@ pub fn asked(properties: &Properties) -> Result<Asked, String> {
     let named = properties.get("sasl.clientconfig");
     let path = match properties.get(FILE).filter(|path| !path.is_empty()) {
         Some(path) if is("sasl.client", true) => path,
-        _ => return Ok(Asked::default()),
+        _ => return Ok(ClientSaslSettings::default()),
     };
     let unusable = |why: String| format!("{path}: {why}");
     let bytes = std::fs::read(path).map_err(|e| unusable(e.to_string()))?;
@@ -48,7 +48,7 @@ pub fn asked(properties: &Properties) -> Result<Asked, String> {
         let missing = unusable(format!("there is no section {name}"));
         return match named {
             Some(_) => Err(missing),
-            None => Ok(Asked {
+            None => Ok(ClientSaslSettings {
                 login: None,
                 remark: Some(format!("{missing}; this client is nobody to the server")),
             }),
@@ -56,7 +56,7 @@ pub fn asked(properties: &Properties) -> Result<Asked, String> {
     };
     let login = section.login().map_err(|error| {
         unusable(match error {
-            SectionError::KerberosOfMembers => format!(
+            SectionError::QuorumKerberos => format!(
                 "section {name}: this client does not know Kerberos, only DIGEST-MD5; -Dzookeeper.sasl.client=false \
                  connects without"
             ),
@@ -68,7 +68,7 @@ pub fn asked(properties: &Properties) -> Result<Asked, String> {
             "its login is for DIGEST-MD5, and FIPS does not know MD5; set zookeeper.fips-mode=false".to_owned(),
         ));
     }
-    Ok(Asked {
+    Ok(ClientSaslSettings {
         login: Some(login),
         remark: None,
     })
@@ -96,7 +96,7 @@ impl From<jute::Error> for Failure {
 }
 
 /// Runs the DIGEST-MD5 exchange, the first one on a connection. Each side must prove that it knows the password.
-pub(super) async fn prove(
+pub(super) async fn authenticate(
     connection: &mut Connection,
     login: &Login,
     mut next_xid: impl FnMut() -> i32,
@@ -142,7 +142,7 @@ mod tests {
         Other { org.apache.zookeeper.server.auth.DigestLoginModule required username=\"eve\" password=\"x\"; };
         Ticket { com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true; };";
 
-    fn asked_with(file: &str, others: &[(&str, &str)]) -> Result<Asked, String> {
+    fn settings_with(file: &str, others: &[(&str, &str)]) -> Result<ClientSaslSettings, String> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("jaas.conf");
         std::fs::write(&path, file).unwrap();
@@ -152,11 +152,11 @@ mod tests {
             .collect();
         let path = path.to_str().unwrap().to_owned();
         properties.entry(FILE.to_owned()).or_insert(path);
-        asked(&properties)
+        settings(&properties)
     }
 
     fn user(file: &str, others: &[(&str, &str)]) -> Option<String> {
-        asked_with(file, others)
+        settings_with(file, others)
             .unwrap()
             .login
             .map(|login| login.user)
@@ -164,7 +164,10 @@ mod tests {
 
     #[test]
     fn uses_client_section_unless_another_is_named() {
-        assert_eq!(asked(&Properties::new()), Ok(Asked::default()));
+        assert_eq!(
+            settings(&Properties::new()),
+            Ok(ClientSaslSettings::default())
+        );
         assert_eq!(user(JAAS, &[]).as_deref(), Some("bob"));
         let named = user(JAAS, &[("sasl.clientconfig", "Other")]);
         assert_eq!(named.as_deref(), Some("eve"));
@@ -174,9 +177,9 @@ mod tests {
     #[test]
     fn unusable_configuration_is_reported() {
         let of_server = JAAS.replace("Client", "Cliente");
-        let asked = asked_with(&of_server, &[]).unwrap();
-        assert_eq!(asked.login, None);
-        assert!(asked.remark.unwrap().contains("no section Client"));
+        let settings = settings_with(&of_server, &[]).unwrap();
+        assert_eq!(settings.login, None);
+        assert!(settings.remark.unwrap().contains("no section Client"));
         for (others, told) in [
             (("sasl.clientconfig", "Missing"), "no section Missing"),
             (("sasl.clientconfig", "Ticket"), "Kerberos"),
@@ -184,7 +187,7 @@ mod tests {
             (("fips-mode", "true"), "FIPS"),
             ((FILE, "/missing/jaas.conf"), "/missing/jaas.conf: "),
         ] {
-            let why = asked_with(JAAS, &[others]).unwrap_err();
+            let why = settings_with(JAAS, &[others]).unwrap_err();
             assert!(why.contains(told), "{others:?}: {why}");
         }
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::connection::{Connection, Greeting, Identity, writing_address};
-use super::{CLOSE_LIMIT, Event, Options, Request, Shared, State, Trouble, sasl, srv, word};
+use super::connection::{Connection, Handshake, Identity, read_write_address};
+use super::{CLOSE_LIMIT, ConnectFailure, Event, Options, Request, Shared, State, sasl, srv, word};
 use crate::proto::client::{AuthPacket, ReplyHeader, RequestHeader, SetWatches, WatcherEvent};
 use crate::proto::{ErrorCode, KeeperState, OpCode};
 
@@ -25,7 +25,7 @@ const SET_WATCHES: i32 = -8;
 const PAUSE: Duration = Duration::from_millis(500);
 /// While connected to a read-only server: the interval between probes for a read-write server, and each probe's
 /// timeout.
-const LOOK_FOR_WRITER: Duration = Duration::from_secs(1);
+const RW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Session {
     options: Options,
@@ -88,9 +88,9 @@ impl Session {
         let shared = self.shared.clone();
         let closing = shared.closing.notified();
         tokio::pin!(closing);
-        let mut was_in_vain = false;
+        let mut should_back_off = false;
         let state = loop {
-            if std::mem::take(&mut was_in_vain) {
+            if std::mem::take(&mut should_back_off) {
                 self.fail_all(ErrorCode::CONNECTION_LOSS);
                 tokio::select! {
                     () = tokio::time::sleep(PAUSE) => {}
@@ -101,30 +101,30 @@ impl Session {
                 connected = self.connect() => connected,
                 () = &mut closing => break KeeperState::CLOSED,
             };
-            let Some((connection, greeting)) = connected else {
-                was_in_vain = true;
+            let Some((connection, handshake)) = connected else {
+                should_back_off = true;
                 continue;
             };
-            if greeting.timeout.is_zero() {
+            if handshake.timeout.is_zero() {
                 self.set(State::Closed);
-                self.tell(KeeperState::EXPIRED);
+                self.emit_state(KeeperState::EXPIRED);
                 self.fail_all(ErrorCode::SESSION_EXPIRED);
                 return;
             }
-            match self.serve(connection, greeting).await {
+            match self.serve(connection, handshake).await {
                 End::Lost(why) => {
                     // Backs off if the connection was lost during setup. This is how old servers reject a SASL
                     // password.
-                    was_in_vain = *shared.state.lock() == State::Connecting;
-                    self.troubled(why.to_string(), None);
+                    should_back_off = *shared.state.lock() == State::Connecting;
+                    self.record_failure(why.to_string(), None);
                     self.set(State::Connecting);
                     self.fail_sent();
-                    self.tell(KeeperState::DISCONNECTED);
+                    self.emit_state(KeeperState::DISCONNECTED);
                 }
                 End::Closed => break KeeperState::CLOSED,
                 End::AuthFailed => {
                     self.set(State::AuthFailed);
-                    self.tell(KeeperState::AUTH_FAILED);
+                    self.emit_state(KeeperState::AUTH_FAILED);
                     self.fail_all(ErrorCode::AUTH_FAILED);
                     return;
                 }
@@ -132,25 +132,25 @@ impl Session {
         };
         self.set(State::Closed);
         self.fail_all(ErrorCode::SESSION_EXPIRED);
-        self.tell(state);
+        self.emit_state(state);
     }
 
     fn set(&self, state: State) {
         *self.shared.state.lock() = state;
     }
 
-    fn troubled(&self, why: String, reached: Option<(String, u16)>) {
-        *self.shared.trouble.lock() = Some(Trouble { why, reached });
+    fn record_failure(&self, why: String, reached: Option<(String, u16)>) {
+        *self.shared.last_failure.lock() = Some(ConnectFailure { why, reached });
     }
 
-    fn tell(&self, state: KeeperState) {
+    fn emit_state(&self, state: KeeperState) {
         (self.shared.listener)(Event::of_session(state));
     }
 
     /// Fails the outstanding requests. The server may or may not have executed them.
     fn fail_sent(&mut self) {
         for (_, request) in std::mem::take(&mut self.pending) {
-            self.answer(request, Err(ErrorCode::CONNECTION_LOSS));
+            self.complete(request, Err(ErrorCode::CONNECTION_LOSS));
         }
     }
 
@@ -162,7 +162,7 @@ impl Session {
                 self.auths.push(request.body);
                 continue;
             }
-            self.answer(request, Err(code));
+            self.complete(request, Err(code));
         }
     }
 
@@ -179,7 +179,7 @@ impl Session {
     }
 
     /// Tries each server once. `None` if none accepted the session.
-    async fn connect(&mut self) -> Option<(Connection, Greeting)> {
+    async fn connect(&mut self) -> Option<(Connection, Handshake)> {
         let count = self.options.servers.servers.len();
         let limit = self.granted / count as u32;
         for _ in 0..count {
@@ -198,65 +198,65 @@ impl Session {
                 Ok(connected) => return Some(connected),
                 Err(why) => why,
             };
-            let is_reached = word::is_of_server(&why);
+            let is_reached = word::reached_server(&why);
             let why = word::remedy(&why).map_or_else(|| why.to_string(), str::to_owned);
             let (host, port) = &server;
             let why = format!("{host}:{port}: {why}");
-            self.troubled(why, is_reached.then_some(server));
+            self.record_failure(why, is_reached.then_some(server));
         }
         self.look_up_again().await;
         None
     }
 
-    async fn serve(&mut self, mut connection: Connection, greeting: Greeting) -> End {
-        let timeout = greeting.timeout;
+    async fn serve(&mut self, mut connection: Connection, handshake: Handshake) -> End {
+        let timeout = handshake.timeout;
         self.granted = timeout;
         // A session created on a read-only server cannot be resumed: no other server knows it, and neither does that
         // server once it has a quorum.
-        if !greeting.read_only {
-            self.identity.id = greeting.id;
-            self.identity.password = greeting.password;
+        if !handshake.read_only {
+            self.identity.id = handshake.id;
+            self.identity.password = handshake.password;
         }
-        *self.shared.session_id.lock() = greeting.id;
-        if let Err(end) = self.prove(&mut connection, timeout).await {
+        *self.shared.session_id.lock() = handshake.id;
+        if let Err(end) = self.authenticate(&mut connection, timeout).await {
             connection.hang_up();
             return end;
         }
-        if let Err(why) = self.renew(&mut connection).await {
+        if let Err(why) = self.prime_connection(&mut connection).await {
             return End::Lost(why);
         }
-        let (state, event) = match greeting.read_only {
+        let (state, event) = match handshake.read_only {
             true => (State::ConnectedReadOnly, KeeperState::CONNECTED_READ_ONLY),
             false => (State::Connected, KeeperState::SYNC_CONNECTED),
         };
         self.set(state);
-        self.tell(event);
+        self.emit_state(event);
         if self.options.login.is_some() {
-            self.tell(KeeperState::SASL_AUTHENTICATED);
+            self.emit_state(KeeperState::SASL_AUTHENTICATED);
         }
 
         let ping_after = timeout / 3;
-        let mut said = Instant::now();
-        let mut writer = std::pin::pin!(self.look_for_writer());
+        let mut last_sent = Instant::now();
+        let mut writer = std::pin::pin!(self.find_read_write_server());
         loop {
-            let (ping_at, silence) = (said + ping_after, connection.silence());
+            let (ping_at, silence) = (last_sent + ping_after, connection.silence());
             let done = tokio::select! {
                 frame = connection.frame() => match frame {
-                    Ok(frame) => self.heard(&frame),
+                    Ok(frame) => self.handle_frame(&frame),
                     Err(why) => Err(End::Lost(why)),
                 },
                 request = self.requests.recv() => match request {
                     Some(request) => {
-                        said = Instant::now();
+                        last_sent = Instant::now();
                         self.send(&mut connection, request).await.map_err(End::Lost)
                     }
                     None => {
-                        self.say_goodbye(connection).await;
+                        self.close_session(connection).await;
                         return End::Closed;
                     }
                 },
                 () = tokio::time::sleep_until(ping_at) => {
-                    said = Instant::now();
+                    last_sent = Instant::now();
                     let ping = packet(PING, OpCode::PING, &[]);
                     match ping {
                         Ok(ping) => connection.write(&ping).await.map_err(End::Lost),
@@ -264,7 +264,7 @@ impl Session {
                     }
                 }
                 why = silence => Err(End::Lost(why)),
-                (at, address) = &mut writer, if greeting.read_only && self.pending.is_empty() => {
+                (at, address) = &mut writer, if handshake.read_only && self.pending.is_empty() => {
                     (self.next, self.writer) = (at, Some(address));
                     Err(End::Lost(io::Error::other("another server takes writes")))
                 }
@@ -277,7 +277,7 @@ impl Session {
     }
 
     /// Probes the servers in turn until one is read-write. Returns that server's index and address.
-    fn look_for_writer(&self) -> impl Future<Output = (usize, SocketAddr)> + use<> {
+    fn find_read_write_server(&self) -> impl Future<Output = (usize, SocketAddr)> + use<> {
         let (servers, tls) = (
             self.options.servers.servers.clone(),
             self.options.tls.clone(),
@@ -285,8 +285,8 @@ impl Session {
         let mut at = self.next;
         async move {
             loop {
-                tokio::time::sleep(LOOK_FOR_WRITER).await;
-                let asked = writing_address(&servers[at], LOOK_FOR_WRITER, tls.as_ref());
+                tokio::time::sleep(RW_PROBE_INTERVAL).await;
+                let asked = read_write_address(&servers[at], RW_PROBE_INTERVAL, tls.as_ref());
                 if let Ok(address) = asked.await {
                     return (at, address);
                 }
@@ -296,7 +296,11 @@ impl Session {
     }
 
     /// SASL goes first, because the server authorizes all later requests against the resulting identity.
-    async fn prove(&mut self, connection: &mut Connection, limit: Duration) -> Result<(), End> {
+    async fn authenticate(
+        &mut self,
+        connection: &mut Connection,
+        limit: Duration,
+    ) -> Result<(), End> {
         let Some(login) = &self.options.login else {
             return Ok(());
         };
@@ -305,12 +309,12 @@ impl Session {
             *xid = xid.checked_add(1).unwrap_or(1);
             *xid
         };
-        let proved = timeout(limit, sasl::prove(connection, login, next_xid)).await;
+        let proved = timeout(limit, sasl::authenticate(connection, login, next_xid)).await;
         match proved {
             Ok(Ok(())) => Ok(()),
             Ok(Err(sasl::Failure::Lost(why))) => Err(End::Lost(why)),
             Ok(Err(refused)) => {
-                self.troubled(refused.to_string(), None);
+                self.record_failure(refused.to_string(), None);
                 Err(End::AuthFailed)
             }
             Err(_) => Err(End::Lost(io::Error::other(format!(
@@ -320,11 +324,15 @@ impl Session {
     }
 
     /// Resends the credentials and watches on a new connection.
-    async fn renew(&mut self, connection: &mut Connection) -> io::Result<()> {
+    async fn prime_connection(&mut self, connection: &mut Connection) -> io::Result<()> {
         for auth in &self.auths {
             connection.write(&packet(AUTH, OpCode::AUTH, auth)?).await?;
         }
-        let watches = self.shared.watches.lock().to_renew(self.identity.last_zxid);
+        let watches = self
+            .shared
+            .watches
+            .lock()
+            .set_watches_packets(self.identity.last_zxid);
         for watches in watches {
             let lasting =
                 |list: &Option<Vec<_>>| list.as_ref().is_some_and(|list| !list.is_empty());
@@ -366,7 +374,7 @@ impl Session {
         connection.write(&packet).await
     }
 
-    fn heard(&mut self, frame: &[u8]) -> Result<(), End> {
+    fn handle_frame(&mut self, frame: &[u8]) -> Result<(), End> {
         let mut body = frame;
         let header: ReplyHeader = jute::read(&mut body).map_err(malformed)?;
         match header.xid {
@@ -380,7 +388,7 @@ impl Session {
                     return Err(End::Lost(io::Error::other(why)));
                 };
                 if xid != expected {
-                    self.answer(request, Err(ErrorCode::CONNECTION_LOSS));
+                    self.complete(request, Err(ErrorCode::CONNECTION_LOSS));
                     let why = format!("the server answered {xid} where {expected} was asked");
                     return Err(End::Lost(io::Error::other(why)));
                 }
@@ -391,7 +399,7 @@ impl Session {
                     ErrorCode::OK => Ok(body.to_vec()),
                     code => Err(code),
                 };
-                self.answer(request, result);
+                self.complete(request, result);
                 Ok(())
             }
         }
@@ -414,7 +422,7 @@ impl Session {
         Ok(())
     }
 
-    fn answer(&self, request: Request, mut result: Result<Vec<u8>, ErrorCode>) {
+    fn complete(&self, request: Request, mut result: Result<Vec<u8>, ErrorCode>) {
         if let Some(registration) = request.watch {
             let mut watches = self.shared.watches.lock();
             let code = result.as_ref().err().copied().unwrap_or(ErrorCode::OK);
@@ -447,7 +455,7 @@ impl Session {
     }
 
     /// Sends closeSession. If that fails, the session is left to expire.
-    async fn say_goodbye(&mut self, mut connection: Connection) {
+    async fn close_session(&mut self, mut connection: Connection) {
         self.xid = self.xid.checked_add(1).unwrap_or(1);
         let limit = Instant::now() + CLOSE_LIMIT;
         let xid = self.xid;

@@ -53,7 +53,7 @@ impl Client {
         // The server omits znodes that the client may not read.
         let listed = listed.map(|paths| (paths.len() == below as usize).then_some(paths));
         let listed = listed.or_else(none)?;
-        Ok(listed.map(|paths| paths.iter().map(|path| self.above_chroot(path)).collect()))
+        Ok(listed.map(|paths| paths.iter().map(|path| self.strip_chroot(path)).collect()))
     }
 
     fn has(&self, flag: Flag) -> bool {

@@ -111,12 +111,12 @@ impl Watches {
             EventType::NODE_DELETED => &[WatchKind::Data, WatchKind::Exists, WatchKind::Children],
             _ => &[],
         };
-        let mut is_for_somebody = false;
+        let mut is_watched = false;
         for kind in once {
-            is_for_somebody |= self.set(*kind).remove(path);
+            is_watched |= self.set(*kind).remove(path);
         }
-        is_for_somebody |= self.set(WatchKind::Persistent).contains(path);
-        is_for_somebody
+        is_watched |= self.set(WatchKind::Persistent).contains(path);
+        is_watched
             || (kind != EventType::NODE_CHILDREN_CHANGED
                 && above(path).any(|path| self.sets[WatchKind::Recursive as usize].contains(path)))
     }
@@ -135,7 +135,7 @@ impl Watches {
     }
 
     /// The packets that re-register the watches on a new connection.
-    pub fn to_renew(&self, zxid: i64) -> Vec<SetWatches2<'static>> {
+    pub fn set_watches_packets(&self, zxid: i64) -> Vec<SetWatches2<'static>> {
         let mut packets = Vec::new();
         let mut lists: [Vec<Text<'static>>; 5] = Default::default();
         let mut bytes = 0;
@@ -245,13 +245,13 @@ mod tests {
     #[test]
     fn set_watches_packets_are_bounded() {
         let mut watches = Watches::new(None);
-        assert!(watches.to_renew(7).is_empty());
+        assert!(watches.set_watches_packets(7).is_empty());
         let long = "x".repeat(1000);
         for i in 0..300 {
             add(&mut watches, WatchKind::Exists, &format!("/{long}{i}"));
         }
         add(&mut watches, WatchKind::Recursive, "/r");
-        let packets = watches.to_renew(7);
+        let packets = watches.set_watches_packets(7);
         assert_eq!(packets.len(), 3);
         let paths = |packet: &SetWatches2<'_>| packet.exist_watches.as_ref().unwrap().len();
         assert_eq!(packets.iter().map(paths).sum::<usize>(), 300);

@@ -61,7 +61,7 @@ pub fn dial(address: (&str, u16)) -> io::Result<TcpStream> {
 }
 
 /// Whether the error means that a server accepted the connection, and then closed it, sent nothing, or sent garbage.
-pub fn is_of_server(error: &io::Error) -> bool {
+pub fn reached_server(error: &io::Error) -> bool {
     use io::ErrorKind::*;
     matches!(
         error.kind(),
@@ -82,7 +82,7 @@ pub fn remedy(error: &io::Error) -> Option<&'static str> {
 
 /// Explains why a server accepted the connection but granted no session, and what to do about it. Returns `None` if the
 /// cause is unknown. `by_tls` is whether the failed attempt used TLS.
-pub fn why_not(address: (&str, u16), by_tls: bool) -> Option<&'static str> {
+pub fn diagnose(address: (&str, u16), by_tls: bool) -> Option<&'static str> {
     let answer = ask_for_bytes(address, "srvr").ok()?;
     if answer.starts_with(&TLS_ALERT) {
         return (!by_tls).then_some(WANTS_TLS);
@@ -109,7 +109,7 @@ mod tests {
             stream.read_to_end(&mut Vec::new()).unwrap();
             stream.write_all(answer).unwrap();
         });
-        let made = why_not(("127.0.0.1", port), by_tls);
+        let made = diagnose(("127.0.0.1", port), by_tls);
         server.join().unwrap();
         made
     }

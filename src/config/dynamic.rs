@@ -22,7 +22,7 @@ pub fn committed_text(members: &Membership) -> String {
 
 /// The contents of the proposed membership file, `zoo.cfg.dynamic.next`. Includes the version, which the file name
 /// lacks.
-pub fn seen_text(members: &Membership) -> String {
+pub fn proposed_text(members: &Membership) -> String {
     let mut lines = members.file_lines();
     lines.push(format!("version={:x}", members.version));
     // Sorted by bytes, so `version` comes before `weight`.
@@ -68,12 +68,12 @@ pub(super) fn in_data_dir(data_dir: &Path) -> PathBuf {
 }
 
 /// The newest committed membership file in `data_dir`, and its version.
-pub fn kept_in(data_dir: &Path) -> Option<(PathBuf, i64)> {
-    all_kept_in(data_dir).max_by_key(|(_, version)| *version)
+pub fn newest_in_data_dir(data_dir: &Path) -> Option<(PathBuf, i64)> {
+    all_in_data_dir(data_dir).max_by_key(|(_, version)| *version)
 }
 
 /// All committed membership files in `data_dir`, with their versions.
-pub(super) fn all_kept_in(data_dir: &Path) -> impl Iterator<Item = (PathBuf, i64)> {
+pub(super) fn all_in_data_dir(data_dir: &Path) -> impl Iterator<Item = (PathBuf, i64)> {
     let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
     entries.filter_map(|entry| {
         let name = entry.file_name();
@@ -114,8 +114,8 @@ impl DynamicFiles {
         beside(&self.base, &format!(".dynamic.{version:x}"))
     }
 
-    pub fn seen_file(&self) -> PathBuf {
-        seen_file(&self.base)
+    pub fn proposed_file(&self) -> PathBuf {
+        proposed_file(&self.base)
     }
 
     /// Backs up zoo.cfg as the operator wrote it. Call at startup if reconfiguration is enabled and there is no dynamic
@@ -133,8 +133,8 @@ impl DynamicFiles {
     }
 
     /// Persists a proposed membership, which may have been committed by the time the server restarts.
-    pub fn write_seen(&self, members: &Membership) -> io::Result<()> {
-        small::replace(&self.seen_file(), seen_text(members).as_bytes())
+    pub fn write_proposed(&self, members: &Membership) -> io::Result<()> {
+        small::replace(&self.proposed_file(), proposed_text(members).as_bytes())
     }
 
     /// Persists this server's own line, which is needed to start with a membership that omits this server (not yet
@@ -157,7 +157,7 @@ impl DynamicFiles {
             self.refer_to(&file, members, earlier)?;
         }
         if seen_version <= members.version {
-            self.forget_seen()?;
+            self.remove_proposed()?;
         }
         Ok(())
     }
@@ -183,12 +183,12 @@ impl DynamicFiles {
         small::replace_as(&self.base, text.as_bytes(), &self.base)
     }
 
-    fn forget_seen(&self) -> io::Result<()> {
-        small::remove(&self.seen_file())
+    fn remove_proposed(&self) -> io::Result<()> {
+        small::remove(&self.proposed_file())
     }
 }
 
-pub(super) fn seen_file(static_file: &Path) -> PathBuf {
+pub(super) fn proposed_file(static_file: &Path) -> PathBuf {
     beside(static_file, ".dynamic.next")
 }
 
@@ -226,13 +226,16 @@ mod tests {
         let lines = "server.10=c:1:2:participant;0.0.0.0:2181\nserver.1=a:1:2:participant;a:2181\n\
                      server.2=b:1:2:observer";
         assert_eq!(committed_text(&members(0x1f)), lines);
-        assert_eq!(seen_text(&members(0x1f)), format!("{lines}\nversion=1f"));
+        assert_eq!(
+            proposed_text(&members(0x1f)),
+            format!("{lines}\nversion=1f")
+        );
         let grouped: Membership = "server.1=a:1:2\ngroup.1=1\nversion=2".parse().unwrap();
         assert_eq!(
-            seen_text(&grouped),
+            proposed_text(&grouped),
             "group.1=1\nserver.1=a:1:2:participant\nversion=2\nweight.1=1"
         );
-        assert_eq!(seen_text(&members(5)).parse(), Ok(members(5)));
+        assert_eq!(proposed_text(&members(5)).parse(), Ok(members(5)));
     }
 
     #[test]
@@ -281,7 +284,7 @@ mod tests {
         let backup = fs::read_to_string(beside(&files.base, ".bak")).unwrap();
         assert_eq!(backup, fs::read_to_string(&files.base).unwrap());
 
-        files.write_seen(&members(0x2_0000_0005)).unwrap();
+        files.write_proposed(&members(0x2_0000_0005)).unwrap();
         assert_eq!(
             sources(&files).next,
             None,
@@ -366,7 +369,7 @@ mod tests {
         let before = fs::read_to_string(&zoo_cfg.base).unwrap();
         let data = dir.path().join("data");
         let files = DynamicFiles::in_data_dir(&data, ServerId(1));
-        files.write_seen(&members(0x1_0000_0005)).unwrap();
+        files.write_proposed(&members(0x1_0000_0005)).unwrap();
         let (config, _) = load().unwrap();
         assert_eq!((config.membership.version, config.last_seen), (0, None));
 
@@ -377,7 +380,7 @@ mod tests {
                 ..line.parse().unwrap()
             };
             files.write_committed(&members, version, None).unwrap();
-            files.write_seen(&self::members(version + 1)).unwrap();
+            files.write_proposed(&self::members(version + 1)).unwrap();
             let (config, notices) = load().unwrap();
             assert_eq!(config.membership, members);
             assert_eq!(config.last_seen, Some(self::members(version + 1)));
@@ -410,9 +413,9 @@ mod tests {
     #[test]
     fn superseded_proposal_file_is_deleted() {
         let (_dir, files) = directory();
-        files.write_seen(&members(5)).unwrap();
+        files.write_proposed(&members(5)).unwrap();
         files.write_committed(&members(6), 5, None).unwrap();
-        assert!(!files.seen_file().exists());
+        assert!(!files.proposed_file().exists());
         files.write_committed(&members(7), 7, None).unwrap();
     }
 }

@@ -23,8 +23,8 @@ pub struct Sources {
     pub zoo_cfg: SourceFile,
     pub dynamic: Option<SourceFile>,
     /// `dynamic` was found in dataDir because zoo.cfg could not be replaced. The membership in zoo.cfg is stale.
-    pub is_kept_apart: bool,
-    /// If `is_kept_apart`, the other dynamic files: the one that zoo.cfg names, and the rest of those in dataDir.
+    pub is_dynamic_in_data_dir: bool,
+    /// If `is_dynamic_in_data_dir`, the other dynamic files: the one that zoo.cfg names, and the rest of those in dataDir.
     pub earlier: Vec<SourceFile>,
     /// The last proposed membership, `<zoo.cfg>.dynamic.next`. Only used together with a dynamic file.
     pub next: Option<SourceFile>,
@@ -39,7 +39,7 @@ pub fn read(path: &Path) -> Result<Sources, ConfigError> {
 }
 
 /// Like `read`, but a missing dynamic file is reported to `missed` instead of failing.
-pub fn read_what_is_there(
+pub fn read_lenient(
     path: &Path,
     mut missed: impl FnMut(ConfigError),
 ) -> Result<Sources, ConfigError> {
@@ -73,13 +73,13 @@ fn read_or(
     let named = dynamic_file.as_ref();
     let named = named.map_or(0, |file| dynamic::version_of(&file.name));
     let kept = data_dir
-        .and_then(dynamic::kept_in)
+        .and_then(dynamic::newest_in_data_dir)
         .filter(|(_, version)| *version >= named);
-    let is_kept_apart = kept.is_some();
+    let is_dynamic_in_data_dir = kept.is_some();
     let mut earlier = Vec::new();
     let (dynamic_file, base) = match (kept, data_dir) {
         (Some((file, _)), Some(dir)) => {
-            let others = dynamic::all_kept_in(dir).filter(|(other, _)| *other != file);
+            let others = dynamic::all_in_data_dir(dir).filter(|(other, _)| *other != file);
             earlier.extend(dynamic_file);
             earlier.extend(others.filter_map(|(other, _)| read_file(&other).ok()));
             (Some(read_file(&file)?), dynamic::in_data_dir(dir))
@@ -90,7 +90,7 @@ fn read_or(
         true => read_file(&file).map(Some),
         false => Ok(None),
     };
-    let next = beside_dynamic(dynamic::seen_file(&base))?;
+    let next = beside_dynamic(dynamic::proposed_file(&base))?;
     let own = beside_dynamic(dynamic::own_file(&base))?;
     let my_id = match data_dir.map(|dir| dir.join("myid")) {
         Some(my_id) if my_id.is_file() => Some(read_file(&my_id)?),
@@ -99,7 +99,7 @@ fn read_or(
     Ok(Sources {
         zoo_cfg,
         dynamic: dynamic_file,
-        is_kept_apart,
+        is_dynamic_in_data_dir,
         earlier,
         next,
         own,

@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 
 pub use diagnostics::{ConfigError, Invalid, Level, Notice, Origin};
 pub use load::{SourceFile, Sources};
-pub use sasl::{Kerberos, Sasl, SaslOfMembers};
+pub use sasl::{Kerberos, QuorumSasl, Sasl};
 pub use system_properties::SystemProperties;
 pub use tls::{
     CIPHER_SUITES, ClientAuth, ClientTls, QuorumTls, StoreFormat, Tls, TlsProtocols, TlsStore,
@@ -152,7 +152,7 @@ pub struct ConfigSource {
 
 impl ConfigSource {
     /// The file's text with passwords redacted.
-    pub fn shown_text(&self) -> String {
+    pub fn redacted_text(&self) -> String {
         shown::text(&self.text)
     }
 }
@@ -267,7 +267,7 @@ pub struct LargeRequest {
 #[derive(Debug, Clone)]
 pub struct MultiRead {
     pub ops_max: u32,
-    pub answer_bytes_max: u64,
+    pub response_bytes_max: u64,
 }
 
 /// Settings that only members of an ensemble use.
@@ -334,7 +334,7 @@ pub struct Admin {
     pub command_url: String,
     pub idle_ms: u32,
     /// Whether plaintext is accepted, with or without TLS on the same port.
-    pub takes_plaintext: bool,
+    pub accepts_plaintext: bool,
     /// `None`: plaintext only.
     pub tls: Option<Tls>,
     /// Decides whether a client certificate identifies a user. `None`: no certificate is requested.
@@ -357,9 +357,9 @@ pub struct Metrics {
     pub address: ListenAddress,
     /// `None` without `metricsProvider.httpsPort`.
     pub tls: Option<Tls>,
-    pub takes_plaintext: bool,
+    pub accepts_plaintext: bool,
     /// `metricsProvider.exportJvmInfo`
-    pub tells_of_process: bool,
+    pub exports_process_metrics: bool,
     /// `metricsProvider.totalSuffix`
     pub has_totals: bool,
 }

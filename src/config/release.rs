@@ -12,7 +12,7 @@ use super::keys::{Feature, Verdict};
 use super::settings::{Diagnostics, Setting, Settings};
 use super::{Config, Membership};
 
-const ABSENT: &[(Feature, &str)] = &[
+const UNSUPPORTED: &[(Feature, &str)] = &[
     (
         Feature::JavaFiles,
         "logs and snapshots are kept in a format of this server's own, which paces and purges itself",
@@ -28,19 +28,15 @@ const ABSENT: &[(Feature, &str)] = &[
 ];
 
 impl Config {
-    pub(super) fn warn_of_what_is_absent(
-        &self,
-        settings: &Settings,
-        diagnostics: &mut Diagnostics,
-    ) {
+    pub(super) fn warn_unsupported(&self, settings: &Settings, diagnostics: &mut Diagnostics) {
         if self.is_distributed() {
             ensemble::warn(settings, diagnostics);
         }
-        self.warn_of_absent_parts(settings, diagnostics);
+        self.warn_unsupported_features(settings, diagnostics);
     }
 
-    fn warn_of_absent_parts(&self, settings: &Settings, diagnostics: &mut Diagnostics) {
-        for (feature, reason) in ABSENT {
+    fn warn_unsupported_features(&self, settings: &Settings, diagnostics: &mut Diagnostics) {
+        for (feature, reason) in UNSUPPORTED {
             if *feature == Feature::ThrottleShutdown && self.request_throttle.requests_max == 0 {
                 continue;
             }
@@ -78,8 +74,8 @@ impl Config {
 }
 
 /// Whether this feature's keys have no effect.
-pub(super) fn is_absent(feature: Feature) -> bool {
-    ABSENT.iter().any(|(absent, _)| *absent == feature)
+pub(super) fn is_unsupported(feature: Feature) -> bool {
+    UNSUPPORTED.iter().any(|(absent, _)| *absent == feature)
 }
 
 pub(super) fn membership_settings(settings: &Settings) -> impl Iterator<Item = (&str, &Setting)> {
@@ -92,7 +88,7 @@ pub(super) fn membership_settings(settings: &Settings) -> impl Iterator<Item = (
 
 /// Whether this module warns about the key. Used by the test that every key is either read or warned about.
 #[cfg(test)]
-pub(super) fn is_absent_of_members(key: &str) -> bool {
+pub(super) fn is_unsupported_ensemble_key(key: &str) -> bool {
     ensemble::is_named(key)
 }
 

@@ -20,7 +20,7 @@ pub struct Report {
 
 /// A problem with a file that the configuration names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Doubt {
+pub enum FileProblem {
     /// The file is not on this machine, but may be on the server's.
     Warning(String),
     Error(String),
@@ -30,11 +30,11 @@ pub enum Doubt {
 pub fn check(
     path: &Path,
     properties: &SystemProperties,
-    look: impl FnOnce(&Config) -> Vec<Doubt>,
+    look: impl FnOnce(&Config) -> Vec<FileProblem>,
 ) -> Report {
     let mut text = String::new();
     let mut missing = Vec::new();
-    let read = load::read_what_is_there(path, |error| missing.push(error.to_string()));
+    let read = load::read_lenient(path, |error| missing.push(error.to_string()));
     let result = match read {
         Ok(sources) => {
             let settings = build::settings(&sources, properties, &mut Diagnostics::default());
@@ -46,10 +46,10 @@ pub fn check(
     let (mut notices, mut errors) = match result {
         Ok((config, notices)) => {
             let mut errors = Vec::new();
-            for doubt in look(&config) {
-                match doubt {
-                    Doubt::Warning(text) => missing.push(text),
-                    Doubt::Error(text) => errors.push(ConfigError::general(text)),
+            for problem in look(&config) {
+                match problem {
+                    FileProblem::Warning(text) => missing.push(text),
+                    FileProblem::Error(text) => errors.push(ConfigError::general(text)),
                 }
             }
             (notices, errors)
@@ -115,7 +115,7 @@ fn as_a_member(
 fn understood(settings: &Settings, text: &mut String) {
     let honoured = settings.iter().filter(|(_, setting)| {
         matches!(setting.key.verdict, Verdict::Honour | Verdict::EnsembleOnly)
-            && !release::is_absent(setting.key.feature)
+            && !release::is_unsupported(setting.key.feature)
     });
     let mut honoured: Vec<(&str, &Setting)> = honoured.collect();
     honoured.sort_by_key(|(_, setting)| setting.origin.line());

@@ -16,7 +16,7 @@ pub struct Sasl {
     pub super_password: Option<Secret>,
     pub kerberos: Kerberos,
     /// `None`: members do not authenticate to one another.
-    pub members: Option<SaslOfMembers>,
+    pub members: Option<QuorumSasl>,
     /// `fips-mode`, if set. Only an explicit `true` refuses DIGEST-MD5. ZooKeeper 3.9.6 and later refuse DIGEST-MD5 by
     /// default, which would break installations that migrate from older releases.
     pub fips: Option<bool>,
@@ -37,7 +37,7 @@ pub struct Kerberos {
 
 /// `quorum.auth.*`
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SaslOfMembers {
+pub struct QuorumSasl {
     /// Authentication is required on outgoing connections.
     pub learner_requires: bool,
     /// Authentication is required on incoming connections.

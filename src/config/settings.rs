@@ -49,7 +49,7 @@ pub struct Settings {
 
 /// A raw key and value, from a file or from the arguments.
 #[derive(Debug, Clone)]
-pub struct Given {
+pub struct RawSetting {
     pub key: String,
     pub value: String,
     pub origin: Origin,
@@ -57,7 +57,7 @@ pub struct Given {
 
 impl Settings {
     pub fn resolve(
-        given: Vec<Given>,
+        given: Vec<RawSetting>,
         properties: &SystemProperties,
         diagnostics: &mut Diagnostics,
     ) -> Settings {
@@ -87,8 +87,8 @@ impl Settings {
         from.map_while(move |(name, setting)| Some((name.strip_prefix(prefix)?, setting)))
     }
 
-    fn take_line(&mut self, line: Given, diagnostics: &mut Diagnostics) {
-        let Given {
+    fn take_line(&mut self, line: RawSetting, diagnostics: &mut Diagnostics) {
+        let RawSetting {
             key: spelling,
             value,
             origin,

@@ -56,11 +56,11 @@ fn line_by_line(text: &str) -> String {
 }
 
 fn is_secret(key: &str) -> bool {
-    keys::find(key).is_some_and(|found| found.key.secret) || sounds_secret(key)
+    keys::find(key).is_some_and(|found| found.key.secret) || looks_secret(key)
 }
 
 /// A name-based heuristic for unknown keys.
-fn sounds_secret(key: &str) -> bool {
+fn looks_secret(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
     !key.ends_with("passwordpath")
         && ["password", "secret", "superdigest"]
@@ -78,7 +78,7 @@ pub(super) fn properties(settings: &Settings) -> Vec<(String, String)> {
                 Property::Prefixed => format!("zookeeper.{name}"),
                 Property::Named(names) => names.first()?.to_string(),
             };
-            let is_secret = setting.key.secret || sounds_secret(name);
+            let is_secret = setting.key.secret || looks_secret(name);
             let value = if is_secret { HIDDEN } else { &setting.value };
             Some((property, value.to_owned()))
         })

@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use super::crypto::{CONFOUNDER_BYTES, Enctype, EnctypeName, Key};
 use super::der::{self, Reader};
 use super::keytab::Keytab;
-use super::messages::{self, ApRequest, Authenticator, Sealed, TicketContent};
+use super::messages::{self, ApRequest, Authenticator, EncTicketPart, EncryptedData};
 use super::principal::Principal;
-use super::replay::{Replays, Shown};
+use super::replay::{ReplayCache, ReplayCheck};
 use super::wrap::Context;
 use super::{Randomness, Refusal};
 
@@ -51,7 +51,7 @@ pub struct Acceptor {
     service: Principal,
     keys: Box<dyn Keys>,
     clock_skew_seconds: i64,
-    replays: Mutex<Replays>,
+    replays: Mutex<ReplayCache>,
 }
 
 impl std::fmt::Debug for Acceptor {
@@ -91,7 +91,7 @@ impl Acceptor {
                 own: self.service.to_string(),
             });
         }
-        let ticket = TicketContent::read(&self.open_ticket(&request.ticket)?)?;
+        let ticket = EncTicketPart::read(&self.open_ticket(&request.ticket)?)?;
         let proof = open(
             &ticket.key,
             AUTHENTICATOR_USAGE,
@@ -105,7 +105,7 @@ impl Acceptor {
                 shown: proof.client.to_string(),
             });
         }
-        if !ticket.client.is_nameable() {
+        if !ticket.client.is_well_formed() {
             return Err(Refusal::Unnameable(ticket.client.to_string()));
         }
         let flags = context_flags(&proof)?;
@@ -115,17 +115,19 @@ impl Acceptor {
         match self
             .replays
             .lock()
-            .show(&ticket.client, request.authenticator.bytes, now, until)
+            .check(&ticket.client, request.authenticator.bytes, now, until)
         {
-            Shown::First => {}
-            Shown::Again => return Err(Refusal::Replayed(ticket.client.to_string())),
-            Shown::CannotTell => return Err(Refusal::TooManyProofs(ticket.client.to_string())),
+            ReplayCheck::Fresh => {}
+            ReplayCheck::Duplicate => return Err(Refusal::Replayed(ticket.client.to_string())),
+            ReplayCheck::CannotTell => {
+                return Err(Refusal::TooManyProofs(ticket.client.to_string()));
+            }
         }
         let wants_reply = request.wants_reply || flags & MUTUAL != 0;
         Ok(established(ticket, proof, wants_reply, fresh))
     }
 
-    fn open_ticket(&self, ticket: &Sealed<'_>) -> Result<Vec<u8>, Refusal> {
+    fn open_ticket(&self, ticket: &EncryptedData<'_>) -> Result<Vec<u8>, Refusal> {
         let what = "the ticket";
         let enctype = known(ticket.enctype, what)?;
         let keytab = self.keys.keytab();
@@ -136,7 +138,7 @@ impl Acceptor {
         opened.ok_or(Refusal::WrongKey(what))
     }
 
-    fn check_times(&self, ticket: &TicketContent, shown: i64, now: i64) -> Result<(), Refusal> {
+    fn check_times(&self, ticket: &EncTicketPart, shown: i64, now: i64) -> Result<(), Refusal> {
         let client = || ticket.client.to_string();
         if ticket.is_invalid {
             return Err(Refusal::Invalid(client()));
@@ -170,7 +172,7 @@ impl Acceptor {
 /// context can be a replay, even if a restart has emptied the replay cache. Otherwise the client's key and sequence
 /// number are used.
 fn established(
-    ticket: TicketContent,
+    ticket: EncTicketPart,
     proof: Authenticator,
     wants_reply: bool,
     fresh: &Randomness,
@@ -183,8 +185,8 @@ fn established(
             context: Context {
                 key: clients_key,
                 is_acceptors_key: false,
-                sends: proof.sequence,
-                awaits: proof.sequence,
+                send_seq: proof.sequence,
+                recv_seq: proof.sequence,
             },
         };
     }
@@ -192,8 +194,8 @@ fn established(
     let bytes = &fresh.subkey[..enctype.key_bytes()];
     let subkey = Key::new(enctype, bytes).expect("cut to the length of the type");
     // Some implementations read the sequence number as signed.
-    let sends = u32::from_be_bytes(fresh.sequence) >> 2;
-    let content = messages::reply_content(&proof.time, &subkey, sends);
+    let send_seq = u32::from_be_bytes(fresh.sequence) >> 2;
+    let content = messages::reply_content(&proof.time, &subkey, send_seq);
     let confounder: &[u8; CONFOUNDER_BYTES] = &fresh.confounder;
     let sealed = ticket.key.encrypt(REPLY_USAGE, confounder, &content);
     let reply = messages::reply(ticket.key.enctype(), &sealed);
@@ -203,8 +205,8 @@ fn established(
         context: Context {
             key: subkey,
             is_acceptors_key: true,
-            sends,
-            awaits: proof.sequence,
+            send_seq,
+            recv_seq: proof.sequence,
         },
     }
 }
@@ -227,7 +229,7 @@ fn context_flags(proof: &Authenticator) -> Result<u32, Refusal> {
 fn open(
     key: &Key,
     usage: u32,
-    sealed: &Sealed<'_>,
+    sealed: &EncryptedData<'_>,
     what: &'static str,
 ) -> Result<Vec<u8>, Refusal> {
     let enctype = known(sealed.enctype, what)?;

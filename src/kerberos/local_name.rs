@@ -77,7 +77,7 @@ pub enum RuleError {
 /// A client asked to act as another principal, which is not allowed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{client} may not act as {asserted:?}")]
-pub struct ActsAsOther {
+pub struct ImpersonationError {
     pub client: String,
     pub asserted: String,
 }
@@ -86,7 +86,7 @@ pub struct ActsAsOther {
 pub struct LocalName {
     pub id: String,
     /// False if no rule matched, in which case the id is the full principal name.
-    pub by_a_rule: bool,
+    pub rule_matched: bool,
 }
 
 impl LocalNames {
@@ -106,10 +106,14 @@ impl LocalNames {
 
     /// Returns the client's id. `asserted` is the requested authorization id, which must be the client's own name. If
     /// no rule matches, the id is the full principal name.
-    pub fn of(&self, client: &Principal, asserted: Option<&str>) -> Result<LocalName, ActsAsOther> {
+    pub fn of(
+        &self,
+        client: &Principal,
+        asserted: Option<&str>,
+    ) -> Result<LocalName, ImpersonationError> {
         let whole = client.to_string();
         if let Some(other) = asserted.filter(|other| *other != whole) {
-            return Err(ActsAsOther {
+            return Err(ImpersonationError {
                 client: whole,
                 asserted: other.to_owned(),
             });
@@ -117,7 +121,7 @@ impl LocalNames {
         let Some(mut id) = self.short_name(client) else {
             return Ok(LocalName {
                 id: whole,
-                by_a_rule: false,
+                rule_matched: false,
             });
         };
         if let Some(host) = client.instance().filter(|_| self.keeps_host) {
@@ -128,7 +132,7 @@ impl LocalNames {
         }
         Ok(LocalName {
             id,
-            by_a_rule: true,
+            rule_matched: true,
         })
     }
 
@@ -196,7 +200,7 @@ fn filled<'a>(pieces: &[Piece], value_of: impl Fn(usize) -> Option<&'a str>) -> 
 }
 
 /// A parsed rule whose patterns are not compiled yet.
-enum Written<'a> {
+enum RawRule<'a> {
     Default,
     Pattern {
         components: usize,
@@ -217,7 +221,7 @@ fn parse(text: &str) -> Result<Vec<Rule>, RuleError> {
     written.into_iter().map(compiled).collect()
 }
 
-fn rule(text: &str) -> IResult<&str, Written<'_>> {
+fn rule(text: &str) -> IResult<&str, RawRule<'_>> {
     let until = |end: char| take_while(move |c| c != end);
     let components = map_res(digit1, str::parse);
     let head = delimited(
@@ -232,9 +236,9 @@ fn rule(text: &str) -> IResult<&str, Written<'_>> {
         preceded(char('/'), map(opt(char('g')), |found| found.is_some())),
     );
     alt((
-        value((), tag("DEFAULT")).map(|()| Written::Default),
+        value((), tag("DEFAULT")).map(|()| RawRule::Default),
         (head, fits, opt(substitution)).map(|((components, _, format), fits, substitution)| {
-            Written::Pattern {
+            RawRule::Pattern {
                 components,
                 format,
                 fits,
@@ -245,8 +249,8 @@ fn rule(text: &str) -> IResult<&str, Written<'_>> {
     .parse(text)
 }
 
-fn compiled(rule: Written<'_>) -> Result<Rule, RuleError> {
-    let Written::Pattern {
+fn compiled(rule: RawRule<'_>) -> Result<Rule, RuleError> {
+    let RawRule::Pattern {
         components,
         format,
         fits,
@@ -317,8 +321,8 @@ fn group(text: &str, groups: usize) -> IResult<&str, Piece> {
         }
         (number, taken) = (longer, taken + 1);
     }
-    let untaken = digits.len() - taken + after.len();
-    Ok((&text[text.len() - untaken..], Piece::Number(number)))
+    let remaining = digits.len() - taken + after.len();
+    Ok((&text[text.len() - remaining..], Piece::Number(number)))
 }
 
 fn pieces<'a>(

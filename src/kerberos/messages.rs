@@ -15,7 +15,7 @@ const INVALID: u32 = 1 << 24;
 /// Maximum number of name components parsed. Names with more than two are rejected later, but appear in errors.
 const COMPONENTS_MAX: usize = 16;
 
-pub(super) struct Sealed<'a> {
+pub(super) struct EncryptedData<'a> {
     pub enctype: EnctypeName,
     pub kvno: Option<u32>,
     pub bytes: &'a [u8],
@@ -25,8 +25,8 @@ pub(super) struct ApRequest<'a> {
     pub uses_session_key: bool,
     pub wants_reply: bool,
     pub service: Principal,
-    pub ticket: Sealed<'a>,
-    pub authenticator: Sealed<'a>,
+    pub ticket: EncryptedData<'a>,
+    pub authenticator: EncryptedData<'a>,
 }
 
 impl<'a> ApRequest<'a> {
@@ -57,7 +57,7 @@ impl<'a> ApRequest<'a> {
 }
 
 /// The decrypted part of a ticket, written by the KDC. Times are Unix seconds.
-pub(super) struct TicketContent {
+pub(super) struct EncTicketPart {
     pub is_invalid: bool,
     pub key: Key,
     pub client: Principal,
@@ -65,8 +65,8 @@ pub(super) struct TicketContent {
     pub ends: i64,
 }
 
-impl TicketContent {
-    pub(super) fn read(bytes: &[u8]) -> Result<TicketContent, Refusal> {
+impl EncTicketPart {
+    pub(super) fn read(bytes: &[u8]) -> Result<EncTicketPart, Refusal> {
         let mut outer = Reader::new(bytes, "the ticket");
         let mut part = outer.enter(application(3))?.enter(SEQUENCE)?;
         let flags = part.enter(field(0))?.flags()?;
@@ -80,7 +80,7 @@ impl TicketContent {
             None => authenticated,
         };
         let ends = part.enter(field(7))?.time()?.1;
-        Ok(TicketContent {
+        Ok(EncTicketPart {
             is_invalid: flags & INVALID != 0,
             key,
             client,
@@ -197,7 +197,7 @@ fn principal(reader: &mut Reader<'_>, realm: String) -> Result<Principal, Refusa
     Ok(Principal::new(components, realm))
 }
 
-fn sealed<'a>(reader: &mut Reader<'a>) -> Result<Sealed<'a>, Refusal> {
+fn sealed<'a>(reader: &mut Reader<'a>) -> Result<EncryptedData<'a>, Refusal> {
     let mut sealed = reader.enter(SEQUENCE)?;
     let enctype = EnctypeName(sealed.enter(field(0))?.int32()?);
     let kvno = match sealed.enter_if(field(1))? {
@@ -205,7 +205,7 @@ fn sealed<'a>(reader: &mut Reader<'a>) -> Result<Sealed<'a>, Refusal> {
         None => None,
     };
     let bytes = sealed.enter(field(2))?.octets()?;
-    Ok(Sealed {
+    Ok(EncryptedData {
         enctype,
         kvno,
         bytes,

@@ -34,7 +34,7 @@ impl Principal {
         };
         let components = name.split('/').map(str::to_owned).collect();
         let principal = Principal::new(components, realm.to_owned());
-        match principal.is_nameable() {
+        match principal.is_well_formed() {
             true => Ok(principal),
             false => Err(malformed()),
         }
@@ -42,7 +42,7 @@ impl Principal {
 
     /// Whether the text form is unambiguous: a `/` or `@` inside a component could collide with another principal. Like
     /// Java's `KerberosName`, this allows at most two components.
-    pub fn is_nameable(&self) -> bool {
+    pub fn is_well_formed(&self) -> bool {
         let is_plain = |part: &String| {
             !part.is_empty() && !part.contains(|c: char| "/@\\".contains(c) || c.is_control())
         };
@@ -118,7 +118,7 @@ mod tests {
                 "R".to_owned(),
             )
         };
-        assert!(of(&["a", "b"]).is_nameable());
+        assert!(of(&["a", "b"]).is_well_formed());
         for parts in [
             &["a/b"][..],
             &["a@R"],
@@ -128,7 +128,7 @@ mod tests {
             &[],
             &[""],
         ] {
-            assert!(!of(parts).is_nameable(), "{parts:?}");
+            assert!(!of(parts).is_well_formed(), "{parts:?}");
         }
         assert_eq!(of(&["a\nb"]).to_string(), "a\\nb@R");
     }

@@ -24,7 +24,7 @@ const SERVICE: &str = "zookeeper/localhost@R";
 
 /// The fields of a client's ticket and authenticator. Each test overrides some of them.
 #[derive(Clone)]
-struct Trial {
+struct TokenSpec {
     service: &'static str,
     client: &'static [&'static str],
     realm: &'static str,
@@ -49,9 +49,9 @@ fn gss_checksum(flags: u32) -> Vec<u8> {
     [&16_u32.to_le_bytes()[..], &[0; 16], &flags.to_le_bytes()].concat()
 }
 
-impl Default for Trial {
-    fn default() -> Trial {
-        Trial {
+impl Default for TokenSpec {
+    fn default() -> TokenSpec {
+        TokenSpec {
             service: SERVICE,
             client: &["alice"],
             realm: "R",
@@ -105,7 +105,7 @@ fn present(all: &[(u8, Vec<u8>)]) -> Vec<u8> {
     element(der::SEQUENCE, &content)
 }
 
-impl Trial {
+impl TokenSpec {
     fn token(&self) -> Vec<u8> {
         let (service, realm) = self.service.split_once('@').unwrap();
         let service: Vec<&str> = service.split('/').collect();
@@ -163,7 +163,7 @@ impl Trial {
         Initiator {
             key: self.subkey.as_ref().unwrap_or(&self.session).clone(),
             flags: 0,
-            sends: 0x3fff_ffff,
+            send_seq: 0x3fff_ffff,
         }
     }
 }
@@ -196,8 +196,8 @@ fn fresh() -> Randomness {
     }
 }
 
-fn refusal(change: impl Fn(&mut Trial)) -> String {
-    let mut trial = Trial::default();
+fn refusal(change: impl Fn(&mut TokenSpec)) -> String {
+    let mut trial = TokenSpec::default();
     change(&mut trial);
     let outcome = acceptor().accept(&trial.token(), NOW, &fresh());
     outcome
@@ -206,8 +206,8 @@ fn refusal(change: impl Fn(&mut Trial)) -> String {
         .to_string()
 }
 
-fn accepts(change: impl Fn(&mut Trial)) -> String {
-    let mut trial = Trial::default();
+fn accepts(change: impl Fn(&mut TokenSpec)) -> String {
+    let mut trial = TokenSpec::default();
     change(&mut trial);
     let accepted = acceptor().accept(&trial.token(), NOW, &fresh()).unwrap();
     accepted.client.to_string()
@@ -217,7 +217,8 @@ fn accepts(change: impl Fn(&mut Trial)) -> String {
 fn valid_tickets_are_accepted() {
     assert_eq!(accepts(|_| {}), "alice@R");
     assert_eq!(accepts(|it| it.realm = "S"), "alice@S");
-    let admin = |it: &mut Trial| (it.client, it.shown) = (&["alice", "admin"], &["alice", "admin"]);
+    let admin =
+        |it: &mut TokenSpec| (it.client, it.shown) = (&["alice", "admin"], &["alice", "admin"]);
     assert_eq!(accepts(admin), "alice/admin@R");
     assert_eq!(
         accepts(|it| it.ticket_key = key(Enctype::Aes128Sha1, 1)),
@@ -237,7 +238,7 @@ fn valid_tickets_are_accepted() {
 
 #[test]
 fn invalid_tickets_are_rejected() {
-    let begins = |change: &dyn Fn(&mut Trial), expected: &str| {
+    let begins = |change: &dyn Fn(&mut TokenSpec), expected: &str| {
         let told = refusal(change);
         assert!(told.starts_with(expected), "{told:?} is not {expected:?}");
     };
@@ -258,7 +259,7 @@ fn invalid_tickets_are_rejected() {
         &|it| it.kvno = 4,
         "the keytab has no key of zookeeper/localhost@R for aes256-cts-hmac-sha1-96 with version 4; it has",
     );
-    let unknown = |it: &mut Trial| it.ticket_key = key(Enctype::Aes128Sha256, 1);
+    let unknown = |it: &mut TokenSpec| it.ticket_key = key(Enctype::Aes128Sha256, 1);
     begins(
         &unknown,
         "the keytab has no key of zookeeper/localhost@R for aes128-cts-hmac-sha256-128",
@@ -300,7 +301,7 @@ fn invalid_tickets_are_rejected() {
         Some((1, gss_checksum(0))),
         Some((0x8003, gss_checksum(0)[..23].to_vec())),
     ] {
-        let change = |it: &mut Trial| it.checksum = checksum.clone();
+        let change = |it: &mut TokenSpec| it.checksum = checksum.clone();
         begins(&change, "the checksum of the authenticator is malformed");
     }
     for parts in [
@@ -323,13 +324,13 @@ fn invalid_tickets_are_rejected() {
 #[test]
 fn replayed_authenticator_is_rejected() {
     let acceptor = acceptor();
-    let first = Trial::default().token();
+    let first = TokenSpec::default().token();
     assert!(acceptor.accept(&first, NOW, &fresh()).is_ok());
     let again = acceptor.accept(&first, NOW + 300, &fresh()).map(|_| ());
     assert_eq!(again, Err(Refusal::Replayed("alice@R".to_owned())));
-    let later = Trial {
+    let later = TokenSpec {
         shown_at: NOW + 1,
-        ..Trial::default()
+        ..TokenSpec::default()
     };
     assert!(acceptor.accept(&later.token(), NOW, &fresh()).is_ok());
 }
@@ -342,7 +343,7 @@ fn foreign_and_oversized_tokens_are_rejected() {
             .map(|_| ())
             .unwrap_err()
     };
-    let good = Trial::default().token();
+    let good = TokenSpec::default().token();
     assert_eq!(
         told(&vec![0x60; (128 << 10) + 1]),
         Refusal::TooLong((128 << 10) + 1)
@@ -370,7 +371,7 @@ fn foreign_and_oversized_tokens_are_rejected() {
 
 /// The client's side of the exchange after the first token.
 fn finish(
-    trial: &Trial,
+    trial: &TokenSpec,
     wants_reply: bool,
     choice: &[u8],
 ) -> Result<gssapi::Step, gssapi::Refusal> {
@@ -398,11 +399,11 @@ fn finish(
 fn sasl_with_and_without_mutual_authentication() {
     for (options, flags) in [(0, 0), (MUTUAL_REQUIRED, MUTUAL), (0, MUTUAL)] {
         for subkey in [None, Some(key(Enctype::Aes128Sha1, 8))] {
-            let trial = Trial {
+            let trial = TokenSpec {
                 options,
                 checksum: Some((0x8003, gss_checksum(flags))),
                 subkey,
-                ..Trial::default()
+                ..TokenSpec::default()
             };
             let wants_reply = (options, flags) != (0, 0);
             let step = finish(&trial, wants_reply, b"\x01\0\0\0alice@R").unwrap();
@@ -421,7 +422,7 @@ fn sasl_with_and_without_mutual_authentication() {
 
 #[test]
 fn only_no_security_layer_is_accepted() {
-    let choose = |choice: &[u8]| match finish(&Trial::default(), false, choice)? {
+    let choose = |choice: &[u8]| match finish(&TokenSpec::default(), false, choice)? {
         gssapi::Step::Proved { authorization, .. } => Ok(authorization),
         gssapi::Step::Continue(..) => panic!("nothing more to say"),
     };
@@ -452,9 +453,9 @@ fn only_no_security_layer_is_accepted() {
 fn unexpected_sasl_tokens_are_rejected() {
     let begin = |token: &[u8]| gssapi::Server::begin(&acceptor(), token, NOW, &fresh());
     assert_eq!(begin(b"").unwrap_err(), gssapi::Refusal::NoToken);
-    let trial = Trial {
+    let trial = TokenSpec {
         options: MUTUAL_REQUIRED,
-        ..Trial::default()
+        ..TokenSpec::default()
     };
     let next = |token: &[u8]| match begin(&trial.token()).unwrap() {
         gssapi::Step::Continue(server, _) => server.step(token),
@@ -478,7 +479,7 @@ proptest! {
         cut: proptest::sample::Index,
         is_cut: bool,
     ) {
-        let mut token = Trial::default().token();
+        let mut token = TokenSpec::default().token();
         for (at, to) in changes {
             let at = at.index(token.len());
             token[at] = to;
@@ -497,7 +498,7 @@ proptest! {
         which in 0..2_usize,
         changes in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..4),
     ) {
-        use super::messages::{Authenticator, TicketContent};
+        use super::messages::{Authenticator, EncTicketPart};
         let ticket = element(application(3), &fields([
             (0, der::flags(0)), (1, key_field(&key(Enctype::Aes128Sha1, 1))), (2, der::text("R")),
             (3, name(&["a", "b"])), (4, fields([(0, number(1)), (1, octets(b""))])), (5, time(NOW)), (7, time(NOW)),
@@ -506,13 +507,13 @@ proptest! {
             (0, number(5)), (1, der::text("R")), (2, name(&["a"])), (3, fields([(0, number(1)), (1, octets(b"x"))])),
             (4, number(1)), (5, time(NOW)), (6, key_field(&key(Enctype::Aes128Sha1, 1))), (7, number(1)),
         ]));
-        prop_assert!(TicketContent::read(&ticket).is_ok() && Authenticator::read(&proof).is_ok());
+        prop_assert!(EncTicketPart::read(&ticket).is_ok() && Authenticator::read(&proof).is_ok());
         let mut bytes = [ticket, proof][which].clone();
         for (at, to) in changes {
             let at = at.index(bytes.len());
             bytes[at] = to;
         }
-        let _ = (TicketContent::read(&bytes).map(|_| ()), Authenticator::read(&bytes).map(|_| ()));
+        let _ = (EncTicketPart::read(&bytes).map(|_| ()), Authenticator::read(&bytes).map(|_| ()));
     }
 
     #[test]

@@ -28,8 +28,8 @@ pub struct Context {
     pub(super) key: Key,
     /// Whether `key` is a subkey chosen by the acceptor.
     pub(super) is_acceptors_key: bool,
-    pub(super) sends: u32,
-    pub(super) awaits: u32,
+    pub(super) send_seq: u32,
+    pub(super) recv_seq: u32,
 }
 
 impl Context {
@@ -39,10 +39,10 @@ impl Context {
         if self.is_acceptors_key {
             flags |= WITH_ACCEPTORS_KEY;
         }
-        let bare = header(flags, 0, 0, self.sends);
+        let bare = header(flags, 0, 0, self.send_seq);
         let checksum = self.key.checksum(ACCEPTORS_USAGE, &[plain, &bare]);
-        let header = header(flags, checksum.len() as u16, 0, self.sends);
-        self.sends = self.sends.wrapping_add(1);
+        let header = header(flags, checksum.len() as u16, 0, self.send_seq);
+        self.send_seq = self.send_seq.wrapping_add(1);
         [&header, plain, &checksum].concat()
     }
 
@@ -73,7 +73,7 @@ impl Context {
             bare.copy_from_slice(head);
             bare[4..8].fill(0);
             let parts = [plain, &bare[..]];
-            if !self.key.is_checksum(INITIATORS_USAGE, &parts, checksum) {
+            if !self.key.verify_checksum(INITIATORS_USAGE, &parts, checksum) {
                 return Err(wrong_key());
             }
             plain.to_vec()
@@ -98,10 +98,10 @@ impl Context {
         };
         // Only the low 32 bits of the sequence number are compared: Java uses no more, and other implementations may
         // set the high bits as they like.
-        if head[12..16] != self.awaits.to_be_bytes() {
+        if head[12..16] != self.recv_seq.to_be_bytes() {
             return Err(Refusal::OutOfOrder);
         }
-        self.awaits = self.awaits.wrapping_add(1);
+        self.recv_seq = self.recv_seq.wrapping_add(1);
         Ok(plain)
     }
 }
@@ -125,12 +125,12 @@ pub(super) mod initiator {
     pub(crate) struct Initiator {
         pub key: Key,
         pub flags: u8,
-        pub sends: u32,
+        pub send_seq: u32,
     }
 
     impl Initiator {
         pub(crate) fn wrap(&mut self, plain: &[u8], rotation: usize) -> Vec<u8> {
-            let bare = header(self.flags, 0, 0, self.sends);
+            let bare = header(self.flags, 0, 0, self.send_seq);
             let checksum = self.key.checksum(INITIATORS_USAGE, &[plain, &bare]);
             let mut body = [plain, &checksum].concat();
             self.finish(&mut body, checksum.len() as u16, rotation)
@@ -138,7 +138,7 @@ pub(super) mod initiator {
 
         pub(crate) fn seal(&mut self, plain: &[u8], extra: u16, rotation: usize) -> Vec<u8> {
             self.flags |= SEALED;
-            let copy = header(self.flags, extra, 0, self.sends);
+            let copy = header(self.flags, extra, 0, self.send_seq);
             let inner = [plain, &vec![0xff; usize::from(extra)], &copy].concat();
             let mut body = self.key.encrypt(INITIATORS_USAGE, &[1; 16], &inner);
             let token = self.finish(&mut body, extra, rotation);
@@ -148,8 +148,8 @@ pub(super) mod initiator {
 
         fn finish(&mut self, body: &mut [u8], extra: u16, rotation: usize) -> Vec<u8> {
             body.rotate_right(rotation % body.len());
-            let header = header(self.flags, extra, rotation as u16, self.sends);
-            self.sends = self.sends.wrapping_add(1);
+            let header = header(self.flags, extra, rotation as u16, self.send_seq);
+            self.send_seq = self.send_seq.wrapping_add(1);
             [&header, &*body].concat()
         }
 
@@ -162,7 +162,7 @@ pub(super) mod initiator {
             let bare = [&head[..4], &[0; 4], &head[8..]].concat();
             assert!(
                 self.key
-                    .is_checksum(ACCEPTORS_USAGE, &[plain, &bare], checksum)
+                    .verify_checksum(ACCEPTORS_USAGE, &[plain, &bare], checksum)
             );
             plain.to_vec()
         }
@@ -182,8 +182,8 @@ mod tests {
         let context = Context {
             key: key.clone(),
             is_acceptors_key,
-            sends: 7,
-            awaits: u32::MAX,
+            send_seq: 7,
+            recv_seq: u32::MAX,
         };
         let flags = if is_acceptors_key {
             WITH_ACCEPTORS_KEY
@@ -193,7 +193,7 @@ mod tests {
         let initiator = Initiator {
             key,
             flags,
-            sends: u32::MAX,
+            send_seq: u32::MAX,
         };
         (context, initiator)
     }
@@ -202,7 +202,7 @@ mod tests {
     fn sequence_numbers_are_enforced() {
         let (mut context, mut initiator) = pair(Enctype::Aes256Sha1, false);
         assert_eq!(initiator.unwrap(&context.wrap(b"offer")), b"offer");
-        assert_eq!(context.sends, 8);
+        assert_eq!(context.send_seq, 8);
         let first = initiator.wrap(b"x", 0);
         assert_eq!(context.unwrap(&first), Ok(b"x".to_vec()));
         assert_eq!(context.unwrap(&first), Err(Refusal::OutOfOrder));

@@ -5,44 +5,44 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::{Duration, Instant};
 
-const LINES_AT_ONCE: u64 = 300;
+const BURST_LINES: u64 = 300;
 const LINES_PER_SECOND: u64 = 10;
 /// Size limit for the message and for each field.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
 /// Bounded by the number of call sites.
-pub(super) struct Flood<K>(HashMap<K, Place>);
+pub(super) struct CallSiteLimiter<K>(HashMap<K, CallSite>);
 
-struct Place {
+struct CallSite {
     left: u64,
     since: Instant,
     left_out: u64,
 }
 
-impl<K> Default for Flood<K> {
-    fn default() -> Flood<K> {
-        Flood(HashMap::new())
+impl<K> Default for CallSiteLimiter<K> {
+    fn default() -> CallSiteLimiter<K> {
+        CallSiteLimiter(HashMap::new())
     }
 }
 
-impl<K: Eq + Hash> Flood<K> {
+impl<K: Eq + Hash> CallSiteLimiter<K> {
     /// Returns how many lines of this call site were dropped before this one, or `None` if this one must be dropped.
-    pub fn admit(&mut self, place: K, now: Instant) -> Option<u64> {
-        let place = self.0.entry(place).or_insert(Place {
-            left: LINES_AT_ONCE,
+    pub fn admit(&mut self, call_site: K, now: Instant) -> Option<u64> {
+        let call_site = self.0.entry(call_site).or_insert(CallSite {
+            left: BURST_LINES,
             since: now,
             left_out: 0,
         });
-        let seconds = now.saturating_duration_since(place.since).as_secs();
-        place.since += Duration::from_secs(seconds);
-        place.left = LINES_AT_ONCE.min(place.left.saturating_add(seconds * LINES_PER_SECOND));
-        match place.left.checked_sub(1) {
+        let seconds = now.saturating_duration_since(call_site.since).as_secs();
+        call_site.since += Duration::from_secs(seconds);
+        call_site.left = BURST_LINES.min(call_site.left.saturating_add(seconds * LINES_PER_SECOND));
+        match call_site.left.checked_sub(1) {
             Some(left) => {
-                place.left = left;
-                Some(std::mem::take(&mut place.left_out))
+                call_site.left = left;
+                Some(std::mem::take(&mut call_site.left_out))
             }
             None => {
-                place.left_out += 1;
+                call_site.left_out += 1;
                 None
             }
         }
@@ -63,23 +63,23 @@ mod tests {
 
     #[test]
     fn flooding_call_site_is_rate_limited() {
-        let (mut flood, begin) = (Flood::default(), Instant::now());
-        let mut lines = |place, ms| {
+        let (mut flood, begin) = (CallSiteLimiter::default(), Instant::now());
+        let mut lines = |call_site, ms| {
             let now = begin + Duration::from_millis(ms);
-            let admitted = (0..1000).filter_map(|_| flood.admit(place, now));
+            let admitted = (0..1000).filter_map(|_| flood.admit(call_site, now));
             let admitted: Vec<u64> = admitted.collect();
             (admitted.len() as u64, admitted.first().copied())
         };
-        assert_eq!(lines("a", 0), (LINES_AT_ONCE, Some(0)));
+        assert_eq!(lines("a", 0), (BURST_LINES, Some(0)));
         assert_eq!(lines("a", 999), (0, None));
         assert_eq!(
             lines("b", 999),
-            (LINES_AT_ONCE, Some(0)),
+            (BURST_LINES, Some(0)),
             "others have theirs"
         );
-        let left_out = 2000 - LINES_AT_ONCE;
+        let left_out = 2000 - BURST_LINES;
         assert_eq!(lines("a", 1001), (LINES_PER_SECOND, Some(left_out)));
-        assert_eq!(lines("a", 3_600_000).0, LINES_AT_ONCE);
+        assert_eq!(lines("a", 3_600_000).0, BURST_LINES);
     }
 
     #[test]

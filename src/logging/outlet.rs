@@ -6,39 +6,39 @@ use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use std::time::Duration;
 
-use super::{Line, MY_ID, Said, Shape, now_ms};
+use super::{EventText, Line, LogFormat, MY_ID, now_ms};
 
 /// How long a write waits for the reader. A healthy reader has made progress by then.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A pipe that polls as writable accepts this many bytes without blocking.
 const PIECE_BYTES: usize = 4096;
 
-pub(super) struct Outlet<W> {
+pub(super) struct LossyWriter<W> {
     out: W,
-    shape: Shape,
-    patience: Duration,
+    shape: LogFormat,
+    timeout: Duration,
     /// Lines dropped since the last successful write.
     lost: u64,
 }
 
-impl<W: Write + AsFd> Outlet<W> {
-    pub fn new(out: W, shape: Shape, patience: Duration) -> Outlet<W> {
-        Outlet {
+impl<W: Write + AsFd> LossyWriter<W> {
+    pub fn new(out: W, shape: LogFormat, timeout: Duration) -> LossyWriter<W> {
+        LossyWriter {
             out,
             shape,
-            patience,
+            timeout,
             lost: 0,
         }
     }
 
     /// Writes a line. Returns false if the destination does not become writable.
     fn put(&mut self, line: &[u8]) -> io::Result<bool> {
-        let patience = match self.lost {
-            0 => self.patience,
+        let timeout = match self.lost {
+            0 => self.timeout,
             _ => Duration::ZERO,
         };
         for piece in line.chunks(PIECE_BYTES) {
-            if !has_room(&self.out, patience) {
+            if !has_room(&self.out, timeout) {
                 return Ok(false);
             }
             self.out.write_all(piece)?;
@@ -47,7 +47,7 @@ impl<W: Write + AsFd> Outlet<W> {
     }
 }
 
-impl<W: Write + AsFd> Write for Outlet<W> {
+impl<W: Write + AsFd> Write for LossyWriter<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.lost > 0 && self.put(lost_lines(self.lost, self.shape).as_bytes())? {
             self.lost = 0;
@@ -63,7 +63,7 @@ impl<W: Write + AsFd> Write for Outlet<W> {
     }
 }
 
-fn has_room(out: &impl AsFd, patience: Duration) -> bool {
+fn has_room(out: &impl AsFd, timeout: Duration) -> bool {
     let mut asked = libc::pollfd {
         fd: out.as_fd().as_raw_fd(),
         events: libc::POLLOUT,
@@ -71,17 +71,17 @@ fn has_room(out: &impl AsFd, patience: Duration) -> bool {
     };
     loop {
         // SAFETY: the pointer refers to one `pollfd`, which outlives the call.
-        let ready = unsafe { libc::poll(&mut asked, 1, patience.as_millis() as libc::c_int) };
+        let ready = unsafe { libc::poll(&mut asked, 1, timeout.as_millis() as libc::c_int) };
         if ready >= 0 || io::Error::last_os_error().kind() != io::ErrorKind::Interrupted {
             return ready != 0;
         }
     }
 }
 
-fn lost_lines(lost: u64, shape: Shape) -> String {
-    let said = Said {
+fn lost_lines(lost: u64, shape: LogFormat) -> String {
+    let said = EventText {
         message: format!("{lost} lines are missing here: nobody read this log"),
-        ..Said::default()
+        ..EventText::default()
     };
     let line = Line {
         unix_ms: now_ms(),
@@ -95,8 +95,8 @@ fn lost_lines(lost: u64, shape: Shape) -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = match shape {
-        Shape::Text => line.text(&mut text),
-        Shape::Json => line.json(&mut text),
+        LogFormat::Text => line.text(&mut text),
+        LogFormat::Json => line.json(&mut text),
     };
     text
 }
@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn lines_are_dropped_while_the_reader_hangs() {
         let (mut reader, writer) = io::pipe().unwrap();
-        let mut log = Outlet::new(writer, Shape::Text, Duration::ZERO);
+        let mut log = LossyWriter::new(writer, LogFormat::Text, Duration::ZERO);
         // More than fits into a pipe.
         for _ in 0..300 {
             log.write_all(&[b'x'; 1000]).unwrap();

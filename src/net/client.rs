@@ -14,13 +14,13 @@ use tokio::task::JoinHandle;
 use tokio::time::Sleep;
 
 use super::socket::Socket;
-use super::{Heard, Held, Words};
+use super::{Detection, FourLetterHandler, Held};
 use crate::auth::Id;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::pipeline::Pipeline;
-use crate::pipeline::serving::admission::{Place, RequestThrottle, Waited};
+use crate::pipeline::serving::admission::{RequestThrottle, ThrottlePermit, Waited};
 use crate::pipeline::serving::client::{Client, Next, Phase};
-use crate::pipeline::serving::line::{AwaitedTurn, InLine, Turn};
+use crate::pipeline::serving::line::{PendingPermit, QueuePermit, QueuePosition};
 use crate::pipeline::serving::outbox::Outbox;
 
 /// Maximum size of one socket read.
@@ -38,7 +38,7 @@ struct Connection {
     socket: Socket,
     client: Arc<Client>,
     pipeline: Arc<Pipeline>,
-    words: Arc<dyn Words>,
+    words: Arc<dyn FourLetterHandler>,
     /// Receive buffer: a partial frame, or complete frames that cannot be handled yet, as after a handshake.
     unread: Vec<u8>,
     /// `unread` is handled once this many bytes are buffered.
@@ -47,7 +47,7 @@ struct Connection {
     stall: Option<Stall>,
     /// Set while the first frame in `unread` is queued: a large write in the write queue, or a possibly slow request in
     /// this thread's queue.
-    line: Option<Box<Standing>>,
+    line: Option<Box<WaitState>>,
     /// The pending response to a four-letter command that runs on another thread.
     asked: Option<JoinHandle<Option<(String, Held)>>>,
     /// The permit for a large four-letter response, held until the response is sent.
@@ -55,15 +55,15 @@ struct Connection {
     /// Request bytes handled since this task last yielded.
     handled: usize,
     /// The latest requests were many or slow, so the task must yield before handling more.
-    had_its_turn: bool,
+    must_yield: bool,
 }
 
 /// A connection waits in one queue at a time. Otherwise each waiter in one queue would, in turn, block that queue while
 /// waiting through all of the other.
-enum Standing {
+enum WaitState {
     /// Queued. The first field is the position that the connection gets with the permit.
-    Waits(InLine, AwaitedTurn),
-    First(InLine, #[expect(dead_code)] Turn),
+    Waits(QueuePosition, PendingPermit),
+    First(QueuePosition, #[expect(dead_code)] QueuePermit),
     /// Has passed its thread's queue and waits for the throttle, without blocking that queue.
     Through,
 }
@@ -73,7 +73,7 @@ struct Stall {
     waited: Waited,
     throttle: Arc<RequestThrottle>,
     /// The pending permit. Set only while nothing else blocks the connection.
-    turn: Option<Pin<Box<dyn Future<Output = Option<Place>> + Send>>>,
+    turn: Option<Pin<Box<dyn Future<Output = Option<ThrottlePermit>> + Send>>>,
     next_look: Pin<Box<Sleep>>,
 }
 
@@ -114,7 +114,7 @@ pub fn serve(
     proved: Vec<Id>,
     outbox: Arc<Outbox>,
     pipeline: Arc<Pipeline>,
-    words: Arc<dyn Words>,
+    words: Arc<dyn FourLetterHandler>,
 ) -> impl Future<Output = ()> + Send {
     let client = pipeline
         .connections
@@ -130,7 +130,7 @@ pub fn serve(
 
 /// Removes the watches of a closed connection. Thousands may close at once, so for connections with many watches the
 /// thread removes only about one batch between two socket polls.
-async fn forget(pipeline: &Pipeline, client: &Client) {
+async fn remove_watches(pipeline: &Pipeline, client: &Client) {
     let connections = &pipeline.connections;
     while let Some(bytes) = connections.watches_much(client) {
         let _turn = client.outbox().leaving.join(bytes).await;
@@ -145,7 +145,7 @@ impl Connection {
         socket: Socket,
         client: Arc<Client>,
         pipeline: Arc<Pipeline>,
-        words: Arc<dyn Words>,
+        words: Arc<dyn FourLetterHandler>,
     ) -> Connection {
         Connection {
             socket,
@@ -159,7 +159,7 @@ impl Connection {
             asked: None,
             long_answer: None,
             handled: 0,
-            had_its_turn: false,
+            must_yield: false,
         }
     }
 
@@ -173,7 +173,9 @@ impl Connection {
             return None;
         }
         self.socket.end();
-        Some(Box::pin(async move { forget(&pipeline, &client).await }))
+        Some(Box::pin(
+            async move { remove_watches(&pipeline, &client).await },
+        ))
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -210,29 +212,29 @@ impl Connection {
                 }
                 Next::AwaitEnd => {
                     self.long_answer = None;
-                    self.give_up_turn();
+                    self.release_permits();
                     return self.drain(cx);
                 }
                 Next::Read => {}
             }
-            if std::mem::take(&mut self.had_its_turn) {
+            if std::mem::take(&mut self.must_yield) {
                 super::loops::wake_after_others(cx);
                 return Poll::Pending;
             }
             if self.pipeline.is_busy() && self.client.pause_if_waiting() {
-                self.give_up_turn();
-                self.listen(cx);
+                self.release_permits();
+                self.read_ahead(cx);
                 return Poll::Pending;
             }
             if self.stall.is_some() || self.line.is_some() {
-                self.listen(cx);
+                self.read_ahead(cx);
             }
             if let Some(standing) = self.line.as_deref_mut()
-                && let Standing::Waits(has, turn) = standing
+                && let WaitState::Waits(has, turn) = standing
             {
                 let turn = ready!(turn.as_mut().poll(cx));
-                self.client.set_in_line(*has);
-                *standing = Standing::First(*has, turn);
+                self.client.set_queue_position(*has);
+                *standing = WaitState::First(*has, turn);
             }
             if let Some(stall) = &mut self.stall {
                 ready!(stall.poll(&self.socket, cx));
@@ -286,17 +288,17 @@ impl Connection {
                 let turn = stall.turn.as_mut();
                 turn.is_some_and(|turn| turn.as_mut().poll(cx).is_pending())
             }
-            (None, Some(Standing::Waits(_, turn))) => turn.as_mut().poll(cx).is_pending(),
+            (None, Some(WaitState::Waits(_, turn))) => turn.as_mut().poll(cx).is_pending(),
             (None, _) => false,
         };
         if !is_before_its_turn {
-            self.give_up_turn();
+            self.release_permits();
         }
-        self.listen(cx);
+        self.read_ahead(cx);
     }
 
     /// Releases a permit or queue position that this connection cannot use now.
-    fn give_up_turn(&mut self) {
+    fn release_permits(&mut self) {
         if let Some(stall) = &mut self.stall {
             stall.turn = None;
         }
@@ -305,20 +307,23 @@ impl Connection {
 
     fn leave_line(&mut self) {
         if self.line.take().is_some() {
-            self.client.set_in_line(InLine::No);
+            self.client.set_queue_position(QueuePosition::No);
         }
     }
 
-    fn join_line(&mut self, is_long_write: bool) {
+    fn join_write_queue(&mut self, is_long_write: bool) {
         let standing = if is_long_write {
-            Standing::Waits(InLine::HasTurn, self.pipeline.clone().join_line())
+            WaitState::Waits(
+                QueuePosition::HasTurn,
+                self.pipeline.clone().join_write_queue(),
+            )
         } else {
             let outbox = self.client.outbox().clone();
             let turn = async move { outbox.line.join().await };
-            Standing::Waits(InLine::HasThread, Box::pin(turn))
+            WaitState::Waits(QueuePosition::HasThread, Box::pin(turn))
         };
         self.line = Some(Box::new(standing));
-        self.client.set_in_line(InLine::Waits);
+        self.client.set_queue_position(QueuePosition::Waits);
     }
 
     /// Holds this connection's permit and blocks this thread's queue until the thread has polled its sockets and
@@ -326,7 +331,7 @@ impl Connection {
     #[cold]
     fn let_others_pass(&mut self) {
         let turns = (self.line.take(), self.client.outbox().line.try_join());
-        self.client.set_in_line(InLine::No);
+        self.client.set_queue_position(QueuePosition::No);
         tokio::spawn(async move {
             tokio::task::yield_now().await;
             drop(turns);
@@ -335,10 +340,12 @@ impl Connection {
 
     /// Reads ahead, so that pings are noticed while the client waits for responses. This also lets a request's wait
     /// time count from its arrival, not from the end of the previous request.
-    fn listen(&mut self, cx: &mut Context<'_>) {
+    fn read_ahead(&mut self, cx: &mut Context<'_>) {
         let before = self.unread.len();
         SCRATCH.with_borrow_mut(|scratch| {
-            while self.unread.len() < UNREAD_BYTES_MAX && !makes(Mistake::SlowReaderUnheard) {
+            while self.unread.len() < UNREAD_BYTES_MAX
+                && !is_enabled(InjectedBug::SlowReaderUnheard)
+            {
                 let Poll::Ready(Ok(n @ 1..)) = self.socket.poll_read(cx, scratch) else {
                     break;
                 };
@@ -357,19 +364,19 @@ impl Connection {
     fn note_unread(&self) {
         self.pipeline
             .connections
-            .keeps_unread(&self.client, &self.unread);
+            .charge_receive_buffer(&self.client, &self.unread);
     }
 
     fn handle(&mut self, input: &[u8]) {
         if self.client.phase() == Phase::New {
-            match self.words.hear(input) {
-                Heard::NoWord => {}
-                Heard::More(wanted) => {
+            match self.words.detect(input) {
+                Detection::NoWord => {}
+                Detection::More(wanted) => {
                     self.unread.extend_from_slice(input);
                     self.wanted = wanted;
                     return;
                 }
-                Heard::Word => {
+                Detection::Word => {
                     self.pipeline.stats.received(1);
                     self.client.stats.received.fetch_add(1, Ordering::Relaxed);
                     let (words, remote) = (self.words.clone(), self.client.remote);
@@ -398,8 +405,8 @@ impl Connection {
         // responses immediately, again and again.
         let has_more = self.unread.len() >= self.wanted.max(1);
         let waits = received.stalled || received.needs_turn || received.needs_thread;
-        self.had_its_turn = received.took_long || self.handled >= TURN_BYTES || has_more && !waits;
-        if self.had_its_turn {
+        self.must_yield = received.took_long || self.handled >= TURN_BYTES || has_more && !waits;
+        if self.must_yield {
             self.handled = 0;
         }
         if received.held_thread {
@@ -408,13 +415,13 @@ impl Connection {
         // A large write keeps its queue permit while waiting for the throttle.
         if !received.stalled || received.consumed > 0 {
             self.leave_line();
-        } else if let Some(standing @ Standing::First(InLine::HasThread, _)) =
+        } else if let Some(standing @ WaitState::First(QueuePosition::HasThread, _)) =
             self.line.as_deref_mut()
         {
-            *standing = Standing::Through;
+            *standing = WaitState::Through;
         }
         if received.needs_turn || received.needs_thread {
-            self.join_line(received.needs_turn);
+            self.join_write_queue(received.needs_turn);
         }
         if !received.stalled {
             self.stall = None;
@@ -428,7 +435,7 @@ impl Connection {
 
     fn answer_word(&mut self, (text, held): (String, Held)) {
         self.pipeline.stats.sent(1);
-        self.pipeline.connections.make_room_for_answers();
+        self.pipeline.connections.enforce_response_budget();
         self.long_answer = held;
         self.client.finish_with(text.into_bytes());
     }

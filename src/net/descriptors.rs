@@ -70,7 +70,7 @@ pub fn check_for_client(socket: &Socket) -> io::Result<()> {
 }
 
 /// Duplicates a client socket's descriptor. Fails if only the reserve is left.
-pub fn another_for_client(socket: &Socket) -> io::Result<Socket> {
+pub fn dup_for_client(socket: &Socket) -> io::Result<Socket> {
     let another = socket.try_clone()?;
     check_for_client(&another).map(|()| another)
 }

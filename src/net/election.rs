@@ -25,13 +25,13 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use crate::ids::ServerId;
-use crate::logging::Trouble;
+use crate::logging::RepeatFilter;
 use crate::membership::{Membership, PeerAddress, ServerLine};
 use crate::net::peer_auth::PeerAuth;
 use crate::net::peer_stream::{PeerSecurity, PeerStream};
-use crate::net::places::Places;
+use crate::net::places::ConnectionSlots;
 use crate::proto::election::Notification;
-use crate::turns::Turns;
+use crate::turns::FairSemaphore;
 
 pub use ask::About;
 pub use inbox::ElectionInbox;
@@ -80,16 +80,16 @@ struct Shared {
     /// The parts that a reconfiguration changes.
     configs: Mutex<Configs>,
     peers: Mutex<Peers>,
-    inbox: Arc<inbox::Ring>,
-    handshakes: Arc<Places>,
+    inbox: Arc<inbox::SharedInbox>,
+    handshakes: Arc<ConnectionSlots>,
     /// Stop signals for the current listeners.
     listening: Mutex<Vec<Arc<Notify>>>,
     is_stopped: AtomicBool,
     about: OnceLock<Arc<About>>,
     /// Limits concurrent calls of `about`.
-    answering: Turns,
+    answering: FairSemaphore,
     /// Limits concurrent DNS lookups of host names from greetings.
-    lookups: Arc<Turns>,
+    lookups: Arc<FairSemaphore>,
     /// The runtime on which all election tasks are spawned, since any thread may send a message.
     runtime: Handle,
 }
@@ -130,7 +130,7 @@ impl ElectionNet {
         let configs = Configs {
             committed: config.committed.clone(),
             last_seen: config.last_seen.clone(),
-            own_addresses: address::told(&own, config.multiple_addresses),
+            own_addresses: address::advertised(&own, config.multiple_addresses),
             listens: own,
         };
         let (ring, inbox) = inbox::new();
@@ -138,12 +138,12 @@ impl ElectionNet {
             peers: Mutex::new(Peers::new(config.id)),
             configs: Mutex::new(configs),
             inbox: ring,
-            handshakes: Places::new(HANDSHAKES_MAX),
+            handshakes: ConnectionSlots::new(HANDSHAKES_MAX),
             listening: Mutex::default(),
             is_stopped: AtomicBool::new(false),
             about: OnceLock::new(),
-            answering: Turns::new(ask::ANSWERING_MAX, 0),
-            lookups: Arc::new(Turns::new(dial::LOOKUPS_MAX, dial::LOOKUPS_MAX)),
+            answering: FairSemaphore::new(ask::ANSWERING_MAX, 0),
+            lookups: Arc::new(FairSemaphore::new(dial::LOOKUPS_MAX, dial::LOOKUPS_MAX)),
             runtime: Handle::current(),
             config,
         });
@@ -171,7 +171,7 @@ impl ElectionNet {
     /// Installs new configurations. Rebinds if this server's election address changed.
     pub fn reconfigure(&self, committed: &Membership, last_seen: Option<&Membership>) {
         let id = self.shared.config.id;
-        self.shared.peers.lock().forget_what_was_said();
+        self.shared.peers.lock().drop_stale_messages();
         let mut configs = self.shared.configs.lock();
         configs.committed = committed.clone();
         configs.last_seen = last_seen.cloned();
@@ -185,7 +185,7 @@ impl ElectionNet {
         if let Some(now) = now {
             configs.listens.clone_from(&now);
             drop(configs);
-            listen::again(self.shared.clone(), now);
+            listen::rebind(self.shared.clone(), now);
         }
     }
 
@@ -221,7 +221,7 @@ impl Shared {
         let (worker, is_back) = {
             let mut peers = self.peers.lock();
             let worker = peers.begin_connection(peer, is_listed);
-            (worker, peers.trouble(peer).is_some_and(Trouble::ends))
+            (worker, peers.trouble(peer).is_some_and(RepeatFilter::ends))
         };
         if is_back {
             tracing::info!("server {peer} can be reached");

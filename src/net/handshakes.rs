@@ -9,14 +9,14 @@ use std::sync::LazyLock;
 
 use super::loops::Loops;
 use crate::tls::session::Handshake;
-use crate::turns::Turns;
+use crate::turns::FairSemaphore;
 
 /// Handshake steps computed concurrently, or half the cores if that is more.
 const STEPS_MAX: usize = 4;
 /// This many addresses get one spare permit each.
 const SPARE_STEPS_MAX: usize = 8;
 
-pub(super) struct Handshakes(LazyLock<Turns>);
+pub(super) struct Handshakes(LazyLock<FairSemaphore>);
 
 pub(super) static OF_CLIENTS: Handshakes = Handshakes::new();
 /// For members and HTTP, which must not queue behind thousands of clients.
@@ -25,7 +25,7 @@ pub(super) static OF_OTHERS: Handshakes = Handshakes::new();
 impl Handshakes {
     const fn new() -> Handshakes {
         Handshakes(LazyLock::new(|| {
-            Turns::new(Loops::count(STEPS_MAX), SPARE_STEPS_MAX)
+            FairSemaphore::new(Loops::count(STEPS_MAX), SPARE_STEPS_MAX)
         }))
     }
 

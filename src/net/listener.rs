@@ -16,9 +16,9 @@ use tokio::net::{TcpListener, ToSocketAddrs};
 use super::loops::Loops;
 use super::security::Security;
 use super::socket::{Socket, watch};
-use super::{Words, client, descriptors};
+use super::{FourLetterHandler, client, descriptors};
 use crate::hashing::RandomState;
-use crate::logging::Trouble;
+use crate::logging::RepeatFilter;
 use crate::pipeline::Pipeline;
 
 #[derive(Clone, Debug)]
@@ -49,12 +49,12 @@ pub struct Counts {
 }
 
 /// Counts one connection until dropped.
-struct Place {
+struct CountGuard {
     counts: Arc<Counts>,
     ip: IpAddr,
 }
 
-impl Drop for Place {
+impl Drop for CountGuard {
     fn drop(&mut self) {
         self.counts.total.fetch_sub(1, Ordering::Relaxed);
         let mut by_ip = self.counts.by_ip.lock();
@@ -68,7 +68,11 @@ impl Drop for Place {
 }
 
 impl Counts {
-    fn admit(self: &Arc<Self>, settings: &ListenSettings, ip: IpAddr) -> Result<Place, String> {
+    fn admit(
+        self: &Arc<Self>,
+        settings: &ListenSettings,
+        ip: IpAddr,
+    ) -> Result<CountGuard, String> {
         let total = self.total.load(Ordering::Relaxed);
         if settings.total_max > 0 && total >= settings.total_max {
             return Err(format!(
@@ -86,7 +90,7 @@ impl Counts {
         }
         *count += 1;
         self.total.fetch_add(1, Ordering::Relaxed);
-        Ok(Place {
+        Ok(CountGuard {
             counts: self.clone(),
             ip,
         })
@@ -143,14 +147,14 @@ pub async fn run(
     counts: Arc<Counts>,
     loops: Arc<Loops>,
     pipeline: Arc<Pipeline>,
-    words: Arc<dyn Words>,
+    words: Arc<dyn FourLetterHandler>,
     security: Security,
 ) {
     let listener = match watch(listener, Interest::READABLE) {
         Ok(listener) => listener,
         Err(e) => return tracing::error!("cannot accept on {}: {e}", settings.address),
     };
-    let mut trouble = Trouble::default();
+    let mut trouble = RepeatFilter::default();
     let mut accepted_at_once = 0;
     loop {
         if accepted_at_once == ACCEPTED_AT_ONCE {
@@ -161,7 +165,7 @@ pub async fn run(
         let (socket, remote) = match accept(&listener).await {
             Ok(accepted) => accepted,
             Err(e) => {
-                if trouble.is_news(&e.to_string(), Instant::now()) {
+                if trouble.should_log(&e.to_string(), Instant::now()) {
                     tracing::warn!("cannot accept on {}: {e}", settings.address);
                 }
                 tokio::time::sleep(ACCEPT_RETRY).await;
@@ -231,7 +235,7 @@ mod tests {
     use tokio::runtime::Handle;
 
     use super::*;
-    use crate::net::{Heard, Held};
+    use crate::net::{Detection, Held};
     use crate::pipeline::tests::Rig;
 
     /// Uses more connections than Java's backlog of 50, and fewer than any kernel's limit.
@@ -254,9 +258,9 @@ mod tests {
 
     struct NoWords;
 
-    impl Words for NoWords {
-        fn hear(&self, _: &[u8]) -> Heard {
-            Heard::NoWord
+    impl FourLetterHandler for NoWords {
+        fn detect(&self, _: &[u8]) -> Detection {
+            Detection::NoWord
         }
 
         fn takes_long(&self, _: &[u8]) -> bool {

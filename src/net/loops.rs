@@ -16,7 +16,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use super::rest::{LOOK, Rest};
+use super::rest::{ParkPolicy, SPIN_TIME};
 use crate::pipeline::serving::outbox::Outbox;
 
 /// How many connections are flushed before yielding to other tasks.
@@ -45,19 +45,19 @@ impl Loops {
         let mut threads = Vec::new();
         for n in 0..count.max(1) {
             let outbox = Arc::<Outbox>::default();
-            let resting = Arc::new(Resting::new());
-            let (begins, ends) = (resting.clone(), resting.clone());
+            let idle = Arc::new(SharedIdleState::new());
+            let (begin_idle, end_idle) = (idle.clone(), idle.clone());
             let runtime = Builder::new_current_thread()
                 .enable_all()
-                .on_thread_park(move || begins.begins())
-                .on_thread_unpark(move || ends.ends())
+                .on_thread_park(move || begin_idle.begin_idle())
+                .on_thread_unpark(move || end_idle.end_idle())
                 .build()?;
             loops.push((runtime.handle().clone(), outbox.clone()));
             let mut stopped = stopped.clone();
             let run = move || {
-                runtime.spawn(empty(outbox.clone()));
-                runtime.spawn(listen(outbox));
-                runtime.spawn(look(resting));
+                runtime.spawn(flush_outbox(outbox.clone()));
+                runtime.spawn(advance_watermark(outbox));
+                runtime.spawn(spin(idle));
                 runtime.block_on(async {
                     let _ = stopped.changed().await;
                 });
@@ -72,8 +72,8 @@ impl Loops {
     #[cfg(test)]
     pub fn inside(runtime: &Handle) -> Arc<Loops> {
         let outbox = Arc::<Outbox>::default();
-        runtime.spawn(empty(outbox.clone()));
-        runtime.spawn(listen(outbox.clone()));
+        runtime.spawn(flush_outbox(outbox.clone()));
+        runtime.spawn(advance_watermark(outbox.clone()));
         Arc::new(Loops {
             loops: vec![(runtime.clone(), outbox)],
             next: AtomicUsize::new(0),
@@ -103,7 +103,7 @@ impl Loops {
 }
 
 /// Flushes this thread's connections whenever they have output.
-async fn empty(outbox: Arc<Outbox>) {
+async fn flush_outbox(outbox: Arc<Outbox>) {
     let mut clients = Vec::new();
     loop {
         poll_fn(|cx| outbox.poll_take(cx, &mut clients)).await;
@@ -118,12 +118,12 @@ async fn empty(outbox: Arc<Outbox>) {
 }
 
 /// On request, advances the poll watermark once this thread has read all its sockets.
-async fn listen(outbox: Arc<Outbox>) {
+async fn advance_watermark(outbox: Arc<Outbox>) {
     loop {
         poll_fn(|cx| outbox.ear.poll_asked(cx)).await;
         // During the yield, the runtime polls the sockets and handles their input.
         tokio::task::yield_now().await;
-        outbox.ear.has_listened();
+        outbox.ear.mark_polled();
     }
 }
 
@@ -144,59 +144,59 @@ pub(super) fn worked() {
 }
 
 /// This thread's spin-or-park state. Only the thread itself takes the lock.
-struct Resting(Mutex<Rests>);
+struct SharedIdleState(Mutex<IdleState>);
 
-struct Rests {
-    rest: Rest,
-    /// Tells the `look` task to spin.
+struct IdleState {
+    rest: ParkPolicy,
+    /// Tells the `spin` task to spin.
     wanted: bool,
     waker: Option<Waker>,
 }
 
-impl Resting {
-    fn new() -> Resting {
-        Resting(Mutex::new(Rests {
-            rest: Rest::new(Instant::now()),
+impl SharedIdleState {
+    fn new() -> SharedIdleState {
+        SharedIdleState(Mutex::new(IdleState {
+            rest: ParkPolicy::new(Instant::now()),
             wanted: false,
             waker: None,
         }))
     }
 
-    fn begins(&self) {
-        let mut rests = self.0.lock();
+    fn begin_idle(&self) {
+        let mut state = self.0.lock();
         let now = Instant::now();
-        if rests.rest.begins(now, WORK.get(), thread_cpu) {
-            rests.wanted = true;
-            if let Some(waker) = &rests.waker {
+        if state.rest.begin_idle(now, WORK.get(), thread_cpu) {
+            state.wanted = true;
+            if let Some(waker) = &state.waker {
                 waker.wake_by_ref();
             }
         }
     }
 
-    fn ends(&self) {
-        self.0.lock().rest.ends(Instant::now());
+    fn end_idle(&self) {
+        self.0.lock().rest.end_idle(Instant::now());
     }
 
-    fn looked(&self, took: Duration, in_vain: bool) {
-        self.0.lock().rest.looked(took, WORK.get(), in_vain);
+    fn record_spin(&self, took: Duration, in_vain: bool) {
+        self.0.lock().rest.record_spin(took, WORK.get(), in_vain);
     }
 
     fn poll_wanted(&self, cx: &Context<'_>) -> Poll<()> {
-        let mut rests = self.0.lock();
-        if std::mem::take(&mut rests.wanted) {
+        let mut state = self.0.lock();
+        if std::mem::take(&mut state.wanted) {
             return Poll::Ready(());
         }
-        if rests.waker.is_none() {
-            rests.waker = Some(cx.waker().clone());
+        if state.waker.is_none() {
+            state.waker = Some(cx.waker().clone());
         }
         Poll::Pending
     }
 }
 
-/// Spins instead of parking when [`Rest`] says so: until work arrives, but for at most [`LOOK`].
-async fn look(resting: Arc<Resting>) {
+/// Spins instead of parking when [`ParkPolicy`] says so: until work arrives, but for at most [`SPIN_TIME`].
+async fn spin(idle: Arc<SharedIdleState>) {
     loop {
-        poll_fn(|cx| resting.poll_wanted(cx)).await;
+        poll_fn(|cx| idle.poll_wanted(cx)).await;
         let (began, before) = (Instant::now(), WORK.get());
         let in_vain = loop {
             // Runs all ready tasks and polls the sockets.
@@ -204,13 +204,13 @@ async fn look(resting: Arc<Resting>) {
             if WORK.get() != before {
                 break false;
             }
-            if began.elapsed() >= LOOK {
+            if began.elapsed() >= SPIN_TIME {
                 break true;
             }
             // Lets other threads use this core first.
             std::thread::yield_now();
         };
-        resting.looked(began.elapsed(), in_vain);
+        idle.record_spin(began.elapsed(), in_vain);
     }
 }
 
@@ -308,9 +308,9 @@ mod tests {
         near.write_all(&[1]).unwrap();
         let ear = &loops.loops[0].1.ear;
         ear.ask(5);
-        assert_eq!(ear.heard_until_ms(), None, "it is busy");
+        assert_eq!(ear.polled_until_ms(), None, "it is busy");
         end.send(()).unwrap();
-        while ear.heard_until_ms() != Some(5) {
+        while ear.polled_until_ms() != Some(5) {
             std::thread::yield_now();
         }
         assert!(is_handled.load(Ordering::Relaxed));

@@ -19,11 +19,11 @@ mod socket;
 
 use std::sync::Arc;
 
-use crate::turns::Turns;
+use crate::turns::FairSemaphore;
 
 /// Whether the first bytes of a connection are a four-letter command.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum Detection {
     NoWord,
     /// Undecided until this many bytes have arrived.
     More(usize),
@@ -35,15 +35,15 @@ pub enum Heard {
 pub type Held = Option<Box<dyn Send>>;
 
 /// Handler for four-letter commands.
-pub trait Words: Send + Sync {
-    fn hear(&self, first: &[u8]) -> Heard;
+pub trait FourLetterHandler: Send + Sync {
+    fn detect(&self, first: &[u8]) -> Detection;
 
     /// Whether this command may be slow. Slow commands run on a blocking thread.
     fn takes_long(&self, first: &[u8]) -> bool;
 
     /// For a command that is never rejected but is too expensive for an I/O thread: the semaphore under which the
     /// command runs on a blocking thread.
-    fn turns(&self, _first: &[u8]) -> Option<Arc<Turns>> {
+    fn turns(&self, _first: &[u8]) -> Option<Arc<FairSemaphore>> {
         None
     }
 

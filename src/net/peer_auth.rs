@@ -141,7 +141,7 @@ async fn exchange_as_server<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    match believe(stream, read, accounts).await {
+    match challenge_and_verify(stream, read, accounts).await {
         Ok((user, answer)) => {
             send(stream, QuorumAuthPacket::SUCCESS, Some(&answer)).await?;
             Ok(user)
@@ -153,7 +153,7 @@ where
     }
 }
 
-async fn believe<S>(
+async fn challenge_and_verify<S>(
     stream: &mut S,
     read: &mut BytesMut,
     accounts: &Accounts,
@@ -176,7 +176,7 @@ where
     .await?;
     let response = receive(stream, read).await?;
     let verified = server.verify(&response.token.unwrap_or_default(), accounts)?;
-    let verified = verified.as_itself()?;
+    let verified = verified.reject_impersonation()?;
     Ok((verified.user, verified.answer))
 }
 

@@ -102,8 +102,8 @@ impl PeerStream {
             };
             match handshakes::OF_OTHERS.step(remote, step).await? {
                 Handshake::Done => return Ok(stream),
-                Handshake::Input => stream.tcp().readable().await?,
-                Handshake::Room => stream.tcp().writable().await?,
+                Handshake::Readable => stream.tcp().readable().await?,
+                Handshake::Writable => stream.tcp().writable().await?,
             }
         }
     }
@@ -117,9 +117,9 @@ impl PeerStream {
     }
 
     /// Version and cipher suite, for the log.
-    pub fn agreed(&self) -> String {
+    pub fn negotiated(&self) -> String {
         self.tls()
-            .map_or_else(|| "plaintext".to_owned(), Session::agreed)
+            .map_or_else(|| "plaintext".to_owned(), Session::negotiated)
     }
 
     pub fn tcp(&self) -> &TcpStream {
@@ -234,18 +234,18 @@ impl AsyncWrite for PeerStream {
 
 /// Whether connections between servers use TLS. Inbound connections may be allowed both TLS and plaintext.
 #[derive(Clone, Default)]
-pub struct PeerSecurity(Option<Arc<dyn Securing>>);
+pub struct PeerSecurity(Option<Arc<dyn Handshaker>>);
 
 /// Does the TLS handshakes of outbound and inbound connections.
-pub trait Securing: Send + Sync {
-    fn dialled<'a>(&'a self, tcp: TcpStream, host: &'a str) -> Securer<'a>;
-    fn accepted(&self, tcp: TcpStream) -> Securer<'_>;
+pub trait Handshaker: Send + Sync {
+    fn dialled<'a>(&'a self, tcp: TcpStream, host: &'a str) -> HandshakeFuture<'a>;
+    fn accepted(&self, tcp: TcpStream) -> HandshakeFuture<'_>;
 }
 
-pub type Securer<'a> = Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send + 'a>>;
+pub type HandshakeFuture<'a> = Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send + 'a>>;
 
 impl PeerSecurity {
-    pub fn new(securing: Arc<dyn Securing>) -> PeerSecurity {
+    pub fn new(securing: Arc<dyn Handshaker>) -> PeerSecurity {
         PeerSecurity(Some(securing))
     }
 

@@ -14,10 +14,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::hashing::RandomState;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::turns::network;
 
-pub struct Places {
+pub struct ConnectionSlots {
     max: usize,
     taken: Mutex<Taken>,
 }
@@ -33,55 +33,55 @@ struct Entry {
     source: IpAddr,
     /// When this server began to wait for the peer. `None` while the peer waits for this server.
     waits_since: Option<u64>,
-    wanted: Arc<Notify>,
+    evicted: Arc<Notify>,
 }
 
 /// A slot, held until its connection closes.
-pub struct Place {
-    places: Arc<Places>,
+pub struct ConnectionSlot {
+    places: Arc<ConnectionSlots>,
     number: u64,
     /// Signals that this slot was evicted.
-    wanted: Arc<Notify>,
+    evicted: Arc<Notify>,
 }
 
-impl Places {
-    pub fn new(max: usize) -> Arc<Places> {
-        Arc::new(Places {
+impl ConnectionSlots {
+    pub fn new(max: usize) -> Arc<ConnectionSlots> {
+        Arc::new(ConnectionSlots {
             max,
             taken: Mutex::default(),
         })
     }
 
     /// Returns `None` if all slots are taken and none can be evicted, because no connection keeps this server waiting.
-    pub fn enter(self: &Arc<Self>, source: IpAddr) -> Option<Place> {
+    pub fn enter(self: &Arc<Self>, source: IpAddr) -> Option<ConnectionSlot> {
         let mut taken = self.taken.lock();
         if taken.by_number.len() >= self.max {
-            if makes(Mistake::SilenceKeepsPlaces) {
+            if is_enabled(InjectedBug::SilenceKeepsPlaces) {
                 return None;
             }
-            let number = taken.least_deserving()?;
+            let number = taken.next_to_evict()?;
             let entry = taken.by_number.remove(&number)?;
-            entry.wanted.notify_one();
+            entry.evicted.notify_one();
         }
         taken.clock += 1;
         let number = taken.clock;
-        let wanted = Arc::new(Notify::new());
+        let evicted = Arc::new(Notify::new());
         let entry = Entry {
             source: network(source),
             waits_since: Some(number),
-            wanted: wanted.clone(),
+            evicted: evicted.clone(),
         };
         taken.by_number.insert(number, entry);
-        Some(Place {
+        Some(ConnectionSlot {
             places: self.clone(),
             number,
-            wanted,
+            evicted,
         })
     }
 }
 
 impl Taken {
-    fn least_deserving(&self) -> Option<u64> {
+    fn next_to_evict(&self) -> Option<u64> {
         let mut by_source: HashMap<IpAddr, usize, RandomState> = HashMap::default();
         for entry in self.by_number.values() {
             *by_source.entry(entry.source).or_default() += 1;
@@ -94,7 +94,7 @@ impl Taken {
     }
 }
 
-impl Place {
+impl ConnectionSlot {
     /// Waits for the peer. Fails after `limit`, or when the slot is evicted.
     pub async fn wait<T>(
         &self,
@@ -105,7 +105,7 @@ impl Place {
         let ended = tokio::select! {
             biased;
             ended = tokio::time::timeout(limit, done) => ended,
-            () = self.wanted.notified() => {
+            () = self.evicted.notified() => {
                 let why = "others came, and it kept this server waiting for longest";
                 return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));
             }
@@ -134,7 +134,7 @@ impl Place {
 
     /// Waits until the slot is evicted.
     pub async fn lost(&self) {
-        self.wanted.notified().await;
+        self.evicted.notified().await;
     }
 
     /// Protects the slot from eviction.
@@ -152,7 +152,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.places.taken.lock().by_number.remove(&self.number);
     }
@@ -174,19 +174,19 @@ mod tests {
     }
 
     /// For each slot, whether it was evicted.
-    fn lost(places: &[&Place]) -> Vec<bool> {
+    fn lost(places: &[&ConnectionSlot]) -> Vec<bool> {
         let mut lost = Vec::new();
-        for place in places {
-            let wanted = std::pin::pin!(place.wanted.notified());
+        for slot in places {
+            let evicted = std::pin::pin!(slot.evicted.notified());
             let mut cx = Context::from_waker(Waker::noop());
-            lost.push(wanted.poll(&mut cx).is_ready());
+            lost.push(evicted.poll(&mut cx).is_ready());
         }
         lost
     }
 
     #[tokio::test]
     async fn longest_idle_connection_is_evicted_first() {
-        let places = Places::new(2);
+        let places = ConnectionSlots::new(2);
         let first = places.enter(source(1)).unwrap();
         let second = places.enter(source(1)).unwrap();
         // The first connection sends something, and goes idle again.
@@ -202,7 +202,7 @@ mod tests {
 
     #[tokio::test]
     async fn source_with_most_slots_is_evicted_first() {
-        let places = Places::new(4);
+        let places = ConnectionSlots::new(4);
         let alone = places.enter(source(1)).unwrap();
         let many = [2; 3].map(|n| places.enter(source(n)).unwrap());
         let _one_more = places.enter(source(2)).unwrap();
@@ -213,11 +213,11 @@ mod tests {
 
     #[tokio::test]
     async fn connection_being_served_is_not_evicted() {
-        let places = Places::new(1);
-        let place = places.enter(source(1)).unwrap();
-        place.wait(LONG, ready(Ok(()))).await.unwrap();
+        let places = ConnectionSlots::new(1);
+        let slot = places.enter(source(1)).unwrap();
+        slot.wait(LONG, ready(Ok(()))).await.unwrap();
         assert!(places.enter(source(2)).is_none());
-        let mut wait = Box::pin(place.wait(LONG, pending::<io::Result<()>>()));
+        let mut wait = Box::pin(slot.wait(LONG, pending::<io::Result<()>>()));
         let mut cx = Context::from_waker(Waker::noop());
         assert!(wait.as_mut().poll(&mut cx).is_pending());
         let _other = places.enter(source(2)).unwrap();

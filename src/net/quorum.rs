@@ -21,12 +21,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 use super::peer_stream::{PeerSecurity, PeerStream};
-use super::places::{Place, Places};
+use super::places::{ConnectionSlot, ConnectionSlots};
 use super::reach::Tries;
 use crate::ids::{LinkId, ServerId};
-use crate::logging::Trouble;
+use crate::logging::RepeatFilter;
 use crate::proto::quorum::{PacketKind, Progress, QuorumPacket};
-use crate::turns::Turns;
+use crate::turns::FairSemaphore;
 
 /// Limit on bytes queued for a slow learner, on top of [`Link::allow`]. Beyond that, the learner is disconnected and
 /// has to resync.
@@ -35,7 +35,7 @@ const READ_BYTES: usize = 64 << 10;
 /// After reading this many bytes from a link, the task yields to the thread's other connections.
 const TURN_BYTES: usize = 64 << 10;
 /// Forwarded requests are sent in batches of about this size, so that other packets can go in between.
-const ASKED_BYTES: usize = 64 << 10;
+const REQUEST_BATCH_BYTES: usize = 64 << 10;
 /// Limit on unsent data in the kernel, so that other packets do not wait behind requests there either.
 const NOT_SENT_BYTES: u32 = 256 << 10;
 /// How often a link under backpressure checks whether reading may resume.
@@ -51,7 +51,7 @@ const SILENT_MAX: usize = 128;
 const GREETING_BYTES_MAX: usize = 4096;
 /// Limit on snapshot and history chunks generated concurrently. The same number of sources get one spare permit each. A
 /// chunk in progress holds a thread and memory, even after its link has closed.
-const PIECES_MAX: usize = 8;
+const CONCURRENT_CHUNKS_MAX: usize = 8;
 /// Delay after a failed accept, for example when descriptors are exhausted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A newly elected leader may not be listening yet. Java retries four times, after the configured delay. Here shorter
@@ -79,20 +79,20 @@ pub trait Events: Send + Sync + 'static {
 }
 
 /// Records how long packets are queued before they are sent. Must not block.
-pub trait Waits: Send + Sync {
+pub trait QueueMetrics: Send + Sync {
     /// A batch of `packets` was sent. The first of them was queued for `waited`.
     fn sent(&self, packets: usize, waited: Duration);
 }
 
 /// Data that is too large to queue as bytes, and is generated in chunks.
-pub trait Pieces: Send {
+pub trait Chunks: Send {
     /// Appends the next chunk. Returns `false` after the last one. May block: runs on a blocking thread.
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool>;
 }
 
 enum Item {
     Packets(Packets),
-    Pieces(Box<dyn Pieces>),
+    Chunks(Box<dyn Chunks>),
 }
 
 /// A batch of encoded packets.
@@ -108,9 +108,9 @@ struct Packets {
 struct Queue {
     items: VecDeque<Item>,
     /// Forwarded client requests. Sent only when `items` is empty.
-    asked: VecDeque<Packets>,
-    /// How many batches have left `asked`.
-    asked_before: i64,
+    requests: VecDeque<Packets>,
+    /// How many batches have left `requests`.
+    request_batches_dequeued: i64,
     /// Bytes of all packets in both queues.
     bytes: usize,
     /// The link's task is writing, so no other thread may.
@@ -132,9 +132,9 @@ impl Queue {
     /// Returns the next item to send, first moving it to the front of `items` if necessary.
     fn next(&mut self) -> Option<&mut Item> {
         if self.items.is_empty() {
-            let asked = self.asked.pop_front().map(Item::Packets);
-            self.asked_before += i64::from(asked.is_some());
-            self.items.extend(asked);
+            let requests = self.requests.pop_front().map(Item::Packets);
+            self.request_batches_dequeued += i64::from(requests.is_some());
+            self.items.extend(requests);
         }
         self.items.front_mut()
     }
@@ -142,10 +142,10 @@ impl Queue {
     fn packets(&self) -> usize {
         let packets = self.items.iter().map(|item| match item {
             Item::Packets(packets) => packets.count,
-            Item::Pieces(_) => 0,
+            Item::Chunks(_) => 0,
         });
-        let asked = self.asked.iter().map(|packets| packets.count);
-        packets.chain(asked).sum()
+        let requests = self.requests.iter().map(|packets| packets.count);
+        packets.chain(requests).sum()
     }
 }
 
@@ -156,27 +156,27 @@ pub struct Link {
     queue: Mutex<Queue>,
     more: Notify,
     close: Notify,
-    waits: OnceLock<Box<dyn Waits>>,
+    waits: OnceLock<Box<dyn QueueMetrics>>,
     allowed: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
     /// The server at the other end, once it is known.
     server: OnceLock<ServerId>,
     /// The connection slot, if a learner dialled this server.
-    place: Option<Place>,
+    slot: Option<ConnectionSlot>,
     is_served: AtomicBool,
 }
 
 impl Link {
     /// Marks the learner as served. Until then, other connections can evict the link.
-    pub fn keep_place(&self) {
+    pub fn mark_served(&self) {
         self.is_served.store(true, Ordering::Relaxed);
-        if let Some(place) = &self.place {
-            place.keep();
+        if let Some(slot) = &self.slot {
+            slot.keep();
         }
     }
 
     /// The size limit for a whole packet, including authinfo.
     fn whole_bytes_max(&self) -> usize {
-        match self.place.is_some() && !self.is_served.load(Ordering::Relaxed) {
+        match self.slot.is_some() && !self.is_served.load(Ordering::Relaxed) {
             true => GREETING_BYTES_MAX,
             false => usize::MAX,
         }
@@ -187,15 +187,15 @@ impl Link {
         let _ = self.server.set(server);
     }
 
-    async fn lost_place(&self) {
-        match &self.place {
-            Some(place) => place.lost().await,
+    async fn evicted(&self) {
+        match &self.slot {
+            Some(slot) => slot.lost().await,
             None => std::future::pending().await,
         }
     }
 
     /// Starts recording queueing times. Call once.
-    pub fn measure(&self, waits: Box<dyn Waits>) {
+    pub fn measure(&self, waits: Box<dyn QueueMetrics>) {
         let _ = self.waits.set(waits);
     }
 
@@ -233,11 +233,11 @@ impl Link {
         if queue.closed {
             return;
         }
-        let last = queue.asked.back();
-        if last.is_none_or(|last| last.bytes.len() >= ASKED_BYTES) {
-            queue.asked.push_back(Packets::default());
+        let last = queue.requests.back();
+        if last.is_none_or(|last| last.bytes.len() >= REQUEST_BATCH_BYTES) {
+            queue.requests.push_back(Packets::default());
         }
-        let last = queue.asked.back_mut();
+        let last = queue.requests.back_mut();
         queue.bytes += last.map_or(0, |last| last.add(put));
         self.check_unsent(&mut queue);
     }
@@ -247,10 +247,10 @@ impl Link {
     }
 
     /// The sequence numbers of the last request batch dequeued for sending, and of the last one queued. Both only grow.
-    pub fn asked_positions(&self) -> (i64, i64) {
+    pub fn request_positions(&self) -> (i64, i64) {
         let queue = self.queue.lock();
-        let before = queue.asked_before;
-        (before, before + queue.asked.len() as i64)
+        let before = queue.request_batches_dequeued;
+        (before, before + queue.requests.len() as i64)
     }
 
     fn check_unsent(&self, queue: &mut Queue) {
@@ -264,10 +264,10 @@ impl Link {
         }
     }
 
-    pub fn send_pieces(&self, pieces: Box<dyn Pieces>) {
+    pub fn send_chunks(&self, chunks: Box<dyn Chunks>) {
         let mut queue = self.queue.lock();
         if !queue.closed {
-            queue.items.push_back(Item::Pieces(pieces));
+            queue.items.push_back(Item::Chunks(chunks));
         }
     }
 
@@ -280,7 +280,7 @@ impl Link {
         }
         let packets = queue.packets();
         if queue.busy {
-            self.note_that_it_waits(&mut queue);
+            self.start_wait_timer(&mut queue);
             return packets;
         }
         while let Some(Item::Packets(packets)) = queue.next() {
@@ -307,14 +307,14 @@ impl Link {
         }
         if !queue.items.is_empty() {
             queue.busy = true;
-            self.note_that_it_waits(&mut queue);
+            self.start_wait_timer(&mut queue);
             self.more.notify_one();
         }
         packets
     }
 
     /// Timestamps the last batch. The clock is read only when packets have to wait.
-    fn note_that_it_waits(&self, queue: &mut Queue) {
+    fn start_wait_timer(&self, queue: &mut Queue) {
         if self.waits.get().is_some()
             && let Some(Item::Packets(last)) = queue.items.back_mut()
         {
@@ -329,7 +329,7 @@ impl Link {
     fn shut(&self, queue: &mut Queue) {
         queue.closed = true;
         queue.items.clear();
-        queue.asked.clear();
+        queue.requests.clear();
         queue.bytes = 0;
         self.close.notify_one();
         self.more.notify_one();
@@ -339,7 +339,7 @@ impl Link {
     async fn write(
         &self,
         mut output: impl AsyncWriteExt + Unpin,
-        making: &Turns,
+        chunk_permits: &FairSemaphore,
         silence: Duration,
     ) {
         loop {
@@ -369,8 +369,8 @@ impl Link {
                     }
                     written
                 }
-                Some(Item::Pieces(pieces)) => {
-                    write_pieces(&mut output, self.remote, pieces, making, silence).await
+                Some(Item::Chunks(chunks)) => {
+                    write_chunks(&mut output, self.remote, chunks, chunk_permits, silence).await
                 }
             };
             if let Err(e) = written {
@@ -391,22 +391,22 @@ impl fmt::Display for Link {
     }
 }
 
-async fn write_pieces(
+async fn write_chunks(
     output: &mut (impl AsyncWriteExt + Unpin),
     remote: SocketAddr,
-    mut pieces: Box<dyn Pieces>,
-    making: &Turns,
+    mut chunks: Box<dyn Chunks>,
+    chunk_permits: &FairSemaphore,
     silence: Duration,
 ) -> io::Result<()> {
     let mut buffer = BytesMut::new();
     loop {
-        let made = making.run(remote.ip(), move || {
+        let made = chunk_permits.run(remote.ip(), move || {
             buffer.clear();
-            let more = pieces.next(&mut buffer);
-            (pieces, buffer, more)
+            let more = chunks.next(&mut buffer);
+            (chunks, buffer, more)
         });
         let (back, filled, more) = made.await?;
-        pieces = back;
+        chunks = back;
         buffer = filled;
         let more = more?;
         while buffer.has_remaining() {
@@ -445,14 +445,14 @@ async fn within<T>(limit: Duration, done: impl Future<Output = io::Result<T>>) -
 pub struct Links {
     next: AtomicU64,
     /// Limits concurrent chunk generation.
-    making: Turns,
+    chunk_permits: FairSemaphore,
 }
 
 impl Default for Links {
     fn default() -> Links {
         Links {
             next: AtomicU64::default(),
-            making: Turns::new(PIECES_MAX, PIECES_MAX),
+            chunk_permits: FairSemaphore::new(CONCURRENT_CHUNKS_MAX, CONCURRENT_CHUNKS_MAX),
         }
     }
 }
@@ -466,10 +466,10 @@ impl Links {
         remote: SocketAddr,
         events: Arc<dyn Events>,
         limits: LinkLimits,
-        place: Option<Place>,
+        slot: Option<ConnectionSlot>,
     ) {
         let _ = stream.tcp().set_nodelay(true);
-        if place.is_none() {
+        if slot.is_none() {
             let _ = SockRef::from(stream.tcp()).set_tcp_notsent_lowat(NOT_SENT_BYTES);
         }
         let input = stream.clone();
@@ -483,7 +483,7 @@ impl Links {
             waits: OnceLock::new(),
             allowed: OnceLock::new(),
             server: OnceLock::new(),
-            place,
+            slot,
             is_served: AtomicBool::new(false),
         });
         events.up(&link);
@@ -491,12 +491,16 @@ impl Links {
             tokio::select! {
                 ended = read(input, received, &link, &*events, limits) => ended,
                 () = link.close.notified() => Ok(()),
-                () = link.lost_place() => {
+                () = link.evicted() => {
                     Err(End::Refused("others came, and it was not served yet".to_owned()))
                 }
             }
         };
-        let write = link.write(link.stream.clone(), &self.making, limits.snapshot_silence);
+        let write = link.write(
+            link.stream.clone(),
+            &self.chunk_permits,
+            limits.snapshot_silence,
+        );
         let ended = tokio::select! {
             ended = read => ended,
             () = write => Ok(()),
@@ -601,7 +605,7 @@ fn decode_up_to_snapshot(
     while last != Some(PacketKind::SNAP) {
         let before = buffer.len();
         let length_max = limits.packet_bytes_max.min(whole_bytes_max);
-        let decoded = QuorumPacket::decode_on(buffer, length_max, progress);
+        let decoded = QuorumPacket::decode_resuming(buffer, length_max, progress);
         let decoded = decoded.map_err(|e| e.to_string())?;
         let behind = decoded.as_ref().map_or(0, |_| buffer.len());
         if before - behind > whole_bytes_max {
@@ -621,45 +625,45 @@ pub async fn listen(host: &str, port: u16, on_all: bool) -> io::Result<TcpListen
 }
 
 /// Connection limits shared by all quorum listeners.
-pub struct Room {
-    silent: Arc<Places>,
-    learners: Arc<Places>,
+pub struct InboundSlots {
+    silent: Arc<ConnectionSlots>,
+    learners: Arc<ConnectionSlots>,
 }
 
-impl Default for Room {
-    fn default() -> Room {
-        Room {
-            silent: Places::new(SILENT_MAX),
-            learners: Places::new(LEARNERS_MAX),
+impl Default for InboundSlots {
+    fn default() -> InboundSlots {
+        InboundSlots {
+            silent: ConnectionSlots::new(SILENT_MAX),
+            learners: ConnectionSlots::new(LEARNERS_MAX),
         }
     }
 }
 
-impl Room {
+impl InboundSlots {
     /// Takes the slot that a connection holds from the first bytes until the close.
-    pub fn enter(&self, remote: SocketAddr) -> io::Result<Place> {
-        let place = self.learners.enter(remote.ip());
-        place.ok_or_else(|| io::Error::other("there are too many learners"))
+    pub fn enter(&self, remote: SocketAddr) -> io::Result<ConnectionSlot> {
+        let slot = self.learners.enter(remote.ip());
+        slot.ok_or_else(|| io::Error::other("there are too many learners"))
     }
 }
 
 /// Accepts connections forever.
 pub async fn accept(
     listener: TcpListener,
-    room: &Room,
-    begin: impl Fn(TcpStream, SocketAddr, Place),
+    room: &InboundSlots,
+    begin: impl Fn(TcpStream, SocketAddr, ConnectionSlot),
 ) {
-    let mut trouble = Trouble::default();
+    let mut trouble = RepeatFilter::default();
     loop {
         match super::descriptors::accept(&listener).await {
             Ok((stream, mut remote)) => {
                 remote.set_ip(remote.ip().to_canonical());
-                if let Some(place) = room.silent.enter(remote.ip()) {
-                    begin(stream, remote, place);
+                if let Some(slot) = room.silent.enter(remote.ip()) {
+                    begin(stream, remote, slot);
                 }
             }
             Err(e) => {
-                if trouble.is_news(&e.to_string(), Instant::now()) {
+                if trouble.should_log(&e.to_string(), Instant::now()) {
                     tracing::warn!("cannot accept on the quorum port: {e}");
                 }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -686,15 +690,15 @@ impl Dialling {
         hosts: &[(String, u16)],
         security: &PeerSecurity,
     ) -> io::Result<(PeerStream, SocketAddr)> {
-        let patience = self.limit / hosts.len().max(1) as u32;
-        let mut tries = Tries::begin(hosts, self.check, patience).await;
+        let connect_timeout = self.limit / hosts.len().max(1) as u32;
+        let mut tries = Tries::begin(hosts, self.check, connect_timeout).await;
         let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
         while let Some(((host, _), connected)) = tries.next().await {
             let secured = async {
                 let tcp = connected?;
                 let remote = tcp.peer_addr()?;
                 let securing = security.dialled(tcp, host);
-                let secured = tokio::time::timeout(patience, securing).await;
+                let secured = tokio::time::timeout(connect_timeout, securing).await;
                 let stream = secured.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
                 Ok((stream, remote))
             };

@@ -40,14 +40,18 @@ impl Address for (String, u16) {
 /// Iterates over the addresses, trying each once.
 pub struct Tries<'a, A> {
     addresses: &'a [A],
-    patience: Duration,
+    connect_timeout: Duration,
     answered: Option<(usize, TcpStream)>,
     left: std::vec::IntoIter<usize>,
 }
 
 impl<'a, A: Address> Tries<'a, A> {
-    /// `check` is how long the addresses are tried in parallel. `patience` is the connect timeout for a single address.
-    pub async fn begin(addresses: &'a [A], check: Option<Duration>, patience: Duration) -> Self {
+    /// `check` is how long the addresses are tried in parallel. `connect_timeout` is the connect timeout for a single address.
+    pub async fn begin(
+        addresses: &'a [A],
+        check: Option<Duration>,
+        connect_timeout: Duration,
+    ) -> Self {
         let answered = match check.filter(|_| addresses.len() > 1) {
             Some(limit) => first_to_answer(addresses, limit).await,
             None => None,
@@ -57,7 +61,7 @@ impl<'a, A: Address> Tries<'a, A> {
         let left: Vec<usize> = first.into_iter().chain(others).collect();
         Tries {
             addresses,
-            patience,
+            connect_timeout,
             answered,
             left: left.into_iter(),
         }
@@ -69,7 +73,7 @@ impl<'a, A: Address> Tries<'a, A> {
         if let Some((_, tcp)) = self.answered.take() {
             return Some((address, Ok(tcp)));
         }
-        let connected = tokio::time::timeout(self.patience, address.connect()).await;
+        let connected = tokio::time::timeout(self.connect_timeout, address.connect()).await;
         Some((
             address,
             connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())),
@@ -197,9 +201,9 @@ pub(super) mod tests {
     async fn tried(
         addresses: &[SocketAddr],
         check: Option<Duration>,
-        patience: Duration,
+        connect_timeout: Duration,
     ) -> Vec<(SocketAddr, bool)> {
-        let mut tries = Tries::begin(addresses, check, patience).await;
+        let mut tries = Tries::begin(addresses, check, connect_timeout).await;
         let mut all = Vec::new();
         while let Some((address, connected)) = tries.next().await {
             all.push((*address, connected.is_ok()));

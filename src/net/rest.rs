@@ -8,14 +8,14 @@
 use std::time::{Duration, Instant};
 
 /// How long a thread spins before parking.
-pub const LOOK: Duration = Duration::from_micros(200);
+pub const SPIN_TIME: Duration = Duration::from_micros(200);
 /// A thread tries spinning if the average idle period is shorter than this: much of that time may be wakeup latency,
 /// here and at the client.
 const TRIED_BELOW: Duration = Duration::from_micros(400);
 /// Costs are averaged over this many idle periods.
-const WINDOW_RESTS: u32 = 64;
+const WINDOW_IDLE_PERIODS: u32 = 64;
 /// How many spins in one window may find no work.
-const IN_VAIN_MAX: u32 = WINDOW_RESTS / 4;
+const IN_VAIN_MAX: u32 = WINDOW_IDLE_PERIODS / 4;
 /// The acceptable cost of a request with spinning, in percent of the cost with parking. More than 100, because spinning
 /// lowers the client's latency.
 const WORTH_PERCENT: u128 = 150;
@@ -23,23 +23,23 @@ const WORTH_PERCENT: u128 = 150;
 const HOLDS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(16));
 
 /// The state of one thread.
-pub struct Rest {
-    habit: Habit,
+pub struct ParkPolicy {
+    mode: Mode,
     window: Window,
     /// When the current mode is re-evaluated.
-    doubted_at: Instant,
+    reevaluate_at: Instant,
     holds: Duration,
     /// The work count at the last spin that found nothing. The thread does not spin again until that count grows.
     in_vain_at: Option<u64>,
-    resting_since: Instant,
+    idle_since: Instant,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Habit {
-    Sleeps,
+enum Mode {
+    Park,
     /// Spins on trial, to compare with this cost of parking.
-    Tries(Cost),
-    Looks,
+    Trial(Cost),
+    Spin,
 }
 
 /// CPU time, and the work done in that time.
@@ -59,43 +59,43 @@ impl Cost {
 struct Window {
     cpu: Duration,
     work: u64,
-    rests: u32,
+    idle_periods: u32,
     in_vain: u32,
     /// Idle time, parked or spinning.
-    rested: Duration,
+    idle_time: Duration,
 }
 
-impl Rest {
-    pub fn new(now: Instant) -> Rest {
-        Rest {
-            habit: Habit::Sleeps,
+impl ParkPolicy {
+    pub fn new(now: Instant) -> ParkPolicy {
+        ParkPolicy {
+            mode: Mode::Park,
             window: Window::new(Duration::ZERO, 0),
-            doubted_at: now,
+            reevaluate_at: now,
             holds: HOLDS.0,
             in_vain_at: None,
-            resting_since: now,
+            idle_since: now,
         }
     }
 
     /// Called when the thread goes idle. `work` counts the work done so far, and `cpu` returns the thread's CPU time.
     /// Returns true if the thread should spin before parking.
-    pub fn begins(&mut self, now: Instant, work: u64, cpu: impl FnOnce() -> Duration) -> bool {
-        self.resting_since = now;
-        self.window.rests += 1;
-        if self.window.rests >= WINDOW_RESTS {
+    pub fn begin_idle(&mut self, now: Instant, work: u64, cpu: impl FnOnce() -> Duration) -> bool {
+        self.idle_since = now;
+        self.window.idle_periods += 1;
+        if self.window.idle_periods >= WINDOW_IDLE_PERIODS {
             self.judge(now, work, cpu());
         }
-        self.habit != Habit::Sleeps && self.in_vain_at != Some(work)
+        self.mode != Mode::Park && self.in_vain_at != Some(work)
     }
 
     /// Called when the thread wakes up.
-    pub fn ends(&mut self, now: Instant) {
-        self.window.rested += now - self.resting_since;
+    pub fn end_idle(&mut self, now: Instant) {
+        self.window.idle_time += now - self.idle_since;
     }
 
     /// Records a spin that lasted `took`. `in_vain` means that nothing arrived, so `work` has not changed.
-    pub fn looked(&mut self, took: Duration, work: u64, in_vain: bool) {
-        self.window.rested += took;
+    pub fn record_spin(&mut self, took: Duration, work: u64, in_vain: bool) {
+        self.window.idle_time += took;
         if in_vain {
             self.window.in_vain += 1;
             self.in_vain_at = Some(work);
@@ -110,30 +110,32 @@ impl Rest {
             work: work.saturating_sub(done.work),
         };
         let found_too_little = done.in_vain > IN_VAIN_MAX || cost.work == 0;
-        match self.habit {
-            Habit::Sleeps => {
-                if now >= self.doubted_at && done.rested < TRIED_BELOW * done.rests && cost.work > 0
+        match self.mode {
+            Mode::Park => {
+                if now >= self.reevaluate_at
+                    && done.idle_time < TRIED_BELOW * done.idle_periods
+                    && cost.work > 0
                 {
-                    self.habit = Habit::Tries(cost);
+                    self.mode = Mode::Trial(cost);
                 }
             }
-            Habit::Tries(against) if !found_too_little && cost.is_worth(against) => {
-                self.keep(now, Habit::Looks);
+            Mode::Trial(against) if !found_too_little && cost.is_worth(against) => {
+                self.keep(now, Mode::Spin);
             }
-            Habit::Tries(_) => self.keep(now, Habit::Sleeps),
-            Habit::Looks if found_too_little => {
+            Mode::Trial(_) => self.keep(now, Mode::Park),
+            Mode::Spin if found_too_little => {
                 self.holds = HOLDS.0;
-                self.habit = Habit::Sleeps;
+                self.mode = Mode::Park;
             }
-            Habit::Looks if now >= self.doubted_at => self.habit = Habit::Sleeps,
-            Habit::Looks => {}
+            Mode::Spin if now >= self.reevaluate_at => self.mode = Mode::Park,
+            Mode::Spin => {}
         }
     }
 
-    fn keep(&mut self, now: Instant, habit: Habit) {
-        self.doubted_at = now + self.holds;
+    fn keep(&mut self, now: Instant, mode: Mode) {
+        self.reevaluate_at = now + self.holds;
         self.holds = (self.holds * 2).min(HOLDS.1);
-        self.habit = habit;
+        self.mode = mode;
     }
 }
 
@@ -142,9 +144,9 @@ impl Window {
         Window {
             cpu,
             work,
-            rests: 0,
+            idle_periods: 0,
             in_vain: 0,
-            rested: Duration::ZERO,
+            idle_time: Duration::ZERO,
         }
     }
 }
@@ -157,27 +159,27 @@ mod tests {
 
     /// A simulated thread that gets each request `gap` after finishing the previous one.
     struct Thread {
-        rest: Rest,
+        rest: ParkPolicy,
         now: Instant,
         cpu: Duration,
         work: u64,
         gap: Duration,
         /// The CPU time that a wakeup costs.
         waking: Duration,
-        looks: u32,
+        spins: u32,
     }
 
     impl Thread {
         fn new(gap_us: u32, waking_us: u32) -> Thread {
             let now = Instant::now();
             Thread {
-                rest: Rest::new(now),
+                rest: ParkPolicy::new(now),
                 now,
                 cpu: Duration::ZERO,
                 work: 0,
                 gap: MICROSECOND * gap_us,
                 waking: MICROSECOND * waking_us,
-                looks: 0,
+                spins: 0,
             }
         }
 
@@ -189,20 +191,23 @@ mod tests {
         /// One idle period, and the request that ends it.
         fn request(&mut self) {
             let mut left = self.gap;
-            if self.rest.begins(self.now, self.work, || self.cpu) {
-                self.looks += 1;
-                let took = left.min(LOOK);
+            if self.rest.begin_idle(self.now, self.work, || self.cpu) {
+                self.spins += 1;
+                let took = left.min(SPIN_TIME);
                 left -= took;
                 self.busy(took);
-                self.rest.looked(took, self.work, !left.is_zero());
-                self.rest.ends(self.now);
+                self.rest.record_spin(took, self.work, !left.is_zero());
+                self.rest.end_idle(self.now);
                 if !left.is_zero() {
-                    assert!(!self.rest.begins(self.now, self.work, || self.cpu), "once");
+                    assert!(
+                        !self.rest.begin_idle(self.now, self.work, || self.cpu),
+                        "once"
+                    );
                 }
             }
             if !left.is_zero() {
                 self.now += left;
-                self.rest.ends(self.now);
+                self.rest.end_idle(self.now);
                 self.busy(self.waking);
             }
             self.work += 1;
@@ -212,12 +217,12 @@ mod tests {
         /// Runs for `time`. Returns the percentage of idle periods that began with a spin.
         fn run(&mut self, time: Duration) -> u32 {
             let end = self.now + time;
-            let (mut requests, looks) = (0, self.looks);
+            let (mut requests, spins) = (0, self.spins);
             while self.now < end {
                 self.request();
                 requests += 1;
             }
-            (self.looks - looks) * 100 / requests
+            (self.spins - spins) * 100 / requests
         }
     }
 
@@ -232,7 +237,7 @@ mod tests {
     fn parks_when_wakeups_are_cheap() {
         let mut thread = Thread::new(80, 5);
         let share = thread.run(MINUTE);
-        assert!(thread.looks > 0, "it has tried");
+        assert!(thread.spins > 0, "it has tried");
         assert!(share < 2, "{share}");
     }
 
@@ -240,7 +245,7 @@ mod tests {
     fn never_spins_when_requests_are_infrequent() {
         let mut thread = Thread::new(1000, 40);
         thread.run(MINUTE);
-        assert_eq!(thread.looks, 0);
+        assert_eq!(thread.spins, 0);
     }
 
     #[test]
@@ -248,9 +253,9 @@ mod tests {
         let mut thread = Thread::new(20, 40);
         thread.run(MINUTE);
         thread.gap = MICROSECOND * 1000;
-        let looks = thread.looks;
+        let spins = thread.spins;
         thread.run(MINUTE);
-        assert!(thread.looks - looks <= 2 * WINDOW_RESTS);
+        assert!(thread.spins - spins <= 2 * WINDOW_IDLE_PERIODS);
         thread.gap = MICROSECOND * 20;
         assert!(thread.run(MINUTE) > 90, "and begins again");
     }

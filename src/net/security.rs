@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use rustls::pki_types::UnixTime;
 
-use super::places::Places;
+use super::places::ConnectionSlots;
 use super::socket::Socket;
 use crate::auth::Id;
 use crate::pipeline::Pipeline;
 use crate::tls::context::Context;
 use crate::tls::names;
-use crate::turns::Turns;
+use crate::turns::FairSemaphore;
 
 /// Timeout for TLS detection, the handshake and the certificate checks together. The value is Netty's.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
@@ -37,9 +37,9 @@ pub struct ClientSecurity {
     pub context: Arc<Context>,
     /// Slots for handshakes in progress. `None` means no limit. Java rejects new handshakes at the limit, so there a
     /// few that never finish lock out all other clients.
-    pub handshakes: Option<Arc<Places>>,
+    pub handshakes: Option<Arc<ConnectionSlots>>,
     /// Limits concurrent certificate checks, which keep running after their connection closes.
-    pub checks: Turns,
+    pub checks: FairSemaphore,
     /// Close connections before their handshake while the server is not serving clients.
     pub early_drop: bool,
 }
@@ -145,7 +145,7 @@ impl ClientSecurity {
         let places = self.handshakes.as_ref();
         let secured = match places.and_then(|places| places.enter(remote.ip())) {
             None => securing.await,
-            Some(place) => place.wait(HANDSHAKE_LIMIT, securing).await,
+            Some(slot) => slot.wait(HANDSHAKE_LIMIT, securing).await,
         };
         let secured = secured.inspect_err(|e| {
             if e.kind() == io::ErrorKind::ConnectionAborted {

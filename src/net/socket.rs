@@ -31,12 +31,12 @@ const SEND_RETRY: Duration = Duration::from_millis(100);
 pub struct Socket {
     fd: AsyncFd<Arc<Raw>>,
     /// Set only while the send buffer is full. Most connections never need this.
-    room: Option<Room>,
+    room: Option<Writable>,
     tls: Option<Arc<Session>>,
 }
 
 /// How a connection waits for its socket to become writable.
-enum Room {
+enum Writable {
     /// By watching a duplicate of the socket's descriptor.
     Watched(AsyncFd<Arc<Raw>>),
     /// By a retry timer, because no descriptor was left. If the connection were closed instead, the client could not
@@ -44,13 +44,13 @@ enum Room {
     Tried(Pin<Box<Sleep>>),
 }
 
-impl Room {
-    fn new(raw: &Raw) -> Room {
-        descriptors::another_for_client(raw)
+impl Writable {
+    fn new(raw: &Raw) -> Writable {
+        descriptors::dup_for_client(raw)
             .and_then(|again| watch(again, Interest::WRITABLE))
             .map_or_else(
-                |_| Room::Tried(Box::pin(tokio::time::sleep(SEND_RETRY))),
-                Room::Watched,
+                |_| Writable::Tried(Box::pin(tokio::time::sleep(SEND_RETRY))),
+                Writable::Watched,
             )
     }
 }
@@ -148,18 +148,18 @@ impl Socket {
         loop {
             match waits_for {
                 Handshake::Done => break,
-                Handshake::Input => {
+                Handshake::Readable => {
                     let mut ready = self.fd.readable().await?;
                     waits_for = step().await?;
-                    if waits_for == Handshake::Input {
+                    if waits_for == Handshake::Readable {
                         ready.clear_ready();
                     }
                 }
-                Handshake::Room => {
-                    let room = watch(descriptors::another_for_client(&raw)?, Interest::WRITABLE)?;
+                Handshake::Writable => {
+                    let room = watch(descriptors::dup_for_client(&raw)?, Interest::WRITABLE)?;
                     let mut ready = room.writable().await?;
                     waits_for = step().await?;
-                    if waits_for == Handshake::Room {
+                    if waits_for == Handshake::Writable {
                         ready.clear_ready();
                     }
                 }
@@ -259,15 +259,15 @@ impl Socket {
         loop {
             let is_sent = match self
                 .room
-                .get_or_insert_with(|| Room::new(self.fd.get_ref()))
+                .get_or_insert_with(|| Writable::new(self.fd.get_ref()))
             {
-                Room::Watched(again) => {
+                Writable::Watched(again) => {
                     let mut ready = ready!(again.poll_write_ready(cx))?;
                     let is_sent = send();
                     ready.clear_ready();
                     is_sent
                 }
-                Room::Tried(pause) => {
+                Writable::Tried(pause) => {
                     ready!(pause.as_mut().poll(cx));
                     self.room = None;
                     send()

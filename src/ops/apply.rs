@@ -1,6 +1,6 @@
 //! Applies transactions to the tree. Newly committed transactions and log replay use the same code.
 
-use super::applying::{Applied, Apply, Observer};
+use super::applying::{Applied, Apply, ChangeListener};
 use super::{
     close_session, create, create_session, delete, multi, quota, reconfig, set_acl, set_data,
 };
@@ -14,14 +14,14 @@ use crate::tree::Tree;
 pub fn apply<'a>(
     tree: &mut Tree,
     bytes: &'a [u8],
-    observer: &mut impl Observer,
+    listener: &mut impl ChangeListener,
 ) -> Result<(TxnHeader, Applied<'a>), jute::Error> {
     let mut body = bytes;
     let header: TxnHeader = jute::read(&mut body)?;
     hooks::applies(tree.applied_zxid(), bytes);
     let mut cx = Apply {
         tree,
-        observer,
+        listener,
         session: SessionId(header.client_id),
         zxid: header.zxid,
         time: header.time,
@@ -54,7 +54,7 @@ pub fn leading_bytes(record: &[u8]) -> &[u8] {
 
 /// Applies one operation and advances `body` past its record; a digest may follow.
 pub(super) fn apply_one<'a>(
-    cx: &mut Apply<'_, impl Observer>,
+    cx: &mut Apply<'_, impl ChangeListener>,
     op: OpCode,
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
@@ -81,7 +81,7 @@ pub(super) fn apply_one<'a>(
 }
 
 /// Rebuilds the index of paths with quotas. Call after loading a stored tree.
-pub fn retally_quotas(tree: &mut Tree) {
+pub fn rebuild_quota_index(tree: &mut Tree) {
     quota::restore_marks(tree);
 }
 

@@ -2,7 +2,7 @@
 
 use super::quota;
 use crate::ids::SessionId;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::proto::{ErrorCode, OpCode, Stat};
 use crate::tree::acl::AclList;
 use crate::tree::{Kind, NodeId, Tree, path};
@@ -29,7 +29,7 @@ pub enum Change<'a> {
     },
 }
 
-pub trait Observer {
+pub trait ChangeListener {
     /// Returns false if there are no watches, in which case changes need not be reported.
     fn is_watching(&self) -> bool;
     fn changed(&mut self, zxid: i64, change: Change<'_>);
@@ -41,7 +41,7 @@ pub trait Observer {
 /// A no-op listener, for log replay.
 pub struct Unwatched;
 
-impl Observer for Unwatched {
+impl ChangeListener for Unwatched {
     fn is_watching(&self) -> bool {
         false
     }
@@ -73,17 +73,17 @@ impl Applied<'_> {
 }
 
 /// Applies a single transaction to the tree.
-pub(super) struct Apply<'t, O: Observer> {
+pub(super) struct Apply<'t, O: ChangeListener> {
     pub tree: &'t mut Tree,
-    pub observer: &'t mut O,
+    pub listener: &'t mut O,
     pub session: SessionId,
     pub zxid: i64,
     pub time: i64,
 }
 
-impl<O: Observer> Apply<'_, O> {
+impl<O: ChangeListener> Apply<'_, O> {
     pub(super) fn created(&mut self, id: NodeId, path: &str) {
-        if !self.observer.is_watching() {
+        if !self.listener.is_watching() {
             return;
         }
         let parent = path::split(path).map_or("", |(parent, _)| parent);
@@ -96,13 +96,13 @@ impl<O: Observer> Apply<'_, O> {
             parent: path::shown(parent),
             parent_acl: self.tree.acl(parent_node),
         };
-        self.observer.changed(self.zxid, change);
+        self.listener.changed(self.zxid, change);
     }
 
     pub(super) fn data_changed(&mut self, id: NodeId, path: &str) {
-        if self.observer.is_watching() {
+        if self.listener.is_watching() {
             let acl = self.tree.acl(self.tree.node(id));
-            self.observer.changed(self.zxid, Change::Data { path, acl });
+            self.listener.changed(self.zxid, Change::Data { path, acl });
         }
     }
 
@@ -111,8 +111,8 @@ impl<O: Observer> Apply<'_, O> {
     /// Replaying those transactions recreates the children.
     pub(super) fn delete(&mut self, path: &str) -> Result<(), ErrorCode> {
         let Some(id) = self.tree.find(path) else {
-            if !makes(Mistake::ParentMissesDelete) {
-                self.tree.child_is_gone(path, self.zxid);
+            if !is_enabled(InjectedBug::ParentMissesDelete) {
+                self.tree.delete_missing_child(path, self.zxid);
             }
             return Err(ErrorCode::NO_NODE);
         };
@@ -133,9 +133,9 @@ impl<O: Observer> Apply<'_, O> {
     fn remove(&mut self, id: NodeId, path: &str) {
         let data_len = self.tree.node(id).data_len();
         if let Kind::Ttl(_) = self.tree.kind(self.tree.node(id)) {
-            self.observer.ttl_node_deleted();
+            self.listener.ttl_node_deleted();
         }
-        if !self.observer.is_watching() {
+        if !self.listener.is_watching() {
             self.tree.delete(id, self.zxid);
             quota::deleted(self.tree, path, data_len);
             return;
@@ -151,7 +151,7 @@ impl<O: Observer> Apply<'_, O> {
                 parent: path::shown(parent),
                 parent_acl: self.tree.acl(parent_node),
             };
-            self.observer.changed(self.zxid, change);
+            self.listener.changed(self.zxid, change);
         }
     }
 }

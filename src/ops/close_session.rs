@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::applying::{Applied, Apply};
 use super::judging::{DIGEST_BYTES, WriteContext};
 use super::pending::Effect;
-use super::{Observer, put};
-use crate::mistake::{Mistake, makes};
+use super::{ChangeListener, put};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::proto::txn::{CloseSessionTxn, TxnHeader};
 use crate::proto::{ErrorCode, OpCode};
 use crate::tree::path;
@@ -26,18 +26,18 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpC
         if let Ok(mut parent) = ctx.node(parent_of(&siblings[0])) {
             parent.pzxid = ctx.zxid;
             parent.children -= siblings.len() as u32;
-            ctx.promise(parent_of(&siblings[0]), parent, Effect::Numbers);
+            ctx.record_change(parent_of(&siblings[0]), parent, Effect::StatFields);
         }
         for path in siblings {
             if let Ok(node) = ctx.node(path) {
-                ctx.promise(path, node, Effect::Gone);
+                ctx.record_change(path, node, Effect::Gone);
             }
         }
     }
     if ctx.rules.close_session_lists_paths {
         // The list may be truncated to fit, because every member also deletes unlisted ephemerals. The list only
         // matters to members whose tree is ahead (a fuzzy snapshot) and no longer has the znodes.
-        let mut room = match makes(Mistake::SessionEndsTooLong) {
+        let mut room = match is_enabled(InjectedBug::SessionEndsTooLong) {
             true => usize::MAX,
             false => ctx.rules.txn_bytes_max.saturating_sub(BESIDE_PATHS_BYTES),
         };
@@ -73,7 +73,7 @@ fn parent_of(path: &str) -> &str {
 }
 
 pub(super) fn apply<'a>(
-    cx: &mut Apply<'_, impl Observer>,
+    cx: &mut Apply<'_, impl ChangeListener>,
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
     cx.tree.remove_session(cx.session);

@@ -2,8 +2,8 @@
 
 use super::applying::{Applied, Apply};
 use super::judging::{WriteContext, put_acl};
-use super::pending::{Change, Effect};
-use super::{Observer, put, quota, required};
+use super::pending::{ChangeRecord, Effect};
+use super::{ChangeListener, put, quota, required};
 use crate::auth::{self, perm};
 use crate::proto::client::{CreateRequest, CreateTtlRequest};
 use crate::proto::txn::{CreateContainerTxn, CreateTtlTxn, CreateTxn, CreateTxnV0};
@@ -58,7 +58,7 @@ const EPHEMERAL_PATH_BYTES_MAX: usize = 8 << 20;
 const ABOVE_BYTES_MAX: usize = 4 << 20;
 
 /// The cost of building one ACL entry, in comparisons.
-const MADE_TIMES: usize = 16;
+const ACL_ENTRY_COST: usize = 16;
 
 fn is_too_deep(path: &str) -> bool {
     // Shorter paths are never too deep.
@@ -130,7 +130,7 @@ pub(super) fn check(
     if ctx.pending.get(ctx.tree, path).is_some() {
         // Charge for the ACL: a multi continues after a createIfNotExists, and discarded ACLs do not count towards the
         // transaction size limit.
-        ctx.compared.count_many(auth::weight(&acl) * MADE_TIMES)?;
+        ctx.work_meter.charge(auth::weight(&acl) * ACL_ENTRY_COST)?;
         return Err(ErrorCode::NODE_EXISTS);
     }
     if !parent.kind.allows_children() {
@@ -170,9 +170,9 @@ pub(super) fn check(
     parent.cversion = parent_cversion;
     parent.pzxid = ctx.zxid;
     parent.children += 1;
-    ctx.promise(parent_path, parent, Effect::Numbers);
-    let node = Change::new_node(kind, acl, data_len, ctx.zxid, ctx.time);
-    ctx.promise(path, node, Effect::Data(data));
+    ctx.record_change(parent_path, parent, Effect::StatFields);
+    let node = ChangeRecord::new_node(kind, acl, data_len, ctx.zxid, ctx.time);
+    ctx.record_change(path, node, Effect::Data(data));
     Ok(op)
 }
 
@@ -201,7 +201,7 @@ struct New<'a> {
 }
 
 pub(super) fn apply<'a>(
-    cx: &mut Apply<'_, impl Observer>,
+    cx: &mut Apply<'_, impl ChangeListener>,
     op: OpCode,
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
@@ -277,7 +277,7 @@ pub(super) fn apply<'a>(
     quota::created(cx.tree, path, new.data.as_bytes());
     cx.created(id, path);
     if op == OpCode::CREATE_TTL {
-        cx.observer.ttl_node_created();
+        cx.listener.ttl_node_created();
     }
     Ok(match stat {
         Some(stat) => Applied::PathStat(new.path, stat),

@@ -1,7 +1,7 @@
 //! createSession: issued by the server on behalf of a connecting client.
 
 use super::applying::{Applied, Apply};
-use super::{Observer, put};
+use super::{ChangeListener, put};
 use crate::proto::txn::CreateSessionTxn;
 use crate::proto::{ErrorCode, OpCode};
 
@@ -12,7 +12,7 @@ pub(super) fn check(body: &[u8], out: &mut Vec<u8>) -> Result<OpCode, ErrorCode>
 }
 
 pub(super) fn apply<'a>(
-    cx: &mut Apply<'_, impl Observer>,
+    cx: &mut Apply<'_, impl ChangeListener>,
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
     let txn: CreateSessionTxn = jute::read(body)?;

@@ -2,8 +2,8 @@
 
 use super::applying::{Applied, Apply};
 use super::judging::{WriteContext, next_version};
-use super::pending::{Change, Effect};
-use super::{Observer, put, required};
+use super::pending::{ChangeRecord, Effect};
+use super::{ChangeListener, put, required};
 use crate::auth::perm;
 use crate::proto::client::{DeleteContainerRequest, DeleteRequest};
 use crate::proto::txn::DeleteTxn;
@@ -26,7 +26,7 @@ pub(super) fn check(
     if node.children > 0 {
         return Err(ErrorCode::NOT_EMPTY);
     }
-    promise(ctx, path, parent_path, node)?;
+    record_change(ctx, path, parent_path, node)?;
     put(out, &Text::from(path));
     Ok(OpCode::DELETE)
 }
@@ -50,7 +50,7 @@ pub(super) fn check_container(
     if !ctx.rules.is_outdated(node.kind, node.cversion, age_ms) {
         return Err(ErrorCode::BAD_VERSION);
     }
-    promise(ctx, path, parent_path, node)?;
+    record_change(ctx, path, parent_path, node)?;
     put(out, &Text::from(path));
     Ok(OpCode::DELETE_CONTAINER)
 }
@@ -66,22 +66,22 @@ pub(super) fn deletable(path: &str) -> Result<&str, ErrorCode> {
 }
 
 /// Records the delete as an outstanding change, visible to later requests.
-pub(super) fn promise(
+pub(super) fn record_change(
     ctx: &mut WriteContext<'_>,
     path: &str,
     parent_path: &str,
-    node: Change,
+    node: ChangeRecord,
 ) -> Result<(), ErrorCode> {
     let mut parent = ctx.node(parent_path)?;
     parent.pzxid = ctx.zxid;
     parent.children -= 1;
-    ctx.promise(parent_path, parent, Effect::Numbers);
-    ctx.promise(path, node, Effect::Gone);
+    ctx.record_change(parent_path, parent, Effect::StatFields);
+    ctx.record_change(path, node, Effect::Gone);
     Ok(())
 }
 
 pub(super) fn apply<'a>(
-    cx: &mut Apply<'_, impl Observer>,
+    cx: &mut Apply<'_, impl ChangeListener>,
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
     let txn: DeleteTxn<'_> = jute::read(body)?;

@@ -1,8 +1,8 @@
 //! The context, helpers and error type for validating a write.
 
 use super::members::Members;
-use super::pending::{Change, Effect, Pending};
-use super::{Compared, Rules, put};
+use super::pending::{ChangeRecord, Effect, Pending};
+use super::{Rules, WorkMeter, put};
 use crate::auth::{self, AclEntry, AclError, Id, RequestedAcl};
 use crate::ids::SessionId;
 use crate::proto::{Acl, ErrorCode};
@@ -27,13 +27,13 @@ pub struct WriteContext<'a> {
     pub is_remote: bool,
     /// Set only on a leader; `None` when standalone.
     pub members: Option<&'a mut Members>,
-    pub compared: Compared,
+    pub work_meter: WorkMeter,
 }
 
 /// ACLs longer than `SHORT_ACL` are rechecked for each watcher when a notification is sent, so they are charged as if
-/// the znode had `WATCHED_TIMES` watchers.
+/// the znode had `ASSUMED_WATCHERS` watchers.
 const SHORT_ACL: usize = 8;
-const WATCHED_TIMES: usize = 16;
+const ASSUMED_WATCHERS: usize = 16;
 
 impl WriteContext<'_> {
     pub(super) fn check_session(&self) -> Result<(), ErrorCode> {
@@ -44,22 +44,22 @@ impl WriteContext<'_> {
         self.ephemeral_error.map_or(Ok(()), Err)
     }
 
-    pub(super) fn node(&self, path: &str) -> Result<Change, ErrorCode> {
+    pub(super) fn node(&self, path: &str) -> Result<ChangeRecord, ErrorCode> {
         self.pending.get(self.tree, path).ok_or(ErrorCode::NO_NODE)
     }
 
     /// Records an outstanding change, so that later requests see the znode in this state.
-    pub(super) fn promise(&mut self, path: &str, change: Change, effect: Effect<'_>) {
+    pub(super) fn record_change(&mut self, path: &str, change: ChangeRecord, effect: Effect<'_>) {
         self.pending.put(self.tree, self.zxid, path, change, effect);
     }
 
-    pub(super) fn allow(&self, node: &Change, perm: i32) -> Result<(), ErrorCode> {
+    pub(super) fn allow(&self, node: &ChangeRecord, perm: i32) -> Result<(), ErrorCode> {
         let entries = auth::weight(&node.acl);
         let times = match entries > SHORT_ACL {
-            true => self.ids.len().max(WATCHED_TIMES),
+            true => self.ids.len().max(ASSUMED_WATCHERS),
             false => self.ids.len(),
         };
-        self.compared.count_many(entries * times)?;
+        self.work_meter.charge(entries * times)?;
         if self.rules.providers.check(&node.acl, perm, self.ids) {
             Ok(())
         } else {

@@ -36,15 +36,15 @@ mod validate;
 pub mod watches;
 mod write;
 
-pub use apply::{apply, leading_bytes, leading_path, path_of, recount_quotas, retally_quotas};
-pub use applying::{Applied, Change, Observer, Unwatched};
+pub use apply::{apply, leading_bytes, leading_path, path_of, rebuild_quota_index, recount_quotas};
+pub use applying::{Applied, Change, ChangeListener, Unwatched};
 pub use early::refusal as early_refusal;
 pub use forwarding::Forwarding;
 pub use global::needs_global_session;
 pub use judging::WriteContext;
 pub use kinds::{Read, Route, Write, route};
 pub use multi::{only_deletes, parts};
-pub use read::{LONG_READ_BYTES, answer_bytes, new_list_bytes, put_stat, read};
+pub use read::{LONG_READ_BYTES, estimate_response_bytes, new_list_bytes, put_stat, read};
 pub use reading::{ReadContext, WatchTable};
 pub use validate::{Invalid, validate};
 pub use write::{Written, write};
@@ -74,18 +74,18 @@ pub struct Rules {
     pub reconfig_enabled: bool,
     /// Containers that never had a child are removed at this age; 0: never.
     pub container_never_used_ms: i64,
-    pub quota_warnings: Seldom,
+    pub quota_warnings: LogRateLimit,
     pub multi_read: read::MultiReadLimits,
     pub extensions: keeper::Extensions,
 }
 
 /// Rate-limits a warning that would otherwise be logged for every request.
 #[derive(Default)]
-pub struct Seldom {
+pub struct LogRateLimit {
     last_ms: AtomicI64,
 }
 
-impl Seldom {
+impl LogRateLimit {
     const PAUSE_MS: u64 = 1000;
 
     /// Tolerates the wall clock going backwards.
@@ -118,32 +118,32 @@ impl Rules {
 }
 
 /// The error for a transaction or response that would be too large for its readers, or too expensive to produce.
-const TOO_MUCH: ErrorCode = ErrorCode::MARSHALLING_ERROR;
+const LIMIT_EXCEEDED: ErrorCode = ErrorCode::MARSHALLING_ERROR;
 
 /// Meters the work of one request, in comparisons of an identity with an ACL entry. Znodes that are visited but not
 /// returned are charged too. Needed because every operation of a multi may hit the same large ACL.
 #[derive(Debug, Default)]
-pub struct Compared {
+pub struct WorkMeter {
     times: Cell<usize>,
     /// The total weight of the ACLs that a read has checked, plus the number of identities for each check.
     entries: Cell<usize>,
     /// Allocated only once a read has checked many ACL entries.
-    checked: RefCell<Option<Checked>>,
+    checked: RefCell<Option<AclCheckCache>>,
 }
 
 /// Maps (address of an ACL in the tree, permission) to (whether granted, ACL weight).
-type Checked = HashMap<(usize, i32), (bool, usize), RandomState>;
+type AclCheckCache = HashMap<(usize, i32), (bool, usize), RandomState>;
 
 /// After this many ACL entries, a read caches the results of its checks: many znodes share the same ACL.
-const REMEMBERED_FROM: usize = 1 << 10;
+const ACL_CACHE_THRESHOLD: usize = 1 << 10;
 
-const COMPARED_MAX: usize = 1 << 23;
+const WORK_MAX: usize = 1 << 23;
 
 /// Checking one ACL entry or identity costs as much as producing this many response bytes.
 const ENTRY_BYTES: usize = 16;
 
-impl Compared {
-    /// The cost of a read's ACL checks, in the unit of [`answer_bytes`].
+impl WorkMeter {
+    /// The cost of a read's ACL checks, in the unit of [`estimate_response_bytes`].
     pub fn acl_bytes(&self) -> usize {
         self.entries.get() * ENTRY_BYTES
     }
@@ -151,11 +151,11 @@ impl Compared {
     fn count(&self, acl: &[AclEntry], ids: &[Id]) -> Result<(), ErrorCode> {
         let entries = auth::weight(acl);
         self.entries.set(self.entries.get() + entries + ids.len());
-        self.count_many(entries * ids.len())
+        self.charge(entries * ids.len())
     }
 
     /// Checks an ACL of the tree, using this read's cached result if there is one. The work counts towards
-    /// [`COMPARED_MAX`] either way.
+    /// [`WORK_MAX`] either way.
     fn check(
         &self,
         providers: &Providers,
@@ -167,14 +167,14 @@ impl Compared {
             self.count(acl, ids)
                 .map(|()| providers.check(acl, perm, ids))
         };
-        if self.entries.get() < REMEMBERED_FROM {
+        if self.entries.get() < ACL_CACHE_THRESHOLD {
             return check();
         }
         let mut checked = self.checked.borrow_mut();
         let (checked, key) = (checked.get_or_insert_default(), (acl.as_ptr().addr(), perm));
         if let Some(&(may, weight)) = checked.get(&key) {
             self.entries.set(self.entries.get() + 1);
-            return self.count_many(weight * ids.len()).map(|()| may);
+            return self.charge(weight * ids.len()).map(|()| may);
         }
         let may = check()?;
         checked.insert(key, (may, auth::weight(acl)));
@@ -183,11 +183,11 @@ impl Compared {
 
     /// Charges work. Fails only if the limit was already exceeded before this call, so the first operation may be
     /// arbitrarily large.
-    fn count_many(&self, times: usize) -> Result<(), ErrorCode> {
+    fn charge(&self, times: usize) -> Result<(), ErrorCode> {
         let before = self.times.get();
         self.times.set(before + times);
-        match before > COMPARED_MAX {
-            true => Err(TOO_MUCH),
+        match before > WORK_MAX {
+            true => Err(LIMIT_EXCEEDED),
             false => Ok(()),
         }
     }

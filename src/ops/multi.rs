@@ -4,8 +4,8 @@ use super::apply::apply_one;
 use super::applying::{Applied, Apply};
 use super::judging::{Refusal, WriteContext};
 use super::{
-    Observer, TOO_MUCH, check_version, create, delete, keeper, leading_path, put, set_data,
-    validate,
+    ChangeListener, LIMIT_EXCEEDED, check_version, create, delete, keeper, leading_path, put,
+    set_data, validate,
 };
 use crate::proto::client::{
     CheckVersionRequest, CreateRequest, CreateTtlRequest, DeleteRequest, GetChildrenRequest,
@@ -207,7 +207,7 @@ pub(super) fn check(
         };
         // Checked after each operation, because a sub-transaction may be far larger than its request.
         if out.len() - began > ctx.rules.txn_bytes_max {
-            return Err(TOO_MUCH);
+            return Err(LIMIT_EXCEEDED);
         }
     }
     out[began..began + 4].copy_from_slice(&parts.to_be_bytes());
@@ -218,7 +218,7 @@ pub(super) fn check(
 }
 
 /// Wraps a single operation that has no transaction type of its own in a multi.
-pub(super) fn check_alone(
+pub(super) fn check_as_multi(
     ctx: &mut WriteContext<'_>,
     request: &keeper::Request<'_>,
     out: &mut Vec<u8>,
@@ -286,7 +286,7 @@ pub fn parts(txn: &[u8]) -> impl Iterator<Item = (OpCode, &str)> {
 /// A multi with a failed operation changes nothing. Every operation then returns an error result, with code 0 for those
 /// before the failure.
 pub(super) fn apply<'a>(
-    cx: &mut Apply<'_, impl Observer>,
+    cx: &mut Apply<'_, impl ChangeListener>,
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
     let failed = has_failed(body)?;

@@ -11,12 +11,12 @@ use crate::hashing::RandomState;
 use crate::ids::SessionId;
 use crate::proto::Stat;
 use crate::tree::acl::AclList;
-use crate::tree::digest::{self, NodeDigest, Numbers};
+use crate::tree::digest::{self, NodeDigest, StatFields};
 use crate::tree::{Kind, Tree, path};
 
 /// The state of a znode once all earlier transactions are applied.
 #[derive(Clone)]
-pub struct Change {
+pub struct ChangeRecord {
     pub exists: bool,
     pub kind: Kind,
     pub version: i32,
@@ -34,9 +34,15 @@ pub struct Change {
     digest: NodeDigest,
 }
 
-impl Change {
-    pub fn new_node(kind: Kind, acl: AclList, data_len: usize, zxid: i64, time: i64) -> Change {
-        Change {
+impl ChangeRecord {
+    pub fn new_node(
+        kind: Kind,
+        acl: AclList,
+        data_len: usize,
+        zxid: i64,
+        time: i64,
+    ) -> ChangeRecord {
+        ChangeRecord {
             exists: true,
             kind,
             version: 0,
@@ -55,7 +61,7 @@ impl Change {
     }
 
     /// The owning session, if the znode exists and is ephemeral.
-    fn lasting_owner(&self) -> Option<i64> {
+    fn ephemeral_session(&self) -> Option<i64> {
         match self.kind {
             Kind::Ephemeral(owner) if self.exists => Some(owner),
             _ => None,
@@ -72,15 +78,15 @@ impl Change {
             version: self.version,
             cversion: self.cversion.wrapping_mul(2).wrapping_sub(children),
             aversion: self.aversion,
-            ephemeral_owner: self.lasting_owner().unwrap_or(0),
+            ephemeral_owner: self.ephemeral_session().unwrap_or(0),
             data_length: self.data_len as i32,
             num_children: children,
             pzxid: self.pzxid,
         }
     }
 
-    fn numbers(&self) -> Numbers {
-        Numbers {
+    fn stat_fields(&self) -> StatFields {
+        StatFields {
             czxid: self.czxid,
             mzxid: self.mzxid,
             pzxid: self.pzxid,
@@ -100,7 +106,7 @@ pub enum Effect<'a> {
     /// Path and data are new.
     Data(Option<&'a [u8]>),
     /// Path and data are unchanged.
-    Numbers,
+    StatFields,
     Gone,
 }
 
@@ -110,7 +116,7 @@ pub enum Effect<'a> {
 /// are reused.
 #[derive(Default)]
 pub struct Pending {
-    promises: VecDeque<Promise>,
+    changes: VecDeque<OutstandingChange>,
     /// Sequence number of the oldest change. Numbering starts at process start.
     first: u64,
     /// The sequence number of each path's latest change.
@@ -128,11 +134,11 @@ pub struct Pending {
     digest: u64,
 }
 
-struct Promise {
+struct OutstandingChange {
     zxid: i64,
     hash: u64,
     path: String,
-    node: Change,
+    node: ChangeRecord,
     /// Sequence number of the previous change to the same path, if any.
     before: Option<u64>,
 }
@@ -144,43 +150,43 @@ struct Undo {
 }
 
 /// An empty queue with a larger capacity than this is deallocated.
-const SPARE_PROMISES_MAX: usize = 1 << 14;
+const SPARE_CAPACITY_MAX: usize = 1 << 14;
 /// Limits on the pool of reusable path buffers: their number, and the capacity of each.
 const SPARE_PATHS_MAX: usize = 4096;
 const SPARE_PATH_BYTES_MAX: usize = 256;
 
 /// Comparing this many path bytes is charged as one extra comparison.
 const COMPARED_BYTES: usize = 256;
-/// A tree lookup is charged as `FOUND_TIMES` comparisons, plus one per `FOUND_BYTES` bytes of the path.
-const FOUND_TIMES: usize = 16;
-const FOUND_BYTES: usize = 16;
+/// A tree lookup is charged as `LOOKUP_COST` comparisons, plus one per `LOOKUP_BYTES` bytes of the path.
+const LOOKUP_COST: usize = 16;
+const LOOKUP_BYTES: usize = 16;
 
 impl Pending {
     fn hash(&self, path: &str) -> u64 {
         self.seed.hash_one(path.as_bytes())
     }
 
-    fn promise(&self, number: u64) -> &Promise {
-        &self.promises[(number - self.first) as usize]
+    fn outstanding(&self, number: u64) -> &OutstandingChange {
+        &self.changes[(number - self.first) as usize]
     }
 
-    fn last_word(&self, hash: u64, path: &str) -> Option<&Promise> {
-        let is_it = |number: &u64| self.promise(*number).path == path;
-        let number = self.newest.find(hash, is_it)?;
-        Some(self.promise(*number))
+    fn latest_change(&self, hash: u64, path: &str) -> Option<&OutstandingChange> {
+        let is_match = |number: &u64| self.outstanding(*number).path == path;
+        let number = self.newest.find(hash, is_match)?;
+        Some(self.outstanding(*number))
     }
 
     /// The znode as later requests see it; `None` if it does not exist.
-    pub fn get(&self, tree: &Tree, path: &str) -> Option<Change> {
+    pub fn get(&self, tree: &Tree, path: &str) -> Option<ChangeRecord> {
         let path = path::shown(path);
         if !self.is_empty()
-            && let Some(promise) = self.last_word(self.hash(path), path)
+            && let Some(outstanding) = self.latest_change(self.hash(path), path)
         {
-            let node = &promise.node;
+            let node = &outstanding.node;
             return node.exists.then(|| node.clone());
         }
         let node = tree.get(path)?;
-        Some(Change {
+        Some(ChangeRecord {
             exists: true,
             kind: tree.kind(node),
             version: node.version,
@@ -210,7 +216,7 @@ impl Pending {
         tree: &Tree,
         zxid: i64,
         path: &str,
-        mut change: Change,
+        mut change: ChangeRecord,
         effect: Effect<'_>,
     ) {
         if let Some(before) = self.digest(tree)
@@ -218,8 +224,8 @@ impl Pending {
         {
             let old = change.digest.value();
             change.digest = match effect {
-                Effect::Data(data) => NodeDigest::of_body(path, data).with(&change.numbers()),
-                Effect::Numbers => change.digest.with(&change.numbers()),
+                Effect::Data(data) => NodeDigest::of_body(path, data).with(&change.stat_fields()),
+                Effect::StatFields => change.digest.with(&change.stat_fields()),
                 Effect::Gone => NodeDigest::default(),
             };
             self.digest = before.wrapping_sub(old).wrapping_add(change.digest.value());
@@ -229,24 +235,24 @@ impl Pending {
         change.exists = !matches!(effect, Effect::Gone);
         let path = path::shown(path);
         let hash = self.hash(path);
-        let number = self.first + self.promises.len() as u64;
-        let (promises, first) = (&self.promises, self.first);
-        let at = |number: u64| &promises[(number - first) as usize];
-        let is_it = |number: &u64| at(*number).path == path;
-        let before = match self.newest.entry(hash, is_it, |number| at(*number).hash) {
+        let number = self.first + self.changes.len() as u64;
+        let (changes, first) = (&self.changes, self.first);
+        let at = |number: u64| &changes[(number - first) as usize];
+        let is_match = |number: &u64| at(*number).path == path;
+        let before = match self.newest.entry(hash, is_match, |number| at(*number).hash) {
             Entry::Occupied(mut entry) => Some(std::mem::replace(entry.get_mut(), number)),
             Entry::Vacant(entry) => {
                 entry.insert(number);
                 None
             }
         };
-        if let Some(owner) = change.lasting_owner() {
+        if let Some(owner) = change.ephemeral_session() {
             self.ephemerals.insert((owner, number));
         }
         self.count_ephemeral(zxid, path, &change, 1);
         let mut kept = self.spare_paths.pop().unwrap_or_default();
         kept.push_str(path);
-        self.promises.push_back(Promise {
+        self.changes.push_back(OutstandingChange {
             zxid,
             hash,
             path: kept,
@@ -256,13 +262,13 @@ impl Pending {
     }
 
     /// Reserves capacity up front, to avoid repeated reallocation.
-    pub fn reserve(&mut self, promises: usize) {
-        self.promises.reserve(promises);
+    pub fn reserve(&mut self, changes: usize) {
+        self.changes.reserve(changes);
     }
 
     pub fn begin(&mut self) {
         self.undo = Some(Undo {
-            from: self.first + self.promises.len() as u64,
+            from: self.first + self.changes.len() as u64,
             digest: self.digest,
         });
     }
@@ -275,45 +281,45 @@ impl Pending {
     pub fn roll_back(&mut self) {
         let Some(undo) = self.undo.take() else { return };
         self.digest = undo.digest;
-        while self.first + self.promises.len() as u64 > undo.from {
-            let Some(promise) = self.promises.pop_back() else {
+        while self.first + self.changes.len() as u64 > undo.from {
+            let Some(outstanding) = self.changes.pop_back() else {
                 break;
             };
-            let number = self.first + self.promises.len() as u64;
-            if let Ok(mut entry) = self.newest.find_entry(promise.hash, |n| *n == number) {
-                match promise.before {
+            let number = self.first + self.changes.len() as u64;
+            if let Ok(mut entry) = self.newest.find_entry(outstanding.hash, |n| *n == number) {
+                match outstanding.before {
                     Some(before) if before >= self.first => *entry.get_mut() = before,
                     _ => drop(entry.remove()),
                 }
             }
-            self.forget(number, promise);
+            self.forget(number, outstanding);
         }
     }
 
     /// Drops the changes up to `zxid`. Call once the tree has applied them.
     pub fn applied(&mut self, zxid: i64) {
         while self
-            .promises
+            .changes
             .front()
-            .is_some_and(|promise| promise.zxid <= zxid)
+            .is_some_and(|outstanding| outstanding.zxid <= zxid)
         {
-            let Some(promise) = self.promises.pop_front() else {
+            let Some(outstanding) = self.changes.pop_front() else {
                 break;
             };
             let number = self.first;
             self.first += 1;
-            if let Ok(entry) = self.newest.find_entry(promise.hash, |n| *n == number) {
+            if let Ok(entry) = self.newest.find_entry(outstanding.hash, |n| *n == number) {
                 entry.remove();
             }
-            self.forget(number, promise);
+            self.forget(number, outstanding);
         }
-        if self.promises.is_empty() && self.promises.capacity() > SPARE_PROMISES_MAX {
-            self.promises = VecDeque::new();
+        if self.changes.is_empty() && self.changes.capacity() > SPARE_CAPACITY_MAX {
+            self.changes = VecDeque::new();
         }
     }
 
     /// Updates `growth` if the change creates or deletes an ephemeral. `sign` is -1 when the change leaves the queue.
-    fn count_ephemeral(&mut self, zxid: i64, path: &str, node: &Change, sign: isize) {
+    fn count_ephemeral(&mut self, zxid: i64, path: &str, node: &ChangeRecord, sign: isize) {
         let Kind::Ephemeral(owner) = node.kind else {
             return;
         };
@@ -341,12 +347,12 @@ impl Pending {
         )
     }
 
-    fn forget(&mut self, number: u64, promise: Promise) {
-        self.count_ephemeral(promise.zxid, &promise.path, &promise.node, -1);
-        if let Some(owner) = promise.node.lasting_owner() {
+    fn forget(&mut self, number: u64, outstanding: OutstandingChange) {
+        self.count_ephemeral(outstanding.zxid, &outstanding.path, &outstanding.node, -1);
+        if let Some(owner) = outstanding.node.ephemeral_session() {
             self.ephemerals.remove(&(owner, number));
         }
-        let mut path = promise.path;
+        let mut path = outstanding.path;
         if self.spare_paths.len() < SPARE_PATHS_MAX && path.capacity() <= SPARE_PATH_BYTES_MAX {
             path.clear();
             self.spare_paths.push(path);
@@ -356,31 +362,32 @@ impl Pending {
     /// The ephemerals that a session will have.
     pub fn ephemerals(&self, tree: &Tree, session: SessionId) -> Vec<String> {
         // Outstanding changes may have deleted the znode, and another session may have recreated it.
-        let is_still_its = |path: &str| {
-            let promise = self.last_word(self.hash(path), path);
-            promise.is_none_or(|promise| promise.node.lasting_owner() == Some(session.0))
+        let is_still_owned = |path: &str| {
+            let outstanding = self.latest_change(self.hash(path), path);
+            outstanding
+                .is_none_or(|outstanding| outstanding.node.ephemeral_session() == Some(session.0))
         };
         let mut paths: Vec<String> = tree
             .ephemerals_of(session)
             .map(|id| tree.path_of(id))
-            .filter(|path| is_still_its(path))
+            .filter(|path| is_still_owned(path))
             .collect();
-        let promised = (session.0, 0)..=(session.0, u64::MAX);
-        for (_, number) in self.ephemerals.range(promised) {
-            let Promise {
+        let session_range = (session.0, 0)..=(session.0, u64::MAX);
+        for (_, number) in self.ephemerals.range(session_range) {
+            let OutstandingChange {
                 path, node, hash, ..
-            } = self.promise(*number);
-            let is_last_word = self.newest.find(*hash, |last| last == number).is_some();
-            if is_last_word && tree.get(path).is_none_or(|n| tree.kind(n) != node.kind) {
+            } = self.outstanding(*number);
+            let is_latest = self.newest.find(*hash, |last| last == number).is_some();
+            if is_latest && tree.get(path).is_none_or(|n| tree.kind(n) != node.kind) {
                 paths.push(path.clone());
             }
         }
         paths
     }
 
-    /// Fast path for [`Pending::from_top`] that does not scan the queue. Also returns `None` if an outstanding change
+    /// Fast path for [`Pending::subtree_paths`] that does not scan the queue. Also returns `None` if an outstanding change
     /// touches the subtree. That includes creates, because each create also records a change to the parent.
-    pub fn unchanged_from_top(
+    pub fn unchanged_subtree_paths(
         &self,
         tree: &Tree,
         top: &str,
@@ -392,7 +399,7 @@ impl Pending {
         for id in tree.from(tree.find(top).filter(is_few)?) {
             let path = tree.path_of(id);
             bytes += path.len();
-            if bytes > bytes_max || self.last_word(self.hash(&path), &path).is_some() {
+            if bytes > bytes_max || self.latest_change(self.hash(&path), &path).is_some() {
                 return None;
             }
             paths.push(path);
@@ -403,7 +410,7 @@ impl Pending {
 
     /// The paths in a subtree with all outstanding changes applied, parents first. `None` if there are more than `max`
     /// znodes, or their paths exceed `bytes_max`. Adds the cost, in comparisons, to `work`.
-    pub fn from_top(
+    pub fn subtree_paths(
         &self,
         tree: &Tree,
         top: &str,
@@ -416,18 +423,18 @@ impl Pending {
             let rest = path.strip_prefix(top);
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
-        let is_last_word = |number: u64, promise: &Promise| {
-            let newest = self.newest.find(promise.hash, |last| *last == number);
+        let is_latest = |number: u64, outstanding: &OutstandingChange| {
+            let newest = self.newest.find(outstanding.hash, |last| *last == number);
             newest.is_some()
         };
         let (mut made, mut gone) = (Vec::new(), HashSet::new());
-        for (number, promise) in (self.first..).zip(&self.promises) {
-            let path = &*promise.path;
-            if !is_in(path) || !is_last_word(number, promise) {
+        for (number, outstanding) in (self.first..).zip(&self.changes) {
+            let path = &*outstanding.path;
+            if !is_in(path) || !is_latest(number, outstanding) {
                 continue;
             }
-            *work += FOUND_TIMES + path.len() / FOUND_BYTES;
-            match (promise.node.exists, tree.find(path)) {
+            *work += LOOKUP_COST + path.len() / LOOKUP_BYTES;
+            match (outstanding.node.exists, tree.find(path)) {
                 (true, None) => made.push(path),
                 (false, Some(id)) => drop(gone.insert(id)),
                 _ => {}
@@ -455,11 +462,11 @@ impl Pending {
     }
 
     pub fn len(&self) -> usize {
-        self.promises.len()
+        self.changes.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.promises.is_empty()
+        self.changes.is_empty()
     }
 }
 
@@ -469,10 +476,10 @@ mod tests {
 
     const PATH: &str = "/zookeeper";
 
-    fn promise(pending: &mut Pending, tree: &Tree, zxid: i64, version: i32) {
+    fn outstanding(pending: &mut Pending, tree: &Tree, zxid: i64, version: i32) {
         let node = pending.get(tree, PATH).expect("it is always there");
-        let node = Change { version, ..node };
-        pending.put(tree, zxid, PATH, node, Effect::Numbers);
+        let node = ChangeRecord { version, ..node };
+        pending.put(tree, zxid, PATH, node, Effect::StatFields);
     }
 
     fn version(pending: &Pending, tree: &Tree) -> i32 {
@@ -482,11 +489,11 @@ mod tests {
     #[test]
     fn rollback_restores_previous_outstanding_change() {
         let (tree, mut pending) = (Tree::new(true), Pending::default());
-        promise(&mut pending, &tree, 1, 11);
+        outstanding(&mut pending, &tree, 1, 11);
         let digest = pending.digest(&tree);
         pending.begin();
-        promise(&mut pending, &tree, 2, 12);
-        promise(&mut pending, &tree, 2, 13);
+        outstanding(&mut pending, &tree, 2, 12);
+        outstanding(&mut pending, &tree, 2, 13);
         assert_eq!(version(&pending, &tree), 13);
         pending.roll_back();
         assert_eq!((version(&pending, &tree), pending.len()), (11, 1));
@@ -499,12 +506,12 @@ mod tests {
     fn latest_change_is_visible_until_applied() {
         let (tree, mut pending) = (Tree::new(true), Pending::default());
         for zxid in 1..=3 {
-            promise(&mut pending, &tree, zxid, 10 + zxid as i32);
+            outstanding(&mut pending, &tree, zxid, 10 + zxid as i32);
         }
         pending.applied(2);
         assert_eq!((version(&pending, &tree), pending.len()), (13, 1));
         pending.begin();
-        promise(&mut pending, &tree, 4, 14);
+        outstanding(&mut pending, &tree, 4, 14);
         pending.roll_back();
         assert_eq!(version(&pending, &tree), 13);
         pending.applied(3);
@@ -516,7 +523,7 @@ mod tests {
     fn rollback_without_earlier_change_falls_back_to_tree() {
         let (tree, mut pending) = (Tree::new(true), Pending::default());
         pending.begin();
-        promise(&mut pending, &tree, 1, 11);
+        outstanding(&mut pending, &tree, 1, 11);
         pending.roll_back();
         assert!(pending.is_empty());
         assert_eq!(version(&pending, &tree), 0);

@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering;
 
 use super::reading::ReadContext;
 use super::{
-    ENTRY_BYTES, Read, TOO_MUCH, ephemerals, keeper, leading_bytes, multi, put, required, watches,
+    ENTRY_BYTES, LIMIT_EXCEEDED, Read, ephemerals, keeper, leading_bytes, multi, put, required,
+    watches,
 };
 use crate::auth::{self, AclEntry, Id, perm};
 use crate::proto::client::{
@@ -126,7 +127,7 @@ pub const LONG_READ_BYTES: usize = 1 << 20;
 
 /// Estimates the size of a read's response without computing the response. Reads that may be large or slow are
 /// estimated at [`LONG_READ_BYTES`]. Includes the cost of checking the znode's ACL against `ids`.
-pub fn answer_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -> usize {
+pub fn estimate_response_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -> usize {
     /// Upper bound on the size of a connection's identities.
     const IDENTITIES: usize = 16 << 10;
     const HEADER_AND_STAT: usize = 96;
@@ -172,7 +173,7 @@ pub fn new_list_bytes(tree: &Tree, op: Read, body: &[u8]) -> usize {
         return 0;
     }
     tree.guess(leading_bytes(body))
-        .filter(|id| tree.kept_listing_bytes(*id).is_none())
+        .filter(|id| tree.cached_listing_bytes(*id).is_none())
         .map_or(0, |id| tree.listing_bytes(id))
 }
 
@@ -222,10 +223,10 @@ fn exists(
 }
 
 /// Size limit for the response to a single read. No client accepts more.
-pub(super) const ANSWER_BYTES_MAX: usize = 1 << 30;
+pub(super) const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 /// The cost of visiting one child for a listing, in comparisons.
-pub(super) const LISTED_TIMES: usize = 8;
+pub(super) const LISTED_CHILD_COST: usize = 8;
 
 pub(super) fn children(
     ctx: &mut ReadContext<'_>,
@@ -243,20 +244,20 @@ pub(super) fn children(
         return keeper::stat(ctx, path).ok_or(ErrorCode::NO_NODE);
     };
     ctx.allow(node, perm::READ)?;
-    if ctx.tree.kept_listing_bytes(id).is_none() {
-        ctx.compared.count_many(0)?;
+    if ctx.tree.cached_listing_bytes(id).is_none() {
+        ctx.work_meter.charge(0)?;
     }
     let stat = ctx.tree.stat(node);
     if watch {
         ctx.watch(path, Modes::CHILD)?;
     }
-    if !ctx.tree.listing(id, out, ANSWER_BYTES_MAX) {
-        return Err(TOO_MUCH);
+    if !ctx.tree.listing(id, out, RESPONSE_BYTES_MAX) {
+        return Err(LIMIT_EXCEEDED);
     }
-    if ctx.tree.kept_listing_bytes(id).is_none() {
+    if ctx.tree.cached_listing_bytes(id).is_none() {
         // The list is too large to cache, and a multiRead may request it many times.
-        let times = node.child_count() as usize * LISTED_TIMES;
-        ctx.compared.count_many(times)?;
+        let times = node.child_count() as usize * LISTED_CHILD_COST;
+        ctx.work_meter.charge(times)?;
     }
     Ok(stat)
 }
@@ -306,7 +307,7 @@ fn get_acl(ctx: &ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<(), E
         return Ok(());
     }
     let (_, node) = ctx.find(path)?;
-    ctx.compared.count(ctx.tree.acl(node), ctx.ids)?;
+    ctx.work_meter.count(ctx.tree.acl(node), ctx.ids)?;
     let visible = ctx
         .rules
         .providers
@@ -349,11 +350,11 @@ impl MultiReadLimits {
     pub(super) fn allow_extended_bytes(&self, bytes: usize, tree_bytes: usize) -> bool {
         const TIMES: usize = 4;
         let more = tree_bytes.min(self.bytes_max.saturating_mul(TIMES - 1));
-        bytes <= ANSWER_BYTES_MAX && self.allow_bytes(bytes.saturating_sub(more))
+        bytes <= RESPONSE_BYTES_MAX && self.allow_bytes(bytes.saturating_sub(more))
     }
 
     fn allow_bytes(&self, bytes: usize) -> bool {
-        bytes <= ANSWER_BYTES_MAX && (self.bytes_max == 0 || bytes <= self.bytes_max)
+        bytes <= RESPONSE_BYTES_MAX && (self.bytes_max == 0 || bytes <= self.bytes_max)
     }
 }
 
@@ -372,7 +373,7 @@ fn known_bytes(ctx: &ReadContext<'_>, request: &multi::ReadRequest<'_>) -> usize
             multi::ReadRequest::Data(_) => node.data_len(),
             multi::ReadRequest::Children(_) => ctx
                 .tree
-                .kept_listing_bytes(id)
+                .cached_listing_bytes(id)
                 .map_or(0, |bytes| bytes - COUNT_BYTES),
         },
         _ => 0,

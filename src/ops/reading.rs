@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 
-use super::{Compared, Rules};
+use super::{Rules, WorkMeter};
 use crate::auth::{Id, perm};
 use crate::ids::{ConnId, SessionId};
 use crate::proto::ErrorCode;
@@ -28,7 +28,7 @@ pub struct ReadContext<'a> {
     pub conn: ConnId,
     pub session: SessionId,
     pub ids: &'a [Id],
-    pub compared: Compared,
+    pub work_meter: WorkMeter,
     /// The client knows ClickHouse Keeper's extensions.
     pub is_extended: &'a AtomicBool,
 }
@@ -46,7 +46,7 @@ impl<'t> ReadContext<'t> {
             return Ok(());
         }
         let (providers, acl) = (&self.rules.providers, self.tree.acl(node));
-        if self.compared.check(providers, acl, perm, self.ids)? {
+        if self.work_meter.check(providers, acl, perm, self.ids)? {
             Ok(())
         } else {
             Err(ErrorCode::NO_AUTH)

@@ -6,7 +6,7 @@
 use super::applying::{Applied, Apply};
 use super::judging::{DIGEST_BYTES, WriteContext};
 use super::pending::Effect;
-use super::{Observer, TOO_MUCH, put, set_data};
+use super::{ChangeListener, LIMIT_EXCEEDED, put, set_data};
 use crate::auth::perm;
 use crate::membership::Membership;
 use crate::membership::change::{self, ChangeError};
@@ -40,13 +40,13 @@ pub(super) fn check(
     put(out, &txn);
     // `propose` below cannot be undone, so this is checked first.
     if TxnHeader::LEN + out.len() - began + DIGEST_BYTES > ctx.rules.txn_bytes_max {
-        return Err(TOO_MUCH);
+        return Err(LIMIT_EXCEEDED);
     }
     node.version = VERSION;
     node.data_len = text.len();
     node.mzxid = ctx.zxid;
     node.mtime = ctx.time;
-    ctx.promise(path::CONFIG, node, Effect::Data(Some(text.as_bytes())));
+    ctx.record_change(path::CONFIG, node, Effect::Data(Some(text.as_bytes())));
     if let Some(members) = &mut ctx.members {
         members.propose(next);
     }
@@ -104,7 +104,7 @@ fn next_members(
 
 /// Applied like setData. The response contains the new configuration.
 pub(super) fn apply<'a>(
-    cx: &mut Apply<'_, impl Observer>,
+    cx: &mut Apply<'_, impl ChangeListener>,
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
     let mut record = *body;

@@ -3,7 +3,7 @@
 use super::applying::{Applied, Apply};
 use super::judging::{WriteContext, next_version, put_acl};
 use super::pending::Effect;
-use super::{Observer, put, valid_path};
+use super::{ChangeListener, put, valid_path};
 use crate::auth::perm;
 use crate::proto::client::SetAclRequest;
 use crate::proto::txn::SetAclTxn;
@@ -25,12 +25,12 @@ pub(super) fn check(
     put_acl(out, &acl);
     put(out, &node.aversion);
     node.acl = acl;
-    ctx.promise(path, node, Effect::Numbers);
+    ctx.record_change(path, node, Effect::StatFields);
     Ok(OpCode::SET_ACL)
 }
 
 pub(super) fn apply<'a>(
-    cx: &mut Apply<'_, impl Observer>,
+    cx: &mut Apply<'_, impl ChangeListener>,
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
     let txn: SetAclTxn<'_> = jute::read(body)?;

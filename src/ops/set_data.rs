@@ -3,7 +3,7 @@
 use super::applying::{Applied, Apply};
 use super::judging::{WriteContext, next_version};
 use super::pending::Effect;
-use super::{Observer, put, quota, valid_path};
+use super::{ChangeListener, put, quota, valid_path};
 use crate::auth::perm;
 use crate::proto::client::SetDataRequest;
 use crate::proto::txn::SetDataTxn;
@@ -26,12 +26,12 @@ pub(super) fn check(
     put(out, &request.path);
     put(out, &request.data);
     put(out, &node.version);
-    ctx.promise(path, node, Effect::Data(request.data.as_bytes()));
+    ctx.record_change(path, node, Effect::Data(request.data.as_bytes()));
     Ok(OpCode::SET_DATA)
 }
 
 pub(super) fn apply<'a>(
-    cx: &mut Apply<'_, impl Observer>,
+    cx: &mut Apply<'_, impl ChangeListener>,
     body: &mut &'a [u8],
 ) -> Result<Applied<'a>, jute::Error> {
     let txn: SetDataTxn<'_> = jute::read(body)?;

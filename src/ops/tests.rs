@@ -15,7 +15,7 @@ use crate::proto::client::{
 };
 use crate::proto::txn::{CreateSessionTxn, TxnDigest, TxnHeader};
 use crate::proto::{Acl, Id, OpCode};
-use crate::tree::{Below, NodeId, Tree, digest};
+use crate::tree::{Descendants, NodeId, Tree, digest};
 use jute::{Buffer, Text};
 use proptest::prelude::*;
 use std::collections::VecDeque;
@@ -66,7 +66,7 @@ impl Server {
             ids: &[],
             zxid: self.zxid,
             time: 1_700_000_000_000 + self.zxid,
-            compared: Default::default(),
+            work_meter: Default::default(),
         };
         let written = write(&mut ctx, 1, Write::of(op).unwrap(), body, &mut txn);
         assert_ne!(written, Written::Undecodable);
@@ -93,15 +93,15 @@ fn recount(tree: &Tree) -> u64 {
                 return 0;
             }
             let body = digest::NodeDigest::of_body(&path, node.data());
-            body.with(&node.numbers()).value()
+            body.with(&node.stat_fields()).value()
         })
         .fold(0, u64::wrapping_add)
 }
 
 /// Computes a node's descendant totals by traversal.
-fn walked(tree: &Tree, top: NodeId) -> Below {
+fn walked(tree: &Tree, top: NodeId) -> Descendants {
     let all = tree.all_below(top);
-    Below {
+    Descendants {
         nodes: all.len() as u32,
         bytes: all.iter().map(|id| tree.node(*id).data_len() as u64).sum(),
     }
@@ -389,7 +389,7 @@ mod reconfig {
                 ids: &self.ids,
                 zxid: server.zxid,
                 time: 5,
-                compared: Default::default(),
+                work_meter: Default::default(),
             };
             let body = jute::to_vec(request).unwrap();
             let mut txn = Vec::new();
@@ -543,7 +543,7 @@ mod reconfig {
             ids: &ids,
             zxid: server.zxid,
             time: 5,
-            compared: Default::default(),
+            work_meter: Default::default(),
         };
         assert_eq!(
             write(&mut ctx, 1, Write::SetAcl, &body, &mut txn),

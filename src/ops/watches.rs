@@ -85,7 +85,7 @@ pub(super) fn set(
         match ctx.tree.get(path) {
             None => catch_up(events, EventType::NODE_DELETED, path),
             Some(node) if node.mzxid > since => {
-                if may_hear(ctx, node)? {
+                if may_notify(ctx, node)? {
                     catch_up(events, EventType::NODE_DATA_CHANGED, path);
                 }
             }
@@ -97,7 +97,7 @@ pub(super) fn set(
         match ctx.tree.get(path) {
             None => ctx.watch(path, Modes::DATA)?,
             Some(node) => {
-                if may_hear(ctx, node)? {
+                if may_notify(ctx, node)? {
                     catch_up(events, EventType::NODE_CREATED, path);
                 }
             }
@@ -108,7 +108,7 @@ pub(super) fn set(
         match ctx.tree.get(path) {
             None => catch_up(events, EventType::NODE_DELETED, path),
             Some(node) if node.pzxid() > since => {
-                if may_hear(ctx, node)? {
+                if may_notify(ctx, node)? {
                     catch_up(events, EventType::NODE_CHILDREN_CHANGED, path);
                 }
             }
@@ -125,7 +125,7 @@ pub(super) fn set(
 }
 
 /// Exceeding the work limit gives the same error as too many watches, which closes the connection.
-fn may_hear(ctx: &ReadContext<'_>, node: &Node) -> Result<bool, ErrorCode> {
+fn may_notify(ctx: &ReadContext<'_>, node: &Node) -> Result<bool, ErrorCode> {
     ctx.may_read(node).map_err(|_| ErrorCode::QUOTA_EXCEEDED)
 }
 

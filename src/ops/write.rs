@@ -2,8 +2,8 @@
 
 use super::judging::{DIGEST_BYTES, Refusal, WriteContext};
 use super::{
-    TOO_MUCH, Write, close_session, create, create_session, delete, keeper, multi, put, reconfig,
-    set_acl, set_data,
+    LIMIT_EXCEEDED, Write, close_session, create, create_session, delete, keeper, multi, put,
+    reconfig, set_acl, set_data,
 };
 use crate::proto::client::{
     CreateRequest, CreateTtlRequest, DeleteRequest, ReconfigRequest, SetAclRequest, SetDataRequest,
@@ -46,7 +46,7 @@ pub fn write(
     let mut is_extended = false;
     let checked = check(ctx, op, body, out, &mut is_extended).and_then(|op| {
         match out.len() - start + DIGEST_BYTES {
-            bytes if bytes > ctx.rules.txn_bytes_max => Err(TOO_MUCH.into()),
+            bytes if bytes > ctx.rules.txn_bytes_max => Err(LIMIT_EXCEEDED.into()),
             _ => Ok(op),
         }
     });
@@ -148,7 +148,7 @@ fn check(
             let request = keeper::Request::read(op.code(), &mut { body })?;
             *is_extended = true;
             let request = request.ok_or(Refusal::Undecodable)?;
-            Ok(multi::check_alone(ctx, &request, out)?)
+            Ok(multi::check_as_multi(ctx, &request, out)?)
         }
         Write::Unknown => Err(Refusal::Code(ErrorCode::UNIMPLEMENTED)),
     }

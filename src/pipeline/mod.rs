@@ -30,7 +30,8 @@ use crate::tree::Tree;
 use checkpoint::recovery::remove_orphans;
 use checkpoint::{Checkpointer, Checkpoints, Pending};
 use journal::{
-    BroughtBy, GROUP_BYTES_MAX, Gathering, Journal, OUTSTANDING_BYTES_MAX, Quorum, Request, Wake,
+    GROUP_BYTES_MAX, GroupCommitSettings, GroupSource, Journal, OUTSTANDING_BYTES_MAX, Quorum,
+    Request, Wake,
 };
 use serving::admission::{LargeRequests, RequestThrottle, RequestThrottleSettings};
 use serving::client::Client;
@@ -41,9 +42,9 @@ use serving::hot_paths::HotPaths;
 use serving::sasl::SaslSettings;
 use serving::upstream::Forward;
 use serving::upstream::Upstream;
-use serving::visitors::Visitors;
+use serving::visitors::ClientLog;
 use stats::Stats;
-use unheard::Unheard;
+use unheard::PauseDetector;
 
 /// The settings that affect request processing.
 #[derive(Clone, Debug)]
@@ -61,7 +62,7 @@ pub struct Settings {
     pub enforced_schemes: Vec<String>,
     /// `None`: SASL is disabled.
     pub sasl: Option<SaslSettings>,
-    pub gathering: Gathering,
+    pub gathering: GroupCommitSettings,
     pub container_check_ms: u64,
     pub container_per_minute: u64,
     pub large_request_threshold: usize,
@@ -89,23 +90,23 @@ pub struct Pipeline {
     pub connections: Connections,
     pub journal: Journal,
     sessions: Sessions,
-    /// See [`Pipeline::spare_sessions`].
-    spares_sessions: AtomicBool,
+    /// See [`Pipeline::suspend_session_expiry`].
+    is_expiry_suspended: AtomicBool,
     rules: Rules,
     settings: Settings,
     large: LargeRequests,
-    line: serving::line::Line,
+    line: serving::line::WaitQueue,
     throttle: Option<Arc<RequestThrottle>>,
     connection_throttle: Option<Mutex<ConnectionThrottle>>,
     pub checkpoints: Checkpoints,
     pub stats: Arc<Stats>,
     pub hot_paths: HotPaths,
-    long_nodes: Mutex<serving::long_nodes::Look>,
+    long_nodes: Mutex<serving::long_nodes::LargeNodeScan>,
     epoch: Instant,
     pub upstream: Upstream,
-    unheard: Arc<Unheard>,
-    pub visitors: Visitors,
-    unrecorded: serving::audit::Unrecorded,
+    unheard: Arc<PauseDetector>,
+    pub visitors: ClientLog,
+    unrecorded: serving::audit::PendingAudits,
 }
 
 /// Journal operations that end in [`Final::finalize`](journal::Final).
@@ -122,14 +123,14 @@ impl Pipeline {
         self.journal.run(log, self)
     }
 
-    /// See [`Journal::see_to`].
-    pub fn see_to(&self, wake: Wake) {
-        self.journal.see_to(wake, self);
+    /// See [`Journal::schedule_flush`].
+    pub fn schedule_flush(&self, wake: Wake) {
+        self.journal.schedule_flush(wake, self);
     }
 
-    /// See [`Journal::see_to_soon`].
-    pub fn see_to_soon(&self, wake: Wake) {
-        self.journal.see_to_soon(wake, self);
+    /// See [`Journal::schedule_flush_nonblocking`].
+    pub fn schedule_flush_nonblocking(&self, wake: Wake) {
+        self.journal.schedule_flush_nonblocking(wake, self);
     }
 
     /// Returns a checkpointer that writes this tree to `state`.
@@ -164,7 +165,7 @@ impl Pipeline {
         let connection_throttle = settings.connection_throttle.clone();
         let upstream = Upstream::new(settings.session_id_byte, wall_ms());
         let epoch = Instant::now();
-        let (stats, unheard) = (Arc::<Stats>::default(), Arc::<Unheard>::default());
+        let (stats, unheard) = (Arc::<Stats>::default(), Arc::<PauseDetector>::default());
         let (checkpoints, pending) = checkpoint::channel(stats.clone());
         let journal = Journal::new(
             tree.last_zxid(),
@@ -183,7 +184,7 @@ impl Pipeline {
             tree: RwLock::new(tree),
             connections: Connections::new(settings.memory_share_bytes),
             sessions,
-            spares_sessions: AtomicBool::new(false),
+            is_expiry_suspended: AtomicBool::new(false),
             rules,
             settings,
             checkpoints,
@@ -269,12 +270,12 @@ impl Pipeline {
     /// Whether backpressure applies: connections that already have an outstanding request are not read.
     pub fn is_busy(&self) -> bool {
         self.outstanding() > self.settings.outstanding_max
-            || self.has_made_too_much()
-            || self.asks_too_much()
+            || self.has_txn_backlog()
+            || self.has_forward_backlog()
     }
 
     /// Whether too many bytes of transactions prepared here are waiting for the disk or the quorum.
-    fn has_made_too_much(&self) -> bool {
+    fn has_txn_backlog(&self) -> bool {
         self.journal.waiting_bytes() > GROUP_BYTES_MAX
             || self.journal.outstanding_bytes() > OUTSTANDING_BYTES_MAX
     }
@@ -285,7 +286,7 @@ impl Pipeline {
     }
 
     /// Whether too many bytes of forwarded requests are waiting for the leader.
-    fn asks_too_much(&self) -> bool {
+    fn has_forward_backlog(&self) -> bool {
         self.upstream.outstanding_bytes() > GROUP_BYTES_MAX
     }
 
@@ -309,9 +310,9 @@ impl Pipeline {
             held: None,
         };
         prep.submit(&tree, &self.rules, wall_ms(), request);
-        preparing.submitted(1, BroughtBy::Many);
+        preparing.submitted(1, GroupSource::Many);
         drop(tree);
-        self.see_to(Wake::Disk);
+        self.schedule_flush(Wake::Disk);
         true
     }
 }

@@ -12,7 +12,7 @@ use super::{Pipeline, wall_ms};
 use crate::ids::{Epoch, SessionId, Zxid};
 use crate::ops::pending::Pending;
 use crate::ops::{self, Rules, Unwatched, Write, WriteContext};
-use crate::storage::{Install, Log, Places, State, StorageError, group};
+use crate::storage::{Install, Log, State, StorageError, StoreDirs, group};
 use crate::tree::Tree;
 
 /// Target size of a group in a log that is being staged for installation.
@@ -25,15 +25,15 @@ impl Pipeline {
         self: &Arc<Self>,
         mut new: Tree,
         zxid: Zxid,
-        places: Places,
+        places: StoreDirs,
         state: Arc<State>,
     ) -> Result<(), String> {
-        if self.role() != Role::Alone {
+        if self.role() != Role::Standalone {
             return Err("only a server that serves alone can be given another tree".to_owned());
         }
         check_types(&new)?;
         remove_orphans(&mut new);
-        if !state.has_place_beside(new.data_bytes()) {
+        if !state.has_spare_space(new.data_bytes()) {
             return Err("the disk has no space for another tree beside the one in use".to_owned());
         }
         // Stage the new tree while still serving clients. Nothing changes until the switch.
@@ -55,7 +55,7 @@ impl Pipeline {
         }));
         let result = installed.recv().map_err(|_| "the server is stopping")?;
         // After an error, this resumes with the old tree.
-        self.resume_alone();
+        self.resume_standalone();
         result
     }
 
@@ -114,7 +114,7 @@ pub fn begin_epoch(
             time: wall_ms(),
             is_remote: true,
             members: None,
-            compared: Default::default(),
+            work_meter: Default::default(),
         };
         ops::write(&mut ctx, 0, op, &[], &mut txn);
         if let Err(e) = ops::apply(tree, &txn, &mut Unwatched) {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use crate::locks::Mutex;
 
 #[derive(Default)]
-pub struct Unheard {
+pub struct PauseDetector {
     /// Newest last.
     gaps: Mutex<VecDeque<Gap>>,
     /// Time of the last check; 0 before the first.
@@ -26,7 +26,7 @@ const GAPS_MAX: usize = 1024;
 /// Sessions are checked every second. A gap this long between checks means that the whole process was paused.
 const STOOD_STILL_MS: i64 = 2000;
 
-impl Unheard {
+impl PauseDetector {
     pub fn own_clients(&self, until_ms: i64, length_ms: i64) {
         self.add(Gap {
             until_ms,

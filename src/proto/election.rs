@@ -118,10 +118,10 @@ fn addresses(text: &str) -> Result<Vec<String>, GreetingError> {
             .filter(|bare| !bare.is_empty() && (host.starts_with('[') || !bare.contains(':')))
             .ok_or_else(wrong)?;
         port.parse::<u16>().map_err(|_| wrong())?;
-        let names_no_place = bare
+        let is_wildcard = bare
             .parse::<std::net::IpAddr>()
             .is_ok_and(|ip| ip.is_unspecified());
-        if !names_no_place {
+        if !is_wildcard {
             addresses.push(address.to_owned());
         }
     }

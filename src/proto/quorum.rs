@@ -137,12 +137,12 @@ impl QuorumPacket {
         src: &mut BytesMut,
         length_max: usize,
     ) -> Result<Option<QuorumPacket>, PacketError> {
-        QuorumPacket::decode_on(src, length_max, &mut Progress::default())
+        QuorumPacket::decode_resuming(src, length_max, &mut Progress::default())
     }
 
     /// Like [`QuorumPacket::decode`], but resumes where the previous call stopped. For callers that retry whenever
     /// `src` has grown.
-    pub fn decode_on(
+    pub fn decode_resuming(
         src: &mut BytesMut,
         length_max: usize,
         progress: &mut Progress,
@@ -664,7 +664,7 @@ mod tests {
             let mut progress = Progress::default();
             for piece in wire.chunks(piece) {
                 src.put_slice(piece);
-                while let Some(packet) = QuorumPacket::decode_on(&mut src, LENGTH_MAX, &mut progress).unwrap() {
+                while let Some(packet) = QuorumPacket::decode_resuming(&mut src, LENGTH_MAX, &mut progress).unwrap() {
                     decoded.push(packet);
                 }
             }
@@ -755,7 +755,7 @@ mod tests {
         src.truncate(src.len() - 1);
         let mut progress = Progress::default();
         let mut decode =
-            |src: &mut BytesMut| QuorumPacket::decode_on(src, LENGTH_MAX, &mut progress);
+            |src: &mut BytesMut| QuorumPacket::decode_resuming(src, LENGTH_MAX, &mut progress);
         assert_eq!(decode(&mut src), Ok(None));
         // Corrupts the length of the first scheme.
         src[HEAD_LEN + NULL_LEN] = 1;
@@ -773,7 +773,7 @@ mod tests {
             };
             let ids: Vec<_> = names.iter().map(id).collect();
             ForwardedRequest::put(&mut src, 1, 2, OpCode::CREATE, b"", &ids);
-            let packet = QuorumPacket::decode_on(&mut src, LENGTH_MAX, &mut progress);
+            let packet = QuorumPacket::decode_resuming(&mut src, LENGTH_MAX, &mut progress);
             let decoded = packet.unwrap().unwrap().authinfo.unwrap();
             assert_eq!(*decoded, ids);
             decoded

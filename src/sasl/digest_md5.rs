@@ -143,7 +143,7 @@ impl Server {
             authorization,
             uri,
         };
-        if !is_same(proof, &secret.proof("AUTHENTICATE")) {
+        if !constant_time_eq(proof, &secret.proof("AUTHENTICATE")) {
             return Err(Refusal::WrongPassword(user.to_owned()));
         }
         Ok(Verified {
@@ -156,7 +156,7 @@ impl Server {
 
 impl Verified {
     /// Fails if the authorization id names a different user.
-    pub fn as_itself(self) -> Result<Verified, Refusal> {
+    pub fn reject_impersonation(self) -> Result<Verified, Refusal> {
         match self.authorization {
             Some(other) if other != self.user => Err(Refusal::MayNotActAs {
                 user: self.user,
@@ -248,7 +248,7 @@ impl Reply {
     pub fn check(self, answer: &[u8]) -> Result<(), Refusal> {
         let answer = bounded(answer, CHALLENGE_BYTES_MAX)?;
         let answer = Directives::parse(&answer)?;
-        match is_same(answer.one("rspauth")?, &self.rspauth) {
+        match constant_time_eq(answer.one("rspauth")?, &self.rspauth) {
             true => Ok(()),
             false => Err(Refusal::Impostor(self.user)),
         }
@@ -303,7 +303,7 @@ fn hex(hash: Md5) -> String {
 }
 
 /// Constant-time comparison: the duration does not depend on where the strings differ.
-fn is_same(given: &str, expected: &str) -> bool {
+fn constant_time_eq(given: &str, expected: &str) -> bool {
     let differences = given.bytes().zip(expected.bytes()).map(|(a, b)| a ^ b);
     given.len() == expected.len() && differences.fold(0, |all, one| all | one) == 0
 }

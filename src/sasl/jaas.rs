@@ -27,7 +27,7 @@ use super::{Accounts, Login, Password};
 
 const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
 /// Kafka's guides use this module instead of ZooKeeper's. The two are equivalent: the mechanism is still DIGEST-MD5.
-const OF_KAFKA: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+const KAFKA_PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule";
 const ACCOUNT: &str = "user_";
 
@@ -59,7 +59,7 @@ struct Module {
 
 impl Module {
     fn is_for_passwords(&self) -> bool {
-        self.name == DIGEST || self.name == OF_KAFKA
+        self.name == DIGEST || self.name == KAFKA_PLAIN
     }
 }
 
@@ -77,7 +77,7 @@ pub enum SectionError {
     #[error(
         "Kerberos between members is not available in this release; use {DIGEST} in place of {KERBEROS}"
     )]
-    KerberosOfMembers,
+    QuorumKerberos,
     #[error("the login module {0} is not known; use {DIGEST} or {KERBEROS}")]
     UnknownModule(String),
     #[error(
@@ -155,7 +155,7 @@ pub struct KeytabLogin {
     pub principal: String,
     /// Whether the section also defines password accounts. These are ignored, as on the JVM, because clients do not
     /// announce their mechanism.
-    pub hides_accounts: bool,
+    pub has_ignored_accounts: bool,
 }
 
 impl Section {
@@ -186,7 +186,7 @@ impl Section {
         Ok(Offer::Gssapi(KeytabLogin {
             keytab: keytab.ok_or(SectionError::NoKeytab)?.to_owned(),
             principal: principal.ok_or(SectionError::NoPrincipal)?.to_owned(),
-            hides_accounts: self.modules.iter().any(Module::is_for_passwords),
+            has_ignored_accounts: self.modules.iter().any(Module::is_for_passwords),
         }))
     }
 
@@ -220,7 +220,7 @@ impl Section {
             .iter()
             .find(|module| !module.is_for_passwords())
         {
-            Some(other) if other.name == KERBEROS => Err(SectionError::KerberosOfMembers),
+            Some(other) if other.name == KERBEROS => Err(SectionError::QuorumKerberos),
             Some(other) => Err(SectionError::UnknownModule(other.name.clone())),
             None => {
                 self.check_values()?;
@@ -388,7 +388,7 @@ Other { a.B optional; };
         );
         assert!(matches!(
             jaas.section("Client").unwrap().accounts(),
-            Err(SectionError::KerberosOfMembers)
+            Err(SectionError::QuorumKerberos)
         ));
         assert_eq!(
             jaas.section("Other").unwrap().login(),
@@ -404,10 +404,10 @@ Other { a.B optional; };
             jaas.section("A").unwrap().offer()
         };
         let keytab = "useKeyTab=True keyTab=\"/k\" storeKey=true principal=\"zookeeper/h@R\";";
-        let expected = |hides_accounts| KeytabLogin {
+        let expected = |has_ignored_accounts| KeytabLogin {
             keytab: "/k".to_owned(),
             principal: "zookeeper/h@R".to_owned(),
-            hides_accounts,
+            has_ignored_accounts,
         };
         let digest = format!("{DIGEST} required user_a=b;");
         let kerberos = format!("{KERBEROS} required {keytab}");

@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use socket2::Socket;
 use tokio::task::AbortHandle;
 
-use crate::logging::Trouble;
+use crate::logging::RepeatFilter;
 use crate::membership::{ListenAddress, ServerLine};
-use crate::net::Words;
+use crate::net::FourLetterHandler;
 use crate::net::listener::{self, Counts, ListenSettings};
 use crate::net::loops::Loops;
 use crate::net::security::Security;
@@ -28,7 +28,7 @@ pub struct ClientPort {
     counts: Arc<Counts>,
     loops: Arc<Loops>,
     pipeline: Arc<Pipeline>,
-    words: Arc<dyn Words>,
+    words: Arc<dyn FourLetterHandler>,
     state: Mutex<State>,
 }
 
@@ -44,14 +44,14 @@ struct State {
 
 /// The addresses at which this server can be reached.
 #[derive(Default)]
-pub struct Doors {
+pub struct ClientPorts {
     pub plain: Option<Arc<ClientPort>>,
     /// `None` without certificates.
     pub secure: Option<Arc<ClientPort>>,
     pub dashboard: Option<String>,
 }
 
-impl Doors {
+impl ClientPorts {
     /// Applies the client ports of this server's `server.N` line. A line without client ports changes nothing, as in
     /// ZooKeeper 3.9.
     pub fn follow(&self, own: &ServerLine) {
@@ -72,7 +72,7 @@ impl Doors {
     }
 }
 
-impl fmt::Display for Doors {
+impl fmt::Display for ClientPorts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = |port: &Option<Arc<ClientPort>>| port.as_ref()?.state.lock().address.clone();
         match (address(&self.plain), address(&self.secure)) {
@@ -98,7 +98,7 @@ impl ClientPort {
         security: Security,
         loops: Arc<Loops>,
         pipeline: Arc<Pipeline>,
-        words: Arc<dyn Words>,
+        words: Arc<dyn FourLetterHandler>,
     ) -> io::Result<Arc<ClientPort>> {
         let port = Arc::new(ClientPort {
             settings,
@@ -111,7 +111,7 @@ impl ClientPort {
         });
         if address.is_some() {
             let listener = listener::bind(&port.settings)?;
-            say_where(&listener, port.settings.address, &port.security);
+            log_binding(&listener, port.settings.address, &port.security);
             let accept = port.clone().accept(listener, port.settings.address);
             let mut state = port.state.lock();
             state.address = address;
@@ -149,7 +149,7 @@ impl ClientPort {
         let port = self.clone();
         state.accepting = Some(self.loops.spawn(async move {
             let (listener, at) = port.bind(&address).await;
-            say_where(&listener, at, &port.security);
+            log_binding(&listener, at, &port.security);
             port.accept(listener, at).await;
         }));
     }
@@ -160,11 +160,11 @@ impl ClientPort {
     }
 
     async fn bind(&self, address: &ListenAddress) -> (Socket, SocketAddr) {
-        let mut trouble = Trouble::default();
+        let mut trouble = RepeatFilter::default();
         loop {
             match self.try_bind(address).await {
                 Ok(bound) => return bound,
-                Err(error) if trouble.is_news(&error.to_string(), Instant::now()) => {
+                Err(error) if trouble.should_log(&error.to_string(), Instant::now()) => {
                     tracing::error!("cannot listen for clients on {address}, trying on: {error}");
                 }
                 Err(_) => {}
@@ -202,7 +202,7 @@ impl ClientPort {
     }
 }
 
-fn say_where(listener: &Socket, asked: SocketAddr, security: &Security) {
+fn log_binding(listener: &Socket, asked: SocketAddr, security: &Security) {
     let local = listener.local_addr().ok();
     let address = local.and_then(|local| local.as_socket()).unwrap_or(asked);
     match security {

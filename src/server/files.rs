@@ -5,13 +5,13 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use crate::config::report::Doubt;
+use crate::config::report::FileProblem;
 use crate::config::{Config, Sasl, Tls, TlsStore};
 use crate::sasl::jaas::{Jaas, Section};
 use crate::tls::context::Context;
 use crate::tls::store;
 
-pub fn check(config: &Config) -> Vec<Doubt> {
+pub fn check(config: &Config) -> Vec<FileProblem> {
     let clients = config.client_tls.as_ref().filter(|tls| !tls.is_spare);
     let clients = clients.map(|clients| &clients.tls);
     let members = config.quorum_tls.as_ref().map(|members| &members.tls);
@@ -20,35 +20,35 @@ pub fn check(config: &Config) -> Vec<Doubt> {
     let sets = [clients, members, config.metrics.tls.as_ref()]
         .into_iter()
         .flatten();
-    let mut doubts: Vec<Doubt> = sets.flat_map(tls).collect();
+    let mut doubts: Vec<FileProblem> = sets.flat_map(tls).collect();
     doubts.extend(jaas(&config.sasl));
     doubts
 }
 
-fn tls(settings: &Tls) -> Vec<Doubt> {
-    let mut doubts: Vec<Doubt> = settings.stores().filter_map(cannot_be_opened).collect();
+fn tls(settings: &Tls) -> Vec<FileProblem> {
+    let mut doubts: Vec<FileProblem> = settings.stores().filter_map(cannot_be_opened).collect();
     if doubts.is_empty() {
         // Check that the key matches its certificate.
         let wrong = Context::new(settings.clone()).err();
-        doubts.extend(wrong.map(|e| Doubt::Error(e.to_string())));
+        doubts.extend(wrong.map(|e| FileProblem::Error(e.to_string())));
     } else if cannot_be_opened(&settings.key_store).is_none() {
         let wrong = store::read_keys(&settings.key_store).err();
-        doubts.extend(wrong.map(|e| Doubt::Error(e.to_string())));
+        doubts.extend(wrong.map(|e| FileProblem::Error(e.to_string())));
     }
     doubts
 }
 
-fn cannot_be_opened(store: &TlsStore) -> Option<Doubt> {
+fn cannot_be_opened(store: &TlsStore) -> Option<FileProblem> {
     let password = store.password_path.as_deref();
     missing(&format!("{}.location", store.key), &store.path)
         .or_else(|| missing(&format!("{}.passwordPath", store.key), password?))
 }
 
-fn jaas(config: &Sasl) -> Option<Doubt> {
+fn jaas(config: &Sasl) -> Option<FileProblem> {
     let file = config.jaas_file.as_deref()?;
     let key = "java.security.auth.login.config";
-    if let Some(doubt) = missing(key, file) {
-        return Some(doubt);
+    if let Some(problem) = missing(key, file) {
+        return Some(problem);
     }
     let check = || -> Result<(), Box<dyn std::error::Error>> {
         let jaas = Jaas::from_bytes(&std::fs::read(file)?)?;
@@ -60,17 +60,20 @@ fn jaas(config: &Sasl) -> Option<Doubt> {
         Ok(used.try_for_each(Section::check_values)?)
     };
     let why = check().err()?;
-    Some(Doubt::Error(format!("{key}: {}: {why}", file.display())))
+    Some(FileProblem::Error(format!(
+        "{key}: {}: {why}",
+        file.display()
+    )))
 }
 
-fn missing(key: &str, file: &Path) -> Option<Doubt> {
+fn missing(key: &str, file: &Path) -> Option<FileProblem> {
     let why = match File::open(file).err()?.kind() {
         io::ErrorKind::NotFound => "is not on this machine".to_owned(),
         io::ErrorKind::PermissionDenied => "may not be read by this user".to_owned(),
         other => format!("cannot be opened: {other}"),
     };
     let file = file.display();
-    Some(Doubt::Warning(format!(
+    Some(FileProblem::Warning(format!(
         "{key}: {file} {why}, so it was not checked"
     )))
 }

@@ -15,7 +15,7 @@ use crate::admin::metrics::{Value, Windows};
 use crate::admin::prometheus::{CONTENT_TYPE, Exposition, Kind};
 use crate::admin::{runtime_metrics, version};
 use crate::config::{Config, MetricsProvider};
-use crate::net::http::{Answering, Body, HttpPort, Request, Response, Site, Transport};
+use crate::net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};
 use crate::storage::{LogHandle, State};
 use crate::tls::context::Context;
 
@@ -33,7 +33,7 @@ struct Exporter {
     status: Arc<Status>,
     log: LogHandle,
     state: Arc<State>,
-    tells_of_process: bool,
+    exports_process_metrics: bool,
     has_totals: bool,
     windows: Mutex<Windows>,
 }
@@ -51,12 +51,12 @@ pub(super) fn open(
         return Ok(None);
     }
     let address = resolve(&settings.address)?;
-    let tells_of_process = settings.tells_of_process;
+    let exports_process_metrics = settings.exports_process_metrics;
     let exporter = Exporter {
         status,
         log,
         state,
-        tells_of_process,
+        exports_process_metrics,
         has_totals: settings.has_totals,
         windows: Mutex::new(Windows::new(Instant::now())),
     };
@@ -66,13 +66,15 @@ pub(super) fn open(
     };
     let (transport, spoken) = match context {
         None => (Transport::Plain, "HTTP"),
-        Some(context) if settings.takes_plaintext => (Transport::Either(context), "HTTP and HTTPS"),
+        Some(context) if settings.accepts_plaintext => {
+            (Transport::Either(context), "HTTP and HTTPS")
+        }
         Some(context) => (Transport::Tls(context), "HTTPS"),
     };
     let port = HttpPort::bind(address, transport, IDLE, Arc::new(site))
         .map_err(|error| ServerError::Metrics { address, error })?;
     tracing::info!(
-        "Starting /metrics {spoken} endpoint at host: {}, port: {}, exportJvmInfo: {tells_of_process}",
+        "Starting /metrics {spoken} endpoint at host: {}, port: {}, exportJvmInfo: {exports_process_metrics}",
         settings.address.host.as_deref().unwrap_or("0.0.0.0"),
         port.local_addr().map_or(address.port(), |at| at.port()),
     );
@@ -95,7 +97,7 @@ impl Exporter {
         self.status.metrics().expose(&mut windows, &mut out);
         drop(windows);
         self.own(state, &mut out);
-        if self.tells_of_process {
+        if self.exports_process_metrics {
             runtime_metrics::expose(&mut out);
         }
         out.text()
@@ -172,7 +174,7 @@ impl Scrapes {
 }
 
 impl Site for Scrapes {
-    fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> Answering<'a> {
+    fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
             let head = &request.head;
             if head.path != "/metrics" {

@@ -26,8 +26,8 @@ use crate::auth::{AuthSettings, Providers};
 use crate::config::{Config, ListenAddress, MetricsProvider};
 use crate::hooks;
 use crate::ids::ServerId;
-use crate::mistake::{Mistake, makes};
-use crate::net::Words;
+use crate::mistake::{InjectedBug, is_enabled};
+use crate::net::FourLetterHandler;
 use crate::net::descriptors;
 use crate::net::listener::{BACKLOG, ListenSettings};
 use crate::net::loops::Loops;
@@ -37,7 +37,7 @@ use crate::ops::keeper::Extensions;
 use crate::ops::read::MultiReadLimits;
 use crate::pipeline::checkpoint::Retained;
 use crate::pipeline::checkpoint::recovery::{Restoring, check_types};
-use crate::pipeline::journal::{Gathering, Role};
+use crate::pipeline::journal::{GroupCommitSettings, Role};
 use crate::pipeline::serving::admission::RequestThrottleSettings;
 use crate::pipeline::serving::audit::{self, Outcome};
 use crate::pipeline::serving::connection_throttle::ConnectionThrottleSettings;
@@ -48,12 +48,12 @@ use crate::storage::{self, LogHandle, Replay, Storage, StorageConfig, StorageErr
 use crate::tree::Tree;
 use admin::dashboard::members;
 use admin::{AdminServer, Backup};
-use client_port::{ClientPort, Doors};
+use client_port::{ClientPort, ClientPorts};
 use containers::Containers;
-use ensemble::{Member, Stores};
+use ensemble::{QuorumPeer, Stores};
 pub(crate) use resolve::resolve;
-use status::{Status, Told};
-use tls::Securities;
+use status::{Status, StatusParams};
+use tls::TlsContexts;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
@@ -126,7 +126,7 @@ const SWEEP: Duration = Duration::from_secs(1);
 
 /// How long a leader rejects writes on a nearly full disk before stepping down. A checkpoint may free space in the
 /// meantime.
-const WITHOUT_ROOM_MAX: Duration = Duration::from_secs(3);
+const DISK_FULL_GRACE: Duration = Duration::from_secs(3);
 
 /// Runs a server until a stop signal arrives, then exits the process. If startup fails, `explain` reports the error and
 /// returns the exit code.
@@ -159,7 +159,7 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
             .map(|mechanism| sasl_settings(config, mechanism)),
         ..settings(config)
     };
-    let securities = Securities::new(config)?;
+    let securities = TlsContexts::new(config)?;
     let listen = listen_settings(config, &securities)?;
 
     let storage_config = storage_config(config);
@@ -185,7 +185,7 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
     } = store;
     let state = Arc::new(state);
     let log_handle = log.handle();
-    pipeline.journal.look_at_space(&log);
+    pipeline.journal.poll_free_space(&log);
     let mut runtime = match config.is_distributed() {
         // Multi-threaded, because one worker may block on the disk.
         true => tokio::runtime::Builder::new_multi_thread(),
@@ -202,14 +202,14 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
         limits: snapshot_limits(config),
         extended_types: config.extended_types_enabled,
         has_digest: config.tree_digest_enabled,
-        at_work: AtomicBool::new(false),
+        is_busy: AtomicBool::new(false),
     };
     let member = match config.server_id.filter(|_| config.is_distributed()) {
         None => {
             ensemble::forget_initialize(&config.data_log_dir)?;
             None
         }
-        Some(id) => Some(runtime.block_on(Member::new(
+        Some(id) => Some(runtime.block_on(QuorumPeer::new(
             config,
             ServerId(id),
             pipeline.clone(),
@@ -218,7 +218,7 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
                 state: state.clone(),
                 places,
                 epochs,
-                was_outgrown: opened.was_outgrown,
+                ran_out_of_space: opened.ran_out_of_space,
             },
             securities.peers.clone(),
             sasl.members,
@@ -229,9 +229,14 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
         listen_for_stop()?
     };
     hooks::started(&pipeline);
-    let voice = member.as_ref().map(|(member, _)| member.clone());
-    let status = Arc::new(status(config, &pipeline, voice.clone(), log_handle.clone()));
-    if let Some(member) = &voice {
+    let quorum_peer = member.as_ref().map(|(member, _)| member.clone());
+    let status = Arc::new(status(
+        config,
+        &pipeline,
+        quorum_peer.clone(),
+        log_handle.clone(),
+    ));
+    if let Some(member) = &quorum_peer {
         let status = Arc::downgrade(&status);
         let about = move || {
             status
@@ -240,7 +245,7 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
         };
         member.answer_with(Arc::new(about));
     }
-    let words: Arc<dyn Words> = status.clone();
+    let words: Arc<dyn FourLetterHandler> = status.clone();
     {
         let _inside = runtime.enter();
         let context = securities.admin.clone();
@@ -276,19 +281,19 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
     };
     let clock = {
         let (pipeline, stop) = (pipeline.clone(), stop.clone());
-        let never_spoke = Duration::from_millis(u64::from(config.sessionless_timeout_ms));
+        let handshake_timeout = Duration::from_millis(u64::from(config.sessionless_timeout_ms));
         thread("clock", move || {
-            run_clock(&pipeline, voice.as_ref(), &stop, never_spoke)
+            run_clock(&pipeline, quorum_peer.as_ref(), &stop, handshake_timeout)
         })?
     };
 
-    let visitors = visitors::write_down(&config.data_dir, pipeline.clone(), stop.clone())?;
+    let visitors = visitors::spawn_writer(&config.data_dir, pipeline.clone(), stop.clone())?;
 
     let (loops, threads) = Loops::start(Loops::count(config.client_threads_min))?;
     let certificates = securities.watch(stop.clone())?;
-    let mut doors = Doors {
-        dashboard: status.dashboard.get().map(|url| for_people(url)),
-        ..Doors::default()
+    let mut listeners = ClientPorts {
+        dashboard: status.dashboard.get().map(|url| browsable_url(url)),
+        ..ClientPorts::default()
     };
     for Listen {
         address,
@@ -302,12 +307,12 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
         let opened = ClientPort::open(address, settings, security, loops, pipeline, words.clone());
         let opened = opened.map_err(|error| ServerError::Listen { address: at, error })?;
         match is_secure {
-            true => doors.secure = Some(opened),
-            false => doors.plain = Some(opened),
+            true => listeners.secure = Some(opened),
+            false => listeners.plain = Some(opened),
         }
     }
     if let Some(own) = config.own_line() {
-        doors.follow(own);
+        listeners.follow(own);
     }
     match config.audit_enabled {
         true => {
@@ -318,8 +323,8 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
     }
     let leaving = member.as_ref().map(|(member, _)| member.clone());
     match member {
-        Some((member, inbox)) => member.begin(inbox, doors),
-        None => tracing::info!("serving as a standalone server: {doors}"),
+        Some((member, inbox)) => member.begin(inbox, listeners),
+        None => tracing::info!("serving as a standalone server: {listeners}"),
     }
     runtime.block_on(told_to_stop);
     if config.audit_enabled {
@@ -351,7 +356,7 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
 }
 
 /// Replaces a wildcard address, which a browser cannot open, with the host name.
-fn for_people(url: &str) -> String {
+fn browsable_url(url: &str) -> String {
     let named = ["//0.0.0.0:", "//[::]:"]
         .into_iter()
         .find_map(|all| url.split_once(all));
@@ -389,7 +394,7 @@ fn open_store(config: &Config, storage: &StorageConfig) -> Result<(Storage, Tree
     let mut tree = restoring.finish();
     // Until the next checkpoint, the on-disk state is the leader's fuzzy snapshot as received.
     if store.epochs.is_fuzzy() || store.epochs.exact_from() > Some(tree.applied_zxid().0) {
-        tree.was_sent();
+        tree.mark_from_snapshot();
     }
     check_types(&tree).map_err(ServerError::Config)?;
     Ok((store, tree))
@@ -445,11 +450,11 @@ pub fn thread(
 
 fn run_clock(
     pipeline: &Pipeline,
-    member: Option<&Arc<Member>>,
+    member: Option<&Arc<QuorumPeer>>,
     stop: &AtomicBool,
-    never_spoke: Duration,
+    handshake_timeout: Duration,
 ) {
-    let mut clock = Clock::new(pipeline, never_spoke);
+    let mut clock = Housekeeper::new(pipeline, handshake_timeout);
     while !stop.load(Ordering::Relaxed) {
         std::thread::park_timeout(clock.until_due(pipeline));
         clock.act(pipeline, member);
@@ -458,24 +463,24 @@ fn run_clock(
 
 /// Periodic work: expires sessions, closes connections without a handshake, and deletes empty containers and expired
 /// TTL znodes.
-struct Clock {
+struct Housekeeper {
     containers: Containers,
-    never_spoke: Duration,
+    handshake_timeout: Duration,
     next_sweep: Instant,
     /// Whether the startup code has been dropped from memory.
     settled: bool,
-    had_room: Instant,
+    last_had_space: Instant,
 }
 
-impl Clock {
-    fn new(pipeline: &Pipeline, never_spoke: Duration) -> Clock {
+impl Housekeeper {
+    fn new(pipeline: &Pipeline, handshake_timeout: Duration) -> Housekeeper {
         let now = Instant::now();
-        Clock {
+        Housekeeper {
             containers: Containers::new(pipeline.settings(), now),
-            never_spoke,
+            handshake_timeout,
             next_sweep: now + SWEEP,
             settled: false,
-            had_room: now,
+            last_had_space: now,
         }
     }
 
@@ -488,7 +493,7 @@ impl Clock {
         due.max(Duration::from_millis(1))
     }
 
-    fn act(&mut self, pipeline: &Pipeline, member: Option<&Arc<Member>>) {
+    fn act(&mut self, pipeline: &Pipeline, member: Option<&Arc<QuorumPeer>>) {
         pipeline.expire_sessions();
         let now = Instant::now();
         if now >= self.next_sweep {
@@ -498,26 +503,26 @@ impl Clock {
         self.containers.act(pipeline, now);
     }
 
-    fn sweep(&mut self, pipeline: &Pipeline, member: Option<&Arc<Member>>, now: Instant) {
+    fn sweep(&mut self, pipeline: &Pipeline, member: Option<&Arc<QuorumPeer>>, now: Instant) {
         if !self.settled && !hooks::shares_process() {
             // Deferred until now, because each thread first runs its own startup code.
             self.settled = true;
             footprint::drop_start_code();
         }
-        pipeline.look_at_connections(self.never_spoke);
+        pipeline.check_connections(self.handshake_timeout);
         if let Some(member) = member {
             member.note_committed();
-            member.tell_who_is_alive();
-            member.look_at_restored_sessions();
+            member.send_heartbeat_if_due();
+            member.check_restored_sessions();
         }
-        pipeline.journal.look_at_idle_space();
+        pipeline.journal.poll_free_space_if_idle();
         pipeline.look_for_long_nodes();
         if !pipeline.journal.is_out_of_space() {
-            self.had_room = now;
+            self.last_had_space = now;
         }
-        let without_room = now - self.had_room;
+        let full_for = now - self.last_had_space;
         if let Some(member) = member
-            && without_room >= WITHOUT_ROOM_MAX
+            && full_for >= DISK_FULL_GRACE
             && pipeline.role() == Role::Leading
         {
             // Another leader may have space. If all members are full, they still serve reads.
@@ -549,7 +554,7 @@ pub(crate) fn rules(config: &Config) -> Result<Rules, ServerError> {
         extended_types: config.extended_types_enabled,
         enforce_quota: config.enforce_quota,
         close_session_lists_paths: config.close_session_txn_enabled,
-        txn_bytes_max: match makes(Mistake::TxnTooLong) {
+        txn_bytes_max: match is_enabled(InjectedBug::TxnTooLong) {
             true => usize::MAX,
             false => config.field_bytes_max(),
         },
@@ -558,7 +563,7 @@ pub(crate) fn rules(config: &Config) -> Result<Rules, ServerError> {
         quota_warnings: Default::default(),
         multi_read: MultiReadLimits {
             ops_max: config.multi_read.ops_max as usize,
-            bytes_max: config.multi_read.answer_bytes_max as usize,
+            bytes_max: config.multi_read.response_bytes_max as usize,
         },
         extensions: Extensions::new(
             config.clickhouse_extensions,
@@ -581,7 +586,7 @@ fn settings(config: &Config) -> Settings {
             Vec::new()
         },
         sasl: None,
-        gathering: Gathering {
+        gathering: GroupCommitSettings {
             flush_delay_ms: config.flush_delay_ms,
             write_queue_poll_ms: config.write_queue_poll_ms_max,
             batch_max: config.batch_txns_max as usize,
@@ -671,7 +676,7 @@ struct Listen {
     security: Security,
 }
 
-fn listen_settings(config: &Config, securities: &Securities) -> Result<Vec<Listen>, ServerError> {
+fn listen_settings(config: &Config, securities: &TlsContexts) -> Result<Vec<Listen>, ServerError> {
     let unified = config.client_tls.as_ref().is_some_and(|tls| tls.unified);
     let tls = securities.clients.clone();
     let plain = tls.clone().filter(|_| unified);
@@ -714,7 +719,7 @@ fn snapshot_limits(config: &Config) -> Limits {
 fn status(
     config: &Config,
     pipeline: &Arc<Pipeline>,
-    member: Option<Arc<Member>>,
+    member: Option<Arc<QuorumPeer>>,
     log: LogHandle,
 ) -> Status {
     let data_dir =
@@ -754,7 +759,7 @@ fn status(
         data_dir,
         data_log_dir,
         member,
-        Told {
+        StatusParams {
             limits: (
                 config.ensemble.init_limit_ticks,
                 config.ensemble.sync_limit_ticks,

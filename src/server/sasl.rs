@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::ServerError;
 use super::keytab::KeytabFile;
-use crate::config::{Kerberos, Sasl, SaslOfMembers};
+use crate::config::{Kerberos, QuorumSasl, Sasl};
 use crate::kerberos::accept::{Acceptor, Keys};
 use crate::kerberos::krb5_conf::Krb5Conf;
 use crate::kerberos::local_name::LocalNames;
@@ -143,7 +143,7 @@ fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechani
     } = config;
     let names = LocalNames::new(name_rules, &default_realm, *removes_host, *removes_realm)
         .map_err(|e| ServerError::Config(format!("security.auth_to_local: {e}")))?;
-    if login.hides_accounts {
+    if login.has_ignored_accounts {
         tracing::warn!(
             "{place}: clients authenticate by Kerberos alone, as with ZooKeeper; the accounts beside it have no effect"
         );
@@ -170,11 +170,7 @@ fn krb5_conf(config: &Kerberos) -> Result<Krb5Conf, ServerError> {
 }
 
 /// Both sections must exist, even if authentication is not required yet.
-fn peer_auth(
-    jaas: &Jaas,
-    path: &Path,
-    config: &SaslOfMembers,
-) -> Result<Arc<PeerAuth>, ServerError> {
+fn peer_auth(jaas: &Jaas, path: &Path, config: &QuorumSasl) -> Result<Arc<PeerAuth>, ServerError> {
     let find = |name: &str| jaas.section(name).ok_or_else(|| missing(name, path));
     let (learner, server) = (&config.learner_section, &config.server_section);
     let login = find(learner)?;
@@ -230,7 +226,7 @@ mod tests {
                 removes_host: false,
                 removes_realm: false,
             },
-            members: Some(SaslOfMembers {
+            members: Some(QuorumSasl {
                 learner_requires: true,
                 server_requires: false,
                 learner_section: "QuorumLearner".to_owned(),

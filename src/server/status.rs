@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use super::ensemble::Member;
+use super::ensemble::QuorumPeer;
 use crate::admin::commands::{
     AdminSource, LeaderView, LearnerView, SnapshotView, VoterView, ZabView,
 };
 use crate::admin::four_letter::{
-    self, Answer, ConfigView, ConnectionBucket, ConnectionSession, ConnectionView, ExpiryBucket,
-    Gauges, GlobalSessions, Lists, ServerState, ServerView, StatusSource, WATCH_LIST_BYTES_MAX,
-    WatchLine, WatchSummary, Whitelist, Word,
+    self, ConfigView, ConnectionBucket, ConnectionSession, ConnectionView, ExpiryBucket, Gauges,
+    GlobalSessions, ListingLimiter, Response, ServerState, ServerView, StatusSource,
+    WATCH_LIST_BYTES_MAX, WatchLine, WatchSummary, Whitelist, Word,
 };
 use crate::admin::java_text::average;
 use crate::admin::metrics::{Metrics, Sink};
@@ -21,14 +21,14 @@ use crate::admin::process;
 use crate::admin::stats::Sizes;
 use crate::config::ConfigSource;
 use crate::ids::ConnId;
-use crate::net::{Heard, Held, Words};
+use crate::net::{Detection, FourLetterHandler, Held};
 use crate::pipeline::Pipeline;
 use crate::pipeline::journal::Role;
 use crate::pipeline::serving::client::Client;
 use crate::proto::OpCode;
 use crate::storage::{LogHandle, disk_space};
 use crate::tree::Tree;
-use crate::turns::Turns;
+use crate::turns::FairSemaphore;
 
 /// The Java server's default trace mask.
 const TRACE_MASK: i64 = 306;
@@ -44,18 +44,18 @@ pub struct Status {
     pub pipeline: Arc<Pipeline>,
     pub config: ConfigView,
     pub whitelist: Whitelist,
-    lists: Lists,
+    lists: ListingLimiter,
     /// Only one command at a time scans all connections, and only one scans the data directories, whose disk may hang.
-    at_connections: Arc<Turns>,
-    pub(super) at_directories: Arc<Turns>,
+    at_connections: Arc<FairSemaphore>,
+    pub(super) at_directories: Arc<FairSemaphore>,
     /// For AdminServer commands that neither build lists nor scan the directories.
-    pub(super) at_commands: Turns,
+    pub(super) at_commands: FairSemaphore,
     pub metrics: Arc<Metrics>,
     /// The directories whose sizes `dirs` and `conf` show.
     pub data_dir: PathBuf,
     pub data_log_dir: PathBuf,
     /// `None` on a standalone server.
-    member: Option<Arc<Member>>,
+    member: Option<Arc<QuorumPeer>>,
     /// initLimit and syncLimit, for `conf`.
     limits: (u32, u32),
     /// The configuration file, with secrets redacted.
@@ -71,7 +71,7 @@ pub struct Status {
 }
 
 /// Further arguments of [`Status::new`].
-pub struct Told {
+pub struct StatusParams {
     /// initLimit and syncLimit.
     pub limits: (u32, u32),
     pub source: ConfigSource,
@@ -99,10 +99,10 @@ impl Status {
         whitelist: Whitelist,
         data_dir: PathBuf,
         data_log_dir: PathBuf,
-        member: Option<Arc<Member>>,
-        told: Told,
+        member: Option<Arc<QuorumPeer>>,
+        told: StatusParams,
     ) -> Status {
-        let Told {
+        let StatusParams {
             limits,
             source,
             log,
@@ -113,10 +113,10 @@ impl Status {
             pipeline,
             config,
             whitelist,
-            lists: Lists::default(),
-            at_connections: Arc::new(Turns::new(1, 0)),
-            at_directories: Arc::new(Turns::new(1, 0)),
-            at_commands: Turns::new(COMMANDS_MAX, 0),
+            lists: ListingLimiter::default(),
+            at_connections: Arc::new(FairSemaphore::new(1, 0)),
+            at_directories: Arc::new(FairSemaphore::new(1, 0)),
+            at_commands: FairSemaphore::new(COMMANDS_MAX, 0),
             metrics,
             data_dir,
             data_log_dir,
@@ -170,7 +170,7 @@ impl Status {
     }
 
     /// `None` on a standalone server.
-    pub fn member(&self) -> Option<&Arc<Member>> {
+    pub fn member(&self) -> Option<&Arc<QuorumPeer>> {
         self.member.as_ref()
     }
 
@@ -193,19 +193,19 @@ impl Status {
     }
 }
 
-impl Words for Status {
-    fn hear(&self, first: &[u8]) -> Heard {
+impl FourLetterHandler for Status {
+    fn detect(&self, first: &[u8]) -> Detection {
         let Some(bytes) = first.first_chunk::<4>() else {
-            return Heard::More(4);
+            return Detection::More(4);
         };
         let Some(word) = Word::from_bytes(*bytes) else {
-            return Heard::NoWord;
+            return Detection::NoWord;
         };
         let wanted = 4 + self.argument_len(word);
         if first.len() < wanted {
-            Heard::More(wanted)
+            Detection::More(wanted)
         } else {
-            Heard::Word
+            Detection::Word
         }
     }
 
@@ -214,7 +214,7 @@ impl Words for Status {
         word.is_some_and(|word| four_letter::is_list(word) && self.whitelist.allows(word))
     }
 
-    fn turns(&self, first: &[u8]) -> Option<Arc<Turns>> {
+    fn turns(&self, first: &[u8]) -> Option<Arc<FairSemaphore>> {
         let word = Word::from_bytes(*first.first_chunk()?);
         match word.filter(|word| self.whitelist.allows(*word))? {
             Word::Conf | Word::Dirs => Some(self.at_directories.clone()),
@@ -241,8 +241,8 @@ impl Words for Status {
             .lists
             .answer(asker.ip(), word, argument, whitelist, self)
         {
-            (Answer::Text(text), held) => (text, held.map(|held| Box::new(held) as _)),
-            (Answer::Close, _) => (String::new(), None),
+            (Response::Text(text), held) => (text, held.map(|held| Box::new(held) as _)),
+            (Response::Close, _) => (String::new(), None),
         }
     }
 }
@@ -363,8 +363,8 @@ impl StatusSource for Status {
 
     fn global_sessions(&self) -> GlobalSessions {
         match self.pipeline.role() {
-            Role::Alone | Role::Leading => GlobalSessions::Expiring(self.buckets(false)),
-            Role::Learning | Role::Idle | Role::ReadOnly => {
+            Role::Standalone | Role::Leading => GlobalSessions::Expiring(self.buckets(false)),
+            Role::Learner | Role::Looking | Role::ReadOnly => {
                 let tree = self.pipeline.tree();
                 let mut sessions: Vec<_> = tree.sessions().map(|(id, ms)| (id.0, ms)).collect();
                 sessions.sort_unstable();
@@ -490,7 +490,7 @@ impl StatusSource for Status {
 
 impl AdminSource for Status {
     fn initial_configuration(&self) -> String {
-        self.source.shown_text()
+        self.source.redacted_text()
     }
 
     fn system_properties(&self) -> Vec<(String, String)> {

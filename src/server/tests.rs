@@ -46,13 +46,13 @@ fn fuzzy_snapshot_stays_fuzzy_across_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let config = standalone(dir.path());
     let open = || open_store(&config, &storage_config(&config)).unwrap();
-    assert!(open().1.has_settled());
+    assert!(open().1.is_digest_confirmed());
     open().0.epochs.set_fuzzy(true).unwrap();
-    assert!(!open().1.has_settled());
+    assert!(!open().1.is_digest_confirmed());
     open().0.epochs.set_exact_from(7).unwrap();
-    assert!(!open().1.has_settled());
+    assert!(!open().1.is_digest_confirmed());
     open().0.epochs.set_exact_from(0).unwrap();
-    assert!(open().1.has_settled());
+    assert!(open().1.is_digest_confirmed());
 }
 
 /// Runs `child` in a child process, with a directory, and returns the exit code.

@@ -12,19 +12,19 @@ use tokio::net::TcpStream;
 
 use super::ServerError;
 use crate::config::{ClientTls, Config, QuorumTls};
-use crate::net::peer_stream::{PeerSecurity, PeerStream, Securer, Securing};
-use crate::net::places::Places;
+use crate::net::peer_stream::{HandshakeFuture, Handshaker, PeerSecurity, PeerStream};
+use crate::net::places::ConnectionSlots;
 use crate::net::security::{CHECKS_MAX, ClientSecurity};
 use crate::tls::context::{Context, Current};
-use crate::turns::Turns;
+use crate::turns::FairSemaphore;
 
 /// Interval for polling the store files. Symlinks to the files and their directories are resolved each time.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Concurrent checks of other servers' certificates. The same number of sources get one spare permit each.
 const PEER_CHECKS_MAX: usize = 32;
 
 /// The TLS settings of all ports.
-pub struct Securities {
+pub struct TlsContexts {
     pub clients: Option<Arc<ClientSecurity>>,
     pub peers: PeerSecurity,
     /// `None`: the AdminServer speaks plaintext, or has no usable certificate.
@@ -37,8 +37,8 @@ pub struct Securities {
     reloaded: Vec<(&'static str, Arc<Context>)>,
 }
 
-impl Securities {
-    pub fn new(config: &Config) -> Result<Securities, ServerError> {
+impl TlsContexts {
+    pub fn new(config: &Config) -> Result<TlsContexts, ServerError> {
         let mut reloaded = Vec::new();
         let mut context = |what, tls: &crate::config::Tls| {
             let context =
@@ -64,8 +64,8 @@ impl Securities {
                 }
                 context => Some(Arc::new(ClientSecurity {
                     context: context?,
-                    handshakes: handshakes_max.map(|max| Places::new(max as usize)),
-                    checks: Turns::new(CHECKS_MAX, CHECKS_MAX),
+                    handshakes: handshakes_max.map(|max| ConnectionSlots::new(max as usize)),
+                    checks: FairSemaphore::new(CHECKS_MAX, CHECKS_MAX),
                     early_drop: *early_drop,
                 })),
             },
@@ -90,7 +90,7 @@ impl Securities {
                 );
                 PeerSecurity::new(Arc::new(Peers {
                     context: context("other servers", tls)?,
-                    checks: Turns::new(PEER_CHECKS_MAX, PEER_CHECKS_MAX),
+                    checks: FairSemaphore::new(PEER_CHECKS_MAX, PEER_CHECKS_MAX),
                     dials: *dials,
                     unified: *unified,
                 }))
@@ -110,7 +110,7 @@ impl Securities {
         });
         let metrics = config.metrics.tls.as_ref();
         let metrics = metrics.map(|tls| context("metrics", tls)).transpose()?;
-        Ok(Securities {
+        Ok(TlsContexts {
             clients,
             peers,
             admin,
@@ -128,7 +128,7 @@ impl Securities {
         }
         let run = move || {
             while !stop.load(Ordering::Relaxed) {
-                std::thread::park_timeout(LOOK);
+                std::thread::park_timeout(POLL_INTERVAL);
                 for (what, context) in &contexts {
                     match context.reload() {
                         None => {}
@@ -150,13 +150,13 @@ impl Securities {
 /// TLS for connections between servers.
 struct Peers {
     context: Arc<Context>,
-    checks: Turns,
+    checks: FairSemaphore,
     dials: bool,
     unified: bool,
 }
 
-impl Securing for Peers {
-    fn dialled<'a>(&'a self, tcp: TcpStream, host: &'a str) -> Securer<'a> {
+impl Handshaker for Peers {
+    fn dialled<'a>(&'a self, tcp: TcpStream, host: &'a str) -> HandshakeFuture<'a> {
         Box::pin(async move {
             if !self.dials {
                 return Ok(PeerStream::plain(tcp));
@@ -171,12 +171,15 @@ impl Securing for Peers {
             let stream = PeerStream::connect(tcp, client, name).await?;
             self.check(&stream, remote.ip(), Some(host), current)
                 .await?;
-            tracing::info!("SSL handshake complete with {remote} - {}", stream.agreed());
+            tracing::info!(
+                "SSL handshake complete with {remote} - {}",
+                stream.negotiated()
+            );
             Ok(stream)
         })
     }
 
-    fn accepted(&self, tcp: TcpStream) -> Securer<'_> {
+    fn accepted(&self, tcp: TcpStream) -> HandshakeFuture<'_> {
         Box::pin(async move {
             let remote = tcp.peer_addr()?;
             if !self.speaks_tls(&tcp, remote).await? {
@@ -192,7 +195,7 @@ impl Securing for Peers {
             self.check(&stream, address, None, current).await?;
             tracing::info!(
                 "Accepted TLS connection from {remote} - {}",
-                stream.agreed()
+                stream.negotiated()
             );
             Ok(stream)
         })
@@ -259,9 +262,9 @@ mod tests {
 
     use super::*;
     use crate::config::{SourceFile, Sources, SystemProperties};
-    use crate::net::http::{Answering, Body, HttpPort, Request, Response, Site, Transport};
+    use crate::net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};
 
-    fn securities(settings: &str) -> Result<Securities, ServerError> {
+    fn securities(settings: &str) -> Result<TlsContexts, ServerError> {
         let text = format!("dataDir=/d\nclientPort=2181\n{settings}");
         let sources = Sources {
             zoo_cfg: SourceFile {
@@ -269,14 +272,14 @@ mod tests {
                 bytes: text.into_bytes(),
             },
             dynamic: None,
-            is_kept_apart: false,
+            is_dynamic_in_data_dir: false,
             earlier: Vec::new(),
             next: None,
             own: None,
             my_id: None,
         };
         let (config, _) = Config::from_sources(&sources, &SystemProperties::default()).unwrap();
-        Securities::new(&config)
+        TlsContexts::new(&config)
     }
 
     /// The Java server starts regardless. But a server without a key would lock out all clients, so it is better to
@@ -294,7 +297,7 @@ mod tests {
     struct ForUsers;
 
     impl Site for ForUsers {
-        fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> Answering<'a> {
+        fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
             let status = if request.certificates.is_empty() {
                 401
             } else {

@@ -20,7 +20,7 @@ const CADENCE: Duration = Duration::from_secs(1);
 
 /// The client of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Visitor {
+pub struct ClientLogEntry {
     pub address: String,
     /// For example `digest:bob, sasl:eve`. Empty if the client did not authenticate.
     pub users: String,
@@ -35,7 +35,7 @@ fn older(file: &Path) -> PathBuf {
 }
 
 /// Starts a thread that appends new clients to the file until `stop` is set.
-pub fn write_down(
+pub fn spawn_writer(
     data_dir: &Path,
     pipeline: Arc<Pipeline>,
     stop: Arc<AtomicBool>,
@@ -81,7 +81,7 @@ fn append(path: &Path, lines: &str) -> io::Result<()> {
 }
 
 /// The clients by session id. For a client that reconnected, the latest entry.
-pub fn read(data_dir: &Path) -> HashMap<i64, Visitor> {
+pub fn read(data_dir: &Path) -> HashMap<i64, ClientLogEntry> {
     let newer = file(data_dir);
     let mut visitors = HashMap::new();
     for path in [older(&newer), newer] {
@@ -94,11 +94,11 @@ pub fn read(data_dir: &Path) -> HashMap<i64, Visitor> {
 }
 
 /// Returns `None` for a line that a crash left too short to parse.
-fn visitor(line: &str) -> Option<(i64, Visitor)> {
+fn visitor(line: &str) -> Option<(i64, ClientLogEntry)> {
     let (session, rest) = line.strip_prefix("0x")?.split_once(' ')?;
     let session = u64::from_str_radix(session, 16).ok()? as i64;
     let (address, users) = rest.split_once(' ').unwrap_or((rest, ""));
-    let visitor = Visitor {
+    let visitor = ClientLogEntry {
         address: address.to_owned(),
         users: users.to_owned(),
     };
@@ -119,7 +119,7 @@ mod tests {
         append(&file, "0x1 10.0.0.7:1\n0xff00000000000001 10.0.0.8:1\n").unwrap();
         append(&file, "0x1 10.0.0.7:2 digest:bob, sasl:eve\n0x2 10").unwrap();
         let visitors = read(dir.path());
-        let bob = Visitor {
+        let bob = ClientLogEntry {
             address: "10.0.0.7:2".to_owned(),
             users: "digest:bob, sasl:eve".to_owned(),
         };

@@ -32,7 +32,7 @@ pub struct Session {
     /// Extra time granted beyond the timeout since the client was last heard from.
     given_ms: AtomicI64,
     /// The bucket in which the session is checked next. Changed only under the table lock.
-    look_at_ms: AtomicI64,
+    check_at_ms: AtomicI64,
     /// The session is being closed, and later requests are rejected.
     closing: AtomicBool,
     /// The id of the session's connection, plus one. 0 means none.
@@ -42,16 +42,16 @@ pub struct Session {
     /// On a learner: the session is queued for the next report to the leader.
     touched: AtomicBool,
     /// One of the session's connections to this server closed with writes outstanding.
-    left_writes: AtomicBool,
-    /// A [`Reach`].
-    reach: AtomicU8,
+    orphaned_writes: AtomicBool,
+    /// A [`Scope`].
+    scope: AtomicU8,
 }
 
-/// Which servers know a session. Changes at most once, and only from [`Reach::Local`]. The thread that makes the change
+/// Which servers know a session. Changes at most once, and only from [`Scope::Local`]. The thread that makes the change
 /// decides what happens to the session, so a session cannot end locally while it is being upgraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-enum Reach {
+enum Scope {
     /// The whole ensemble knows the session, or the upgrade is in progress.
     Global,
     /// This server only. No transaction mentions the session.
@@ -105,18 +105,18 @@ impl Session {
 
     /// Whether only this server knows the session.
     pub fn is_local(&self) -> bool {
-        self.reach.load(Ordering::Acquire) == Reach::Local as u8
+        self.scope.load(Ordering::Acquire) == Scope::Local as u8
     }
 
     /// Makes a local session global. Returns true for the one caller that has to announce it to the ensemble.
     pub fn upgrade(&self) -> bool {
-        self.leave_local(Reach::Global)
+        self.leave_local(Scope::Global)
     }
 
     /// Ends the session if it is local. Returns true for the caller that ended it. No other server needs to be
     /// notified.
     pub fn end_local(&self) -> bool {
-        let ended = self.leave_local(Reach::Ended);
+        let ended = self.leave_local(Scope::Ended);
         if ended {
             self.begin_closing();
         }
@@ -124,13 +124,13 @@ impl Session {
     }
 
     pub fn has_ended_locally(&self) -> bool {
-        self.reach.load(Ordering::Acquire) == Reach::Ended as u8
+        self.scope.load(Ordering::Acquire) == Scope::Ended as u8
     }
 
-    fn leave_local(&self, to: Reach) -> bool {
-        self.reach
+    fn leave_local(&self, to: Scope) -> bool {
+        self.scope
             .compare_exchange(
-                Reach::Local as u8,
+                Scope::Local as u8,
                 to as u8,
                 Ordering::AcqRel,
                 Ordering::Acquire,
@@ -148,13 +148,13 @@ impl Session {
     }
 
     /// Call when the session's connection closes with writes outstanding.
-    pub fn leave_writes(&self) {
-        self.left_writes.store(true, Ordering::Release);
+    pub fn mark_orphaned_writes(&self) {
+        self.orphaned_writes.store(true, Ordering::Release);
     }
 
-    /// Returns and clears the flag set by [`Session::leave_writes`].
-    pub fn take_left_writes(&self) -> bool {
-        self.left_writes.swap(false, Ordering::AcqRel)
+    /// Returns and clears the flag set by [`Session::mark_orphaned_writes`].
+    pub fn take_orphaned_writes(&self) -> bool {
+        self.orphaned_writes.swap(false, Ordering::AcqRel)
     }
 
     pub fn timeout_ms(&self) -> i32 {
@@ -214,8 +214,8 @@ struct Table {
 
 impl Table {
     /// Moves the session to a bucket. Any entry for it in another bucket becomes stale.
-    fn look_at(&mut self, at_ms: i64, session: Arc<Session>) {
-        session.look_at_ms.store(at_ms, Ordering::Relaxed);
+    fn schedule_check(&mut self, at_ms: i64, session: Arc<Session>) {
+        session.check_at_ms.store(at_ms, Ordering::Relaxed);
         self.buckets.entry(at_ms).or_default().push(session);
     }
 }
@@ -267,7 +267,7 @@ impl Sessions {
 
     /// Tracks a global session. An already tracked session is touched, and a local one becomes global.
     pub fn track(&self, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
-        let session = self.track_as(Reach::Global, id, timeout_ms, now_ms);
+        let session = self.track_as(Scope::Global, id, timeout_ms, now_ms);
         session.upgrade();
         session
     }
@@ -275,18 +275,18 @@ impl Sessions {
     /// The same for a session whose createSession is being applied. If the session has been resumed in the meantime, it
     /// keeps the renegotiated timeout.
     pub fn track_created(&self, id: SessionId, timeout_ms: i32, now_ms: i64) {
-        let (session, _) = self.find_or_add(Reach::Global, id, timeout_ms, now_ms);
+        let (session, _) = self.find_or_add(Scope::Global, id, timeout_ms, now_ms);
         self.touch(&session, now_ms);
         session.upgrade();
     }
 
     /// Tracks a session that only this server knows.
     pub fn track_local(&self, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
-        self.track_as(Reach::Local, id, timeout_ms, now_ms)
+        self.track_as(Scope::Local, id, timeout_ms, now_ms)
     }
 
-    fn track_as(&self, reach: Reach, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
-        let (session, is_new) = self.find_or_add(reach, id, timeout_ms, now_ms);
+    fn track_as(&self, scope: Scope, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
+        let (session, is_new) = self.find_or_add(scope, id, timeout_ms, now_ms);
         if !is_new {
             self.touch_with(&session, timeout_ms, now_ms);
         }
@@ -296,7 +296,7 @@ impl Sessions {
     /// Returns the session, and whether it was added.
     fn find_or_add(
         &self,
-        reach: Reach,
+        scope: Scope,
         id: SessionId,
         timeout_ms: i32,
         now_ms: i64,
@@ -311,16 +311,16 @@ impl Sessions {
             timeout_ms: AtomicI32::new(timeout_ms),
             expires_at_ms: AtomicI64::new(expires),
             given_ms: AtomicI64::new(0),
-            look_at_ms: AtomicI64::new(expires),
+            check_at_ms: AtomicI64::new(expires),
             closing: AtomicBool::new(false),
             conn: AtomicU32::new(0),
             owner: AtomicU64::new(0),
             touched: AtomicBool::new(false),
-            left_writes: AtomicBool::new(false),
-            reach: AtomicU8::new(reach as u8),
+            orphaned_writes: AtomicBool::new(false),
+            scope: AtomicU8::new(scope as u8),
         });
         table.by_id.insert(id, session.clone());
-        table.look_at(expires, session.clone());
+        table.schedule_check(expires, session.clone());
         (session, true)
     }
 
@@ -359,8 +359,8 @@ impl Sessions {
         session.given_ms.store(0, Ordering::Relaxed);
         if shorter {
             let mut table = self.table.lock();
-            if expires < session.look_at_ms.load(Ordering::Relaxed) {
-                table.look_at(expires, session.clone());
+            if expires < session.check_at_ms.load(Ordering::Relaxed) {
+                table.schedule_check(expires, session.clone());
             }
         }
     }
@@ -383,7 +383,7 @@ impl Sessions {
             }
             let (at_ms, sessions) = entry.remove_entry();
             for session in sessions {
-                if session.look_at_ms.load(Ordering::Relaxed) != at_ms
+                if session.check_at_ms.load(Ordering::Relaxed) != at_ms
                     || session.is_closing()
                     || table
                         .by_id
@@ -394,7 +394,7 @@ impl Sessions {
                 }
                 let expires = session.expires_at_ms();
                 if expires > now_ms {
-                    table.look_at(expires, session);
+                    table.schedule_check(expires, session);
                 } else {
                     out.push(session);
                 }
@@ -407,7 +407,7 @@ impl Sessions {
     pub fn keep(&self, session: Arc<Session>, now_ms: i64) {
         self.touch(&session, now_ms);
         let expires = session.expires_at_ms();
-        self.table.lock().look_at(expires, session);
+        self.table.lock().schedule_check(expires, session);
     }
 
     /// Extends a session that [`Sessions::expired`] returned, although its client has not been heard from.
@@ -419,7 +419,7 @@ impl Sessions {
             session.given_ms.fetch_add(until - before, order);
         }
         let expires = session.expires_at_ms();
-        self.table.lock().look_at(expires, session);
+        self.table.lock().schedule_check(expires, session);
     }
 
     pub fn len(&self) -> usize {

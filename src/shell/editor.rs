@@ -22,7 +22,7 @@ const HISTORY_LINES: usize = 1000;
 /// Maximum number of path completions offered.
 const CHILDREN_MAX: usize = 1000;
 /// Above this many completions, the user is asked before they are listed.
-const CHILDREN_UNASKED_MAX: usize = 100;
+const COMPLETION_PROMPT_LIMIT: usize = 100;
 /// Maximum characters of a name shown in the completion list. `rustyline` stores widths in 16 bits.
 const OFFERED_CHARS_MAX: usize = 1000;
 const GREEN: &str = "32";
@@ -37,7 +37,7 @@ pub(super) fn run(shell: &mut Shell) -> bool {
     let config = Config::builder()
         .auto_add_history(false)
         .completion_type(CompletionType::List)
-        .completion_prompt_limit(CHILDREN_UNASKED_MAX);
+        .completion_prompt_limit(COMPLETION_PROMPT_LIMIT);
     let Ok(config) = config.max_history_size(HISTORY_LINES).map(|c| c.build()) else {
         return false;
     };
@@ -45,7 +45,7 @@ pub(super) fn run(shell: &mut Shell) -> bool {
         return false;
     };
     let client = Arc::new(Mutex::new(None));
-    let edited: Arc<Mutex<Option<Edited>>> = Arc::default();
+    let edited: Arc<Mutex<Option<EditLine>>> = Arc::default();
     editor.set_helper(Some(Completions {
         client: client.clone(),
         edited: edited.clone(),
@@ -68,7 +68,7 @@ pub(super) fn run(shell: &mut Shell) -> bool {
     while !shell.is_done {
         client.lock().clone_from(&shell.client);
         let prompt = shell.prompt();
-        *edited.lock() = Some(Edited {
+        *edited.lock() = Some(EditLine {
             prompt: prompt.clone(),
             line: String::new(),
             position: 0,
@@ -104,19 +104,19 @@ pub(super) fn run(shell: &mut Shell) -> bool {
 }
 
 /// The line that is being edited, as last reported by the editor.
-struct Edited {
+struct EditLine {
     prompt: String,
     line: String,
     /// The position of the cursor, in bytes.
     position: usize,
 }
 
-impl Edited {
+impl EditLine {
     /// Returns the output that prints `text` above the line and then redraws the line. `rustyline` can do this itself,
     /// but then loses keys that arrive together.
     fn below(&self, text: &str, columns: usize) -> String {
         let cells = |text: &str| text.chars().count();
-        let Edited { prompt, line, .. } = self;
+        let EditLine { prompt, line, .. } = self;
         let cursor = cells(prompt) + cells(&line[..self.position]);
         let end = cells(prompt) + cells(line);
         let up = |rows: usize| match rows {
@@ -162,7 +162,7 @@ fn restrict(file: &std::path::Path) -> std::io::Result<()> {
 #[derive(Helper, Hinter, Validator)]
 struct Completions {
     client: Arc<Mutex<Option<Arc<Client>>>>,
-    edited: Arc<Mutex<Option<Edited>>>,
+    edited: Arc<Mutex<Option<EditLine>>>,
 }
 
 impl Highlighter for Completions {
@@ -250,7 +250,7 @@ impl Completions {
             replacement: path::child(parent, &name),
             display: offered(&name),
         };
-        some_of(children).into_iter().map(pair).collect()
+        cap_completions(children).into_iter().map(pair).collect()
     }
 }
 
@@ -260,7 +260,7 @@ fn offered(name: &str) -> String {
 
 /// Caps the completions but keeps the last one. The common prefix of the first and the last is then still that of the
 /// whole sorted list, and that prefix is what gets completed.
-fn some_of(mut sorted: Vec<String>) -> Vec<String> {
+fn cap_completions(mut sorted: Vec<String>) -> Vec<String> {
     if sorted.len() > CHILDREN_MAX {
         sorted.drain(CHILDREN_MAX - 1..sorted.len() - 1);
     }
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn the_line_is_drawn_again_where_it_was() {
-        let edited = |line: &str, position| Edited {
+        let edited = |line: &str, position| EditLine {
             prompt: "> ".to_owned(),
             line: line.to_owned(),
             position,
@@ -292,13 +292,13 @@ mod tests {
     #[test]
     fn capping_completions_keeps_common_prefix() {
         let all: Vec<String> = (0..5000).map(|n| format!("n{n:04}")).collect();
-        let some = some_of(all);
+        let some = cap_completions(all);
         assert_eq!(some.len(), CHILDREN_MAX);
         assert_eq!(
             (some[0].as_str(), some[CHILDREN_MAX - 1].as_str()),
             ("n0000", "n4999")
         );
-        assert_eq!(some_of(some.clone()), some);
+        assert_eq!(cap_completions(some.clone()), some);
     }
 
     #[test]

@@ -30,12 +30,12 @@ use crate::sasl::Login;
 const WRONG_OPTIONS: u8 = 2;
 const NOT_FOUND: u8 = 127;
 /// Poll interval while waiting for a connection.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for a connection before the first prompt, which shows the connection state.
 const FIRST_PROMPT: Duration = Duration::from_secs(1);
 
 /// The shell's built-in commands, with their argument syntax.
-const OWN: [(&str, &str); 7] = [
+const BUILTINS: [(&str, &str); 7] = [
     ("connect", "host:port"),
     ("exit", ""),
     ("help", "[command]"),
@@ -144,7 +144,7 @@ pub struct Shell {
     printer: Arc<Printer>,
     history: Vec<String>,
     /// Whether a user types the commands at a terminal.
-    is_typed: bool,
+    is_interactive: bool,
     exit_code: u8,
     is_done: bool,
 }
@@ -158,14 +158,14 @@ pub fn run(arguments: Arguments, properties: &Properties) -> ExitCode {
             return ExitCode::from(WRONG_OPTIONS);
         }
     };
-    let asked = match sasl::asked(properties) {
-        Ok(asked) => asked,
+    let settings = match sasl::settings(properties) {
+        Ok(settings) => settings,
         Err(why) => {
             complain(&why);
             return ExitCode::from(WRONG_OPTIONS);
         }
     };
-    if let Some(remark) = &asked.remark {
+    if let Some(remark) = &settings.remark {
         complain(remark);
     }
     let mut shell = Shell {
@@ -173,21 +173,21 @@ pub fn run(arguments: Arguments, properties: &Properties) -> ExitCode {
         host: String::new(),
         arguments,
         tls,
-        login: asked.login,
+        login: settings.login,
         client: None,
         history: Vec::new(),
-        is_typed: false,
+        is_interactive: false,
         exit_code: 0,
         is_done: false,
     };
     let command = std::mem::take(&mut shell.arguments.command);
-    shell.is_typed = command.is_empty() && editor::is_wanted();
+    shell.is_interactive = command.is_empty() && editor::is_wanted();
     if command.first().map(String::as_str) == Some("help") {
         shell.help(&command[1..]);
         return ExitCode::SUCCESS;
     }
     let printer = shell.printer.clone();
-    std::thread::spawn(move || printer.print_events_as_they_come());
+    std::thread::spawn(move || printer.run_event_loop());
     let server = shell.arguments.server.clone();
     shell.printer.remark(&format!("Connecting to {server}"));
     if let Err(failed) = shell.connect(&server) {
@@ -228,15 +228,15 @@ impl Shell {
         let listener = Arc::new(move |event| printer.event(&event));
         let client = Client::begin(options, listener).map_err(|e| Failed::new(e.to_string()))?;
         let client = self.client.insert(Arc::new(client));
-        if self.arguments.wait_for_connection && !is_decided(client, timeout) {
-            return Err(Failed::new(match client.trouble() {
+        if self.arguments.wait_for_connection && !wait_while_connecting(client, timeout) {
+            return Err(Failed::new(match client.last_failure() {
                 Some(why) => format!("KeeperErrorCode = ConnectionLoss ({why})"),
                 None => "KeeperErrorCode = ConnectionLoss".to_owned(),
             }));
         }
-        if self.is_typed
-            && !is_decided(client, FIRST_PROMPT)
-            && let Some(why) = client.trouble()
+        if self.is_interactive
+            && !wait_while_connecting(client, FIRST_PROMPT)
+            && let Some(why) = client.last_failure()
         {
             complain(&format!("not connected yet: {why}"));
         }
@@ -245,7 +245,7 @@ impl Shell {
 
     fn read_commands(&mut self) {
         self.printer.remark("Welcome to ZooKeeper!");
-        if self.is_typed && editor::run(self) {
+        if self.is_interactive && editor::run(self) {
             return;
         }
         self.printer.remark("JLine support is disabled");
@@ -283,12 +283,15 @@ impl Shell {
 
     fn report(&self, failed: &Failed) {
         if !self.printer.is_json {
-            let trouble = self.client.as_ref().and_then(|client| client.trouble());
+            let last_failure = self
+                .client
+                .as_ref()
+                .and_then(|client| client.last_failure());
             let lost = failed.failure.as_ref().is_some_and(|failure| {
                 [ErrorCode::CONNECTION_LOSS, ErrorCode::AUTH_FAILED].contains(&failure.code)
             });
             complain(&failed.text);
-            if let Some(why) = trouble.filter(|_| lost) {
+            if let Some(why) = last_failure.filter(|_| lost) {
                 complain(&why);
             }
             return;
@@ -341,10 +344,10 @@ impl Shell {
             }
             _ => {}
         }
-        let own = OWN.iter().any(|(own, _)| own == name);
+        let own = BUILTINS.iter().any(|(own, _)| own == name);
         let command = Command::find(name);
         if command.is_none() && !own {
-            if self.printer.has_reader() {
+            if self.printer.is_for_human() {
                 let commands = all_commands().into_iter().map(|(name, _)| name);
                 let meant = arguments::similar(name, commands.map(clap::Command::new));
                 let meant = meant.map_or(String::new(), |meant| format!(" Did you mean {meant}?"));
@@ -411,13 +414,13 @@ impl Shell {
 }
 
 /// Waits until the client has a session or has failed for good. Returns `false` on timeout.
-fn is_decided(client: &Client, limit: Duration) -> bool {
+fn wait_while_connecting(client: &Client, limit: Duration) -> bool {
     let limit = Instant::now() + limit;
     while client.state() == State::Connecting {
         if Instant::now() >= limit {
             return false;
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
     true
 }
@@ -429,14 +432,15 @@ pub fn commands() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 /// All commands, sorted as in Java.
 fn all_commands() -> Vec<(&'static str, &'static str)> {
-    let mut all: Vec<_> = OWN.into_iter().chain(commands()).collect();
+    let mut all: Vec<_> = BUILTINS.into_iter().chain(commands()).collect();
     all.sort_unstable();
     all
 }
 
 fn usage(printer: &Printer) {
-    printer.aside("ZooKeeper -server host:port -client-configuration properties-file cmd args");
+    printer
+        .stderr_line("ZooKeeper -server host:port -client-configuration properties-file cmd args");
     for (name, syntax) in all_commands() {
-        printer.aside(format!("\t{name} {syntax}"));
+        printer.stderr_line(format!("\t{name} {syntax}"));
     }
 }

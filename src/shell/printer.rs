@@ -89,7 +89,7 @@ impl Printer {
     }
 
     /// Prints a message that zkCli.sh prints on stderr. Does nothing if results are JSON.
-    pub fn aside(&self, text: impl AsRef<str>) {
+    pub fn stderr_line(&self, text: impl AsRef<str>) {
         self.print_events();
         if !self.is_json {
             let mut stderr = io::stderr();
@@ -99,7 +99,7 @@ impl Printer {
     }
 
     /// Whether a person reads the messages, rather than a script that expects zkCli.sh's.
-    pub fn has_reader(&self) -> bool {
+    pub fn is_for_human(&self) -> bool {
         !self.is_json && io::stderr().is_terminal()
     }
 
@@ -150,7 +150,7 @@ impl Printer {
     }
 
     /// Does not return.
-    pub fn print_events_as_they_come(&self) {
+    pub fn run_event_loop(&self) {
         loop {
             let mut events = self.events.lock();
             self.event_came

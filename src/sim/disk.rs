@@ -35,7 +35,7 @@ impl Log {
         self.txns.get(at)
     }
 
-    pub fn cut(&mut self, zxid: Zxid) {
+    pub fn truncate_after(&mut self, zxid: Zxid) {
         let keep = self.after(zxid);
         self.txns.truncate(keep);
     }
@@ -73,7 +73,7 @@ pub enum Write {
     AcceptedEpoch(Epoch),
     CurrentEpoch(Epoch),
     Append(Vec<Txn>),
-    Cut(Zxid),
+    Truncate(Zxid),
     /// A snapshot from the leader. Replaces the checkpoint and empties the log.
     Install(Arc<Image>),
     SeenConfig(Membership),
@@ -97,7 +97,7 @@ impl Stable {
             Write::AcceptedEpoch(epoch) => self.accepted = *epoch,
             Write::CurrentEpoch(epoch) => self.current = *epoch,
             Write::Append(txns) => self.log.txns.extend(txns.iter().cloned()),
-            Write::Cut(zxid) => self.log.cut(*zxid),
+            Write::Truncate(zxid) => self.log.truncate_after(*zxid),
             Write::Install(image) => {
                 self.checkpoint = Arc::clone(image);
                 self.log = Log {
@@ -284,7 +284,7 @@ mod tests {
         log.txns.extend([txn(1, 1), txn(1, 2)]);
         assert_eq!(log.purge_point(txn(1, 2).zxid, 1), txn(1, 1).zxid);
         assert_eq!(log.purge_point(txn(1, 2).zxid, 5), Zxid::ZERO);
-        log.cut(txn(1, 1).zxid);
+        log.truncate_after(txn(1, 1).zxid);
         assert_eq!(log.last(), txn(1, 1).zxid);
         log.purge(txn(1, 1).zxid);
         assert_eq!((log.last(), log.txns.len()), (txn(1, 1).zxid, 0));

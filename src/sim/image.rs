@@ -72,7 +72,7 @@ impl Image {
             }
         }
         tree.restored(self.zxid);
-        ops::retally_quotas(&mut tree);
+        ops::rebuild_quota_index(&mut tree);
         tree
     }
 }

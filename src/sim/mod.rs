@@ -31,7 +31,7 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::mistake::{self, Mistake};
+use crate::mistake::{self, InjectedBug};
 
 pub use checkers::Violation;
 pub use world::Outcome;
@@ -46,7 +46,7 @@ pub struct Options {
     /// Prints every step.
     pub trace: bool,
     /// The bug to inject into the core.
-    pub mistake: Option<Mistake>,
+    pub mistake: Option<InjectedBug>,
 }
 
 /// Runs one world to completion.
@@ -56,10 +56,10 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     if options.trace {
         println!("seed {seed}: {scenario:?}");
     }
-    mistake::make(options.mistake);
+    mistake::inject(options.mistake);
     let mut world = world::World::new(scenario, rng, options.trace);
     let done = catch_unwind(AssertUnwindSafe(|| world.run()));
-    mistake::make(None);
+    mistake::inject(None);
     done.unwrap_or_else(|panic| {
         let what = panic
             .downcast_ref::<String>()

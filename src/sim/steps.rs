@@ -36,13 +36,13 @@ pub fn lock_in_turn<G>(mut try_lock: impl FnMut() -> Option<G>) -> Option<G> {
 
 /// Runs the closures concurrently. Whenever one reaches a lock, the seed chooses which one continues.
 pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send>>) {
-    let mistake = mistake::made();
+    let mistake = mistake::injected();
     let start = |run: Box<dyn FnOnce() + Send>| {
         let ((go, goes), (stand, stands)) = (channel(), channel());
         let thread = std::thread::spawn(move || {
             let _ = goes.recv();
             let _ = OWN.with(|own| own.set(Handover(stand, goes)));
-            mistake::make(mistake);
+            mistake::inject(mistake);
             run();
         });
         (Handover(go, stands), thread)

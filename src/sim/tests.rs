@@ -6,8 +6,8 @@ use super::{Options, run};
 fn runs_are_deterministic() {
     for seed in [1, 77, 4711] {
         let (a, b) = (run(seed, Options::default()), run(seed, Options::default()));
-        let figures = |o: &super::Outcome| (o.events, o.committed, o.epochs, o.violation.clone());
-        assert_eq!(figures(&a), figures(&b));
+        let stats = |o: &super::Outcome| (o.events, o.committed, o.epochs, o.violation.clone());
+        assert_eq!(stats(&a), stats(&b));
         assert!(a.committed > 0, "seed {seed} did nothing");
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::network::NodeIx;
 use crate::ids::{SessionId, Zxid};
-use crate::ops::{self, Applied, Change, Observer};
+use crate::ops::{self, Applied, Change, ChangeListener};
 use crate::proto::{ErrorCode, EventType, OpCode};
 use crate::tree::{Kind, Tree};
 
@@ -128,7 +128,7 @@ impl Truth {
     }
 
     /// Records that an operator restored the tree as of zxid `to`. Clients see the restored tree from zxid `from` on.
-    pub fn go_back(&mut self, to: Zxid, from: Zxid) {
+    pub fn roll_back(&mut self, to: Zxid, from: Zxid) {
         self.tree = Tree::new(true);
         for txn in &self.committed[..self.position(to)] {
             ops::apply(&mut self.tree, &txn.bytes, &mut ops::Unwatched)
@@ -244,7 +244,7 @@ pub fn outcome(applied: &Applied<'_>) -> (ErrorCode, Option<String>) {
 #[derive(Default)]
 struct Changes(Vec<(String, EventType)>);
 
-impl Observer for Changes {
+impl ChangeListener for Changes {
     fn is_watching(&self) -> bool {
         true
     }

@@ -91,7 +91,7 @@ impl Leader {
                 ids: &[Id::new("super", "")],
                 zxid: zxid.0,
                 time,
-                compared: Default::default(),
+                work_meter: Default::default(),
             };
             ops::write(&mut context, 0, op, body, &mut bytes);
         }
@@ -103,7 +103,7 @@ impl Leader {
 }
 
 /// A random write to one of a few znodes. Some writes fail, and become error transactions.
-fn something(rng: &mut Rng) -> (ops::Write, Vec<u8>) {
+fn random_write(rng: &mut Rng) -> (ops::Write, Vec<u8>) {
     let path = format!("/{}", rng.below(20));
     let data = rng.next().to_be_bytes();
     match rng.below(10) {
@@ -136,7 +136,7 @@ impl World {
     }
 
     pub fn write_something(&mut self, node: NodeIx) {
-        let (op, body) = something(&mut self.rng);
+        let (op, body) = random_write(&mut self.rng);
         self.write(node, op, &body);
     }
 
@@ -178,7 +178,7 @@ impl World {
     }
 
     /// Handles a packet that the core forwards to the driver: a learner's sync request, or the response to one.
-    pub(super) fn upward(
+    pub(super) fn handle_forwarded(
         &mut self,
         node: NodeIx,
         link: crate::ids::LinkId,

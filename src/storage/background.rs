@@ -9,7 +9,7 @@ const THREADS: usize = 2;
 const NICE: i32 = 5;
 
 /// Sizes RocksDB's thread pools. Call before opening the first store.
-pub(super) fn make_room() {
+pub(super) fn init_thread_pools() {
     if !hooks::shares_process() {
         set_background_threads(THREADS);
     }
@@ -27,7 +27,7 @@ pub fn set_background_threads(count: usize) {
 /// Lowers the priority of the calling thread and of RocksDB's compaction and flush threads. Otherwise they take the CPU
 /// for several milliseconds from the thread whose fsync all clients wait for. Call from the checkpoint thread once the
 /// stores are open.
-pub fn step_back() {
+pub fn lower_background_priority() {
     if hooks::shares_process() {
         return;
     }

@@ -61,7 +61,7 @@ impl CheckpointBatch {
 
     /// Reserves and pre-faults memory for `nodes` more nodes. When the buffer grows, it is sized for a table of
     /// `table_bytes`. This keeps reallocation and page faults out of the tree lock, unless the nodes are large.
-    pub fn make_room(&mut self, nodes: usize, table_bytes: usize) {
+    pub fn preallocate(&mut self, nodes: usize, table_bytes: usize) {
         self.changes.reserve(nodes);
         let (len, wanted) = (self.bytes.len(), nodes * NODE_BYTES);
         if self.bytes.capacity() - len < wanted {
@@ -153,7 +153,7 @@ impl CheckpointBatch {
 
     /// Sorts by key and keeps only the last change per key.
     pub(super) fn sort(&mut self) {
-        sort_behind(0, &mut self.changes, &self.bytes);
+        sort_from_depth(0, &mut self.changes, &self.bytes);
         let key = |change: &Change| &self.bytes[change.start..change.key_end];
         self.changes.dedup_by(|b, a| key(a) == key(b));
     }
@@ -177,7 +177,7 @@ const DEPTH_MAX: usize = 1 << 10;
 ///
 /// Keys are paths with long common prefixes, scattered in memory. So the sort loads one word of each key at a time, and
 /// reads further only for keys that tie on that word.
-fn sort_behind(depth: usize, changes: &mut [Change], bytes: &[u8]) {
+fn sort_from_depth(depth: usize, changes: &mut [Change], bytes: &[u8]) {
     let rest = |change: &Change| &bytes[change.start + depth..change.key_end];
     if changes.len() < SORTED_BY_WORDS_MIN || depth >= DEPTH_MAX {
         let order =
@@ -193,7 +193,7 @@ fn sort_behind(depth: usize, changes: &mut [Change], bytes: &[u8]) {
     changes.sort_unstable_by_key(known);
     for alike in changes.chunk_by_mut(|a, b| known(a) == known(b)) {
         if known(&alike[0]).1 == WORD_BYTES {
-            sort_behind(depth + WORD_BYTES, alike, bytes);
+            sort_from_depth(depth + WORD_BYTES, alike, bytes);
         } else {
             alike.sort_unstable_by_key(|change| Reverse(change.start));
         }

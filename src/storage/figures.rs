@@ -4,7 +4,7 @@ use rocksdb::{DB, properties};
 
 /// Metrics of one RocksDB database. The field names include the units.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Figures {
+pub struct DbMetrics {
     pub files_bytes: u64,
     pub live_bytes: u64,
     pub memtables_bytes: u64,
@@ -13,10 +13,10 @@ pub struct Figures {
     pub running_flushes: u64,
 }
 
-impl Figures {
-    pub(super) fn of(db: &DB) -> Figures {
+impl DbMetrics {
+    pub(super) fn of(db: &DB) -> DbMetrics {
         let int = |name| db.property_int_value(name).ok().flatten().unwrap_or(0);
-        Figures {
+        DbMetrics {
             files_bytes: int(properties::TOTAL_SST_FILES_SIZE),
             live_bytes: int(properties::ESTIMATE_LIVE_DATA_SIZE),
             memtables_bytes: int(properties::CUR_SIZE_ALL_MEM_TABLES),

@@ -18,7 +18,7 @@ use super::batch::CheckpointBatch;
 use super::error::{ADVICE_DAMAGED, StorageError};
 use super::layout::Locks;
 use super::log::Log;
-use super::room::Room;
+use super::room::DiskBudget;
 use super::state::{Checkpoint, Pace, State};
 use super::{StorageConfig, mark, small};
 
@@ -29,7 +29,7 @@ const FIRST: [&str; 5] = ["db", "tables", "ack-mark", "ack-mark.tmp", "purge-mar
 
 /// The root directories of this server's stores, needed to install new stores.
 #[derive(Clone)]
-pub struct Places {
+pub struct StoreDirs {
     pub(super) log: PathBuf,
     pub(super) state: PathBuf,
     pub(super) config: StorageConfig,
@@ -104,14 +104,14 @@ fn remove_others(root: &Path, generation: u64) -> std::io::Result<()> {
 
 /// A new generation of stores under construction.
 pub struct Install {
-    places: Places,
+    places: StoreDirs,
     generation: u64,
     zxid: i64,
     /// Taken by [`Install::switch`].
     stores: Option<(Log, State)>,
 }
 
-impl Places {
+impl StoreDirs {
     /// Creates new stores for a tree at `zxid`. They take effect with [`Install::switch`].
     pub fn begin_install(&self, zxid: i64) -> Result<Install, StorageError> {
         let in_use = read(&self.state)?;
@@ -131,8 +131,8 @@ impl Places {
         // The new log is complete after this zxid and holds nothing earlier.
         mark::write_purged(&log_dir, zxid)?;
         mark::AckMark::create(&log_dir, zxid)?;
-        let (locks, room) = (Arc::clone(&self.locks), Room::of(&self.log));
-        room.forget_outgrown();
+        let (locks, room) = (Arc::clone(&self.locks), DiskBudget::of(&self.log));
+        room.clear_out_of_space();
         let log = Log::open(&log_dir, &self.config, locks, room)?;
         let state = self.open_state(generation, &log, Pace::Fast)?;
         Ok(Install {
@@ -145,7 +145,7 @@ impl Places {
 
     fn open_state(&self, generation: u64, log: &Log, pace: Pace) -> Result<State, StorageError> {
         let locks = Arc::clone(&self.locks);
-        let (dir, room) = (store(&self.state, generation), Room::of(&self.state));
+        let (dir, room) = (store(&self.state, generation), DiskBudget::of(&self.state));
         State::open(&dir, room, log.handle(), locks, pace)
     }
 }

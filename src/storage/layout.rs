@@ -16,7 +16,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::error::{ADVICE_PAIR, DirectoryKind, StorageError};
-use super::java::{self, TakenOver};
+use super::java::{self, ImportedFiles};
 use super::lock::DirectoryLock;
 use super::mark::AckMark;
 use super::{StorageConfig, small};
@@ -42,7 +42,7 @@ pub(super) struct Locks {
 /// Checks, creates and locks both directories.
 pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
     check_swapped(config)?;
-    if !config.beside_java {
+    if !config.allow_java_files {
         Importing::check_ended(&config.data_dir)?;
     }
     let log = directory(DirectoryKind::Log, &config.data_log_dir, config)?;
@@ -54,8 +54,8 @@ pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
         read_format(DirectoryKind::Log, &log)?,
     ) {
         (Some(state_id), Some(log_id)) if state_id == log_id => {
-            if !config.beside_java {
-                check_java_did_not_go_on(config)?;
+            if !config.allow_java_files {
+                check_no_newer_java_data(config)?;
             }
         }
         (Some(_), Some(_)) => {
@@ -124,7 +124,7 @@ impl Importing {
     }
 
     /// Whether there are no stores yet, or only the incomplete stores of an interrupted import.
-    pub fn has_free_place(data_dir: &Path) -> bool {
+    pub fn is_target_unused(data_dir: &Path) -> bool {
         Self::path(data_dir).exists() || !super::view::is_there(data_dir)
     }
 
@@ -172,8 +172,8 @@ impl Importing {
 }
 
 /// Fails if a Java server has written transactions since the import, because the stores lack them.
-pub fn check_java_did_not_go_on(config: &StorageConfig) -> Result<(), StorageError> {
-    let taken_over = TakenOver::read(&config.data_dir)
+pub fn check_no_newer_java_data(config: &StorageConfig) -> Result<(), StorageError> {
+    let taken_over = ImportedFiles::read(&config.data_dir)
         .map_err(|e| StorageError::io("reading `taken-over`", &config.data_dir, e))?;
     match taken_over.is_outdated([&config.data_dir, &config.data_log_dir]) {
         None => Ok(()),
@@ -217,7 +217,7 @@ fn directory(
     let own = base.join("ferrokeeper");
     let dir = own.join(name(kind));
     // An import that failed before writing anything leaves the directory without a store.
-    if !config.beside_java
+    if !config.allow_java_files
         && !dir.join("FORMAT").exists()
         && let Some(example) = java::files(base).into_iter().next()
     {

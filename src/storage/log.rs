@@ -20,13 +20,13 @@ use rocksdb::{DB, DBRawIterator, ErrorKind, ReadOptions, ReadTier, WriteBatch, W
 
 use super::StorageConfig;
 use super::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
-use super::figures::Figures;
+use super::figures::DbMetrics;
 use super::group::{self, Txns};
 use super::layout::Locks;
 use super::mark::{self, AckMark};
-use super::room::{self, Left, Room};
+use super::room::{self, DiskBudget, Headroom};
 use crate::ids::Zxid;
-use crate::logging::Trouble;
+use crate::logging::RepeatFilter;
 
 /// How long a stalled write waits for flushes. The timeout guards against a hung disk.
 const STALL_MAX: Duration = Duration::from_secs(60);
@@ -37,8 +37,8 @@ const MARK_AGE_MAX: Duration = Duration::from_secs(1);
 const MARK_STACK_BYTES: usize = 256 << 10;
 /// How much of the log the first append of an epoch rewrites: four WAL blocks. See `Store::end_of_epoch`.
 const REPEATED_BYTES_MAX: usize = 128 << 10;
-/// An idle log flushes its memtable once `file_bytes / TIDIED_PART` bytes have been appended.
-const TIDIED_PART: u64 = 16;
+/// An idle log flushes its memtable once `file_bytes / IDLE_FLUSH_DIVISOR` bytes have been appended.
+const IDLE_FLUSH_DIVISOR: u64 = 16;
 
 mod options;
 mod purge;
@@ -47,7 +47,7 @@ mod space;
 
 pub use purge::Purge;
 pub use reader::{LogReader, Runs};
-pub(super) use space::Merge;
+pub(super) use space::CompactionSpace;
 
 /// The log's single writer.
 pub struct Log {
@@ -55,9 +55,9 @@ pub struct Log {
     write: WriteOptions,
     force_sync: bool,
     /// Whether an append is durable on return. False with `forceSync=no`, or if this server sends no acknowledgements.
-    is_eager: bool,
+    sync_on_append: bool,
     slow: Duration,
-    slowness: Trouble,
+    slowness: RepeatFilter,
     warming: Option<JoinHandle<()>>,
     marking: Option<Marking>,
 }
@@ -85,22 +85,22 @@ struct Shared {
     in_state: AtomicI64,
     stopping: AtomicBool,
     appended_bytes: AtomicU64,
-    /// `appended_bytes` at the last flush by [`LogHandle::tidy`].
-    bytes_at_tidy: AtomicU64,
+    /// `appended_bytes` at the last flush by [`LogHandle::flush_idle`].
+    bytes_at_idle_flush: AtomicU64,
     /// How many of the appended bytes have been checkpointed. Negative if the state lacks transactions logged before
     /// the log was opened.
     bytes_in_state: AtomicI64,
     /// `appended_bytes` when the disk last had space for all kinds of writes, without using the reserve.
     bytes_before_reserve: AtomicU64,
-    merge: Mutex<Merge>,
+    merge: Mutex<CompactionSpace>,
     /// Whether the state is on the same disk as the log.
-    has_state_beside: AtomicBool,
+    shares_disk_with_state: AtomicBool,
     /// If the state is on another disk: that disk's headroom when last checked.
-    left_for_state: Mutex<Option<Left>>,
-    room: Room,
+    state_disk_headroom: Mutex<Option<Headroom>>,
+    room: DiskBudget,
     slow_syncs: AtomicU64,
-    /// Mirrors `Log::is_eager`.
-    is_eager: AtomicBool,
+    /// Mirrors `Log::sync_on_append`.
+    sync_on_append: AtomicBool,
     file_bytes: u64,
     #[cfg(test)]
     fail_next: AtomicBool,
@@ -122,7 +122,7 @@ impl Log {
         dir: &Path,
         config: &StorageConfig,
         locks: Arc<Locks>,
-        room: Room,
+        room: DiskBudget,
     ) -> Result<Self, StorageError> {
         let (mark, acknowledged) = AckMark::open(dir, mark::Use::Write)?;
         let purged = mark::read_purged(dir)?;
@@ -145,9 +145,9 @@ impl Log {
             shared,
             write,
             force_sync: config.force_sync,
-            is_eager: config.force_sync,
+            sync_on_append: config.force_sync,
             slow: Duration::from_millis(config.fsync_warning_threshold_ms),
-            slowness: Trouble::default(),
+            slowness: RepeatFilter::default(),
             warming: None,
             marking: None,
         })
@@ -155,7 +155,7 @@ impl Log {
 
     /// Starts the thread that syncs the ack mark, so that appends never wait for that sync. Kernel writeback alone
     /// takes half a minute, and corruption from a power failure in that window would look like the end of the log.
-    pub(super) fn keep_mark(&mut self) {
+    pub(super) fn start_mark_sync(&mut self) {
         let shared = Arc::clone(&self.shared);
         let (stop, stopped) = mpsc::channel::<()>();
         let work = move || {
@@ -224,17 +224,17 @@ impl Log {
         let store = shared.store();
         shared.put(&store, last_zxid, group, &self.write)?;
         let took = begin.elapsed();
-        if self.is_eager {
+        if self.sync_on_append {
             shared.guard(store.mark.advance(last_zxid))?;
         }
         shared.last.store(last_zxid, Ordering::Release);
         let len = group.len() as u64;
         if shared.appended_bytes.fetch_add(len, Ordering::Relaxed) == 0 {
-            shared.room.forget_outgrown();
+            shared.room.clear_out_of_space();
         }
         if took > self.slow {
             self.shared.slow_syncs.fetch_add(1, Ordering::Relaxed);
-            if self.slowness.is_news("", Instant::now()) {
+            if self.slowness.should_log("", Instant::now()) {
                 self.warn_slow(took);
             }
         }
@@ -243,19 +243,21 @@ impl Log {
 
     /// Sets whether [`Log::append`] syncs. An observer sends no acknowledgements, so it need not sync. Turning syncing
     /// on also makes all earlier appends durable before returning.
-    pub fn set_eager(&mut self, is_eager: bool) -> Result<(), StorageError> {
-        let is_eager = is_eager && self.force_sync;
-        if is_eager == self.is_eager {
+    pub fn set_sync_on_append(&mut self, sync_on_append: bool) -> Result<(), StorageError> {
+        let sync_on_append = sync_on_append && self.force_sync;
+        if sync_on_append == self.sync_on_append {
             return Ok(());
         }
         let shared = &*self.shared;
-        if is_eager {
+        if sync_on_append {
             self.handle().sync()?;
             shared.guard(shared.store().mark.advance(self.last_zxid()))?;
         }
-        shared.is_eager.store(is_eager, Ordering::Release);
-        self.write.set_sync(is_eager);
-        self.is_eager = is_eager;
+        shared
+            .sync_on_append
+            .store(sync_on_append, Ordering::Release);
+        self.write.set_sync(sync_on_append);
+        self.sync_on_append = sync_on_append;
         Ok(())
     }
 
@@ -302,7 +304,7 @@ impl Log {
             }
         }
         drop(reader);
-        if !self.is_eager {
+        if !self.sync_on_append {
             // Otherwise the mark could reach the disk before the transactions it covers.
             self.handle().sync()?;
         }
@@ -373,7 +375,7 @@ impl LogHandle {
             mark,
             purged: AtomicI64::new(purged),
         };
-        let room = Room::of(dir);
+        let room = DiskBudget::of(dir);
         let shared = Shared::new(store, last, config, room, None);
         Ok(LogHandle { shared })
     }
@@ -393,8 +395,8 @@ impl LogHandle {
         self.shared.appended_bytes.load(Ordering::Relaxed)
     }
 
-    pub fn figures(&self) -> Figures {
-        Figures::of(&self.shared.store().db)
+    pub fn figures(&self) -> DbMetrics {
+        DbMetrics::of(&self.shared.store().db)
     }
 
     /// The number of syncs that took longer than `fsync.warningthresholdms`.
@@ -408,7 +410,7 @@ impl LogHandle {
 
     /// Flushes the memtable of an idle log, which frees memory and makes the whole log purgeable. Returns false if the
     /// memtable is too small to flush or the disk lacks space.
-    pub(super) fn tidy(&self) -> Result<bool, StorageError> {
+    pub(super) fn flush_idle(&self) -> Result<bool, StorageError> {
         let shared = &*self.shared;
         shared.check_poison()?;
         let size = rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE;
@@ -418,22 +420,26 @@ impl LogHandle {
         // The memtable's size counts a whole block even for a few bytes. Avoid tiny tables: they are never compacted
         // and would pile up.
         let appended = self.appended_bytes();
-        let new = appended - shared.bytes_at_tidy.load(Ordering::Relaxed);
-        if size.min(new) < shared.file_bytes / TIDIED_PART || !shared.room.has_place_for(size) {
+        let new = appended - shared.bytes_at_idle_flush.load(Ordering::Relaxed);
+        if size.min(new) < shared.file_bytes / IDLE_FLUSH_DIVISOR
+            || !shared.room.has_space_for(size)
+        {
             return Ok(false);
         }
         let flushed = store.db.flush();
         shared.guard(flushed.map_err(|e| failed("flushing the log", &store.dir, &e)))?;
-        shared.bytes_at_tidy.store(appended, Ordering::Relaxed);
+        shared
+            .bytes_at_idle_flush
+            .store(appended, Ordering::Relaxed);
         Ok(true)
     }
 
     /// Whether appended groups are durable without [`LogHandle::sync`].
-    pub fn is_eager(&self) -> bool {
-        self.shared.is_eager.load(Ordering::Acquire)
+    pub fn sync_on_append(&self) -> bool {
+        self.shared.sync_on_append.load(Ordering::Acquire)
     }
 
-    /// Makes all appends durable. Needed only if [`LogHandle::is_eager`] is false.
+    /// Makes all appends durable. Needed only if [`LogHandle::sync_on_append`] is false.
     pub fn sync(&self) -> Result<(), StorageError> {
         let shared = &*self.shared;
         shared.check_poison()?;
@@ -485,7 +491,7 @@ impl Shared {
         store: Store,
         last: i64,
         config: &StorageConfig,
-        room: Room,
+        room: DiskBudget,
         locks: Option<Arc<Locks>>,
     ) -> Arc<Shared> {
         Arc::new(Shared {
@@ -496,15 +502,15 @@ impl Shared {
             in_state: AtomicI64::new(0),
             stopping: AtomicBool::new(false),
             appended_bytes: AtomicU64::new(0),
-            bytes_at_tidy: AtomicU64::new(0),
+            bytes_at_idle_flush: AtomicU64::new(0),
             bytes_in_state: AtomicI64::new(0),
             bytes_before_reserve: AtomicU64::new(0),
-            merge: Mutex::new(Merge::Needs(0)),
-            has_state_beside: AtomicBool::new(false),
-            left_for_state: Mutex::new(None),
+            merge: Mutex::new(CompactionSpace::Needs(0)),
+            shares_disk_with_state: AtomicBool::new(false),
+            state_disk_headroom: Mutex::new(None),
             room,
             slow_syncs: AtomicU64::new(0),
-            is_eager: AtomicBool::new(config.force_sync),
+            sync_on_append: AtomicBool::new(config.force_sync),
             file_bytes: config.log_file_bytes as u64,
             #[cfg(test)]
             fail_next: AtomicBool::new(false),

@@ -55,7 +55,7 @@ impl AckMark {
         Ok((Self { path, file }, zxid))
     }
 
-    /// Does not sync: see `Log::keep_mark`. A write within one sector is never torn.
+    /// Does not sync: see `Log::start_mark_sync`. A write within one sector is never torn.
     pub(super) fn advance(&self, zxid: i64) -> Result<(), StorageError> {
         self.file
             .write_all_at(&encode(zxid), 0)

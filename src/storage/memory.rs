@@ -10,7 +10,7 @@ use mimalloc as _;
 use crate::hooks;
 
 /// Tunes glibc's malloc. Call before opening the first store. Idempotent.
-pub(super) fn tame_malloc() {
+pub(super) fn tune_malloc() {
     if hooks::shares_process() {
         return;
     }
@@ -26,7 +26,7 @@ pub(super) fn tame_malloc() {
 }
 
 /// Returns free pages to the OS. Call after a large job, such as startup or a checkpoint on an idle server.
-pub fn give_back() {
+pub fn release_memory() {
     unsafe extern "C" {
         fn mi_collect(force: bool);
     }

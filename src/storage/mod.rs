@@ -5,7 +5,7 @@
 //! **marker**, and is updated by background checkpoints. A restart loads the state, then replays the log after the
 //! marker. Invariants:
 //!
-//! - A successful `Log::append` survives a power failure (with `force_sync`, and while `Log::set_eager` is on).
+//! - A successful `Log::append` survives a power failure (with `force_sync`, and while `Log::set_sync_on_append` is on).
 //! - The state is never ahead of the log, and the log has no gap after the marker.
 //! - Lost or corrupt data is reported as an error, never as a shorter log or a partial tree.
 //! - A snapshot install replaces both stores atomically: see `install`.
@@ -60,22 +60,22 @@ mod state;
 pub(crate) mod tests;
 pub mod view;
 
-pub use background::{set_background_threads, step_back};
+pub use background::{lower_background_priority, set_background_threads};
 pub use batch::CheckpointBatch;
 pub use epochs::Epochs;
 pub use error::{DirectoryKind, StorageError};
-pub use figures::Figures;
-pub use install::{Install, Places};
-pub use layout::{Importing, check_java_did_not_go_on};
+pub use figures::DbMetrics;
+pub use install::{Install, StoreDirs};
+pub use layout::{Importing, check_no_newer_java_data};
 pub use log::{Log, LogHandle, LogReader, Purge, Runs};
-pub use memory::give_back;
+pub use memory::release_memory;
 pub use record::NodeRecord;
-use room::Room;
-pub use room::{Left, disk_space};
+use room::DiskBudget;
+pub use room::{Headroom, disk_space};
 use state::Pace;
 
 use crate::hooks;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 pub use state::{Checkpoint, State};
 
 /// Data directories and storage settings.
@@ -96,7 +96,7 @@ pub struct StorageConfig {
     pub warm_log: bool,
     pub replay: Replay,
     /// Allow a Java server's files in the directories, as import and export require.
-    pub beside_java: bool,
+    pub allow_java_files: bool,
 }
 
 /// How much of the log after the state's marker is replayed on open.
@@ -122,7 +122,7 @@ impl StorageConfig {
             log_file_bytes: hooks::scaled(16 << 20),
             warm_log: true,
             replay: Replay::All,
-            beside_java: false,
+            allow_java_files: false,
         }
     }
 }
@@ -143,7 +143,7 @@ pub struct Storage {
     pub log: Log,
     pub state: State,
     pub epochs: Epochs,
-    pub places: Places,
+    pub places: StoreDirs,
     pub opened: Opened,
 }
 
@@ -155,8 +155,8 @@ pub struct Opened {
     pub replayed: u64,
     pub took: Duration,
     /// The server previously stopped because the leader sent more than the disk could hold. See
-    /// [`LogHandle::check_room`].
-    pub was_outgrown: bool,
+    /// [`LogHandle::check_space`].
+    pub ran_out_of_space: bool,
 }
 
 impl Storage {
@@ -168,10 +168,10 @@ impl Storage {
 /// Opens or creates the stores and passes their contents to `into`.
 pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, StorageError> {
     let begin = Instant::now();
-    memory::tame_malloc();
-    background::make_room();
+    memory::tune_malloc();
+    background::init_thread_pools();
     let layout = layout::prepare(config)?;
-    let room = Room::of(&layout.log);
+    let room = DiskBudget::of(&layout.log);
     let config = &StorageConfig {
         log_file_bytes: config.log_file_bytes.min(room.file_bytes()),
         ..config.clone()
@@ -182,12 +182,12 @@ pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, S
     let epochs = Epochs::open(&layout.state)?;
     let locks = Arc::new(layout.locks);
     let (log_dir, state_dir) = install::current(&layout.log, &layout.state)?;
-    let was_outgrown = room.was_outgrown();
+    let ran_out_of_space = room.ran_out_of_space();
     room.begin(room::bytes_of(&log_dir.join("db"), ".log"));
     let mut log = Log::open(&log_dir, config, Arc::clone(&locks), room)?;
     let state = State::open(
         &state_dir,
-        Room::of(&layout.state),
+        DiskBudget::of(&layout.state),
         log.handle(),
         Arc::clone(&locks),
         Pace::Background,
@@ -201,29 +201,29 @@ pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, S
         Replay::None => {
             check_whole(&log_dir, &log.handle(), marker)?;
             if log.last_zxid() > marker {
-                state.found_behind(log.handle().bytes_from(marker + 1));
+                state.set_replay_bytes(log.handle().bytes_from(marker + 1));
             }
             0
         }
     };
-    log.keep_mark();
-    state.keep_ballast();
+    log.start_mark_sync();
+    state.ensure_ballast();
     if config.warm_log {
         log.warm();
     }
-    memory::give_back();
+    memory::release_memory();
     let opened = Opened {
         marker,
         last_zxid: log.last_zxid(),
         replayed,
         took: begin.elapsed(),
-        was_outgrown,
+        ran_out_of_space,
     };
     Ok(Storage {
         log,
         state,
         epochs,
-        places: Places {
+        places: StoreDirs {
             log: layout.log,
             state: layout.state,
             config: config.clone(),
@@ -289,7 +289,7 @@ fn replay(
         replayed += 1;
         bytes += txn.len() as u64;
     }
-    state.found_behind(bytes);
+    state.set_replay_bytes(bytes);
     Ok(replayed)
 }
 
@@ -312,6 +312,8 @@ fn is_new_store(dir: &Path) -> bool {
     };
     !entries.flatten().any(|entry| {
         let name = entry.file_name().to_string_lossy().into_owned();
-        name.ends_with(".sst") || name.ends_with(".log") || makes(Mistake::HalfMadeStoreRefused)
+        name.ends_with(".sst")
+            || name.ends_with(".log")
+            || is_enabled(InjectedBug::HalfMadeStoreRefused)
     })
 }

@@ -2,7 +2,7 @@
 //! the space.
 //!
 //! After a failed write RocksDB does not recover while open, and reopening needs space too, because recovery flushes
-//! the WAL to a table. So writes are rejected long before the disk is full. `Room::left` reports how many more bytes of
+//! the WAL to a table. So writes are rejected long before the disk is full. `DiskBudget::left` reports how many more bytes of
 //! transactions fit, after subtracting all the space that they and earlier transactions will still need. The ballast
 //! file next to the log covers the case where something else fills the disk.
 //!
@@ -15,7 +15,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 
 const MIB: u64 = 1 << 20;
 
@@ -43,44 +43,44 @@ const TIMES_WRITTEN: i64 = 3;
 
 /// The space budget of the disk that holds one directory.
 #[derive(Clone, Debug)]
-pub(super) struct Room {
+pub(super) struct DiskBudget {
     dir: PathBuf,
     file_bytes: u64,
 }
 
 /// How many more bytes of transactions fit on a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Left {
+pub struct Headroom {
     pub bytes: i64,
     /// The final portion of `bytes`, available only to requests that free space.
     pub reserved: i64,
     /// The portion of `reserved` set aside for the next compaction of the state.
-    pub for_merge: i64,
+    pub for_compaction: i64,
 }
 
-impl Left {
+impl Headroom {
     /// Reserves `bytes` for a checkpoint, and the same amount for compacting the checkpoint's tables.
-    pub(super) fn before_checkpoint_of(self, bytes: u64) -> Left {
+    pub(super) fn before_checkpoint_of(self, bytes: u64) -> Headroom {
         let bytes = bytes as i64 / TIMES_WRITTEN;
-        Left {
+        Headroom {
             bytes: self.bytes,
             reserved: self.reserved + 2 * bytes,
-            for_merge: self.for_merge + bytes,
+            for_compaction: self.for_compaction + bytes,
         }
     }
 
     /// Whether `bytes` of other files fit without causing writes to be rejected.
-    pub(super) fn has_place_beside(self, bytes: u64) -> bool {
+    pub(super) fn has_spare_space(self, bytes: u64) -> bool {
         let free = (self.bytes - self.reserved).saturating_mul(TIMES_WRITTEN);
         free > 0 && free as u64 > bytes
     }
 }
 
-impl Room {
-    pub(super) fn of(dir: &Path) -> Room {
+impl DiskBudget {
+    pub(super) fn of(dir: &Path) -> DiskBudget {
         // Treat a disk of unknown size as large.
         let total = space(dir).map_or(u64::MAX, |space| space.total);
-        Room {
+        DiskBudget {
             dir: dir.to_path_buf(),
             file_bytes: file_bytes(total),
         }
@@ -92,14 +92,14 @@ impl Room {
     }
 
     /// Records for the next startup that the log ran out of space.
-    pub(super) fn outgrown(&self) {
+    pub(super) fn mark_out_of_space(&self) {
         if let Err(e) = File::create(self.dir.join(OUTGROWN)) {
             tracing::warn!("the next start does not know that the disk is full: {e}");
         }
     }
 
     /// Whether the log ran out of space. If so, also deletes the ballast, because nothing else can free space.
-    pub(super) fn was_outgrown(&self) -> bool {
+    pub(super) fn ran_out_of_space(&self) -> bool {
         let was = self.dir.join(OUTGROWN).exists();
         if was {
             let _ = fs::remove_file(self.ballast());
@@ -109,7 +109,7 @@ impl Room {
 
     /// Clears the out-of-space marker. Call when a snapshot or the log starts to use the ballast's space, which merely
     /// opening the stores does not. If the snapshot does not fit, the next startup tries catching up from the log.
-    pub(super) fn forget_outgrown(&self) {
+    pub(super) fn clear_out_of_space(&self) {
         let _ = fs::remove_file(self.dir.join(OUTGROWN));
     }
 
@@ -132,13 +132,13 @@ impl Room {
     }
 
     /// Creates the ballast file if it is missing and the disk has space.
-    pub(super) fn keep_ballast(&self) {
+    pub(super) fn ensure_ballast(&self) {
         let path = self.ballast();
         let len = BALLAST_FILES * self.file_bytes;
         let is_there = fs::metadata(&path).is_ok_and(|file| file.len() >= len);
         if is_there
-            || makes(Mistake::NoBallast)
-            || !self.has_place_for(len + RESERVED_FILES * self.file_bytes)
+            || is_enabled(InjectedBug::NoBallast)
+            || !self.has_space_for(len + RESERVED_FILES * self.file_bytes)
         {
             return;
         }
@@ -150,18 +150,18 @@ impl Room {
 
     /// Computes the headroom, given that `taken` bytes are unavailable, `in_state` bytes remain to be checkpointed, and
     /// the next compaction needs `in_merge` bytes. Takes about a microsecond.
-    pub(super) fn left(&self, taken: u64, in_state: u64, in_merge: u64) -> Left {
+    pub(super) fn left(&self, taken: u64, in_state: u64, in_merge: u64) -> Headroom {
         let free = free_bytes(&self.dir).unwrap_or(i64::MAX as u64) as i64;
         let reserved = RESERVED_FILES * self.file_bytes + in_state + in_merge;
-        Left {
+        Headroom {
             bytes: free.saturating_sub_unsigned(self.kept() + taken) / TIMES_WRITTEN,
             reserved: reserved as i64 / TIMES_WRITTEN,
-            for_merge: in_merge as i64 / TIMES_WRITTEN,
+            for_compaction: in_merge as i64 / TIMES_WRITTEN,
         }
     }
 
     /// Whether `bytes` can be written without using space that the log needs.
-    pub(super) fn has_place_for(&self, bytes: u64) -> bool {
+    pub(super) fn has_space_for(&self, bytes: u64) -> bool {
         free_bytes(&self.dir).is_none_or(|free| free >= bytes + self.kept())
     }
 
@@ -286,22 +286,22 @@ mod tests {
 
     #[test]
     fn other_files_cannot_use_reserved_space() {
-        let left = Left {
+        let left = Headroom {
             bytes: 100,
             reserved: 40,
-            for_merge: 0,
+            for_compaction: 0,
         };
-        assert!(left.has_place_beside(179) && !left.has_place_beside(180));
+        assert!(left.has_spare_space(179) && !left.has_spare_space(180));
         let bytes = 40;
-        assert!(!Left { bytes, ..left }.has_place_beside(0));
+        assert!(!Headroom { bytes, ..left }.has_spare_space(0));
     }
 
     /// Like some network file systems, /proc does not report a size.
     #[test]
     fn disk_of_unknown_size_is_not_full() {
-        let room = Room::of(Path::new("/proc"));
-        assert!(room.left(1 << 30, 1 << 30, 0).has_place_beside(1 << 40));
-        assert!(!room.is_used_up() && room.has_place_for(1 << 40));
+        let room = DiskBudget::of(Path::new("/proc"));
+        assert!(room.left(1 << 30, 1 << 30, 0).has_spare_space(1 << 40));
+        assert!(!room.is_used_up() && room.has_space_for(1 << 40));
         assert_eq!(room.file_bytes(), 16 << 20);
     }
 

@@ -22,17 +22,17 @@ use rocksdb::{
 
 use super::batch::{ACL, CheckpointBatch, MARKER, NODE, SESSION};
 use super::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
-use super::figures::Figures;
+use super::figures::DbMetrics;
 use super::layout::Locks;
-use super::log::{LogHandle, Merge};
+use super::log::{CompactionSpace, LogHandle};
 use super::record::NodeRecord;
-use super::room::Room;
+use super::room::DiskBudget;
 use super::{Restore, memory, room};
 
 /// Rate limit for compactions and checkpoints, which keeps the log's sync latency low.
 const BYTES_PER_SECOND: i64 = 40 << 20;
 /// The number of tables that triggers a compaction.
-const MERGED_TABLES: i32 = 12;
+const COMPACTION_TRIGGER_TABLES: i32 = 12;
 /// Size amplification limit: all tables are compacted once the newer ones reach this percentage of the oldest one's
 /// size.
 const ADDED_PERCENT_MAX: i32 = 100;
@@ -61,7 +61,7 @@ pub struct State {
     store: RwLock<Store>,
     log: LogHandle,
     /// The budget of the state's disk, which may also be the log's disk.
-    room: Room,
+    room: DiskBudget,
     /// The approximate uncompressed size of the tree.
     tree_bytes: AtomicU64,
     poisoned: AtomicBool,
@@ -83,7 +83,7 @@ struct Progress {
     /// The zxid of the last durable checkpoint.
     marker: i64,
     log_bytes_at_tick: u64,
-    merges: Merges,
+    merges: CompactionPolicy,
     /// Checkpoints must wait, because a running compaction needs the space.
     holds_checkpoints: bool,
     /// The approximate size of the tree at the marker. The tables still hold those nodes, even if they have since been
@@ -96,22 +96,27 @@ struct Progress {
 
 /// When RocksDB compacts the state's tables.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Merges {
+enum CompactionPolicy {
     /// There is no space for a compaction.
     Never,
-    /// When [`MERGED_TABLES`] tables have accumulated.
+    /// When [`COMPACTION_TRIGGER_TABLES`] tables have accumulated.
     Rarely,
     /// Compact all tables now, because a later compaction would not fit on the disk.
     AtOnce,
 }
 
-impl Merges {
+impl CompactionPolicy {
     fn tell(self, db: &DB) -> Result<(), rocksdb::Error> {
         let (tables, percent) = match self {
-            Merges::AtOnce => (2, 0),
-            Merges::Never | Merges::Rarely => (MERGED_TABLES, ADDED_PERCENT_MAX),
+            CompactionPolicy::AtOnce => (2, 0),
+            CompactionPolicy::Never | CompactionPolicy::Rarely => {
+                (COMPACTION_TRIGGER_TABLES, ADDED_PERCENT_MAX)
+            }
         };
-        let (never, tables) = ((self == Merges::Never).to_string(), tables.to_string());
+        let (never, tables) = (
+            (self == CompactionPolicy::Never).to_string(),
+            tables.to_string(),
+        );
         let added = format!("{{max_size_amplification_percent={percent};}}");
         db.set_options(&[
             ("disable_auto_compactions", &never),
@@ -124,19 +129,19 @@ impl Merges {
 impl State {
     pub(super) fn open(
         dir: &Path,
-        room: Room,
+        room: DiskBudget,
         log: LogHandle,
         locks: Arc<Locks>,
         pace: Pace,
     ) -> Result<Self, StorageError> {
-        log.has_state_at(dir);
-        if !log.has_state_beside() {
+        log.set_state_dir(dir);
+        if !log.shares_disk_with_state() {
             room.begin(0);
         }
         let db_dir = super::store_dir(dir)?;
         let mut options = options(&db_dir, pace);
         // Decide before opening, because compactions start as soon as the database is open.
-        let merges = room.has_place_for(room::bytes_of(&db_dir, ".sst"));
+        let merges = room.has_space_for(room::bytes_of(&db_dir, ".sst"));
         options.set_disable_auto_compactions(!merges);
         let tables_dir = dir.join("tables");
         let db = match DB::open(&options, &db_dir) {
@@ -153,8 +158,8 @@ impl State {
             marker,
             log_bytes_at_tick: 0,
             merges: match merges {
-                true => Merges::Rarely,
-                false => Merges::Never,
+                true => CompactionPolicy::Rarely,
+                false => CompactionPolicy::Never,
             },
             holds_checkpoints: false,
             stored_bytes: 0,
@@ -183,8 +188,8 @@ impl State {
         self.progress.lock().marker
     }
 
-    pub fn figures(&self) -> Figures {
-        Figures::of(&self.store.read().db)
+    pub fn figures(&self) -> DbMetrics {
+        DbMetrics::of(&self.store.read().db)
     }
 
     /// Bytes of the log that a restart would replay.
@@ -194,7 +199,7 @@ impl State {
 
     /// Records the size of the log to replay at this startup. Otherwise repeated short runs would let that log grow
     /// each time.
-    pub(super) fn found_behind(&self, bytes: u64) {
+    pub(super) fn set_replay_bytes(&self, bytes: u64) {
         self.log.in_state(-(bytes as i64));
     }
 
@@ -202,37 +207,37 @@ impl State {
     pub fn is_behind(&self) -> bool {
         let are_many = self.waiting_tables() > WAITING_TABLES_MAX;
         let progress = self.progress.lock();
-        progress.holds_checkpoints || are_many && progress.merges != Merges::Never
+        progress.holds_checkpoints || are_many && progress.merges != CompactionPolicy::Never
     }
 
     /// Enables compactions while there is space for them, and reserves that space so that writes cannot use it.
     /// `tree_bytes` is the approximate size of the tree. Call before each checkpoint and a few times per second.
-    pub fn see_to_merges(&self, tree_bytes: u64) {
+    pub fn schedule_compactions(&self, tree_bytes: u64) {
         self.tree_bytes.store(tree_bytes, Ordering::Relaxed);
-        self.prepare_merge(&self.store.read(), 0);
+        self.prepare_compaction(&self.store.read(), 0);
     }
 
-    /// The approximate size of the tree, as last passed to [`State::see_to_merges`].
+    /// The approximate size of the tree, as last passed to [`State::schedule_compactions`].
     pub fn tree_bytes(&self) -> u64 {
         self.tree_bytes.load(Ordering::Relaxed)
     }
 
     /// Whether `bytes` of other files fit on this disk without causing writes to be rejected.
-    pub fn has_place_beside(&self, bytes: u64) -> bool {
-        let left = match self.log.has_state_beside() {
+    pub fn has_spare_space(&self, bytes: u64) -> bool {
+        let left = match self.log.shares_disk_with_state() {
             true => self.log.left(),
             false => {
-                let (begun, next) = self.log.merge_bytes();
+                let (begun, next) = self.log.compaction_bytes();
                 let left = self.room.left(begun, 0, next);
                 left.before_checkpoint_of(self.log.bytes_behind())
             }
         };
-        left.has_place_beside(bytes)
+        left.has_spare_space(bytes)
     }
 
     /// Bytes that the log has yet to flush to the state's disk.
     fn log_bytes_unwritten(&self) -> u64 {
-        match self.log.has_state_beside() {
+        match self.log.shares_disk_with_state() {
             true => self.log.unwritten(),
             false => 0,
         }
@@ -243,20 +248,20 @@ impl State {
     ///
     /// Only a compaction reclaims the space of deleted nodes, and it must rewrite all live nodes first. So the space is
     /// reserved even when no compaction is due.
-    fn prepare_merge(&self, store: &Store, added: u64) {
+    fn prepare_compaction(&self, store: &Store, added: u64) {
         let files_bytes = store.int_property(properties::TOTAL_SST_FILES_SIZE);
         // A compaction writes no more than it reads, however large the uncompressed tree is.
         let tree_bytes = self.tree_bytes().max(self.progress.lock().stored_bytes);
         let tree_bytes = tree_bytes.min(files_bytes + added);
         let set_aside = |has_begun| {
             let end_bytes = files_bytes + added + tree_bytes;
-            let is_tight = !self.room.has_place_for(TIGHT_TREES * end_bytes);
+            let is_tight = !self.room.has_space_for(TIGHT_TREES * end_bytes);
             let merge = match has_begun && is_tight {
-                true => Merge::Begun {
+                true => CompactionSpace::Begun {
                     dir: store.dir.clone(),
                     end_bytes,
                 },
-                false => Merge::Needs(tree_bytes),
+                false => CompactionSpace::Needs(tree_bytes),
             };
             self.log.set_aside(merge, &self.room);
         };
@@ -264,11 +269,11 @@ impl State {
         let is_pending = store.int_property(properties::COMPACTION_PENDING) > 0;
         if store.int_property(properties::NUM_RUNNING_COMPACTIONS) > 0 {
             let mut progress = self.progress.lock();
-            progress.holds_checkpoints = progress.merges == Merges::AtOnce;
+            progress.holds_checkpoints = progress.merges == CompactionPolicy::AtOnce;
             return set_aside(true);
         }
         let mut progress = self.progress.lock();
-        if progress.merges == Merges::AtOnce && !is_pending {
+        if progress.merges == CompactionPolicy::AtOnce && !is_pending {
             progress.wasted_bytes = 0;
         }
         let wasted = progress.wasted_bytes.min(files_bytes);
@@ -278,25 +283,25 @@ impl State {
             false => 1,
         };
         let is_urgent =
-            wasted > WASTED_BYTES_MIN && !self.room.has_place_for(wasted + trees * tree_bytes);
+            wasted > WASTED_BYTES_MIN && !self.room.has_space_for(wasted + trees * tree_bytes);
         progress.holds_checkpoints = false;
         // An urgent compaction runs before the next checkpoint, so it need not leave space for that checkpoint.
         let needed = match is_urgent {
             true => tree_bytes + self.log_bytes_unwritten(),
             false => tree_bytes + self.log.bytes_behind(),
         };
-        let was_off = progress.merges == Merges::Never;
+        let was_off = progress.merges == CompactionPolicy::Never;
         // Hysteresis, so that compactions do not flap on and off near the limit.
         let wanted = needed + if was_off && !is_urgent { needed / 4 } else { 0 };
-        let merges = match (self.room.has_place_for(wanted), is_urgent) {
-            (false, _) => Merges::Never,
-            (true, false) => Merges::Rarely,
-            (true, true) => Merges::AtOnce,
+        let merges = match (self.room.has_space_for(wanted), is_urgent) {
+            (false, _) => CompactionPolicy::Never,
+            (true, false) => CompactionPolicy::Rarely,
+            (true, true) => CompactionPolicy::AtOnce,
         };
         if merges != progress.merges {
             match merges.tell(&store.db) {
                 Ok(()) if was_off => tracing::info!("tables of the state are merged again"),
-                Ok(()) if merges == Merges::Never => tracing::warn!(
+                Ok(()) if merges == CompactionPolicy::Never => tracing::warn!(
                     "tables of the state are not merged, which would need {} MiB free in {}",
                     needed >> 20,
                     store.dir.display()
@@ -305,9 +310,9 @@ impl State {
                 Err(e) => return tracing::warn!("cannot change how the state is merged: {e}"),
             }
             progress.merges = merges;
-            progress.holds_checkpoints = merges == Merges::AtOnce;
+            progress.holds_checkpoints = merges == CompactionPolicy::AtOnce;
         }
-        set_aside(merges == Merges::AtOnce);
+        set_aside(merges == CompactionPolicy::AtOnce);
     }
 
     /// Waits until no compaction is running or pending.
@@ -320,14 +325,14 @@ impl State {
 
     /// Waits until a compaction has failed.
     #[cfg(test)]
-    pub(super) fn await_failed_merge(&self) {
-        while self.failed_merges() == 0 {
+    pub(super) fn await_failed_compaction(&self) {
+        while self.failed_compactions() == 0 {
             std::thread::yield_now();
         }
     }
 
     #[cfg(test)]
-    pub(super) fn failed_merges(&self) -> u64 {
+    pub(super) fn failed_compactions(&self) -> u64 {
         let store = self.store.read();
         store.int_property(properties::BACKGROUND_ERRORS)
     }
@@ -364,10 +369,10 @@ impl State {
     }
 
     /// Creates the ballast files on both disks if they are missing and there is space.
-    pub fn keep_ballast(&self) {
-        self.log.keep_ballast();
-        if !self.log.has_state_beside() {
-            self.room.keep_ballast();
+    pub fn ensure_ballast(&self) {
+        self.log.ensure_ballast();
+        if !self.log.shares_disk_with_state() {
+            self.room.ensure_ballast();
         }
     }
 
@@ -395,16 +400,16 @@ impl State {
 
     /// Frees memory and disk space if the server is idle. Call every few seconds. Returns whether the log should be
     /// purged.
-    pub fn tidy_if_idle(&self) -> Result<bool, StorageError> {
+    pub fn flush_if_idle(&self) -> Result<bool, StorageError> {
         let idle = {
             let mut progress = self.progress.lock();
             let appended = self.log.appended_bytes();
             let was = std::mem::replace(&mut progress.log_bytes_at_tick, appended);
             was == appended && progress.marker == self.log.last_zxid()
         };
-        let tidied = idle && self.log.tidy()?;
+        let tidied = idle && self.log.flush_idle()?;
         if tidied {
-            memory::give_back();
+            memory::release_memory();
         }
         Ok(tidied)
     }
@@ -414,9 +419,10 @@ impl State {
         let store = self.store.read();
         let bytes = restore((&store.db, &store.dir), self.durable_zxid(), into)?;
         self.progress.lock().stored_bytes = bytes;
-        // Reserve compaction space now, because clients may write before the first call of `see_to_merges`.
+        // Reserve compaction space now, because clients may write before the first call of `schedule_compactions`.
         let bytes = bytes.min(store.int_property(properties::TOTAL_SST_FILES_SIZE));
-        self.log.set_aside(Merge::Needs(bytes), &self.room);
+        self.log
+            .set_aside(CompactionSpace::Needs(bytes), &self.room);
         Ok(())
     }
 
@@ -565,10 +571,10 @@ impl Checkpoint<'_> {
             batch.sort();
             let table = store.tables_dir.join(format!("{}", self.tables.len()));
             let in_log = state.log_bytes_unwritten();
-            state.prepare_merge(&store, 0);
-            let (in_merge, _) = state.log.merge_bytes();
+            state.prepare_compaction(&store, 0);
+            let (in_merge, _) = state.log.compaction_bytes();
             let needed = batch.size_bytes() as u64 + in_log + in_merge;
-            if !state.room.has_place_for(needed) {
+            if !state.room.has_space_for(needed) {
                 let why = "writing a table would take what the log or a merge needs".to_owned();
                 return Err(StorageError::NoSpace { place: table, why });
             }
@@ -600,12 +606,12 @@ impl Checkpoint<'_> {
         if store.installs != self.installs {
             return Ok(false);
         }
-        if !state.log.is_eager() {
+        if !state.log.sync_on_append() {
             // Otherwise a power failure could leave the state ahead of the log.
             state.log.sync()?;
         }
         let added = room::bytes_of(&store.tables_dir, "");
-        state.prepare_merge(&store, added);
+        state.prepare_compaction(&store, added);
         let mut ingest = IngestExternalFileOptions::default();
         ingest.set_move_files(true);
         // On error the tables must stay on disk. See `open_without_last`.
@@ -710,7 +716,7 @@ fn options(dir: &Path, pace: Pace) -> Options {
     options.set_block_based_table_factory(&table);
     options.set_compaction_style(DBCompactionStyle::Universal);
     options.set_universal_compaction_options(&merge);
-    options.set_level_zero_file_num_compaction_trigger(MERGED_TABLES);
+    options.set_level_zero_file_num_compaction_trigger(COMPACTION_TRIGGER_TABLES);
     options.set_level_zero_stop_writes_trigger(1 << 20);
     options.set_target_file_size_base(16 << 20);
     options.set_max_background_jobs(2);

@@ -19,25 +19,25 @@ pub const SUITES: [(&str, SupportedCipherSuite); 9] = [
     ),
     (
         "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
-        SupportedCipherSuite::Tls12(&lasting(
+        SupportedCipherSuite::Tls12(&without_record_limit(
             cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
         )),
     ),
     (
         "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
-        SupportedCipherSuite::Tls12(&lasting(
+        SupportedCipherSuite::Tls12(&without_record_limit(
             cipher_suite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
         )),
     ),
     (
         "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
-        SupportedCipherSuite::Tls12(&lasting(
+        SupportedCipherSuite::Tls12(&without_record_limit(
             cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
         )),
     ),
     (
         "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
-        SupportedCipherSuite::Tls12(&lasting(
+        SupportedCipherSuite::Tls12(&without_record_limit(
             cipher_suite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
         )),
     ),
@@ -53,7 +53,7 @@ pub const SUITES: [(&str, SupportedCipherSuite); 9] = [
 
 /// Removes the record limit from a TLS 1.2 suite, as in Java and OpenSSL. TLS 1.2 has no key update, so rustls would
 /// close a connection after 2^24 records, however small. A busy leader sends that many within hours.
-const fn lasting(suite: SupportedCipherSuite) -> Tls12CipherSuite {
+const fn without_record_limit(suite: SupportedCipherSuite) -> Tls12CipherSuite {
     let SupportedCipherSuite::Tls12(suite) = suite else {
         panic!("TLS 1.3 renews its keys");
     };

@@ -16,10 +16,10 @@ use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersi
 
 use super::chain::Purpose;
 use super::resumable::Resumable;
-use super::revocation::Lists;
+use super::revocation::CrlCache;
 use super::session::Session;
 use super::store::{self, KeyEntry, StoreError};
-use super::trust::{Clients, Servers, Trust};
+use super::trust::{ClientVerifier, ServerVerifier, Trust};
 use super::x509::Certificate;
 use super::{ciphers, names, p521};
 use crate::config::{ClientAuth, Tls, TlsProtocols, TlsStore};
@@ -29,7 +29,7 @@ pub struct Context {
     current: RwLock<Arc<Current>>,
     /// Stamps of the files at the last load, even if that load failed.
     stamps: Mutex<Vec<Stamp>>,
-    lists: Arc<Lists>,
+    lists: Arc<CrlCache>,
 }
 
 pub struct Current {
@@ -223,7 +223,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         .map_err(unusable)?;
     let server = match (&trust, settings.client_auth) {
         (Some(trust), wanted @ (ClientAuth::Want | ClientAuth::Need)) => server
-            .with_client_cert_verifier(Arc::new(Clients {
+            .with_client_cert_verifier(Arc::new(ClientVerifier {
                 trust: trust.clone(),
                 wanted,
             })),
@@ -245,7 +245,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
                 .with_protocol_versions(&versions)
                 .map_err(unusable)?
                 .dangerous()
-                .with_custom_certificate_verifier(Arc::new(Servers {
+                .with_custom_certificate_verifier(Arc::new(ServerVerifier {
                     trust: trust.clone(),
                 }));
             let mut client = client.with_client_cert_resolver(client_keys);
@@ -298,7 +298,7 @@ fn client_of(
         .with_protocol_versions(&versions(protocols))
         .map_err(|e| store_error(trust_store, e.to_string()))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Servers {
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier {
             trust: Arc::new(trust),
         }));
     let mut client = match key_store {

@@ -18,7 +18,7 @@ const OF_AUTHORITIES: u8 = plain_field(2);
 /// A CRL stays valid this long after nextUpdate, as in the JDK: clocks differ, and the next CRL has to be fetched.
 const GRACE_SECONDS: i64 = 15 * 60;
 
-pub struct List<'a> {
+pub struct Crl<'a> {
     signed: Signed<'a>,
     issuer: &'a [u8],
     /// thisUpdate and nextUpdate, in Unix seconds.
@@ -28,9 +28,9 @@ pub struct List<'a> {
     extensions: Vec<Element<'a>>,
 }
 
-impl<'a> List<'a> {
+impl<'a> Crl<'a> {
     /// Also returns `None` if the CRL has no nextUpdate.
-    pub fn parse(der: &'a [u8]) -> Option<List<'a>> {
+    pub fn parse(der: &'a [u8]) -> Option<Crl<'a>> {
         let signed = Signed::parse(der)?;
         let mut inner = Reader::new(signed.body.contents);
         // Version 1 omits the version field, and version 2 is encoded as 1.
@@ -48,7 +48,7 @@ impl<'a> List<'a> {
             Some(mut extensions) => extensions.enter(SEQUENCE)?.all()?,
             None => Vec::new(),
         };
-        inner.is_empty().then_some(List {
+        inner.is_empty().then_some(Crl {
             signed,
             issuer,
             issued,
@@ -59,7 +59,7 @@ impl<'a> List<'a> {
     }
 
     /// Whether this CRL was issued before another from the same issuer. Within one second, the CRL numbers decide.
-    pub fn is_before(&self, other: &List<'_>) -> bool {
+    pub fn is_before(&self, other: &Crl<'_>) -> bool {
         (self.issued, self.number()) < (other.issued, other.number())
     }
 
@@ -146,7 +146,7 @@ mod tests {
         let issuer = certificates("chains/listing.pem");
         let key = Certificate::parse(&issuer[0]).unwrap().key;
         let list = std::fs::read(data("chains/version-1.crl")).unwrap();
-        let list = List::parse(&list).unwrap();
+        let list = Crl::parse(&list).unwrap();
         let after =
             |minutes: i64| list.has(&listed, key, list.ends + minutes * 60, &p521::ALGORITHMS);
         assert_eq!(after(14), Ok(true));

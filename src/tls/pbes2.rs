@@ -19,14 +19,14 @@ pub enum Refused {
 }
 
 pub fn open(scheme: &EncryptionScheme, password: &str, sealed: &[u8]) -> Result<Vec<u8>, Refused> {
-    if !is_bearable(scheme) {
+    if !is_within_limits(scheme) {
         return Err(Refused::TooMuchWork);
     }
     let opened = scheme.decrypt(password, sealed);
     opened.map_err(|_| Refused::WrongPassword)
 }
 
-fn is_bearable(scheme: &EncryptionScheme) -> bool {
+fn is_within_limits(scheme: &EncryptionScheme) -> bool {
     // Older schemes are rejected later, without any work.
     let Some(parameters) = scheme.pbes2() else {
         return true;

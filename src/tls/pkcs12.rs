@@ -59,7 +59,7 @@ fn find(file: &[u8], password: &str, found: &mut Found) -> Result<(), Reason> {
     if !store.is_empty() {
         let mac = store
             .enter(SEQUENCE)
-            .and_then(|mac| Seal::parse(mac, password));
+            .and_then(|mac| MacData::parse(mac, password));
         mac.ok_or(DAMAGED)?.check(safes)?;
     }
     for safe in list(safes).and_then(Reader::all).ok_or(DAMAGED)? {
@@ -117,7 +117,7 @@ fn decrypt(algorithm: Element<'_>, sealed: &[u8], password: &str) -> Result<Vec<
                 let salt = parameters.take(OCTET_STRING)?.contents;
                 Some(Secret::new(password, salt, parameters.number()?))
             });
-            let secret = secret.ok_or(DAMAGED)?.bearable()?;
+            let secret = secret.ok_or(DAMAGED)?.within_limits()?;
             match older {
                 3 => secret.open::<TdesEde3>(24, sealed),
                 5 => secret.open::<Rc2>(16, sealed),
@@ -138,7 +138,7 @@ struct Secret<'a> {
 }
 
 const FOR_KEY: u8 = 1;
-const FOR_START: u8 = 2;
+const FOR_IV: u8 = 2;
 const FOR_MAC: u8 = 3;
 
 impl<'a> Secret<'a> {
@@ -151,7 +151,7 @@ impl<'a> Secret<'a> {
         }
     }
 
-    fn bearable(self) -> Result<Secret<'a>, Reason> {
+    fn within_limits(self) -> Result<Secret<'a>, Reason> {
         match self.rounds <= ROUNDS_MAX {
             true => Ok(self),
             false => Err(TOO_MUCH_WORK),
@@ -194,28 +194,28 @@ impl<'a> Secret<'a> {
         sealed: &[u8],
     ) -> Option<Vec<u8>> {
         let key = self.derive::<Sha1>(FOR_KEY, key_bytes);
-        let start = self.derive::<Sha1>(FOR_START, C::block_size());
+        let start = self.derive::<Sha1>(FOR_IV, C::block_size());
         let cipher = Decryptor::<C>::new_from_slices(&key, &start).ok()?;
         cipher.decrypt_padded_vec::<Pkcs7>(sealed).ok()
     }
 }
 
 /// The store's MAC, which verifies the password and the file's integrity.
-struct Seal<'a> {
+struct MacData<'a> {
     hash: &'a [u8],
     expected: &'a [u8],
     secret: Secret<'a>,
 }
 
-impl<'a> Seal<'a> {
+impl<'a> MacData<'a> {
     /// SEQUENCE { algorithm, expected }, salt, rounds
-    fn parse(mut mac: Reader<'a>, password: &str) -> Option<Seal<'a>> {
+    fn parse(mut mac: Reader<'a>, password: &str) -> Option<MacData<'a>> {
         let mut info = mac.enter(SEQUENCE)?;
         let hash = info.enter(SEQUENCE)?.take(OBJECT_IDENTIFIER)?.contents;
         let expected = info.take(OCTET_STRING)?.contents;
         let salt = mac.take(OCTET_STRING)?.contents;
         let rounds = if mac.is_empty() { 1 } else { mac.number()? };
-        Some(Seal {
+        Some(MacData {
             hash,
             expected,
             secret: Secret::new(password, salt, rounds),
@@ -223,7 +223,7 @@ impl<'a> Seal<'a> {
     }
 
     fn check(mut self, content: &[u8]) -> Result<(), Reason> {
-        self.secret = self.secret.bearable()?;
+        self.secret = self.secret.within_limits()?;
         let is_right = match self.hash {
             [0x2b, 0x0e, 0x03, 0x02, 0x1a] => self.is_of::<Sha1, Hmac<Sha1>>(content),
             [0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, sha2] => match sha2 {
@@ -259,22 +259,22 @@ impl<'a> Seal<'a> {
 /// The contents of a store's bags, each with its attributes.
 #[derive(Default)]
 struct Found {
-    keys: Vec<(Said, Vec<u8>)>,
-    certificates: Vec<(Said, Vec<u8>)>,
+    keys: Vec<(BagAttributes, Vec<u8>)>,
+    certificates: Vec<(BagAttributes, Vec<u8>)>,
 }
 
 #[derive(Default)]
-struct Said {
+struct BagAttributes {
     name: String,
     /// The localKeyId, which pairs a key with its certificate.
     pair: Option<Vec<u8>>,
     is_trusted: bool,
 }
 
-impl Said {
+impl BagAttributes {
     /// SEQUENCE { type, SET of values } for each attribute
-    fn parse(attributes: Reader<'_>) -> Option<Said> {
-        let mut said = Said::default();
+    fn parse(attributes: Reader<'_>) -> Option<BagAttributes> {
+        let mut attrs = BagAttributes::default();
         for attribute in attributes.all()? {
             let mut attribute = list(attribute.whole)?;
             let kind = attribute.take(OBJECT_IDENTIFIER)?.contents;
@@ -283,13 +283,13 @@ impl Said {
                 ([9, 20], Some(name)) => {
                     let units = name.contents.chunks_exact(2);
                     let units = units.map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
-                    said.name = String::from_utf16_lossy(&Vec::from_iter(units));
+                    attrs.name = String::from_utf16_lossy(&Vec::from_iter(units));
                 }
-                ([9, 21], Some(pair)) => said.pair = Some(pair.contents.to_vec()),
-                _ => said.is_trusted |= kind == TRUSTED,
+                ([9, 21], Some(pair)) => attrs.pair = Some(pair.contents.to_vec()),
+                _ => attrs.is_trusted |= kind == TRUSTED,
             }
         }
-        Some(said)
+        Some(attrs)
     }
 }
 
@@ -302,15 +302,15 @@ impl Found {
             bag.any()?;
             bag.any()?;
             match bag.is_empty() {
-                true => Some(Said::default()),
-                false => Said::parse(bag.enter(SET)?),
+                true => Some(BagAttributes::default()),
+                false => BagAttributes::parse(bag.enter(SET)?),
             }
         };
-        let said = attributes().ok_or(DAMAGED)?;
+        let attrs = attributes().ok_or(DAMAGED)?;
         match kind {
             [12, 10, 1, 1] => {
                 let key = value.take(SEQUENCE).ok_or(DAMAGED)?;
-                self.keys.push((said, key.whole.to_vec()));
+                self.keys.push((attrs, key.whole.to_vec()));
             }
             [12, 10, 1, 2] => {
                 let parts = value.enter(SEQUENCE);
@@ -319,14 +319,14 @@ impl Found {
                 });
                 let (algorithm, sealed) = parts.ok_or(DAMAGED)?;
                 self.keys
-                    .push((said, decrypt(algorithm, sealed, password)?));
+                    .push((attrs, decrypt(algorithm, sealed, password)?));
             }
             [12, 10, 1, 3] => {
                 let (kind, mut value) = value.any().and_then(content).ok_or(DAMAGED)?;
                 if kind == [9, 22, 1] {
                     let certificate = value.take(OCTET_STRING).ok_or(DAMAGED)?;
                     self.certificates
-                        .push((said, certificate.contents.to_vec()));
+                        .push((attrs, certificate.contents.to_vec()));
                 }
             }
             // Secret keys and CRLs are ignored.
@@ -337,22 +337,22 @@ impl Found {
 
     fn contents(self) -> Contents {
         let Found { keys, certificates } = self;
-        let own = |said: &Said| {
-            let is_pair = |other: &Said| other.pair.is_some() && other.pair == said.pair;
+        let own = |attrs: &BagAttributes| {
+            let is_pair = |other: &BagAttributes| other.pair.is_some() && other.pair == attrs.pair;
             let pair = certificates.iter().find(|(other, _)| is_pair(other));
             // A key without a matching certificate uses the only certificate of the file, if there is just one.
             pair.or(certificates.first().filter(|_| certificates.len() == 1))
         };
-        let entry = |(said, key): (Said, Vec<u8>)| KeyEntry {
-            chain: own(&said).map_or_else(Vec::new, |(_, own)| chain(own, &certificates)),
-            name: said.name,
+        let entry = |(attrs, key): (BagAttributes, Vec<u8>)| KeyEntry {
+            chain: own(&attrs).map_or_else(Vec::new, |(_, own)| chain(own, &certificates)),
+            name: attrs.name,
             key: PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key)),
         };
         let keys: Vec<KeyEntry> = keys.into_iter().map(entry).collect();
         // OpenSSL does not mark trusted certificates. In a file that only has certificates, all of them are trusted.
-        let are_marked = !keys.is_empty() || certificates.iter().any(|(said, _)| said.is_trusted);
+        let are_marked = !keys.is_empty() || certificates.iter().any(|(attrs, _)| attrs.is_trusted);
         let trusted = certificates.into_iter();
-        let trusted = trusted.filter(|(said, _)| said.is_trusted || !are_marked);
+        let trusted = trusted.filter(|(attrs, _)| attrs.is_trusted || !are_marked);
         Contents {
             keys,
             trusted: trusted.map(|(_, der)| der.into()).collect(),
@@ -361,7 +361,7 @@ impl Found {
 }
 
 /// Builds the chain upwards from a certificate, by issuer name.
-fn chain(own: &[u8], all: &[(Said, Vec<u8>)]) -> Vec<CertificateDer<'static>> {
+fn chain(own: &[u8], all: &[(BagAttributes, Vec<u8>)]) -> Vec<CertificateDer<'static>> {
     let all: Vec<_> = all
         .iter()
         .map(|(_, der)| (der, Certificate::parse(der)))
@@ -409,12 +409,12 @@ mod tests {
 
     /// A store with an unencrypted key and its certificate, so that every byte reaches the parser.
     fn open_store(mac: &[u8]) -> Vec<u8> {
-        let said = |kind: &[u8], tag, value: &[u8]| {
+        let attrs = |kind: &[u8], tag, value: &[u8]| {
             let value = written(SET, &[&written(tag, &[value])]);
             written(SEQUENCE, &[&identifier(kind), &value])
         };
-        let pair = said(&[9, 21], OCTET_STRING, b"1");
-        let about = written(SET, &[&said(&[9, 20], 0x1e, b"\0k\0e\0y"), &pair]);
+        let pair = attrs(&[9, 21], OCTET_STRING, b"1");
+        let about = written(SET, &[&attrs(&[9, 20], 0x1e, b"\0k\0e\0y"), &pair]);
         let der = certificates("names.pem").remove(0);
         let certificate = of_kind(&[9, 22, 1], &written(OCTET_STRING, &[&der]), &[]);
         let bags = [

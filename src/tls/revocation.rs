@@ -12,7 +12,7 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::crl::List;
+use super::crl::Crl;
 use super::trust::Trust;
 use super::x509::Certificate;
 
@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const LIST_BYTES_MAX: u64 = 16 << 20;
 /// How many distribution points are tried for one certificate. The rest are ignored.
-const PLACES_MAX: usize = 4;
+const DISTRIBUTION_POINTS_MAX: usize = 4;
 /// Limit on HTTP redirects for one CRL.
 const REDIRECTS_MAX: usize = 8;
 /// How many distribution points are cached. At the limit, the least recently used is evicted.
@@ -37,30 +37,30 @@ const NO_LIST: &str = "it is no list";
 type Loaded = Result<Arc<[u8]>, String>;
 
 #[derive(Default)]
-pub struct Lists {
-    kept: Mutex<HashMap<String, Place>>,
+pub struct CrlCache {
+    cached: Mutex<HashMap<String, DistributionPoint>>,
 }
 
 #[derive(Clone)]
-struct Place {
-    needed: Instant,
+struct DistributionPoint {
+    last_used: Instant,
     /// Locked during a fetch, so that other checks that need the same CRL wait.
-    list: Arc<Mutex<Kept>>,
+    list: Arc<Mutex<FetchState>>,
     /// The CRL from this distribution point that most recently gave a valid verdict.
-    believed: Option<Arc<[u8]>>,
+    last_valid: Option<Arc<[u8]>>,
     /// The newest by issue time among the CRLs that gave a valid verdict.
     latest: Option<Arc<[u8]>>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct FetchState {
     asked: Option<Instant>,
     list: Option<Arc<[u8]>>,
     /// The error of the last failed fetch.
     why: String,
 }
 
-impl Lists {
+impl CrlCache {
     /// Fails if a certificate in the chain is revoked, or is not covered by any CRL.
     pub fn check(&self, shown: &[CertificateDer<'static>], trust: &Trust) -> Result<(), String> {
         let Some(chain) = trust.chain(shown).map_err(|e| e.to_string())? else {
@@ -78,7 +78,7 @@ impl Lists {
                 return Err(unknown("its issuer may not sign lists"));
             }
             let is_listed = |list: &[u8]| {
-                let list = List::parse(list).ok_or(NO_LIST)?;
+                let list = Crl::parse(list).ok_or(NO_LIST)?;
                 list.has(&certificate, key, now, &trust.known)
             };
             let own = &certificate.extensions;
@@ -96,7 +96,7 @@ impl Lists {
         began: Instant,
         is_listed: impl Fn(&[u8]) -> Result<bool, &'static str>,
     ) -> Result<(), String> {
-        let places = &places[..places.len().min(PLACES_MAX)];
+        let places = &places[..places.len().min(DISTRIBUTION_POINTS_MAX)];
         if places.is_empty() {
             return Err(unknown("it names no list of revoked certificates"));
         }
@@ -128,12 +128,13 @@ impl Lists {
         loaded: Arc<[u8]>,
         is_listed: impl Fn(&[u8]) -> Result<bool, &'static str>,
     ) -> Result<bool, String> {
-        let known = self.kept.lock().get(place).cloned();
-        let (believed, latest) = known.map_or((None, None), |known| (known.believed, known.latest));
+        let known = self.cached.lock().get(place).cloned();
+        let (last_valid, latest) =
+            known.map_or((None, None), |known| (known.last_valid, known.latest));
         let (told, list) = match is_listed(&loaded) {
             Ok(told) => (told, loaded),
             Err(why) => {
-                let mut before = believed.into_iter().chain(latest.clone());
+                let mut before = last_valid.into_iter().chain(latest.clone());
                 before
                     .find_map(|list| Some((is_listed(&list).ok()?, list)))
                     .ok_or(why)?
@@ -141,11 +142,11 @@ impl Lists {
         };
         let later = latest.filter(|latest| is_before(&list, latest));
         let told_later = later.and_then(|later| is_listed(&later).ok());
-        if let Some(place) = self.kept.lock().get_mut(place) {
+        if let Some(place) = self.cached.lock().get_mut(place) {
             if told_later.is_none() {
                 place.latest = Some(list.clone());
             }
-            place.believed = Some(list);
+            place.last_valid = Some(list);
         }
         Ok(told || told_later == Some(true))
     }
@@ -175,46 +176,46 @@ impl Lists {
     fn get(&self, place: &str, began: Instant, retries: bool) -> Loaded {
         let until = began + CHAIN_TIMEOUT;
         let list = self.place(place, began);
-        let kept = list.try_lock_until(until);
-        let kept = kept.filter(|_| Instant::now() < until);
-        let mut kept = kept.ok_or("it takes too long to come")?;
-        let counts_a_while = kept.list.is_some() || !retries;
+        let cached = list.try_lock_until(until);
+        let cached = cached.filter(|_| Instant::now() < until);
+        let mut cached = cached.ok_or("it takes too long to come")?;
+        let counts_a_while = cached.list.is_some() || !retries;
         // Another thread may have fetched the CRL meanwhile.
-        let is_answered = kept
+        let is_answered = cached
             .asked
             .is_some_and(|asked| asked >= began || (counts_a_while && began - asked < FRESH));
         if !is_answered {
             match fetch(place, Instant::now() + TIMEOUT) {
-                Ok(list) => kept.list = Some(list.into()),
+                Ok(list) => cached.list = Some(list.into()),
                 // The old CRL stays in use until it expires.
-                Err(e) => kept.why = e,
+                Err(e) => cached.why = e,
             }
-            kept.asked = Some(Instant::now());
+            cached.asked = Some(Instant::now());
         }
-        kept.list.clone().ok_or_else(|| kept.why.clone())
+        cached.list.clone().ok_or_else(|| cached.why.clone())
     }
 
-    fn place(&self, name: &str, now: Instant) -> Arc<Mutex<Kept>> {
-        let mut all = self.kept.lock();
+    fn place(&self, name: &str, now: Instant) -> Arc<Mutex<FetchState>> {
+        let mut all = self.cached.lock();
         if !all.contains_key(name) && all.len() >= LISTS_MAX {
-            let oldest = all.iter().min_by_key(|(_, place)| place.needed);
+            let oldest = all.iter().min_by_key(|(_, place)| place.last_used);
             if let Some(oldest) = oldest.map(|(name, _)| name.clone()) {
                 all.remove(&oldest);
             }
         }
-        let place = all.entry_ref(name).or_insert_with(|| Place {
-            needed: now,
+        let place = all.entry_ref(name).or_insert_with(|| DistributionPoint {
+            last_used: now,
             list: Arc::default(),
-            believed: None,
+            last_valid: None,
             latest: None,
         });
-        place.needed = now;
+        place.last_used = now;
         place.list.clone()
     }
 }
 
 fn is_before(list: &[u8], other: &[u8]) -> bool {
-    let both = List::parse(list).zip(List::parse(other));
+    let both = Crl::parse(list).zip(Crl::parse(other));
     both.is_some_and(|(list, other)| list.is_before(&other))
 }
 
@@ -246,7 +247,7 @@ fn fetch(place: &str, until: Instant) -> Result<Vec<u8>, String> {
         }
     };
     // A truncated response must not replace the cached CRL.
-    List::parse(&list).ok_or(NO_LIST)?;
+    Crl::parse(&list).ok_or(NO_LIST)?;
     Ok(list)
 }
 
@@ -402,13 +403,13 @@ mod tests {
         let shown = [certificate("chains/direct"), certificate("bob")];
         let named = Certificate::parse(&shown[1]).unwrap().extensions;
         assert_eq!(named.revocation_lists.len(), 1);
-        let lists = Lists::default();
+        let lists = CrlCache::default();
         let told = lists.check(&shown, &trust).unwrap_err();
         assert!(
             told.ends_with("it names no list of revoked certificates"),
             "{told}"
         );
-        assert!(lists.kept.lock().is_empty());
+        assert!(lists.cached.lock().is_empty());
     }
 
     #[test]
@@ -416,12 +417,12 @@ mod tests {
         let trust = Trust::new(vec![certificate("chains/revoking")], *p521::ALGORITHMS).unwrap();
         // `root` is the CRL at the distribution point in the CA's certificate.
         let judge = |root: Option<&str>| {
-            let lists = Lists::default();
+            let lists = CrlCache::default();
             let below = [("stolen", "stolen"), ("before", "before")];
             for (place, file) in below.into_iter().chain(root.map(|file| ("revoking", file))) {
                 let list = std::fs::read(data(&format!("chains/{file}.crl"))).unwrap();
-                let kept = lists.place(&format!("test:{place}"), Instant::now());
-                kept.lock().list = Some(list.into());
+                let cached = lists.place(&format!("test:{place}"), Instant::now());
+                cached.lock().list = Some(list.into());
             }
             lists.check(&certificates("chains/by-stolen.pem"), &trust)
         };
@@ -433,34 +434,34 @@ mod tests {
     #[test]
     fn nothing_is_fetched_below_a_revoked_ca() {
         let trust = Trust::new(vec![certificate("chains/revoking")], *p521::ALGORITHMS).unwrap();
-        let lists = Lists::default();
+        let lists = CrlCache::default();
         let list = std::fs::read(data("chains/revoking.crl")).unwrap();
         lists.place("test:revoking", Instant::now()).lock().list = Some(list.into());
         let told = lists.check(&certificates("chains/by-stolen.pem"), &trust);
         assert_eq!(told, Err(REVOKED.to_owned()));
-        assert_eq!(lists.kept.lock().len(), 1);
+        assert_eq!(lists.cached.lock().len(), 1);
     }
 
     #[test]
     fn timed_out_check_does_not_mark_an_old_crl_fresh() {
-        let lists = Lists::default();
+        let lists = CrlCache::default();
         let began = Instant::now() - CHAIN_TIMEOUT;
         let asked = Some(began - FRESH);
-        let kept = lists.place("test:root", began);
-        kept.lock().asked = asked;
-        kept.lock().list = Some([0x30].into());
+        let cached = lists.place("test:root", began);
+        cached.lock().asked = asked;
+        cached.lock().list = Some([0x30].into());
         assert!(lists.get("test:root", began, true).is_err());
-        assert_eq!(kept.lock().asked, asked);
+        assert_eq!(cached.lock().asked, asked);
     }
 
     /// Checks a certificate, with `files` as the CRLs at the distribution points `first`, `mirror` and `below`.
     fn judged(name: &str, files: &[&str]) -> Result<(), String> {
         let trust = Trust::new(vec![certificate("chains/listing")], *p521::ALGORITHMS).unwrap();
-        let lists = Lists::default();
+        let lists = CrlCache::default();
         for (place, file) in ["first", "mirror", "below"].into_iter().zip(files) {
             let list = std::fs::read(data(&format!("chains/{file}.crl"))).unwrap();
-            let kept = lists.place(&format!("test:{place}"), Instant::now());
-            kept.lock().list = Some(list.into());
+            let cached = lists.place(&format!("test:{place}"), Instant::now());
+            cached.lock().list = Some(list.into());
         }
         lists.check(&certificates(&format!("chains/{name}.pem")), &trust)
     }
@@ -501,7 +502,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, &whole[..whole.len() / 2]).unwrap();
         let place = format!("file://{}", file.path().display());
-        let (lists, began) = (Lists::default(), Instant::now());
+        let (lists, began) = (CrlCache::default(), Instant::now());
         lists.place(&place, began).lock().list = Some(whole[..].into());
         assert_eq!(*lists.get(&place, began, true).unwrap(), *whole);
     }
@@ -509,7 +510,7 @@ mod tests {
     #[test]
     fn invalid_crl_falls_back_to_the_previous_one() {
         let trust = Trust::new(vec![certificate("chains/listing")], *p521::ALGORITHMS).unwrap();
-        let lists = Lists::default();
+        let lists = CrlCache::default();
         let judged = |name: &str, file: &str| {
             let list = std::fs::read(data(&format!("chains/{file}.crl"))).unwrap();
             lists.place("test:first", Instant::now()).lock().list = Some(list.into());
@@ -529,7 +530,7 @@ mod tests {
         let (old, new) = (read("before"), read("revoking"));
         // The CRLs arrive in this order. Only `revoking` lists the certificate.
         let told = |order: &[&Vec<u8>], revoking: &[u8]| {
-            let lists = Lists::default();
+            let lists = CrlCache::default();
             lists.place("test:root", Instant::now());
             let ask =
                 |list: &[u8]| lists.ask("test:root", list.into(), |list| Ok(list == revoking));
@@ -603,7 +604,7 @@ mod tests {
         let host = TcpListener::bind("127.0.0.1:0").unwrap();
         let place = format!("http://{}/", host.local_addr().unwrap());
         let began = Instant::now() - TIMEOUT;
-        assert!(Lists::default().get(&place, began, true).is_err());
+        assert!(CrlCache::default().get(&place, began, true).is_err());
         host.set_nonblocking(true).unwrap();
         assert!(host.accept().is_ok());
     }
@@ -611,7 +612,7 @@ mod tests {
     #[test]
     fn failed_host_is_retried_only_without_a_working_mirror() {
         let is_asked_again = |places: &[&str]| {
-            let lists = Lists::default();
+            let lists = CrlCache::default();
             let (began, asked) = (Instant::now(), Some(Instant::now() - FRESH / 2));
             let failed = lists.place("test:failed", began);
             failed.lock().asked = asked;
@@ -632,14 +633,14 @@ mod tests {
 
     #[test]
     fn crl_cache_is_a_bounded_lru() {
-        let lists = Lists::default();
+        let lists = CrlCache::default();
         for n in 0..LISTS_MAX * 2 {
             lists.place(&n.to_string(), Instant::now());
             lists.place("often", Instant::now());
         }
-        let kept = lists.kept.lock();
-        assert_eq!(kept.len(), LISTS_MAX);
-        assert!(kept.contains_key("often"));
+        let cached = lists.cached.lock();
+        assert_eq!(cached.len(), LISTS_MAX);
+        assert!(cached.contains_key("often"));
     }
 
     #[test]

@@ -49,8 +49,8 @@ struct State {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Handshake {
     Done,
-    Input,
-    Room,
+    Readable,
+    Writable,
 }
 
 impl Session {
@@ -88,7 +88,7 @@ impl Session {
         } = &mut *state;
         loop {
             if !send_records(connection, raw)? {
-                return Ok(Handshake::Room);
+                return Ok(Handshake::Writable);
             }
             if !connection.is_handshaking() {
                 return Ok(Handshake::Done);
@@ -103,7 +103,7 @@ impl Session {
                     *handshake_bytes += n;
                     process(connection, raw)?;
                 }
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(Handshake::Input),
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(Handshake::Readable),
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) => return Err(e),
             }
@@ -189,7 +189,7 @@ impl Session {
     }
 
     /// TLS version and cipher suite, for the log.
-    pub fn agreed(&self) -> String {
+    pub fn negotiated(&self) -> String {
         let state = self.state.lock();
         let version = state.connection.protocol_version();
         let suite = state.connection.negotiated_cipher_suite();

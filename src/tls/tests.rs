@@ -14,7 +14,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::context::{Context, Current, resolves_to};
-use super::crl::List;
+use super::crl::Crl;
 use super::session::{Handshake, Session};
 use super::x509::Certificate;
 use super::{names, pem, store};
@@ -351,9 +351,9 @@ fn mutual_authentication_with_a_shared_ca() {
         *certificate("server.pem")
     );
     assert!(
-        client.agreed().starts_with("TLSv1_3 "),
+        client.negotiated().starts_with("TLSv1_3 "),
         "{}",
-        client.agreed()
+        client.negotiated()
     );
 }
 
@@ -463,14 +463,14 @@ fn protocols_and_suites_are_those_that_are_set() {
     };
     let old = only(true, false, "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384");
     let new = only(false, true, "TLS_AES_128_GCM_SHA256");
-    for (settings, agreed) in [
+    for (settings, negotiated) in [
         (&old, "TLSv1_2 TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384"),
         (&new, "TLSv1_3 TLS13_AES_128_GCM_SHA256"),
     ] {
         let (client, server, _) = shake_hands(settings, settings, 10_000).unwrap();
         assert_eq!(
-            (client.agreed(), server.agreed()),
-            (agreed.to_owned(), agreed.to_owned())
+            (client.negotiated(), server.negotiated()),
+            (negotiated.to_owned(), negotiated.to_owned())
         );
     }
     assert!(shake_hands(&old, &new, 10_000).is_err());
@@ -607,7 +607,7 @@ fn revoked_certificates_are_found_in_their_list() {
         let [own, issuer] =
             [&shown[0], &chain.trusted.der].map(|der| Certificate::parse(der).unwrap());
         let now = UnixTime::now().as_secs().cast_signed();
-        let list = List::parse(&list).unwrap();
+        let list = Crl::parse(&list).unwrap();
         list.has(&own, issuer.key, now, &trust.known)
     };
     assert_eq!(judge("revoked.pem"), Ok(true));

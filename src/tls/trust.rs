@@ -55,7 +55,7 @@ impl Trust {
 
     /// Whether the store has a certificate with the same subject and key. Java trusts such a certificate for any
     /// purpose, so servers can exchange self-signed certificates.
-    pub fn stands_in_store(&self, certificate: &Certificate<'_>) -> bool {
+    pub fn is_in_store(&self, certificate: &Certificate<'_>) -> bool {
         self.store.iter().any(|trusted| trusted.is_of(certificate))
     }
 
@@ -66,7 +66,7 @@ impl Trust {
         shown: &'a [CertificateDer<'a>],
     ) -> Result<Option<Chain<'a>>, Error> {
         let (own, others) = shown.split_first().ok_or(Error::NoCertificatesPresented)?;
-        if self.stands_in_store(&parse(own)?) {
+        if self.is_in_store(&parse(own)?) {
             return Ok(None);
         }
         let chain = chain::find(own, others, &self.store, UnixTime::now(), &self.known)?;
@@ -81,7 +81,7 @@ impl Trust {
         now: UnixTime,
     ) -> Result<(), Error> {
         let certificate = parse(own)?;
-        if self.stands_in_store(&certificate) {
+        if self.is_in_store(&certificate) {
             return Ok(());
         }
         chain::check_purpose(&certificate, purpose)?;
@@ -96,12 +96,12 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Cer
 
 /// Verifies client certificates.
 #[derive(Debug)]
-pub struct Clients {
+pub struct ClientVerifier {
     pub trust: Arc<Trust>,
     pub wanted: ClientAuth,
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.wanted == ClientAuth::Need
     }
@@ -147,11 +147,11 @@ impl ClientCertVerifier for Clients {
 
 /// Verifies the certificate of a server that this one dials.
 #[derive(Debug)]
-pub struct Servers {
+pub struct ServerVerifier {
     pub trust: Arc<Trust>,
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -8,19 +8,19 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, lchown};
 use std::path::{Path, PathBuf};
 
 /// On drop, chowns the root-owned files under `place` to the owner of the parent directory.
-pub(super) struct Heir {
+pub(super) struct ChownGuard {
     place: PathBuf,
     uid: u32,
     gid: u32,
 }
 
-impl Heir {
+impl ChownGuard {
     /// `place` may already exist. Returns `None` if no chown is needed.
-    pub fn of(place: &Path) -> Option<Heir> {
+    pub fn of(place: &Path) -> Option<ChownGuard> {
         // SAFETY: `geteuid` takes no arguments and cannot fail.
         let is_root = unsafe { libc::geteuid() } == 0;
         let (place, around) = first_missing(place)?;
-        (is_root && around.uid() != 0).then(|| Heir {
+        (is_root && around.uid() != 0).then(|| ChownGuard {
             place: place.to_owned(),
             uid: around.uid(),
             gid: around.gid(),
@@ -67,7 +67,7 @@ fn first_missing(mut place: &Path) -> Option<(&Path, fs::Metadata)> {
     }
 }
 
-impl Drop for Heir {
+impl Drop for ChownGuard {
     fn drop(&mut self) {
         match self.give(&self.place) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {

@@ -26,7 +26,7 @@ pub struct Change {
 
 /// Filters. `None` accepts everything.
 #[derive(Clone, Debug, Default)]
-pub struct Wanted {
+pub struct Filter {
     pub path: Option<String>,
     /// The node and everything below it.
     pub below: Option<String>,
@@ -37,7 +37,7 @@ pub struct Wanted {
     pub last_zxid: Option<i64>,
 }
 
-impl Wanted {
+impl Filter {
     fn has(&self, header: &TxnHeader) -> bool {
         self.session.is_none_or(|id| header.client_id == id)
             && self.since_ms.is_none_or(|ms| header.time >= ms)
@@ -67,7 +67,7 @@ impl Wanted {
 /// Reads the configured server's log. Returns the zxid after which the log starts.
 pub fn of_server(
     config: &Config,
-    wanted: &Wanted,
+    wanted: &Filter,
     tell: &mut dyn FnMut(&TxnHeader, &Change),
 ) -> Result<i64, ServerError> {
     let view = View::open(&storage_config(config))?;
@@ -83,7 +83,7 @@ pub fn of_server(
 pub fn of_files(
     dir: &Path,
     field_bytes_max: usize,
-    wanted: &Wanted,
+    wanted: &Filter,
     tell: &mut dyn FnMut(&TxnHeader, &Change),
 ) -> Result<i64, ServerError> {
     let limits = Limits { field_bytes_max };
@@ -104,7 +104,7 @@ pub fn of_files(
 
 fn tell_of(
     txn: &[u8],
-    wanted: &Wanted,
+    wanted: &Filter,
     tell: &mut dyn FnMut(&TxnHeader, &Change),
 ) -> Result<(), ServerError> {
     let mut body = txn;
@@ -264,11 +264,11 @@ mod tests {
     use super::*;
     use crate::proto::Id;
 
-    fn wanted(path: Option<&str>, below: Option<&str>) -> Wanted {
-        Wanted {
+    fn wanted(path: Option<&str>, below: Option<&str>) -> Filter {
+        Filter {
             path: path.map(str::to_owned),
             below: below.map(str::to_owned),
-            ..Wanted::default()
+            ..Filter::default()
         }
     }
 
@@ -288,7 +288,7 @@ mod tests {
         }
         let mut told = Vec::new();
         let mut tell = |header: &TxnHeader, _: &Change| told.push(header.zxid);
-        of_files(dir.path(), 1 << 20, &Wanted::default(), &mut tell).unwrap();
+        of_files(dir.path(), 1 << 20, &Filter::default(), &mut tell).unwrap();
         told.dedup();
         let kept: Vec<i64> = parts.concat().iter().map(|(zxid, _)| *zxid).collect();
         assert_eq!(told, kept);

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::path::Path;
 
-use super::heir::Heir;
+use super::heir::ChownGuard;
 use super::progress::Progress;
 use super::staging::Staging;
 use crate::config::Config;
@@ -17,7 +17,7 @@ use crate::pipeline::restore::{GROUP_BYTES, begin_epoch};
 use crate::pipeline::wall_ms;
 use crate::server::{ServerError, resolve, rules};
 use crate::session::RESTORED_TIMEOUT_MS;
-use crate::storage::java::{self, LogWriter, TakenOver};
+use crate::storage::java::{self, ImportedFiles, LogWriter};
 use crate::storage::snapshot::Limits;
 use crate::storage::{self, Epochs, Importing, LogHandle, Replay, StorageConfig, group};
 use crate::tree::Tree;
@@ -25,7 +25,7 @@ use crate::tree::Tree;
 pub(super) fn storage_config(config: &Config) -> StorageConfig {
     StorageConfig {
         data_log_dir: config.data_log_dir.clone(),
-        beside_java: true,
+        allow_java_files: true,
         replay: Replay::None,
         warm_log: false,
         ..StorageConfig::new(&config.data_dir)
@@ -58,14 +58,14 @@ impl std::fmt::Display for Migrated {
 /// installed atomically, so a starting server finds either a Java directory or complete stores.
 pub fn import(config: &Config) -> Result<Migrated, ServerError> {
     check_java_has_stopped(config)?;
-    let _heirs = heirs(config);
+    let _chown_guards = chown_guards(config);
     let _lock = Importing::lock(&config.data_dir)?;
-    take_over(config, &config.data_dir, &config.data_log_dir, None, None)
+    import_from(config, &config.data_dir, &config.data_log_dir, None, None)
 }
 
 /// Guards that chown the stores to the server's user on drop.
-pub(super) fn heirs(config: &Config) -> [Option<Heir>; 2] {
-    [&config.data_dir, &config.data_log_dir].map(|dir| Heir::of(&dir.join("ferrokeeper")))
+pub(super) fn chown_guards(config: &Config) -> [Option<ChownGuard>; 2] {
+    [&config.data_dir, &config.data_log_dir].map(|dir| ChownGuard::of(&dir.join("ferrokeeper")))
 }
 
 /// Fails if a Java server is still running, because the import would miss its later writes.
@@ -91,7 +91,7 @@ fn check_java_has_stopped(config: &Config) -> Result<(), ServerError> {
 
 /// Imports from the given directories, stopping at transaction `up_to` if set. If that is impossible, fails before
 /// installing the stores. For a restore, `seen` is the last zxid that clients of the previous server may have seen.
-pub(super) fn take_over(
+pub(super) fn import_from(
     config: &Config,
     data_dir: &Path,
     log_dir: &Path,
@@ -110,12 +110,12 @@ pub(super) fn take_over(
     let limits = Limits {
         field_bytes_max: config.field_bytes_max(),
     };
-    let mut taken_over = TakenOver::list(&config.data_dir, &config.data_log_dir);
+    let mut taken_over = ImportedFiles::list(&config.data_dir, &config.data_log_dir);
     let java = java::read(data_dir, log_dir, limits, bare);
     let mut java = java.map_err(refused)?;
 
     // Do not mark existing stores as incomplete: they must stay usable even if this run is interrupted.
-    let importing = match Importing::has_free_place(&config.data_dir) {
+    let importing = match Importing::is_target_unused(&config.data_dir) {
         true => Some(Importing::begin(&config.data_dir)?),
         false => None,
     };
@@ -243,7 +243,7 @@ pub(super) fn take_over(
     }
     // If the snapshot contains parts of the next transaction, the snapshot's digest may not cover them. In that case
     // the next transaction's digest decides.
-    let differs = differs && !tree.has_settled();
+    let differs = differs && !tree.is_digest_confirmed();
     if differs {
         tracing::error!("the tree differs from what the snapshot says it was");
     }
@@ -315,12 +315,16 @@ pub(super) fn replay(tree: &mut Tree, zxid: i64, txn: &[u8]) -> Result<(), Serve
 
 /// Replays the transactions known to make a fuzzy state consistent. The state may still be a leader's snapshot, which
 /// can silently lack nodes that later transactions delete.
-pub(super) fn mend(tree: &mut Tree, log: &LogHandle, epochs: &Epochs) -> Result<(), ServerError> {
+pub(super) fn replay_until_exact(
+    tree: &mut Tree,
+    log: &LogHandle,
+    epochs: &Epochs,
+) -> Result<(), ServerError> {
     let stored = tree.last_zxid().0;
     if epochs.is_fuzzy() {
-        tree.was_sent();
+        tree.mark_from_snapshot();
     } else if let Some(exact_from) = epochs.exact_from().filter(|zxid| *zxid > stored) {
-        tree.was_sent();
+        tree.mark_from_snapshot();
         let mut reader = log.read_from(stored + 1);
         while let Some((zxid, txn)) = reader.next()?
             && zxid <= exact_from
@@ -351,10 +355,10 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
         java::check_unused(dir).map_err(refused)?;
     }
     // Otherwise the export would lack writes that Java has acknowledged since the import.
-    storage::check_java_did_not_go_on(&storage_config(config))?;
+    storage::check_no_newer_java_data(&storage_config(config))?;
     // Chown the server's own stores too, because opening them for writing creates files.
-    let _own = heirs(config);
-    let _heirs = [to, log_to].map(|dir| Heir::of(&dir.join("version-2")));
+    let _own = chown_guards(config);
+    let _chown_guards = [to, log_to].map(|dir| ChownGuard::of(&dir.join("version-2")));
     let mut restoring = Restoring::new(config.extended_types_enabled, config.tree_digest_enabled);
     let store = storage::open(&storage_config(config), &mut restoring)?;
     if store.epochs.is_restored() {
@@ -365,7 +369,7 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     }
     let mut tree = restoring.finish();
     let handle = store.log.handle();
-    mend(&mut tree, &handle, &store.epochs)?;
+    replay_until_exact(&mut tree, &handle, &store.epochs)?;
     let (mut txns, mut last) = (0, tree.last_zxid().0);
     let mut reader = handle.read_from(last + 1);
     // The tree may come from a leader's fuzzy snapshot.

@@ -26,10 +26,10 @@ use crate::logging;
 use crate::net::descriptors;
 use crate::proto::txn::TxnHeader;
 use crate::server::ServerError;
-use crate::server::visitors::{self, Visitor};
+use crate::server::visitors::{self, ClientLogEntry};
 use crate::timestamp;
 use backup::restore;
-use history::{Change, Wanted};
+use history::{Change, Filter};
 
 const FAILED: u8 = 1;
 const WRONG: u8 = 2;
@@ -150,7 +150,7 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
             client,
         ),
         Tool::Backup(arguments) => save(arguments, properties),
-        Tool::Restore(arguments) => bring_back(arguments, properties),
+        Tool::Restore(arguments) => run_restore(arguments, properties),
         Tool::Log(arguments) => tell(arguments, properties),
     };
     match done {
@@ -208,7 +208,7 @@ fn save(arguments: &BackupArgs, properties: &SystemProperties) -> Result<(), Sto
     Ok(())
 }
 
-fn bring_back(arguments: &RestoreArgs, properties: &SystemProperties) -> Result<(), Stopped> {
+fn run_restore(arguments: &RestoreArgs, properties: &SystemProperties) -> Result<(), Stopped> {
     let Some(file) = arguments.file.as_ref().filter(|_| !arguments.verify) else {
         for line in restore::verify(&arguments.from)? {
             writeln!(io::stdout(), "{line}")?;
@@ -227,7 +227,7 @@ fn bring_back(arguments: &RestoreArgs, properties: &SystemProperties) -> Result<
 }
 
 fn tell(arguments: &LogArgs, properties: &SystemProperties) -> Result<(), Stopped> {
-    let wanted = Wanted {
+    let wanted = Filter {
         path: arguments.path.clone(),
         below: arguments.below.clone(),
         session: arguments.session,
@@ -253,13 +253,13 @@ fn tell(arguments: &LogArgs, properties: &SystemProperties) -> Result<(), Stoppe
     let mut print = |header: &TxnHeader, change: &_| {
         if written.is_ok() {
             let who = match visitors.get(&header.client_id) {
-                Some(visitor) => Who::Known(visitor),
+                Some(visitor) => SessionOrigin::Known(visitor),
                 // Each member only knows its own clients. The top byte of the session id identifies the member that
                 // created the session.
                 None if is_member && header.client_id != 0 => {
-                    Who::AtServer((header.client_id >> 56) as u8)
+                    SessionOrigin::AtServer((header.client_id >> 56) as u8)
                 }
-                None => Who::Unknown,
+                None => SessionOrigin::Unknown,
             };
             written = writeln!(out, "{}", line(header, change, who, json));
         }
@@ -289,19 +289,21 @@ const FIELD_BYTES_MAX: usize = 1 << 30;
 
 /// The client of a session.
 #[derive(Clone, Copy)]
-enum Who<'a> {
-    Known(&'a Visitor),
+enum SessionOrigin<'a> {
+    Known(&'a ClientLogEntry),
     AtServer(u8),
     Unknown,
 }
 
-fn line(header: &TxnHeader, change: &Change, who: Who<'_>, json: bool) -> String {
+fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool) -> String {
     let time = timestamp::iso_date(header.time);
     if json {
         let (address, users, server) = match who {
-            Who::Known(Visitor { address, users }) => (Some(address), Some(users), None),
-            Who::AtServer(number) => (None, None, Some(i64::from(number))),
-            Who::Unknown => (None, None, None),
+            SessionOrigin::Known(ClientLogEntry { address, users }) => {
+                (Some(address), Some(users), None)
+            }
+            SessionOrigin::AtServer(number) => (None, None, Some(i64::from(number))),
+            SessionOrigin::Unknown => (None, None, None),
         };
         return Json::object(vec![
             ("time", time.into()),
@@ -329,10 +331,14 @@ fn line(header: &TxnHeader, change: &Change, who: Who<'_>, json: bool) -> String
         text.push_str(&format!(" ({})", change.detail));
     }
     text.push_str(&match who {
-        Who::Known(Visitor { address, users }) if users.is_empty() => format!(" by {address}"),
-        Who::Known(Visitor { address, users }) => format!(" by {address} ({users})"),
-        Who::AtServer(number) => format!(" by a client of server {number}"),
-        Who::Unknown => String::new(),
+        SessionOrigin::Known(ClientLogEntry { address, users }) if users.is_empty() => {
+            format!(" by {address}")
+        }
+        SessionOrigin::Known(ClientLogEntry { address, users }) => {
+            format!(" by {address} ({users})")
+        }
+        SessionOrigin::AtServer(number) => format!(" by a client of server {number}"),
+        SessionOrigin::Unknown => String::new(),
     });
     // ACLs contain client-supplied text, which must not inject newlines or terminal control sequences.
     let mut shown = String::with_capacity(text.len());
@@ -368,14 +374,14 @@ mod tests {
             time: 0,
             op: crate::proto::OpCode::SET_ACL,
         };
-        let told = line(&header, &change, Who::Unknown, false);
+        let told = line(&header, &change, SessionOrigin::Unknown, false);
         let end = " setAcl /a (digest:x\\n2026-12-22 delete /b\\u{1b}[2J:r)";
         assert!(told.ends_with(end), "{told}");
-        let visitor = Visitor {
+        let visitor = ClientLogEntry {
             address: "10.0.0.7:4711".to_owned(),
             users: "digest:bob".to_owned(),
         };
-        let told = line(&header, &change, Who::Known(&visitor), false);
+        let told = line(&header, &change, SessionOrigin::Known(&visitor), false);
         assert!(told.ends_with(" by 10.0.0.7:4711 (digest:bob)"), "{told}");
     }
 }

@@ -163,7 +163,7 @@ impl Server {
         let why = match answer {
             Ok(answer) if answer.lines().any(|line| line.starts_with(MODE)) => return Ok(answer),
             Ok(answer) => answer.lines().next().unwrap_or("no answer").to_owned(),
-            Err(e) if !word::is_of_server(&e) => {
+            Err(e) if !word::reached_server(&e) => {
                 return Err(format!(
                     "Error contacting service. It is probably not running. ({e})"
                 ));
@@ -173,7 +173,7 @@ impl Server {
                 None => e.to_string(),
             },
         };
-        let told = word::why_not(address, self.tls.is_some());
+        let told = word::diagnose(address, self.tls.is_some());
         let why = told.map_or_else(|| format!("it does not serve ({why})"), str::to_owned);
         Err(format!("Error contacting service: {why}."))
     }

@@ -40,7 +40,7 @@ struct Slot {
 
 /// An ACL id with the ACL's hash. Caching the hash keeps resizing cheap, which matters because requests are blocked
 /// meanwhile.
-struct Known {
+struct HashedId {
     hash: u64,
     id: u32,
 }
@@ -49,7 +49,7 @@ struct Known {
 pub struct AclTable {
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
-    by_list: HashTable<Known>,
+    by_list: HashTable<HashedId>,
     seed: RandomState,
     /// Total encoded size of all ACLs.
     bytes: u64,
@@ -114,14 +114,14 @@ impl AclTable {
         if self.find(OPEN).is_some_and(|open| Arc::ptr_eq(open, list)) {
             return Some(OPEN);
         }
-        let is_it = |known: &Known| self.find(known.id) == Some(list);
-        let known = self.by_list.find(self.seed.hash_one(list), is_it)?;
+        let is_match = |known: &HashedId| self.find(known.id) == Some(list);
+        let known = self.by_list.find(self.seed.hash_one(list), is_match)?;
         Some(known.id)
     }
 
     fn put(&mut self, id: u32, list: AclList, nodes: u64) {
         let hash = self.seed.hash_one(&list);
-        let known = Known { hash, id };
+        let known = HashedId { hash, id };
         self.by_list.insert_unique(hash, known, |known| known.hash);
         self.bytes += encoded_bytes(&list);
         self.heaviest = self.heaviest.max(crate::auth::weight(&list));
@@ -151,7 +151,7 @@ impl AclTable {
         }
     }
 
-    pub(super) fn give_back(&mut self, id: u32) {
+    pub(super) fn release(&mut self, id: u32) {
         if id == OPEN {
             return;
         }
@@ -221,10 +221,10 @@ mod tests {
         let mut table = AclTable::default();
         let (a, b) = (table.take(list("a")), table.take(list("b")));
         assert_eq!((table.take(list("a")), table.len()), (a, 3));
-        table.give_back(a);
+        table.release(a);
         assert_eq!(table.take(list("a")), a);
-        table.give_back(a);
-        table.give_back(a);
+        table.release(a);
+        table.release(a);
         assert_eq!((table.find(a), table.len()), (None, 2));
         assert_eq!(table.take(list("c")), a);
         assert_eq!(table.take(list("b")), b);
@@ -236,7 +236,7 @@ mod tests {
         let mut table = AclTable::default();
         let open = table.get(OPEN).clone();
         for _ in 0..3 {
-            table.give_back(OPEN);
+            table.release(OPEN);
         }
         assert_ne!(table.take(list("a")), OPEN);
         assert_eq!(table.take(open), OPEN);
@@ -250,8 +250,8 @@ mod tests {
         assert_eq!(table.take_id(2), Ok(()));
         table.restored();
         assert_eq!(table.take(list("a")), 2);
-        table.give_back(2);
-        table.give_back(2);
+        table.release(2);
+        table.release(2);
         assert_eq!(table.len(), 1);
     }
 }

@@ -22,8 +22,8 @@ pub(super) struct Changes {
     pub sessions: Set<SessionId>,
     /// Selects which of a node's two dirty bits means "changed since the last image began". The other bit means "not
     /// yet read by that image".
-    turn: usize,
-    under_way: AtomicBool,
+    generation: usize,
+    in_progress: AtomicBool,
     saved: Mutex<Vec<Saved>>,
 }
 
@@ -74,7 +74,7 @@ pub struct Image {
     nodes: NodeList,
     taken: usize,
     returned: usize,
-    turn: usize,
+    generation: usize,
 }
 
 impl Image {
@@ -94,10 +94,10 @@ impl Tree {
     /// be fully consumed by [`Tree::take_nodes`] or fully returned by [`Tree::give_up`].
     pub fn begin_image(&mut self) -> Image {
         let changes = &mut self.changes;
-        let was_under_way = std::mem::replace(changes.under_way.get_mut(), true);
+        let was_under_way = std::mem::replace(changes.in_progress.get_mut(), true);
         assert!(!was_under_way, "an image begins before the last one ended");
-        let turn = changes.turn;
-        changes.turn = 1 - turn;
+        let generation = changes.generation;
+        changes.generation = 1 - generation;
         let acls = std::mem::take(&mut self.acls.dirty);
         let sessions = std::mem::take(&mut changes.sessions);
         Image {
@@ -114,7 +114,7 @@ impl Tree {
             nodes: std::mem::take(&mut changes.nodes),
             taken: 0,
             returned: 0,
-            turn,
+            generation,
         }
     }
 
@@ -139,16 +139,16 @@ impl Tree {
             }
             for &id in next {
                 let node = self.slab.get(id);
-                if node.is_live() && node.has_changed(image.turn) {
+                if node.is_live() && node.has_changed(image.generation) {
                     self.path_into(id, &mut path);
                     visit(&path, &StoredNode::of(node));
-                    node.set_taken(image.turn);
+                    node.set_taken(image.generation);
                 }
             }
             image.taken += next.len();
         }
         let more = end < image.nodes.len();
-        self.changes.under_way.store(more, Ordering::Release);
+        self.changes.in_progress.store(more, Ordering::Release);
         more
     }
 
@@ -159,7 +159,7 @@ impl Tree {
         for &id in next {
             let node = self.slab.get(id);
             if node.is_live() {
-                node.set_taken(image.turn);
+                node.set_taken(image.generation);
                 self.mark(id);
             }
         }
@@ -174,25 +174,25 @@ impl Tree {
         changes.sessions.extend(sessions);
         let acls = image.acls.drain(..).map(|(id, _)| id);
         self.acls.dirty.extend(acls);
-        *changes.under_way.get_mut() = false;
+        *changes.in_progress.get_mut() = false;
         false
     }
 
     /// Marks a node dirty. Call before modifying the node.
     pub(super) fn mark(&mut self, id: NodeId) {
-        let turn = self.changes.turn;
-        if !self.slab.get(id).has_changed(turn) {
+        let generation = self.changes.generation;
+        if !self.slab.get(id).has_changed(generation) {
             self.save(id);
-            self.slab.get_mut(id).set_changed(turn);
+            self.slab.get_mut(id).set_changed(generation);
             self.changes.nodes.push(id);
         }
     }
 
     /// Copies the node if the current image has not read it yet. Call before deleting the node.
     pub(super) fn save(&mut self, id: NodeId) {
-        let turn = 1 - self.changes.turn;
+        let generation = 1 - self.changes.generation;
         let node = self.slab.get(id);
-        if !node.has_changed(turn) {
+        if !node.has_changed(generation) {
             return;
         }
         let stored = StoredNode::of(node);
@@ -204,7 +204,7 @@ impl Tree {
                 ..stored
             },
         };
-        node.set_taken(turn);
+        node.set_taken(generation);
         self.changes.saved.get_mut().push(saved);
     }
 
@@ -241,16 +241,16 @@ mod tests {
     }
 
     /// An image in progress, and the content that the store must have afterwards.
-    struct UnderWay {
+    struct ImageInProgress {
         image: Image,
         nodes: Vec<(String, Content)>,
         expected: Store,
         is_given_up: bool,
     }
 
-    impl UnderWay {
-        fn begin(tree: &mut Tree) -> UnderWay {
-            UnderWay {
+    impl ImageInProgress {
+        fn begin(tree: &mut Tree) -> ImageInProgress {
+            ImageInProgress {
                 expected: live(tree),
                 image: tree.begin_image(),
                 nodes: Vec::new(),
@@ -301,11 +301,11 @@ mod tests {
     fn node_created_and_deleted_between_images_is_never_stored() {
         let mut tree = Tree::new(true);
         let mut store = Store::new();
-        UnderWay::begin(&mut tree).end(&mut tree, &mut store);
+        ImageInProgress::begin(&mut tree).end(&mut tree, &mut store);
         create(&mut tree, "/a", 1);
         let id = tree.find("/a").unwrap();
         tree.delete(id, 2);
-        let mut image = UnderWay::begin(&mut tree);
+        let mut image = ImageInProgress::begin(&mut tree);
         assert!(image.image.removed.is_empty());
         image.take(&tree, usize::MAX);
         let paths: Vec<_> = image.nodes.iter().map(|(path, _)| &**path).collect();
@@ -370,7 +370,7 @@ mod tests {
         fn image_is_consistent_as_of_its_start(steps in proptest::collection::vec(step(), 1..200)) {
             let mut tree = Tree::new(true);
             let mut store = Store::new();
-            let mut under_way: Option<UnderWay> = None;
+            let mut in_progress: Option<ImageInProgress> = None;
             for (zxid, step) in steps.into_iter().enumerate() {
                 let zxid = zxid as i64 + 1;
                 match step {
@@ -384,28 +384,28 @@ mod tests {
                         _ => {}
                     },
                     Step::Begin => {
-                        if let Some(last) = under_way.take() {
+                        if let Some(last) = in_progress.take() {
                             last.end(&mut tree, &mut store);
                         }
-                        under_way = Some(UnderWay::begin(&mut tree));
+                        in_progress = Some(ImageInProgress::begin(&mut tree));
                     }
-                    Step::Take(count) => if let Some(mut image) = under_way.take() {
+                    Step::Take(count) => if let Some(mut image) = in_progress.take() {
                         if image.is_given_up || image.take(&tree, count) {
-                            under_way = Some(image);
+                            in_progress = Some(image);
                         } else {
                             image.end(&mut tree, &mut store);
                         }
                     },
-                    Step::GiveUp(count) => if let Some(mut image) = under_way.take() {
+                    Step::GiveUp(count) => if let Some(mut image) = in_progress.take() {
                         image.is_given_up = true;
-                        under_way = tree.give_up(&mut image.image, count).then_some(image);
+                        in_progress = tree.give_up(&mut image.image, count).then_some(image);
                     },
                 }
             }
-            if let Some(last) = under_way.take() {
+            if let Some(last) = in_progress.take() {
                 last.end(&mut tree, &mut store);
             }
-            UnderWay::begin(&mut tree).end(&mut tree, &mut store);
+            ImageInProgress::begin(&mut tree).end(&mut tree, &mut store);
         }
     }
 }

@@ -13,20 +13,20 @@ pub struct Cursor {
     end: u32,
     /// Nodes created after this zxid are skipped.
     as_of: Zxid,
-    shown: Vec<u64>,
+    visited: Vec<u64>,
     /// A stack of an unvisited node and its unvisited ancestors.
-    line: Vec<NodeId>,
+    unvisited: Vec<NodeId>,
 }
 
 impl Cursor {
     pub fn new(tree: &Tree) -> Cursor {
-        let end = tree.slab.places();
+        let end = tree.slab.slot_count();
         Cursor {
             next: 0,
             end,
             as_of: tree.last_zxid(),
-            shown: vec![0; (end as usize).div_ceil(64)],
-            line: Vec::new(),
+            visited: vec![0; (end as usize).div_ceil(64)],
+            unvisited: Vec::new(),
         }
     }
 
@@ -41,16 +41,16 @@ impl Cursor {
         let mut more = true;
         while self.next < self.end && more {
             let mut id = NodeId(self.next);
-            self.line.clear();
+            self.unvisited.clear();
             while self.is_due(tree, id) {
-                self.line.push(id);
+                self.unvisited.push(id);
                 if id == NodeId::ROOT {
                     break;
                 }
                 id = tree.slab.get(id).parent;
             }
-            while more && let Some(id) = self.line.pop() {
-                self.shown[id.0 as usize / 64] |= 1 << (id.0 % 64);
+            while more && let Some(id) = self.unvisited.pop() {
+                self.visited[id.0 as usize / 64] |= 1 << (id.0 % 64);
                 let node = tree.slab.get(id);
                 path.clear();
                 if id != NodeId::ROOT {
@@ -61,7 +61,7 @@ impl Cursor {
                 more = visit(&path, node);
             }
             // A node may have hundreds of large ancestors. If some remain, the next step resumes at the same slot.
-            if self.line.is_empty() {
+            if self.unvisited.is_empty() {
                 self.next += 1;
             }
         }
@@ -70,10 +70,10 @@ impl Cursor {
 
     fn is_due(&self, tree: &Tree, id: NodeId) -> bool {
         let node = tree.slab.get(id);
-        let was_shown = |word: &u64| word >> (id.0 % 64) & 1 == 1;
+        let was_visited = |word: &u64| word >> (id.0 % 64) & 1 == 1;
         node.is_live()
             && node.czxid <= self.as_of.0
-            && !self.shown.get(id.0 as usize / 64).is_none_or(was_shown)
+            && !self.visited.get(id.0 as usize / 64).is_none_or(was_visited)
     }
 }
 
@@ -108,14 +108,14 @@ mod tests {
         }
         let (mut cursor, mut steps, mut more) = (Cursor::new(&tree), Vec::new(), true);
         while more {
-            let mut shown = Vec::new();
+            let mut visited = Vec::new();
             more = cursor.advance(&tree, |path, _| {
-                shown.push(path.to_owned());
+                visited.push(path.to_owned());
                 false
             });
-            steps.push(shown);
+            steps.push(visited);
         }
-        steps.retain(|shown| !shown.is_empty());
+        steps.retain(|visited| !visited.is_empty());
         assert_eq!(steps, [[""], ["/a"], ["/a/b"], ["/a/b/c"]]);
     }
 }

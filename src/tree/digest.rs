@@ -20,7 +20,7 @@ pub fn counts(path: &str) -> bool {
 
 /// The fields that a node's digest covers besides path and data.
 #[derive(Clone, Copy, Debug)]
-pub struct Numbers {
+pub struct StatFields {
     pub czxid: i64,
     pub mzxid: i64,
     pub pzxid: i64,
@@ -61,22 +61,22 @@ impl NodeDigest {
     }
 
     /// Returns the digest for the same path and data with these stat fields.
-    pub fn with(self, numbers: &Numbers) -> NodeDigest {
+    pub fn with(self, stat_fields: &StatFields) -> NodeDigest {
         let mut bytes = [0; 60];
         let longs = [
-            numbers.czxid,
-            numbers.mzxid,
-            numbers.pzxid,
-            numbers.ctime,
-            numbers.mtime,
+            stat_fields.czxid,
+            stat_fields.mzxid,
+            stat_fields.pzxid,
+            stat_fields.ctime,
+            stat_fields.mtime,
         ];
         for (at, long) in longs.iter().enumerate() {
             bytes[at * 8..at * 8 + 8].copy_from_slice(&long.to_be_bytes());
         }
-        bytes[40..44].copy_from_slice(&numbers.version.to_be_bytes());
-        bytes[44..48].copy_from_slice(&numbers.cversion.to_be_bytes());
-        bytes[48..52].copy_from_slice(&numbers.aversion.to_be_bytes());
-        bytes[52..].copy_from_slice(&numbers.owner.to_be_bytes());
+        bytes[40..44].copy_from_slice(&stat_fields.version.to_be_bytes());
+        bytes[44..48].copy_from_slice(&stat_fields.cversion.to_be_bytes());
+        bytes[48..52].copy_from_slice(&stat_fields.aversion.to_be_bytes());
+        bytes[52..].copy_from_slice(&stat_fields.owner.to_be_bytes());
         let mut hasher = Hasher::new_with_initial(self.body);
         hasher.update(&bytes);
         NodeDigest {
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn crc_covers_path_and_data_then_stat_fields() {
-        let numbers = Numbers {
+        let stat_fields = StatFields {
             czxid: 1,
             mzxid: 2,
             pzxid: 3,
@@ -171,7 +171,7 @@ mod tests {
             bytes.extend_from_slice(&int.to_be_bytes());
         }
         bytes.extend_from_slice(&9i64.to_be_bytes());
-        let digest = NodeDigest::of_body("/a", Some(b"x")).with(&numbers);
+        let digest = NodeDigest::of_body("/a", Some(b"x")).with(&stat_fields);
         assert_eq!(digest.value(), u64::from(crc32fast::hash(&bytes)));
         assert_eq!(
             NodeDigest::of_body("/", None),

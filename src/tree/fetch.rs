@@ -9,7 +9,7 @@ use super::{NodeId, Tree};
 /// Smaller trees are assumed to be in cache. This many nodes take about 1 MB, the size of a core's private cache.
 const CACHED_NODES: usize = 1 << 12;
 /// Prefetch batch size: no more than fits in the L1 cache.
-const AT_ONCE: usize = 64;
+const BATCH_SIZE: usize = 64;
 
 impl Tree {
     /// Whether prefetching pays off even for a thread with warm caches.
@@ -19,7 +19,7 @@ impl Tree {
 
     /// Prefetches the memory needed to look up one batch of these paths. Returns the number of paths consumed.
     pub fn fetch(&self, paths: impl Iterator<Item = impl AsRef<[u8]>>) -> usize {
-        let mut hashes = [PathHash::default(); AT_ONCE];
+        let mut hashes = [PathHash::default(); BATCH_SIZE];
         let mut count = 0;
         for (place, path) in hashes.iter_mut().zip(paths) {
             *place = self.index.hash(path);
@@ -33,7 +33,7 @@ impl Tree {
         for hash in hashes {
             black_box(self.index.preload(*hash));
         }
-        let (mut ids, mut found) = ([NodeId::ROOT; AT_ONCE], 0);
+        let (mut ids, mut found) = ([NodeId::ROOT; BATCH_SIZE], 0);
         for id in hashes.iter().filter_map(|hash| self.index.propose(*hash)) {
             ids[found] = id;
             found += 1;
@@ -101,8 +101,8 @@ mod tests {
     #[test]
     fn prefetch_consumes_one_batch_per_call() {
         let tree = Tree::new(true);
-        let mut paths = std::iter::repeat_n("/zookeeper", AT_ONCE + 1);
-        assert_eq!(tree.fetch(&mut paths), AT_ONCE);
+        let mut paths = std::iter::repeat_n("/zookeeper", BATCH_SIZE + 1);
+        assert_eq!(tree.fetch(&mut paths), BATCH_SIZE);
         assert_eq!(tree.fetch(&mut paths), 1);
         assert_eq!(tree.fetch(&mut paths), 0);
     }

@@ -45,9 +45,15 @@ impl PathIndex {
         PathHash(self.seed.hash_one(path.as_ref()))
     }
 
-    /// `is_it` compares the exact path, because different paths may have the same hash.
-    pub(super) fn find(&self, hash: PathHash, is_it: impl FnMut(NodeId) -> bool) -> Option<NodeId> {
-        self.table(hash).find(hash.tag(), is_it).map(|(_, id)| id)
+    /// `is_match` compares the exact path, because different paths may have the same hash.
+    pub(super) fn find(
+        &self,
+        hash: PathHash,
+        is_match: impl FnMut(NodeId) -> bool,
+    ) -> Option<NodeId> {
+        self.table(hash)
+            .find(hash.tag(), is_match)
+            .map(|(_, id)| id)
     }
 
     /// The node that [`PathIndex::find`] will most likely return. Does not read the node.
@@ -108,7 +114,7 @@ struct Table {
 }
 
 /// Maximum load factor: 3/4.
-const FULL: (usize, usize) = (3, 4);
+const LOAD_FACTOR_MAX: (usize, usize) = (3, 4);
 /// A table grows by only 25% to save memory, because all tables grow at about the same time.
 const GROWTH: (usize, usize) = (5, 4);
 const LENGTH_MIN: usize = 4;
@@ -118,7 +124,7 @@ impl Table {
         ((u64::from(tag) * self.entries.len() as u64) >> 32) as usize
     }
 
-    fn behind(&self, at: usize) -> usize {
+    fn next_slot(&self, at: usize) -> usize {
         match at + 1 {
             end if end == self.entries.len() => 0,
             next => next,
@@ -133,7 +139,7 @@ impl Table {
         }
     }
 
-    fn find(&self, tag: u32, mut is_it: impl FnMut(NodeId) -> bool) -> Option<(usize, NodeId)> {
+    fn find(&self, tag: u32, mut is_match: impl FnMut(NodeId) -> bool) -> Option<(usize, NodeId)> {
         let mut at = self.home(tag);
         loop {
             // An empty table has no slots.
@@ -141,15 +147,15 @@ impl Table {
             if entry == Entry::EMPTY {
                 return None;
             }
-            if entry.tag() == tag && is_it(entry.id()) {
+            if entry.tag() == tag && is_match(entry.id()) {
                 return Some((at, entry.id()));
             }
-            at = self.behind(at);
+            at = self.next_slot(at);
         }
     }
 
     fn insert(&mut self, entry: Entry) {
-        if (self.used + 1) * FULL.1 > self.entries.len() * FULL.0 {
+        if (self.used + 1) * LOAD_FACTOR_MAX.1 > self.entries.len() * LOAD_FACTOR_MAX.0 {
             self.grow();
         }
         self.used += 1;
@@ -159,7 +165,7 @@ impl Table {
     fn place(&mut self, entry: Entry) {
         let mut at = self.home(entry.tag());
         while self.entries[at] != Entry::EMPTY {
-            at = self.behind(at);
+            at = self.next_slot(at);
         }
         self.entries[at] = entry;
     }
@@ -178,14 +184,14 @@ impl Table {
     /// Removes an entry by backward shifting: later entries move up, but never before their home slot.
     fn remove(&mut self, at: usize) {
         self.used -= 1;
-        let (mut hole, mut next) = (at, self.behind(at));
+        let (mut hole, mut next) = (at, self.next_slot(at));
         while self.entries[next] != Entry::EMPTY {
             let home = self.home(self.entries[next].tag());
             if self.distance(home, next) >= self.distance(hole, next) {
                 self.entries[hole] = self.entries[next];
                 hole = next;
             }
-            next = self.behind(next);
+            next = self.next_slot(next);
         }
         self.entries[hole] = Entry::EMPTY;
     }
@@ -253,7 +259,7 @@ mod tests {
         for n in 0..10_000u32 {
             table.insert(Entry::new(n.wrapping_mul(0x9e37_79b9), NodeId(n)));
             let length = table.entries.len();
-            assert!(table.used * FULL.1 <= length * FULL.0);
+            assert!(table.used * LOAD_FACTOR_MAX.1 <= length * LOAD_FACTOR_MAX.0);
             assert!(n < 100 || table.used * 2 > length);
         }
     }

@@ -32,7 +32,7 @@ use acl::{AclList, AclTable};
 use changes::Changes;
 use digest::{NodeDigest, TreeDigest};
 use index::PathIndex;
-pub use node::{Below, Kind, Node, NodeId, TTL_MS_MAX};
+pub use node::{Descendants, Kind, Node, NodeId, TTL_MS_MAX};
 use node::{Dir, Slab};
 use quota::QuotaIndex;
 
@@ -64,7 +64,7 @@ pub struct NewNode<'a> {
 
 /// The ephemerals of a session.
 #[derive(Default)]
-struct Owned {
+struct SessionEphemerals {
     nodes: Set<NodeId>,
     path_bytes: usize,
 }
@@ -73,7 +73,7 @@ pub struct Tree {
     slab: Slab,
     index: PathIndex,
     acls: AclTable,
-    ephemerals: Map<SessionId, Owned>,
+    ephemerals: Map<SessionId, SessionEphemerals>,
     containers: Set<NodeId>,
     ttls: Set<NodeId>,
     sessions: Map<SessionId, i32>,
@@ -93,7 +93,7 @@ pub struct Tree {
     exact_from: i64,
     /// A fuzzy snapshot may also lack nodes that were deleted while it was taken, and leaves no trace of that. Before
     /// this zxid, digest mismatches are ignored until one digest has matched.
-    settles_until: i64,
+    digest_grace_until: i64,
     changes: Changes,
 }
 
@@ -150,7 +150,7 @@ impl Tree {
             name_bytes: 0,
             cversion: 0,
             pzxid: 0,
-            below: Below::default(),
+            below: Descendants::default(),
             listing: OnceLock::new(),
         }));
         let mut tree = Tree {
@@ -168,7 +168,7 @@ impl Tree {
             bytes: 0,
             digest: Some(TreeDigest::default()),
             exact_from: 0,
-            settles_until: 0,
+            digest_grace_until: 0,
             longest_data: 0,
             changes: Changes::default(),
         };
@@ -221,7 +221,7 @@ impl Tree {
 
     /// Returns `None` if the node was deleted.
     pub fn live_node(&self, id: NodeId) -> Option<&Node> {
-        let is_known = id.0 < self.slab.places();
+        let is_known = id.0 < self.slab.slot_count();
         is_known
             .then(|| self.node(id))
             .filter(|node| node.is_live())
@@ -290,7 +290,7 @@ impl Tree {
     }
 
     /// The siblings that follow a child in the order of [`Tree::children`].
-    pub fn children_behind(&self, child: NodeId) -> Children<'_> {
+    pub fn siblings_after(&self, child: NodeId) -> Children<'_> {
         let next = self.slab.get(child).next;
         Children { tree: self, next }
     }
@@ -302,20 +302,20 @@ impl Tree {
     }
 
     /// The encoded length of the child list, if the list is cached.
-    pub fn kept_listing_bytes(&self, id: NodeId) -> Option<usize> {
+    pub fn cached_listing_bytes(&self, id: NodeId) -> Option<usize> {
         Some(self.dir(id)?.listing.get()?.len())
     }
 
     /// Appends the jute-encoded names of a node's children. Returns false if an uncached list would exceed `bytes_max`.
     /// Many clients list the same node repeatedly, so lists of moderate size are cached until they change.
     pub fn listing(&self, id: NodeId, out: &mut Vec<u8>, bytes_max: usize) -> bool {
-        const KEPT_BYTES_MAX: usize = 2 << 20;
+        const CACHED_BYTES_MAX: usize = 2 << 20;
         let Some(dir) = self.dir(id) else {
             out.extend_from_slice(&0i32.to_be_bytes());
             return true;
         };
-        if let Some(kept) = dir.listing.get() {
-            out.extend_from_slice(kept);
+        if let Some(cached) = dir.listing.get() {
+            out.extend_from_slice(cached);
             return true;
         }
         if self.listing_bytes(id) > bytes_max {
@@ -329,7 +329,7 @@ impl Tree {
             out.extend_from_slice(name);
         }
         let listing = &out[start..];
-        if dir.count > 0 && listing.len() <= KEPT_BYTES_MAX {
+        if dir.count > 0 && listing.len() <= CACHED_BYTES_MAX {
             // Another thread may have set it already.
             let _ = dir.listing.set(listing.into());
         }
@@ -337,8 +337,8 @@ impl Tree {
     }
 
     /// Count and total data size of the node's descendants.
-    pub fn below(&self, id: NodeId) -> Below {
-        self.dir(id).map_or(Below::default(), |dir| dir.below)
+    pub fn below(&self, id: NodeId) -> Descendants {
+        self.dir(id).map_or(Descendants::default(), |dir| dir.below)
     }
 
     /// Iterates over a subtree in pre-order.
@@ -379,15 +379,18 @@ impl Tree {
         self.slab.live()
     }
 
-    /// Returns the nodes in the next `places` slab slots, and the id to resume from (`None` at the end).
+    /// Returns the nodes in the next `slot_count` slab slots, and the id to resume from (`None` at the end).
     pub fn some(
         &self,
         from: NodeId,
-        places: u32,
+        slot_count: u32,
     ) -> (impl Iterator<Item = (NodeId, &Node)>, Option<NodeId>) {
-        let end = from.0.saturating_add(places).min(self.slab.places());
+        let end = from
+            .0
+            .saturating_add(slot_count)
+            .min(self.slab.slot_count());
         let nodes = (from.0..end).map(|at| (NodeId(at), self.slab.get(NodeId(at))));
-        let next = (end < self.slab.places()).then_some(NodeId(end));
+        let next = (end < self.slab.slot_count()).then_some(NodeId(end));
         (nodes.filter(|(_, node)| node.is_live()), next)
     }
 
@@ -419,7 +422,7 @@ impl Tree {
     /// Call once the tree has caught up with the leader's history.
     pub fn begin_epoch(&mut self, at: Zxid) {
         self.epoch_began = at;
-        self.settles_soon();
+        self.start_digest_grace();
     }
 
     pub fn set_last_zxid(&mut self, zxid: Zxid) {
@@ -442,11 +445,11 @@ impl Tree {
         if let Some(digest) = &mut self.digest
             && zxid.0 >= self.exact_from
         {
-            if zxid.0 < self.settles_until {
+            if zxid.0 < self.digest_grace_until {
                 if !expected.is_some_and(|expected| digest.agrees(expected)) {
                     return;
                 }
-                self.settles_until = 0;
+                self.digest_grace_until = 0;
             }
             digest.record(zxid.0);
             if let Some(expected) = expected {
@@ -555,7 +558,7 @@ impl Tree {
         dir.listing.take();
         self.resize(node.parent, -1, -(node.data_len() as i64));
         self.rehash(node.parent);
-        self.acls.give_back(node.acl);
+        self.acls.release(node.acl);
         match self.kind(&node) {
             Kind::Ephemeral(session) => {
                 let session = SessionId(session);
@@ -582,7 +585,7 @@ impl Tree {
 
     /// Updates the parent's pzxid when a transaction deletes a child that does not exist. A fuzzy snapshot may contain
     /// the parent from before the delete, but not the child.
-    pub fn child_is_gone(&mut self, path: &str, zxid: i64) {
+    pub fn delete_missing_child(&mut self, path: &str, zxid: i64) {
         let parent = path::split(path).and_then(|(parent, _)| self.find(parent));
         if let Some(parent) = parent.filter(|id| self.slab.get(*id).pzxid() < zxid) {
             self.mark(parent);
@@ -644,7 +647,7 @@ impl Tree {
         let node = self.slab.get_mut(id);
         let old = std::mem::replace(&mut node.acl, new);
         node.aversion = aversion;
-        self.acls.give_back(old);
+        self.acls.release(old);
         self.rehash(id);
     }
 
@@ -705,7 +708,7 @@ impl Tree {
         if !node.counts() {
             return;
         }
-        let new = node.digest.with(&node.numbers());
+        let new = node.digest.with(&node.stat_fields());
         digest.sum = digest
             .sum
             .wrapping_sub(node.digest.value())
@@ -773,7 +776,7 @@ impl Tree {
             name_bytes: 0,
             cversion: 0,
             pzxid: node.czxid,
-            below: Below::default(),
+            below: Descendants::default(),
             listing: OnceLock::new(),
         }));
     }

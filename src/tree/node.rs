@@ -8,7 +8,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use super::digest::{NodeDigest, Numbers};
+use super::digest::{NodeDigest, StatFields};
 
 /// Index into the slab. Ids are reused after deletion, so an id is only valid while the lock used for the lookup is
 /// held.
@@ -101,14 +101,14 @@ pub struct Dir {
     /// Children ever created: the next sequence number.
     pub cversion: i32,
     pub pzxid: i64,
-    pub(super) below: Below,
+    pub(super) below: Descendants,
     /// The jute-encoded child list, cached until the children change.
     pub(super) listing: OnceLock<Box<[u8]>>,
 }
 
 /// Count and size of a node's descendants. Maintained incrementally, because a traversal would be slow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Below {
+pub struct Descendants {
     pub nodes: u32,
     /// The total length of their data.
     pub bytes: u64,
@@ -224,8 +224,8 @@ impl Node {
     }
 
     /// The fields that the digest covers besides path and data.
-    pub fn numbers(&self) -> Numbers {
-        Numbers {
+    pub fn stat_fields(&self) -> StatFields {
+        StatFields {
             czxid: self.czxid,
             mzxid: self.mzxid,
             pzxid: self.pzxid(),
@@ -283,17 +283,17 @@ impl Node {
     }
 
     /// Whether the node changed in the given checkpoint generation and has not been read by a checkpoint since.
-    pub(super) fn has_changed(&self, turn: usize) -> bool {
-        self.flags.has(CHANGED[turn])
+    pub(super) fn has_changed(&self, generation: usize) -> bool {
+        self.flags.has(CHANGED[generation])
     }
 
-    pub(super) fn set_changed(&mut self, turn: usize) {
-        self.flags.set(CHANGED[turn], true);
+    pub(super) fn set_changed(&mut self, generation: usize) {
+        self.flags.set(CHANGED[generation], true);
     }
 
     /// Call when a checkpoint has read the node's state for the given generation.
-    pub(super) fn set_taken(&self, turn: usize) {
-        self.flags.swap(CHANGED[turn], STORED);
+    pub(super) fn set_taken(&self, generation: usize) {
+        self.flags.swap(CHANGED[generation], STORED);
     }
 
     /// Marks the node as stored and clean.
@@ -351,7 +351,7 @@ impl Slab {
     }
 
     /// The number of slots, including free ones. All ids are below this.
-    pub(super) fn places(&self) -> u32 {
+    pub(super) fn slot_count(&self) -> u32 {
         let last = self.chunks.last().map_or(0, |chunk| chunk.len());
         (self.chunks.len().saturating_sub(1) * CHUNK + last) as u32
     }

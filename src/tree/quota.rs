@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use super::tops::Tops;
+use super::tops::PrefixIndex;
 
 /// The parent of all quota nodes.
 pub const QUOTA_ROOT: &str = "/zookeeper/quota";
@@ -290,7 +290,7 @@ pub fn exceeds(
 /// The paths that have a quota.
 #[derive(Debug, Clone, Default)]
 pub struct QuotaIndex {
-    marked: Tops<()>,
+    marked: PrefixIndex<()>,
 }
 
 impl QuotaIndex {

@@ -8,7 +8,7 @@ use crate::ids::{SessionId, Zxid};
 
 /// Grace period, in transactions, during which the digest of a tree loaded from a snapshot may still mismatch after the
 /// tree should have converged.
-const SETTLES_WITHIN: i64 = 1 << 16;
+const DIGEST_GRACE_TXNS: i64 = 1 << 16;
 
 /// A node's persistent fields, including the child counters.
 #[derive(Clone, Copy, Debug, Default)]
@@ -108,32 +108,32 @@ impl Tree {
         self.rehash(id);
         // Later transactions reflected in a fuzzy snapshot leave their zxids behind: in the mzxid, or for deletes in
         // the parent's pzxid. (ACL changes leave no zxid, so this is incomplete.)
-        self.shows(stored.mzxid.max(stored.pzxid));
+        self.extend_fuzzy_range(stored.mzxid.max(stored.pzxid));
         self.slab.get(id).set_clean();
         Ok(())
     }
 
     /// Records that the tree already reflects this transaction, because the snapshot was fuzzy.
-    pub fn shows(&mut self, zxid: i64) {
+    pub fn extend_fuzzy_range(&mut self, zxid: i64) {
         self.exact_from = self.exact_from.max(zxid);
     }
 
     /// Records that the tree was loaded from a snapshot, which may be fuzzy.
-    pub fn was_sent(&mut self) {
-        self.settles_until = i64::MAX;
+    pub fn mark_from_snapshot(&mut self) {
+        self.digest_grace_until = i64::MAX;
     }
 
     /// Starts the digest grace period. Call once the tree has applied or reflects every transaction that ran during the
     /// snapshot. That point cannot be derived from the nodes: all of them may be epochs older than the snapshot.
-    pub fn settles_soon(&mut self) {
+    pub fn start_digest_grace(&mut self) {
         let complete = self.exact_from.max(self.last_zxid().0);
-        let until = complete.saturating_add(SETTLES_WITHIN);
-        self.settles_until = self.settles_until.min(until);
+        let until = complete.saturating_add(DIGEST_GRACE_TXNS);
+        self.digest_grace_until = self.digest_grace_until.min(until);
     }
 
     /// Whether a transaction after the snapshot has confirmed the tree's digest.
-    pub fn has_settled(&self) -> bool {
-        self.settles_until == 0
+    pub fn is_digest_confirmed(&self) -> bool {
+        self.digest_grace_until == 0
     }
 
     /// The zxid up to which the log must be replayed before the tree is consistent.

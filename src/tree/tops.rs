@@ -9,21 +9,21 @@ use hashbrown::hash_table::Entry;
 use crate::hashing::QualityState;
 
 #[derive(Clone, Debug)]
-pub(super) struct Tops<T, S = QualityState> {
+pub(super) struct PrefixIndex<T, S = QualityState> {
     seed: S,
-    entries: HashTable<Top<T>>,
+    entries: HashTable<PrefixEntry<T>>,
 }
 
 #[derive(Clone, Debug)]
-struct Top<T> {
+struct PrefixEntry<T> {
     hash: u64,
     path: Box<str>,
     value: T,
 }
 
-impl<T, S: Default> Default for Tops<T, S> {
+impl<T, S: Default> Default for PrefixIndex<T, S> {
     fn default() -> Self {
-        Tops {
+        PrefixIndex {
             seed: S::default(),
             entries: HashTable::new(),
         }
@@ -33,16 +33,16 @@ impl<T, S: Default> Default for Tops<T, S> {
 /// The hash of the root.
 const ROOT: u64 = 0;
 
-impl<T, S: BuildHasher> Tops<T, S> {
+impl<T, S: BuildHasher> PrefixIndex<T, S> {
     /// `path` must start with a slash: the first character is not hashed.
     pub fn insert(&mut self, path: &str, value: T) {
         let hash = self.hash(path);
-        let is_it = |top: &Top<T>| *top.path == *path;
-        match self.entries.entry(hash, is_it, |top| top.hash) {
+        let is_match = |top: &PrefixEntry<T>| *top.path == *path;
+        match self.entries.entry(hash, is_match, |top| top.hash) {
             Entry::Occupied(mut entry) => entry.get_mut().value = value,
             Entry::Vacant(entry) => {
                 let path = path.into();
-                entry.insert(Top { hash, path, value });
+                entry.insert(PrefixEntry { hash, path, value });
             }
         }
     }
@@ -81,7 +81,7 @@ impl<T, S: BuildHasher> Tops<T, S> {
         })
     }
 
-    /// The last item of [`Tops::over`]. Avoids string comparisons for the other items, since there may be one at each
+    /// The last item of [`PrefixIndex::over`]. Avoids string comparisons for the other items, since there may be one at each
     /// level.
     pub fn nearest<'a>(&self, path: &'a str) -> Option<&'a str> {
         let is_likely = |(hash, end): &(u64, usize)| {
@@ -125,11 +125,11 @@ mod tests {
 
     #[test]
     fn finds_exactly_the_indexed_ancestors() {
-        let mut tops = Tops::<usize>::default();
+        let mut tops = PrefixIndex::<usize>::default();
         for (value, path) in ["/", "/a", "/a/b/c", "/a/bc", "/b"].into_iter().enumerate() {
             tops.insert(path, value);
         }
-        let over = |tops: &Tops<usize>, path: &str| -> Vec<usize> {
+        let over = |tops: &PrefixIndex<usize>, path: &str| -> Vec<usize> {
             tops.over(path).map(|(_, value)| *value).collect()
         };
         assert_eq!(over(&tops, "/a/b/c/d"), [0, 1, 2]);
@@ -169,7 +169,7 @@ mod tests {
     /// Regression test: rehashing the path for each ancestor made a write at depth 1,000 take a millisecond.
     #[test]
     fn deep_path_is_hashed_in_linear_time() {
-        let mut tops = Tops::<(), std::hash::BuildHasherDefault<Counting>>::default();
+        let mut tops = PrefixIndex::<(), std::hash::BuildHasherDefault<Counting>>::default();
         let path = "/abcdefgh".repeat(1000);
         tops.insert("/abcdefgh", ());
         HASHED.set(0);

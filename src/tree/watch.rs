@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 
 use super::index::{PathHash, PathIndex};
 use super::node::NodeId;
-use super::tops::Tops;
+use super::tops::PrefixIndex;
 use crate::hashing::RandomState;
 use crate::ids::ConnId;
 
@@ -73,7 +73,7 @@ struct Watch {
     conn: ConnId,
     path: u32,
     modes: Modes,
-    /// The links in the lists [`HERE`] and [`OWN`].
+    /// The links in the lists [`PATH_LIST`] and [`CONN_LIST`].
     links: [Links; 2],
 }
 
@@ -84,15 +84,15 @@ struct Links {
 }
 
 /// The list of all watches of a path.
-const HERE: usize = 0;
+const PATH_LIST: usize = 0;
 /// The list of all watches of a connection.
-const OWN: usize = 1;
+const CONN_LIST: usize = 1;
 /// The end of a list.
 const NONE: u32 = u32::MAX;
 
 /// The watches of a connection.
 #[derive(Debug)]
-struct Held {
+struct ConnWatches {
     /// Index into [`Watches::conns`].
     number: u32,
     first: u32,
@@ -121,9 +121,9 @@ const WATCH_BYTES: usize = size_of::<Watch>() + size_of::<Watched>() + 2 * INDEX
 const INDEXED_BYTES: usize = 12;
 /// Batch size for removing a closed connection's watches, and for listing watches (rounded up to a whole path). Bounds
 /// how long notifications are blocked.
-const PIECE_WATCHES: usize = 4096;
+const BATCH_WATCHES: usize = 4096;
 /// A removal batch ends early once its paths total this many bytes.
-const PIECE_PATH_BYTES: usize = 256 << 10;
+const BATCH_PATH_BYTES: usize = 256 << 10;
 
 /// The connection has reached its watch limit.
 #[derive(Debug, PartialEq, Eq)]
@@ -137,13 +137,13 @@ pub struct Watches {
     by_path: PathIndex,
     /// Finds a watch by connection and path.
     by_both: PathIndex,
-    by_conn: HashMap<ConnId, Held, RandomState>,
+    by_conn: HashMap<ConnId, ConnWatches, RandomState>,
     /// Connections that have watches. Indexes are reused, so they stay dense.
     conns: Slots<ConnId>,
     /// Paths with recursive watches, and the connections watching each.
-    recursive: Tops<Conns>,
-    above: Above,
-    here: Here,
+    recursive: PrefixIndex<Conns>,
+    above: RecursiveCache,
+    here: ExactCache,
     total: usize,
     /// Total memory charged for all watches.
     bytes: usize,
@@ -153,7 +153,7 @@ pub struct Watches {
 /// Caches the connections with recursive watches on a path or its ancestors. Consecutive changes often have the same
 /// parent, which thousands of connections may watch.
 #[derive(Default)]
-struct Above {
+struct RecursiveCache {
     path: String,
     conns: Vec<ConnId>,
     /// The same connections, as a bitmap of their indexes.
@@ -164,7 +164,7 @@ struct Above {
 /// Caches the connections that the last event triggered on its exact path, until any watch changes. Consecutive changes
 /// often hit the same node.
 #[derive(Default)]
-struct Here {
+struct ExactCache {
     /// The cache key: path slot and table.
     of: Option<(u32, Table)>,
     conns: Vec<ConnId>,
@@ -186,9 +186,9 @@ impl Watches {
             by_both: PathIndex::default(),
             by_conn: HashMap::default(),
             conns: Slots::default(),
-            recursive: Tops::default(),
-            above: Above::default(),
-            here: Here::default(),
+            recursive: PrefixIndex::default(),
+            above: RecursiveCache::default(),
+            here: ExactCache::default(),
             total: 0,
             bytes: 0,
             bytes_max,
@@ -220,11 +220,11 @@ impl Watches {
     /// other requests and call again.
     pub fn remove_some(&mut self, conn: ConnId) -> bool {
         let mut path_bytes = 0;
-        for _ in 0..PIECE_WATCHES {
+        for _ in 0..BATCH_WATCHES {
             let Some(held) = self.by_conn.get(&conn) else {
                 return false;
             };
-            if path_bytes >= PIECE_PATH_BYTES {
+            if path_bytes >= BATCH_PATH_BYTES {
                 return true;
             }
             path_bytes += self.paths.get(self.watches.get(held.first).path).path.len();
@@ -248,14 +248,14 @@ impl Watches {
             return;
         }
         if table == Table::Data && !self.recursive.is_empty() {
-            self.look_above(path);
+            self.collect_recursive(path);
             above.extend_from_slice(&self.above.conns);
         }
         let Some(at) = self.find(path) else {
             return;
         };
         if self.here.of != Some((at, table)) {
-            self.look_here(at, table);
+            self.collect_exact(at, table);
         }
         here.extend_from_slice(&self.here.conns);
         if !above.is_empty() {
@@ -264,7 +264,7 @@ impl Watches {
     }
 
     /// Collects the connections watching exactly this path, and removes their one-shot watches.
-    fn look_here(&mut self, at: u32, table: Table) {
+    fn collect_exact(&mut self, at: u32, table: Table) {
         let watched = self.paths.get(at);
         let (reach, once, reached) = match table {
             Table::Data => (Modes::DATA_TABLE, Modes::DATA, watched.data),
@@ -277,7 +277,7 @@ impl Watches {
         while self.here.conns.len() < reached as usize {
             let (id, watch) = (next, self.watches.get(next));
             let modes = watch.modes;
-            next = watch.links[HERE].next;
+            next = watch.links[PATH_LIST].next;
             if !modes.intersects(reach) {
                 has_passed = true;
                 continue;
@@ -295,7 +295,7 @@ impl Watches {
     }
 
     /// Collects the connections with recursive watches on ancestors of `path`.
-    fn look_above(&mut self, path: &str) {
+    fn collect_recursive(&mut self, path: &str) {
         let parent = match path.rfind('/') {
             Some(0) if path.len() > 1 => "/",
             Some(at) => &path[..at],
@@ -304,7 +304,7 @@ impl Watches {
         if self.above.is_known && self.above.path == parent {
             return;
         }
-        let Above { conns, seen, .. } = &mut self.above;
+        let RecursiveCache { conns, seen, .. } = &mut self.above;
         conns.clear();
         seen.clear();
         seen.resize(self.conns.places().div_ceil(u64::BITS as usize), 0);
@@ -332,28 +332,28 @@ impl Watches {
 
     /// Moves a watch to the head of its path's list.
     fn move_to_front(&mut self, id: u32) {
-        if self.watches.get(id).links[HERE].prev == NONE {
+        if self.watches.get(id).links[PATH_LIST].prev == NONE {
             return;
         }
-        self.cut(HERE, id);
+        self.unlink(PATH_LIST, id);
         let watch = self.watches.get_mut(id);
         let next = std::mem::replace(&mut self.paths.get_mut(watch.path).first, id);
-        watch.links[HERE] = Links { next, prev: NONE };
-        self.watches.get_mut(next).links[HERE].prev = id;
+        watch.links[PATH_LIST] = Links { next, prev: NONE };
+        self.watches.get_mut(next).links[PATH_LIST].prev = id;
     }
 
     fn find(&self, path: &str) -> Option<u32> {
-        let is_it = |at: NodeId| &*self.paths.get(at.0).path == path;
-        let found = self.by_path.find(self.by_path.hash(path), is_it);
+        let is_match = |at: NodeId| &*self.paths.get(at.0).path == path;
+        let found = self.by_path.find(self.by_path.hash(path), is_match);
         found.map(|at| at.0)
     }
 
     fn find_of(&self, conn: ConnId, path: u32) -> Option<u32> {
-        let is_it = |id: NodeId| {
+        let is_match = |id: NodeId| {
             let watch = self.watches.get(id.0);
             watch.conn == conn && watch.path == path
         };
-        let found = self.by_both.find(self.hash_of(conn, path), is_it);
+        let found = self.by_both.find(self.hash_of(conn, path), is_match);
         found.map(|id| id.0)
     }
 
@@ -366,7 +366,7 @@ impl Watches {
         let mut next = self.paths.get(path).first;
         std::iter::from_fn(move || {
             let watch = (next != NONE).then(|| self.watches.get(next))?;
-            next = watch.links[HERE].next;
+            next = watch.links[PATH_LIST].next;
             Some(watch)
         })
     }
@@ -382,7 +382,7 @@ impl Watches {
             return Err(Full);
         }
         self.bytes += bytes;
-        let held = Held {
+        let held = ConnWatches {
             number: number.unwrap_or_else(|| self.conns.insert(conn)),
             first: own,
             count: count + 1,
@@ -407,7 +407,7 @@ impl Watches {
             modes: Modes::default(),
             links: [before(here), before(own)],
         });
-        for (list, next) in [(HERE, here), (OWN, own)] {
+        for (list, next) in [(PATH_LIST, here), (CONN_LIST, own)] {
             if next != NONE {
                 self.watches.get_mut(next).links[list].prev = id;
             }
@@ -467,7 +467,7 @@ impl Watches {
     fn forget(&mut self, id: u32) {
         let &Watch { conn, path, .. } = self.watches.get(id);
         self.by_both.remove(self.hash_of(conn, path), NodeId(id));
-        let first = self.cut(HERE, id);
+        let first = self.unlink(PATH_LIST, id);
         let watched = self.paths.get_mut(path);
         let path_bytes = watched.path.len();
         watched.first = first.unwrap_or(watched.first);
@@ -476,7 +476,7 @@ impl Watches {
             self.by_path.remove(self.by_path.hash(&*name), NodeId(path));
             self.paths.free.push(path);
         }
-        let first = self.cut(OWN, id);
+        let first = self.unlink(CONN_LIST, id);
         self.bytes -= WATCH_BYTES + path_bytes;
         if let Some(held) = self.by_conn.get_mut(&conn) {
             held.bytes -= WATCH_BYTES + path_bytes;
@@ -491,7 +491,7 @@ impl Watches {
     }
 
     /// Unlinks a watch from a list. Returns the new head if the watch was the head.
-    fn cut(&mut self, list: usize, id: u32) -> Option<u32> {
+    fn unlink(&mut self, list: usize, id: u32) -> Option<u32> {
         let Links { next, prev } = self.watches.get(id).links[list];
         if next != NONE {
             self.watches.get_mut(next).links[list].prev = prev;
@@ -535,7 +535,7 @@ impl Watches {
         let mut watches = 0;
         let last = rest.iter().position(|watched| {
             watches += (watched.data + watched.child) as usize;
-            watches >= PIECE_WATCHES
+            watches >= BATCH_WATCHES
         });
         let piece = &rest[..=last.or(rest.len().checked_sub(1))?];
         let places = piece.iter().zip(*next as u32..);

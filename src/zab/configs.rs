@@ -9,7 +9,7 @@ use crate::membership::{Membership, Role};
 use super::disk::Disk;
 use super::quorum::Quorum;
 use super::{Output, Write};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 
 #[derive(Debug)]
 pub(super) struct Configs {
@@ -96,7 +96,7 @@ impl Configs {
     /// Persists a newer, proposed configuration. Does nothing if reconfiguration is disabled.
     pub(super) fn see(&mut self, config: Membership, disk: &mut Disk, out: &mut Vec<Output>) {
         if self.reconfig_enabled && config.version > self.last_seen().version {
-            if !makes(Mistake::MembersForgotten) {
+            if !is_enabled(InjectedBug::MembersForgotten) {
                 disk.write(Write::SeenConfig(config.clone()), out);
             }
             self.newer = Some(Counted::new(config));

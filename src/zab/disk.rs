@@ -10,7 +10,7 @@ use crate::ids::{Epoch, LinkId, Zxid};
 
 use super::role::pop_if;
 use super::{Durable, LogShape, Mark, Output, Txn, Write};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 
 #[derive(Debug)]
 pub(super) struct Disk {
@@ -146,10 +146,10 @@ impl Disk {
                         .expect("roles check what comes next");
                 }
             }
-            Write::Cut(zxid) => {
+            Write::Truncate(zxid) => {
                 assert!(self.is_log_idle(), "a cut meets no append under way");
                 assert!(*zxid >= self.delivered, "what is delivered stays");
-                assert!(self.log.cut(*zxid), "a cut is at an entry");
+                assert!(self.log.truncate(*zxid), "a cut is at an entry");
                 self.durable = self.durable.min(*zxid);
                 self.committed = self.committed.min(*zxid);
             }
@@ -211,7 +211,7 @@ impl Disk {
 
     fn deliver(&mut self, out: &mut Vec<Output>) {
         let mut to = self.committed.min(self.durable);
-        if makes(Mistake::UncommittedDelivered) {
+        if is_enabled(InjectedBug::UncommittedDelivered) {
             to = self.durable;
         }
         loop {
@@ -222,8 +222,9 @@ impl Disk {
                 out.push(Output::Deliver(stop));
             }
             let delivered = self.delivered;
-            let is_due =
-                |(after, _): &(Zxid, Output)| *after <= delivered || makes(Mistake::SyncOvertakes);
+            let is_due = |(after, _): &(Zxid, Output)| {
+                *after <= delivered || is_enabled(InjectedBug::SyncOvertakes)
+            };
             match pop_if(&mut self.upward, is_due) {
                 Some((_, output)) => out.push(output),
                 None => return,
@@ -239,7 +240,7 @@ impl Disk {
     }
 
     /// Drops the queued sync responses when the role ends.
-    pub(super) fn forget_upward(&mut self) {
+    pub(super) fn drop_sync_responses(&mut self) {
         self.upward.clear();
     }
 

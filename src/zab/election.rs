@@ -144,7 +144,7 @@ struct Round {
     /// The leader that this server lost before this election. The election does not wait for its vote.
     lost: Option<ServerId>,
     /// The proposal is resent after this long without a notification.
-    patience_ms: u64,
+    resend_ms: u64,
     wake: Wake,
 }
 
@@ -186,7 +186,7 @@ impl Election {
 
     /// Resets the round number after a membership change, where Java creates a new election object. Otherwise a server
     /// with no candidate to propose could be in a higher round than the others, and unable to tell them.
-    pub fn begin_anew(&mut self) {
+    pub fn reset(&mut self) {
         self.clock = 0;
         self.phase = Phase::Waiting;
     }
@@ -222,15 +222,15 @@ impl Election {
                 candidacy.current_epoch
             },
         };
-        let patience_ms = self.settings.min_notification_ms;
+        let resend_ms = self.settings.min_notification_ms;
         let mut round = Round {
             initial,
             proposal: initial,
             received: BTreeMap::new(),
             established: BTreeMap::new(),
             lost,
-            patience_ms,
-            wake: Wake::Repeat(now.after(patience_ms)),
+            resend_ms,
+            wake: Wake::Repeat(now.after(resend_ms)),
         };
         self.propose(&mut round, out);
         self.settle_if_enough(now, &mut round);
@@ -274,9 +274,8 @@ impl Election {
         self.with_round(|election, round| match round.wake {
             Wake::Settle(at) if now >= at => Some(round.proposal),
             Wake::Repeat(at) if now >= at => {
-                round.patience_ms =
-                    (round.patience_ms * 2).min(election.settings.max_notification_ms);
-                round.wake = Wake::Repeat(now.after(round.patience_ms));
+                round.resend_ms = (round.resend_ms * 2).min(election.settings.max_notification_ms);
+                round.wake = Wake::Repeat(now.after(round.resend_ms));
                 election.propose(round, out);
                 None
             }
@@ -431,10 +430,10 @@ impl Election {
             if notification.state == PeerState::Looking {
                 self.correct(round, from, vote, out);
             }
-            round.wake = Wake::Settle(now.after(self.silence_ms(round)));
+            round.wake = Wake::Settle(now.after(self.finalize_delay_ms(round)));
             return None;
         }
-        round.wake = Wake::Repeat(now.after(round.patience_ms));
+        round.wake = Wake::Repeat(now.after(round.resend_ms));
         let joined = match notification.state {
             PeerState::Looking => {
                 self.count(round, from, vote, out);
@@ -466,7 +465,7 @@ impl Election {
         };
         let is_better = self.configs.is_better(&vote, &rival);
         if is_better && vote.leader == round.initial.leader {
-            self.disown(round, vote, out);
+            self.reject_stale_vote(round, vote, out);
             return;
         }
         if !is_other_round && !is_better {
@@ -488,7 +487,7 @@ impl Election {
     /// Handles a vote for this server that claims a longer log than this server has. The log was that long once, but a
     /// leader truncated it or the disk lost entries. A new round makes all servers discard the stale votes. Java adopts
     /// such a vote, and may be elected for a log that it does not have.
-    fn disown(&mut self, round: &mut Round, vote: Vote, out: &mut Vec<Output>) {
+    fn reject_stale_vote(&mut self, round: &mut Round, vote: Vote, out: &mut Vec<Output>) {
         self.clock = vote.round.saturating_add(1);
         round.received.clear();
         round.proposal = Vote {
@@ -566,14 +565,14 @@ impl Election {
 
     fn settle_if_enough(&self, now: Timestamp, round: &mut Round) {
         if self.supported(&round.received, &looking(round.proposal)) {
-            round.wake = Wake::Settle(now.after(self.silence_ms(round)));
+            round.wake = Wake::Settle(now.after(self.finalize_delay_ms(round)));
         }
     }
 
     /// How long to wait for a better vote before the proposal wins. Java always waits. Here the wait is skipped if all
     /// voters agree, because no better vote can arrive. The lost leader need not agree: it is dead, or will have to
     /// follow.
-    fn silence_ms(&self, round: &Round) -> u64 {
+    fn finalize_delay_ms(&self, round: &Round) -> u64 {
         let agrees = |id: &ServerId| {
             let said = round.received.get(id);
             said.is_some_and(|said| said.vote == round.proposal)

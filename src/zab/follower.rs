@@ -10,8 +10,8 @@ use crate::proto::quorum::{PacketKind, QuorumPacket};
 
 use super::learner::{next_committed, take, txn_of};
 use super::observer_master::ObserverMaster;
-use super::role::{Ctx, End, about_no_transaction, pop_if, simple};
-use crate::mistake::{Mistake, makes};
+use super::role::{Ctx, End, handle_control_packet, pop_if, simple};
+use crate::mistake::{InjectedBug, is_enabled};
 
 #[derive(Debug)]
 pub(super) struct Follower {
@@ -32,7 +32,7 @@ impl Follower {
     /// Sends one ACK per proposal, because Java leaders count them individually.
     pub(super) fn persisted(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
         let mut durable = ctx.disk.durable();
-        if makes(Mistake::AckBeforeDurable) {
+        if is_enabled(InjectedBug::AckBeforeDurable) {
             durable = ctx.disk.log().last();
         }
         while let Some(zxid) = pop_if(&mut self.unacked, |zxid| *zxid <= durable) {
@@ -83,7 +83,7 @@ impl Follower {
                 let config = config.map(|(_, config)| config);
                 return activate(ServerId(designated), leader, config, ctx);
             }
-            _ => return about_no_transaction(link, packet, ctx),
+            _ => return handle_control_packet(link, packet, ctx),
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ use super::learner_link::{LearnerLink, Phase as LinkPhase, syncs_under_way};
 use super::proposals::Proposals;
 use super::role::{Ctx, End};
 use super::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Txn, Write};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use reconfig::Overlap;
 use syncs::Syncs;
 
@@ -49,9 +49,9 @@ pub(super) struct Leader {
     promises_from: BTreeSet<ServerId>,
     history_at: BTreeSet<ServerId>,
     /// When a voter that elected this server first withdrew its vote.
-    deserted_at: Option<Timestamp>,
+    vote_withdrawn_at: Option<Timestamp>,
     /// When a voter first reported a more recent history than this server's.
-    outdone_at: Option<Timestamp>,
+    newer_history_at: Option<Timestamp>,
     /// How long to wait for a quorum after either of these.
     grace_ms: u64,
     links: BTreeMap<LinkId, LearnerLink>,
@@ -83,7 +83,7 @@ enum Phase {
     Serving,
 }
 
-type Cut = String;
+type CloseReason = String;
 
 impl Leader {
     /// `floor` is the highest epoch that another server is known to have accepted. `attempts` counts how often this
@@ -92,7 +92,7 @@ impl Leader {
     pub(super) fn new(floor: Epoch, attempts: u32, ctx: &mut Ctx<'_>) -> Leader {
         let id = ctx.config.id;
         let mut history = ctx.disk.log().last();
-        if makes(Mistake::LeaderForgetsTail) {
+        if is_enabled(InjectedBug::LeaderForgetsTail) {
             history = ctx.disk.delivered();
         }
         let own = BTreeSet::from([id]);
@@ -105,8 +105,8 @@ impl Leader {
             epochs_from: own.clone(),
             promises_from: own,
             history_at: BTreeSet::new(),
-            deserted_at: None,
-            outdone_at: None,
+            vote_withdrawn_at: None,
+            newer_history_at: None,
             grace_ms: (ctx.config.tick_ms / 2) << attempts.min(16),
             links: BTreeMap::new(),
             links_changed: false,
@@ -143,7 +143,7 @@ impl Leader {
         self.links.values().any(LearnerLink::needs_log)
     }
 
-    pub(super) fn syncs_that_wait(&self) -> usize {
+    pub(super) fn pending_sync_count(&self) -> usize {
         self.syncs.len()
     }
 
@@ -161,7 +161,7 @@ impl Leader {
     fn gives_up_at(&self, config: &PeerConfig) -> Option<Timestamp> {
         let receives = |learner: &LearnerLink| !learner.is_observer && learner.receiving > 0;
         let limit = self.since.after(config.tick_ms * config.init_limit);
-        match (self.phase, self.deserted_at, self.outdone_at) {
+        match (self.phase, self.vote_withdrawn_at, self.newer_history_at) {
             (Phase::Serving, ..) => None,
             (Phase::CollectingEpochs, Some(at), _) | (Phase::CollectingPromises, _, Some(at)) => {
                 Some(limit.min(at.after(self.grace_ms)))
@@ -181,7 +181,7 @@ impl Leader {
 
     pub(super) fn down(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
         self.forget(link);
-        self.settle_rivals(ctx)?;
+        self.resolve_id_conflicts(ctx)?;
         self.end(ctx)
     }
 
@@ -190,7 +190,7 @@ impl Leader {
         self.syncs.forget(link);
     }
 
-    fn cut(&mut self, link: LinkId, why: &str, ctx: &mut Ctx<'_>) {
+    fn disconnect(&mut self, link: LinkId, why: &str, ctx: &mut Ctx<'_>) {
         if let Some(learner) = self.links.get(&link) {
             tracing::warn!("closing the connection to {learner}: {why}");
         }
@@ -200,7 +200,7 @@ impl Leader {
 
     pub(super) fn heard(&mut self, link: LinkId, now: Timestamp) {
         if let Some(learner) = self.links.get_mut(&link) {
-            learner.is_heard(now);
+            learner.note_activity(now);
         }
     }
 
@@ -233,16 +233,16 @@ impl Leader {
                     // A PING without a zxid is not a ping response. It only reports live sessions.
                     if packet.kind == PacketKind::PING && packet.zxid != NO_ZXID {
                         self.received(link, Zxid(packet.zxid), ctx.now);
-                        self.still_follows(link, ctx);
+                        self.ping_answered(link, ctx);
                     }
-                    ctx.out.push(Output::Upward(link, packet));
+                    ctx.out.push(Output::Forwarded(link, packet));
                     Ok(())
                 }
                 _ => Ok(()),
             },
         };
         if let Err(why) = result {
-            self.cut(link, &why, ctx);
+            self.disconnect(link, &why, ctx);
         }
         self.advance(ctx);
         Ok(())
@@ -250,8 +250,8 @@ impl Leader {
 
     /// A voter that elected this server now votes for another server, or in another round. The others will probably
     /// elect a different leader without notifying this one, so it only waits for voters that are already connecting.
-    pub(super) fn vote_is_taken_back(&mut self, now: Timestamp) {
-        self.deserted_at.get_or_insert(now);
+    pub(super) fn vote_withdrawn(&mut self, now: Timestamp) {
+        self.vote_withdrawn_at.get_or_insert(now);
     }
 
     /// A voter that elected this server is LOOKING again, so it will not join. Gives up if the quorum has been missing
@@ -292,7 +292,7 @@ impl Leader {
                     .collect();
                 for (link, zxid) in ready {
                     if let Err(why) = self.begin_sync(link, zxid, ctx) {
-                        self.cut(link, &why, ctx);
+                        self.disconnect(link, &why, ctx);
                     }
                 }
             }
@@ -331,7 +331,7 @@ impl Leader {
                 ctx.disk.write(Write::CurrentEpoch(self.epoch), ctx.out);
             }
             Phase::Synchronising
-                if makes(Mistake::LeadsAlone)
+                if is_enabled(InjectedBug::LeadsAlone)
                     || ctx.configs.met(|id| self.history_at.contains(&id)) =>
             {
                 self.activate(ctx);
@@ -368,9 +368,9 @@ impl Leader {
         if ctx.now >= self.next_pass {
             self.next_pass = ctx.now.after(ctx.config.tick_ms / 2);
             self.passes += 1;
-            self.cut_silent(ctx);
-            self.cut_laggards(ctx);
-            self.settle_rivals(ctx)?;
+            self.disconnect_silent(ctx);
+            self.disconnect_laggards(ctx);
+            self.resolve_id_conflicts(ctx)?;
             self.ping(|_| true, ctx);
             self.check_quorum(ctx)?;
             self.check_own_disk(ctx)?;

@@ -37,7 +37,7 @@ pub(super) struct LearnerLink {
     pub(super) phase: Phase,
     /// The learner's FOLLOWERINFO or OBSERVERINFO and its arrival time, held while an older connection with the same
     /// server id may be alive.
-    pub(super) rival_since: Option<(Timestamp, QuorumPacket)>,
+    pub(super) conflict_since: Option<(Timestamp, QuorumPacket)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub(super) enum Phase {
     Live {
         acked: Zxid,
         /// By this time the learner had received everything up to this zxid, which it has not acknowledged yet.
-        owes: Option<(Zxid, Timestamp)>,
+        ack_due: Option<(Zxid, Timestamp)>,
     },
 }
 
@@ -77,7 +77,7 @@ impl LearnerLink {
             receiving: 0,
             answered: 0,
             phase: Phase::Connected,
-            rival_since: None,
+            conflict_since: None,
         }
     }
 
@@ -111,7 +111,7 @@ impl LearnerLink {
     }
 
     /// Part of a packet arrived. Until the learner is live its packets are short, so only complete ones count.
-    pub(super) fn is_heard(&mut self, now: Timestamp) {
+    pub(super) fn note_activity(&mut self, now: Timestamp) {
         if self.is_live() {
             self.heard = now;
         }
@@ -169,34 +169,34 @@ impl LearnerLink {
 }
 
 /// A learner whose server id was in use by another connection, once the conflict can be resolved.
-pub(super) struct Rival {
+pub(super) struct IdConflict {
     pub(super) link: LinkId,
     pub(super) greeting: QuorumPacket,
     pub(super) older: Option<LinkId>,
     /// The older connection is alive, so this one is closed.
-    pub(super) is_sent_away: bool,
+    pub(super) is_rejected: bool,
 }
 
-impl Rival {
+impl IdConflict {
     pub(super) const WHY: &str = "another server with its number is alive: two have the same myid";
 }
 
 /// A server that reconnects has usually lost its older connection. But if the older connection shows activity, two
 /// servers have the same id. Then the second is rejected, so that the first and its clients are not disturbed.
-pub(super) fn settled_rivals(
+pub(super) fn decided_id_conflicts(
     links: &BTreeMap<LinkId, LearnerLink>,
     now: Timestamp,
     config: &PeerConfig,
-) -> Vec<Rival> {
+) -> Vec<IdConflict> {
     let settled = links.iter().filter_map(|(link, learner)| {
-        let (since, greeting) = learner.rival_since.clone()?;
+        let (since, greeting) = learner.conflict_since.clone()?;
         let older = of_server(links, learner.server);
         let is_undecided = older.is_some() && now < since.after(config.tick_ms);
-        (!is_undecided).then_some(Rival {
+        (!is_undecided).then_some(IdConflict {
             link: *link,
             greeting,
             older: older.map(|(link, _)| link),
-            is_sent_away: older.is_some_and(|(_, older)| older.heard > since),
+            is_rejected: older.is_some_and(|(_, older)| older.heard > since),
         })
     });
     settled.collect()

@@ -125,7 +125,7 @@ impl LogShape {
     }
 
     /// Drops all entries above `zxid`. Returns false if the log does not contain `zxid`.
-    pub fn cut(&mut self, zxid: Zxid) -> bool {
+    pub fn truncate(&mut self, zxid: Zxid) -> bool {
         if !self.contains(zxid) {
             return false;
         }
@@ -264,14 +264,17 @@ mod tests {
     fn truncate_requires_a_contained_zxid() {
         let whole = shape(z(1, 3), &[(1, 4, 6), (3, 1, 2)]);
         for (at, count) in [(z(3, 2), 5), (z(3, 1), 4), (z(1, 6), 3), (z(1, 3), 0)] {
-            let mut cut = whole.clone();
-            assert!(cut.cut(at));
-            assert_eq!((cut.last(), cut.count_after(z(1, 3))), (at, count));
+            let mut truncate = whole.clone();
+            assert!(truncate.truncate(at));
+            assert_eq!(
+                (truncate.last(), truncate.count_after(z(1, 3))),
+                (at, count)
+            );
         }
         for at in [z(1, 2), z(1, 7), z(3, 3), z(4, 1)] {
-            let mut cut = whole.clone();
-            assert!(!cut.cut(at), "{at}");
-            assert_eq!(cut, whole);
+            let mut truncate = whole.clone();
+            assert!(!truncate.truncate(at), "{at}");
+            assert_eq!(truncate, whole);
         }
     }
 

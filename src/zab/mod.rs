@@ -202,7 +202,7 @@ pub enum Output {
     /// - Follower: the same from an observer, to be forwarded to the leader.
     /// - Learner, only after [`Output::Serve`]: the leader's SYNC or REVALIDATE response. A SYNC comes after the
     ///   Deliver that it waits for, and before any later one.
-    Upward(LinkId, QuorumPacket),
+    Forwarded(LinkId, QuorumPacket),
     /// Learner: respond with a PING that carries this zxid and the live sessions.
     AnswerPing(LinkId, Zxid),
     /// The role changed. This is the first output of the new role. A former leader closes its quorum port, and a new
@@ -252,7 +252,7 @@ pub enum Write {
     /// Append to the log.
     Append(Vec<Txn>),
     /// Truncate the log after this zxid, which is an entry or the base.
-    Cut(Zxid),
+    Truncate(Zxid),
     /// Replace the tree and the on-disk state with the snapshot from that link, and start a new log after it.
     Snapshot {
         link: LinkId,
@@ -272,7 +272,7 @@ pub enum Mark {
     CurrentEpoch(Epoch),
     /// All appends up to here.
     Log(Zxid),
-    Cut(Zxid),
+    Truncate(Zxid),
     Snapshot(Zxid),
     SeenConfig(i64),
     CommittedConfig(i64),
@@ -285,7 +285,7 @@ impl Write {
             Write::AcceptedEpoch(epoch) => Mark::AcceptedEpoch(*epoch),
             Write::CurrentEpoch(epoch) => Mark::CurrentEpoch(*epoch),
             Write::Append(txns) => Mark::Log(txns.last().map_or(Zxid::ZERO, |txn| txn.zxid)),
-            Write::Cut(zxid) => Mark::Cut(*zxid),
+            Write::Truncate(zxid) => Mark::Truncate(*zxid),
             Write::Snapshot { zxid, .. } => Mark::Snapshot(*zxid),
             Write::SeenConfig(config) => Mark::SeenConfig(config.version),
             Write::CommittedConfig(config) => Mark::CommittedConfig(config.version),

@@ -7,7 +7,7 @@ use crate::proto::quorum::{PacketKind, QuorumPacket};
 
 use super::follower::activate;
 use super::learner::{next_committed, take, txn_of};
-use super::role::{Ctx, End, about_no_transaction};
+use super::role::{Ctx, End, handle_control_packet};
 use super::{Timestamp, Txn};
 
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Observer {
                 inform(txn, self.epoch, ctx)?;
                 return activate(ServerId(designated), leader, config, ctx);
             }
-            _ => return about_no_transaction(link, packet, ctx),
+            _ => return handle_control_packet(link, packet, ctx),
         }
         Ok(())
     }

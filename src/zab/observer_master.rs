@@ -13,11 +13,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use super::learner_link::{
-    LearnerLink, Phase, Rival, may_sync, of_server, settled_rivals, syncs_under_way,
+    IdConflict, LearnerLink, Phase, decided_id_conflicts, may_sync, of_server, syncs_under_way,
 };
 use super::proposals::Proposals;
 use super::role::{Ctx, pop_if, simple};
@@ -43,7 +43,7 @@ pub(super) struct ObserverMaster {
     anonymous: i64,
 }
 
-type Cut = String;
+type CloseReason = String;
 
 impl ObserverMaster {
     /// Called when the follower starts serving.
@@ -92,7 +92,7 @@ impl ObserverMaster {
         out.extend(self.links.into_keys().map(Output::Close));
     }
 
-    fn cut(&mut self, link: LinkId, why: &str, ctx: &mut Ctx<'_>) {
+    fn disconnect(&mut self, link: LinkId, why: &str, ctx: &mut Ctx<'_>) {
         if let Some(observer) = self.links.remove(&link) {
             tracing::warn!("closing the connection to {observer}: {why}");
         }
@@ -111,7 +111,7 @@ impl ObserverMaster {
     pub(super) fn forward(&mut self, activated: Option<(Zxid, ServerId)>, ctx: &mut Ctx<'_>) {
         if let Some((at, _)) = activated {
             self.activated = activated;
-            self.cut_who_would_miss(at, ctx);
+            self.disconnect_stale_observers(at, ctx);
         }
         let (committed, durable) = (ctx.disk.committed(), ctx.disk.durable());
         // Proposals from before the observer master started can only be read from the log.
@@ -121,7 +121,7 @@ impl ObserverMaster {
         };
         while let Some((after, _)) = self.syncs.front().copied()
             && after < available
-            && !makes(Mistake::ObserverSyncLate)
+            && !is_enabled(InjectedBug::ObserverSyncLate)
         {
             self.tell(after, ctx);
             self.answer_syncs(ctx);
@@ -135,13 +135,13 @@ impl ObserverMaster {
 
     /// Disconnects observers that would miss the configuration activated at this zxid: NEWLEADER gave them the old one,
     /// or they would get the transaction from the log, where it looks like any other.
-    fn cut_who_would_miss(&mut self, activated: Zxid, ctx: &mut Ctx<'_>) {
+    fn disconnect_stale_observers(&mut self, activated: Zxid, ctx: &mut Ctx<'_>) {
         let is_in_log_alone = activated <= self.recent_after;
         let misses = |observer: &LearnerLink| {
             observer.is_pinged() && (is_in_log_alone || !observer.is_live())
         };
         for link in self.links_where(misses) {
-            self.cut(link, "the configuration changed while it joined", ctx);
+            self.disconnect(link, "the configuration changed while it joined", ctx);
         }
     }
 
@@ -160,7 +160,7 @@ impl ObserverMaster {
     /// order.
     pub(super) fn answered(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
         self.syncs.push_back((ctx.disk.committed(), link));
-        if !makes(Mistake::ObserverSyncLate) {
+        if !is_enabled(InjectedBug::ObserverSyncLate) {
             self.answer_syncs(ctx);
         }
     }
@@ -217,7 +217,7 @@ impl ObserverMaster {
 
     pub(super) fn heard(&mut self, link: LinkId, now: Timestamp) {
         if let Some(observer) = self.links.get_mut(&link) {
-            observer.is_heard(now);
+            observer.note_activity(now);
         }
     }
 
@@ -232,7 +232,7 @@ impl ObserverMaster {
             Phase::Syncing { position, .. } => self.synced(link, position, &packet, ctx),
             Phase::Live { .. } => match packet.kind {
                 PacketKind::REQUEST | PacketKind::REVALIDATE | PacketKind::PING => {
-                    ctx.out.push(Output::Upward(link, packet));
+                    ctx.out.push(Output::Forwarded(link, packet));
                     Ok(())
                 }
                 PacketKind::ACK if Zxid(packet.zxid).counter() != 0 => {
@@ -244,7 +244,7 @@ impl ObserverMaster {
             Phase::Greeted | Phase::Promised(_) | Phase::Receiving | Phase::Synced { .. } => Ok(()),
         };
         if let Err(why) = result {
-            self.cut(link, &why, ctx);
+            self.disconnect(link, &why, ctx);
         }
     }
 
@@ -253,7 +253,7 @@ impl ObserverMaster {
         link: LinkId,
         packet: &QuorumPacket,
         ctx: &mut Ctx<'_>,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), CloseReason> {
         if packet.kind != PacketKind::OBSERVERINFO {
             return Err(format!("{}: only observers are served here", packet.kind));
         }
@@ -276,16 +276,16 @@ impl ObserverMaster {
                 && let Some(observer) = self.links.get_mut(&link)
             {
                 observer.server = server;
-                observer.rival_since = Some((ctx.now, packet.clone()));
+                observer.conflict_since = Some((ctx.now, packet.clone()));
                 return Ok(());
             }
-            self.cut(older, "it connected again", ctx);
+            self.disconnect(older, "it connected again", ctx);
         }
         if let Some(observer) = self.links.get_mut(&link) {
             observer.server = server;
             observer.is_observer = true;
             observer.phase = Phase::Promising;
-            observer.rival_since = None;
+            observer.conflict_since = None;
         }
         let zxid = Zxid::new(self.epoch, 0);
         let packet = QuorumPacket::with_number(PacketKind::LEADERINFO, zxid.0, PROTOCOL_VERSION);
@@ -294,17 +294,17 @@ impl ObserverMaster {
     }
 
     /// Resolves conflicts where a new observer has the same server id as an older connection.
-    fn settle_rivals(&mut self, ctx: &mut Ctx<'_>) {
-        for rival in settled_rivals(&self.links, ctx.now, ctx.config) {
-            if rival.is_sent_away {
-                self.cut(rival.link, Rival::WHY, ctx);
+    fn resolve_id_conflicts(&mut self, ctx: &mut Ctx<'_>) {
+        for conflict in decided_id_conflicts(&self.links, ctx.now, ctx.config) {
+            if conflict.is_rejected {
+                self.disconnect(conflict.link, IdConflict::WHY, ctx);
                 continue;
             }
-            if let Some(older) = rival.older {
-                self.cut(older, "it connected again", ctx);
+            if let Some(older) = conflict.older {
+                self.disconnect(older, "it connected again", ctx);
             }
-            if let Err(why) = self.greeted(rival.link, &rival.greeting, ctx) {
-                self.cut(rival.link, &why, ctx);
+            if let Err(why) = self.greeted(conflict.link, &conflict.greeting, ctx) {
+                self.disconnect(conflict.link, &why, ctx);
             }
         }
     }
@@ -315,7 +315,7 @@ impl ObserverMaster {
         link: LinkId,
         packet: &QuorumPacket,
         ctx: &mut Ctx<'_>,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), CloseReason> {
         if packet.kind != PacketKind::ACKEPOCH {
             return Err(format!("{} instead of ACKEPOCH", packet.kind));
         }
@@ -390,7 +390,7 @@ impl ObserverMaster {
         position: Zxid,
         packet: &QuorumPacket,
         ctx: &mut Ctx<'_>,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), CloseReason> {
         if packet.kind != PacketKind::ACK || Zxid(packet.zxid) != Zxid::new(self.epoch, 0) {
             return Err(format!("{} instead of the ACK of NEWLEADER", packet.kind));
         }
@@ -399,7 +399,7 @@ impl ObserverMaster {
         if let Some(observer) = self.links.get_mut(&link) {
             observer.phase = Phase::Live {
                 acked: position,
-                owes: None,
+                ack_due: None,
             };
         }
         Ok(())
@@ -416,9 +416,9 @@ impl ObserverMaster {
             silent_at.is_some_and(|at| at <= now)
         };
         for link in self.links_where(is_silent) {
-            self.cut(link, "nothing heard from it", ctx);
+            self.disconnect(link, "nothing heard from it", ctx);
         }
-        self.settle_rivals(ctx);
+        self.resolve_id_conflicts(ctx);
         for link in self.links_where(LearnerLink::is_pinged) {
             ctx.send(link, simple(PacketKind::PING, self.told));
         }

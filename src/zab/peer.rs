@@ -19,7 +19,7 @@ use super::vote::Vote;
 use super::{
     Durable, Input, LearnerStatus, LogShape, Mark, Output, PeerConfig, Status, Timestamp, Write,
 };
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 
 /// One server's part in the protocol.
 #[derive(Debug)]
@@ -35,24 +35,24 @@ pub struct Peer {
     /// The highest epoch that another server is known to have accepted.
     accepted_elsewhere: Epoch,
     /// When this server last stepped down because its disk was full, and the cooldown before it may do so again.
-    gave_way: Option<(Timestamp, u64)>,
+    stepped_down: Option<(Timestamp, u64)>,
     /// How often this server gave up leading because a voter that had elected it went back to LOOKING.
     deserted: u64,
     /// How often this server started leading since it last served.
     attempts: u32,
 }
 
-type Unheard = BTreeMap<ServerId, Notification>;
+type DeferredNotifications = BTreeMap<ServerId, Notification>;
 
 /// How long a leader that stepped down with a full disk stays out of the election.
-const GIVES_WAY_MS: u64 = 2_000;
+const STEP_DOWN_PAUSE_MS: u64 = 2_000;
 /// The initial and the maximum cooldown before it steps down again.
-const LEADS_ON_MS: (u64, u64) = (30_000, 600_000);
+const STEP_DOWN_COOLDOWN_MS: (u64, u64) = (30_000, 600_000);
 
 /// The cooldown that applies if the server steps down now and is re-elected. `None` during the previous cooldown: the
 /// other disks are probably full as well, and leadership should not flap.
-fn pause_after(before: Option<(Timestamp, u64)>, now: Timestamp) -> Option<u64> {
-    let (first, longest) = LEADS_ON_MS;
+fn step_down_cooldown(before: Option<(Timestamp, u64)>, now: Timestamp) -> Option<u64> {
+    let (first, longest) = STEP_DOWN_COOLDOWN_MS;
     match before {
         Some((at, pause_ms)) if now < at.after(pause_ms) => None,
         Some((at, pause_ms)) if now < at.after(pause_ms + longest) => {
@@ -65,9 +65,9 @@ fn pause_after(before: Option<(Timestamp, u64)>, now: Timestamp) -> Option<u64> 
 #[derive(Debug)]
 enum Role {
     /// Waiting for the previous role's disk writes. Notifications are deferred until they complete.
-    Settling(Next, Unheard),
+    Settling(Next, DeferredNotifications),
     /// Waiting to give the other servers time to elect a leader.
-    Pausing(Timestamp, Unheard),
+    Pausing(Timestamp, DeferredNotifications),
     Looking,
     Leading(Leader),
     Learning(Learner),
@@ -111,11 +111,11 @@ impl Peer {
             configs,
             election,
             // The pause has already expired, so the first step starts the election.
-            role: Role::Pausing(now, Unheard::new()),
+            role: Role::Pausing(now, DeferredNotifications::new()),
             status: Status::Looking,
             lost: None,
             accepted_elsewhere: Epoch(0),
-            gave_way: None,
+            stepped_down: None,
             deserted: 0,
             attempts: 0,
         }
@@ -142,7 +142,7 @@ impl Peer {
             self.tell_election();
         }
         if let Role::Leading(leader) = &mut self.role {
-            leader.tell_synced(out);
+            leader.report_synced(out);
         }
         let serving = match &self.role {
             Role::Leading(leader) => leader.serving(),
@@ -167,7 +167,7 @@ impl Peer {
                     let (role, ctx) = self.role(now, out);
                     if let Role::Leading(leader) = role {
                         if is_taken_back {
-                            leader.vote_is_taken_back(now);
+                            leader.vote_withdrawn(now);
                         }
                         let goes_on = leader.voter_looks(from, &ctx);
                         self.deserted += u64::from(goes_on.is_err());
@@ -182,7 +182,7 @@ impl Peer {
             }
             Input::Purged(zxid) => self.disk.purge(zxid),
             Input::FarBehind(zxid) => self.disk.note_far_behind(zxid),
-            Input::OutOfSpace => return self.give_way(now, out),
+            Input::OutOfSpace => return self.step_down(now, out),
             Input::Persisted(mark) => return self.persisted(now, mark, out),
             input => return self.take_of_role(now, input, out),
         }
@@ -190,15 +190,15 @@ impl Peer {
     }
 
     /// Steps down because the disk is full, if the followers form a quorum and no cooldown applies.
-    fn give_way(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
-        let Some(pause_ms) = pause_after(self.gave_way, now) else {
+    fn step_down(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
+        let Some(pause_ms) = step_down_cooldown(self.stepped_down, now) else {
             return Ok(());
         };
         let (role, ctx) = self.role(now, out);
         match role {
-            Role::Leading(leader) if leader.can_be_spared(&ctx) => {
-                self.gave_way = Some((now, pause_ms));
-                Err(End::GiveWay)
+            Role::Leading(leader) if leader.has_quorum_without_self(&ctx) => {
+                self.stepped_down = Some((now, pause_ms));
+                Err(End::StepDown)
             }
             _ => Ok(()),
         }
@@ -287,11 +287,11 @@ impl Peer {
 
     /// Handles a notification from the election port.
     fn heard(&mut self, now: Timestamp, from: ServerId, said: Notification, out: &mut Vec<Output>) {
-        if let Role::Settling(_, unheard) | Role::Pausing(_, unheard) = &mut self.role {
+        if let Role::Settling(_, deferred) | Role::Pausing(_, deferred) = &mut self.role {
             // Anyone can claim to be a new server, so only notifications from listed servers are kept. A new server
             // will resend its notification.
             if self.configs.lists(from) {
-                unheard.insert(from, said);
+                deferred.insert(from, said);
             }
             return;
         }
@@ -302,7 +302,7 @@ impl Peer {
             self.tell_election();
             let has_same_members = before.has_same_members(self.configs.committed());
             if matches!(self.role, Role::Looking) && !has_same_members {
-                self.election.begin_anew();
+                self.election.reset();
                 self.look(now, out);
             }
             // The vote in this notification still counts. The sender does not resend it while other notifications keep
@@ -383,9 +383,9 @@ impl Peer {
                 tracing::warn!("looking for a leader, later: {reason}");
                 Next::LookIn(self.config.min_notification_ms)
             }
-            (_, End::GiveWay) => {
+            (_, End::StepDown) => {
                 tracing::warn!("the disk is full: others may lead");
-                Next::LookIn(GIVES_WAY_MS)
+                Next::LookIn(STEP_DOWN_PAUSE_MS)
             }
             (_, End::Outdated(epoch)) => {
                 tracing::warn!(
@@ -402,19 +402,19 @@ impl Peer {
             Role::Learning(learner) => learner.close(out),
             _ => {}
         }
-        self.disk.forget_upward();
+        self.disk.drop_sync_responses();
         self.status = Status::Looking;
         out.push(Output::Became(Status::Looking));
         self.election.pause();
-        self.role = Role::Settling(next, Unheard::new());
+        self.role = Role::Settling(next, DeferredNotifications::new());
     }
 
     /// Starts the next role once all disk writes have completed.
     fn settle(&mut self, now: Timestamp, out: &mut Vec<Output>) {
-        if let Role::Pausing(until, unheard) = &mut self.role
+        if let Role::Pausing(until, deferred) = &mut self.role
             && *until <= now
         {
-            self.role = Role::Settling(Next::Look, std::mem::take(unheard));
+            self.role = Role::Settling(Next::Look, std::mem::take(deferred));
         }
         let Role::Settling(..) = &self.role else {
             return;
@@ -423,12 +423,12 @@ impl Peer {
             return;
         }
         let role = std::mem::replace(&mut self.role, Role::Stopped);
-        let Role::Settling(next, unheard) = role else {
+        let Role::Settling(next, deferred) = role else {
             return;
         };
         match next {
             Next::LookIn(pause_ms) => {
-                self.role = Role::Pausing(now.after(pause_ms), unheard);
+                self.role = Role::Pausing(now.after(pause_ms), deferred);
                 return;
             }
             Next::Look => self.look(now, out),
@@ -449,7 +449,7 @@ impl Peer {
                 self.join(now, leader, false, out);
             }
         }
-        for (from, said) in unheard {
+        for (from, said) in deferred {
             self.heard(now, from, said, out);
         }
     }
@@ -572,9 +572,9 @@ impl Peer {
     }
 
     /// How many sync requests are pending at this leader.
-    pub fn syncs_that_wait(&self) -> usize {
+    pub fn pending_sync_count(&self) -> usize {
         match &self.role {
-            Role::Leading(leader) => leader.syncs_that_wait(),
+            Role::Leading(leader) => leader.pending_sync_count(),
             _ => 0,
         }
     }
@@ -593,7 +593,7 @@ fn candidacy(disk: &Disk) -> Candidacy {
     Candidacy {
         zxid: match disk.may_have_lost_data() {
             true => Vote::LOST_DATA,
-            false if makes(Mistake::VoteOfTheTree) => disk.delivered(),
+            false if is_enabled(InjectedBug::VoteOfTheTree) => disk.delivered(),
             false => disk.log().last(),
         },
         current_epoch: disk.current_epoch(),
@@ -609,7 +609,7 @@ mod tests {
         let (mut before, mut times) = (None, Vec::new());
         for second in 0..4000 {
             let now = Timestamp(1000 * second);
-            if let Some(pause_ms) = pause_after(before, now) {
+            if let Some(pause_ms) = step_down_cooldown(before, now) {
                 before = Some((now, pause_ms));
                 times.push(second);
             }
@@ -618,6 +618,9 @@ mod tests {
             times,
             [0, 30, 90, 210, 450, 930, 1530, 2130, 2730, 3330, 3930]
         );
-        assert_eq!(pause_after(before, Timestamp(10_000_000)), Some(30_000));
+        assert_eq!(
+            step_down_cooldown(before, Timestamp(10_000_000)),
+            Some(30_000)
+        );
     }
 }

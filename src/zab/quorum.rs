@@ -68,11 +68,11 @@ impl Quorum {
 
     /// Whether the voters for which `agrees` holds are a quorum.
     pub fn met(&self, agrees: impl Fn(ServerId) -> bool) -> bool {
-        self.horizon(agrees) == Some(true)
+        self.highest_reached(agrees) == Some(true)
     }
 
     /// The highest value that a quorum has reached. `None` without voters.
-    pub fn horizon<T: Ord + Copy>(&self, reached: impl Fn(ServerId) -> T) -> Option<T> {
+    pub fn highest_reached<T: Ord + Copy>(&self, reached: impl Fn(ServerId) -> T) -> Option<T> {
         let highest_first = |values: &mut Vec<T>| values.sort_unstable_by(|a, b| b.cmp(a));
         let mut values: Vec<T> = match &self.groups {
             Groups::None => self.voters.iter().map(|id| reached(*id)).collect(),
@@ -81,7 +81,7 @@ impl Quorum {
                 for group in groups {
                     // A group whose voters cannot exceed half of its weight never agrees. It still counts, as a group
                     // that has reached nothing.
-                    of_groups.push(group.horizon(&reached));
+                    of_groups.push(group.highest_reached(&reached));
                 }
                 return enough_groups(of_groups);
             }
@@ -98,7 +98,7 @@ fn enough_groups<T: Ord + Copy>(mut of_groups: Vec<Option<T>>) -> Option<T> {
 }
 
 impl Group {
-    fn horizon<T: Ord + Copy>(&self, reached: impl Fn(ServerId) -> T) -> Option<T> {
+    fn highest_reached<T: Ord + Copy>(&self, reached: impl Fn(ServerId) -> T) -> Option<T> {
         let weighed = self.voters.iter();
         let mut weighed: Vec<(T, i64)> = weighed
             .map(|(id, weight)| (reached(*id), *weight))
@@ -216,7 +216,7 @@ mod tests {
                 ids.copied().collect::<BTreeSet<ServerId>>()
             };
             let expected = (0..6).rev().find(|value| twin_met(&membership, &at_least(*value)));
-            prop_assert_eq!(quorum.horizon(reached), expected);
+            prop_assert_eq!(quorum.highest_reached(reached), expected);
         }
     }
 
@@ -240,14 +240,14 @@ mod tests {
         let quorum = Quorum::new(&membership(&[1, 2, 3], "server.4=h:1:2:observer"));
         assert!(!quorum.met(|id| id.0 == 1 || id.0 > 3));
         assert!(quorum.is_voter(ServerId(3)) && !quorum.is_voter(ServerId(4)));
-        assert_eq!(quorum.horizon(|id| id.0 * 10), Some(20));
+        assert_eq!(quorum.highest_reached(|id| id.0 * 10), Some(20));
     }
 
     #[test]
     fn empty_or_weightless_membership_has_no_quorum() {
         let quorum = Quorum::new(&Membership::default());
         assert!(!quorum.met(|_| true));
-        assert_eq!(quorum.horizon(|_| 7), None);
+        assert_eq!(quorum.highest_reached(|_| 7), None);
         let weightless = membership(&[1], "group.1=1\nweight.1=0");
         assert!(!Quorum::new(&weightless).met(|_| true));
     }

@@ -89,7 +89,7 @@ pub(super) enum End {
     /// Start an election after a pause. Without the pause the same unsuitable leader would be found again.
     LookLater(String),
     /// Leave the election to the other servers, which form a quorum.
-    GiveWay,
+    StepDown,
     /// Start an election. The next leader's epoch has to be above this one, which a voter has accepted.
     Outdated(Epoch),
     /// Rejoin the same leader to get a snapshot.
@@ -130,15 +130,15 @@ pub(super) fn membership(text: &[u8]) -> Option<Membership> {
 }
 
 /// Handles a packet that carries no transaction, on a serving learner.
-pub(super) fn about_no_transaction(
+pub(super) fn handle_control_packet(
     link: LinkId,
     packet: QuorumPacket,
     ctx: &mut Ctx<'_>,
 ) -> Result<(), End> {
     match packet.kind {
         PacketKind::PING => ctx.out.push(Output::AnswerPing(link, Zxid(packet.zxid))),
-        PacketKind::REVALIDATE => ctx.out.push(Output::Upward(link, packet)),
-        PacketKind::SYNC => ctx.disk.upward(Output::Upward(link, packet), ctx.out),
+        PacketKind::REVALIDATE => ctx.out.push(Output::Forwarded(link, packet)),
+        PacketKind::SYNC => ctx.disk.upward(Output::Forwarded(link, packet), ctx.out),
         PacketKind::NEWLEADER | PacketKind::UPTODATE => {
             return End::look(format!("{} while serving", packet.kind));
         }

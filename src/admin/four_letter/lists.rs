@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 use parking_lot::Mutex;
 
-use super::{Answer, StatusSource, Whitelist, Word, answer};
-use crate::turns::{Turn, Turns};
+use super::{Response, StatusSource, Whitelist, Word, answer};
+use crate::turns::{FairSemaphore, Permit};
 
 /// Smaller listings do not count against `LONG_MAX`.
 const LONG_BYTES_MIN: usize = 1 << 20;
@@ -17,19 +17,19 @@ const LONG_MAX: usize = 1;
 const SPARE_LONG_MAX: usize = 2;
 /// Limit on listing requests that are queued or being built (one at a time). Beyond the limit, the same number of
 /// client addresses may each add one request.
-const ASKED_MAX: usize = 8;
+const QUEUED_MAX: usize = 8;
 
-pub struct Lists {
-    long: Turns,
-    asked: Turns,
+pub struct ListingLimiter {
+    long: FairSemaphore,
+    asked: FairSemaphore,
     turn: Mutex<()>,
 }
 
-impl Default for Lists {
-    fn default() -> Lists {
-        Lists {
-            long: Turns::new(LONG_MAX, SPARE_LONG_MAX),
-            asked: Turns::new(ASKED_MAX, ASKED_MAX),
+impl Default for ListingLimiter {
+    fn default() -> ListingLimiter {
+        ListingLimiter {
+            long: FairSemaphore::new(LONG_MAX, SPARE_LONG_MAX),
+            asked: FairSemaphore::new(QUEUED_MAX, QUEUED_MAX),
             turn: Mutex::default(),
         }
     }
@@ -40,7 +40,7 @@ pub fn is_list(word: Word) -> bool {
     matches!(word, Word::Dump | Word::Wchc | Word::Wchp | Word::Wchs)
 }
 
-impl Lists {
+impl ListingLimiter {
     /// Like [`answer`], but subject to the limits. Hold the returned permit for as long as the text is buffered.
     pub fn answer(
         &self,
@@ -49,7 +49,7 @@ impl Lists {
         argument: &[u8],
         whitelist: &Whitelist,
         source: &dyn StatusSource,
-    ) -> (Answer, Option<Turn>) {
+    ) -> (Response, Option<Permit>) {
         if !is_list(word) || !whitelist.allows(word) {
             return (answer(word, argument, whitelist, source), None);
         }
@@ -61,10 +61,10 @@ impl Lists {
         if turn.is_none() || !has_room {
             let name = word.name();
             let text = format!("{name}: too many long lists are being sent, ask again later.\n");
-            return (Answer::Text(text), None);
+            return (Response::Text(text), None);
         }
         let answer = answer(word, argument, whitelist, source);
-        let is_long = matches!(&answer, Answer::Text(text) if text.len() >= LONG_BYTES_MIN);
+        let is_long = matches!(&answer, Response::Text(text) if text.len() >= LONG_BYTES_MIN);
         (answer, long.filter(|_| is_long))
     }
 }

@@ -9,7 +9,7 @@ mod view;
 mod whitelist;
 mod word;
 
-pub use lists::{Lists, is_list};
+pub use lists::{ListingLimiter, is_list};
 pub use render::{LONG_NODES, WATCH_LIST_BYTES_MAX, gauges};
 pub use view::{
     ConfigView, ConnectionBucket, ConnectionSession, ConnectionView, EnsembleView, ExpiryBucket,
@@ -21,7 +21,7 @@ pub use word::Word;
 
 /// What the connection must do after a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     /// Write this, then close.
     Text(String),
     /// Close without a response.
@@ -34,25 +34,25 @@ pub fn answer(
     argument: &[u8],
     whitelist: &Whitelist,
     source: &dyn StatusSource,
-) -> Answer {
+) -> Response {
     if !whitelist.allows(word) {
         let name = word.name();
-        return Answer::Text(format!(
+        return Response::Text(format!(
             "{name} is not executed because it is not in the whitelist.\n"
         ));
     }
     match word {
         // Not a real command, even when whitelisted.
-        Word::TelnetClose => Answer::Close,
+        Word::TelnetClose => Response::Close,
         Word::Stmk => match argument.first_chunk() {
             Some(mask) => {
                 let mask = i64::from_be_bytes(*mask);
                 source.set_trace_mask(mask);
-                Answer::Text(mask.to_string())
+                Response::Text(mask.to_string())
             }
-            None => Answer::Close,
+            None => Response::Close,
         },
-        word => Answer::Text(render::reply(word, source)),
+        word => Response::Text(render::reply(word, source)),
     }
 }
 

@@ -300,7 +300,7 @@ fn watches_by_session(source: &dyn StatusSource, out: &mut String) -> fmt::Resul
             WatchLine::Session(session) => writeln!(out, "0x{session:x}"),
             WatchLine::Path(path) => writeln!(out, "\t{path}"),
         };
-        go_on(result, out)
+        continue_below_limit(result, out)
     });
     out.write_char('\n')
 }
@@ -311,12 +311,12 @@ fn watches_by_path(source: &dyn StatusSource, out: &mut String) -> fmt::Result {
             WatchLine::Path(path) => writeln!(out, "{path}"),
             WatchLine::Session(session) => writeln!(out, "\t0x{session:x}"),
         };
-        go_on(result, out)
+        continue_below_limit(result, out)
     });
     out.write_char('\n')
 }
 
-fn go_on(written: fmt::Result, out: &str) -> ControlFlow<()> {
+fn continue_below_limit(written: fmt::Result, out: &str) -> ControlFlow<()> {
     if written.is_ok() && out.len() < WATCH_LIST_BYTES_MAX {
         ControlFlow::Continue(())
     } else {

@@ -242,8 +242,8 @@ impl StatusSource for Fake {
 
 fn ask(fake: &Fake, word: Word) -> String {
     match answer(word, &[], &Whitelist::new(Some("*"), false), fake) {
-        Answer::Text(text) => text,
-        Answer::Close => panic!("{word:?} is not answered"),
+        Response::Text(text) => text,
+        Response::Close => panic!("{word:?} is not answered"),
     }
 }
 
@@ -297,18 +297,18 @@ fn commands_outside_the_whitelist_are_refused() {
     let refuse = |word| answer(word, &[0; 8], &Whitelist::new(None, false), &fake(None));
     assert_eq!(
         refuse(Word::Stat),
-        Answer::Text("stat is not executed because it is not in the whitelist.\n".to_owned())
+        Response::Text("stat is not executed because it is not in the whitelist.\n".to_owned())
     );
     assert_eq!(
         refuse(Word::TelnetClose),
-        Answer::Text(
+        Response::Text(
             "telnet close is not executed because it is not in the whitelist.\n".to_owned()
         )
     );
     let all = Whitelist::new(Some("*"), false);
     assert_eq!(
         answer(Word::TelnetClose, &[], &all, &fake(None)),
-        Answer::Close
+        Response::Close
     );
 }
 
@@ -478,7 +478,7 @@ fn lists_of_watches_are_bounded() {
 fn concurrent_large_watch_listings_are_limited() {
     let mut fake = fake(ServerState::Standalone);
     fake.endless = true;
-    let (lists, all) = (Lists::default(), Whitelist::new(Some("*"), false));
+    let (lists, all) = (ListingLimiter::default(), Whitelist::new(Some("*"), false));
     let ask_from = |n: u8, fake: &Fake, word| match lists.answer(
         [10, 0, 0, n].into(),
         word,
@@ -486,8 +486,8 @@ fn concurrent_large_watch_listings_are_limited() {
         &all,
         fake,
     ) {
-        (Answer::Text(text), held) => (text, held),
-        (Answer::Close, _) => panic!("no answer"),
+        (Response::Text(text), held) => (text, held),
+        (Response::Close, _) => panic!("no answer"),
     };
     let ask = |fake: &Fake, word| ask_from(1, fake, word);
     let (first, held) = ask(&fake, Word::Wchc);
@@ -538,18 +538,18 @@ fn the_trace_mask() {
     let fake = fake(None);
     let all = Whitelist::new(Some("*"), false);
     assert_eq!(Word::Stmk.argument_len(), 8);
-    assert_eq!(answer(Word::Stmk, &[0; 7], &all, &fake), Answer::Close);
+    assert_eq!(answer(Word::Stmk, &[0; 7], &all, &fake), Response::Close);
     assert_eq!(ask(&fake, Word::Gtmk), "306");
     let mask = [0, 0, 0, 0, 0, 0, 1, 2];
     assert_eq!(
         answer(Word::Stmk, &mask, &all, &fake),
-        Answer::Text("258".to_owned())
+        Response::Text("258".to_owned())
     );
     assert_eq!(ask(&fake, Word::Gtmk), "258");
     let negative = [0xff; 8];
     assert_eq!(
         answer(Word::Stmk, &negative, &all, &fake),
-        Answer::Text("-1".to_owned())
+        Response::Text("-1".to_owned())
     );
 }
 

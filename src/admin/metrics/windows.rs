@@ -20,7 +20,7 @@ pub struct Windows {
     /// When the counts in `newer` were read.
     since: Instant,
     /// Whether the current scrape saves its counts.
-    remembers: bool,
+    saves_counts: bool,
 }
 
 impl Windows {
@@ -29,14 +29,14 @@ impl Windows {
             older: HashMap::new(),
             newer: HashMap::new(),
             since: now,
-            remembers: false,
+            saves_counts: false,
         }
     }
 
     /// Begins a scrape, and rotates the windows if due.
     pub fn begin(&mut self, now: Instant) {
-        self.remembers = now.saturating_duration_since(self.since) >= WINDOW;
-        if self.remembers {
+        self.saves_counts = now.saturating_duration_since(self.since) >= WINDOW;
+        if self.saves_counts {
             self.older = std::mem::take(&mut self.newer);
             self.since = now;
         }
@@ -75,7 +75,7 @@ impl Windows {
                     .collect(),
                 None => counts.clone(),
             };
-            if self.remembers {
+            if self.saves_counts {
                 self.newer.insert(remembered, counts);
             }
         }

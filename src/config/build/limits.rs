@@ -103,7 +103,7 @@ pub(super) fn multi_read(r: &mut Reader<'_>) -> MultiRead {
     let bytes_max = r.int("multiRead.maxResponseBytes", 64 << 20, LONG, BYTES);
     MultiRead {
         ops_max: count("multiRead.maxOps", 1000, r),
-        answer_bytes_max: bytes_max.max(0) as u64,
+        response_bytes_max: bytes_max.max(0) as u64,
     }
 }
 

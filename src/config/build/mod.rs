@@ -16,11 +16,11 @@ use std::sync::Arc;
 
 use crate::ids::ServerId;
 use crate::membership::MembershipError;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 
 use super::diagnostics::{ConfigError, Invalid, Level, Notice, Origin};
 use super::load::{SourceFile, Sources};
-use super::settings::{Diagnostics, Given, Reader, Settings};
+use super::settings::{Diagnostics, RawSetting, Reader, Settings};
 use super::system_properties::SystemProperties;
 use super::{
     Config, ConfigSource, Loaded, Membership, Positional, ServerLine, dynamic, properties, release,
@@ -85,8 +85,8 @@ pub(super) fn settings(
 ) -> Settings {
     let mut given = lines_of(&sources.zoo_cfg, diagnostics);
     if let Some(dynamic) = &sources.dynamic {
-        match sources.is_kept_apart {
-            true => leave_out_older(&mut given, dynamic, sources, diagnostics),
+        match sources.is_dynamic_in_data_dir {
+            true => drop_superseded(&mut given, dynamic, sources, diagnostics),
             false => forbid_static_membership(&given, diagnostics),
         }
         given.extend(dynamic_lines(dynamic, diagnostics));
@@ -131,7 +131,7 @@ fn from_arguments<const N: usize>(
     given: [(&str, String); N],
     properties: &SystemProperties,
 ) -> Result<Loaded, Invalid> {
-    let given = given.map(|(key, value)| Given {
+    let given = given.map(|(key, value)| RawSetting {
         key: key.to_owned(),
         value,
         origin: Origin::Arguments,
@@ -168,7 +168,7 @@ fn finish(
     let mut config = read(source, identity, version, &mut reader);
     config.source.properties = shown::properties(settings);
     config.last_seen = last_seen;
-    config.warn_of_what_is_absent(settings, &mut diagnostics);
+    config.warn_unsupported(settings, &mut diagnostics);
     // Sorted by line. Messages without a line come first.
     diagnostics.errors.sort_by_key(|error| error.line);
     diagnostics.errors.dedup();
@@ -182,13 +182,13 @@ fn finish(
     }
 }
 
-fn lines_of(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<Given> {
+fn lines_of(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<RawSetting> {
     let name: Arc<str> = file.name.as_str().into();
     match properties::parse(&file.bytes) {
         Ok(entries) => entries
             .into_iter()
-            .map(|entry| Given {
-                key: of_group_or_weight(&entry.key).unwrap_or(entry.key),
+            .map(|entry| RawSetting {
+                key: normalize_group_or_weight(&entry.key).unwrap_or(entry.key),
                 value: entry.value,
                 origin: Origin::File {
                     name: name.clone(),
@@ -210,7 +210,7 @@ fn lines_of(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<Given> {
 
 /// Normalizes a key such as `groups.1`. Java looks only at the prefix and at the number after the dot, and all members
 /// must agree on what a quorum is.
-fn of_group_or_weight(key: &str) -> Option<String> {
+fn normalize_group_or_weight(key: &str) -> Option<String> {
     let (name, number) = key.split_once('.')?;
     let mut families = ["group", "weight"].into_iter();
     let family = families.find(|family| name.starts_with(family))?;
@@ -223,7 +223,7 @@ fn is_membership(key: &str) -> bool {
         .any(|family| key.starts_with(family))
 }
 
-fn forbid_static_membership(given: &[Given], diagnostics: &mut Diagnostics) {
+fn forbid_static_membership(given: &[RawSetting], diagnostics: &mut Diagnostics) {
     for line in given.iter().filter(|line| is_membership(&line.key)) {
         let message = format!(
             "parameter: {} must be in a separate dynamic config file",
@@ -234,8 +234,8 @@ fn forbid_static_membership(given: &[Given], diagnostics: &mut Diagnostics) {
 }
 
 /// Drops the settings that a reconfiguration would have removed from zoo.cfg.
-fn leave_out_older(
-    given: &mut Vec<Given>,
+fn drop_superseded(
+    given: &mut Vec<RawSetting>,
     dynamic: &SourceFile,
     sources: &Sources,
     diagnostics: &mut Diagnostics,
@@ -265,7 +265,7 @@ fn leave_out_older(
     given.retain(|line| !dynamic::is_moved(&line.key, &own));
 }
 
-fn dynamic_lines(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<Given> {
+fn dynamic_lines(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<RawSetting> {
     let mut lines = lines_of(file, diagnostics);
     lines.retain(|line| {
         if is_membership(&line.key) {
@@ -342,7 +342,7 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
     let unlisted = unlisted.filter(|_| listed.is_none());
     let own = listed.or(unlisted
         .as_ref()
-        .filter(|_| !makes(Mistake::RemovedMemberRefused)));
+        .filter(|_| !is_enabled(InjectedBug::RemovedMemberRefused)));
     // A server that is missing from the membership must not run standalone, even if only one member is listed.
     let is_distributed = membership.is_distributed(standalone_enabled) || unlisted.is_some();
     if !is_distributed {
@@ -510,7 +510,7 @@ fn count(name: &str, default: u32, r: &mut Reader<'_>) -> u32 {
 
 /// The keys that `read` uses, for tests of the key table.
 #[cfg(test)]
-pub(super) fn asked_for() -> std::collections::BTreeSet<String> {
+pub(super) fn keys_read() -> std::collections::BTreeSet<String> {
     let mut diagnostics = Diagnostics::default();
     let settings = Settings::default();
     let mut reader = Reader::new(&settings, &mut diagnostics);

@@ -122,7 +122,7 @@ pub(super) fn admin(r: &mut Reader<'_>) -> Admin {
         is_address_explicit: host.is_some(),
         command_url: format!("/{url}"),
         idle_ms: r.int("admin.idleTimeout", 30_000, POSITIVE, MILLISECONDS) as u32,
-        takes_plaintext: !forced,
+        accepts_plaintext: !forced,
         tls,
         users,
         snapshot_enabled: r.boolean("admin.snapshot.enabled", true),
@@ -174,13 +174,13 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
         };
         u16::try_from(port).ok()
     });
-    let takes_plaintext = https.is_none() || https == http;
+    let accepts_plaintext = https.is_none() || https == http;
     if let Some(setting) = r.setting(HTTP_PORT).filter(|_| is_served) {
         if https.is_none() && values::integer(&setting.value) == Some(-1) {
             let message =
                 "Either httpPort or httpsPort must be configured for Prometheus exporter.";
             r.diagnostics.error(&setting.origin, HTTP_PORT, message);
-        } else if http.is_some() && !takes_plaintext {
+        } else if http.is_some() && !accepts_plaintext {
             let text = format!(
                 "{HTTP_PORT} has no effect: only {HTTPS_PORT} is opened, as by ZooKeeper. With the same number for \
                  both, that port takes HTTP too"
@@ -194,10 +194,10 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
         provider,
         address: ListenAddress::new(host.as_deref(), port),
         tls: super::tls::metrics(user, r),
-        takes_plaintext,
+        accepts_plaintext,
         has_totals: r.boolean("metricsProvider.totalSuffix", false),
         // In Java every value other than true means false.
-        tells_of_process: r
+        exports_process_metrics: r
             .text("metricsProvider.exportJvmInfo")
             .is_none_or(|value| value.eq_ignore_ascii_case("true")),
     }

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use super::super::settings::Reader;
-use super::super::{Kerberos, Sasl, SaslOfMembers, Secret};
+use super::super::{Kerberos, QuorumSasl, Sasl, Secret};
 
 const FILE: &str = "java.security.auth.login.config";
 const CLIENTS_SECTION: &str = "sasl.serverconfig";
@@ -73,7 +73,7 @@ fn path(given: &str) -> PathBuf {
     }
 }
 
-fn members(r: &mut Reader<'_>) -> Option<SaslOfMembers> {
+fn members(r: &mut Reader<'_>) -> Option<QuorumSasl> {
     let [enabled, learner, server] = [ENABLE, LEARNER, SERVER].map(|key| r.boolean(key, false));
     let sections = [
         ("quorum.auth.learner.saslLoginContext", "QuorumLearner"),
@@ -93,7 +93,7 @@ fn members(r: &mut Reader<'_>) -> Option<SaslOfMembers> {
         let message = format!("{missing} is disabled, so cannot enable {key}");
         refuse(key, message, r);
     }
-    enabled.then_some(SaslOfMembers {
+    enabled.then_some(QuorumSasl {
         learner_requires: learner,
         server_requires: server,
         learner_section,

@@ -26,7 +26,7 @@ struct Names {
     /// The default of `clientHostnameVerification`.
     verifies_clients: bool,
     /// The default of `allowReverseDnsLookup`, as in ZooKeeper 3.9.
-    looks_up: bool,
+    reverse_lookup_by_default: bool,
     /// Whether this server also opens connections, in which case a trust store is always required.
     dials: bool,
     /// Overrides `clientAuth`.
@@ -40,7 +40,7 @@ const CLIENT: Names = Names {
     server_trust_store: Some("ssl.server.trustStore"),
     prefix: "ssl",
     verifies_clients: false,
-    looks_up: false,
+    reverse_lookup_by_default: false,
     dials: false,
     client_auth: None,
 };
@@ -51,7 +51,7 @@ const QUORUM: Names = Names {
     server_trust_store: Some("ssl.quorum.server.trustStore"),
     prefix: "ssl.quorum",
     verifies_clients: true,
-    looks_up: true,
+    reverse_lookup_by_default: true,
     dials: true,
     client_auth: None,
 };
@@ -293,7 +293,7 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
     }
     let verify_server_host = r.boolean(&server, true);
     let verify_client_host = r.boolean(&client, names.verifies_clients) && verify_server_host;
-    let reverse_lookup = r.boolean(&lookup, names.looks_up);
+    let reverse_lookup = r.boolean(&lookup, names.reverse_lookup_by_default);
     let crl_by_default = r.boolean("com.sun.net.ssl.checkRevocation", false);
     let crl = r.boolean(&crl, crl_by_default);
     if r.boolean(&ocsp, false)

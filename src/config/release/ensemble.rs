@@ -4,7 +4,7 @@
 use super::super::settings::{Diagnostics, Settings};
 
 /// Settings without effect: (key, Java's default, reason). A value other than the default causes a warning.
-const ABSENT: &[(&str, &str, &str)] = &[
+const UNSUPPORTED: &[(&str, &str, &str)] = &[
     (
         "oraclePath",
         "",
@@ -23,7 +23,7 @@ const ABSENT: &[(&str, &str, &str)] = &[
 ];
 
 pub(super) fn warn(settings: &Settings, diagnostics: &mut Diagnostics) {
-    for (key, default, reason) in ABSENT {
+    for (key, default, reason) in UNSUPPORTED {
         if let Some(setting) = settings.get(key)
             && !setting.value.eq_ignore_ascii_case(default)
         {
@@ -35,5 +35,5 @@ pub(super) fn warn(settings: &Settings, diagnostics: &mut Diagnostics) {
 /// Whether this module warns about the key. Used by the test that every key is either read or warned about.
 #[cfg(test)]
 pub(super) fn is_named(key: &str) -> bool {
-    ABSENT.iter().any(|(absent, ..)| *absent == key)
+    UNSUPPORTED.iter().any(|(absent, ..)| *absent == key)
 }

@@ -304,12 +304,12 @@ fn told_to_a_member(text: &str) -> (String, String) {
 
 #[test]
 fn every_ensemble_key_is_read_or_warned_about() {
-    let asked = build::asked_for();
+    let asked = build::keys_read();
     for key in KEYS
         .iter()
         .filter(|key| key.verdict == Verdict::EnsembleOnly)
     {
-        let is_named = release::is_absent_of_members(key.name);
+        let is_named = release::is_unsupported_ensemble_key(key.name);
         assert!(is_named || asked.contains(key.name), "{}", key.name);
         let (errors, notices) = told_to_a_member(&format!("{}=1", key.name));
         let is_told = format!("{errors}{notices}").contains(&format!("./zoo.cfg:8: {}", key.name));

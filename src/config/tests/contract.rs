@@ -7,7 +7,7 @@ use super::*;
 
 /// The expected effect of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Expected {
     /// Works as in Java.
     Works,
     /// No effect; causes one warning that gives the line number.
@@ -15,14 +15,14 @@ enum Fate {
     /// No effect and no warning, because nobody expects an effect.
     Passes,
 }
-use Fate::*;
+use Expected::*;
 
 /// The table, one row per line.
 const CONTRACT: &str = include_str!("contract.txt");
 
 struct Row {
     key: String,
-    fate: Fate,
+    fate: Expected,
     /// `None`: the key only works in the file.
     property: Option<String>,
     value: String,

@@ -23,7 +23,7 @@ fn sources(text: &str) -> Sources {
     Sources {
         zoo_cfg,
         dynamic: None,
-        is_kept_apart: false,
+        is_dynamic_in_data_dir: false,
         earlier: Vec::new(),
         next: None,
         own: None,
@@ -79,10 +79,10 @@ fn only_error(text: &str) -> String {
 
 #[test]
 fn every_honoured_key_is_read() {
-    let asked = build::asked_for();
+    let asked = build::keys_read();
     let unread: Vec<&str> = KEYS
         .iter()
-        .filter(|key| key.verdict == Verdict::Honour && !release::is_absent(key.feature))
+        .filter(|key| key.verdict == Verdict::Honour && !release::is_unsupported(key.feature))
         .map(|key| key.name)
         .filter(|name| !asked.contains(*name))
         .collect();
@@ -122,7 +122,7 @@ fn every_silent_key_is_silent() {
 fn keys_of_unsupported_features_warn_or_fail() {
     let absent = KEYS
         .iter()
-        .filter(|key| release::is_absent(key.feature) && key.verdict == Verdict::Honour);
+        .filter(|key| release::is_unsupported(key.feature) && key.verdict == Verdict::Honour);
     for key in absent {
         // A disabled feature gives no warning, so enable it.
         let switch = match key.feature {

@@ -41,7 +41,7 @@ fn try_member(text: &str) -> Result<Config, Invalid> {
 #[test]
 fn members() {
     let config = try_member(&format!("{FILE}\nquorum.auth.enableSasl=true")).unwrap();
-    let default = SaslOfMembers {
+    let default = QuorumSasl {
         learner_requires: false,
         server_requires: false,
         learner_section: "QuorumLearner".to_owned(),
@@ -55,7 +55,7 @@ fn members() {
          quorum.auth.kerberos.servicePrincipal=zk/_HOST"
     ))
     .unwrap();
-    let required = SaslOfMembers {
+    let required = QuorumSasl {
         learner_requires: true,
         server_requires: true,
         learner_section: "L".to_owned(),

@@ -287,7 +287,7 @@ fn metrics_have_one_port() {
         let (it, warned) = (&loaded.0.metrics, warnings(&loaded).len());
         let found = (
             it.address.port,
-            it.takes_plaintext,
+            it.accepts_plaintext,
             it.tls.is_some(),
             warned,
         );
@@ -360,7 +360,7 @@ fn a_member_keeps_its_stores_ready_for_a_reconfiguration() {
 #[test]
 fn a_zoo_cfg_that_could_not_be_replaced_opens_no_closed_port() {
     let mut sources = member(";6", &format!("{STORES}clientPort=6\nsecureClientPort=7"));
-    sources.is_kept_apart = true;
+    sources.is_dynamic_in_data_dir = true;
     sources.dynamic = file("/d/members.dynamic.5", "server.1=a:1:2;;8\nserver.2=b:1:2");
     let config = load(&sources).unwrap();
     assert_eq!(config.client_address, None);

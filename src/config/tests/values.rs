@@ -185,7 +185,7 @@ fn values_reach_their_fields() {
         (Some(17), 18)
     );
     assert_eq!(
-        (c.multi_read.ops_max, c.multi_read.answer_bytes_max),
+        (c.multi_read.ops_max, c.multi_read.response_bytes_max),
         (21, 0)
     );
     assert_eq!(c.data_log_dir, PathBuf::from("/l"));

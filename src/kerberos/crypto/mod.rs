@@ -169,7 +169,7 @@ impl Key {
         tag(self.enctype, &self.derive(usage, Purpose::Checksum), parts)
     }
 
-    pub fn is_checksum(&self, usage: u32, parts: &[&[u8]], given: &[u8]) -> bool {
+    pub fn verify_checksum(&self, usage: u32, parts: &[&[u8]], given: &[u8]) -> bool {
         let key = self.derive(usage, Purpose::Checksum);
         is_tag(self.enctype, &key, parts, given)
     }
@@ -278,14 +278,14 @@ mod tests {
             let key = key(ALL[which]);
             let mut sum = key.checksum(22, &[&text]);
             let (a, b) = text.split_at(place.index(text.len()));
-            prop_assert!(key.is_checksum(22, &[a, b], &sum));
-            prop_assert!(!key.is_checksum(23, &[&text], &sum));
-            prop_assert!(!key.is_checksum(22, &[&text, &[0]], &sum));
-            prop_assert!(!key.is_checksum(22, &[&text], &sum[..sum.len() - 1]));
-            prop_assert!(!key.is_checksum(22, &[&text], &[]));
+            prop_assert!(key.verify_checksum(22, &[a, b], &sum));
+            prop_assert!(!key.verify_checksum(23, &[&text], &sum));
+            prop_assert!(!key.verify_checksum(22, &[&text, &[0]], &sum));
+            prop_assert!(!key.verify_checksum(22, &[&text], &sum[..sum.len() - 1]));
+            prop_assert!(!key.verify_checksum(22, &[&text], &[]));
             let place = place.index(sum.len());
             sum[place] ^= 1;
-            prop_assert!(!key.is_checksum(22, &[&text], &sum));
+            prop_assert!(!key.verify_checksum(22, &[&text], &sum));
         }
 
         #[test]

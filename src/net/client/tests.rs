@@ -11,16 +11,16 @@ use crate::pipeline::Settings;
 use crate::pipeline::tests::{Rig, connect, get, ping, request, settings};
 use crate::proto::client::{ExistsRequest, MultiHeader, SetDataRequest};
 use crate::proto::{Buffer, OpCode, Text};
-use crate::turns::Turns;
+use crate::turns::FairSemaphore;
 
 /// Four-letter commands that respond with the id of the thread that runs them.
 struct ThreadWords;
 
-impl Words for ThreadWords {
-    fn hear(&self, first: &[u8]) -> Heard {
+impl FourLetterHandler for ThreadWords {
+    fn detect(&self, first: &[u8]) -> Detection {
         match first {
-            b"here" | b"long" | b"much" => Heard::Word,
-            _ => Heard::NoWord,
+            b"here" | b"long" | b"much" => Detection::Word,
+            _ => Detection::NoWord,
         }
     }
 
@@ -28,8 +28,8 @@ impl Words for ThreadWords {
         first == b"long"
     }
 
-    fn turns(&self, first: &[u8]) -> Option<Arc<Turns>> {
-        (first == b"much").then(|| Arc::new(Turns::new(1, 0)))
+    fn turns(&self, first: &[u8]) -> Option<Arc<FairSemaphore>> {
+        (first == b"much").then(|| Arc::new(FairSemaphore::new(1, 0)))
     }
 
     fn answer(&self, _: &[u8], _: SocketAddr) -> (String, Held) {
@@ -67,7 +67,12 @@ fn socket_with(input: &[u8]) -> (Socket, UnixStream) {
 }
 
 /// Serves a new connection that sends a four-letter command. Returns the client end.
-fn says(rig: &Rig, remote: SocketAddr, word: &[u8], words: Arc<dyn Words>) -> UnixStream {
+fn says(
+    rig: &Rig,
+    remote: SocketAddr,
+    word: &[u8],
+    words: Arc<dyn FourLetterHandler>,
+) -> UnixStream {
     let (socket, far) = socket_with(word);
     let (outbox, pipeline) = (Arc::default(), rig.pipeline.clone());
     tokio::spawn(serve(socket, remote, Vec::new(), outbox, pipeline, words));
@@ -265,7 +270,7 @@ async fn write_queue_does_not_wait_for_thread_queue() {
     let rig = Rig::new();
     let (mut other, client, _) = established(&rig).await;
     let _of_thread = client.outbox().line.join().await;
-    let of_writes = rig.pipeline.clone().join_line().await;
+    let of_writes = rig.pipeline.clone().join_write_queue().await;
     let long = ("/", Buffer::from(vec![7; 17_000]), -1);
     let long = request(1, OpCode::SET_DATA, &long);
     other.write_all(&long).unwrap();
@@ -326,7 +331,7 @@ async fn backpressured_connection_stays_queued_without_blocking_the_queue() {
     other.write_all(&multi).unwrap();
     until(|| client.is_kept_waiting()).await;
     rig.pipeline.receive(&client, &get(1, "/"), None);
-    client.set_in_line(InLine::Waits);
+    client.set_queue_position(QueuePosition::Waits);
     client.wake();
     settle().await;
     assert!(client.is_kept_waiting());
@@ -355,9 +360,9 @@ async fn slow_four_letter_command_runs_off_the_io_thread() {
 /// Four-letter commands with responses larger than the socket buffer.
 struct LongWords;
 
-impl Words for LongWords {
-    fn hear(&self, _: &[u8]) -> Heard {
-        Heard::Word
+impl FourLetterHandler for LongWords {
+    fn detect(&self, _: &[u8]) -> Detection {
+        Detection::Word
     }
 
     fn takes_long(&self, _: &[u8]) -> bool {
@@ -387,18 +392,18 @@ async fn unsent_four_letter_responses_are_bounded_without_sessions() {
 }
 
 /// Four-letter commands that record each requester's address.
-struct NotedWords(Arc<Turns>, parking_lot::Mutex<Vec<SocketAddr>>);
+struct NotedWords(Arc<FairSemaphore>, parking_lot::Mutex<Vec<SocketAddr>>);
 
-impl Words for NotedWords {
-    fn hear(&self, _: &[u8]) -> Heard {
-        Heard::Word
+impl FourLetterHandler for NotedWords {
+    fn detect(&self, _: &[u8]) -> Detection {
+        Detection::Word
     }
 
     fn takes_long(&self, _: &[u8]) -> bool {
         false
     }
 
-    fn turns(&self, _: &[u8]) -> Option<Arc<Turns>> {
+    fn turns(&self, _: &[u8]) -> Option<Arc<FairSemaphore>> {
         Some(self.0.clone())
     }
 
@@ -411,7 +416,10 @@ impl Words for NotedWords {
 #[tokio::test]
 async fn queued_four_letter_commands_alternate_between_addresses() {
     let rig = Rig::new();
-    let words = Arc::new(NotedWords(Arc::new(Turns::new(1, 0)), Default::default()));
+    let words = Arc::new(NotedWords(
+        Arc::new(FairSemaphore::new(1, 0)),
+        Default::default(),
+    ));
     let [many, one] = [1, 2].map(|n| SocketAddr::from(([10, 0, 0, n], 1)));
     let taken = words.0.take(many.ip());
     let mut others = Vec::new();

@@ -36,7 +36,7 @@ pub(super) fn of(
 
 /// The addresses to advertise in a greeting. Host names are not resolved: the result could be wrong for other servers,
 /// or become stale.
-pub(super) fn told(own: &[PeerAddress], multiple: bool) -> Vec<String> {
+pub(super) fn advertised(own: &[PeerAddress], multiple: bool) -> Vec<String> {
     let count = if multiple { own.len() } else { 1 };
     own.iter().take(count).map(PeerAddress::election).collect()
 }

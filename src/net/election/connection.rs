@@ -14,29 +14,29 @@ use crate::net::peer_stream::PeerStream;
 use crate::proto::election::{FRAME_LEN_MAX, Notification};
 
 /// After this many messages in a second, reading pauses until the next second. A server sends about ten in an election.
-const WORDS_MAX: u32 = 200;
+const MESSAGES_PER_SECOND_MAX: u32 = 200;
 /// A larger message counts as several.
-const WORD_BYTES_MAX: usize = 4096;
+const BYTES_PER_MESSAGE: usize = 4096;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Rate limit on incoming messages.
-struct Pace {
+struct RateLimit {
     since: Instant,
-    words: u32,
+    messages: u32,
 }
 
-impl Pace {
+impl RateLimit {
     /// Returns how long to pause reading.
     fn pause(&mut self, now: Instant) -> Duration {
         let passed = now - self.since;
-        let pause = match self.words < WORDS_MAX {
+        let pause = match self.messages < MESSAGES_PER_SECOND_MAX {
             true if passed < SECOND => return Duration::ZERO,
             true => Duration::ZERO,
             false => SECOND.saturating_sub(passed),
         };
-        *self = Pace {
+        *self = RateLimit {
             since: now + pause,
-            words: 0,
+            messages: 0,
         };
         pause
     }
@@ -78,9 +78,9 @@ async fn read(
     mut from: PeerStream,
     mut bytes: BytesMut,
 ) -> io::Result<()> {
-    let mut pace = Pace {
+    let mut rate_limit = RateLimit {
         since: Instant::now(),
-        words: 0,
+        messages: 0,
     };
     loop {
         while let Some(length) = frame_length(&bytes)? {
@@ -90,7 +90,7 @@ async fn read(
             }
             bytes.advance(4);
             let payload = bytes.split_to(length);
-            pace.words += length.div_ceil(WORD_BYTES_MAX) as u32;
+            rate_limit.messages += length.div_ceil(BYTES_PER_MESSAGE) as u32;
             match Notification::decode(&payload) {
                 Ok(notification) => {
                     let is_listed = shared.configs.lock().is_listed(peer);
@@ -100,7 +100,7 @@ async fn read(
                     tracing::warn!("skipping a notification of server {peer}: {error}");
                 }
             }
-            let pause = pace.pause(Instant::now());
+            let pause = rate_limit.pause(Instant::now());
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
@@ -149,16 +149,20 @@ mod tests {
     fn flooding_peer_is_paused_until_the_next_second() {
         let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
-        let mut pace = Pace {
+        let mut rate_limit = RateLimit {
             since: began,
-            words: WORDS_MAX - 1,
+            messages: MESSAGES_PER_SECOND_MAX - 1,
         };
-        assert_eq!(pace.pause(at(100)), Duration::ZERO);
-        pace.words += 1;
-        assert_eq!(pace.pause(at(100)), Duration::from_millis(900));
-        pace.words = WORDS_MAX - 1;
-        assert_eq!(pace.pause(at(2000)), Duration::ZERO);
-        pace.words += 1;
-        assert_eq!(pace.pause(at(2001)), Duration::ZERO, "a second has begun");
+        assert_eq!(rate_limit.pause(at(100)), Duration::ZERO);
+        rate_limit.messages += 1;
+        assert_eq!(rate_limit.pause(at(100)), Duration::from_millis(900));
+        rate_limit.messages = MESSAGES_PER_SECOND_MAX - 1;
+        assert_eq!(rate_limit.pause(at(2000)), Duration::ZERO);
+        rate_limit.messages += 1;
+        assert_eq!(
+            rate_limit.pause(at(2001)),
+            Duration::ZERO,
+            "a second has begun"
+        );
     }
 }

@@ -13,18 +13,18 @@ use tokio::net::TcpStream;
 
 use super::{ElectionNetConfig, Shared};
 use crate::ids::ServerId;
-use crate::logging::Trouble;
+use crate::logging::RepeatFilter;
 use crate::net::peer_stream::PeerStream;
 use crate::net::reach::{Address, Connecting, Tries};
 use crate::proto::election::{Greeting, GreetingVersion};
-use crate::turns::Turns;
+use crate::turns::FairSemaphore;
 
 /// Delay between attempts to reach a member.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long to keep retrying. By then an election has sent a new message.
 const TRIED_FOR: Duration = Duration::from_secs(60);
 /// How many addresses from a greeting are tried. Each attempt costs time and a descriptor.
-const TOLD_ADDRESSES_MAX: usize = 4;
+const ADVERTISED_ADDRESSES_MAX: usize = 4;
 /// Limit on concurrent DNS lookups of host names from greetings. The same number of sources get one spare permit each.
 /// A lookup blocks a thread as long as the name servers do not respond, even after the dial attempt has ended.
 pub(super) const LOOKUPS_MAX: usize = 16;
@@ -33,27 +33,27 @@ pub(super) const LOOKUPS_MAX: usize = 16;
 struct Target {
     address: String,
     /// Set for a host name that is in no configuration: the lookup semaphore, and the address that advertised the name.
-    told: Option<(Arc<Turns>, IpAddr)>,
+    advertised: Option<(Arc<FairSemaphore>, IpAddr)>,
 }
 
 impl Target {
     fn listed(address: String) -> Target {
         Target {
             address,
-            told: None,
+            advertised: None,
         }
     }
 }
 
 impl Address for Target {
     fn connect(&self) -> Connecting<'_> {
-        let Some((lookups, teller)) = &self.told else {
+        let Some((lookups, advertiser)) = &self.advertised else {
             return self.address.connect();
         };
         Box::pin(async move {
             let address = self.address.clone();
             let look_up = move || address.to_socket_addrs().map(Vec::from_iter);
-            let found = lookups.run(*teller, look_up).await??;
+            let found = lookups.run(*advertiser, look_up).await??;
             TcpStream::connect(&found[..]).await
         })
     }
@@ -96,18 +96,23 @@ async fn try_configured(shared: &Arc<Shared>, peer: ServerId) -> bool {
 
 /// Tries the addresses from a greeting once, then the configured ones: a server may advertise a wrong address. Does
 /// nothing if a connection exists or another task is dialling.
-pub(super) fn at(shared: Arc<Shared>, peer: ServerId, mut addresses: Vec<String>, teller: IpAddr) {
-    addresses.truncate(TOLD_ADDRESSES_MAX);
+pub(super) fn at(
+    shared: Arc<Shared>,
+    peer: ServerId,
+    mut addresses: Vec<String>,
+    advertiser: IpAddr,
+) {
+    addresses.truncate(ADVERTISED_ADDRESSES_MAX);
     let mut listed = shared.configs.lock().addresses(peer);
     let is_listed = !listed.is_empty();
-    let told = |address: &String| {
+    let advertised = |address: &String| {
         let is_new_name = !listed.contains(address) && address.parse::<SocketAddr>().is_err();
         Target {
             address: address.clone(),
-            told: is_new_name.then(|| (shared.lookups.clone(), teller)),
+            advertised: is_new_name.then(|| (shared.lookups.clone(), advertiser)),
         }
     };
-    let mut targets: Vec<_> = addresses.iter().map(told).collect();
+    let mut targets: Vec<_> = addresses.iter().map(advertised).collect();
     listed.retain(|address| !addresses.contains(address));
     targets.extend(listed.into_iter().map(Target::listed));
     if shared.peers.lock().begin_dial(peer, is_listed) {
@@ -143,8 +148,8 @@ async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bo
         }
     }
     let why = failures.join(", ");
-    let is_news = |trouble: &mut Trouble| trouble.is_news(&why, Instant::now());
-    if shared.peers.lock().trouble(peer).is_some_and(is_news) {
+    let should_log = |trouble: &mut RepeatFilter| trouble.should_log(&why, Instant::now());
+    if shared.peers.lock().trouble(peer).is_some_and(should_log) {
         tracing::warn!("server {peer} cannot be reached, trying on: election address {why}");
     }
     false

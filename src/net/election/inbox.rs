@@ -12,46 +12,46 @@ use crate::ids::ServerId;
 use crate::proto::election::Notification;
 
 /// Limit on pending notifications from unlisted servers. At the limit, the oldest is evicted.
-const STRANGERS_MAX: usize = 100;
+const UNLISTED_MAX: usize = 100;
 /// Delay before each notification from an unlisted server. These are not urgent, and there may be many.
-const STRANGER_PAUSE: Duration = Duration::from_millis(1);
+const UNLISTED_DELAY: Duration = Duration::from_millis(1);
 
 type Queue = VecDeque<(ServerId, Notification)>;
 
 #[derive(Default)]
 struct Arrived {
     members: Queue,
-    strangers: Queue,
+    unlisted: Queue,
 }
 
 #[derive(Default)]
-pub(super) struct Ring {
+pub(super) struct SharedInbox {
     arrived: Mutex<Arrived>,
     wake: Notify,
 }
 
 /// The receiving end of the inbox. There is a single consumer.
 pub struct ElectionInbox {
-    ring: Arc<Ring>,
+    ring: Arc<SharedInbox>,
 }
 
-pub(super) fn new() -> (Arc<Ring>, ElectionInbox) {
-    let ring = Arc::<Ring>::default();
+pub(super) fn new() -> (Arc<SharedInbox>, ElectionInbox) {
+    let ring = Arc::<SharedInbox>::default();
     (ring.clone(), ElectionInbox { ring })
 }
 
-impl Ring {
+impl SharedInbox {
     /// Adds a notification, replacing any pending one from the same server.
     pub(super) fn put(&self, from: ServerId, notification: Notification, is_listed: bool) {
         let mut arrived = self.arrived.lock();
         let queue = match is_listed {
             true => &mut arrived.members,
-            false => &mut arrived.strangers,
+            false => &mut arrived.unlisted,
         };
         match queue.iter_mut().find(|(sender, _)| *sender == from) {
             Some((_, before)) => *before = notification,
             None => {
-                if !is_listed && queue.len() == STRANGERS_MAX {
+                if !is_listed && queue.len() == UNLISTED_MAX {
                     queue.pop_front();
                 }
                 queue.push_back((from, notification));
@@ -69,13 +69,13 @@ impl ElectionInbox {
             if let Some(first) = self.next_of_members() {
                 return first;
             }
-            if self.ring.arrived.lock().strangers.is_empty() {
+            if self.ring.arrived.lock().unlisted.is_empty() {
                 self.ring.wake.notified().await;
                 continue;
             }
-            tokio::time::sleep(STRANGER_PAUSE).await;
+            tokio::time::sleep(UNLISTED_DELAY).await;
             let member = self.next_of_members();
-            let stranger = || self.ring.arrived.lock().strangers.pop_front();
+            let stranger = || self.ring.arrived.lock().unlisted.pop_front();
             if let Some(first) = member.or_else(stranger) {
                 return first;
             }
@@ -115,7 +115,7 @@ mod tests {
         }
         assert_eq!(inbox.recv().await, (ServerId(1), said(999)), "the newest");
         assert_eq!(inbox.recv().await, (ServerId(2), said(1)));
-        assert_eq!(ring.arrived.lock().strangers.len(), STRANGERS_MAX);
+        assert_eq!(ring.arrived.lock().unlisted.len(), UNLISTED_MAX);
         assert_eq!(inbox.recv().await, (ServerId(1900), said(900)));
         ring.put(ServerId(2), said(2), true);
         assert_eq!(inbox.recv().await, (ServerId(2), said(2)));

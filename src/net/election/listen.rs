@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use super::peers::Tie;
 use super::{ElectionNetConfig, ElectionNetError, Shared, address, ask, dial};
 use crate::ids::ServerId;
-use crate::logging::Trouble;
+use crate::logging::RepeatFilter;
 use crate::membership::PeerAddress;
 use crate::net::listener;
 use crate::net::peer_stream::is_probe;
@@ -45,7 +45,7 @@ pub(super) async fn bind_all(
 
 async fn bind(address: &str, config: &ElectionNetConfig) -> Result<TcpListener, ElectionNetError> {
     let mut attempts = 0;
-    let mut trouble = Trouble::default();
+    let mut trouble = RepeatFilter::default();
     loop {
         let error = match listener::for_members(address).await {
             Ok(listener) => {
@@ -62,7 +62,7 @@ async fn bind(address: &str, config: &ElectionNetConfig) -> Result<TcpListener, 
                 error,
             });
         }
-        if trouble.is_news(&error.to_string(), Instant::now()) {
+        if trouble.should_log(&error.to_string(), Instant::now()) {
             tracing::warn!("cannot listen on the election address {address}, trying on: {error}");
         }
         tokio::time::sleep(BIND_RETRY).await;
@@ -70,11 +70,11 @@ async fn bind(address: &str, config: &ElectionNetConfig) -> Result<TcpListener, 
 }
 
 /// Rebinds to a new address. Retries forever: meanwhile this server can still dial others.
-pub(super) fn again(shared: Arc<Shared>, own: Vec<PeerAddress>) {
+pub(super) fn rebind(shared: Arc<Shared>, own: Vec<PeerAddress>) {
     shared.runtime.clone().spawn(async move {
         shared.accept_on(Vec::new());
-        let told = address::told(&own, shared.config.multiple_addresses);
-        shared.configs.lock().own_addresses = told;
+        let advertised = address::advertised(&own, shared.config.multiple_addresses);
+        shared.configs.lock().own_addresses = advertised;
         let for_ever = ElectionNetConfig {
             bind_attempts_max: 0,
             ..shared.config.clone()
@@ -91,7 +91,7 @@ pub(super) fn again(shared: Arc<Shared>, own: Vec<PeerAddress>) {
 
 /// Accepts connections until `stop`.
 pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener, stop: Arc<Notify>) {
-    let mut trouble = Trouble::default();
+    let mut trouble = RepeatFilter::default();
     loop {
         let accepted = tokio::select! {
             accepted = crate::net::descriptors::accept(&listener) => accepted,
@@ -100,20 +100,23 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener, stop: Arc<No
         let (stream, remote) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                if trouble.is_news(&error.to_string(), Instant::now()) {
+                if trouble.should_log(&error.to_string(), Instant::now()) {
                     tracing::warn!("cannot accept on the election port: {error}");
                 }
                 tokio::time::sleep(ACCEPT_RETRY).await;
                 continue;
             }
         };
-        let Some(place) = shared.handshakes.enter(remote.ip()) else {
+        let Some(slot) = shared.handshakes.enter(remote.ip()) else {
             continue;
         };
         let shared = shared.clone();
         shared.runtime.clone().spawn(async move {
             let limit = shared.config.handshake_timeout;
-            match place.wait(limit, hear(&shared, stream, remote)).await {
+            match slot
+                .wait(limit, read_greeting(&shared, stream, remote))
+                .await
+            {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => tracing::warn!(
                     "closing the election connection of {remote}: it does not say whose it is"
@@ -126,7 +129,11 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener, stop: Arc<No
     }
 }
 
-async fn hear(shared: &Arc<Shared>, stream: TcpStream, remote: SocketAddr) -> io::Result<()> {
+async fn read_greeting(
+    shared: &Arc<Shared>,
+    stream: TcpStream,
+    remote: SocketAddr,
+) -> io::Result<()> {
     if is_probe(&stream).await {
         tracing::debug!("{remote} connected to the election port and left without a word");
         return Ok(());

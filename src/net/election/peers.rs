@@ -7,12 +7,12 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 
 use crate::ids::ServerId;
-use crate::logging::Trouble;
+use crate::logging::RepeatFilter;
 use crate::proto::election::ANONYMOUS;
 
 /// Limit on connected servers that are in no configuration, since anybody can claim to be one. At the limit, the oldest
 /// connection is evicted.
-const STRANGERS_MAX: usize = 128;
+const UNLISTED_MAX: usize = 128;
 
 pub(super) struct Peers {
     id: ServerId,
@@ -34,7 +34,7 @@ struct Slot {
     /// A listed member keeps its slot even without a connection.
     is_listed: bool,
     /// Suppresses repeated log messages about an unreachable peer.
-    trouble: Trouble,
+    trouble: RepeatFilter,
 }
 
 /// Handle to an established connection.
@@ -87,7 +87,7 @@ impl Peers {
 
     /// Drops old messages after a membership change. They carry the old configuration, which a new server that reuses
     /// an old id would believe. Servers in the looking state will ask again.
-    pub(super) fn forget_what_was_said(&mut self) {
+    pub(super) fn drop_stale_messages(&mut self) {
         for slot in self.slots.values_mut() {
             slot.last = None;
             slot.waiting.take_if(|_| slot.worker.is_none());
@@ -122,7 +122,7 @@ impl Peers {
     }
 
     /// The filter for log messages about this peer's reachability.
-    pub(super) fn trouble(&mut self, peer: ServerId) -> Option<&mut Trouble> {
+    pub(super) fn trouble(&mut self, peer: ServerId) -> Option<&mut RepeatFilter> {
         self.slots.get_mut(&peer).map(|slot| &mut slot.trouble)
     }
 
@@ -211,9 +211,9 @@ impl Peers {
     /// dialled.
     fn slot_for(&mut self, peer: ServerId, is_listed: bool) -> Option<&mut Slot> {
         if !is_listed && !self.slots.contains_key(&peer) {
-            let strangers = self.slots.iter().filter(|(_, slot)| !slot.is_listed);
-            if strangers.clone().count() >= STRANGERS_MAX {
-                let idle = strangers.filter(|(_, slot)| !slot.is_dialled);
+            let unlisted = self.slots.iter().filter(|(_, slot)| !slot.is_listed);
+            if unlisted.clone().count() >= UNLISTED_MAX {
+                let idle = unlisted.filter(|(_, slot)| !slot.is_dialled);
                 let connected = idle.filter_map(|(id, slot)| Some((*id, slot.worker.clone()?)));
                 let (oldest, worker) = connected.min_by_key(|(_, worker)| worker.number)?;
                 worker.stop.notify_one();
@@ -290,10 +290,10 @@ mod tests {
         peers.post(PEER, frame(1), true);
         assert_eq!(hears(&mut peers), Some(frame(1)));
         assert_eq!(hears(&mut peers), Some(frame(1)));
-        peers.forget_what_was_said();
+        peers.drop_stale_messages();
         assert_eq!(hears(&mut peers), None);
         peers.post(PEER, frame(2), true);
-        peers.forget_what_was_said();
+        peers.drop_stale_messages();
         assert_eq!(hears(&mut peers), None, "nor what waited for it");
         peers.post(PEER, frame(3), true);
         assert_eq!(hears(&mut peers), Some(frame(3)));
@@ -356,13 +356,13 @@ mod tests {
         let mut peers = Peers::new(ME);
         peers.post(PEER, frame(1), true);
         peers.begin_connection(PEER, true).unwrap();
-        let strangers = 2 * STRANGERS_MAX as i64;
-        for id in 0..strangers {
+        let unlisted = 2 * UNLISTED_MAX as i64;
+        for id in 0..unlisted {
             assert!(peers.begin_connection(ServerId(1000 + id), false).is_some());
         }
         let last = peers.slots.keys().next_back();
-        assert_eq!(last, Some(&ServerId(1000 + strangers - 1)));
-        assert_eq!(peers.slots.len(), STRANGERS_MAX + 1);
+        assert_eq!(last, Some(&ServerId(1000 + unlisted - 1)));
+        assert_eq!(peers.slots.len(), UNLISTED_MAX + 1);
         assert!(peers.slots.contains_key(&PEER));
         assert!(peers.begin_connection(ServerId(1), true).is_some());
     }

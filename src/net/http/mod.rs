@@ -21,16 +21,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::peer_stream::PeerStream;
-use super::places::{Place, Places};
+use super::places::{ConnectionSlot, ConnectionSlots};
 use crate::tls::context::Context;
-use crate::turns::{Turn, Turns};
+use crate::turns::{FairSemaphore, Permit};
 use head::{Framing, HEAD_BYTES_MAX, Head, Refused};
 
 /// At the limit, a new connection evicts one that is silent, between two requests, or between two reads of a body.
 const CONNECTIONS_MAX: usize = 64;
 /// Limit on requests handled concurrently. Trivial requests are exempt, so that liveness probes always get through. A
 /// request does not count while waiting for its body.
-const ANSWERED_MAX: usize = CONNECTIONS_MAX / 2;
+const CONCURRENT_REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
 /// At that limit, this many sources get one spare permit each, so that one busy client cannot starve the others.
 const SPARE_TURNS_MAX: usize = CONNECTIONS_MAX / 4;
 /// Limit on concurrent certificate checks. The same number of sources get one spare permit each.
@@ -60,7 +60,7 @@ pub enum Transport {
 /// An HTTP request handler.
 pub trait Site: Send + Sync {
     /// Any part of the body that the handler does not read is discarded.
-    fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> Answering<'a>;
+    fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a>;
 
     /// Whether the request is trivial, and so exempt from the concurrency limit.
     fn is_quick(&self, _: &Head) -> bool {
@@ -68,10 +68,10 @@ pub trait Site: Send + Sync {
     }
 
     /// Called when a client uses plaintext on a port that also accepts TLS.
-    fn heard_plaintext(&self) {}
+    fn on_plaintext(&self) {}
 }
 
-pub type Answering<'a> = Pin<Box<dyn Future<Output = Response> + Send + 'a>>;
+pub type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Response> + Send + 'a>>;
 
 pub struct Request {
     pub head: Head,
@@ -90,7 +90,7 @@ pub struct Response {
 pub enum Content {
     Bytes(Bytes),
     /// This many bytes of a file, from its current position. Sending is aborted if the slot is evicted.
-    File(File, u64, Place),
+    File(File, u64, ConnectionSlot),
 }
 
 impl Response {
@@ -146,10 +146,10 @@ pub struct HttpPort {
     idle: Duration,
     site: Arc<dyn Site>,
     /// Limits the requests handled concurrently.
-    turns: Turns,
+    turns: FairSemaphore,
     /// Limits concurrent certificate checks, which keep running after their connection closes.
-    checks: Turns,
-    long_answers: Arc<Places>,
+    checks: FairSemaphore,
+    long_answers: Arc<ConnectionSlots>,
 }
 
 impl HttpPort {
@@ -174,9 +174,9 @@ impl HttpPort {
             users: None,
             idle,
             site,
-            turns: Turns::new(ANSWERED_MAX, SPARE_TURNS_MAX),
-            checks: Turns::new(CHECKS_MAX, CHECKS_MAX),
-            long_answers: Places::new(LONG_ANSWERS_MAX),
+            turns: FairSemaphore::new(CONCURRENT_REQUESTS_MAX, SPARE_TURNS_MAX),
+            checks: FairSemaphore::new(CHECKS_MAX, CHECKS_MAX),
+            long_answers: ConnectionSlots::new(LONG_ANSWERS_MAX),
         })
     }
 
@@ -193,11 +193,11 @@ impl HttpPort {
     /// Accepts connections until the runtime shuts down.
     pub async fn run(self) {
         let port = Arc::new(self);
-        let places = Places::new(CONNECTIONS_MAX);
+        let places = ConnectionSlots::new(CONNECTIONS_MAX);
         loop {
             match super::descriptors::accept(&port.listener).await {
                 Ok((tcp, remote)) => {
-                    let Some(place) = places.enter(remote.ip()) else {
+                    let Some(slot) = places.enter(remote.ip()) else {
                         tracing::warn!(
                             "{CONNECTIONS_MAX} requests for HTTP are being answered, closing the connection of {remote}"
                         );
@@ -205,7 +205,7 @@ impl HttpPort {
                     };
                     let port = port.clone();
                     tokio::spawn(async move {
-                        if let Err(e) = port.serve(tcp, remote, place).await {
+                        if let Err(e) = port.serve(tcp, remote, slot).await {
                             tracing::debug!(%remote, "a connection for HTTP ended: {e}");
                         }
                     });
@@ -218,25 +218,30 @@ impl HttpPort {
         }
     }
 
-    async fn serve(&self, tcp: TcpStream, remote: SocketAddr, place: Place) -> io::Result<()> {
+    async fn serve(
+        &self,
+        tcp: TcpStream,
+        remote: SocketAddr,
+        slot: ConnectionSlot,
+    ) -> io::Result<()> {
         let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
         let limit = HANDSHAKE_LIMIT.min(self.idle);
-        let Some(stream) = place.wait(limit, self.begin(tcp, remote)).await? else {
+        let Some(stream) = slot.wait(limit, self.begin(tcp, remote)).await? else {
             return Ok(());
         };
         let chain = stream.peer_certificates().unwrap_or_default();
         let mut connection = Connection {
-            certificates: place.wait(limit, self.of_user(chain, remote)).await?,
+            certificates: slot.wait(limit, self.of_user(chain, remote)).await?,
             is_secure: stream.tls().is_some(),
             stream,
-            place,
+            slot,
             remote,
             input: BytesMut::new(),
             idle: self.idle,
         };
         while connection.serve_one(self).await? {
             // The client may have pipelined more requests. Yield to this thread's other connections first.
-            connection.place.pause().await?;
+            connection.slot.pause().await?;
         }
         connection.end().await;
         Ok(())
@@ -269,7 +274,7 @@ impl HttpPort {
                     return Ok(None);
                 }
                 if first[0] != TLS_HANDSHAKE {
-                    self.site.heard_plaintext();
+                    self.site.on_plaintext();
                     return Ok(Some(PeerStream::plain(tcp)));
                 }
                 context
@@ -301,7 +306,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 
 struct Connection {
     stream: PeerStream,
-    place: Place,
+    slot: ConnectionSlot,
     remote: SocketAddr,
     certificates: Vec<CertificateDer<'static>>,
     is_secure: bool,
@@ -314,7 +319,7 @@ impl Connection {
     /// Serves one request. Returns whether another one may follow.
     async fn serve_one(&mut self, port: &HttpPort) -> io::Result<bool> {
         let head = read_head(&mut self.stream, &mut self.input);
-        let head = match self.place.wait(self.idle, head).await {
+        let head = match self.slot.wait(self.idle, head).await {
             Ok(None) => return Ok(false),
             Err(e) if e.kind() == io::ErrorKind::TimedOut => return Ok(false),
             Err(e) => return Err(e),
@@ -333,8 +338,8 @@ impl Connection {
         let head = &request.head;
         let mut body = Body {
             left: match head.framing {
-                Framing::Length(len) => Left::Bytes(len),
-                Framing::Chunked => Left::Chunk,
+                Framing::Length(len) => BodyState::Bytes(len),
+                Framing::Chunked => BodyState::Chunk,
             },
             owes_continue: head.expects_continue,
             connection: self,
@@ -353,13 +358,13 @@ impl Connection {
             return Connection::finish(head, body, response).await;
         }
         let ended = || io::Error::other("others asked for long answers, and took this one's place");
-        let place = port
+        let slot = port
             .long_answers
             .enter(request.remote.ip())
             .ok_or_else(ended)?;
         tokio::select! {
             finished = Connection::finish(head, body, response) => finished,
-            () = place.lost() => Err(ended()),
+            () = slot.lost() => Err(ended()),
         }
     }
 
@@ -378,10 +383,10 @@ impl Connection {
     /// Reads more input. EOF is an error.
     async fn read_more(&mut self) -> io::Result<()> {
         // Yield, because a large body may arrive as fast as this task reads.
-        self.place.pause().await?;
+        self.slot.pause().await?;
         self.input.reserve(PIECE_BYTES);
         let read = self.stream.read_buf(&mut self.input);
-        match self.place.wait(self.idle, read).await? {
+        match self.slot.wait(self.idle, read).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(()),
         }
@@ -390,7 +395,7 @@ impl Connection {
     async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         for piece in bytes.chunks(PIECE_BYTES) {
             let written = self.stream.write_all(piece);
-            self.place.wait(self.idle, written).await?;
+            self.slot.wait(self.idle, written).await?;
         }
         Ok(())
     }
@@ -436,11 +441,11 @@ impl Connection {
                 self.write(rest).await
             }
             Content::Bytes(_) => self.write(head.as_bytes()).await,
-            Content::File(file, len, place) => {
+            Content::File(file, len, slot) => {
                 self.write(head.as_bytes()).await?;
                 tokio::select! {
                     sent = self.send_file(file, len) => sent,
-                    () = place.lost() => Err(io::Error::other("others asked for files, and took this one's place")),
+                    () = slot.lost() => Err(io::Error::other("others asked for files, and took this one's place")),
                 }
             }
         }
@@ -478,7 +483,7 @@ impl Connection {
             }
             Ok(())
         };
-        let _ = self.place.wait(Duration::from_secs(1), drain).await;
+        let _ = self.slot.wait(Duration::from_secs(1), drain).await;
     }
 }
 
@@ -506,16 +511,16 @@ async fn read_head(
 /// The body of a request.
 pub struct Body<'a> {
     connection: &'a mut Connection,
-    left: Left,
+    left: BodyState,
     /// The client waits for `100 Continue` before sending the body.
     owes_continue: bool,
     /// The request's permit under the concurrency limit.
-    turn: Option<Turn>,
-    turns: &'a Turns,
+    turn: Option<Permit>,
+    turns: &'a FairSemaphore,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Left {
+enum BodyState {
     Bytes(u64),
     /// A chunk-size line.
     Chunk,
@@ -529,7 +534,7 @@ enum Left {
 
 impl Body<'_> {
     pub fn is_empty(&self) -> bool {
-        matches!(self.left, Left::Bytes(0) | Left::Nothing)
+        matches!(self.left, BodyState::Bytes(0) | BodyState::Nothing)
     }
 
     /// Returns the next bytes, or `None` at the end of the body. Releases the request's permit while waiting for them.
@@ -538,8 +543,8 @@ impl Body<'_> {
         let piece = self.read().await?;
         if had_turn {
             let turns = self.turns;
-            let Connection { place, idle, .. } = &*self.connection;
-            self.turn = Some(place.wait(*idle, turns.wait()).await?);
+            let Connection { slot, idle, .. } = &*self.connection;
+            self.turn = Some(slot.wait(*idle, turns.wait()).await?);
         }
         Ok(piece)
     }
@@ -555,51 +560,51 @@ impl Body<'_> {
         loop {
             let input = &mut self.connection.input;
             match self.left {
-                Left::Nothing | Left::Bytes(0) => return Ok(None),
-                Left::ChunkBytes(0) => {
-                    self.left = Left::ChunkEnd;
+                BodyState::Nothing | BodyState::Bytes(0) => return Ok(None),
+                BodyState::ChunkBytes(0) => {
+                    self.left = BodyState::ChunkEnd;
                     continue;
                 }
-                Left::Bytes(left) | Left::ChunkBytes(left) if !input.is_empty() => {
+                BodyState::Bytes(left) | BodyState::ChunkBytes(left) if !input.is_empty() => {
                     let len = left.min(input.len() as u64);
                     let piece = input.split_to(len as usize).freeze();
                     self.left = match self.left {
-                        Left::Bytes(_) => Left::Bytes(left - len),
-                        _ => Left::ChunkBytes(left - len),
+                        BodyState::Bytes(_) => BodyState::Bytes(left - len),
+                        _ => BodyState::ChunkBytes(left - len),
                     };
                     return Ok(Some(piece));
                 }
-                Left::Chunk => {
+                BodyState::Chunk => {
                     if let Some((len, line)) = head::chunk_line(input).map_err(bad)? {
                         input.advance(line);
                         self.left = match len {
-                            0 => Left::Trailer,
-                            len => Left::ChunkBytes(len),
+                            0 => BodyState::Trailer,
+                            len => BodyState::ChunkBytes(len),
                         };
                         continue;
                     }
                 }
-                Left::ChunkEnd => match &input[..] {
+                BodyState::ChunkEnd => match &input[..] {
                     [b'\r', b'\n', ..] => {
                         input.advance(2);
-                        self.left = Left::Chunk;
+                        self.left = BodyState::Chunk;
                         continue;
                     }
                     [] | [b'\r'] => {}
                     _ => return Err(io::ErrorKind::InvalidData.into()),
                 },
-                Left::Trailer => {
+                BodyState::Trailer => {
                     if let Some((line, len)) =
                         head::crlf_line(input, HEAD_BYTES_MAX).map_err(bad)?
                     {
                         if line.is_empty() {
-                            self.left = Left::Nothing;
+                            self.left = BodyState::Nothing;
                         }
                         input.advance(len);
                         continue;
                     }
                 }
-                Left::Bytes(_) | Left::ChunkBytes(_) => {}
+                BodyState::Bytes(_) | BodyState::ChunkBytes(_) => {}
             }
             self.connection.read_more().await?;
         }

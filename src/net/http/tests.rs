@@ -17,7 +17,7 @@ fn patient_port(site: Arc<dyn Site>) -> (HttpPort, SocketAddr) {
 struct Echo;
 
 impl Site for Echo {
-    fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> Answering<'a> {
+    fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
             if request.head.path == "/ignored" {
                 return Response::of_status(404);
@@ -177,18 +177,18 @@ async fn refused_and_silent_connections_end() {
 }
 
 /// Responds to each request with a large file.
-struct Files(Arc<Places>, File);
+struct Files(Arc<ConnectionSlots>, File);
 
 const FILE_BYTES: u64 = 1 << 30;
 
 impl Site for Files {
-    fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> Answering<'a> {
+    fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
-            let place = self.0.enter(request.remote.ip()).unwrap();
+            let slot = self.0.enter(request.remote.ip()).unwrap();
             Response {
                 status: 200,
                 headers: Vec::new(),
-                content: Content::File(self.1.try_clone().unwrap(), FILE_BYTES, place),
+                content: Content::File(self.1.try_clone().unwrap(), FILE_BYTES, slot),
             }
         })
     }
@@ -196,7 +196,7 @@ impl Site for Files {
 
 #[tokio::test]
 async fn stalled_download_is_aborted_on_eviction() {
-    let (places, file) = (Places::new(1), tempfile::tempfile().unwrap());
+    let (places, file) = (ConnectionSlots::new(1), tempfile::tempfile().unwrap());
     file.set_len(FILE_BYTES).unwrap();
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     let site = Arc::new(Files(places.clone(), file));
@@ -219,7 +219,7 @@ async fn stalled_download_is_aborted_on_eviction() {
 struct Long(Bytes);
 
 impl Site for Long {
-    fn answer<'a>(&'a self, _: &'a Request, _: &'a mut Body<'_>) -> Answering<'a> {
+    fn answer<'a>(&'a self, _: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move { Response::new(200, "text/plain", self.0.clone()) })
     }
 }
@@ -248,7 +248,7 @@ async fn unsent_large_responses_are_bounded() {
 struct Worker(AtomicUsize);
 
 impl Site for Worker {
-    fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> Answering<'a> {
+    fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
             if !self.is_quick(&request.head) {
                 self.0.fetch_add(1, Ordering::Relaxed);
@@ -324,7 +324,7 @@ async fn busy_source_does_not_starve_others() {
 struct Counter(AtomicUsize);
 
 impl Site for Counter {
-    fn answer<'a>(&'a self, _: &'a Request, _: &'a mut Body<'_>) -> Answering<'a> {
+    fn answer<'a>(&'a self, _: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
             self.0.fetch_add(1, Ordering::Relaxed);
             Response::of_status(200)
@@ -392,7 +392,7 @@ async fn stalled_bodies_do_not_lock_out_others() {
     let server = tokio::spawn(port.run());
     let head = b"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n";
     let mut silent = Vec::new();
-    for _ in 0..=ANSWERED_MAX {
+    for _ in 0..=CONCURRENT_REQUESTS_MAX {
         let mut client = TcpStream::connect(address).await.unwrap();
         client.write_all(head).await.unwrap();
         let mut begin = [0; 12];

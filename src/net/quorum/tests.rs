@@ -16,7 +16,7 @@ const LIMITS: LinkLimits = LinkLimits {
 
 /// Records link events. Rejects packets whose data is `X`.
 #[derive(Default)]
-struct Heard {
+struct Recorder {
     packets: Mutex<Vec<i64>>,
     /// The size of each batch of packets.
     batches: Mutex<Vec<usize>>,
@@ -29,7 +29,7 @@ struct Heard {
     downs: Mutex<usize>,
 }
 
-impl Events for Heard {
+impl Events for Recorder {
     fn up(&self, link: &Arc<Link>) {
         self.ups.lock().push(link.clone());
     }
@@ -64,16 +64,16 @@ impl Events for Heard {
 
 /// A running link that reports to `heard`, and the other end of the connection.
 struct Pair {
-    heard: Arc<Heard>,
+    heard: Arc<Recorder>,
     far: TcpStream,
     link: Pin<Box<dyn Future<Output = ()>>>,
 }
 
-async fn pair(heard: Heard) -> Pair {
+async fn pair(heard: Recorder) -> Pair {
     pair_in(heard, None).await
 }
 
-async fn pair_in(heard: Heard, place: Option<Place>) -> Pair {
+async fn pair_in(heard: Recorder, slot: Option<ConnectionSlot>) -> Pair {
     let listener = listen("127.0.0.1", 0, false).await.unwrap();
     let address = listener.local_addr().unwrap();
     let far = TcpStream::connect(address).await.unwrap();
@@ -88,7 +88,7 @@ async fn pair_in(heard: Heard, place: Option<Place>) -> Pair {
                 remote,
                 events,
                 LIMITS,
-                place,
+                slot,
             )
             .await;
     });
@@ -111,7 +111,7 @@ fn test<F: Future<Output = ()>>(body: F) {
 #[test]
 fn packets_are_delivered_in_batches_and_an_error_closes_the_link() {
     test(async {
-        let mut pair = pair(Heard::default()).await;
+        let mut pair = pair(Recorder::default()).await;
         let commit = |zxid| QuorumPacket::new(PacketKind::COMMIT, zxid);
         let refused = QuorumPacket::with_data(PacketKind::PROPOSAL, 3, &b"X"[..]);
         let snap = QuorumPacket::new(PacketKind::SNAP, 4);
@@ -142,7 +142,7 @@ fn packets_are_delivered_in_batches_and_an_error_closes_the_link() {
 #[test]
 fn busy_link_yields_to_other_tasks() {
     test(async {
-        let pair = pair(Heard::default()).await;
+        let pair = pair(Recorder::default()).await;
         let packet = bytes_of(&[QuorumPacket::new(PacketKind::PING, 1)]);
         let packets = 200_000;
         let far = pair.far.into_std().unwrap();
@@ -174,9 +174,9 @@ fn busy_link_yields_to_other_tasks() {
 #[test]
 fn a_snapshot_that_stops_coming_ends_the_link() {
     test(async {
-        let mut pair = pair(Heard {
+        let mut pair = pair(Recorder {
             stream_len: 1000,
-            ..Heard::default()
+            ..Recorder::default()
         })
         .await;
         let mut bytes = bytes_of(&[QuorumPacket::new(PacketKind::SNAP, 1)]);
@@ -193,9 +193,9 @@ fn a_snapshot_that_stops_coming_ends_the_link() {
 #[test]
 fn a_complete_snapshot_without_the_packet_behind_it_ends_the_link() {
     test(async {
-        let mut pair = pair(Heard {
+        let mut pair = pair(Recorder {
             stream_len: 1000,
-            ..Heard::default()
+            ..Recorder::default()
         })
         .await;
         let mut bytes = bytes_of(&[QuorumPacket::new(PacketKind::SNAP, 1)]);
@@ -210,9 +210,9 @@ fn a_complete_snapshot_without_the_packet_behind_it_ends_the_link() {
 #[test]
 fn snapshot_timeout_ends_with_the_next_packet() {
     test(async {
-        let mut pair = pair(Heard {
+        let mut pair = pair(Recorder {
             stream_len: 1000,
-            ..Heard::default()
+            ..Recorder::default()
         })
         .await;
         let mut bytes = bytes_of(&[QuorumPacket::new(PacketKind::SNAP, 1)]);
@@ -237,7 +237,7 @@ fn snapshot_timeout_ends_with_the_next_packet() {
 #[derive(Clone, Default)]
 struct Sent(Arc<Mutex<Vec<(usize, bool)>>>);
 
-impl Waits for Sent {
+impl QueueMetrics for Sent {
     fn sent(&self, packets: usize, waited: Duration) {
         self.0.lock().push((packets, waited > Duration::ZERO));
     }
@@ -250,7 +250,7 @@ fn queueing_time_is_recorded() {
             heard,
             far,
             mut link,
-        } = pair(Heard::default()).await;
+        } = pair(Recorder::default()).await;
         let sent = Sent::default();
         let up = async {
             while heard.ups.lock().is_empty() {
@@ -303,7 +303,7 @@ fn queueing_time_is_recorded() {
 
 struct Zeros;
 
-impl Pieces for Zeros {
+impl Chunks for Zeros {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         out.put_bytes(0, 1 << 20);
         Ok(true)
@@ -313,13 +313,13 @@ impl Pieces for Zeros {
 #[test]
 fn stalled_snapshot_receiver_closes_the_link() {
     test(async {
-        let mut pair = pair(Heard::default()).await;
+        let mut pair = pair(Recorder::default()).await;
         let stuck = async {
             while pair.heard.ups.lock().is_empty() {
                 tokio::task::yield_now().await;
             }
             let link = pair.heard.ups.lock()[0].clone();
-            link.send_pieces(Box::new(Zeros));
+            link.send_chunks(Box::new(Zeros));
             link.flush();
         };
         tokio::select! {
@@ -335,7 +335,7 @@ fn stalled_snapshot_receiver_closes_the_link() {
 /// A chunk that blocks until the channel's sender is dropped.
 struct Slow(std::sync::mpsc::Receiver<()>);
 
-impl Pieces for Slow {
+impl Chunks for Slow {
     fn next(&mut self, _: &mut BytesMut) -> io::Result<bool> {
         while self.0.recv().is_ok() {}
         Ok(false)
@@ -350,13 +350,15 @@ async fn chunks_for_disconnected_learners_are_bounded() {
         let (end, ended) = std::sync::mpsc::channel();
         let (mut output, remote) = (Vec::new(), SocketAddr::from(([10, 0, 0, host], 1)));
         let (pieces, silence) = (Box::new(Slow(ended)), LIMITS.snapshot_silence);
-        let writing = write_pieces(&mut output, remote, pieces, &links.making, silence);
+        let writing = write_chunks(&mut output, remote, pieces, &links.chunk_permits, silence);
         assert!(std::pin::pin!(writing).poll(&mut cx).is_pending());
         end
     };
-    let ends: Vec<_> = (0..3 * PIECES_MAX).map(|_| come_and_leave(1)).collect();
+    let ends: Vec<_> = (0..3 * CONCURRENT_CHUNKS_MAX)
+        .map(|_| come_and_leave(1))
+        .collect();
     let going_on = ends.iter().filter(|end| end.send(()).is_ok());
-    assert_eq!(going_on.count(), PIECES_MAX + 1);
+    assert_eq!(going_on.count(), CONCURRENT_CHUNKS_MAX + 1);
     assert!(come_and_leave(2).send(()).is_ok());
 }
 
@@ -365,12 +367,12 @@ fn silent_connections_are_evicted() {
     test(async {
         let listener = listen("127.0.0.1", 0, false).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let room = Room {
-            silent: Places::new(1),
-            learners: Places::new(1),
+        let room = InboundSlots {
+            silent: ConnectionSlots::new(1),
+            learners: ConnectionSlots::new(1),
         };
         let places = Mutex::new(Vec::new());
-        let accepting = accept(listener, &room, |_, _, place| places.lock().push(place));
+        let accepting = accept(listener, &room, |_, _, slot| places.lock().push(slot));
         let clients = async {
             let connected = async |count| {
                 let client = TcpStream::connect(address).await.unwrap();
@@ -397,13 +399,13 @@ fn silent_connections_are_evicted() {
 #[test]
 fn served_learners_are_not_evicted() {
     test(async {
-        let room = Room {
-            silent: Places::new(1),
-            learners: Places::new(1),
+        let room = InboundSlots {
+            silent: ConnectionSlots::new(1),
+            learners: ConnectionSlots::new(1),
         };
         let remote = SocketAddr::from(([127, 0, 0, 1], 9));
-        let first = pair_in(Heard::default(), Some(room.enter(remote).unwrap())).await;
-        let mut second = pair_in(Heard::default(), Some(room.enter(remote).unwrap())).await;
+        let first = pair_in(Recorder::default(), Some(room.enter(remote).unwrap())).await;
+        let mut second = pair_in(Recorder::default(), Some(room.enter(remote).unwrap())).await;
         first.link.await;
         assert_eq!(*first.heard.downs.lock(), 1);
         let is_up = async {
@@ -415,7 +417,7 @@ fn served_learners_are_not_evicted() {
             () = &mut second.link => panic!("it ended"),
             () = is_up => {}
         }
-        second.heard.ups.lock()[0].keep_place();
+        second.heard.ups.lock()[0].mark_served();
         assert!(room.enter(remote).is_err());
         drop(second);
     });
@@ -424,7 +426,7 @@ fn served_learners_are_not_evicted() {
 #[test]
 fn progress_on_a_partial_packet_is_reported() {
     test(async {
-        let mut pair = pair(Heard::default()).await;
+        let mut pair = pair(Recorder::default()).await;
         let long = vec![0; 1 << 19];
         let bytes = bytes_of(&[QuorumPacket::with_data(PacketKind::PROPOSAL, 1, long)]);
         let (heard, far) = (pair.heard.clone(), &mut pair.far);
@@ -450,7 +452,7 @@ fn progress_on_a_partial_packet_is_reported() {
 fn pings_overtake_forwarded_requests() {
     const ASKED: i64 = 640;
     test(async {
-        let mut pair = pair(Heard::default()).await;
+        let mut pair = pair(Recorder::default()).await;
         let (heard, far) = (pair.heard.clone(), &mut pair.far);
         let talk = async {
             while heard.ups.lock().is_empty() {
@@ -489,7 +491,7 @@ fn pings_overtake_forwarded_requests() {
 #[test]
 fn packet_size_is_limited_until_the_learner_is_served() {
     test(async {
-        let room = Room::default();
+        let room = InboundSlots::default();
         let remote = SocketAddr::from(([127, 0, 0, 1], 9));
         let long = bytes_of(&[QuorumPacket::with_data(
             PacketKind::REQUEST,
@@ -511,15 +513,15 @@ fn packet_size_is_limited_until_the_learner_is_served() {
             (&many[..many.len() - 1], false),
         ];
         for (long, is_served) in cases {
-            let place = room.enter(remote).unwrap();
-            let mut pair = pair_in(Heard::default(), Some(place)).await;
+            let slot = room.enter(remote).unwrap();
+            let mut pair = pair_in(Recorder::default(), Some(slot)).await;
             let heard = pair.heard.clone();
             let says = async {
                 while heard.ups.lock().is_empty() {
                     tokio::task::yield_now().await;
                 }
                 if is_served {
-                    heard.ups.lock()[0].keep_place();
+                    heard.ups.lock()[0].mark_served();
                 }
                 // The link closes before all is sent, so the rest may fail.
                 let _ = pair.far.write_all(long).await;
@@ -589,7 +591,7 @@ fn wildcard_listener_accepts_ipv4_and_ipv6() {
 #[test]
 fn allowance_raises_the_unsent_limit() {
     test(async {
-        let mut pair = pair(Heard::default()).await;
+        let mut pair = pair(Recorder::default()).await;
         tokio::select! {
             biased;
             () = &mut pair.link => panic!("it ended"),

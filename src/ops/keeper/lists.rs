@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use super::super::read::{ANSWER_BYTES_MAX, LISTED_TIMES, children};
+use super::super::read::{LISTED_CHILD_COST, RESPONSE_BYTES_MAX, children};
 use super::super::reading::ReadContext;
-use super::super::{TOO_MUCH, put, put_stat, required};
+use super::super::{LIMIT_EXCEEDED, put, put_stat, required};
 use super::nodes;
 use crate::auth::perm;
 use crate::proto::ErrorCode;
@@ -17,7 +17,7 @@ use jute::Text;
 
 /// The largest response that a ClickHouse client accepts.
 const LIST_BYTES_MAX: usize = 255 << 20;
-const _: () = assert!(LIST_BYTES_MAX <= ANSWER_BYTES_MAX);
+const _: () = assert!(LIST_BYTES_MAX <= RESPONSE_BYTES_MAX);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Filter {
@@ -134,7 +134,7 @@ pub fn with_stats_and_data(
     for node in nodes.iter().filter(|_| request.with_data) {
         put(out, &jute::Buffer::from(node.data()));
         if out.len() - began > LIST_BYTES_MAX {
-            return Err(TOO_MUCH);
+            return Err(LIMIT_EXCEEDED);
         }
     }
     Ok(())
@@ -152,7 +152,7 @@ fn list<'t>(
     let (id, parent) = ctx.find(path)?;
     ctx.allow(parent, perm::READ)?;
     // Charge for filtered-out children too, because a multiRead may repeat the request many times.
-    ctx.compared.count_many(parent.child_count() as usize)?;
+    ctx.work_meter.charge(parent.child_count() as usize)?;
     let began = out.len();
     let mut nodes = Vec::new();
     put(out, &0i32);
@@ -165,7 +165,7 @@ fn list<'t>(
         put(out, &Text::from(node.name()));
         nodes.push(node);
         if out.len() - began > LIST_BYTES_MAX {
-            return Err(TOO_MUCH);
+            return Err(LIMIT_EXCEEDED);
         }
     }
     out[began..began + 4].copy_from_slice(&(nodes.len() as i32).to_be_bytes());
@@ -209,7 +209,7 @@ pub fn recursive(
             put(out, &Text::from(ctx.tree.path_of(id)));
             count += 1;
             if out.len() - began > LIST_BYTES_MAX {
-                return Err(TOO_MUCH);
+                return Err(LIMIT_EXCEEDED);
             }
             if node.child_count() > 0 {
                 parents.push_back(id);
@@ -218,5 +218,5 @@ pub fn recursive(
     }
     out[began..began + 4].copy_from_slice(&count.to_be_bytes());
     // A multiRead may repeat the request many times.
-    ctx.compared.count_many(looked_at * LISTED_TIMES)
+    ctx.work_meter.charge(looked_at * LISTED_CHILD_COST)
 }

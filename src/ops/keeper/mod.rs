@@ -97,7 +97,7 @@ impl Extensions {
 
     /// Whether a member may be a Java server, as far as a leader can tell.
     pub fn may_have_java_members(&self) -> bool {
-        !self.are_told() || self.has_unknown_members.load(Ordering::Relaxed)
+        !self.are_advertised() || self.has_unknown_members.load(Ordering::Relaxed)
     }
 
     fn reaches(&self, reach: Reach) -> bool {
@@ -110,7 +110,7 @@ impl Extensions {
     }
 
     /// Whether the extensions are advertised to clients.
-    fn are_told(&self) -> bool {
+    fn are_advertised(&self) -> bool {
         self.reaches(Reach::Everywhere)
     }
 }

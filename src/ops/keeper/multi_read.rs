@@ -2,7 +2,7 @@
 
 use super::super::read::refuse_multi_read;
 use super::super::reading::ReadContext;
-use super::super::{Read, TOO_MUCH, answer_bytes, put, read};
+use super::super::{LIMIT_EXCEEDED, Read, estimate_response_bytes, put, read};
 use crate::auth::Id;
 use crate::proto::ErrorCode;
 use crate::proto::client::{
@@ -37,7 +37,7 @@ pub fn multi_read(
         let start = out.len();
         put(out, &MultiHeader::success(header.op));
         if let Err(err) = read(ctx, op, request, out, &mut Vec::new()) {
-            if err == TOO_MUCH {
+            if err == LIMIT_EXCEEDED {
                 return Err(err);
             }
             // A listing may fail at its last child, after the work is done, so discarded bytes count too.
@@ -57,7 +57,7 @@ pub fn multi_read(
     }
 }
 
-/// The sum of [`answer_bytes`] over a multiRead's operations, or `None` if there are too many or one is malformed. Also
+/// The sum of [`estimate_response_bytes`] over a multiRead's operations, or `None` if there are too many or one is malformed. Also
 /// handles ZooKeeper's multiRead, which has the same records.
 pub fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Option<usize> {
     const PARTS_MAX: usize = 128;
@@ -69,7 +69,7 @@ pub fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Option<usiz
         }
         let (op, request) = (Read::of(header.op)?, rest);
         skip(op, &mut rest).ok()?;
-        bytes += answer_bytes(tree, op, request, ids);
+        bytes += estimate_response_bytes(tree, op, request, ids);
     }
     None
 }

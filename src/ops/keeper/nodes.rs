@@ -75,7 +75,7 @@ pub fn is_reserved(ctx: &mut WriteContext<'_>, path: &str) -> bool {
     let is_inside = path
         .strip_prefix(TOP)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    is_inside && ctx.rules.extensions.are_told() && ctx.node(TOP).is_err()
+    is_inside && ctx.rules.extensions.are_advertised() && ctx.node(TOP).is_err()
 }
 
 /// The data of a virtual znode. Reading the feature flags marks the client as aware of the extensions.
@@ -90,7 +90,7 @@ pub fn data(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
 fn content(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
     let name = path.strip_prefix(TOP)?;
     let extensions = &ctx.rules.extensions;
-    if !extensions.are_told() || ctx.tree.find(TOP).is_some() {
+    if !extensions.are_advertised() || ctx.tree.find(TOP).is_some() {
         return None;
     }
     match name {

@@ -164,11 +164,11 @@ fn remove(
         .txn_bytes_max
         .saturating_sub(REST_BYTES + bytes_before);
     let (pending, max) = (&ctx.pending, REMOVED_MAX.min(limit as usize));
-    let mut paths = pending.unchanged_from_top(ctx.tree, top, max, bytes_max);
+    let mut paths = pending.unchanged_subtree_paths(ctx.tree, top, max, bytes_max);
     if paths.is_none() {
         let mut work = 0;
-        paths = pending.from_top(ctx.tree, top, max, bytes_max, &mut work);
-        ctx.compared.count_many(work)?;
+        paths = pending.subtree_paths(ctx.tree, top, max, bytes_max, &mut work);
+        ctx.work_meter.charge(work)?;
     }
     let paths = paths
         .filter(|paths| {
@@ -183,7 +183,7 @@ fn remove(
         ctx.allow(&node, perm::DELETE)?;
         let (parent, _) = path::split(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
         multi::put_part(out, |out| {
-            delete::promise(ctx, path, parent, node)?;
+            delete::record_change(ctx, path, parent, node)?;
             put(out, &Text::from(path.as_str()));
             Ok(OpCode::DELETE)
         })?;

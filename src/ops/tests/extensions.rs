@@ -43,7 +43,7 @@ const ANY: Stat = Stat {
 };
 
 /// The error codes of a multi's operations, or the error of a single request.
-type Heard = Result<Vec<ErrorCode>, ErrorCode>;
+type Outcome = Result<Vec<ErrorCode>, ErrorCode>;
 
 impl Server {
     fn of(paths: &[&str]) -> Server {
@@ -55,7 +55,7 @@ impl Server {
     }
 
     /// Runs a request. Returns the client's response and the sub-transactions.
-    fn told(&mut self, op: OpCode, body: &[u8]) -> (Heard, Vec<String>) {
+    fn execute(&mut self, op: OpCode, body: &[u8]) -> (Outcome, Vec<String>) {
         self.apply(usize::MAX);
         self.zxid += 1;
         let mut txn = Vec::new();
@@ -71,13 +71,13 @@ impl Server {
             ids: &[],
             zxid: self.zxid,
             time: 1_700_000_000_000 + self.zxid,
-            compared: Default::default(),
+            work_meter: Default::default(),
         };
         let written = write(&mut ctx, 1, Write::of(op).unwrap(), body, &mut txn);
         let (header, applied) = apply(&mut self.tree, &txn, &mut Unwatched).unwrap();
         self.pending.applied(header.zxid);
         let answer = keeper::answer(op, body, &txn, &applied).unwrap_or(applied);
-        let heard = match answer {
+        let outcome = match answer {
             Applied::Error(code) => Err(code),
             Applied::Multi(results) => {
                 let code = |(_, result): &(OpCode, Applied<'_>)| match result {
@@ -95,13 +95,13 @@ impl Server {
             op => vec![op.to_string()],
         };
         assert_eq!(written, Written::Extended);
-        (heard, parts)
+        (outcome, parts)
     }
 }
 
 #[test]
 fn extensions_produce_java_compatible_transactions() {
-    let of = |paths: &[&str], op, body: &[u8]| Server::of(paths).told(op, body);
+    let of = |paths: &[&str], op, body: &[u8]| Server::of(paths).execute(op, body);
     let done = |parts: &[&str]| {
         (
             Ok(Vec::new()),
@@ -191,8 +191,8 @@ fn check_stat_uses_client_visible_stat() {
     server.submit(1, OpCode::DELETE, &version("/a/b", -1));
     server.apply(usize::MAX);
     let stat = server.tree.stat(server.tree.get("/a").unwrap());
-    let (heard, _) = server.told(OpCode::CHECK_STAT, &check_stat("/a", stat));
-    assert_eq!(heard, Ok(Vec::new()));
+    let (outcome, _) = server.execute(OpCode::CHECK_STAT, &check_stat("/a", stat));
+    assert_eq!(outcome, Ok(Vec::new()));
 }
 
 #[test]
@@ -206,8 +206,8 @@ fn multi_returns_one_result_per_operation() {
         (OpCode::TRY_REMOVE, version("/a", -1)),
     ];
     let mut server = Server::of(&["/a", "/a/b"]);
-    let (heard, written) = server.told(OpCode::MULTI, &multi(&parts, false));
-    assert_eq!(heard, Ok(vec![ErrorCode::OK; 6]));
+    let (outcome, written) = server.execute(OpCode::MULTI, &multi(&parts, false));
+    assert_eq!(outcome, Ok(vec![ErrorCode::OK; 6]));
     assert_eq!(
         written,
         [
@@ -222,11 +222,11 @@ fn multi_returns_one_result_per_operation() {
     );
     assert_eq!(server.tree.get("/a").unwrap().data(), Some(&b"new"[..]));
 
-    let (heard, _) = server.told(OpCode::MULTI, &multi(&parts, true));
+    let (outcome, _) = server.execute(OpCode::MULTI, &multi(&parts, true));
     let mut expected = vec![ErrorCode::OK; 6];
     expected.push(ErrorCode::NO_NODE);
-    assert_eq!(heard, Ok(expected));
-    let (heard, _) = server.told(
+    assert_eq!(outcome, Ok(expected));
+    let (outcome, _) = server.execute(
         OpCode::MULTI,
         &multi(
             &[
@@ -237,7 +237,7 @@ fn multi_returns_one_result_per_operation() {
         ),
     );
     assert_eq!(
-        heard,
+        outcome,
         Ok(vec![ErrorCode::NOT_EMPTY, ErrorCode::RUNTIME_INCONSISTENCY])
     );
     assert!(server.tree.get("/a/b").is_some());
@@ -250,8 +250,8 @@ fn removal_exceeding_txn_size_deletes_nothing() {
     for n in 0..100 {
         server.submit(1, OpCode::CREATE, &create(&format!("/a/{n}"), b"", 0));
     }
-    let (heard, _) = server.told(OpCode::REMOVE_RECURSIVE, &remove("/a", ALL));
-    assert_eq!(heard, Err(ErrorCode::NOT_EMPTY));
+    let (outcome, _) = server.execute(OpCode::REMOVE_RECURSIVE, &remove("/a", ALL));
+    assert_eq!(outcome, Err(ErrorCode::NOT_EMPTY));
     assert_eq!(server.tree.get("/a").unwrap().child_count(), 100);
 }
 
@@ -266,10 +266,10 @@ fn removal_exceeding_remaining_multi_size_fails_with_not_empty() {
         }
     }
     let parts = ["/a", "/b"].map(|top| (OpCode::REMOVE_RECURSIVE, remove(top, ALL)));
-    let (heard, _) = server.told(OpCode::MULTI, &multi(&parts, false));
-    assert_eq!(heard, Ok(vec![ErrorCode::OK, ErrorCode::NOT_EMPTY]));
-    let (heard, _) = server.told(OpCode::MULTI, &multi(&parts[1..], false));
-    assert_eq!(heard, Ok(vec![ErrorCode::OK]));
+    let (outcome, _) = server.execute(OpCode::MULTI, &multi(&parts, false));
+    assert_eq!(outcome, Ok(vec![ErrorCode::OK, ErrorCode::NOT_EMPTY]));
+    let (outcome, _) = server.execute(OpCode::MULTI, &multi(&parts[1..], false));
+    assert_eq!(outcome, Ok(vec![ErrorCode::OK]));
 }
 
 /// Each operation sees the outstanding changes of the earlier ones, just as it may see those of other clients.
@@ -280,8 +280,8 @@ fn unrelated_outstanding_changes_do_not_fail_removals() {
     let mut server = Server::of(&paths);
     let part = |path: &&str| (OpCode::REMOVE_RECURSIVE, remove(path, ALL));
     let parts: Vec<_> = paths.iter().map(part).collect();
-    let (heard, _) = server.told(OpCode::MULTI, &multi(&parts, false));
-    assert_eq!(heard, Ok(vec![ErrorCode::OK; paths.len()]));
+    let (outcome, _) = server.execute(OpCode::MULTI, &multi(&parts, false));
+    assert_eq!(outcome, Ok(vec![ErrorCode::OK; paths.len()]));
     assert!(paths.iter().all(|path| server.tree.get(path).is_none()));
 }
 
@@ -300,10 +300,10 @@ fn repeated_scans_of_outstanding_changes_hit_work_limit() {
             (OpCode::CREATE, create("/a", b"", 0)),
         ];
         let parts: Vec<_> = again.iter().cycle().take(1200).cloned().collect();
-        let (heard, _) = server.told(OpCode::MULTI, &multi(&parts, false));
-        assert_eq!(heard.err(), Some(ErrorCode::MARSHALLING_ERROR));
-        let (heard, _) = server.told(OpCode::MULTI, &multi(&parts[..20], false));
-        assert_eq!(heard, Ok(vec![ErrorCode::OK; 20]));
+        let (outcome, _) = server.execute(OpCode::MULTI, &multi(&parts, false));
+        assert_eq!(outcome.err(), Some(ErrorCode::MARSHALLING_ERROR));
+        let (outcome, _) = server.execute(OpCode::MULTI, &multi(&parts[..20], false));
+        assert_eq!(outcome, Ok(vec![ErrorCode::OK; 20]));
     }
 }
 
@@ -315,11 +315,11 @@ fn recursive_removal_is_limited_by_znode_count() {
         server.submit(1, OpCode::CREATE, &create(&format!("/a/{n}"), b"", 0));
     }
     let remove = remove("/a", ALL);
-    let (heard, _) = server.told(OpCode::REMOVE_RECURSIVE, &remove);
-    assert_eq!(heard, Err(ErrorCode::NOT_EMPTY));
+    let (outcome, _) = server.execute(OpCode::REMOVE_RECURSIVE, &remove);
+    assert_eq!(outcome, Err(ErrorCode::NOT_EMPTY));
     server.submit(1, OpCode::DELETE, &version("/a/7", -1));
-    let (heard, parts) = server.told(OpCode::REMOVE_RECURSIVE, &remove);
-    assert_eq!((heard, parts.len()), (Ok(Vec::new()), 10_000));
+    let (outcome, parts) = server.execute(OpCode::REMOVE_RECURSIVE, &remove);
+    assert_eq!((outcome, parts.len()), (Ok(Vec::new()), 10_000));
 }
 
 #[test]
@@ -383,7 +383,7 @@ fn quotas_apply_to_extension_writes() {
     let limits = create("/zookeeper/quota/a/zookeeper_limits", limits, 0);
     server.submit(1, OpCode::CREATE, &limits);
     let mut used_after = |op, body: Vec<u8>| {
-        server.told(op, &body).0?;
+        server.execute(op, &body).0?;
         let used = QuotaUsage::parse(server.tree.get(usage).unwrap().data());
         Ok((used.count, used.bytes))
     };

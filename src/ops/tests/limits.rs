@@ -25,7 +25,7 @@ fn submit_as(server: &mut Server, ids: &[auth::Id], op: OpCode, body: &[u8]) -> 
         ids,
         zxid: server.zxid,
         time: 5,
-        compared: Default::default(),
+        work_meter: Default::default(),
     };
     assert_ne!(
         write(&mut ctx, 1, Write::of(op).unwrap(), body, &mut txn),
@@ -169,7 +169,7 @@ fn multi_read_limits_ops_and_response_size() {
             conn: crate::ids::ConnId(1),
             session: SessionId(1),
             ids: &[],
-            compared: Default::default(),
+            work_meter: Default::default(),
             is_extended: &is_extended,
         };
         let mut out = Vec::new();
@@ -250,7 +250,7 @@ fn repeated_filtered_lists_hit_work_limit() {
             conn: crate::ids::ConnId(1),
             session: SessionId(1),
             ids: &[],
-            compared: Default::default(),
+            work_meter: Default::default(),
             is_extended: &AtomicBool::new(true),
         };
         let body = multi(&vec![part.clone(); count], false);
@@ -275,7 +275,10 @@ fn repeated_recursive_lists_hit_work_limit() {
     server.apply(usize::MAX);
     let part = (OpCode::LIST_RECURSIVE, jute::to_vec(&("/", -1)).unwrap());
     assert_eq!(read_for_clickhouse(&server, &part, 100), Ok(()));
-    assert_eq!(read_for_clickhouse(&server, &part, 2000), Err(TOO_MUCH));
+    assert_eq!(
+        read_for_clickhouse(&server, &part, 2000),
+        Err(LIMIT_EXCEEDED)
+    );
 }
 
 #[test]
@@ -291,7 +294,10 @@ fn recursive_list_charges_for_omitted_znodes() {
     }
     let part = (OpCode::LIST_RECURSIVE, jute::to_vec(&("/", -1)).unwrap());
     assert_eq!(read_for_clickhouse(&server, &part, 100), Ok(()));
-    assert_eq!(read_for_clickhouse(&server, &part, 2000), Err(TOO_MUCH));
+    assert_eq!(
+        read_for_clickhouse(&server, &part, 2000),
+        Err(LIMIT_EXCEEDED)
+    );
 }
 
 #[test]
@@ -320,7 +326,7 @@ fn shared_acl_is_checked_once_per_read() {
         conn: crate::ids::ConnId(1),
         session: SessionId(1),
         ids: &ids,
-        compared: Default::default(),
+        work_meter: Default::default(),
         is_extended: &AtomicBool::new(true),
     };
     let (body, mut out) = (jute::to_vec(&("/many", -1)).unwrap(), Vec::new());
@@ -339,7 +345,7 @@ fn shared_acl_is_checked_once_per_read() {
             .iter()
             .all(|path| path.or_empty().ends_with(['0', '2', '4', '6', '8']))
     );
-    assert!(ctx.compared.acl_bytes() < 5000 * ENTRY_BYTES);
+    assert!(ctx.work_meter.acl_bytes() < 5000 * ENTRY_BYTES);
 }
 
 /// Runs a multiRead that repeats `part` the given number of times.
@@ -355,7 +361,7 @@ fn read_for_clickhouse(
         conn: crate::ids::ConnId(1),
         session: SessionId(1),
         ids: &[],
-        compared: Default::default(),
+        work_meter: Default::default(),
         is_extended: &AtomicBool::new(true),
     };
     let body = multi(&vec![part.clone(); times], false);
@@ -377,8 +383,8 @@ fn uncached_list_is_rejected_over_work_limit() {
     let list = jute::to_vec(&list).unwrap();
     // Simulates a read after earlier operations have used `took` of the work budget.
     let read = |took: usize| {
-        let compared = Compared::default();
-        compared.count_many(took).unwrap();
+        let work_meter = WorkMeter::default();
+        work_meter.charge(took).unwrap();
         let mut ctx = ReadContext {
             tree: &server.tree,
             watches: &mut Watches::default(),
@@ -386,16 +392,16 @@ fn uncached_list_is_rejected_over_work_limit() {
             conn: crate::ids::ConnId(1),
             session: SessionId(1),
             ids: &[],
-            compared,
+            work_meter,
             is_extended: &AtomicBool::new(false),
         };
         let (out, events) = (&mut Vec::new(), &mut Vec::new());
         read(&mut ctx, Read::GetChildren, &list, out, events)
     };
-    assert_eq!(read(COMPARED_MAX + 1), Err(TOO_MUCH));
+    assert_eq!(read(WORK_MAX + 1), Err(LIMIT_EXCEEDED));
     assert_eq!(read(0), Ok(()));
     // The list is now cached.
-    assert_eq!(read(COMPARED_MAX + 1), Ok(()));
+    assert_eq!(read(WORK_MAX + 1), Ok(()));
 }
 
 #[test]
@@ -505,7 +511,7 @@ fn quota_entry_count_is_limited() {
 /// If logging is slow, a warning per write would stall all requests.
 #[test]
 fn a_soft_limit_does_not_warn_with_every_write() {
-    let warnings = Seldom::default();
+    let warnings = LogRateLimit::default();
     let due = [5000, 5001, 5999, 6000, 6999, 3000, 3001].map(|ms| warnings.is_due(ms));
     assert_eq!(due, [true, false, false, true, false, true, false]);
 }
@@ -557,7 +563,7 @@ fn failed_lists_count_towards_multi_read_size() {
             conn: crate::ids::ConnId(1),
             session: SessionId(1),
             ids: &[],
-            compared: Default::default(),
+            work_meter: Default::default(),
             is_extended: &AtomicBool::new(true),
         };
         let body = multi(&vec![part.clone(); count], false);
@@ -614,7 +620,7 @@ fn read_estimate_covers_znode_data() {
             watch: false,
         };
         let body = jute::to_vec(&request).unwrap();
-        answer_bytes(&server.tree, Read::GetData, &body, &[])
+        estimate_response_bytes(&server.tree, Read::GetData, &body, &[])
     };
     for (path, bytes) in [("/a", 10), ("/b", 900), ("/c", 100_000), ("/d", 10)] {
         let estimate = estimate_with(path, bytes);

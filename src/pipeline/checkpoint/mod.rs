@@ -19,12 +19,12 @@ use super::wall_ms;
 use crate::hooks;
 use crate::ids::Zxid;
 use crate::locks::{Mutex, RwLock};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::ops::put;
 use crate::proto::Acl;
 use crate::storage::{
     Checkpoint, CheckpointBatch, Install, Log, LogHandle, NodeRecord, State, StorageError,
-    give_back, step_back,
+    lower_background_priority, release_memory,
 };
 use crate::tree::Tree;
 use crate::tree::acl::{self, AclList};
@@ -138,7 +138,7 @@ impl Checkpoints {
     }
 
     /// Requests a checkpoint soon that covers at least the current tree.
-    pub fn ask_for_one(&self) {
+    pub fn request_checkpoint(&self) {
         self.asked.store(true, Ordering::Release);
     }
 }
@@ -163,7 +163,7 @@ impl Checkpointer<'_> {
 
     /// The background thread: writes checkpoints, and removes the log that is no longer needed.
     pub fn run(&self, pending: &Pending, retained: Retained) -> Result<(), StorageError> {
-        step_back();
+        lower_background_priority();
         let mut due = Due::new(self.log);
         let mut ages = Ages::new(self.log.last_zxid(), Instant::now());
         let mut tidied = Instant::now();
@@ -175,7 +175,7 @@ impl Checkpointer<'_> {
             }
             let mut purge = false;
             due.look(self.log);
-            self.state.see_to_merges(self.tree_bytes());
+            self.state.schedule_compactions(self.tree_bytes());
             if self.is_due(&due) {
                 self.free_space()?;
                 if !self.checkpoint(&mut batch, Pace::beside(pending))? {
@@ -183,14 +183,14 @@ impl Checkpointer<'_> {
                 }
                 if due.is_at_rest() {
                     batch = CheckpointBatch::new(0);
-                    give_back();
+                    release_memory();
                 }
                 due = Due::new(self.log);
                 purge = true;
             } else if tidied.elapsed() >= TIDY {
                 tidied = Instant::now();
-                purge = self.state.tidy_if_idle()?;
-                self.state.keep_ballast();
+                purge = self.state.flush_if_idle()?;
+                self.state.ensure_ballast();
             }
             if purge {
                 self.purge(retained, &mut ages)?;
@@ -202,7 +202,7 @@ impl Checkpointer<'_> {
     fn purge(&self, kept: Retained, ages: &mut Ages) -> Result<(), StorageError> {
         let log = self.log;
         let old = match kept.ms_min {
-            Some(ms) if ms == 0 || makes(Mistake::PurgedTooYoung) => i64::MAX,
+            Some(ms) if ms == 0 || is_enabled(InjectedBug::PurgedTooYoung) => i64::MAX,
             Some(ms) => {
                 let by_time = || log.last_before(wall_ms().saturating_sub_unsigned(ms));
                 let (age, now) = (Duration::from_millis(ms), Instant::now());
@@ -271,7 +271,7 @@ impl Checkpointer<'_> {
             Err(Unwritten::Replaced) => {}
             Err(Unwritten::GivenUp) => {
                 self.give_up(&mut image, installs);
-                self.checkpoints.ask_for_one();
+                self.checkpoints.request_checkpoint();
             }
             Err(Unwritten::Stopped) => return Ok(false),
             Err(Unwritten::Failed(error)) => return Err(error),
@@ -317,7 +317,7 @@ impl Checkpointer<'_> {
         }
         loop {
             let began = Instant::now();
-            writer.make_room();
+            writer.preallocate();
             let more = {
                 let tree = self.tree.read();
                 if self.checkpoints.installs() != installs {
@@ -469,8 +469,8 @@ pub(super) fn table_bytes(tree_bytes: u64) -> usize {
 }
 
 impl Writer<'_> {
-    fn make_room(&mut self) {
-        self.batch.make_room(NODES_AT_ONCE, self.table_bytes);
+    fn preallocate(&mut self) {
+        self.batch.preallocate(NODES_AT_ONCE, self.table_bytes);
     }
 
     fn write_if_full(&mut self, pace: &Pace<'_>) -> Result<(), Unwritten> {
@@ -558,7 +558,7 @@ mod tests {
     use crate::proto::client::{CreateRequest, DeleteRequest, SetDataRequest};
     use crate::proto::{Buffer, Id, Text};
     use crate::storage::tests::full_disk::SmallDisk;
-    use crate::storage::{self, Left, Storage, StorageConfig};
+    use crate::storage::{self, Headroom, Storage, StorageConfig};
 
     fn content(tree: &Tree) -> BTreeMap<String, String> {
         tree.all()
@@ -753,10 +753,10 @@ mod tests {
             disk.leave(16 * MIB as u64);
             let before = handle.left();
             let (bytes, reserved) = (-1, 1);
-            pipeline.journal.has_space(Left {
+            pipeline.journal.has_space(Headroom {
                 bytes,
                 reserved,
-                ..Left::default()
+                ..Headroom::default()
             });
 
             let checkpointer = pipeline.checkpointer(&state, &handle);
@@ -816,10 +816,10 @@ mod tests {
             pipeline.journal.write_all(&mut Some(log), &*pipeline);
             disk.leave(5 * MIB as u64 / 2);
             let (bytes, reserved) = (0, 1);
-            pipeline.journal.has_space(Left {
+            pipeline.journal.has_space(Headroom {
                 bytes,
                 reserved,
-                ..Left::default()
+                ..Headroom::default()
             });
             let mut batch = CheckpointBatch::new(0);
             let checkpointer = pipeline.checkpointer(&state, &handle);

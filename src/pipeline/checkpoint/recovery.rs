@@ -70,7 +70,7 @@ impl Restore for Restoring {
             self.tree = if digest { new } else { new.without_digest() };
         } else {
             self.tree.restored(Zxid(zxid));
-            ops::retally_quotas(&mut self.tree);
+            ops::rebuild_quota_index(&mut self.tree);
         }
     }
 

@@ -5,7 +5,7 @@
 
 use super::{acl_bytes, record, table_bytes};
 use crate::ids::Zxid;
-use crate::storage::{CheckpointBatch, Install, Places, StorageError};
+use crate::storage::{CheckpointBatch, Install, StorageError, StoreDirs};
 use crate::tree::stored::StoredNode;
 use crate::tree::{Node, NodeId, Tree};
 
@@ -16,7 +16,7 @@ const RECORD_BYTES: usize = 64;
 
 /// Stages an external tree, consistent as of `zxid`, next to the live stores, for [`super::Checkpointer::install`]. An
 /// error changes nothing.
-pub fn write_aside(tree: &Tree, zxid: Zxid, places: &Places) -> Result<Install, StorageError> {
+pub fn write_aside(tree: &Tree, zxid: Zxid, places: &StoreDirs) -> Result<Install, StorageError> {
     let install = places.begin_install(zxid.0)?;
     write_whole(tree, &install)?;
     Ok(install)

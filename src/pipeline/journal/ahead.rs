@@ -17,11 +17,11 @@ use super::queue::{Proposed, Queue, Sealed};
 use super::replication::Replication;
 
 /// If a write takes longer than this, the next group is proposed without waiting for the write.
-pub const PATIENCE: Duration = Duration::from_millis(20);
+pub const STALL_THRESHOLD: Duration = Duration::from_millis(20);
 
 /// Controls when the monitor thread runs.
 #[derive(Default)]
-pub struct Ahead {
+pub struct StallMonitor {
     /// No write has started since the last check.
     is_quiet: AtomicBool,
     thread: Mutex<Thread>,
@@ -37,7 +37,7 @@ enum Thread {
     Ends,
 }
 
-impl Ahead {
+impl StallMonitor {
     /// Called when a write starts.
     pub fn begins(&self) {
         if self.is_quiet.load(Ordering::Relaxed) {
@@ -82,14 +82,14 @@ impl Ahead {
             }
         }
         if *thread != Thread::Ends {
-            self.changed.wait_for(&mut thread, PATIENCE);
+            self.changed.wait_for(&mut thread, STALL_THRESHOLD);
         }
         *thread != Thread::Ends
     }
 }
 
 impl Journal {
-    /// The monitor thread. Runs until [`Ahead::close`].
+    /// The monitor thread. Runs until [`StallMonitor::close`].
     pub(super) fn run_ahead(&self, replication: &Replication) {
         let mut busy = Duration::ZERO;
         while self.ahead.wait(!busy.is_zero()) {
@@ -100,7 +100,7 @@ impl Journal {
     /// Checks for a stall. Returns how long the current write has taken so far.
     fn look_ahead(&self, replication: &Replication) -> Duration {
         let busy = self.is_busy_for();
-        if busy >= PATIENCE {
+        if busy >= STALL_THRESHOLD {
             replication.quorum.log_is_late();
             self.propose_ahead(replication);
         }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::locks::{Mutex, MutexGuard};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 
 use super::group::Group;
 use super::queue::{Queue, Sealed};
@@ -229,7 +229,7 @@ impl Journal {
             .space
             .wants_a_look(self.epoch.elapsed().as_micros() as u64)
         {
-            self.look_at_space(log);
+            self.poll_free_space(log);
         }
         Ok(())
     }
@@ -239,12 +239,12 @@ impl Journal {
         let began = Instant::now();
         let wait = || {
             while !log.handle().has_room(bytes) && began.elapsed() < SPACE_WAIT_MAX {
-                self.look_at_space(log);
+                self.poll_free_space(log);
                 std::thread::sleep(SPACE_LOOK);
             }
         };
         self.on_disk(wait);
-        log.handle().check_room(bytes)
+        log.handle().check_space(bytes)
     }
 
     /// Runs disk I/O and publishes its start time, so that other threads can detect a stall and proceed: see `ahead`.
@@ -306,7 +306,7 @@ impl Journal {
     }
 
     /// Flushes submitted transactions: inline or on the sync thread, as `wake` says. The caller must hold no lock.
-    pub(in crate::pipeline) fn see_to(&self, wake: Wake, next: &dyn Final) {
+    pub(in crate::pipeline) fn schedule_flush(&self, wake: Wake, next: &dyn Final) {
         if wake == Wake::Nobody {
             return;
         }
@@ -333,13 +333,13 @@ impl Journal {
         self.work.notify_one();
     }
 
-    /// Like [`Journal::see_to`], for a task that must not block on the disk.
-    pub(in crate::pipeline) fn see_to_soon(&self, wake: Wake, next: &dyn Final) {
+    /// Like [`Journal::schedule_flush`], for a task that must not block on the disk.
+    pub(in crate::pipeline) fn schedule_flush_nonblocking(&self, wake: Wake, next: &dyn Final) {
         match (wake, self.replication.get()) {
-            (Wake::WriteHere, Some(replication)) if !makes(Mistake::LinkWaitsForDisk) => {
+            (Wake::WriteHere, Some(replication)) if !is_enabled(InjectedBug::LinkWaitsForDisk) => {
                 replication.quorum.write_soon()
             }
-            _ => self.see_to(wake, next),
+            _ => self.schedule_flush(wake, next),
         }
     }
 

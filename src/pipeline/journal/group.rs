@@ -20,12 +20,12 @@ pub struct Group {
     pub last: Zxid,
     /// Prepared on this server, as opposed to received from a leader.
     pub is_prepared: bool,
-    pub brought_by: BroughtBy,
+    pub brought_by: GroupSource,
 }
 
 /// Where the transactions of a group came from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum BroughtBy {
+pub enum GroupSource {
     #[default]
     Nobody,
     One(ConnId),
@@ -34,12 +34,12 @@ pub enum BroughtBy {
     Many,
 }
 
-impl BroughtBy {
-    pub fn add(&mut self, other: BroughtBy) {
-        if *self == BroughtBy::Nobody {
+impl GroupSource {
+    pub fn add(&mut self, other: GroupSource) {
+        if *self == GroupSource::Nobody {
             *self = other;
         } else if *self != other {
-            *self = BroughtBy::Many;
+            *self = GroupSource::Many;
         }
     }
 }
@@ -66,7 +66,7 @@ impl Group {
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.txns.clear();
-        self.brought_by = BroughtBy::Nobody;
+        self.brought_by = GroupSource::Nobody;
     }
 
     /// Appends the next group, so that both are written together.

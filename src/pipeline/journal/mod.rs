@@ -26,15 +26,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use super::stats::Stats;
-use super::unheard::Unheard;
+use super::unheard::PauseDetector;
 use super::wall_ms;
 use crate::ids::Zxid;
 use crate::locks::{Condvar, Mutex};
-use ahead::Ahead;
+use ahead::StallMonitor;
 use disk::Disk;
 pub use disk::Wake;
 use durable::Durable;
-pub(super) use group::{BroughtBy, Group, Queued};
+pub(super) use group::{Group, GroupSource, Queued};
 pub(super) use prep::{GROUP_BYTES_MAX, OUTSTANDING_BYTES_MAX, Prep, Request};
 pub(super) use queue::Preparing;
 use queue::Queue;
@@ -54,7 +54,7 @@ pub(super) trait Final: Sync {
 
 /// Group commit settings: how long a group may wait for more transactions.
 #[derive(Clone, Copy, Debug)]
-pub struct Gathering {
+pub struct GroupCommitSettings {
     /// 0 disables the wait.
     pub flush_delay_ms: u64,
     /// The wait ends early if no transaction arrives for this long.
@@ -67,7 +67,7 @@ pub struct Journal {
     queue: Mutex<Queue>,
     /// Wakes the sync thread when there is something to write.
     work: Condvar,
-    gathering: Gathering,
+    gathering: GroupCommitSettings,
     /// Number of requests whose transaction is not applied yet.
     outstanding: AtomicUsize,
     /// Total size of those transactions.
@@ -75,13 +75,13 @@ pub struct Journal {
     /// Size of the open group.
     group_bytes: AtomicUsize,
     disk: Disk,
-    ahead: Ahead,
+    ahead: StallMonitor,
     durable: Durable,
     space: Space,
     /// Unset on a standalone server.
     replication: OnceLock<Replication>,
     stats: Arc<Stats>,
-    unheard: Arc<Unheard>,
+    unheard: Arc<PauseDetector>,
     /// Origin of the session clock.
     epoch: Instant,
 }
@@ -90,13 +90,13 @@ impl Journal {
     /// Creates a journal in standalone mode, for a tree whose last zxid is `last`.
     pub(super) fn new(
         last: Zxid,
-        gathering: Gathering,
+        gathering: GroupCommitSettings,
         stats: Arc<Stats>,
-        unheard: Arc<Unheard>,
+        unheard: Arc<PauseDetector>,
         epoch: Instant,
     ) -> Journal {
         Journal {
-            role: CurrentRole::new(Role::Alone),
+            role: CurrentRole::new(Role::Standalone),
             queue: Mutex::new(Queue::new(Prep::new(last))),
             work: Condvar::new(),
             gathering,
@@ -104,7 +104,7 @@ impl Journal {
             outstanding_bytes: AtomicUsize::new(0),
             group_bytes: AtomicUsize::new(0),
             disk: Disk::default(),
-            ahead: Ahead::default(),
+            ahead: StallMonitor::default(),
             durable: Durable::default(),
             space: Space::default(),
             replication: OnceLock::new(),

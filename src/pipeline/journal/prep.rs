@@ -133,7 +133,7 @@ impl Prep {
             time,
             is_remote: request.is_remote,
             members: self.members.as_mut(),
-            compared: Default::default(),
+            work_meter: Default::default(),
         };
         let written = ops::write(
             &mut ctx,

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use super::Journal;
 use super::disk::Wake;
-use super::group::{BroughtBy, Group};
+use super::group::{Group, GroupSource};
 use super::prep::Prep;
 use super::replication::LogJob;
 use crate::locks::MutexGuard;
@@ -17,17 +17,18 @@ use crate::ops::members::Members;
 
 /// Detects a single writer: counts consecutive groups that all came from one connection or link.
 #[derive(Default)]
-pub struct Lone {
-    who: BroughtBy,
+pub struct SingleWriterDetector {
+    who: GroupSource,
     groups: u32,
 }
 
 /// After this many consecutive groups, a connection is assumed to be the only writer.
 const LONE_GROUPS_MIN: u32 = 8;
 
-impl Lone {
-    pub fn taken(&mut self, group: &BroughtBy) {
-        let same = self.who == *group && matches!(group, BroughtBy::One(_) | BroughtBy::Link(_));
+impl SingleWriterDetector {
+    pub fn taken(&mut self, group: &GroupSource) {
+        let same =
+            self.who == *group && matches!(group, GroupSource::One(_) | GroupSource::Link(_));
         self.groups = if same {
             self.groups.saturating_add(1)
         } else {
@@ -36,7 +37,7 @@ impl Lone {
         self.who = *group;
     }
 
-    pub fn is(&self, group: &BroughtBy) -> bool {
+    pub fn is(&self, group: &GroupSource) -> bool {
         self.groups >= LONE_GROUPS_MIN && self.who == *group
     }
 }
@@ -48,7 +49,7 @@ pub struct Queue {
     pub received: Group,
     /// Items that the log writer handles before the open group.
     pub sealed: VecDeque<Sealed>,
-    pub lone: Lone,
+    pub lone: SingleWriterDetector,
     pub stopping: bool,
     /// The ensemble membership for the next prep.
     members: Option<Members>,
@@ -74,7 +75,7 @@ impl Queue {
             prep: Some(prep),
             received: Group::default(),
             sealed: VecDeque::new(),
-            lone: Lone::default(),
+            lone: SingleWriterDetector::default(),
             stopping: false,
             members: None,
         }
@@ -145,7 +146,7 @@ impl Preparing<'_> {
     }
 
     /// Call after submitting. Returns the flush that the caller must schedule once it has released all locks.
-    pub fn submitted(mut self, txns: usize, by: BroughtBy) -> Wake {
+    pub fn submitted(mut self, txns: usize, by: GroupSource) -> Wake {
         let (journal, queue) = (self.journal, &mut *self.queue);
         let Some(prep) = queue.prep.as_mut().filter(|_| txns > 0) else {
             return Wake::Nobody;

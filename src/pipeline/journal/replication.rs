@@ -19,7 +19,7 @@ use super::{Final, Journal, wall_ms};
 use crate::hooks;
 use crate::ids::Zxid;
 use crate::locks::{Mutex, MutexGuard};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::storage::{Log, LogHandle, Purge, StorageError};
 use crate::zab::Txn;
 
@@ -86,7 +86,7 @@ impl Journal {
         assert!(is_first, "a server joins its ensemble once");
     }
 
-    /// Queues the leader's proposals for the log. Pass the result to [`Journal::see_to`] to flush them.
+    /// Queues the leader's proposals for the log. Pass the result to [`Journal::schedule_flush`] to flush them.
     pub fn append(&self, txns: &[Txn]) -> Wake {
         let mut queue = self.queue.lock();
         let is_alone = !queue.has_work() && txns.len() <= WRITTEN_HERE_TXNS_MAX;
@@ -94,7 +94,7 @@ impl Journal {
             if queue.received.bytes.len() >= GROUP_BYTES_MAX {
                 queue.seal();
             }
-            match makes(Mistake::ExLeaderWrites)
+            match is_enabled(InjectedBug::ExLeaderWrites)
                 .then(|| queue.gathered())
                 .flatten()
             {
@@ -183,7 +183,7 @@ impl Journal {
             self.on_disk(|| job(log)).0?;
         }
         let after = Zxid(log.last_zxid());
-        if makes(Mistake::DurableTooSoon) {
+        if is_enabled(InjectedBug::DurableTooSoon) {
             replication.quorum.durable(group.last);
         }
         self.append_group(log, &group)?;
@@ -251,14 +251,14 @@ impl Journal {
         let arrived = &metrics.propagation_latency;
         match self.role() {
             Role::Leading => group.record_ages(wall_ms(), &[arrived, &metrics.quorum_ack_latency]),
-            Role::Learning => group.record_ages(wall_ms(), &[arrived]),
-            Role::Alone | Role::Idle | Role::ReadOnly => {}
+            Role::Learner => group.record_ages(wall_ms(), &[arrived]),
+            Role::Standalone | Role::Looking | Role::ReadOnly => {}
         }
     }
 
     /// Whether the transactions being logged now are fresh, as opposed to catch-up traffic.
     fn is_up_to_date(&self) -> bool {
-        matches!(self.role(), Role::Leading | Role::Learning)
+        matches!(self.role(), Role::Leading | Role::Learner)
     }
 
     /// Blocks delivery while the guard is held, so that transactions for the old tree are not applied to its

@@ -9,30 +9,30 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use super::Journal;
 use super::prep::Prep;
 use crate::ids::{Epoch, Zxid};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::ops::members::Members;
 use crate::tree::Tree;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// No ensemble: a transaction is committed once it is durable.
-    Alone,
+    Standalone,
     /// Prepares the transactions for all members.
     Leading,
     /// Forwards writes to the leader and serves reads locally.
-    Learning,
+    Learner,
     /// No leader, or a restore is in progress: no clients are served.
-    Idle,
+    Looking,
     /// No leader for some time: serves reads to clients that allow read-only mode. Corresponds to Java's
     /// `ReadOnlyZooKeeperServer`.
     ReadOnly,
 }
 
 const ROLES: [Role; 5] = [
-    Role::Alone,
+    Role::Standalone,
     Role::Leading,
-    Role::Learning,
-    Role::Idle,
+    Role::Learner,
+    Role::Looking,
     Role::ReadOnly,
 ];
 
@@ -65,7 +65,7 @@ impl Journal {
 
     /// From now on all transactions come from the leader.
     pub fn learn(&self, tree: &mut Tree) {
-        self.role.set(Role::Learning, tree);
+        self.role.set(Role::Learner, tree);
     }
 
     pub fn serve_read_only(&self, tree: &mut Tree) {
@@ -73,17 +73,17 @@ impl Journal {
     }
 
     /// Switches to standalone mode, preparing transactions after zxid `at`.
-    pub fn serve_alone(&self, at: Zxid, tree: &mut Tree) {
+    pub fn serve_standalone(&self, at: Zxid, tree: &mut Tree) {
         self.queue.lock().prep = Some(Prep::new(at));
-        self.role.set(Role::Alone, tree);
+        self.role.set(Role::Standalone, tree);
     }
 
     /// Ends the current role. Transactions that were prepared here but not proposed are dropped. Those received from a
     /// leader are still written.
     pub fn rest(&self, tree: &mut Tree) {
-        let keeps_prep = makes(Mistake::WritesDuringRestore)
-            || (makes(Mistake::ExLeaderWrites) && self.role() != Role::Alone);
-        self.role.set(Role::Idle, tree);
+        let keeps_prep = is_enabled(InjectedBug::WritesDuringRestore)
+            || (is_enabled(InjectedBug::ExLeaderWrites) && self.role() != Role::Standalone);
+        self.role.set(Role::Looking, tree);
         if !keeps_prep {
             self.queue.lock().prep = None;
         }

@@ -4,9 +4,9 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use super::Journal;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::ops::{self, Write};
-use crate::storage::{Left, Log};
+use crate::storage::{Headroom, Log};
 
 /// Maximum age of a free-space reading, since other processes write to the disk too.
 const LOOK_US: u64 = 100_000;
@@ -55,7 +55,7 @@ impl Default for Space {
 impl Space {
     /// Subtracts what is about to be written.
     pub fn take(&self, bytes: usize) {
-        if !makes(Mistake::SpaceLookedAtRarely) {
+        if !is_enabled(InjectedBug::SpaceLookedAtRarely) {
             self.left.fetch_sub(bytes as i64, Ordering::Relaxed);
         }
     }
@@ -75,7 +75,7 @@ impl Space {
     }
 
     pub fn wants_a_look(&self, now_us: u64) -> bool {
-        if makes(Mistake::SpaceLookedAtRarely) {
+        if is_enabled(InjectedBug::SpaceLookedAtRarely) {
             return false;
         }
         now_us >= self.look_at_us.load(Ordering::Relaxed)
@@ -84,7 +84,7 @@ impl Space {
 
     /// Records a free-space reading. `for_state` is the reading for the state's disk, if that is a separate one. A full
     /// state disk never blocks deletes: they stay in the log until their checkpoint fits.
-    pub fn note(&self, now_us: u64, left: Left, for_state: Option<Left>) {
+    pub fn note(&self, now_us: u64, left: Headroom, for_state: Option<Headroom>) {
         let (mut reserved, mut step) = (left.reserved, look_step(left));
         if let Some(state) = for_state {
             reserved = reserved.max(left.bytes - (state.bytes - state.reserved));
@@ -103,8 +103,8 @@ impl Space {
     fn note_shortages(
         &self,
         now_us: u64,
-        left: Left,
-        for_state: Option<Left>,
+        left: Headroom,
+        for_state: Option<Headroom>,
     ) -> Option<&'static str> {
         let for_log = self.on_log_disk.note(now_us, left, "dataLogDir");
         let for_state =
@@ -120,12 +120,15 @@ impl Space {
 
 /// The remaining bytes and the reserve, both excluding the space set aside for compaction. Margins are multiples of
 /// this reserve, so they do not grow with the tree.
-fn without_merge(left: Left) -> (i64, i64) {
-    (left.bytes - left.for_merge, left.reserved - left.for_merge)
+fn without_merge(left: Headroom) -> (i64, i64) {
+    (
+        left.bytes - left.for_compaction,
+        left.reserved - left.for_compaction,
+    )
 }
 
 /// How many bytes may be written before the next poll.
-fn look_step(left: Left) -> i64 {
+fn look_step(left: Headroom) -> i64 {
     let (bytes, reserved) = without_merge(left);
     bytes.max(reserved) / LOOK_PART
 }
@@ -136,7 +139,7 @@ impl Shortage {
     }
 
     /// `dir` is the setting that names a directory on this disk. Returns whether a shortage has just ended.
-    fn note(&self, now_us: u64, left: Left, dir: &str) -> bool {
+    fn note(&self, now_us: u64, left: Headroom, dir: &str) -> bool {
         let (bytes, reserved) = without_merge(left);
         self.tell_in_time(bytes, reserved, dir);
         if bytes < reserved {
@@ -178,19 +181,20 @@ impl Shortage {
 
 impl Journal {
     /// Polls the free space. The caller must hold the log's lock.
-    pub fn look_at_space(&self, log: &Log) {
+    pub fn poll_free_space(&self, log: &Log) {
         let now_us = self.epoch.elapsed().as_micros() as u64;
         let log = log.handle();
-        self.space.note(now_us, log.left(), log.left_for_state());
+        self.space
+            .note(now_us, log.left(), log.state_disk_headroom());
     }
 
     /// Call about once a second, to cover periods without writes.
-    pub fn look_at_idle_space(&self) {
+    pub fn poll_free_space_if_idle(&self) {
         // If the log is locked, its writer polls.
         if let Some(held) = self.disk.try_log()
             && let Some(log) = &*held
         {
-            self.look_at_space(log);
+            self.poll_free_space(log);
         }
     }
 
@@ -223,7 +227,7 @@ impl Journal {
         }
         match op {
             Write::CloseSession => false,
-            Write::CreateSession if makes(Mistake::SessionsNeedSpace) => true,
+            Write::CreateSession if is_enabled(InjectedBug::SessionsNeedSpace) => true,
             Write::Delete | Write::TryRemove | Write::RemoveRecursive | Write::CreateSession => {
                 left < 0
             }
@@ -237,24 +241,24 @@ impl Journal {
 mod tests {
     use super::*;
 
-    const LEFT: Left = Left {
+    const LEFT: Headroom = Headroom {
         bytes: 1 << 20,
         reserved: 1 << 16,
-        for_merge: 0,
+        for_compaction: 0,
     };
 
     #[test]
     fn large_compaction_reserve_does_not_delay_recovery() {
         let space = Space::default();
-        let for_merge = 1 << 30;
-        let reserved = LEFT.reserved + for_merge;
+        let for_compaction = 1 << 30;
+        let reserved = LEFT.reserved + for_compaction;
         let is_low = |bytes| {
             space.note(
                 0,
-                Left {
+                Headroom {
                     bytes,
                     reserved,
-                    for_merge,
+                    for_compaction,
                 },
                 None,
             );
@@ -270,7 +274,7 @@ mod tests {
         let space = Space::default();
         let is_low = |(ms, beyond): (u64, i64)| {
             let bytes = LEFT.reserved + beyond;
-            space.note(ms * 1000, Left { bytes, ..LEFT }, None);
+            space.note(ms * 1000, Headroom { bytes, ..LEFT }, None);
             space.is_low()
         };
         let looks = [(5000, -1), (5900, 1), (5950, -1), (6900, 1), (7000, 1)];
@@ -280,18 +284,18 @@ mod tests {
     #[test]
     fn full_state_disk_allows_deletes_and_does_not_purge_log() {
         let space = Space::default();
-        space.note(0, LEFT, Some(Left { bytes: -1, ..LEFT }));
+        space.note(0, LEFT, Some(Headroom { bytes: -1, ..LEFT }));
         assert!(space.left_to_all() < 0 && space.is_low());
         assert!(space.left() == LEFT.bytes && !space.on_log_disk.is_low());
         let bytes = 2 * LEFT.bytes;
-        space.note(0, LEFT, Some(Left { bytes, ..LEFT }));
+        space.note(0, LEFT, Some(Headroom { bytes, ..LEFT }));
         assert!(space.left_to_all() == LEFT.bytes - LEFT.reserved && !space.is_low());
     }
 
     #[test]
     fn recovery_is_logged_only_when_both_disks_have_room() {
         let space = Space::default();
-        let full = Left { bytes: 0, ..LEFT };
+        let full = Headroom { bytes: 0, ..LEFT };
         let told = |log, state| {
             space
                 .note_shortages(0, log, Some(state))
@@ -310,7 +314,7 @@ mod tests {
         let space = Space::default();
         let tells = |times| {
             let bytes = times * LEFT.reserved;
-            space.note(0, Left { bytes, ..LEFT }, None);
+            space.note(0, Headroom { bytes, ..LEFT }, None);
             space.on_log_disk.is_scarce.load(Ordering::Relaxed)
         };
         let told = [9, 7, 9, 15, 17, 9, 7].map(tells);

@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering;
 
 use super::Journal;
-use super::ahead::Ahead;
+use super::ahead::StallMonitor;
 use super::group::Group;
 use super::queue::Queue;
 use crate::ids::Zxid;
 use crate::locks::MutexGuard;
-use crate::storage::Left;
+use crate::storage::Headroom;
 
 impl Journal {
     pub fn queue(&self) -> MutexGuard<'_, Queue> {
@@ -46,11 +46,11 @@ impl Journal {
         replication.applying.is_locked()
     }
 
-    pub fn ahead(&self) -> &Ahead {
+    pub fn ahead(&self) -> &StallMonitor {
         &self.ahead
     }
 
-    pub fn has_space(&self, left: Left) {
+    pub fn has_space(&self, left: Headroom) {
         self.space.note(0, left, None);
     }
 }

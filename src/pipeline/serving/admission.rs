@@ -31,7 +31,7 @@ pub struct RequestThrottleSettings {
 }
 
 /// A permit for one in-flight request.
-pub struct Place(#[expect(dead_code)] OwnedSemaphorePermit);
+pub struct ThrottlePermit(#[expect(dead_code)] OwnedSemaphorePermit);
 
 pub struct RequestThrottle {
     pub settings: RequestThrottleSettings,
@@ -47,14 +47,18 @@ impl RequestThrottle {
         }
     }
 
-    pub fn try_enter(&self) -> Option<Place> {
-        self.places.clone().try_acquire_owned().ok().map(Place)
+    pub fn try_enter(&self) -> Option<ThrottlePermit> {
+        self.places
+            .clone()
+            .try_acquire_owned()
+            .ok()
+            .map(ThrottlePermit)
     }
 
     /// Waits for a permit. Yields `None` if the semaphore is closed.
-    pub fn enter(&self) -> Pin<Box<dyn Future<Output = Option<Place>> + Send>> {
+    pub fn enter(&self) -> Pin<Box<dyn Future<Output = Option<ThrottlePermit>> + Send>> {
         let places = self.places.clone();
-        Box::pin(async move { places.acquire_owned().await.ok().map(Place) })
+        Box::pin(async move { places.acquire_owned().await.ok().map(ThrottlePermit) })
     }
 
     /// A closeSession is never stale: it must take effect even if the client is gone.
@@ -84,7 +88,7 @@ pub struct Waited {
     /// Length and arrival time of each chunk of input, oldest first.
     arrivals: VecDeque<(usize, Instant)>,
     pub peer_gone: bool,
-    pub place: Option<Place>,
+    pub place: Option<ThrottlePermit>,
 }
 
 /// Further chunks are merged into the last one, which underestimates their age.
@@ -190,7 +194,7 @@ impl LargeRequests {
 
 /// The permit and budget shares that a request holds until its response.
 pub(in crate::pipeline) struct Ticket {
-    _place: Option<Place>,
+    _place: Option<ThrottlePermit>,
     _large: Option<Large>,
     forwarded: Option<Forwarded>,
 }
@@ -237,7 +241,7 @@ impl Ticket {
 pub(in crate::pipeline) type Held = Option<Box<Ticket>>;
 
 #[inline]
-pub(super) fn held(place: Option<Place>, large: Option<Large>) -> Held {
+pub(super) fn held(place: Option<ThrottlePermit>, large: Option<Large>) -> Held {
     if place.is_none() && large.is_none() {
         return None;
     }
@@ -250,7 +254,7 @@ pub(super) fn held(place: Option<Place>, large: Option<Large>) -> Held {
 
 /// For a write that a learner forwards to the leader.
 pub(super) fn held_forwarded(
-    place: Option<Place>,
+    place: Option<ThrottlePermit>,
     large: Option<Large>,
     forwarded: Forwarded,
 ) -> Held {

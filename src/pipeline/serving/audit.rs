@@ -122,7 +122,7 @@ pub(super) fn session_ended(session: i64, paths: &[String], records: &mut Vec<Re
 /// Audited requests whose transactions are not applied yet. They are not stored with the connection, because a write
 /// takes effect even if its client disconnects.
 #[derive(Default)]
-pub(in crate::pipeline) struct Unrecorded(Mutex<HashMap<Key, Request>>);
+pub(in crate::pipeline) struct PendingAudits(Mutex<HashMap<Key, Request>>);
 
 /// The session, and the request number (on a learner) or the transaction's zxid (elsewhere).
 type Key = (SessionId, i64);
@@ -134,7 +134,7 @@ struct Request {
     body: Box<[u8]>,
 }
 
-impl Unrecorded {
+impl PendingAudits {
     /// Call before releasing the tree lock under which the request was submitted.
     pub(super) fn add(&self, key: Key, client: &Client, ids: &Arc<[Id]>, op: Write, body: &[u8]) {
         if covers(op) {

@@ -19,13 +19,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::hooks;
 use crate::locks::{Mutex, MutexGuard};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 
 use super::admission::Held;
 use super::client_stats::ClientStats;
-use super::events::Untaken;
-use super::kept::{Kept, Share};
-use super::line::InLine;
+use super::events::EventCursor;
+use super::kept::{MemoryBudget, Share};
+use super::line::QueuePosition;
 use super::outbox::Outbox;
 use super::sasl::Exchange;
 use super::too_long::TooLong;
@@ -114,7 +114,7 @@ impl Waiting {
     /// The bytes that this entry counts towards `OUT_BYTES_HIGH`.
     fn bytes(&self) -> usize {
         match self {
-            Waiting::Read { bytes, .. } if !makes(Mistake::ReadsPileUp) => *bytes,
+            Waiting::Read { bytes, .. } if !is_enabled(InjectedBug::ReadsPileUp) => *bytes,
             Waiting::Sync { body, .. } => body.len(),
             _ => 0,
         }
@@ -153,7 +153,7 @@ impl Overrun {
 /// A chunk of output that is sent before `out`.
 enum Piece {
     Bytes(Vec<u8>),
-    Events(Untaken),
+    Events(EventCursor),
 }
 
 /// The connection's handshake phase.
@@ -179,7 +179,7 @@ pub(in crate::pipeline) struct State {
     /// The SASL exchange in progress, waiting for the next token.
     pub sasl: Option<Exchange>,
     pub queue: VecDeque<Waiting>,
-    pub in_line: InLine,
+    pub queue_position: QueuePosition,
     /// The connection's last batch of requests was slow.
     pub was_slow: bool,
     /// The next request is a read that is too expensive to queue. The read stays in the receive buffer until the queue
@@ -209,8 +209,8 @@ pub(in crate::pipeline) struct State {
     sending: bool,
     /// The last flush left output for the connection's task.
     has_more: bool,
-    /// The unsent bytes currently charged to [`Kept`].
-    untaken: usize,
+    /// The unsent bytes currently charged to [`MemoryBudget`].
+    unsent_memory: usize,
     /// The socket's send buffer is full. The connection's task waits for writability; no other thread tries to send.
     is_full: bool,
     /// Bytes sent and bytes in flight when the full socket was last checked.
@@ -261,8 +261,8 @@ pub struct Client {
     pub is_extended: AtomicBool,
     sink: Box<dyn Sink>,
     outbox: Arc<Outbox>,
-    untaken: Arc<Kept>,
-    unread: Arc<Kept>,
+    unsent_memory: Arc<MemoryBudget>,
+    unread: Arc<MemoryBudget>,
     /// The bytes currently charged to `unread`.
     unread_bytes: AtomicUsize,
     state: Mutex<State>,
@@ -292,7 +292,7 @@ impl Client {
         ids: Arc<[Id]>,
         sink: Box<dyn Sink>,
         outbox: Arc<Outbox>,
-        [untaken, unread]: [Arc<Kept>; 2],
+        [unsent_memory, unread]: [Arc<MemoryBudget>; 2],
     ) -> Client {
         let stats = ClientStats {
             min_latency_ms: AtomicI64::new(i64::MAX),
@@ -308,7 +308,7 @@ impl Client {
             too_long: None,
             sasl: None,
             queue: VecDeque::new(),
-            in_line: InLine::No,
+            queue_position: QueuePosition::No,
             was_slow: false,
             has_long_read: false,
             heavy_reader: None,
@@ -327,7 +327,7 @@ impl Client {
             sent_bytes: 0,
             sending: false,
             has_more: false,
-            untaken: 0,
+            unsent_memory: 0,
             is_full: false,
             seen: (0, 0),
             finishing: false,
@@ -347,7 +347,7 @@ impl Client {
             is_extended: AtomicBool::new(false),
             sink,
             outbox,
-            untaken,
+            unsent_memory,
             unread,
             unread_bytes: AtomicUsize::new(0),
             state: Mutex::new(state),
@@ -399,13 +399,13 @@ impl Client {
     pub(in crate::pipeline) fn give_up(&self) {
         let mut state = self.state.lock();
         state.kill();
-        self.note_untaken(&mut state);
+        self.charge_unsent(&mut state);
         wake(state);
-        self.keeps_unread(0);
+        self.charge_receive_buffer(0);
     }
 
     /// Charges the receive buffer to the budget. Returns true if the buffer is large and has grown.
-    pub(super) fn keeps_unread(&self, bytes: usize) -> bool {
+    pub(super) fn charge_receive_buffer(&self, bytes: usize) -> bool {
         let now = if bytes > UNREAD_BYTES_HIGH { bytes } else { 0 };
         if now == self.unread_bytes.load(Ordering::Relaxed) {
             return false;
@@ -452,7 +452,7 @@ impl Client {
         // Clients almost never send while their session is being created, so usually the task need not pause and be
         // woken.
         let connecting = state.phase == Phase::Connecting && has_unread;
-        state.paused = !state.takes_requests() || connecting || state.has_enough();
+        state.paused = !state.takes_requests() || connecting || state.is_backpressured();
         if state.paused {
             Next::Pause
         } else {
@@ -470,10 +470,10 @@ impl Client {
     /// Whether the connection has been idle for too long. Called periodically. An established connection is covered by
     /// its session timeout instead. Others get `patience` to send their handshake or, when closing, to read more of the
     /// remaining responses.
-    pub fn outstays(&self, now: Instant, patience: Duration) -> bool {
+    pub fn is_idle_too_long(&self, now: Instant, patience: Duration) -> bool {
         let mut state = self.state.lock();
         let patience = match state.ended {
-            _ if state.finishing && makes(Mistake::UntakenAnswersStay) => return false,
+            _ if state.finishing && is_enabled(InjectedBug::UntakenAnswersStay) => return false,
             true => LINGER,
             false if state.finishing || state.phase == Phase::New => patience,
             false => return false,
@@ -488,8 +488,8 @@ impl Client {
         state.paused
     }
 
-    pub fn set_in_line(&self, in_line: InLine) {
-        self.state.lock().in_line = in_line;
+    pub fn set_queue_position(&self, queue_position: QueuePosition) {
+        self.state.lock().queue_position = queue_position;
     }
 
     /// Whether the server is not reading this connection because its requests are waiting, through no fault of the
@@ -521,7 +521,7 @@ impl Client {
         state.has_more = false;
         let mut sends = 0;
         if state.is_full {
-            self.note_untaken(&mut state);
+            self.charge_unsent(&mut state);
         }
         while !state.sending && !state.is_full && !state.dead {
             let mut at = 0;
@@ -565,12 +565,12 @@ impl Client {
                 state.left = spare;
                 state.left_at = at;
                 state.is_full = true;
-                self.note_untaken(&mut state);
+                self.charge_unsent(&mut state);
                 return wake(state);
             }
             spare.clear();
-            if state.untaken > 0 {
-                self.note_untaken(&mut state);
+            if state.unsent_memory > 0 {
+                self.charge_unsent(&mut state);
             }
             sends += 1;
             state.has_more = sends >= SENDS_MAX && !state.out.is_empty();
@@ -588,7 +588,7 @@ impl Client {
         }
     }
 
-    fn note_untaken(&self, state: &mut State) {
+    fn charge_unsent(&self, state: &mut State) {
         let bytes = state.own_bytes();
         let now = match bytes > hooks::scaled(OUT_BYTES_HIGH) {
             true => bytes,
@@ -596,13 +596,13 @@ impl Client {
             // eviction.
             false => usize::from(!state.between.is_empty()),
         };
-        let before = std::mem::replace(&mut state.untaken, now);
-        self.untaken.change(self.id, before, now);
+        let before = std::mem::replace(&mut state.unsent_memory, now);
+        self.unsent_memory.change(self.id, before, now);
     }
 
     /// Charges memory that this connection shares with others.
     pub(super) fn share(&self, bytes: usize) -> Share {
-        self.untaken.share(bytes)
+        self.unsent_memory.share(bytes)
     }
 
     fn send(&self, bytes: &[u8], last: bool) -> io::Result<usize> {
@@ -622,9 +622,9 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        let before = self.state.get_mut().untaken;
-        self.untaken.change(self.id, before, 0);
-        self.keeps_unread(0);
+        let before = self.state.get_mut().unsent_memory;
+        self.unsent_memory.change(self.id, before, 0);
+        self.charge_receive_buffer(0);
     }
 }
 
@@ -659,7 +659,7 @@ impl State {
     }
 
     fn keeps_waiting(&self) -> bool {
-        self.paused && !self.queue.is_empty() || self.in_line != InLine::No
+        self.paused && !self.queue.is_empty() || self.queue_position != QueuePosition::No
     }
 
     pub(in crate::pipeline) fn is_open(&self) -> bool {
@@ -676,7 +676,7 @@ impl State {
     }
 
     /// Backpressure: whether to accept no more requests until some have completed or some output has been sent.
-    pub(super) fn has_enough(&self) -> bool {
+    pub(super) fn is_backpressured(&self) -> bool {
         self.unsent() + self.waiting_bytes > hooks::scaled(OUT_BYTES_HIGH)
             || self.queue.len() >= QUEUE_MAX
             || self.has_long_read && !self.queue.is_empty()
@@ -772,7 +772,7 @@ impl State {
     }
 
     /// Queues the shared events of a large transaction. Later output is sent after them.
-    pub(super) fn put_events(&mut self, events: Untaken) {
+    pub(super) fn put_events(&mut self, events: EventCursor) {
         let before = std::mem::take(self.out());
         if self.dead {
             return;
@@ -824,9 +824,9 @@ impl State {
         };
         if let Some(session) = &self.session
             && self.queue.iter().any(is_write)
-            && !makes(Mistake::NumbersOfClients)
+            && !is_enabled(InjectedBug::NumbersOfClients)
         {
-            session.leave_writes();
+            session.mark_orphaned_writes();
         }
         self.heavy_reader = None;
         for waiting in self.queue.drain(..) {
@@ -858,7 +858,7 @@ impl State {
     }
 
     /// Sends `bytes` in request order: now, or after the queued requests.
-    pub(super) fn answer_in_turn(&mut self, bytes: &[u8]) {
+    pub(super) fn respond_in_order(&mut self, bytes: &[u8]) {
         if self.queue.is_empty() {
             self.out().extend_from_slice(bytes);
         } else {
@@ -866,7 +866,7 @@ impl State {
         }
     }
 
-    pub(super) fn close_in_turn(&mut self) {
+    pub(super) fn close_in_order(&mut self) {
         if self.queue.is_empty() {
             self.finish();
         } else {

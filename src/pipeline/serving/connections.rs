@@ -12,15 +12,15 @@ use tokio::sync::Semaphore;
 
 use super::audit;
 use super::client::{Client, Overrun, Sink, State};
-use super::events::{Gathered, Untaken};
-use super::kept::Kept;
+use super::events::{EventCollector, EventCursor};
+use super::kept::MemoryBudget;
 use super::outbox::Outbox;
 use crate::admin::metrics::Metrics;
-use crate::auth::{self, Asker, Id, Providers, perm};
+use crate::auth::{self, Id, IndexedIds, Providers, perm};
 use crate::hashing::RandomState;
 use crate::ids::ConnId;
 use crate::locks::{Mutex, MutexGuard};
-use crate::ops::{Change, Observer, Rules, WatchTable, watches::put_event};
+use crate::ops::{Change, ChangeListener, Rules, WatchTable, watches::put_event};
 use crate::pipeline::wall_ms;
 use crate::proto::EventType;
 use crate::tree::acl::AclList;
@@ -29,9 +29,9 @@ use crate::tree::watch::{Table, Watches};
 pub struct Connections {
     watchers: Mutex<Watchers>,
     /// Budget for unsent responses.
-    untaken: Arc<Kept>,
+    unsent_memory: Arc<MemoryBudget>,
     /// Budget for partial requests.
-    unread: Arc<Kept>,
+    unread: Arc<MemoryBudget>,
     /// Has [`HEAVY_READERS_MAX`] permits.
     pub(super) heavy_readers: Arc<Semaphore>,
     /// The work charged against [`OVERRUNS_BYTES_MAX`].
@@ -50,10 +50,10 @@ const FEW_WATCHES_BYTES: usize = 16 << 10;
 
 impl Connections {
     pub(in crate::pipeline) fn new(memory_share_bytes: usize) -> Connections {
-        let kept = || Arc::new(Kept::new(memory_share_bytes));
+        let kept = || Arc::new(MemoryBudget::new(memory_share_bytes));
         Connections {
             watchers: Mutex::new(Watchers::new(memory_share_bytes)),
-            untaken: kept(),
+            unsent_memory: kept(),
             unread: kept(),
             heavy_readers: Arc::new(Semaphore::new(HEAVY_READERS_MAX)),
             overruns: Mutex::default(),
@@ -90,7 +90,7 @@ impl Connections {
             ids,
             sink,
             outbox,
-            [&self.untaken, &self.unread].map(Arc::clone),
+            [&self.unsent_memory, &self.unread].map(Arc::clone),
         ));
         watchers.clients.insert(id, client.clone());
         client
@@ -185,19 +185,19 @@ impl Connections {
     }
 
     /// Evicts slow clients while the response budget is exceeded. Call before producing more responses.
-    pub fn make_room_for_answers(&self) {
-        self.make_room(&self.untaken, "it does not take its answers");
+    pub fn enforce_response_budget(&self) {
+        self.make_room(&self.unsent_memory, "it does not take its answers");
     }
 
     /// Call when a client's input is buffered for later. Charges the buffer's capacity, not only its length.
-    pub fn keeps_unread(&self, client: &Client, unread: &Vec<u8>) {
-        if client.keeps_unread(unread.capacity()) {
+    pub fn charge_receive_buffer(&self, client: &Client, unread: &Vec<u8>) {
+        if client.charge_receive_buffer(unread.capacity()) {
             self.make_room(&self.unread, "its request is incomplete or has to wait");
         }
     }
 
-    fn make_room(&self, kept: &Kept, why: &str) {
-        while let Some(conn) = kept.next_to_go() {
+    fn make_room(&self, kept: &MemoryBudget, why: &str) {
+        while let Some(conn) = kept.next_to_evict() {
             if let Some(client) = self.get(conn) {
                 tracing::warn!(remote = %client.remote, "closing a connection: {why}, and others need the memory");
                 client.give_up();
@@ -250,7 +250,7 @@ impl Watchers {
 }
 
 /// Sends watch notifications while transactions are applied.
-pub(super) struct Firing<'a> {
+pub(super) struct WatchDispatcher<'a> {
     pub watchers: &'a mut Watchers,
     pub metrics: &'a Metrics,
     /// Clients with new output, to be flushed after the batch.
@@ -270,7 +270,7 @@ pub(super) struct Firing<'a> {
     /// Event copies made for this transaction, summed over all connections.
     copies: usize,
     /// This transaction's remaining events, once `copies` exceeds `COPIES_MAX`.
-    shared: Gathered,
+    shared: EventCollector,
     /// The work charged against [`SORTED_OUT_MAX`].
     sorted_out: usize,
 }
@@ -279,7 +279,7 @@ pub(super) struct Firing<'a> {
 struct Readers<'a> {
     providers: &'a Providers,
     /// Cached lookups for connections with many identities.
-    askers: HashMap<ConnId, Asker<Arc<[Id]>>, RandomState>,
+    askers: HashMap<ConnId, IndexedIds<Arc<[Id]>>, RandomState>,
     /// Caches whether a long ACL is world-readable, keyed by its address. Holding the ACL keeps the address from being
     /// reused.
     long_lists: HashMap<usize, (AclList, bool), RandomState>,
@@ -307,12 +307,12 @@ impl Readers<'_> {
         if ids.len() <= FEW_IDS {
             return self.providers.check(acl, perm::READ, ids);
         }
-        let new = || self.providers.asker(ids.clone());
-        let asker = self.askers.entry(conn).or_insert_with(new);
-        if !Arc::ptr_eq(asker.ids(), ids) {
-            *asker = new();
+        let new = || self.providers.indexed_ids(ids.clone());
+        let indexed_ids = self.askers.entry(conn).or_insert_with(new);
+        if !Arc::ptr_eq(indexed_ids.ids(), ids) {
+            *indexed_ids = new();
         }
-        self.providers.check_asker(acl, perm::READ, asker)
+        self.providers.check_indexed(acl, perm::READ, indexed_ids)
     }
 }
 
@@ -336,14 +336,14 @@ const SORTED_OUT_MAX: usize = 1 << 23;
 /// Groups up to this size do not count towards [`SORTED_OUT_MAX`].
 const FEW_CONNS: usize = 16;
 
-impl<'a> Firing<'a> {
+impl<'a> WatchDispatcher<'a> {
     pub fn new(
         watchers: &'a mut Watchers,
         rules: &'a Rules,
         metrics: &'a Metrics,
         to_flush: &'a mut Vec<Arc<Client>>,
     ) -> Self {
-        Firing {
+        WatchDispatcher {
             watchers,
             metrics,
             to_flush,
@@ -362,7 +362,7 @@ impl<'a> Firing<'a> {
             frames: Vec::new(),
             events: 0,
             copies: 0,
-            shared: Gathered::default(),
+            shared: EventCollector::default(),
             sorted_out: 0,
         }
     }
@@ -494,7 +494,7 @@ impl<'a> Firing<'a> {
                 continue;
             }
             self.sent += heard.events;
-            state.put_events(Untaken {
+            state.put_events(EventCursor {
                 events: events.clone(),
                 heard,
             });
@@ -557,7 +557,7 @@ impl<'a> Firing<'a> {
     }
 }
 
-impl Observer for Firing<'_> {
+impl ChangeListener for WatchDispatcher<'_> {
     fn ttl_node_created(&mut self) {
         self.metrics.ttl_node_created_count.increment();
     }
@@ -634,7 +634,8 @@ mod tests {
         let lists = [list(perm::WRITE), list(perm::READ)];
         let (mut watchers, mut to_flush) = (pipeline.connections.watchers(), Vec::new());
         let metrics = &pipeline.stats.metrics;
-        let mut firing = Firing::new(&mut watchers, &pipeline.rules, metrics, &mut to_flush);
+        let mut firing =
+            WatchDispatcher::new(&mut watchers, &pipeline.rules, metrics, &mut to_flush);
         for acl in lists.iter().cycle().take(10_000) {
             firing.send(1, EventType::NODE_CHILDREN_CHANGED, "/a", acl, &to);
         }

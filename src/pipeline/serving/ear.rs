@@ -17,13 +17,13 @@ const BUSY_MS: i64 = 2000;
 
 /// One per I/O thread. Times are on the session clock; 0 means none.
 #[derive(Default)]
-pub struct Ear {
+pub struct PollWatermark {
     asked_at_ms: AtomicI64,
-    heard_until_ms: AtomicI64,
+    polled_until_ms: AtomicI64,
     waker: Mutex<Option<Waker>>,
 }
 
-impl Ear {
+impl PollWatermark {
     pub fn ask(&self, now_ms: i64) {
         let (none, now_ms) = (0, now_ms.max(1));
         let (done, seen) = (Ordering::AcqRel, Ordering::Relaxed);
@@ -45,14 +45,14 @@ impl Ear {
     }
 
     /// Advances the watermark: all input that had arrived by the time of the request has been read.
-    pub fn has_listened(&self) {
+    pub fn mark_polled(&self) {
         let asked_at_ms = self.asked_at_ms.swap(0, Ordering::AcqRel);
-        self.heard_until_ms.store(asked_at_ms, Ordering::Release);
+        self.polled_until_ms.store(asked_at_ms, Ordering::Release);
     }
 
     /// `None` if no thread has reported yet.
-    pub fn heard_until_ms(&self) -> Option<i64> {
-        let until_ms = self.heard_until_ms.load(Ordering::Acquire);
+    pub fn polled_until_ms(&self) -> Option<i64> {
+        let until_ms = self.polled_until_ms.load(Ordering::Acquire);
         (until_ms != 0).then_some(until_ms)
     }
 }
@@ -60,8 +60,13 @@ impl Ear {
 impl Pipeline {
     /// Whether the client may have sent a heartbeat that its busy thread has not read yet. Silence before the watermark
     /// still counts, so a busy thread also detects dead clients, only later.
-    pub(super) fn may_have_spoken(&self, client: &Client, session: &Session, now_ms: i64) -> bool {
-        let until_ms = client.outbox().ear.heard_until_ms();
+    pub(super) fn may_have_unread_ping(
+        &self,
+        client: &Client,
+        session: &Session,
+        now_ms: i64,
+    ) -> bool {
+        let until_ms = client.outbox().ear.polled_until_ms();
         until_ms.is_some_and(|until_ms| {
             let silent_ms = until_ms - client.heard_at_ms();
             now_ms - until_ms >= BUSY_MS && silent_ms < i64::from(session.timeout_ms())

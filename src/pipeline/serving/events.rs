@@ -20,7 +20,7 @@ const BYTES_AT_ONCE: usize = 64 << 10;
 
 /// Collects the events of the transaction that is being applied.
 #[derive(Default)]
-pub struct Gathered {
+pub struct EventCollector {
     frames: Vec<u8>,
     list: Vec<Event>,
     audiences: Vec<Audience>,
@@ -64,14 +64,14 @@ fn pointer(acl: Option<&AclList>) -> Option<*const ()> {
 
 /// One connection's subset of the events.
 #[derive(Default)]
-pub struct Heard {
+pub struct EventSelection {
     /// The next event of each audience that the connection belongs to.
     next: BinaryHeap<Reverse<u32>>,
     pub events: u64,
     pub bytes: usize,
 }
 
-impl Gathered {
+impl EventCollector {
     pub fn is_empty(&self) -> bool {
         self.audiences.is_empty()
     }
@@ -131,8 +131,8 @@ impl Gathered {
     }
 
     /// All connections that receive an event, sorted by id.
-    pub fn heard(&self) -> Vec<(ConnId, Heard)> {
-        let mut all = HashMap::<ConnId, Heard, RandomState>::default();
+    pub fn heard(&self) -> Vec<(ConnId, EventSelection)> {
+        let mut all = HashMap::<ConnId, EventSelection, RandomState>::default();
         for audience in &self.audiences {
             for conn in &audience.hearing {
                 let heard = all.entry(*conn).or_default();
@@ -148,7 +148,7 @@ impl Gathered {
 
     /// `share` charges the memory to the budget until the last connection has consumed its events.
     pub fn shared(self, share: impl FnOnce(usize) -> Share) -> Arc<Events> {
-        let Gathered { frames, list, .. } = self;
+        let EventCollector { frames, list, .. } = self;
         let bytes = frames.capacity() + list.capacity() * size_of::<Event>();
         Arc::new(Events {
             frames,
@@ -166,12 +166,12 @@ pub struct Events {
 }
 
 /// The shared events that one connection has not consumed yet.
-pub struct Untaken {
+pub struct EventCursor {
     pub events: Arc<Events>,
-    pub heard: Heard,
+    pub heard: EventSelection,
 }
 
-impl Untaken {
+impl EventCursor {
     /// Appends the next events to `out`.
     pub fn take(&mut self, out: &mut Vec<u8>) {
         let (events, before) = (&*self.events, out.len());
@@ -197,13 +197,13 @@ impl Untaken {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pipeline::serving::kept::Kept;
+    use crate::pipeline::serving::kept::MemoryBudget;
 
     /// If each connection scanned all events, this would take hours.
     #[test]
     fn connection_does_not_scan_events_of_others() {
         const CONNS: u32 = 300_000;
-        let mut gathered = Gathered::default();
+        let mut gathered = EventCollector::default();
         for conn in (0..CONNS).map(ConnId) {
             assert_eq!(gathered.find(&[conn], None), None);
             let audience = gathered.add(&[conn], None, vec![conn]);
@@ -211,12 +211,12 @@ mod tests {
         }
         let heard = gathered.heard();
         assert_eq!(heard.len(), CONNS as usize);
-        let kept = Arc::new(Kept::new(0));
+        let kept = Arc::new(MemoryBudget::new(0));
         let events = gathered.shared(|bytes| kept.share(bytes));
         for (conn, heard) in heard {
             let events = events.clone();
-            let (mut untaken, mut out) = (Untaken { events, heard }, Vec::new());
-            untaken.take(&mut out);
+            let (mut cursor, mut out) = (EventCursor { events, heard }, Vec::new());
+            cursor.take(&mut out);
             assert_eq!(out, conn.0.to_be_bytes());
         }
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::audit;
 use super::client::{Client, State, Waiting};
-use super::connections::Firing;
+use super::connections::WatchDispatcher;
 use super::outbox::deliver;
 use super::reply::put_reply;
 use crate::ids::{SessionId, Zxid};
@@ -61,7 +61,8 @@ impl Final for Pipeline {
             let mut tree = self.tree.write();
             let mut watchers = self.connections.watchers();
             let metrics = &self.stats.metrics;
-            let mut firing = Firing::new(&mut watchers, &self.rules, metrics, &mut to_flush);
+            let mut firing =
+                WatchDispatcher::new(&mut watchers, &self.rules, metrics, &mut to_flush);
             let bytes_of = |txn: &Queued| &group.bytes[txn.start..txn.end];
             let mut fetched = 0;
             let mut uncounted: Option<Uncounted> = None;
@@ -139,7 +140,7 @@ impl Final for Pipeline {
                 to_flush.drain(..).for_each(|client| client.flush());
                 room = OUTPUT_BYTES_MAX;
             }
-            self.connections.make_room_for_answers();
+            self.connections.enforce_response_budget();
         }
         if group.is_prepared {
             self.journal.completed(group);
@@ -157,17 +158,22 @@ impl Pipeline {
         &self,
         header: &TxnHeader,
         done: (&[u8], &Applied<'_>),
-        firing: &mut Firing<'_>,
+        firing: &mut WatchDispatcher<'_>,
     ) {
         let number = match self.role() {
-            Role::Learning => header.cxid.into(),
+            Role::Learner => header.cxid.into(),
             _ => header.zxid,
         };
         let key = (SessionId(header.client_id), number);
         self.unrecorded.applied(key, done, &mut firing.audit);
     }
 
-    fn session_closed(&self, firing: &mut Firing<'_>, id: SessionId, origin: Option<&Arc<Client>>) {
+    fn session_closed(
+        &self,
+        firing: &mut WatchDispatcher<'_>,
+        id: SessionId,
+        origin: Option<&Arc<Client>>,
+    ) {
         self.upstream.session_ended(id);
         let Some(session) = self.sessions.remove(id) else {
             return;
@@ -189,7 +195,7 @@ impl Pipeline {
         client: &Arc<Client>,
         (header, txn, applied): (&TxnHeader, &[u8], &Applied<'_>),
         tree: &Tree,
-        firing: &mut Firing<'_>,
+        firing: &mut WatchDispatcher<'_>,
     ) -> Option<(u64, Option<Instant>)> {
         let mut state = firing.state_for_answer(client);
         if !state.is_open() {
@@ -306,7 +312,7 @@ impl Pipeline {
                     if op != Read::MultiRead && !self.connections.is_overrun() {
                         let work = self.answer(client, state, tree, watches, xid, op, &body, &ids);
                         may_cost(state, work);
-                    } else if may_cost(state, ops::answer_bytes(tree, op, &body, &ids)) {
+                    } else if may_cost(state, ops::estimate_response_bytes(tree, op, &body, &ids)) {
                         self.answer(client, state, tree, watches, xid, op, &body, &ids);
                     } else {
                         tracing::warn!(remote = %client.remote, "closing a connection: nodes grew too much while its reads waited");
@@ -362,7 +368,7 @@ impl Pipeline {
 
 /// Audits the ephemerals that a closeSession is about to delete, while they still exist.
 #[cold]
-fn audit_end_of_session(txn: &[u8], tree: &Tree, firing: &mut Firing<'_>) {
+fn audit_end_of_session(txn: &[u8], tree: &Tree, firing: &mut WatchDispatcher<'_>) {
     let Ok(header) = jute::from_slice::<TxnHeader>(txn) else {
         return;
     };

@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 use crate::locks::RwLockReadGuard;
 use jute::frame::{FrameError, HEADER_LEN};
 
-use super::admission::{Place, Waited};
+use super::admission::{ThrottlePermit, Waited};
 use super::client::{Client, Phase, State};
 use super::entry::Entry;
 use super::handshake::Resumed;
-use super::line::{InLine, are_slow, may_take_long};
+use super::line::{QueuePosition, are_slow, may_take_long};
 use super::too_long::{READ_PAST_MAX, SEEN_BYTES};
 use crate::ops;
 use crate::pipeline::Pipeline;
-use crate::pipeline::journal::{BroughtBy, Prep, Preparing};
+use crate::pipeline::journal::{GroupSource, Prep, Preparing};
 use crate::proto::OpCode;
 use crate::session::Session;
 use crate::tree::Tree;
@@ -29,7 +29,7 @@ pub struct Received {
     pub wanted: usize,
     /// A complete frame remains and is waiting for a throttle permit.
     pub stalled: bool,
-    /// A large write remains and must join the wait queue: see [`Pipeline::join_line`].
+    /// A large write remains and must join the wait queue: see [`Pipeline::join_write_queue`].
     pub needs_turn: bool,
     /// The time slice is used up. Complete frames may remain; retry after yielding.
     pub took_long: bool,
@@ -61,7 +61,7 @@ pub(in crate::pipeline) struct Batch<'a> {
     /// A client of this leader issued a sync.
     pub syncs_here: bool,
     /// The throttle permit for the next request.
-    pub place: Option<Place>,
+    pub place: Option<ThrottlePermit>,
     /// The batch had a bulk request or a large response.
     pub takes_long: bool,
     /// Set if these requests were throttled earlier.
@@ -116,7 +116,7 @@ impl Pipeline {
         input: &[u8],
         waited: Option<&mut Waited>,
     ) -> Received {
-        self.connections.make_room_for_answers();
+        self.connections.enforce_response_budget();
         let mut resumed = None;
         let received = {
             let mut batch = Batch::new(self.tree.read(), Instant::now(), waited);
@@ -155,7 +155,7 @@ impl Pipeline {
         if forwarded {
             self.upstream.flush();
         }
-        let by = BroughtBy::One(client.id);
+        let by = GroupSource::One(client.id);
         let wake = preparing.map(|preparing| preparing.submitted(submitted, by));
         if syncs_here {
             self.journal.asks_for_syncs();
@@ -177,7 +177,7 @@ impl Pipeline {
                 .answered(answered, latency_ms, last.0, self.ms_at(now + took));
         }
         if let Some(wake) = wake {
-            self.see_to(wake);
+            self.schedule_flush(wake);
         }
     }
 
@@ -194,10 +194,14 @@ impl Pipeline {
         let mut is_heard = false;
         let (mut stalled, mut took_long) = (false, false);
         let (has_line, mut needs_turn) = (self.has_line(), false);
-        let is_behind = state.in_line == InLine::No && client.outbox().line.is_taken();
+        let is_behind =
+            state.queue_position == QueuePosition::No && client.outbox().line.is_taken();
         let (mut needs_thread, mut is_slow) = (false, false);
         let is_counting = self.hot_paths.is_counting();
-        while state.takes_requests() && !state.has_enough() && state.phase != Phase::Connecting {
+        while state.takes_requests()
+            && !state.is_backpressured()
+            && state.phase != Phase::Connecting
+        {
             let looks = batch.takes_long || frames % LOOK_EVERY == LOOK_EVERY - 1;
             if looks {
                 let time = batch.now.elapsed();
@@ -207,7 +211,7 @@ impl Pipeline {
                 }
                 is_slow = are_slow(time, input.len() - rest.len());
             }
-            if batch.forwarded && self.asks_too_much() {
+            if batch.forwarded && self.has_forward_backlog() {
                 break;
             }
             if state.too_long.is_some() {
@@ -244,7 +248,7 @@ impl Pipeline {
                 Err(e) => {
                     let hint = wrong_port(rest);
                     tracing::warn!(remote = %client.remote, "closing a connection: {e}{hint}");
-                    state.close_in_turn();
+                    state.close_in_order();
                     break;
                 }
             };
@@ -278,7 +282,7 @@ impl Pipeline {
             if frames == fetched && batch.tree.is_large() {
                 fetched += batch.tree.fetch(paths_of(rest, bytes_max));
             }
-            state.in_line = InLine::No;
+            state.queue_position = QueuePosition::No;
             state.has_long_read = false;
             let with_frame = std::mem::replace(&mut rest, after);
             frames += 1;
@@ -384,7 +388,7 @@ impl Pipeline {
     pub(super) fn reject_large(&self, client: &Client, state: &mut State) {
         self.stats.metrics.large_requests_rejected.add(1);
         tracing::warn!(remote = %client.remote, "closing a connection: too many bytes of large requests are under way");
-        state.close_in_turn();
+        state.close_in_order();
     }
 }
 

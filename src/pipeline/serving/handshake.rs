@@ -11,7 +11,7 @@ use super::admission::held;
 use super::client::{Client, Phase, State, Waiting};
 use super::frames::Batch;
 use crate::ids::{ConnId, SessionId, Zxid};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::ops::{Write, put};
 use crate::pipeline::journal::{Request, Role};
 use crate::pipeline::{Pipeline, wall_ms};
@@ -56,7 +56,7 @@ impl Pipeline {
             return state.finish();
         }
         let is_behind = request.last_zxid_seen > batch.tree.last_zxid().0;
-        if is_behind && !makes(Mistake::WelcomeFromTheFuture) {
+        if is_behind && !is_enabled(InjectedBug::WelcomeFromTheFuture) {
             tracing::info!(
                 remote = %client.remote,
                 "refusing a client that has seen zxid 0x{:x}: this server is at {}",
@@ -89,7 +89,7 @@ impl Pipeline {
             );
             state.finish();
         } else if password::matches(id, request.passwd.or_empty()) {
-            if self.role() == Role::Learning && !self.knows_local(id) {
+            if self.role() == Role::Learner && !self.knows_local(id) {
                 batch.forwarded = true;
                 self.resume_session_at_leader(client, state, id, timeout_ms, legacy);
             } else {
@@ -114,7 +114,7 @@ impl Pipeline {
         state
             .queue
             .push_back(Waiting::Connect { timeout_ms, legacy });
-        if self.role() == Role::Learning {
+        if self.role() == Role::Learner {
             batch.forwarded = true;
             return self.upstream.open_session(client, session, timeout_ms);
         }
@@ -196,7 +196,7 @@ impl Pipeline {
         state.phase = Phase::Established;
         if state.is_open()
             && let Some(session) = &state.session
-            && session.take_left_writes()
+            && session.take_orphaned_writes()
             && let Some(number) = self.submit_nothing(client, session.id, &mut batch)
         {
             // A reconnecting client reads to find out whether its last write took effect.
@@ -217,7 +217,7 @@ impl Pipeline {
     ) -> Option<i32> {
         let mut body = Vec::new();
         put(&mut body, &MultiHeader::END);
-        if self.role() == Role::Learning {
+        if self.role() == Role::Learner {
             batch.forwarded = true;
             return Some(self.upstream.write(session, 0, OpCode::MULTI, &body, &[]));
         }

@@ -28,17 +28,17 @@ impl Pipeline {
     pub fn expire_sessions(&self) {
         let now_ms = self.now_ms();
         self.unheard.look(now_ms);
-        self.look_at_sessions(now_ms);
+        self.check_sessions(now_ms);
     }
 
     /// Stops expiring global sessions, because this server is shutting down and no longer receives heartbeats.
-    pub fn spare_sessions(&self) {
-        self.spares_sessions.store(true, Ordering::Relaxed);
+    pub fn suspend_session_expiry(&self) {
+        self.is_expiry_suspended.store(true, Ordering::Relaxed);
     }
 
     /// Expires sessions that have timed out. Only the owner may do that: the leader, or this server for a local
     /// session.
-    pub(in crate::pipeline) fn look_at_sessions(&self, now_ms: i64) {
+    pub(in crate::pipeline) fn check_sessions(&self, now_ms: i64) {
         let mut expired = Vec::new();
         self.sessions.expired(now_ms, &mut expired);
         for session in expired {
@@ -50,7 +50,7 @@ impl Pipeline {
             } else if self.role() == Role::ReadOnly {
                 // Forget the session here. It may still be alive on servers that have a leader.
                 self.local_session_expired(&session);
-            } else if !self.owns_sessions() || self.spares_sessions.load(Ordering::Relaxed) {
+            } else if !self.owns_sessions() || self.is_expiry_suspended.load(Ordering::Relaxed) {
                 self.sessions.keep(session, now_ms);
             } else if session.begin_closing() {
                 self.expires(&session);
@@ -81,7 +81,7 @@ impl Pipeline {
         // A connection under backpressure is not read until its responses are ready.
         let client = conn.and_then(|conn| self.connections.get(conn));
         let is_unheard = |client: &Arc<Client>| {
-            client.is_kept_waiting() || self.may_have_spoken(client, session, now_ms)
+            client.is_kept_waiting() || self.may_have_unread_ping(client, session, now_ms)
         };
         if client.as_ref().is_some_and(is_unheard) {
             return Some(soon_ms);
@@ -108,21 +108,21 @@ impl Pipeline {
     /// Call every second. Closes idle connections that no session timeout covers: those before their handshake or after
     /// their last request. Also touches the sessions whose heartbeats are unread because of backpressure or a busy
     /// thread, since a learner's leader would otherwise expire them.
-    pub fn look_at_connections(&self, patience: Duration) {
+    pub fn check_connections(&self, patience: Duration) {
         let (now, now_ms) = (Instant::now(), self.now_ms());
         for client in self.connections.all() {
             client.outbox().ear.ask(now_ms);
-            match client.outstays(now, patience) {
+            match client.is_idle_too_long(now, patience) {
                 true => client.kill(),
-                false => self.speak_for(&client, now_ms),
+                false => self.touch_if_unread(&client, now_ms),
             }
         }
     }
 
-    pub(in crate::pipeline) fn speak_for(&self, client: &Client, now_ms: i64) {
+    pub(in crate::pipeline) fn touch_if_unread(&self, client: &Client, now_ms: i64) {
         let session = client.session().filter(|session| !session.is_closing());
         let is_unheard = |session: &Arc<Session>| {
-            client.waits_or_takes() || self.may_have_spoken(client, session, now_ms)
+            client.waits_or_takes() || self.may_have_unread_ping(client, session, now_ms)
         };
         if let Some(session) = session.filter(is_unheard) {
             self.heard_of(&session, now_ms);

@@ -7,7 +7,7 @@ use super::reply::header_frame;
 use super::sasl::{Proved, Step};
 use crate::auth::{AuthOutcome, Id, scheme};
 use crate::ids::SessionId;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::ops;
 use crate::pipeline::{Pipeline, wall_ms};
 use crate::proto::client::{AuthPacket, GetSaslRequest, RequestHeader, SetSaslResponse};
@@ -26,13 +26,13 @@ impl Pipeline {
             return match jute::from_slice::<GetSaslRequest<'_>>(body) {
                 Ok(GetSaslRequest { token }) => match token.as_bytes() {
                     Some(token) => self.authenticate(client, state, header.xid, token),
-                    None => state.close_in_turn(),
+                    None => state.close_in_order(),
                 },
-                Err(_) => state.close_in_turn(),
+                Err(_) => state.close_in_order(),
             };
         }
         let Ok(packet) = jute::from_slice::<AuthPacket<'_>>(body) else {
-            return state.close_in_turn();
+            return state.close_in_order();
         };
         let has_certificate = || state.ids.iter().any(|id| &*id.scheme == scheme::X509);
         let outcome = match packet.scheme.as_str() {
@@ -46,17 +46,17 @@ impl Pipeline {
         };
         match outcome {
             AuthOutcome::Added(new) if self.add_ids(client, state, &new) => {
-                state.answer_in_turn(&header_frame(header.xid, 0, ErrorCode::OK));
+                state.respond_in_order(&header_frame(header.xid, 0, ErrorCode::OK));
             }
             AuthOutcome::Accepted => {
-                state.answer_in_turn(&header_frame(header.xid, 0, ErrorCode::OK))
+                state.respond_in_order(&header_frame(header.xid, 0, ErrorCode::OK))
             }
             AuthOutcome::Added(_) | AuthOutcome::Refused => {
                 self.stats.auth_failed.fetch_add(1, Ordering::Relaxed);
-                state.answer_in_turn(&header_frame(header.xid, 0, ErrorCode::AUTH_FAILED));
-                state.close_in_turn();
+                state.respond_in_order(&header_frame(header.xid, 0, ErrorCode::AUTH_FAILED));
+                state.close_in_order();
             }
-            AuthOutcome::Close => state.close_in_turn(),
+            AuthOutcome::Close => state.close_in_order(),
         }
     }
 
@@ -64,15 +64,15 @@ impl Pipeline {
     fn authenticate(&self, client: &Client, state: &mut State, xid: i32, token: &[u8]) {
         let Some(sasl) = &self.settings.sasl else {
             // To clients, a response without a token means that the server has no SASL.
-            return state.answer_in_turn(&sasl_frame(xid, ErrorCode::OK, None));
+            return state.respond_in_order(&sasl_frame(xid, ErrorCode::OK, None));
         };
         let token = match sasl.step(&mut state.sasl, token, wall_ms()) {
             Step::Challenge(token) => Some(token),
             Step::Proved(proved) => {
                 log_success(state, &proved);
                 if !self.add_ids(client, state, &proved.ids) {
-                    state.answer_in_turn(&sasl_frame(xid, ErrorCode::AUTH_FAILED, None));
-                    return state.close_in_turn();
+                    state.respond_in_order(&sasl_frame(xid, ErrorCode::AUTH_FAILED, None));
+                    return state.close_in_order();
                 }
                 proved.answer
             }
@@ -82,13 +82,13 @@ impl Pipeline {
                     client.remote
                 );
                 if let Some(error) = sasl.error_for_failed(&self.settings.enforced_schemes) {
-                    state.answer_in_turn(&sasl_frame(xid, error, None));
-                    return state.close_in_turn();
+                    state.respond_in_order(&sasl_frame(xid, error, None));
+                    return state.close_in_order();
                 }
                 None
             }
         };
-        state.answer_in_turn(&sasl_frame(xid, ErrorCode::OK, token.as_deref()));
+        state.respond_in_order(&sasl_frame(xid, ErrorCode::OK, token.as_deref()));
     }
 }
 
@@ -135,7 +135,7 @@ fn add_ids(client: &Client, state: &mut State, proved: &[Id]) -> bool {
     }
     let bytes = |id: &Id| size_of::<Id>() + id.scheme.len() + id.id.len();
     let all = || state.ids.iter().chain(proved.iter().filter(|id| !has(id)));
-    if all().map(bytes).sum::<usize>() > IDS_BYTES_MAX && !makes(Mistake::ManyIdentities) {
+    if all().map(bytes).sum::<usize>() > IDS_BYTES_MAX && !is_enabled(InjectedBug::ManyIdentities) {
         tracing::warn!(remote = %client.remote, "closing a connection: it has too many identities");
         return false;
     }

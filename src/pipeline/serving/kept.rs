@@ -9,16 +9,16 @@ use crate::locks::Mutex;
 
 use crate::ids::ConnId;
 
-pub struct Kept {
+pub struct MemoryBudget {
     bytes: AtomicUsize,
     bytes_max: usize,
     /// Connections with large buffers, in eviction order: the longest-standing first.
     conns: Mutex<VecDeque<ConnId>>,
 }
 
-impl Kept {
-    pub fn new(bytes_max: usize) -> Kept {
-        Kept {
+impl MemoryBudget {
+    pub fn new(bytes_max: usize) -> MemoryBudget {
+        MemoryBudget {
             bytes: AtomicUsize::new(0),
             bytes_max,
             conns: Mutex::default(),
@@ -50,7 +50,7 @@ impl Kept {
     }
 
     /// If the budget is exceeded, returns the connection to evict: the one that has held a large buffer the longest.
-    pub fn next_to_go(&self) -> Option<ConnId> {
+    pub fn next_to_evict(&self) -> Option<ConnId> {
         match self.is_too_much() {
             true => self.conns.lock().pop_front(),
             false => None,
@@ -60,7 +60,7 @@ impl Kept {
 
 /// A charge for shared memory, released when the last connection drops it.
 pub struct Share {
-    kept: Arc<Kept>,
+    kept: Arc<MemoryBudget>,
     bytes: usize,
 }
 

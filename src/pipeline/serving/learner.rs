@@ -11,7 +11,7 @@ use super::admission::{Held, Large, held};
 use super::client::{Client, Phase, State, Waiting};
 use super::connections::Watchers;
 use super::frames::Batch;
-use super::upstream::Asker;
+use super::upstream::Requester;
 use crate::ids::{LinkId, SessionId};
 use crate::pipeline::Pipeline;
 use crate::pipeline::journal::Role;
@@ -47,8 +47,8 @@ impl Pipeline {
             self.touched(session);
         }
         match question.asker {
-            Asker::Client(client) => self.resumed(&client, session.as_ref()),
-            Asker::Observer(link) => return Some(link),
+            Requester::Client(client) => self.resumed(&client, session.as_ref()),
+            Requester::Observer(link) => return Some(link),
         }
         None
     }
@@ -137,7 +137,7 @@ impl Pipeline {
     }
 
     fn answer_synced(&self, client: &Arc<Client>) {
-        self.connections.make_room_for_answers();
+        self.connections.enforce_response_budget();
         let tree = self.tree.read();
         let mut state = client.state();
         if state.sync_done() {
@@ -157,7 +157,7 @@ impl Pipeline {
         };
         // The role cannot change while the tree is locked.
         let _tree = self.tree.read();
-        if self.role() == Role::Learning {
+        if self.role() == Role::Learner {
             self.upstream.weighs(number, bytes);
         }
     }
@@ -168,7 +168,7 @@ impl Pipeline {
         header: &TxnHeader,
         watchers: &Watchers,
     ) -> Option<Arc<Client>> {
-        if self.role() != Role::Learning {
+        if self.role() != Role::Learner {
             return None;
         }
         self.upstream.delivered(header.cxid);
@@ -191,7 +191,7 @@ impl Pipeline {
 
     /// Marks a session as alive, to be reported to the leader in the next ping response.
     pub(super) fn touched(&self, session: &Arc<Session>) {
-        if self.role() == Role::Learning && !session.is_local() {
+        if self.role() == Role::Learner && !session.is_local() {
             self.upstream.touched(session);
         }
     }

@@ -12,7 +12,7 @@
 //! Not every slow request can be predicted, so requests of any kind are charged if they turn out to be slow. If that
 //! happens to a connection twice in a row, its next requests join the queue.
 //!
-//! Closed connections with many watches have a third queue, [`Leaving`].
+//! Closed connections with many watches have a third queue, [`CleanupQueue`].
 
 use std::future::Future;
 use std::pin::Pin;
@@ -44,44 +44,44 @@ const NEW_LIST_BYTES_MAX: usize = 64 << 10;
 const LEAVING_BYTES_MAX: usize = 1 << 20;
 
 /// A FIFO queue. The head holds the only permit.
-pub struct Line(Arc<Semaphore>);
+pub struct WaitQueue(Arc<Semaphore>);
 
-impl Default for Line {
-    fn default() -> Line {
-        Line(Arc::new(Semaphore::new(1)))
+impl Default for WaitQueue {
+    fn default() -> WaitQueue {
+        WaitQueue(Arc::new(Semaphore::new(1)))
     }
 }
 
-impl Line {
+impl WaitQueue {
     pub fn is_taken(&self) -> bool {
         self.0.available_permits() == 0
     }
 
     /// `None` if the queue is occupied.
-    pub fn try_join(&self) -> Option<Turn> {
+    pub fn try_join(&self) -> Option<QueuePermit> {
         let permit = self.0.clone().try_acquire_owned().ok()?;
-        Some(Turn(Some(permit)))
+        Some(QueuePermit(Some(permit)))
     }
 
-    pub async fn join(&self) -> Turn {
-        Turn(self.0.clone().acquire_owned().await.ok())
+    pub async fn join(&self) -> QueuePermit {
+        QueuePermit(self.0.clone().acquire_owned().await.ok())
     }
 }
 
 /// A thread's queue for cleaning up closed connections with many watches. One permit per byte of watch memory.
-pub struct Leaving(Arc<Semaphore>);
+pub struct CleanupQueue(Arc<Semaphore>);
 
-impl Default for Leaving {
-    fn default() -> Leaving {
-        Leaving(Arc::new(Semaphore::new(LEAVING_BYTES_MAX)))
+impl Default for CleanupQueue {
+    fn default() -> CleanupQueue {
+        CleanupQueue(Arc::new(Semaphore::new(LEAVING_BYTES_MAX)))
     }
 }
 
-impl Leaving {
+impl CleanupQueue {
     /// Several connections proceed together if their watches fit within the limit.
-    pub async fn join(&self, watch_bytes: usize) -> Turn {
+    pub async fn join(&self, watch_bytes: usize) -> QueuePermit {
         let permits = watch_bytes.min(LEAVING_BYTES_MAX) as u32;
-        Turn(self.0.clone().acquire_many_owned(permits).await.ok())
+        QueuePermit(self.0.clone().acquire_many_owned(permits).await.ok())
     }
 }
 
@@ -114,7 +114,7 @@ pub(super) fn may_take_long(tree: &Tree, state: &State, mut frame: &[u8]) -> boo
     let header = jute::read::<RequestHeader>(&mut frame);
     let is_long = |route| match route {
         Route::Read(op) => {
-            ops::answer_bytes(tree, op, frame, &state.ids) >= ops::LONG_READ_BYTES
+            ops::estimate_response_bytes(tree, op, frame, &state.ids) >= ops::LONG_READ_BYTES
                 || ops::new_list_bytes(tree, op, frame) > NEW_LIST_BYTES_MAX
         }
         Route::Write(op) => ops::Forwarding::of(op, frame, &state.ids).weight > SHORT_BYTES_MAX,
@@ -129,7 +129,7 @@ pub(super) fn may_take_long(tree: &Tree, state: &State, mut frame: &[u8]) -> boo
 
 /// The wait state of a connection's next request.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum InLine {
+pub enum QueuePosition {
     No,
     Waits,
     /// At the head of its thread's queue.
@@ -138,10 +138,10 @@ pub enum InLine {
 }
 
 /// The rest of the queue waits until this is dropped.
-pub struct Turn(#[expect(dead_code)] Option<OwnedSemaphorePermit>);
+pub struct QueuePermit(#[expect(dead_code)] Option<OwnedSemaphorePermit>);
 
 /// A position in the queue. A connection that stops polling this future must drop it.
-pub type AwaitedTurn = Pin<Box<dyn Future<Output = Turn> + Send>>;
+pub type PendingPermit = Pin<Box<dyn Future<Output = QueuePermit> + Send>>;
 
 impl Pipeline {
     /// Whether a large write arriving now has to wait.
@@ -152,20 +152,21 @@ impl Pipeline {
     fn lacks_room(&self) -> bool {
         // Small writes bypass the queue, so they must not use up a learner's capacity for large ones.
         let short = || self.upstream.outstanding() * SHORT_BYTES_MAX;
-        self.has_made_too_much()
-            || self.asks_too_much() && self.upstream.outstanding_bytes() > GROUP_BYTES_MAX + short()
+        self.has_txn_backlog()
+            || self.has_forward_backlog()
+                && self.upstream.outstanding_bytes() > GROUP_BYTES_MAX + short()
     }
 
     /// Whether this request must wait in the large-write queue.
     #[cold]
     pub(super) fn has_to_wait(&self, state: &State, mut frame: &[u8]) -> bool {
-        if state.phase != Phase::Established || state.in_line == InLine::HasTurn {
+        if state.phase != Phase::Established || state.queue_position == QueuePosition::HasTurn {
             return false;
         }
         let Ok(header) = jute::read::<RequestHeader>(&mut frame) else {
             return false;
         };
-        let is_learning = self.role() == Role::Learning;
+        let is_learning = self.role() == Role::Learner;
         let weight = match ops::route(header.op) {
             Route::Write(op) => {
                 let sent_along = state.ids.iter().filter(|_| is_learning);
@@ -178,7 +179,7 @@ impl Pipeline {
         frame.len() + weight > SHORT_BYTES_MAX
     }
 
-    pub fn join_line(self: Arc<Self>) -> AwaitedTurn {
+    pub fn join_write_queue(self: Arc<Self>) -> PendingPermit {
         Box::pin(async move {
             let turn = self.line.join().await;
             // Learners and small writes could use up the capacity indefinitely. In that case, admit one large write at

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::client::{Client, Phase, State, Waiting};
 use super::frames::Batch;
 use crate::ids::SessionId;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::ops::{self, Write};
 use crate::pipeline::journal::{Request, Role};
 use crate::pipeline::{Pipeline, wall_ms};
@@ -29,7 +29,7 @@ pub(super) enum NoUpgrade {
 impl Pipeline {
     /// Whether new sessions are local.
     pub(super) fn opens_local_sessions(&self) -> bool {
-        self.settings.local_sessions && self.role() != Role::Alone
+        self.settings.local_sessions && self.role() != Role::Standalone
     }
 
     pub(super) fn open_local_session(
@@ -85,7 +85,7 @@ impl Pipeline {
         }
         tracing::info!("Upgrading session {}", session.id);
         let timeout_ms = session.timeout_ms().to_be_bytes();
-        if self.role() == Role::Learning {
+        if self.role() == Role::Learner {
             self.upstream
                 .request(session.id, 0, OpCode::CREATE_SESSION, &timeout_ms, &[]);
             batch.forwarded = true;
@@ -111,9 +111,9 @@ impl Pipeline {
         Ok(())
     }
 
-    /// An injected bug: see [`Mistake`].
+    /// An injected bug: see [`InjectedBug`].
     pub(super) fn forgets_upgrade(&self, session: &Session, tree: &Tree) -> bool {
-        makes(Mistake::StaleUpgrade)
+        is_enabled(InjectedBug::StaleUpgrade)
             && self.settings.local_sessions
             && tree.session_timeout(session.id).is_none()
     }

@@ -36,7 +36,7 @@ pub struct LongNodes {
 
 /// An incremental scan of all znodes. Takes a minute per million znodes.
 #[derive(Default)]
-pub(in crate::pipeline) struct Look {
+pub(in crate::pipeline) struct LargeNodeScan {
     next: Option<NodeId>,
     seen: LongNodes,
     told_at_ms: Option<i64>,

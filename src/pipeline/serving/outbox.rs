@@ -7,8 +7,8 @@ use std::task::{Context, Poll, Waker};
 use crate::locks::Mutex;
 
 use super::client::Client;
-use super::ear::Ear;
-use super::line::{Leaving, Line, Spent};
+use super::ear::PollWatermark;
+use super::line::{CleanupQueue, Spent, WaitQueue};
 
 /// The applying thread flushes up to this many connections itself, which saves a thread hop.
 const DIRECT_SENDS_MAX: usize = 64;
@@ -19,11 +19,11 @@ const DIRECT_SENDS_MAX: usize = 64;
 pub struct Outbox {
     waiting: Mutex<Waiting>,
     /// The thread's poll watermark.
-    pub ear: Ear,
+    pub ear: PollWatermark,
     /// The thread's queue for potentially slow requests.
-    pub line: Line,
+    pub line: WaitQueue,
     /// The thread's queue for closed connections with many watches.
-    pub leaving: Leaving,
+    pub leaving: CleanupQueue,
     pub(super) spent: Spent,
 }
 
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
     use crate::ids::ConnId;
     use crate::pipeline::serving::client::Sink;
-    use crate::pipeline::serving::kept::Kept;
+    use crate::pipeline::serving::kept::MemoryBudget;
 
     #[derive(Clone, Default)]
     struct Counted(Arc<AtomicUsize>);
@@ -111,7 +111,7 @@ mod tests {
         let client = |n| {
             let remote = "127.0.0.1:1000".parse().expect("it is an address");
             let (sink, outbox) = (Box::new(sends.clone()), outbox.clone());
-            let kept = [(); 2].map(|()| Arc::new(Kept::new(usize::MAX)));
+            let kept = [(); 2].map(|()| Arc::new(MemoryBudget::new(usize::MAX)));
             let client = Client::new(ConnId(n), remote, 0, Arc::from([]), sink, outbox, kept);
             client.state().out().push(1);
             Arc::new(client)

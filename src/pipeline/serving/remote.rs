@@ -8,7 +8,7 @@ use super::frames::LOOK_EVERY;
 use crate::auth::Id;
 use crate::ids::{LinkId, SessionId};
 use crate::ops::{self, Route, Write};
-use crate::pipeline::journal::{BroughtBy, Prep, Request};
+use crate::pipeline::journal::{GroupSource, Prep, Request};
 use crate::pipeline::{Pipeline, wall_ms};
 use crate::proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
 use crate::proto::{ErrorCode, OpCode};
@@ -97,12 +97,12 @@ impl Pipeline {
         // A learner that sends several requests at once will have more to read during the write, so do not write
         // inline.
         let by = match packets {
-            [_] => BroughtBy::Link(link),
-            _ => BroughtBy::Many,
+            [_] => GroupSource::Link(link),
+            _ => GroupSource::Many,
         };
         let wake = preparing.submitted(submitted, by);
         drop(tree);
-        self.see_to_soon(wake);
+        self.schedule_flush_nonblocking(wake);
         decoded.map(|()| submitted)
     }
 

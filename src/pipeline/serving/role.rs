@@ -3,7 +3,7 @@
 
 use crate::ids::{Epoch, LinkId, SessionId, Zxid};
 use crate::membership::Membership;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::ops::keeper::Reach;
 use crate::pipeline::journal::Role;
 use crate::pipeline::{Pipeline, wall_ms};
@@ -17,9 +17,9 @@ impl Pipeline {
     /// Whether the current role accepts clients.
     pub fn serves_clients(&self) -> bool {
         match self.role() {
-            Role::Idle => false,
+            Role::Looking => false,
             Role::Leading => self.settings.leader_serves,
-            Role::Alone | Role::Learning | Role::ReadOnly => true,
+            Role::Standalone | Role::Learner | Role::ReadOnly => true,
         }
     }
 
@@ -29,7 +29,7 @@ impl Pipeline {
 
     /// Whether this server expires global sessions.
     pub(super) fn owns_sessions(&self) -> bool {
-        matches!(self.role(), Role::Alone | Role::Leading)
+        matches!(self.role(), Role::Standalone | Role::Leading)
     }
 
     /// Starts leading this epoch. Call after the election, once the history is committed and applied.
@@ -87,19 +87,19 @@ impl Pipeline {
     }
 
     /// Resumes standalone mode with the current tree.
-    pub(in crate::pipeline) fn resume_alone(&self) {
+    pub(in crate::pipeline) fn resume_standalone(&self) {
         let mut tree = self.tree.write();
         let at = tree.applied_zxid();
         tree.begin_epoch(at);
         self.track_all_sessions(&tree);
-        self.journal.serve_alone(at, &mut tree);
+        self.journal.serve_standalone(at, &mut tree);
     }
 
     /// It is unknown which clients are alive, so each session gets its whole timeout.
     fn track_all_sessions(&self, tree: &Tree) {
         let now_ms = self.now_ms();
         self.sessions.clear();
-        if makes(Mistake::SessionsForgotten) {
+        if is_enabled(InjectedBug::SessionsForgotten) {
             return;
         }
         for (id, timeout_ms) in tree.sessions() {

@@ -10,7 +10,7 @@ use super::local::NoUpgrade;
 use super::reply::{error_of, header_frame, put_reply};
 use crate::auth::Id;
 use crate::ids::{SessionId, Xid};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::ops::{self, Read, ReadContext, Route, WatchTable, Write, Written};
 use crate::pipeline::journal::{Preparing, Request, Role};
 use crate::pipeline::{Pipeline, wall_ms};
@@ -44,7 +44,7 @@ impl Pipeline {
     ) {
         let mut body = frame;
         let Ok(header) = jute::read::<RequestHeader>(&mut body) else {
-            state.close_in_turn();
+            state.close_in_order();
             return;
         };
         let route = match ops::keeper::covers(header.op) && !self.rules.extensions.are_served() {
@@ -58,8 +58,8 @@ impl Pipeline {
         }
         if route != Route::Identity && !self.may_ask(state) {
             let refusal = header_frame(header.xid, 0, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
-            state.answer_in_turn(&refusal);
-            state.close_in_turn();
+            state.respond_in_order(&refusal);
+            state.close_in_order();
             return;
         }
         let large = match route {
@@ -81,26 +81,28 @@ impl Pipeline {
         match route {
             // Java's leader checks the session owner for reads as well as writes.
             Route::Read(_) if self.role() == Role::Leading && has_moved(state) => {
-                state.close_in_turn();
+                state.close_in_order();
             }
             _ if self.role() == Role::ReadOnly && asks_for_a_leader(header.op) => {
                 self.refuse(state, batch, header.xid, ErrorCode::NOT_READ_ONLY);
             }
-            Route::Read(op @ Read::Sync) if makes(Mistake::SyncIsARead) => {
+            Route::Read(op @ Read::Sync) if is_enabled(InjectedBug::SyncIsARead) => {
                 self.answer_now(client, state, batch, (header.xid, op), body);
             }
-            Route::Read(Read::Sync) if self.role() == Role::Learning => {
+            Route::Read(Read::Sync) if self.role() == Role::Learner => {
                 self.sync_at_leader(client, state, batch, header.xid, body, large);
             }
             // A member without a leader must not serve a sync as a plain read either.
-            Route::Read(Read::Sync) if self.role() != Role::Alone => {
+            Route::Read(Read::Sync) if self.role() != Role::Standalone => {
                 self.sync_here(client, state, batch, header.xid, body, large);
             }
-            Route::Read(op) if state.queue.is_empty() || makes(Mistake::ReadOvertakesWrite) => {
+            Route::Read(op)
+                if state.queue.is_empty() || is_enabled(InjectedBug::ReadOvertakesWrite) =>
+            {
                 self.answer_now(client, state, batch, (header.xid, op), body);
             }
             Route::Read(op) => {
-                let bytes = ops::answer_bytes(&batch.tree, op, body, &state.ids);
+                let bytes = ops::estimate_response_bytes(&batch.tree, op, body, &state.ids);
                 let bytes = body.len() + bytes + state.growth_bytes(op);
                 if bytes >= ops::LONG_READ_BYTES
                     || !state.finds_room(bytes, &self.connections.heavy_readers)
@@ -126,10 +128,10 @@ impl Pipeline {
             }
             Route::Identity => self.identify(client, state, header, body),
             // Only servers may issue this.
-            Route::Refused if header.op == OpCode::DELETE_CONTAINER => state.close_in_turn(),
+            Route::Refused if header.op == OpCode::DELETE_CONTAINER => state.close_in_order(),
             Route::Refused => {
-                state.answer_in_turn(&header_frame(header.xid, -1, ErrorCode::UNIMPLEMENTED));
-                state.close_in_turn();
+                state.respond_in_order(&header_frame(header.xid, -1, ErrorCode::UNIMPLEMENTED));
+                state.close_in_order();
             }
         }
     }
@@ -176,7 +178,7 @@ impl Pipeline {
     ) {
         if state.queue.is_empty() {
             let zxid = state.zxid_to_tell(&batch.tree);
-            state.answer_in_turn(&header_frame(xid, zxid, err));
+            state.respond_in_order(&header_frame(xid, zxid, err));
             batch.answered += 1;
         } else {
             state.queue.push_back(Waiting::Refused {
@@ -196,7 +198,7 @@ impl Pipeline {
         op: Write,
         body: &[u8],
     ) -> Option<ErrorCode> {
-        if !self.settings.eager_acl_check || self.role() == Role::Alone {
+        if !self.settings.eager_acl_check || self.role() == Role::Standalone {
             return None;
         }
         ops::early_refusal(&batch.tree, &self.rules, &state.ids, op, body)
@@ -239,7 +241,7 @@ impl Pipeline {
             return self.refuse(state, batch, xid, ErrorCode::NOT_READ_ONLY);
         }
         if let Some(code) = self.refuses_early(state, batch, op, body) {
-            state.answer_in_turn(&header_frame(xid, 0, code));
+            state.respond_in_order(&header_frame(xid, 0, code));
             batch.answered += 1;
             return;
         }
@@ -254,7 +256,7 @@ impl Pipeline {
             },
             false => None,
         };
-        if self.role() == Role::Learning {
+        if self.role() == Role::Learner {
             let number = self
                 .upstream
                 .write(session.id, xid, op.code(), body, &state.ids);
@@ -284,7 +286,7 @@ impl Pipeline {
             return;
         }
         let time = *batch.wall_ms.get_or_insert_with(wall_ms);
-        let seemed_open = makes(Mistake::ClosingAskedEarly) && !session.is_closing();
+        let seemed_open = is_enabled(InjectedBug::ClosingAskedEarly) && !session.is_closing();
         let Some(prep) = self.prep(&mut batch.preparing) else {
             // The role has ended, and the connection is about to be closed.
             return state.kill();
@@ -331,7 +333,7 @@ impl Pipeline {
         }
     }
 
-    /// Serves one read from the current tree. Returns the cost, in the units of [`ops::answer_bytes`].
+    /// Serves one read from the current tree. Returns the cost, in the units of [`ops::estimate_response_bytes`].
     #[expect(clippy::too_many_arguments)]
     pub(super) fn answer(
         &self,
@@ -352,14 +354,14 @@ impl Pipeline {
             conn: client.id,
             session,
             ids,
-            compared: Default::default(),
+            work_meter: Default::default(),
             is_extended: &client.is_extended,
         };
         let zxid = state.zxid_to_tell(tree);
         let out = state.out();
         let start = out.len();
         let mut events = Vec::new();
-        let forgets = makes(Mistake::WatchesLeftBehind) && op == Read::SetWatches;
+        let forgets = is_enabled(InjectedBug::WatchesLeftBehind) && op == Read::SetWatches;
         let xid = if op == Read::Ping { Xid::PING.0 } else { xid };
         put_reply(out, xid, zxid, |out| {
             if forgets {
@@ -384,6 +386,6 @@ impl Pipeline {
         }
         let bytes = out.len() - start;
         state.answered(bytes);
-        bytes + ctx.compared.acl_bytes()
+        bytes + ctx.work_meter.acl_bytes()
     }
 }

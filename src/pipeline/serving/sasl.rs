@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::auth::{Id, scheme};
 use crate::kerberos::Randomness;
 use crate::kerberos::accept::Acceptor;
-use crate::kerberos::local_name::{ActsAsOther, LocalNames};
+use crate::kerberos::local_name::{ImpersonationError, LocalNames};
 use crate::proto::ErrorCode;
 use crate::sasl::digest_md5::{self, Service};
 use crate::sasl::{Accounts, gssapi, nonce};
@@ -64,7 +64,7 @@ pub(super) enum Failure {
     #[error(transparent)]
     Gssapi(#[from] gssapi::Refusal),
     #[error(transparent)]
-    ActsAsOther(#[from] ActsAsOther),
+    ImpersonationError(#[from] ImpersonationError),
     #[error("DIGEST-MD5 is refused in FIPS mode; fips-mode=false allows it")]
     Fips,
     #[error("DIGEST-MD5 must not have an initial response")]
@@ -104,7 +104,7 @@ impl SaslSettings {
         token: &[u8],
         accounts: &Accounts,
     ) -> Result<Step, Failure> {
-        let verified = server.verify(token, accounts)?.as_itself()?;
+        let verified = server.verify(token, accounts)?.reject_impersonation()?;
         let user = verified.user;
         Ok(Step::Proved(Proved {
             answer: Some(verified.answer),
@@ -131,7 +131,7 @@ impl SaslSettings {
             } => (client, authorization),
         };
         let name = names.of(&client, authorization.as_deref())?;
-        if !name.by_a_rule {
+        if !name.rule_matched {
             tracing::warn!("No rule of auth_to_local fits {client}, which keeps its whole name");
         }
         Ok(Step::Proved(Proved {

@@ -48,10 +48,10 @@ impl Pipeline {
     ) {
         let mut body = beginning;
         let Ok(RequestHeader { xid, op }) = jute::read(&mut body) else {
-            return state.close_in_turn();
+            return state.close_in_order();
         };
         let Some(session) = state.session.as_ref().filter(|one| !one.is_closing()) else {
-            return state.close_in_turn();
+            return state.close_in_order();
         };
         let is_answered = is_answered(op) && self.may_ask(state);
         let outcome = match is_answered {
@@ -69,7 +69,7 @@ impl Pipeline {
         );
         match is_answered {
             true => state.too_long = Some(TooLong { xid, left: length }),
-            false => state.close_in_turn(),
+            false => state.close_in_order(),
         }
     }
 

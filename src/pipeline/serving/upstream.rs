@@ -13,7 +13,7 @@ use crate::auth::Id;
 use crate::hashing::RandomState;
 use crate::ids::{LinkId, SessionId, Zxid};
 use crate::locks::Mutex;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::proto::OpCode;
 use crate::session::Session;
 
@@ -30,7 +30,7 @@ pub trait Forward: Send + Sync {
 pub struct Upstream {
     /// Unset on a standalone server.
     forward: OnceLock<Arc<dyn Forward>>,
-    numbers: Numbers,
+    numbers: RequestNumbers,
     /// Writes that are waiting for the leader.
     writes: Arc<AtLeader>,
     /// The sum of [`Waiting::weights`], updated under that lock.
@@ -43,7 +43,7 @@ pub struct Upstream {
 /// Client xids cannot be used: they may restart on a new connection while requests from the previous connection are
 /// still in flight, through this server or another. No two servers assign the same number, and none collides with a
 /// client's xid.
-struct Numbers {
+struct RequestNumbers {
     server: u32,
     next: AtomicU32,
     /// The leader has processed all numbers up to this one. Updated under the tree's write lock.
@@ -55,10 +55,10 @@ struct Waiting {
     /// Handshakes waiting for the leader to create their session.
     opening: HashMap<SessionId, Arc<Client>, RandomState>,
     /// Handshakes waiting for the leader to revalidate their session, in request order.
-    resuming: HashMap<SessionId, VecDeque<Question>, RandomState>,
+    resuming: HashMap<SessionId, VecDeque<Revalidation>, RandomState>,
     /// Syncs that the leader has not acknowledged, oldest first. Those from a learner's clients count as outstanding
     /// even if their connection closes.
-    syncing: VecDeque<(Asker, Option<Forwarded>)>,
+    syncing: VecDeque<(Requester, Option<Forwarded>)>,
     /// Clients whose sync the leader has acknowledged, waiting for this server to apply all earlier transactions.
     synced: VecDeque<Arc<Client>>,
     /// On a leader: for each sync not yet passed to the quorum, the last zxid prepared before the sync.
@@ -71,21 +71,21 @@ struct Waiting {
 }
 
 /// The origin of a request to the leader.
-pub(super) enum Asker {
+pub(super) enum Requester {
     Client(Arc<Client>),
     /// An observer served by this follower, on behalf of one of the observer's clients.
     Observer(LinkId),
 }
 
 /// A pending session revalidation.
-pub(super) struct Question {
-    pub asker: Asker,
+pub(super) struct Revalidation {
+    pub asker: Requester,
     pub timeout_ms: i32,
     /// The session's close was applied here in the meantime, which overrides the leader's response.
     pub has_ended: bool,
 }
 
-impl Numbers {
+impl RequestNumbers {
     /// Client xids count up from 0, so server-assigned numbers have the top bit set.
     const OF_SERVERS: u32 = 1 << 31;
     const COUNTER_BITS: u32 = 23;
@@ -123,8 +123,8 @@ impl Upstream {
     pub(in crate::pipeline) fn new(server: u8, wall_ms: i64) -> Upstream {
         Upstream {
             forward: OnceLock::new(),
-            numbers: Numbers {
-                server: u32::from(server) << Numbers::COUNTER_BITS,
+            numbers: RequestNumbers {
+                server: u32::from(server) << RequestNumbers::COUNTER_BITS,
                 next: AtomicU32::new(wall_ms as u32),
                 done: AtomicI32::new((wall_ms - 1) as i32),
             },
@@ -171,7 +171,7 @@ impl Upstream {
         body: &[u8],
         ids: &[Id],
     ) -> i32 {
-        let number = match makes(Mistake::NumbersOfClients) {
+        let number = match is_enabled(InjectedBug::NumbersOfClients) {
             true => xid,
             false => self.numbers.next(),
         };
@@ -190,7 +190,7 @@ impl Upstream {
 
     /// Whether a transaction with this number may belong to a local client's write.
     pub(super) fn may_have_asked(&self, number: i32) -> bool {
-        self.numbers.is_ours(number) || makes(Mistake::NumbersOfClients)
+        self.numbers.is_ours(number) || is_enabled(InjectedBug::NumbersOfClients)
     }
 
     /// Call when the transaction with this number is applied. That implies that all earlier writes are done too.
@@ -204,7 +204,7 @@ impl Upstream {
         }
         let weights = &mut self.waiting.lock().weights;
         while let Some(&(oldest, weight)) = weights.front()
-            && Numbers::is_up_to(oldest, number)
+            && RequestNumbers::is_up_to(oldest, number)
         {
             weights.pop_front();
             self.weight.fetch_sub(weight, Ordering::Relaxed);
@@ -245,11 +245,16 @@ impl Upstream {
     }
 
     pub(super) fn resume_session(&self, client: &Arc<Client>, session: SessionId, timeout_ms: i32) {
-        self.revalidate(Asker::Client(client.clone()), session, timeout_ms, || {
-            if let Some(forward) = self.forward.get() {
-                forward.revalidate(session, timeout_ms);
-            }
-        });
+        self.revalidate(
+            Requester::Client(client.clone()),
+            session,
+            timeout_ms,
+            || {
+                if let Some(forward) = self.forward.get() {
+                    forward.revalidate(session, timeout_ms);
+                }
+            },
+        );
     }
 
     /// Revalidates a session with the leader on behalf of an observer.
@@ -260,12 +265,12 @@ impl Upstream {
         timeout_ms: i32,
         pass_on: impl FnOnce(),
     ) {
-        self.revalidate(Asker::Observer(link), id, timeout_ms, pass_on);
+        self.revalidate(Requester::Observer(link), id, timeout_ms, pass_on);
     }
 
     /// Sends under the lock, so that the queue order matches the order on the wire.
-    fn revalidate(&self, asker: Asker, id: SessionId, timeout_ms: i32, ask: impl FnOnce()) {
-        let question = Question {
+    fn revalidate(&self, asker: Requester, id: SessionId, timeout_ms: i32, ask: impl FnOnce()) {
+        let question = Revalidation {
             asker,
             timeout_ms,
             has_ended: false,
@@ -284,7 +289,7 @@ impl Upstream {
     }
 
     /// Takes the oldest pending revalidation for this session.
-    pub(super) fn revalidated(&self, id: SessionId) -> Option<Question> {
+    pub(super) fn revalidated(&self, id: SessionId) -> Option<Revalidation> {
         let mut waiting = self.waiting.lock();
         let asked = waiting.resuming.get_mut(&id)?;
         let question = asked.pop_front();
@@ -296,18 +301,18 @@ impl Upstream {
 
     pub(super) fn sync(&self, client: &Arc<Client>, session: SessionId, xid: i32, body: &[u8]) {
         let under_way = self.is_under_way(body.len());
-        self.sync_for(Asker::Client(client.clone()), Some(under_way), || {
+        self.sync_for(Requester::Client(client.clone()), Some(under_way), || {
             self.request(session, xid, OpCode::SYNC, body, &[]);
         });
     }
 
     /// Forwards an observer's sync.
     pub fn sync_for_observer(&self, link: LinkId, pass_on: impl FnOnce()) {
-        self.sync_for(Asker::Observer(link), None, pass_on);
+        self.sync_for(Requester::Observer(link), None, pass_on);
     }
 
     /// Sends under the lock, so that the queue order matches the order on the wire.
-    fn sync_for(&self, asker: Asker, under_way: Option<Forwarded>, ask: impl FnOnce()) {
+    fn sync_for(&self, asker: Requester, under_way: Option<Forwarded>, ask: impl FnOnce()) {
         let mut waiting = self.waiting.lock();
         waiting.syncing.push_back((asker, under_way));
         ask();
@@ -319,7 +324,7 @@ impl Upstream {
         let mut waiting = self.waiting.lock();
         waiting
             .syncing
-            .push_back((Asker::Client(client.clone()), None));
+            .push_back((Requester::Client(client.clone()), None));
         waiting.asking.push(last);
     }
 
@@ -334,8 +339,8 @@ impl Upstream {
     pub fn sync_answered(&self) -> Option<LinkId> {
         let mut waiting = self.waiting.lock();
         match waiting.syncing.pop_front()?.0 {
-            Asker::Client(client) => waiting.synced.push_back(client),
-            Asker::Observer(link) => return Some(link),
+            Requester::Client(client) => waiting.synced.push_back(client),
+            Requester::Observer(link) => return Some(link),
         }
         None
     }
@@ -357,7 +362,7 @@ impl Upstream {
         let touched = std::mem::take(&mut self.waiting.lock().touched);
         touched
             .iter()
-            .filter(|_| !makes(Mistake::TouchesLost))
+            .filter(|_| !is_enabled(InjectedBug::TouchesLost))
             .map(|session| {
                 session.clear_touched();
                 (session.id, session.timeout_ms())

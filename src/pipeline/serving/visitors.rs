@@ -14,7 +14,7 @@ use crate::logging;
 const WAITING_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Default)]
-pub struct Visitors {
+pub struct ClientLog {
     waiting: Mutex<Waiting>,
 }
 
@@ -26,7 +26,7 @@ struct Waiting {
     bytes: usize,
 }
 
-impl Visitors {
+impl ClientLog {
     pub(super) fn note(&self, session: SessionId, remote: SocketAddr, ids: &[Id]) {
         let mut waiting = self.waiting.lock();
         if waiting.bytes >= WAITING_BYTES_MAX {
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn one_line_per_client() {
-        let visitors = Visitors::default();
+        let visitors = ClientLog::default();
         let remote = SocketAddr::from(([10, 0, 0, 7], 4711));
         let ids = [
             Id::new("ip", "10.0.0.7"),
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn unwritten_entries_are_bounded() {
-        let visitors = Visitors::default();
+        let visitors = ClientLog::default();
         let remote = SocketAddr::from(([10, 0, 0, 7], 4711));
         (0..100_000).for_each(|n| visitors.note(SessionId(n), remote, &[]));
         assert!(visitors.take().len() < WAITING_BYTES_MAX + 100);

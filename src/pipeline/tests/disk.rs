@@ -10,7 +10,7 @@ use crate::ids::{Epoch, Zxid};
 use crate::pipeline::checkpoint::recovery::Restoring;
 use crate::proto::client::MultiHeader;
 use crate::storage::tests::full_disk::SmallDisk;
-use crate::storage::{self, CheckpointBatch, Left, Log, StorageConfig};
+use crate::storage::{self, CheckpointBatch, Headroom, Log, StorageConfig};
 use crate::zab::Txn;
 
 fn log(dir: &std::path::Path) -> (Log, storage::State) {
@@ -77,7 +77,7 @@ fn group_is_flushed_on_idle_timeout_delay_or_size() {
         (FOR_EVER_MS, FOR_EVER_MS, 1),
     ] {
         let rig = Rig::of(Settings {
-            gathering: Gathering {
+            gathering: GroupCommitSettings {
                 flush_delay_ms,
                 write_queue_poll_ms,
                 batch_max,
@@ -201,10 +201,10 @@ const REFUSED: i32 = ErrorCode::SYSTEM_ERROR.0;
 
 fn leave(rig: &Rig, bytes: i64) {
     let reserved = 1000;
-    rig.pipeline.journal.has_space(Left {
+    rig.pipeline.journal.has_space(Headroom {
         bytes,
         reserved,
-        ..Left::default()
+        ..Headroom::default()
     });
 }
 
@@ -303,7 +303,7 @@ fn a_member_waits_for_space_before_it_gives_up() {
         server
             .pipeline()
             .journal
-            .look_at_space(server.log.as_ref().unwrap());
+            .poll_free_space(server.log.as_ref().unwrap());
         let zxid = Zxid::new(Epoch(1), 1);
         let bytes = group_of(zxid.0, 1 << 20).split_off(4).into();
         server.pipeline().journal.append(&[Txn { zxid, bytes }]);

@@ -2,7 +2,7 @@
 
 use super::member::LINK;
 use super::*;
-use crate::mistake::{self, Mistake};
+use crate::mistake::{self, InjectedBug};
 use crate::sim::steps::interleave;
 
 const SEEDS: u64 = 200;
@@ -19,7 +19,7 @@ fn without_owner(pipeline: &Pipeline) -> usize {
 #[test]
 #[should_panic = "an ephemeral node has no owner"]
 fn checking_session_too_early_orphans_an_ephemeral() {
-    mistake::make(Some(Mistake::ClosingAskedEarly));
+    mistake::inject(Some(InjectedBug::ClosingAskedEarly));
     no_ephemeral_outlives_its_session();
 }
 
@@ -35,7 +35,7 @@ fn no_ephemeral_outlives_its_session() {
             seed,
             vec![
                 Box::new(move || creating.send(&client, &create(1, "/e", EPHEMERAL))),
-                Box::new(move || expiring.pipeline.look_at_sessions(i64::MAX / 2)),
+                Box::new(move || expiring.pipeline.check_sessions(i64::MAX / 2)),
                 Box::new(move || {
                     applying.disk();
                 }),
@@ -73,7 +73,7 @@ fn local_session_either_expires_or_is_upgraded() {
                 Box::new(move || {
                     pipeline.receive(&client.client, &create(1, "/e", EPHEMERAL), None);
                 }),
-                Box::new(move || expiring.look_at_sessions(i64::MAX / 2)),
+                Box::new(move || expiring.check_sessions(i64::MAX / 2)),
             ],
         );
         learner.pass_on(LINK, &leader);
@@ -137,7 +137,7 @@ fn a_local_session_that_expires_while_it_is_resumed_leaves_no_connection() {
                 Box::new(move || {
                     pipeline.receive(&client.client, &shorter, None);
                 }),
-                Box::new(move || expiring.look_at_sessions(i64::MAX / 2)),
+                Box::new(move || expiring.check_sessions(i64::MAX / 2)),
             ],
         );
         let is_served = peer.client.session().is_some() && peer.client.state().is_open();

@@ -63,7 +63,7 @@ fn role_end_drops_unproposed_and_keeps_logged_txns() {
     leader.write();
     assert!(leader.told.proposed.lock().is_empty());
     assert_eq!(leader.pipeline().outstanding(), 0);
-    assert_eq!(leader.pipeline().role(), Role::Idle);
+    assert_eq!(leader.pipeline().role(), Role::Looking);
     // Under the next leader, the logged transaction turns out to be committed.
     leader.pipeline().learn(Epoch(2));
     leader.deliver(&logged[0]);

@@ -211,7 +211,7 @@ fn a_learner_forgets_sessions_that_ended() {
     learner.pipeline().disconnect(&peer.client);
     drop(peer);
     learner.pipeline().upstream.take_touched();
-    learner.pipeline().look_at_sessions(i64::MAX / 2);
+    learner.pipeline().check_sessions(i64::MAX / 2);
     assert!(session.upgrade().is_none());
 }
 

@@ -13,7 +13,7 @@ use crate::storage::{self, Log, Purge, StorageConfig};
 use crate::zab::Txn;
 
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct MockQuorum {
     pub(super) proposed: Mutex<Vec<Txn>>,
     pub(super) durable: Mutex<Vec<i64>>,
     pub(super) before: Mutex<Vec<LogJob>>,
@@ -23,7 +23,7 @@ pub(super) struct Told {
     pub(super) needs_log: AtomicBool,
 }
 
-impl Quorum for Told {
+impl Quorum for MockQuorum {
     fn propose(&self, txns: Vec<Txn>) -> Option<Vec<LogJob>> {
         self.proposed.lock().extend(txns);
         Some(std::mem::take(&mut self.before.lock()))
@@ -86,11 +86,11 @@ impl Forward for Upstream {
 
 pub(super) struct Server {
     pub(super) rig: Rig,
-    pub(super) told: Arc<Told>,
+    pub(super) told: Arc<MockQuorum>,
     pub(super) upstream: Arc<Upstream>,
     pub(super) log: Option<Log>,
     pub(super) state: storage::State,
-    pub(super) places: storage::Places,
+    pub(super) places: storage::StoreDirs,
     _dir: Option<tempfile::TempDir>,
 }
 
@@ -117,7 +117,7 @@ impl Server {
         let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
         let (log, state, places) = (store.log, store.state, store.places);
         let rig = Rig::of(settings);
-        let told = Arc::<Told>::default();
+        let told = Arc::<MockQuorum>::default();
         let upstream = Arc::<Upstream>::default();
         rig.pipeline
             .join(told.clone(), upstream.clone(), log.handle());

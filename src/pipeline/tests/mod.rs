@@ -27,7 +27,7 @@ use std::task::Waker;
 use parking_lot::Mutex;
 
 use super::checkpoint::Pending;
-use super::journal::{Final, Gathering};
+use super::journal::{Final, GroupCommitSettings};
 use super::serving::client::{Client, Next, Phase, Sink};
 use super::{Pipeline, Settings};
 use crate::auth::{AuthSettings, Providers};
@@ -112,7 +112,7 @@ pub fn settings() -> Settings {
         outstanding_max: 1000,
         enforced_schemes: Vec::new(),
         sasl: None,
-        gathering: Gathering {
+        gathering: GroupCommitSettings {
             flush_delay_ms: 0,
             write_queue_poll_ms: 0,
             batch_max: 1000,

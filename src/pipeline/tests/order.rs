@@ -82,8 +82,8 @@ fn closing_ends_the_session_and_its_ephemerals() {
     let next = peer.client.next(Waker::noop(), false);
     assert_eq!(next, Next::AwaitEnd);
     let (now, second, patience) = (Instant::now(), Duration::from_secs(1), Duration::MAX);
-    assert!(!peer.client.outstays(now, patience));
-    assert!(peer.client.outstays(now + second, patience));
+    assert!(!peer.client.is_idle_too_long(now, patience));
+    assert!(peer.client.is_idle_too_long(now + second, patience));
     let exists = ExistsRequest {
         path: Text::from("/e"),
         watch: false,

@@ -36,7 +36,7 @@ fn former_leader_prepares_nothing_and_logs_proposals() {
     for txn in &sent {
         old.pipeline().journal.append(std::slice::from_ref(txn));
         assert!(!old.pipeline().remove_outdated("/container"));
-        old.pipeline().look_at_sessions(i64::MAX / 2);
+        old.pipeline().check_sessions(i64::MAX / 2);
     }
     old.write();
     old.deliver(&sent[1]);
@@ -83,7 +83,7 @@ fn containers_are_not_removed_during_restore() {
         let state = Arc::new(state);
         rig.pipeline.restore(other, zxid, places, state).unwrap();
         assert!(!told.recv().unwrap(), "there is nobody to ask");
-        assert_eq!(rig.pipeline.role(), Role::Alone);
+        assert_eq!(rig.pipeline.role(), Role::Standalone);
         let peer = opened(&rig);
         rig.send(&peer, &create(1, "/a", 0));
         wait_until(|| rig.answers(&peer) == [(1, OK)]);
@@ -333,10 +333,10 @@ fn server_pause_does_not_expire_sessions() {
     let session = |peer: &Peer| peer.client.session().unwrap();
     let later = rig.pipeline.now_ms() + 10_000;
     rig.pipeline.unheard.own_clients(later, 10_000);
-    rig.pipeline.look_at_sessions(later);
+    rig.pipeline.check_sessions(later);
     assert!(!session(&peer).is_closing());
     assert!(session(&gone).is_closing(), "nobody spoke for it");
-    rig.pipeline.look_at_sessions(later + 10_000);
+    rig.pipeline.check_sessions(later + 10_000);
     assert!(session(&peer).is_closing(), "once for each time");
 
     // While the whole process is paused, heartbeats from other servers' clients are missed too.
@@ -344,10 +344,10 @@ fn server_pause_does_not_expire_sessions() {
     let other = rig.pipeline.sessions().track(other, 4000, later + 10_000);
     rig.pipeline.unheard.look(last - 5000);
     rig.pipeline.unheard.look(last);
-    rig.pipeline.look_at_sessions(last);
+    rig.pipeline.check_sessions(last);
     assert!(!other.is_closing());
     rig.pipeline.unheard.look(last + 1000);
-    rig.pipeline.look_at_sessions(last + 10_000);
+    rig.pipeline.check_sessions(last + 10_000);
     assert!(other.is_closing());
 }
 
@@ -360,7 +360,7 @@ fn periodic_disk_stalls_do_not_keep_dead_session_alive() {
     let ended = (1..20).find(|second| {
         let now = began + second * 1000;
         rig.pipeline.unheard.own_clients(now, 150);
-        rig.pipeline.look_at_sessions(now);
+        rig.pipeline.check_sessions(now);
         gone.is_closing()
     });
     // The four-second timeout, plus the lost time, plus a grace period.

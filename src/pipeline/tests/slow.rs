@@ -319,14 +319,14 @@ fn stalled_client_times_out_after_session_close() {
     rig.disk();
     assert_eq!(client.next(Waker::noop(), false), Next::AwaitWritable);
     let now = Instant::now();
-    assert!(!client.outstays(now, PATIENCE));
-    assert!(!client.outstays(now + PATIENCE / 2, PATIENCE));
+    assert!(!client.is_idle_too_long(now, PATIENCE));
+    assert!(!client.is_idle_too_long(now + PATIENCE / 2, PATIENCE));
     // The client is slow, but making progress.
     socket.makes_room(1000);
     client.flush_rest();
-    assert!(!client.outstays(now + PATIENCE, PATIENCE));
-    assert!(!client.outstays(now + PATIENCE * 3 / 2, PATIENCE));
-    assert!(client.outstays(now + PATIENCE * 2, PATIENCE));
+    assert!(!client.is_idle_too_long(now + PATIENCE, PATIENCE));
+    assert!(!client.is_idle_too_long(now + PATIENCE * 3 / 2, PATIENCE));
+    assert!(client.is_idle_too_long(now + PATIENCE * 2, PATIENCE));
 }
 
 #[test]
@@ -337,13 +337,13 @@ fn waiting_for_slow_disk_does_not_expire_session() {
     rig.pipeline.receive(&client, &burst, None);
     assert_eq!(client.next(Waker::noop(), true), Next::Pause);
     let long = rig.pipeline.now_ms() + 100_000;
-    rig.pipeline.look_at_sessions(long);
+    rig.pipeline.check_sessions(long);
     assert!(!session.is_closing());
     rig.disk();
     socket.makes_room(usize::MAX);
     client.flush_rest();
     assert_eq!(client.next(Waker::noop(), false), Next::Read);
-    rig.pipeline.look_at_sessions(2 * long);
+    rig.pipeline.check_sessions(2 * long);
     assert!(session.is_closing());
 }
 
@@ -353,11 +353,11 @@ fn idle_timeout_applies_only_without_session() {
     rig.pipeline.receive(&client, &get(1, "/big"), None);
     client.flush();
     let now = Instant::now();
-    assert!(!client.outstays(now, PATIENCE));
-    assert!(!client.outstays(now + 100 * PATIENCE, PATIENCE));
+    assert!(!client.is_idle_too_long(now, PATIENCE));
+    assert!(!client.is_idle_too_long(now + 100 * PATIENCE, PATIENCE));
     let silent = rig.peer().client;
-    assert!(!silent.outstays(now, PATIENCE));
-    assert!(silent.outstays(now + PATIENCE, PATIENCE));
+    assert!(!silent.is_idle_too_long(now, PATIENCE));
+    assert!(silent.is_idle_too_long(now + PATIENCE, PATIENCE));
 }
 
 #[test]
@@ -369,7 +369,7 @@ fn reading_large_response_keeps_session_alive() {
     let is_heard = || {
         let long_ago = rig.pipeline.now_ms() - 100_000;
         rig.pipeline.sessions().touch_with(&session, 4000, long_ago);
-        rig.pipeline.look_at_connections(PATIENCE);
+        rig.pipeline.check_connections(PATIENCE);
         session.expires_at_ms() > rig.pipeline.now_ms()
     };
     is_heard();
@@ -391,22 +391,22 @@ fn busy_io_thread_does_not_expire_session() {
     let ear = &client.outbox().ear;
     let listens = |at_ms| {
         ear.ask(at_ms);
-        ear.has_listened();
+        ear.mark_polled();
     };
     let began = rig.pipeline.now_ms();
     listens(began);
     let later = began + 10_000;
-    rig.pipeline.look_at_sessions(later);
+    rig.pipeline.check_sessions(later);
     assert!(!session.is_closing());
-    rig.pipeline.speak_for(&client, later);
+    rig.pipeline.touch_if_unread(&client, later);
     assert!(session.expires_at_ms() > later, "its leader is told so");
 
     // The thread is still busy, but has polled since, and nothing had arrived.
     listens(later);
     let last = later + 10_000;
-    rig.pipeline.speak_for(&client, last);
+    rig.pipeline.touch_if_unread(&client, last);
     assert!(session.expires_at_ms() < last);
-    rig.pipeline.look_at_sessions(last);
+    rig.pipeline.check_sessions(last);
     assert!(session.is_closing());
 }
 
@@ -419,7 +419,9 @@ fn oldest_partial_request_is_evicted_first() {
     let clients = [(); 3].map(|()| rig.connected().client);
     let says = |client: &Client, room| {
         let unread = Vec::with_capacity(room);
-        rig.pipeline.connections.keeps_unread(client, &unread);
+        rig.pipeline
+            .connections
+            .charge_receive_buffer(client, &unread);
     };
     says(&clients[0], 1_000_000);
     says(&clients[1], 1_000_000);

@@ -182,9 +182,9 @@ fn impersonation_is_rejected() {
         authorization: authorization.map(str::to_owned),
         answer: Vec::new(),
     };
-    assert!(as_whom(None).as_itself().is_ok());
-    assert!(as_whom(Some("bob")).as_itself().is_ok());
-    assert!(as_whom(Some("super")).as_itself().is_err());
+    assert!(as_whom(None).reject_impersonation().is_ok());
+    assert!(as_whom(Some("bob")).reject_impersonation().is_ok());
+    assert!(as_whom(Some("super")).reject_impersonation().is_err());
 }
 
 #[test]
@@ -246,7 +246,7 @@ proptest! {
         let server = Server::new(Service::CLIENTS, "nonce\"\\".to_owned());
         let client = Client::new(Service::CLIENTS, &me, "cnonce".to_owned());
         let (response, reply) = client.respond(&server.challenge()).unwrap();
-        let verified = server.verify(&response, &accounts(&user, &password)).unwrap().as_itself().unwrap();
+        let verified = server.verify(&response, &accounts(&user, &password)).unwrap().reject_impersonation().unwrap();
         prop_assert_eq!(&verified.user, &user);
         prop_assert_eq!(reply.check(&verified.answer), Ok(()));
         if other != password {

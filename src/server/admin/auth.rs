@@ -94,10 +94,10 @@ pub(super) fn is_super(ids: &[Id]) -> bool {
 /// either. The super user is always accepted, because there is no SASL login over HTTP.
 pub(super) fn is_served(pipeline: &Pipeline, ids: &[Id]) -> bool {
     let providers = &pipeline.rules().providers;
-    may_come(&pipeline.settings().enforced_schemes, providers, ids)
+    passes_enforcement(&pipeline.settings().enforced_schemes, providers, ids)
 }
 
-fn may_come(enforced_schemes: &[String], providers: &Providers, ids: &[Id]) -> bool {
+fn passes_enforcement(enforced_schemes: &[String], providers: &Providers, ids: &[Id]) -> bool {
     is_super(ids) || providers.satisfies_enforcement(enforced_schemes, ids)
 }
 
@@ -162,7 +162,7 @@ mod tests {
         let root = ids(&["super", "digest"]);
         let may = |schemes: &[&str], ids: &[Id]| {
             let schemes: Vec<String> = schemes.iter().map(|s| (*s).to_owned()).collect();
-            may_come(&schemes, &providers, ids)
+            passes_enforcement(&schemes, &providers, ids)
         };
         assert!(may(&[], &nobody));
         assert_eq!(

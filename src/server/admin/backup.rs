@@ -14,26 +14,26 @@ use crate::pipeline::Pipeline;
 use crate::pipeline::checkpoint::stored_bytes;
 use crate::storage::snapshot::{Limits, SnapshotReader, StateWriter};
 use crate::storage::view::View;
-use crate::storage::{Places, State, StorageConfig};
+use crate::storage::{State, StorageConfig, StoreDirs};
 use crate::tree::Tree;
 
 /// Bytes per write.
 const PIECE_BYTES: usize = 256 << 10;
 const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(120);
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(in crate::server) struct Backup {
     pub pipeline: Arc<Pipeline>,
     pub state: Arc<State>,
     pub storage: StorageConfig,
     /// `None` on an ensemble member, which must not replace the tree.
-    pub places: Option<Places>,
+    pub places: Option<StoreDirs>,
     /// Holds snapshots during download.
     pub dir: PathBuf,
     pub limits: Limits,
     pub extended_types: bool,
     pub has_digest: bool,
-    pub at_work: AtomicBool,
+    pub is_busy: AtomicBool,
 }
 
 pub(super) struct Taken {
@@ -44,25 +44,25 @@ pub(super) struct Taken {
 }
 
 /// Guard that allows only one snapshot or restore at a time.
-struct AtWork<'a>(&'a AtomicBool);
+struct BusyGuard<'a>(&'a AtomicBool);
 
-impl Drop for AtWork<'_> {
+impl Drop for BusyGuard<'_> {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Release);
     }
 }
 
 impl Backup {
-    fn begin(&self) -> io::Result<AtWork<'_>> {
-        if self.at_work.swap(true, Ordering::AcqRel) {
+    fn begin(&self) -> io::Result<BusyGuard<'_>> {
+        if self.is_busy.swap(true, Ordering::AcqRel) {
             return Err(io::Error::other("another one is being made or restored"));
         }
-        Ok(AtWork(&self.at_work))
+        Ok(BusyGuard(&self.is_busy))
     }
 
     /// Checkpoints the current tree. With `streaming`, also writes a snapshot in Java's format. Blocks.
     pub(super) fn take(&self, streaming: bool) -> io::Result<Taken> {
-        let _at_work = self.begin()?;
+        let _busy = self.begin()?;
         self.checkpoint()?;
         if streaming {
             return self.write_file();
@@ -77,7 +77,7 @@ impl Backup {
     /// Writes the snapshot from a point-in-time view of the on-disk stores, while the tree keeps changing.
     fn write_file(&self) -> io::Result<Taken> {
         let bytes = stored_bytes(&self.pipeline.tree());
-        if !self.state.has_place_beside(bytes) {
+        if !self.state.has_spare_space(bytes) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let path = self
@@ -107,7 +107,7 @@ impl Backup {
 
     fn checkpoint(&self) -> io::Result<()> {
         let wanted = self.pipeline.tree().applied_zxid();
-        self.pipeline.checkpoints.ask_for_one();
+        self.pipeline.checkpoints.request_checkpoint();
         let began = Instant::now();
         // A new server has no checkpoint yet.
         let has_any = || wanted > Zxid::ZERO || self.pipeline.checkpoints.last().is_some();
@@ -115,7 +115,7 @@ impl Backup {
             if began.elapsed() > CHECKPOINT_WAIT_MAX {
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
@@ -130,7 +130,7 @@ impl Backup {
 
     /// Reads a snapshot and replaces the tree with it.
     pub async fn restore(&self, body: &mut Body<'_>) -> io::Result<Zxid> {
-        let _at_work = self.begin()?;
+        let _busy = self.begin()?;
         let tree = Tree::bare(self.extended_types);
         let tree = match self.has_digest {
             true => tree,

@@ -15,7 +15,7 @@ use crate::ids::SessionId;
 use crate::ops::put;
 use crate::pipeline::Pipeline;
 use crate::pipeline::serving::client::{Client, Next, Sink};
-use crate::pipeline::serving::line::InLine;
+use crate::pipeline::serving::line::QueuePosition;
 use crate::pipeline::serving::outbox::Outbox;
 use crate::proto::client::{ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader};
 use crate::proto::{Buffer, ErrorCode, OpCode, Trailing};
@@ -41,9 +41,9 @@ pub(super) enum Failure {
 
 /// The pipeline's response bytes, and the waker of the task that waits for them.
 #[derive(Clone, Default)]
-struct Answers(Arc<Mutex<(Vec<u8>, Option<Waker>)>>);
+struct ResponseBuffer(Arc<Mutex<(Vec<u8>, Option<Waker>)>>);
 
-impl Sink for Answers {
+impl Sink for ResponseBuffer {
     fn try_send(&self, bytes: &[u8], _last: bool) -> io::Result<usize> {
         let mut inner = self.0.lock();
         inner.0.extend_from_slice(bytes);
@@ -63,7 +63,7 @@ impl Sink for Answers {
     }
 }
 
-impl Answers {
+impl ResponseBuffer {
     /// Returns the next complete frame. If there is none, `waker` is woken when more bytes arrive.
     fn take(&self, waker: &Waker) -> Option<Vec<u8>> {
         let mut inner = self.0.lock();
@@ -77,14 +77,14 @@ impl Answers {
 }
 
 /// A connection to the pipeline. Disconnects on drop.
-struct Line {
+struct LocalConnection {
     pipeline: Arc<Pipeline>,
     client: Arc<Client>,
-    answers: Answers,
+    answers: ResponseBuffer,
     outbox: Arc<Outbox>,
 }
 
-impl Drop for Line {
+impl Drop for LocalConnection {
     fn drop(&mut self) {
         self.pipeline.disconnect(&self.client);
     }
@@ -98,14 +98,14 @@ pub(super) async fn call(
     op: OpCode,
     record: &impl Serialize,
 ) -> Result<(), Failure> {
-    let (answers, outbox) = (Answers::default(), Arc::<Outbox>::default());
+    let (answers, outbox) = (ResponseBuffer::default(), Arc::<Outbox>::default());
     let client = pipeline.connections.add_as(
         remote,
         ids.into(),
         Box::new(answers.clone()),
         outbox.clone(),
     );
-    let line = Line {
+    let line = LocalConnection {
         pipeline: pipeline.clone(),
         client,
         answers,
@@ -130,7 +130,7 @@ pub(super) async fn call(
     answered.unwrap_or(Err(Failure::Late))
 }
 
-impl Line {
+impl LocalConnection {
     async fn begin(&self) -> Result<(), Failure> {
         let greeting = framed(|out| {
             put(
@@ -183,9 +183,9 @@ impl Line {
             // one is admitted.
             drop(turn.take());
             if received.needs_turn {
-                self.client.set_in_line(InLine::Waits);
-                turn = Some(self.pipeline.clone().join_line().await);
-                self.client.set_in_line(InLine::HasTurn);
+                self.client.set_queue_position(QueuePosition::Waits);
+                turn = Some(self.pipeline.clone().join_write_queue().await);
+                self.client.set_queue_position(QueuePosition::HasTurn);
             } else if received.stalled {
                 tokio::time::sleep(PAUSE).await;
             } else {
@@ -236,10 +236,10 @@ mod tests {
     #[tokio::test]
     async fn a_long_write_waits_for_its_turn() {
         let rig = Rig::new();
-        let line = Line {
+        let line = LocalConnection {
             pipeline: rig.pipeline.clone(),
             client: rig.connected().client,
-            answers: Answers::default(),
+            answers: ResponseBuffer::default(),
             outbox: Arc::default(),
         };
         let record = SetDataRequest {
@@ -247,7 +247,7 @@ mod tests {
             data: Buffer::from(vec![7; 17_000]),
             version: -1,
         };
-        let first = rig.pipeline.clone().join_line().await;
+        let first = rig.pipeline.clone().join_write_queue().await;
         let (client, write) = (line.client.clone(), request(XID, OpCode::SET_DATA, &record));
         let saying = tokio::spawn(async move { line.say(write).await });
         while !client.is_kept_waiting() && !saying.is_finished() {

@@ -29,10 +29,10 @@ use crate::net::http::{Body, Request, Response};
 use crate::proto::txn::TxnHeader;
 use crate::server::status::Status;
 use crate::tree::{Node, Tree, path};
-use crate::turns::Turns;
+use crate::turns::FairSemaphore;
 use history::History;
 use jute::Text;
-use sessions::Lately;
+use sessions::RecentRequests;
 
 /// A single document, so that one request loads everything.
 const PAGE: &str = concat!(
@@ -69,19 +69,19 @@ pub(super) struct Dashboard {
     /// The secure client port requires a client certificate.
     needs_certificate: bool,
     edits: bool,
-    members: members::Watch,
+    members: members::Poller,
     history: Arc<History>,
-    lately: Arc<Lately>,
+    lately: Arc<RecentRequests>,
     /// Only one request at a time scans a long list or builds a large response, because the allocator retains megabytes
     /// for each thread that has done so. Waiting addresses are served round-robin.
-    turns: Turns,
+    turns: FairSemaphore,
     /// The same for the metrics views, which must not wait for a view that reads the disk.
-    figures: Turns,
+    figures: FairSemaphore,
 }
 
 impl Dashboard {
     pub fn new(status: Arc<Status>, config: &Config) -> Dashboard {
-        let (history, lately) = <(Arc<History>, Arc<Lately>)>::default();
+        let (history, lately) = <(Arc<History>, Arc<RecentRequests>)>::default();
         let recording = history.clone().record(status.clone(), lately.clone());
         tokio::spawn(recording);
         Dashboard {
@@ -92,8 +92,8 @@ impl Dashboard {
             members: Default::default(),
             history,
             lately,
-            turns: Turns::new(1, 0),
-            figures: Turns::new(1, 0),
+            turns: FairSemaphore::new(1, 0),
+            figures: FairSemaphore::new(1, 0),
         }
     }
 
@@ -119,7 +119,7 @@ impl Dashboard {
             }
             path => path.strip_prefix("/dashboard/api/")?,
         };
-        let ask: fn(&Asked) -> Object = match rest {
+        let ask: fn(&ViewRequest) -> Object = match rest {
             "overview" => overview,
             "history" => history,
             "sessions" => sessions::sessions,
@@ -159,13 +159,13 @@ impl Dashboard {
         auth::is_super(ids) || has_certificate && auth::is_served(&self.status.pipeline, ids)
     }
 
-    fn asked(&self, request: &Request) -> Result<Asked, auth::Denied> {
+    fn asked(&self, request: &Request) -> Result<ViewRequest, auth::Denied> {
         let providers = &self.status.pipeline.rules().providers;
         let ids = match request.head.header("authorization") {
             None => Vec::new(),
             Some(_) => auth::identities(request, providers, self.trusts_forwarded_for)?,
         };
-        Ok(Asked {
+        Ok(ViewRequest {
             status: self.status.clone(),
             is_served: self.serves(request, &ids),
             ids,
@@ -230,7 +230,7 @@ fn json(status: u16, members: &Object) -> Response {
     Response::new(status, JSON, json::print(members))
 }
 
-struct Asked {
+struct ViewRequest {
     status: Arc<Status>,
     ids: Vec<Id>,
     /// See [`Dashboard::serves`].
@@ -238,11 +238,11 @@ struct Asked {
     arguments: crate::admin::commands::Arguments,
     answers: members::Answers,
     history: Arc<History>,
-    lately: Arc<Lately>,
+    lately: Arc<RecentRequests>,
     edits: bool,
 }
 
-impl Asked {
+impl ViewRequest {
     fn argument(&self, name: &str) -> &str {
         self.arguments.get(name).map_or("", String::as_str)
     }
@@ -292,7 +292,7 @@ fn hex(number: i64) -> String {
     format!("0x{number:x}")
 }
 
-fn overview(asked: &Asked) -> Object {
+fn overview(asked: &ViewRequest) -> Object {
     let status = &asked.status;
     let (state, server, gauges) = (status.state(), status.server(), status.gauges());
     let pipeline = &status.pipeline;
@@ -341,7 +341,7 @@ fn overview(asked: &Asked) -> Object {
 
 /// The recently busiest paths. Requires all permissions on the root, and shows only paths that the user could discover
 /// by listing children.
-fn hot(asked: &Asked) -> Object {
+fn hot(asked: &ViewRequest) -> Object {
     let pipeline = &asked.status.pipeline;
     if !asked.may_do_everything() {
         return Object::default().with("shows_paths", false);
@@ -369,7 +369,7 @@ fn hot(asked: &Asked) -> Object {
         .with("long", long.collect::<Vec<_>>())
 }
 
-fn history(asked: &Asked) -> Object {
+fn history(asked: &ViewRequest) -> Object {
     asked
         .history
         .show(asked.argument("after").parse().unwrap_or(0))
@@ -379,7 +379,7 @@ fn error(why: &str) -> Object {
     Object::default().with("error", why)
 }
 
-fn node(asked: &Asked) -> Object {
+fn node(asked: &ViewRequest) -> Object {
     let wanted = asked.argument("path");
     let tree = asked.status.pipeline.tree();
     if !path::is_valid(wanted) {
@@ -473,7 +473,7 @@ fn letters(perms: i32) -> String {
 
 /// The most recent transactions in the log. Paths are shown only to users who have all permissions on the root and
 /// could discover them by listing children.
-fn transactions(asked: &Asked) -> Object {
+fn transactions(asked: &ViewRequest) -> Object {
     let status = &asked.status;
     let shows_paths = asked.may_do_everything();
     let applied = status.pipeline.tree().applied_zxid();

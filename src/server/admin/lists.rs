@@ -6,20 +6,20 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use tokio::sync::Mutex;
 
-use crate::turns::{Turn, Turns};
+use crate::turns::{FairSemaphore, Permit};
 
 /// Requests whose list is being built or queued. The same number of addresses get one spare permit each.
 const ASKED_MAX: usize = 8;
 /// Large lists that are built but not yet sent. Small lists are not counted.
-const UNTAKEN_MAX: usize = 1;
+const UNSENT_MAX: usize = 1;
 /// This many addresses get one spare permit each.
-const SPARE_UNTAKEN_MAX: usize = 2;
+const SPARE_UNSENT_MAX: usize = 2;
 const LONG_BYTES_MIN: usize = 1 << 20;
 
 pub(super) struct Lists {
-    asked: Turns,
+    asked: FairSemaphore,
     turn: Mutex<()>,
-    untaken: Turns,
+    unsent: FairSemaphore,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,7 +27,7 @@ pub(super) enum Refused {
     #[error("too many lists are asked for at the same time, ask again later")]
     Busy,
     #[error("too many long lists are being sent, ask again later")]
-    Untaken,
+    TooManyUnsent,
     #[error("the list could not be made")]
     Failed,
 }
@@ -35,9 +35,9 @@ pub(super) enum Refused {
 impl Default for Lists {
     fn default() -> Lists {
         Lists {
-            asked: Turns::new(ASKED_MAX, ASKED_MAX),
+            asked: FairSemaphore::new(ASKED_MAX, ASKED_MAX),
             turn: Mutex::default(),
-            untaken: Turns::new(UNTAKEN_MAX, SPARE_UNTAKEN_MAX),
+            unsent: FairSemaphore::new(UNSENT_MAX, SPARE_UNSENT_MAX),
         }
     }
 }
@@ -45,7 +45,7 @@ impl Default for Lists {
 /// Holds a permit until the list is sent or the connection closes.
 struct Long {
     text: String,
-    _place: Turn,
+    _place: Permit,
 }
 
 impl AsRef<[u8]> for Long {
@@ -68,7 +68,7 @@ impl Lists {
         if text.len() < LONG_BYTES_MIN {
             return Ok(text.into());
         }
-        let _place = self.untaken.take(asker).ok_or(Refused::Untaken)?;
+        let _place = self.unsent.take(asker).ok_or(Refused::TooManyUnsent)?;
         Ok(Bytes::from_owner(Long { text, _place }))
     }
 }
@@ -88,13 +88,13 @@ mod tests {
     #[tokio::test]
     async fn unsent_large_lists_are_limited() {
         let lists = Lists::default();
-        let mut untaken = Vec::new();
-        for _ in 0..=UNTAKEN_MAX {
-            untaken.push(of_length(&lists, LONG_BYTES_MIN).await);
+        let mut unsent = Vec::new();
+        for _ in 0..=UNSENT_MAX {
+            unsent.push(of_length(&lists, LONG_BYTES_MIN).await);
         }
         assert_eq!(
             of_length(&lists, LONG_BYTES_MIN).await,
-            Err(Refused::Untaken)
+            Err(Refused::TooManyUnsent)
         );
         assert!(of_length(&lists, LONG_BYTES_MIN - 1).await.is_ok());
         assert!(
@@ -103,7 +103,7 @@ mod tests {
                 .await
                 .is_ok()
         );
-        untaken.pop();
+        unsent.pop();
         assert!(of_length(&lists, LONG_BYTES_MIN).await.is_ok());
     }
 

@@ -25,8 +25,10 @@ use crate::admin::json;
 use crate::config::{Admin, Config};
 use crate::json::Object;
 use crate::net::http::head::Head;
-use crate::net::http::{Answering, Body, Content, HttpPort, Request, Response, Site, Transport};
-use crate::net::places::Places;
+use crate::net::http::{
+    Body, Content, HttpPort, Request, Response, ResponseFuture, Site, Transport,
+};
+use crate::net::places::ConnectionSlots;
 use crate::tls::context::Context;
 use auth::Denied;
 pub(super) use backup::Backup;
@@ -51,7 +53,7 @@ pub(super) struct AdminServer {
     dashboard: Dashboard,
     lists: Lists,
     snapshots: Limiter,
-    sent: Arc<Places>,
+    sent: Arc<ConnectionSlots>,
     restores: Limiter,
 }
 
@@ -69,10 +71,10 @@ impl AdminServer {
         if !settings.enabled || is_without_its_certificates {
             return Ok(None);
         }
-        let is_tls = context.is_some() && !settings.takes_plaintext;
+        let is_tls = context.is_some() && !settings.accepts_plaintext;
         let transport = match context {
             None => Transport::Plain,
-            Some(context) if settings.takes_plaintext => Transport::Either(context),
+            Some(context) if settings.accepts_plaintext => Transport::Either(context),
             Some(context) => Transport::Tls(context),
         };
         let idle = Duration::from_millis(settings.idle_ms.into());
@@ -89,7 +91,7 @@ impl AdminServer {
             backup: Arc::new(backup),
             // Java interprets this setting as microseconds, and existing backup jobs rely on that.
             snapshots: Limiter::new(interval / 1000),
-            sent: Places::new(SNAPSHOTS_SENT_MAX),
+            sent: ConnectionSlots::new(SNAPSHOTS_SENT_MAX),
             restores: Limiter::new(interval),
         };
         let opened = resolve(&asked).and_then(|address| {
@@ -339,7 +341,7 @@ fn not_allowed(methods: &str) -> Response {
 }
 
 impl Site for AdminServer {
-    fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> Answering<'a> {
+    fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
             let answer = self.route(request, body).await;
             answer.with("Cache-Control", "no-store")
@@ -350,7 +352,7 @@ impl Site for AdminServer {
         matches!(&*head.path, "/live" | "/ready")
     }
 
-    fn heard_plaintext(&self) {
+    fn on_plaintext(&self) {
         self.status.metrics.insecure_admin_count.increment();
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn parts(dir: &std::path::Path) -> (Config, Arc<Status>, Backup) {
         limits: snapshot_limits(&config),
         extended_types: false,
         has_digest: false,
-        at_work: false.into(),
+        is_busy: false.into(),
     };
     (config, Arc::new(status), backup)
 }

@@ -3,7 +3,7 @@
 //! validating the previous ones.
 //!
 //! The link is still read, because ACKs and pings arrive behind the requests. Each learner has a separate in-flight
-//! budget, so none waits for another's backlog. All of this runs as [`Later`] work, one action at a time.
+//! budget, so none waits for another's backlog. All of this runs as [`DeferredAction`] work, one action at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::AbortHandle;
 
-use super::{Later, Member};
+use super::{DeferredAction, QuorumPeer};
 use crate::hooks;
 use crate::ids::{LinkId, SessionId};
 use crate::net::quorum::Link;
@@ -26,48 +26,49 @@ const PREPARED_BYTES_MAX: usize = 48 << 20;
 /// An observer's budget in a follower's send queue to the leader.
 const PASSED_ON_BYTES_MAX: usize = 1 << 20;
 /// Bytes dequeued at a time before yielding to other work.
-const TURN_BYTES: usize = 4 << 20;
-/// After the leader has validated one learner's writes for this long, the rest wait for [`LOOK_PAUSE`]. Meanwhile the
+const SLICE_BYTES: usize = 4 << 20;
+/// After the leader has validated one learner's writes for this long, the rest wait for [`POLL_INTERVAL`]. Meanwhile the
 /// leader applies committed transactions and validates other writes.
-pub(super) const TURN_TIME: Duration = Duration::from_millis(20);
+pub(super) const TIME_SLICE: Duration = Duration::from_millis(20);
 /// Backlogs are polled at this interval, so freeing budget needs no wakeup.
-const LOOK_PAUSE: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) struct Backlog {
     waiting: VecDeque<QuorumPacket>,
     waiting_bytes: usize,
-    /// For each batch in flight: the completion position and the size. See [`Member::positions`].
-    under_way: VecDeque<(i64, usize)>,
-    under_way_bytes: usize,
+    /// For each batch in flight: the completion position and the size. See [`QuorumPeer::positions`].
+    in_flight: VecDeque<(i64, usize)>,
+    in_flight_bytes: usize,
     /// When this learner last exhausted a time slice.
     stopped_at: Option<Instant>,
     looking: AbortHandle,
 }
 
 impl Backlog {
-    fn rests(&self) -> bool {
-        self.stopped_at.is_some_and(|at| at.elapsed() < LOOK_PAUSE)
+    fn is_paused(&self) -> bool {
+        self.stopped_at
+            .is_some_and(|at| at.elapsed() < POLL_INTERVAL)
     }
 
     /// Dequeues the oldest requests, as far as the budget `share` allows.
     fn take(&mut self, done: i64, share: usize) -> Vec<QuorumPacket> {
-        while let Some(&(position, bytes)) = self.under_way.front()
+        while let Some(&(position, bytes)) = self.in_flight.front()
             && position <= done
         {
-            self.under_way.pop_front();
-            self.under_way_bytes -= bytes;
+            self.in_flight.pop_front();
+            self.in_flight_bytes -= bytes;
         }
-        let limit = share.min(self.under_way_bytes + TURN_BYTES);
+        let limit = share.min(self.in_flight_bytes + SLICE_BYTES);
         let mut taken = Vec::new();
-        if self.rests() {
+        if self.is_paused() {
             return taken;
         }
-        while self.under_way_bytes < limit
+        while self.in_flight_bytes < limit
             && let Some(packet) = self.waiting.pop_front()
         {
             let bytes = bytes_of(&packet);
             self.waiting_bytes -= bytes;
-            self.under_way_bytes += bytes;
+            self.in_flight_bytes += bytes;
             taken.push(packet);
         }
         taken
@@ -79,7 +80,7 @@ impl Backlog {
         for packet in left.into_iter().rev() {
             let bytes = bytes_of(&packet);
             self.waiting_bytes += bytes;
-            self.under_way_bytes -= bytes;
+            self.in_flight_bytes -= bytes;
             self.waiting.push_front(packet);
         }
     }
@@ -117,7 +118,7 @@ fn cancel(packet: &mut QuorumPacket, session: SessionId) {
     }
 }
 
-impl Member {
+impl QuorumPeer {
     /// Called when a session has moved to this follower, or to its observer `to`. The session's writes that are still
     /// queued from other observers must not take effect after its newer writes. The leader cannot reject them, because
     /// they all arrive on the same link.
@@ -132,7 +133,7 @@ impl Member {
     }
 
     /// Handles or queues packets that are not part of ZAB.
-    pub(super) fn upward(self: &Arc<Self>, id: LinkId, mut packets: Vec<QuorumPacket>) {
+    pub(super) fn handle_forwarded(self: &Arc<Self>, id: LinkId, mut packets: Vec<QuorumPacket>) {
         let backlog = self.backlogs.lock().remove(&id);
         let Some(link) = self.link(id) else { return };
         let upstream = self.upstream.read().clone();
@@ -140,7 +141,7 @@ impl Member {
         let (load, share) = match upstream {
             None => (self.pipeline.outstanding_bytes(), PREPARED_BYTES_MAX),
             Some(leader) if leader.id == id => {
-                self.upward_now(&link, &packets, upstream);
+                self.handle_forwarded_now(&link, &packets, upstream);
                 return;
             }
             Some(leader) => (leader.unsent_bytes(), PASSED_ON_BYTES_MAX),
@@ -151,7 +152,7 @@ impl Member {
             Some(backlog) => backlog,
             None if is_loaded => self.new_backlog(id),
             None => {
-                let Some(handled) = self.upward_now(&link, &packets, upstream) else {
+                let Some(handled) = self.handle_forwarded_now(&link, &packets, upstream) else {
                     return;
                 };
                 packets.drain(..handled);
@@ -162,21 +163,21 @@ impl Member {
         };
         let is_ping = |packet: &QuorumPacket| packet.kind == PacketKind::PING;
         let (pings, requests): (Vec<_>, Vec<_>) = packets.into_iter().partition(is_ping);
-        self.upward_now(&link, &pings, upstream);
+        self.handle_forwarded_now(&link, &pings, upstream);
         backlog.waiting_bytes += requests.iter().map(bytes_of).sum::<usize>();
         backlog.waiting.extend(requests);
 
         let (done, _) = self.positions(upstream);
         let mut taken = backlog.take(done, hooks::scaled(share));
         if !taken.is_empty() {
-            if let Some(handled) = self.upward_now(&link, &taken, upstream) {
+            if let Some(handled) = self.handle_forwarded_now(&link, &taken, upstream) {
                 backlog.stop(taken.split_off(handled));
             }
             let (_, last) = self.positions(upstream);
             let bytes = taken.iter().map(bytes_of).sum();
-            backlog.under_way.push_back((last, bytes));
+            backlog.in_flight.push_back((last, bytes));
         }
-        if is_loaded || backlog.rests() || !backlog.waiting.is_empty() {
+        if is_loaded || backlog.is_paused() || !backlog.waiting.is_empty() {
             self.backlogs.lock().insert(id, backlog);
             self.limit_backlogs();
         }
@@ -185,7 +186,7 @@ impl Member {
     /// The positions of the last completed request and the last dequeued one. On a leader these are zxids.
     fn positions(&self, upstream: Option<&Link>) -> (i64, i64) {
         if let Some(leader) = upstream {
-            return leader.asked_positions();
+            return leader.request_positions();
         }
         let applied = self.pipeline.tree().last_zxid();
         let prepared = self.pipeline.journal.prepared().unwrap_or(applied);
@@ -194,13 +195,14 @@ impl Member {
 
     fn new_backlog(self: &Arc<Self>, id: LinkId) -> Backlog {
         let member = self.clone();
-        let is_look = move |later: &Later| matches!(later, Later::Upward(of, _) if *of == id);
+        let is_look = move |later: &DeferredAction| matches!(later, DeferredAction::Forwarded(of, _) if *of == id);
         let looking = self.runtime.spawn(async move {
             loop {
-                tokio::time::sleep(LOOK_PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 let mut core = member.core.lock();
                 if !core.later.iter().any(is_look) {
-                    core.later.push_back(Later::Upward(id, Vec::new()));
+                    core.later
+                        .push_back(DeferredAction::Forwarded(id, Vec::new()));
                 }
                 member.finish(core);
             }
@@ -208,8 +210,8 @@ impl Member {
         Backlog {
             waiting: VecDeque::new(),
             waiting_bytes: 0,
-            under_way: VecDeque::new(),
-            under_way_bytes: 0,
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
             stopped_at: None,
             looking: looking.abort_handle(),
         }

@@ -50,7 +50,8 @@ impl ConfigFiles {
             id,
             own: config.own_line().cloned(),
         };
-        let is_kept = dynamic::kept_in(&config.data_dir).is_some_and(|(_, kept)| kept == version);
+        let is_kept =
+            dynamic::newest_in_data_dir(&config.data_dir).is_some_and(|(_, kept)| kept == version);
         let replaced = match is_kept {
             true => Ok(()),
             false => files.files.try_to_replace(),
@@ -88,7 +89,7 @@ impl ConfigFiles {
         }
         let in_force = self.unwritten.take();
         let written = in_force.map_or(Ok(()), |in_force| self.write_committed(&in_force));
-        let written = written.and_then(|()| self.files.write_seen(members));
+        let written = written.and_then(|()| self.files.write_proposed(members));
         written.map_err(|error| self.failed("keeping the proposed members", &error))
     }
 

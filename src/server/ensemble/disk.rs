@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::config_files::ConfigFiles;
-use super::{Core, Member};
+use super::{Core, QuorumPeer};
 use crate::ids::Zxid;
 use crate::pipeline::checkpoint::write_aside;
 use crate::pipeline::journal::Wake;
@@ -11,7 +11,7 @@ use crate::storage::snapshot::SnapshotReader;
 use crate::storage::{Log, StorageError};
 use crate::zab::{Input, Write};
 
-impl Member {
+impl QuorumPeer {
     /// Submits this step's transactions as one batch, so that the log thread is woken only once.
     pub(super) fn append(&self, core: &mut Core) {
         if !core.appended.is_empty() {
@@ -24,14 +24,14 @@ impl Member {
     }
 
     /// Sets whether appends wait for the disk, from the next append on. Earlier appends are durable after
-    /// [`Member::disk_is_ready`].
-    pub(super) fn wait_for_the_disk(&self, core: &mut Core, is_eager: bool) {
+    /// [`QuorumPeer::disk_is_ready`].
+    pub(super) fn wait_for_the_disk(&self, core: &mut Core, sync_on_append: bool) {
         if self.settings.observes_lazily {
             self.append(core);
             core.has_log_jobs = true;
             self.pipeline
                 .journal
-                .log_job(Box::new(move |log| log.set_eager(is_eager)));
+                .log_job(Box::new(move |log| log.set_sync_on_append(sync_on_append)));
         }
     }
 
@@ -76,7 +76,7 @@ impl Member {
             Write::Append(_) => unreachable!("these are gathered and go to the log's thread"),
             Write::AcceptedEpoch(epoch) => self.epochs.lock().set_accepted(epoch.0),
             Write::CurrentEpoch(epoch) => self.epochs.lock().set_current(epoch.0),
-            Write::Cut(zxid) => {
+            Write::Truncate(zxid) => {
                 log.truncate(zxid.0)?;
                 self.pipeline.journal.forget_logged_after(zxid);
                 Ok(())

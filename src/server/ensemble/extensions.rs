@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use super::{Core, Later, Member};
+use super::{Core, DeferredAction, QuorumPeer};
 use crate::ids::{LinkId, ServerId};
 use crate::ops::keeper::Reach;
 use crate::proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
@@ -19,7 +19,7 @@ use crate::proto::{Id, Text};
 use crate::zab::Status;
 
 /// The trailing byte in the greeting of a learner that supports the extensions.
-const HAS_THEM: u8 = 1;
+const SUPPORTS_EXTENSIONS: u8 = 1;
 
 /// What a learner supports. The discriminants appear on the wire, in a follower's list of observers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +58,7 @@ pub(super) struct Served {
 
 /// What this server knows about the members' support.
 #[derive(Default)]
-pub(super) struct Extended {
+pub(super) struct ExtensionState {
     /// Announced to other members immediately. Clients see the change later, ordered with role changes.
     served: Served,
     /// Learners of the current role that support the extensions, and whether they support TTL znodes.
@@ -85,7 +85,7 @@ fn learners(core: &Core) -> impl Iterator<Item = Learner> {
 
 fn set_served(core: &mut Core, served: Served) {
     if std::mem::replace(&mut core.extended.served, served) != served {
-        core.later.push_back(Later::Extensions(served));
+        core.later.push_back(DeferredAction::Extensions(served));
     }
 }
 
@@ -94,7 +94,7 @@ fn has_ttl(told: &[u8]) -> bool {
     told.get(1) == Some(&1)
 }
 
-impl Member {
+impl QuorumPeer {
     fn has_extensions(&self) -> bool {
         self.pipeline.rules().extensions.is_enabled()
     }
@@ -117,7 +117,9 @@ impl Member {
     /// Records the support announced in a learner's greeting.
     pub(super) fn greeted(&self, core: &mut Core, link: LinkId, greeting: &QuorumPacket) {
         match greeting.data_or_empty().get(LearnerInfo::LEN..) {
-            Some(told @ [HAS_THEM, ..]) => core.extended.links.insert(link, has_ttl(told)),
+            Some(told @ [SUPPORTS_EXTENSIONS, ..]) => {
+                core.extended.links.insert(link, has_ttl(told))
+            }
             _ => core.extended.links.remove(&link),
         };
     }
@@ -128,7 +130,7 @@ impl Member {
     }
 
     /// Adds this follower's observers to the ping response.
-    pub(super) fn tell_of_observers(&self, core: &Core, answer: &mut QuorumPacket) {
+    pub(super) fn report_observers(&self, core: &Core, answer: &mut QuorumPacket) {
         let serves_them = self.settings.observer_master_port.is_some() && !core.peer.is_observer();
         if serves_them && self.has_extensions() && core.extended.served.reach != Reach::Nowhere {
             answer.authinfo = Some(learners(core).map(to_wire).collect());
@@ -136,19 +138,24 @@ impl Member {
     }
 
     /// Reads the list of observers from a follower's ping response.
-    pub(super) fn hear_of_observers(&self, core: &mut Core, link: LinkId, answer: &QuorumPacket) {
+    pub(super) fn read_observer_report(
+        &self,
+        core: &mut Core,
+        link: LinkId,
+        answer: &QuorumPacket,
+    ) {
         if let Some(listed) = &answer.authinfo
             && core.extended.links.contains_key(&link)
         {
             let observers = listed.iter().filter_map(from_wire).collect();
             core.extended.observers.insert(link, observers);
-            self.look_at_extensions(core);
+            self.update_extensions(core);
         }
     }
 
     /// Recomputes the ensemble's support on the leader. Called when serving starts, and when members join, leave or
     /// change.
-    pub(super) fn look_at_extensions(&self, core: &mut Core) {
+    pub(super) fn update_extensions(&self, core: &mut Core) {
         if core.peer.status() != Status::Leading {
             return;
         }
@@ -181,11 +188,11 @@ impl Member {
     }
 
     /// Appends the extension bytes to a packet for another member.
-    pub(super) fn tell_of_extensions(&self, core: &Core, link: LinkId, packet: &mut QuorumPacket) {
+    pub(super) fn announce_extensions(&self, core: &Core, link: LinkId, packet: &mut QuorumPacket) {
         let rules = self.pipeline.rules();
         let told = match packet.kind {
             PacketKind::FOLLOWERINFO | PacketKind::OBSERVERINFO => {
-                [HAS_THEM, rules.extended_types.into()]
+                [SUPPORTS_EXTENSIONS, rules.extended_types.into()]
             }
             PacketKind::UPTODATE | PacketKind::PING if core.extended.links.contains_key(&link) => {
                 let served = core.extended.served;
@@ -202,7 +209,7 @@ impl Member {
     }
 
     /// Reads the extension bytes in packets from the leader.
-    pub(super) fn hear_of_extensions(self: &Arc<Self>, packets: &[QuorumPacket]) {
+    pub(super) fn read_leader_extensions(self: &Arc<Self>, packets: &[QuorumPacket]) {
         let told = packets
             .iter()
             .rev()

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::admin::metrics::{DetailedSummary, Metrics, Summary};
 use crate::ids::ServerId;
-use crate::net::quorum::Waits;
+use crate::net::quorum::QueueMetrics;
 use crate::proto::quorum::{PacketKind, QuorumPacket};
 use crate::proto::txn::TxnHeader;
 
@@ -152,22 +152,22 @@ impl Drop for Ages<'_> {
 }
 
 /// Metrics for a learner's send queue.
-pub(super) struct ForLearner {
+pub(super) struct LearnerQueueMetrics {
     size: Arc<Summary>,
     time_ms: Arc<DetailedSummary>,
 }
 
-impl ForLearner {
-    pub fn new(server: ServerId, metrics: &Metrics) -> ForLearner {
+impl LearnerQueueMetrics {
+    pub fn new(server: ServerId, metrics: &Metrics) -> LearnerQueueMetrics {
         let key = server.0.to_string();
-        ForLearner {
+        LearnerQueueMetrics {
             size: metrics.learner_handler_qp_size.of(&key),
             time_ms: metrics.learner_handler_qp_time_ms.of(&key),
         }
     }
 }
 
-impl Waits for ForLearner {
+impl QueueMetrics for LearnerQueueMetrics {
     fn sent(&self, packets: usize, waited: Duration) {
         // As in Java, the size excludes the packet being dequeued.
         self.size.record(packets.saturating_sub(1) as i64);
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn learner_queue_metrics_are_keyed_by_server_id() {
         let metrics = Metrics::default();
-        let waits = ForLearner::new(ServerId(3), &metrics);
+        let waits = LearnerQueueMetrics::new(ServerId(3), &metrics);
         waits.sent(1, Duration::ZERO);
         waits.sent(11, Duration::from_millis(7));
         let size = metrics.learner_handler_qp_size.of("3").totals();

@@ -9,20 +9,20 @@ use parking_lot::Mutex;
 /// How long a thread runs other threads' work. Meanwhile the thread reads no links or clients.
 const FOR_OTHERS_MAX: Duration = Duration::from_millis(5);
 
-pub(super) struct InOrder<T> {
+pub(super) struct CombiningLock<T> {
     /// Locked by the combining thread, and empty otherwise.
     doing: Mutex<VecDeque<T>>,
 }
 
-impl<T> Default for InOrder<T> {
-    fn default() -> InOrder<T> {
-        InOrder {
+impl<T> Default for CombiningLock<T> {
+    fn default() -> CombiningLock<T> {
+        CombiningLock {
             doing: Mutex::default(),
         }
     }
 }
 
-impl<T> InOrder<T> {
+impl<T> CombiningLock<T> {
     /// `swap` exchanges an empty queue for the queue of new work. Returns true if the time limit was reached. Work may
     /// then remain, and another thread must continue.
     pub(super) fn run(
@@ -68,7 +68,11 @@ mod tests {
 
     #[test]
     fn combining_is_time_limited() {
-        let (work, left, done) = (InOrder::default(), Cell::new(0), RefCell::new(Vec::new()));
+        let (work, left, done) = (
+            CombiningLock::default(),
+            Cell::new(0),
+            RefCell::new(Vec::new()),
+        );
         let leave_one = |queue: &mut VecDeque<i32>| {
             left.set(left.get() + 1);
             queue.push_back(left.get());

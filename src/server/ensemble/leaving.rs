@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::{Core, Member};
+use super::{Core, QuorumPeer};
 use crate::ids::{ServerId, Zxid};
 use crate::net::quorum::Link;
 use crate::proto::quorum::PacketKind;
@@ -24,14 +24,14 @@ pub(super) fn still_counts(input: &Input) -> bool {
     }
 }
 
-impl Member {
+impl QuorumPeer {
     /// Closes all links, so that the other members start an election immediately.
     ///
     /// A leader first waits until the followers have logged all committed transactions. A Java 3.8 follower that loses
     /// its leader can drop transactions that are applied but not yet logged (ZOOKEEPER-4409). They are never resent, so
     /// that follower lacks those writes after the next restart.
     pub fn leave(&self) {
-        self.pipeline.spare_sessions();
+        self.pipeline.suspend_session_expiry();
         self.leaving.store(true, Ordering::Relaxed);
         let began = Instant::now();
         let mut core = self.core.lock();

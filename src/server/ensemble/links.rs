@@ -12,14 +12,14 @@ use smallvec::SmallVec;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::backlog::TURN_TIME;
+use super::backlog::TIME_SLICE;
 use super::figures::Heard;
-use super::{Core, Later, Member, start};
+use super::{Core, DeferredAction, QuorumPeer, start};
 use crate::auth::Id;
 use crate::ids::{LinkId, ServerId, SessionId, Zxid};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::net::peer_stream::{PeerStream, is_probe};
-use crate::net::places::Place;
+use crate::net::places::ConnectionSlot;
 use crate::net::quorum::{self, Events, Link};
 use crate::ops;
 use crate::pipeline::journal::Role;
@@ -46,7 +46,7 @@ pub(super) struct Accepting {
     task: tokio::task::AbortHandle,
 }
 
-impl Member {
+impl QuorumPeer {
     /// Opens the quorum port before a new leader does anything else, and closes the port when this server stops
     /// leading.
     pub(super) fn change_role(self: &Arc<Self>, core: &mut Core) {
@@ -140,7 +140,7 @@ impl Member {
         self: &Arc<Self>,
         stream: TcpStream,
         remote: SocketAddr,
-        place: Place,
+        place: ConnectionSlot,
     ) -> io::Result<()> {
         let settings = &self.settings;
         let hear = async {
@@ -222,12 +222,12 @@ impl Member {
         // The previous role may still have much to apply. A snapshot must not overtake that work: the old clients would
         // see the new tree, and their watches would miss the changes in between.
         let (done, last_role_ends) = tokio::sync::oneshot::channel();
-        core.later.push_back(Later::Report(done));
+        core.later.push_back(DeferredAction::Report(done));
         let task = self.runtime.spawn(async move {
             let settings = &member.settings;
             // Add jitter: many observers may have lost the same leader at once.
             let pause = match is_observer {
-                true => start::chance_below(settings.observer_reconnect_ms_max),
+                true => start::random_below(settings.observer_reconnect_ms_max),
                 false => 0,
             };
             let pause = Duration::from_millis(pause);
@@ -285,7 +285,7 @@ impl Member {
     /// Reports a learner at `zxid` as far behind if the DIFF would be too large. A Java learner holds the whole DIFF in
     /// memory.
     #[cold]
-    fn weigh_history(self: &Arc<Self>, zxid: Zxid) {
+    fn check_diff_size(self: &Arc<Self>, zxid: Zxid) {
         if self.log.bytes_from(zxid.0) > HISTORY_BYTES_MAX.max(self.state.tree_bytes()) {
             self.input(Input::FarBehind(zxid));
         }
@@ -318,7 +318,7 @@ pub(super) async fn within<T>(
 }
 
 /// Event handler for a connection from a learner.
-struct Inbound(Arc<Member>);
+struct Inbound(Arc<QuorumPeer>);
 
 impl Events for Inbound {
     fn up(&self, link: &Arc<Link>) {
@@ -327,14 +327,14 @@ impl Events for Inbound {
 
     fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String> {
         let has_many = |packet: &QuorumPacket| packet.ids().len() > 1024;
-        if makes(Mistake::ManyIdentities) && packets.iter().any(has_many) {
+        if is_enabled(InjectedBug::ManyIdentities) && packets.iter().any(has_many) {
             return Err("too many identities".to_owned());
         }
         // A learner waits for the response to ACKEPOCH, so that packet is always the last.
         if let Some(last) = packets.last()
             && last.kind == PacketKind::ACKEPOCH
         {
-            self.0.weigh_history(Zxid(last.zxid));
+            self.0.check_diff_size(Zxid(last.zxid));
         }
         keep_last_acks(packets);
         self.0.packets(link, packets);
@@ -356,7 +356,7 @@ impl Events for Inbound {
 
 /// Event handler for the connection to the leader.
 struct Outbound {
-    member: Arc<Member>,
+    member: Arc<QuorumPeer>,
     leader: ServerId,
     /// The id of the server at the other end. `None` if that is a follower that serves observers.
     server: Option<ServerId>,
@@ -366,7 +366,7 @@ struct Outbound {
 
 impl Outbound {
     #[cold]
-    fn tell_of_clocks(&self, ms: i64) {
+    fn warn_of_clock_skew(&self, ms: i64) {
         let leader = self.leader;
         let (seconds, how) = (
             ms.unsigned_abs() / 1000,
@@ -406,10 +406,10 @@ impl Events for Outbound {
             let metrics = &self.member.pipeline.stats.metrics;
             let skew = self.heard.lock().packets(packets, wall_ms(), metrics);
             if let Some(ms) = skew {
-                self.tell_of_clocks(ms);
+                self.warn_of_clock_skew(ms);
             }
         }
-        self.member.hear_of_extensions(packets);
+        self.member.read_leader_extensions(packets);
         self.member.packets(link, packets);
         Ok(())
     }
@@ -426,7 +426,7 @@ impl Events for Outbound {
         let journal = &self.member.pipeline.journal;
         let bytes_max = match journal.role() {
             // Sessions depend on this learner's ping responses, so keep reading up to the maximum follower lag.
-            Role::Learning => start::BYTES_IN_FLIGHT_MAX,
+            Role::Learner => start::BYTES_IN_FLIGHT_MAX,
             _ => JOINING_BYTES_MAX,
         };
         journal.received_bytes() as u64 <= bytes_max
@@ -478,10 +478,10 @@ pub(super) fn ping_answer(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPac
 }
 
 /// Non-ZAB traffic in both directions: requests, sessions and syncs.
-impl Member {
-    /// Returns the number of packets handled if the learner's writes exhausted [`TURN_TIME`], or `None` if all were
+impl QuorumPeer {
+    /// Returns the number of packets handled if the learner's writes exhausted [`TIME_SLICE`], or `None` if all were
     /// handled.
-    pub(super) fn upward_now(
+    pub(super) fn handle_forwarded_now(
         self: &Arc<Self>,
         link: &Arc<Link>,
         packets: &[QuorumPacket],
@@ -491,7 +491,7 @@ impl Member {
             Some(upstream) if upstream.id != link.id => {
                 self.pass_all_on(link, packets, upstream).map(|()| None)
             }
-            _ => self.take_all_upward(link, packets, upstream.is_some()),
+            _ => self.process_all_forwarded(link, packets, upstream.is_some()),
         };
         taken.unwrap_or_else(|e| {
             tracing::warn!("closing the connection to {link}: {e}");
@@ -500,18 +500,18 @@ impl Member {
         })
     }
 
-    fn take_all_upward(
+    fn process_all_forwarded(
         self: &Arc<Self>,
         link: &Arc<Link>,
         packets: &[QuorumPacket],
         is_learning: bool,
     ) -> Result<Option<usize>, PacketError> {
-        let (mut taken, mut time_left) = (0, TURN_TIME);
+        let (mut taken, mut time_left) = (0, TIME_SLICE);
         while let rest @ [first, ..] = &packets[taken..] {
             // Consecutive writes go through prep as one batch.
             let writes = &rest[..rest.iter().take_while(|packet| is_write(packet)).count()];
             if writes.is_empty() {
-                self.take_upward(link, first, is_learning)?;
+                self.process_forwarded(link, first, is_learning)?;
                 taken += 1;
                 continue;
             }
@@ -525,7 +525,7 @@ impl Member {
         Ok(None)
     }
 
-    fn take_upward(
+    fn process_forwarded(
         self: &Arc<Self>,
         link: &Arc<Link>,
         packet: &QuorumPacket,
@@ -586,10 +586,12 @@ impl Member {
 
     /// Called periodically. If no ping has arrived for a tick, sends an unsolicited ping response to keep this server
     /// and its sessions alive. The leader's pings may be stuck behind other traffic.
-    pub(in crate::server) fn tell_who_is_alive(&self) {
+    pub(in crate::server) fn send_heartbeat_if_due(&self) {
         let tick = Duration::from_millis(self.pipeline.settings().tick_ms as u64);
         let pinged_at = self.core.lock().pinged_at;
-        if pinged_at.is_some_and(|at| at.elapsed() < tick) || makes(Mistake::LinkWaitsForDisk) {
+        if pinged_at.is_some_and(|at| at.elapsed() < tick)
+            || is_enabled(InjectedBug::LinkWaitsForDisk)
+        {
             return;
         }
         let touched = self.pipeline.upstream.take_touched();
@@ -691,7 +693,7 @@ fn is_write(packet: &QuorumPacket) -> bool {
 }
 
 /// Forwards the requests of a learner's clients to the leader.
-impl Forward for Member {
+impl Forward for QuorumPeer {
     fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]) {
         let ids: SmallVec<[proto::Id<'_>; 4]> = ids.iter().map(|id| id.to_wire()).collect();
         self.with_upstream(|link| {

@@ -8,8 +8,8 @@ use bytes::BytesMut;
 
 use crate::hooks;
 use crate::ids::Zxid;
-use crate::mistake::{Mistake, makes};
-use crate::net::quorum::Pieces;
+use crate::mistake::{InjectedBug, is_enabled};
+use crate::net::quorum::Chunks;
 use crate::pipeline::Pipeline;
 use crate::proto::quorum::{PacketKind, QuorumPacket};
 use crate::storage::LogHandle;
@@ -36,10 +36,10 @@ pub(super) fn history(log: LogHandle, after: Zxid, up_to: Zxid, form: HistoryFor
     }
 }
 
-impl Pieces for History {
+impl Chunks for History {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         let Some(mut reader) = self.log.read_after(self.after.0) else {
-            if makes(Mistake::PurgedLogSkipped) {
+            if is_enabled(InjectedBug::PurgedLogSkipped) {
                 return Ok(false);
             }
             return Err(io::Error::other(format!(
@@ -73,18 +73,18 @@ impl Pieces for History {
 }
 
 /// Wraps a stream, and calls `done` after the last chunk is generated.
-pub(super) struct Told<P, F> {
+pub(super) struct OnComplete<P, F> {
     pieces: P,
     done: F,
 }
 
-impl<P, F> Told<P, F> {
-    pub(super) fn new(pieces: P, done: F) -> Told<P, F> {
-        Told { pieces, done }
+impl<P, F> OnComplete<P, F> {
+    pub(super) fn new(pieces: P, done: F) -> OnComplete<P, F> {
+        OnComplete { pieces, done }
     }
 }
 
-impl<P: Pieces, F: Fn(&P) + Send> Pieces for Told<P, F> {
+impl<P: Chunks, F: Fn(&P) + Send> Chunks for OnComplete<P, F> {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         let more = self.pieces.next(out)?;
         if !more {
@@ -95,21 +95,21 @@ impl<P: Pieces, F: Fn(&P) + Send> Pieces for Told<P, F> {
 }
 
 /// A snapshot of the tree, which starts when the first chunk is requested.
-pub(super) struct SnapshotPieces {
+pub(super) struct SnapshotChunks {
     pipeline: Arc<Pipeline>,
     writer: Option<SnapshotWriter>,
     piece: Vec<u8>,
 }
 
-pub(super) fn snapshot(pipeline: Arc<Pipeline>) -> SnapshotPieces {
-    SnapshotPieces {
+pub(super) fn snapshot(pipeline: Arc<Pipeline>) -> SnapshotChunks {
+    SnapshotChunks {
         pipeline,
         writer: None,
         piece: Vec::new(),
     }
 }
 
-impl SnapshotPieces {
+impl SnapshotChunks {
     /// The zxid of the tree when the snapshot began.
     pub(super) fn zxid(&self) -> Zxid {
         let writer = self.writer.as_ref();
@@ -117,7 +117,7 @@ impl SnapshotPieces {
     }
 }
 
-impl Pieces for SnapshotPieces {
+impl Chunks for SnapshotChunks {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         // Lock for one chunk only, to bound how long writes wait.
         let tree = self.pipeline.tree();

@@ -14,8 +14,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::start::chance_below;
-use super::{Core, Member};
+use super::start::random_below;
+use super::{Core, QuorumPeer};
 use crate::ids::ServerId;
 use crate::membership::{Membership, Role};
 use crate::net::peer_stream::PeerStream;
@@ -81,7 +81,7 @@ impl Masters {
     }
 }
 
-impl Member {
+impl QuorumPeer {
     /// Addresses to try, best first. `None`: learn from the leader.
     pub(super) fn masters(&self, core: &mut Core) -> Option<Vec<Addresses>> {
         let port = self.settings.observer_master_port?;
@@ -94,7 +94,7 @@ impl Member {
         let servers = committed.servers.iter();
         let voters = servers.filter(|(_, line)| line.role == Role::Participant);
         let voters = voters.map(|(id, _)| *id).collect();
-        let order = core.masters.next(&voters, chance_below).iter();
+        let order = core.masters.next(&voters, random_below).iter();
         let addresses = order.map(|id| addresses(committed, *id, port));
         Some(addresses.collect())
     }
@@ -115,7 +115,7 @@ impl Member {
                         Err(e) => tracing::debug!("no observer is served at {addresses:?}: {e}"),
                     }
                 }
-                let delay = chance_below(self.settings.observer_reconnect_ms_max);
+                let delay = random_below(self.settings.observer_reconnect_ms_max);
                 tokio::time::sleep(ROUND_PAUSE + Duration::from_millis(delay)).await;
             }
         };

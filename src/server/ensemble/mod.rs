@@ -38,28 +38,28 @@ pub(in crate::server) use status::MemberView;
 use crate::admin::metrics::DetailedSummary;
 use crate::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
 use crate::membership::change::Limits;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::net::election::ElectionNet;
 use crate::net::peer_auth::PeerAuth;
 use crate::net::peer_stream::PeerSecurity;
-use crate::net::quorum::{self, Dialling, Link, LinkLimits, Links, Pieces};
+use crate::net::quorum::{self, Chunks, Dialling, Link, LinkLimits, Links};
 use crate::ops::members::Members;
 use crate::pipeline::journal::{LogJob, Quorum, Role, Wake};
 use crate::pipeline::{Pipeline, wall_ms};
 use crate::proto::quorum::{PacketKind, QuorumPacket};
-use crate::server::client_port::Doors;
-use crate::storage::{Epochs, LogHandle, Places, Purge, State};
+use crate::server::client_port::ClientPorts;
+use crate::storage::{Epochs, LogHandle, Purge, State, StoreDirs};
 use crate::zab::quorum::is_quorum;
 use crate::zab::{Input, Mark, Output, Peer, Status, Timestamp, Txn, Write};
 use acks::Acks;
-use extensions::{Extended, Served};
-use figures::ForLearner;
-use later::InOrder;
+use extensions::{ExtensionState, Served};
+use figures::LearnerQueueMetrics;
+use later::CombiningLock;
 use masters::Masters;
-use times::Times;
+use times::ElectionTimes;
 
 /// The driver's settings. The state machine has its own.
-pub struct MemberSettings {
+pub struct QuorumPeerSettings {
     pub id: ServerId,
     pub listen_on_all_addresses: bool,
     /// How a learner connects to its leader.
@@ -89,27 +89,27 @@ pub struct MemberSettings {
 pub struct Stores {
     pub log: LogHandle,
     pub state: Arc<State>,
-    pub places: Places,
+    pub places: StoreDirs,
     pub epochs: Epochs,
     /// See [`crate::storage::Opened`].
-    pub was_outgrown: bool,
+    pub ran_out_of_space: bool,
 }
 
-pub struct Member {
-    settings: MemberSettings,
+pub struct QuorumPeer {
+    settings: QuorumPeerSettings,
     core: Mutex<Core>,
     /// Runs deferred actions outside the core lock.
-    later: InOrder<Later>,
+    later: CombiningLock<DeferredAction>,
     pipeline: Arc<Pipeline>,
     election: ElectionNet,
     log: LogHandle,
     state: Arc<State>,
-    places: Places,
+    places: StoreDirs,
     links: Mutex<HashMap<LinkId, Arc<Link>>>,
     backlogs: Mutex<BTreeMap<LinkId, backlog::Backlog>>,
     numbers: Links,
     /// Connection slots for learners.
-    inbound: quorum::Room,
+    inbound: quorum::InboundSlots,
     /// The link on which a learner forwards requests.
     upstream: RwLock<Option<Arc<Link>>>,
     snapshots: receive::Snapshots,
@@ -118,8 +118,8 @@ pub struct Member {
     restored_sessions: Mutex<Option<Vec<SessionId>>>,
     /// `None` if reconfiguration is disabled.
     config_files: Option<Mutex<ConfigFiles>>,
-    /// The client ports, for logging and reconfiguration. Set by [`Member::begin`].
-    doors: OnceLock<Doors>,
+    /// The client ports, for logging and reconfiguration. Set by [`QuorumPeer::begin`].
+    listeners: OnceLock<ClientPorts>,
     runtime: runtime::Handle,
     timer: Notify,
     /// Set at shutdown.
@@ -132,7 +132,7 @@ pub struct Member {
 struct Core {
     peer: Peer,
     out: Vec<Output>,
-    later: VecDeque<Later>,
+    later: VecDeque<DeferredAction>,
     /// Transactions that this step appends to a learner's log, as one batch.
     appended: Vec<Txn>,
     /// Which thread must write them.
@@ -147,7 +147,7 @@ struct Core {
     /// When the timer task wakes next.
     wake_at: Option<Timestamp>,
     /// The timer that starts read-only mode if no leader is found in time.
-    secluding: Option<tokio::task::AbortHandle>,
+    read_only_timer: Option<tokio::task::AbortHandle>,
     /// Set while the log's writer is in [`Quorum::propose`]. `accepted` then tells the writer whether to write the
     /// group.
     proposing: bool,
@@ -157,18 +157,18 @@ struct Core {
     leading_since: Option<Instant>,
     /// When this server last responded to a ping from the leader.
     pinged_at: Option<Instant>,
-    times: Times,
+    times: ElectionTimes,
     acks: Acks,
-    extended: Extended,
+    extended: ExtensionState,
     /// The last value of [`Peer::deserted`].
     deserted: u64,
 }
 
 /// Work that runs after the core lock is released.
-enum Later {
+enum DeferredAction {
     Deliver(Zxid),
     /// Consecutive packets of one link.
-    Upward(LinkId, Vec<QuorumPacket>),
+    Forwarded(LinkId, Vec<QuorumPacket>),
     SyncedHere,
     ProposeEmpty,
     Became(Status),
@@ -180,7 +180,7 @@ enum Later {
     Report(oneshot::Sender<()>),
 }
 
-impl Member {
+impl QuorumPeer {
     fn now(&self) -> Timestamp {
         Timestamp(self.began.elapsed().as_millis() as u64)
     }
@@ -225,10 +225,10 @@ impl Member {
             self.measure(core, link);
         }
         if introduced.is_some() || has_left {
-            self.look_at_extensions(core);
+            self.update_extensions(core);
         }
         for output in out.drain(..) {
-            self.carry_out(core, output);
+            self.execute(core, output);
         }
         core.out = out;
     }
@@ -254,7 +254,7 @@ impl Member {
                     self.greeted(core, *link, packet);
                     return Some(*link);
                 }
-                PacketKind::PING => self.hear_of_observers(core, *link, packet),
+                PacketKind::PING => self.read_observer_report(core, *link, packet),
                 PacketKind::LEADERINFO => core.times.registered(),
                 PacketKind::NEWLEADER => core.masters.waits_for_quorum(),
                 _ => {}
@@ -295,7 +295,7 @@ impl Member {
         }
         if let Some(link) = self.link(id) {
             link.belongs_to(server);
-            link.measure(Box::new(ForLearner::new(server, metrics)));
+            link.measure(Box::new(LearnerQueueMetrics::new(server, metrics)));
         }
     }
 
@@ -312,7 +312,7 @@ impl Member {
         let has_later = !core.later.is_empty();
         drop(core);
         if wake == Wake::Disk {
-            self.pipeline.see_to(wake);
+            self.pipeline.schedule_flush(wake);
         }
         for link in &unflushed {
             link.flush();
@@ -321,50 +321,50 @@ impl Member {
             self.timer.notify_one();
         }
         if has_later {
-            self.do_later();
+            self.run_deferred();
         }
         if wake == Wake::WriteHere {
-            self.pipeline.see_to_soon(wake);
+            self.pipeline.schedule_flush_nonblocking(wake);
         }
     }
 
-    fn do_later(self: &Arc<Self>) {
+    fn run_deferred(self: &Arc<Self>) {
         let swap = |doing: &mut _| std::mem::swap(&mut self.core.lock().later, doing);
         let is_more_left = || !self.core.lock().later.is_empty();
         let do_one = |later| self.do_one(later);
         if self.later.run(swap, is_more_left, do_one) {
             let member = self.clone();
-            self.runtime.spawn(async move { member.do_later() });
+            self.runtime.spawn(async move { member.run_deferred() });
         }
     }
 
-    fn do_one(self: &Arc<Self>, later: Later) {
+    fn do_one(self: &Arc<Self>, later: DeferredAction) {
         match later {
-            Later::Deliver(zxid) => {
+            DeferredAction::Deliver(zxid) => {
                 if let Err(e) = self.pipeline.deliver(zxid) {
                     super::fatal(&e);
                 }
             }
-            Later::Upward(link, packets) => self.upward(link, packets),
-            Later::SyncedHere => self.pipeline.synced_here(),
-            Later::ProposeEmpty => self.pipeline.submit_empty(),
-            Later::Became(status) => {
+            DeferredAction::Forwarded(link, packets) => self.handle_forwarded(link, packets),
+            DeferredAction::SyncedHere => self.pipeline.synced_here(),
+            DeferredAction::ProposeEmpty => self.pipeline.submit_empty(),
+            DeferredAction::Became(status) => {
                 tracing::info!("{}", describe(status));
                 *self.upstream.write() = None;
                 self.backlogs.lock().clear();
                 self.pipeline.rest();
                 self.serve_extensions(Served::default());
             }
-            Later::Extensions(served) => self.serve_extensions(served),
-            Later::Serve(epoch, None) => {
+            DeferredAction::Extensions(served) => self.serve_extensions(served),
+            DeferredAction::Serve(epoch, None) => {
                 self.tree_is_exact();
                 self.show_configuration();
-                self.tell_members();
+                self.publish_members();
                 self.pipeline.lead(epoch);
                 self.end_restored_sessions();
-                self.say_that_it_serves("the leader");
+                self.log_serving("the leader");
             }
-            Later::Serve(epoch, Some(upstream)) => {
+            DeferredAction::Serve(epoch, Some(upstream)) => {
                 self.tree_is_exact();
                 *self.upstream.write() = self.link(upstream);
                 self.show_configuration();
@@ -374,18 +374,18 @@ impl Member {
                 let status = self.core.lock().peer.status();
                 match status {
                     Status::Following(leader) => {
-                        self.say_that_it_serves(&format!("a follower of server {leader}"));
+                        self.log_serving(&format!("a follower of server {leader}"));
                     }
                     Status::Observing(leader) => {
-                        self.say_that_it_serves(&format!("an observer of server {leader}"));
+                        self.log_serving(&format!("an observer of server {leader}"));
                     }
                     // The leader was lost in the meantime. The next `Became` handles that.
                     Status::Looking | Status::Leading => {}
                 }
             }
-            Later::Configure => self.move_client_ports(),
-            Later::ServeReadOnly => self.serve_read_only(),
-            Later::Report(done) => drop(done),
+            DeferredAction::Configure => self.move_client_ports(),
+            DeferredAction::ServeReadOnly => self.serve_read_only(),
+            DeferredAction::Report(done) => drop(done),
         }
     }
 
@@ -401,7 +401,7 @@ impl Member {
     }
 
     /// Called periodically. Clears the restored flag once all sessions from before the restore are closed.
-    pub(in crate::server) fn look_at_restored_sessions(&self) {
+    pub(in crate::server) fn check_restored_sessions(&self) {
         if !self.epochs.lock().is_restored() || self.pipeline.role() != Role::Leading {
             return;
         }
@@ -434,7 +434,7 @@ impl Member {
     }
 
     /// Passes the membership to the leader's prep stage. Later changes are passed under the same lock.
-    fn tell_members(&self) {
+    fn publish_members(&self) {
         let core = self.core.lock();
         let (id, limits) = (self.settings.id, self.settings.change_limits);
         let mut members = Members::new(id, limits, is_quorum, core.peer.committed_config());
@@ -445,9 +445,9 @@ impl Member {
     }
 
     /// Logs one line with the new role and the addresses.
-    fn say_that_it_serves(&self, role: &str) {
-        if let Some(doors) = self.doors.get() {
-            tracing::info!("serving as {role}: {doors}");
+    fn log_serving(&self, role: &str) {
+        if let Some(listeners) = self.listeners.get() {
+            tracing::info!("serving as {role}: {listeners}");
         }
     }
 
@@ -455,17 +455,17 @@ impl Member {
     fn move_client_ports(&self) {
         let committed = self.core.lock().peer.committed_config().clone();
         let own = committed.servers.get(&self.settings.id);
-        if let (Some(doors), Some(own)) = (self.doors.get(), own) {
-            doors.follow(own);
+        if let (Some(listeners), Some(own)) = (self.listeners.get(), own) {
+            listeners.follow(own);
         }
     }
 
-    fn carry_out(self: &Arc<Self>, core: &mut Core, output: Output) {
+    fn execute(self: &Arc<Self>, core: &mut Core, output: Output) {
         match output {
             Output::Notify(server, notification) => self.election.send(server, &notification),
             Output::Dial(server) => self.dial(core, server),
             Output::Send(link, mut packet) => {
-                self.tell_of_extensions(core, link, &mut packet);
+                self.announce_extensions(core, link, &mut packet);
                 if matches!(packet.kind, PacketKind::DIFF | PacketKind::TRUNC) {
                     let metrics = &self.pipeline.stats.metrics;
                     metrics.diff_count.increment();
@@ -475,7 +475,7 @@ impl Member {
                 if packet.kind == PacketKind::UPTODATE
                     && let Some(learner) = self.link(link)
                 {
-                    learner.keep_place();
+                    learner.mark_served();
                 }
                 self.send(core, link, &packet);
             }
@@ -486,7 +486,7 @@ impl Member {
                 form,
             } => {
                 let history = long::history(self.log.clone(), after, up_to, form);
-                self.send_long(core, link, history, move |_| Input::Sent(link));
+                self.send_stream(core, link, history, move |_| Input::Sent(link));
             }
             Output::SendSnapshot(link) => {
                 let metrics = &self.pipeline.stats.metrics;
@@ -494,7 +494,7 @@ impl Member {
                 let under_way = core.peer.syncs_under_way(true);
                 metrics.inflight_snap_count.record(under_way as i64);
                 let snapshot = long::snapshot(self.pipeline.clone());
-                self.send_long(core, link, snapshot, move |snapshot| {
+                self.send_stream(core, link, snapshot, move |snapshot| {
                     Input::SentSnapshot(link, snapshot.zxid())
                 });
             }
@@ -507,20 +507,22 @@ impl Member {
                 self.persist(write);
             }
             Output::Deliver(zxid) => match core.later.back_mut() {
-                Some(Later::Deliver(last)) => *last = zxid,
-                _ => core.later.push_back(Later::Deliver(zxid)),
+                Some(DeferredAction::Deliver(last)) => *last = zxid,
+                _ => core.later.push_back(DeferredAction::Deliver(zxid)),
             },
-            Output::Upward(link, packet) => match core.later.back_mut() {
-                Some(Later::Upward(of, packets)) if *of == link => packets.push(packet),
-                _ => core.later.push_back(Later::Upward(link, vec![packet])),
+            Output::Forwarded(link, packet) => match core.later.back_mut() {
+                Some(DeferredAction::Forwarded(of, packets)) if *of == link => packets.push(packet),
+                _ => core
+                    .later
+                    .push_back(DeferredAction::Forwarded(link, vec![packet])),
             },
-            Output::SyncedHere => core.later.push_back(Later::SyncedHere),
-            Output::ProposeEmpty => core.later.push_back(Later::ProposeEmpty),
+            Output::SyncedHere => core.later.push_back(DeferredAction::SyncedHere),
+            Output::ProposeEmpty => core.later.push_back(DeferredAction::ProposeEmpty),
             Output::AnswerPing(link, zxid) => {
                 core.pinged_at = Some(Instant::now());
                 let touched = self.pipeline.upstream.take_touched();
                 let mut answer = links::ping_answer(zxid, &touched);
-                self.tell_of_observers(core, &mut answer);
+                self.report_observers(core, &mut answer);
                 self.send(core, link, &answer);
             }
             Output::Became(status) => {
@@ -539,8 +541,8 @@ impl Member {
                 core.leading_since = (status == Status::Leading).then(Instant::now);
                 self.forget_extensions(core);
                 self.change_role(core);
-                self.seclude(core, status);
-                core.later.push_back(Later::Became(status));
+                self.reset_read_only_timer(core, status);
+                core.later.push_back(DeferredAction::Became(status));
             }
             Output::Serve {
                 upstream: Some(link),
@@ -548,7 +550,7 @@ impl Member {
             } if core.masters.visits_leader() && core.peer.is_observer() => {
                 tracing::info!("leaving the leader, to look for a follower that serves observers");
                 core.masters.end_visit();
-                self.carry_out(core, Output::Close(link));
+                self.execute(core, Output::Close(link));
             }
             Output::Serve { epoch, upstream } => {
                 let status = core.peer.status();
@@ -556,9 +558,9 @@ impl Member {
                 if matches!(status, Status::Observing(_)) {
                     self.wait_for_the_disk(core, false);
                 }
-                self.look_at_extensions(core);
+                self.update_extensions(core);
                 self.listen(core);
-                core.later.push_back(Later::Serve(epoch, upstream));
+                core.later.push_back(DeferredAction::Serve(epoch, upstream));
             }
             Output::Configure {
                 committed,
@@ -568,11 +570,11 @@ impl Member {
                 self.pipeline
                     .journal
                     .change_members(|members| members.commit(&committed));
-                if !makes(Mistake::LeaderKeepsOldPort) {
+                if !is_enabled(InjectedBug::LeaderKeepsOldPort) {
                     self.listen(core);
                 }
-                self.look_at_extensions(core);
-                core.later.push_back(Later::Configure);
+                self.update_extensions(core);
+                core.later.push_back(DeferredAction::Configure);
             }
             Output::Synced(servers) => {
                 self.pipeline
@@ -600,7 +602,7 @@ impl Member {
     }
 
     /// Streams `pieces` to the link. After the last chunk, feeds the input that `sent` returns to the state machine.
-    fn send_long<P: Pieces + 'static>(
+    fn send_stream<P: Chunks + 'static>(
         self: &Arc<Self>,
         core: &mut Core,
         link: LinkId,
@@ -610,7 +612,7 @@ impl Member {
         if let Some(link) = self.unflushed(core, link) {
             let member = self.clone();
             let tell = move |pieces: &P| member.input(sent(pieces));
-            link.send_pieces(Box::new(long::Told::new(pieces, tell)));
+            link.send_chunks(Box::new(long::OnComplete::new(pieces, tell)));
         }
     }
 
@@ -645,7 +647,7 @@ impl Member {
     }
 }
 
-impl Quorum for Voice {
+impl Quorum for QuorumAdapter {
     fn propose(&self, txns: Vec<Txn>) -> Option<Vec<LogJob>> {
         let mut core = self.0.core.lock();
         self.0.ask_for_syncs(&mut core);
@@ -675,7 +677,9 @@ impl Quorum for Voice {
 
     fn may_purge(&self, purge: Purge) -> bool {
         let mut core = self.0.core.lock();
-        let may = purge.is_pressing || !core.peer.needs_log() || makes(Mistake::PurgedLogSkipped);
+        let may = purge.is_pressing
+            || !core.peer.needs_log()
+            || is_enabled(InjectedBug::PurgedLogSkipped);
         if may {
             self.0.step(&mut core, Input::Purged(purge.up_to));
         }
@@ -691,7 +695,7 @@ impl Quorum for Voice {
 
     fn write_soon(&self) {
         let member = self.0.clone();
-        let write = async move { member.pipeline.see_to(Wake::WriteHere) };
+        let write = async move { member.pipeline.schedule_flush(Wake::WriteHere) };
         self.0.runtime.spawn(write);
     }
 
@@ -703,7 +707,7 @@ impl Quorum for Voice {
 }
 
 /// The member's interface to the pipeline.
-struct Voice(Arc<Member>);
+struct QuorumAdapter(Arc<QuorumPeer>);
 
 fn describe(status: Status) -> String {
     match status {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Core, Later, Member};
+use super::{Core, DeferredAction, QuorumPeer};
 use crate::config::Config;
 use crate::ids::Zxid;
 use crate::zab::{Input, Status};
@@ -17,7 +17,7 @@ pub(super) fn grace(config: &Config) -> Option<Duration> {
     config.read_only_mode.then(|| GRACE_MIN.max(tick))
 }
 
-impl Member {
+impl QuorumPeer {
     /// Called periodically. Persists the zxid up to which the log is known to be committed.
     pub(in crate::server) fn note_committed(&self) {
         let zxid = self.pipeline.tree().applied_zxid();
@@ -34,7 +34,7 @@ impl Member {
             if let Some(committed) = committed {
                 self.step(&mut core, Input::WasCommitted(Zxid(committed)));
             }
-            core.later.push_back(Later::ServeReadOnly);
+            core.later.push_back(DeferredAction::ServeReadOnly);
         }
         self.finish(core);
     }
@@ -58,13 +58,13 @@ impl Member {
         }
         self.pipeline.serve_read_only();
         tracing::info!("Read-only server started");
-        self.say_that_it_serves("a read-only server, as there is no leader");
+        self.log_serving("a read-only server, as there is no leader");
     }
 
     /// Call this on every status change. Cancels the read-only timer, and starts a new one if this server is looking
     /// for a leader.
-    pub(super) fn seclude(self: &Arc<Self>, core: &mut Core, status: Status) {
-        if let Some(waiting) = core.secluding.take() {
+    pub(super) fn reset_read_only_timer(self: &Arc<Self>, core: &mut Core, status: Status) {
+        if let Some(waiting) = core.read_only_timer.take() {
             waiting.abort();
         }
         let Some(grace) = self.settings.read_only_after else {
@@ -78,6 +78,6 @@ impl Member {
             tokio::time::sleep(grace).await;
             member.begin_read_only();
         });
-        core.secluding = Some(task.abort_handle());
+        core.read_only_timer = Some(task.abort_handle());
     }
 }

@@ -12,15 +12,15 @@ use tokio::sync::Notify;
 
 use super::acks::Acks;
 use super::config_files::ConfigFiles;
-use super::later::InOrder;
+use super::later::CombiningLock;
 use super::masters::Masters;
 use super::receive::Snapshots;
-use super::times::Times;
-use super::{Core, Member, MemberSettings, Stores, Voice};
+use super::times::ElectionTimes;
+use super::{Core, QuorumAdapter, QuorumPeer, QuorumPeerSettings, Stores};
 use crate::config::Config;
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::membership::change;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::net::election::{ElectionInbox, ElectionNet, ElectionNetConfig};
 use crate::net::peer_auth::PeerAuth;
 use crate::net::peer_stream::PeerSecurity;
@@ -28,7 +28,7 @@ use crate::net::quorum::{self, Dialling, LinkLimits, Links};
 use crate::pipeline::Pipeline;
 use crate::pipeline::journal::Wake;
 use crate::server::ServerError;
-use crate::server::client_port::Doors;
+use crate::server::client_port::ClientPorts;
 use crate::storage::snapshot::Limits;
 use crate::storage::{Epochs, LogHandle, small};
 use crate::zab::{Durable, Input, LogShape, Peer, PeerConfig, Status, Timestamp};
@@ -52,7 +52,7 @@ pub(super) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
         min_notification_ms: u64::from(ensemble.election.notification_ms_min),
         max_notification_ms: u64::from(ensemble.election.notification_ms_max),
         finalize_wait_ms: FINALIZE_WAIT_MS,
-        observer_election_delay_ms: chance_below(u64::from(ensemble.observer_election_ms_max)),
+        observer_election_delay_ms: random_below(u64::from(ensemble.observer_election_ms_max)),
         observer_dial_delay_ms_max: u64::from(ensemble.observer_reconnect_ms_max),
         counter_end: u32::MAX,
         reconfig_enabled: config.reconfig_enabled,
@@ -99,8 +99,8 @@ fn may_have_lost_data(
             );
         }
         // A formerly standalone server has data but no epoch files.
-        let ran_alone = !is_empty && epochs.accepted().is_none();
-        if is_new || ran_alone {
+        let was_standalone = !is_empty && epochs.accepted().is_none();
+        if is_new || was_standalone {
             // From now on the epoch file shows that this server has lost no data.
             epochs.set_current(shape.last().epoch().0)?;
         }
@@ -125,7 +125,7 @@ const INITIALIZE: &str = "initialize";
 /// Removes the marker, which is valid for one start only. Otherwise the server would still vote after a later data
 /// loss.
 pub(in crate::server) fn forget_initialize(data_log_dir: &Path) -> Result<(), ServerError> {
-    if makes(Mistake::InitializeStays) {
+    if is_enabled(InjectedBug::InitializeStays) {
         return Ok(());
     }
     let marker = data_log_dir.join(INITIALIZE);
@@ -149,8 +149,8 @@ pub(super) fn durable(epochs: &Epochs, shape: LogShape, delivered: Zxid) -> Dura
     }
 }
 
-impl Member {
-    /// Opens the election port and attaches to the pipeline. [`Member::begin`] starts the election.
+impl QuorumPeer {
+    /// Opens the election port and attaches to the pipeline. [`QuorumPeer::begin`] starts the election.
     pub(in crate::server) async fn new(
         config: &Config,
         id: ServerId,
@@ -158,7 +158,7 @@ impl Member {
         mut stores: Stores,
         security: PeerSecurity,
         auth: Option<Arc<PeerAuth>>,
-    ) -> Result<(Arc<Member>, ElectionInbox), ServerError> {
+    ) -> Result<(Arc<QuorumPeer>, ElectionInbox), ServerError> {
         let port = &config.ensemble.election;
         let reachability_check = config.ensemble.reachability_check_ms;
         let reachability_check = reachability_check.map(|ms| Duration::from_millis(ms.into()));
@@ -187,7 +187,7 @@ impl Member {
             .ensemble
             .connect_to_leader_limit_ticks
             .unwrap_or(config.ensemble.init_limit_ticks);
-        let settings = MemberSettings {
+        let settings = QuorumPeerSettings {
             id,
             listen_on_all_addresses: config.ensemble.listen_on_all_addresses,
             dialling: Dialling {
@@ -235,10 +235,10 @@ impl Member {
             stores.epochs.set_accepted(durable.accepted_epoch.0)?;
         }
         let mut peer = Peer::new(Timestamp::default(), peer_config, durable);
-        if stores.was_outgrown {
+        if stores.ran_out_of_space {
             peer.log_is_outgrown();
         }
-        let member = Arc::new(Member {
+        let member = Arc::new(QuorumPeer {
             settings,
             core: Mutex::new(Core {
                 peer,
@@ -256,13 +256,13 @@ impl Member {
                 has_log_jobs: false,
                 leading_since: None,
                 pinged_at: None,
-                times: Times::begin(&pipeline.stats.metrics),
+                times: ElectionTimes::begin(&pipeline.stats.metrics),
                 acks: Acks::new(config.ensemble.ack_logging_frequency),
                 deserted: 0,
                 extended: Default::default(),
-                secluding: None,
+                read_only_timer: None,
             }),
-            later: InOrder::default(),
+            later: CombiningLock::default(),
             election,
             log: stores.log.clone(),
             state: stores.state,
@@ -270,13 +270,13 @@ impl Member {
             links: Mutex::default(),
             backlogs: Mutex::default(),
             numbers: Links::default(),
-            inbound: quorum::Room::default(),
+            inbound: quorum::InboundSlots::default(),
             upstream: RwLock::new(None),
             snapshots: Snapshots::new(limits, config.extended_types_enabled),
             epochs: Mutex::new(stores.epochs),
             restored_sessions: Mutex::default(),
             config_files: config_files.map(Mutex::new),
-            doors: OnceLock::new(),
+            listeners: OnceLock::new(),
             runtime: tokio::runtime::Handle::current(),
             timer: Notify::new(),
             leaving: AtomicBool::new(false),
@@ -284,13 +284,21 @@ impl Member {
             began,
             pipeline: pipeline.clone(),
         });
-        pipeline.join(Arc::new(Voice(member.clone())), member.clone(), stores.log);
+        pipeline.join(
+            Arc::new(QuorumAdapter(member.clone())),
+            member.clone(),
+            stores.log,
+        );
         Ok((member, inbox))
     }
 
     /// Starts the election.
-    pub(in crate::server) fn begin(self: &Arc<Self>, mut inbox: ElectionInbox, doors: Doors) {
-        let first = self.doors.set(doors).is_ok();
+    pub(in crate::server) fn begin(
+        self: &Arc<Self>,
+        mut inbox: ElectionInbox,
+        listeners: ClientPorts,
+    ) {
+        let first = self.listeners.set(listeners).is_ok();
         assert!(first, "a member begins once");
         self.apply_committed();
         let member = self.clone();
@@ -300,7 +308,7 @@ impl Member {
                 member.input(Input::Notification(from, notification));
             }
         });
-        self.seclude(&mut self.core.lock(), Status::Looking);
+        self.reset_read_only_timer(&mut self.core.lock(), Status::Looking);
         self.input(Input::Tick);
         self.runtime.spawn(self.clone().run_timer());
     }
@@ -318,7 +326,7 @@ impl Member {
 }
 
 /// A random number below `bound`, so that observers that lost the same leader do not all reconnect at once.
-pub(super) fn chance_below(bound: u64) -> u64 {
+pub(super) fn random_below(bound: u64) -> u64 {
     // Each `RandomState` has different keys.
     let drawn = RandomState::new().hash_one(());
     drawn.checked_rem(bound).unwrap_or(0)

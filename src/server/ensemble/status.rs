@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::Member;
+use super::QuorumPeer;
 use crate::admin::commands::{LeaderView, LearnerView, VoterView, ZabView};
 use crate::admin::four_letter::{EnsembleView, ServerState};
 use crate::admin::metrics::{Sink, Value};
@@ -20,7 +20,7 @@ pub(in crate::server) struct EnsembleStatus {
     pub voters: usize,
     pub learners: Vec<LearnerStatus>,
     /// Synced followers that are not voters, or not members at all.
-    pub guests: usize,
+    pub non_voting_followers: usize,
     pub leading_since: Option<Instant>,
     /// Learners' sync requests that have no response yet.
     pub pending_syncs: usize,
@@ -40,29 +40,29 @@ pub(in crate::server) struct MemberView {
     pub state: Option<&'static str>,
 }
 
-impl Member {
+impl QuorumPeer {
     pub(in crate::server) fn ensemble_status(&self) -> EnsembleStatus {
         let core = self.core.lock();
         let learners = core.peer.learners();
         let votes = |id| core.peer.committed_config().is_voter(id);
         let followers = learners.iter().filter(|l| l.is_synced && !l.is_observer);
-        let guests = followers.filter(|l| !l.server.is_some_and(votes)).count();
+        let non_voting_followers = followers.filter(|l| !l.server.is_some_and(votes)).count();
         EnsembleStatus {
             status: core.peer.status(),
             is_serving: core.peer.serving().is_some(),
             voters: core.peer.committed_config().voters().count(),
             learners,
-            guests,
+            non_voting_followers,
             leading_since: core.leading_since,
-            pending_syncs: core.peer.syncs_that_wait(),
+            pending_syncs: core.peer.pending_sync_count(),
             master: core.masters.serving(),
         }
     }
 
-    /// The current plaintext and TLS client ports. `None` before [`Member::begin`].
+    /// The current plaintext and TLS client ports. `None` before [`QuorumPeer::begin`].
     pub(in crate::server) fn client_ports(&self) -> Option<[Option<u16>; 2]> {
-        let doors = self.doors.get()?;
-        Some([&doors.plain, &doors.secure].map(|port| port.as_ref()?.number()))
+        let listeners = self.listeners.get()?;
+        Some([&listeners.plain, &listeners.secure].map(|port| port.as_ref()?.number()))
     }
 
     pub(in crate::server) fn leader_view(&self) -> LeaderView {
@@ -268,7 +268,7 @@ impl EnsembleStatus {
                 };
                 int("learners", self.learners.len());
                 int("synced_followers", count(false));
-                int("synced_non_voting_followers", self.guests);
+                int("synced_non_voting_followers", self.non_voting_followers);
                 int("synced_observers", count(true));
                 // The name before 3.6. Some tools still read it.
                 int("followers", count(false));

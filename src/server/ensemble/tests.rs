@@ -24,7 +24,7 @@ use crate::proto::election::{Notification, PeerState};
 use crate::proto::quorum::{LearnerInfo, NO_ZXID, PROTOCOL_VERSION, PacketKind, Touch};
 use crate::proto::txn::{SetDataTxn, TxnHeader};
 use crate::proto::{Buffer, OpCode, Text};
-use crate::server::client_port::Doors;
+use crate::server::client_port::ClientPorts;
 use crate::server::{rules, settings};
 use crate::storage::{self, Log, Replay, Storage, StorageConfig, StorageError};
 
@@ -35,7 +35,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Server 1 of three, which follows server 2.
 struct Follower {
-    member: Arc<Member>,
+    member: Arc<QuorumPeer>,
     log: LogHandle,
     disk: JoinHandle<Result<Log, StorageError>>,
     listener: TcpListener,
@@ -59,7 +59,7 @@ async fn member(
     quorum_port: u16,
     (role, lines): (&str, &str),
 ) -> (
-    Arc<Member>,
+    Arc<QuorumPeer>,
     crate::net::election::ElectionInbox,
     JoinHandle<Result<Log, StorageError>>,
 ) {
@@ -78,7 +78,7 @@ async fn member_of(
     dir: &std::path::Path,
     zoo_cfg: &str,
 ) -> (
-    Arc<Member>,
+    Arc<QuorumPeer>,
     crate::net::election::ElectionInbox,
     JoinHandle<Result<Log, StorageError>>,
 ) {
@@ -113,11 +113,11 @@ async fn member_of(
         state: Arc::new(state),
         places,
         epochs,
-        was_outgrown: opened.was_outgrown,
+        ran_out_of_space: opened.ran_out_of_space,
     };
     let security = PeerSecurity::default();
     let id = ServerId(1);
-    let (member, inbox) = Member::new(&config, id, pipeline.clone(), stores, security, None)
+    let (member, inbox) = QuorumPeer::new(&config, id, pipeline.clone(), stores, security, None)
         .await
         .unwrap();
     let disk = std::thread::spawn(move || pipeline.run_disk(log));
@@ -148,7 +148,7 @@ fn notifications() -> [Input; 3] {
 }
 
 /// Sends notifications whenever the member is looking, until it connects to the leader.
-async fn accept(listener: &TcpListener, member: &Arc<Member>) -> TcpStream {
+async fn accept(listener: &TcpListener, member: &Arc<QuorumPeer>) -> TcpStream {
     let tell = async {
         let began = Instant::now();
         while began.elapsed() < PATIENCE {
@@ -176,7 +176,7 @@ impl Follower {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let quorum_port = listener.local_addr().unwrap().port();
         let (member, inbox, disk) = member(dir.path(), quorum_port, (role, lines)).await;
-        member.begin(inbox, Doors::default());
+        member.begin(inbox, ClientPorts::default());
         let leader = accept(&listener, &member).await;
         Follower {
             log: member.log.clone(),
@@ -281,7 +281,7 @@ async fn stopping_member_accepts_no_new_proposals() {
 #[tokio::test]
 async fn follower_records_metrics_for_leader_packets() {
     let mut follower = Follower::serving().await;
-    while follower.member.pipeline.role() != Role::Learning {
+    while follower.member.pipeline.role() != Role::Learner {
         tokio::task::yield_now().await;
     }
     let metrics = follower.member.pipeline.stats.metrics.clone();
@@ -317,14 +317,14 @@ async fn follower_records_metrics_for_leader_packets() {
 async fn follower_sends_touches_when_pings_are_late() {
     let mut follower = Follower::serving().await;
     let pipeline = follower.member.pipeline.clone();
-    while pipeline.role() != Role::Learning {
+    while pipeline.role() != Role::Learner {
         tokio::task::yield_now().await;
     }
     let session = SessionId(7);
     pipeline.sessions().track(session, 4000, 0);
     let tells = |follower: &Follower| {
         pipeline.touched_at_observer(session);
-        follower.member.tell_who_is_alive();
+        follower.member.send_heartbeat_if_due();
     };
     tells(&follower);
     let told = follower.hears().await;
@@ -370,7 +370,7 @@ async fn leader_moves_its_quorum_port_on_reconfig() {
         line(9888),
     );
     let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
-    member.begin(inbox, Doors::default());
+    member.begin(inbox, ClientPorts::default());
     let listens = async |port: u16, expected: bool| {
         while TcpStream::connect((host.as_str(), port)).await.is_ok() != expected {
             tokio::task::yield_now().await;
@@ -396,7 +396,9 @@ async fn leader_moves_its_quorum_port_on_reconfig() {
 }
 
 /// Server 1, leading a single-member ensemble.
-async fn only_voter(dir: &std::path::Path) -> (Arc<Member>, JoinHandle<Result<Log, StorageError>>) {
+async fn only_voter(
+    dir: &std::path::Path,
+) -> (Arc<QuorumPeer>, JoinHandle<Result<Log, StorageError>>) {
     let zoo_cfg = format!(
         "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nstandaloneEnabled=false\n\
          server.1={}:9888:9889:participant;2181\n",
@@ -404,7 +406,7 @@ async fn only_voter(dir: &std::path::Path) -> (Arc<Member>, JoinHandle<Result<Lo
         own_host(),
     );
     let (member, inbox, disk) = member_of(dir, &zoo_cfg).await;
-    member.begin(inbox, Doors::default());
+    member.begin(inbox, ClientPorts::default());
     let leads = async {
         while member.pipeline.role() != Role::Leading {
             tokio::task::yield_now().await;
@@ -422,7 +424,7 @@ async fn a_leader_proposes_an_empty_transaction_when_its_peer_asks() {
     let applied = async {
         {
             let mut core = member.core.lock();
-            member.carry_out(&mut core, Output::ProposeEmpty);
+            member.execute(&mut core, Output::ProposeEmpty);
             member.finish(core);
         }
         while member.pipeline.tree().last_zxid().counter() == 0 {
@@ -528,7 +530,7 @@ async fn a_learner_that_lacks_few_but_long_transactions_gets_a_snapshot() {
         dir.path().display(),
     );
     let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
-    member.begin(inbox, Doors::default());
+    member.begin(inbox, ClientPorts::default());
     for (last, expected) in [(1, PacketKind::SNAP), (txns - 1, PacketKind::DIFF)] {
         let leader = loop {
             if member.pipeline.role() == Role::Leading
@@ -608,11 +610,11 @@ async fn a_member_applies_what_was_committed_before_it_looks_for_a_leader() {
             }
             store.epochs.note_committed(zxids[0].0);
             if is_outgrown {
-                store.log.handle().check_room(usize::MAX / 4).unwrap_err();
+                store.log.handle().check_space(usize::MAX / 4).unwrap_err();
             }
         }
         let (member, inbox, disk) = member(dir.path(), 8, ("participant", "")).await;
-        member.begin(inbox, Doors::default());
+        member.begin(inbox, ClientPorts::default());
         assert_eq!(member.pipeline.tree().applied_zxid(), applied);
         assert_eq!(member.core.lock().peer.delivered(), applied);
         member.leave();
@@ -663,7 +665,7 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
             ended.recv().unwrap_err();
         };
         same.later.run(take_long, || false, drop);
-        same.do_later();
+        same.run_deferred();
     });
     began.recv().unwrap();
     let link = *member.links.lock().keys().next().unwrap();
@@ -689,7 +691,7 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
     assert_eq!(&said, b"test", "it joins while it has its old clients");
     drop(end);
     accept(&follower.listener, &member).await;
-    assert_eq!(member.pipeline.role(), Role::Idle);
+    assert_eq!(member.pipeline.role(), Role::Looking);
     applying.join().unwrap();
     member.leave();
     member.pipeline.journal.stop();
@@ -699,7 +701,7 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
 /// A fuzzy snapshot may contain half of a multi until the following transactions are applied.
 #[tokio::test]
 async fn fuzzy_snapshot_is_not_served_read_only() {
-    for (is_completed, role) in [(false, Role::Idle), (true, Role::ReadOnly)] {
+    for (is_completed, role) in [(false, Role::Looking), (true, Role::ReadOnly)] {
         let mut follower = Follower::connected("participant", "").await;
         let member = follower.member.clone();
         let begin = Zxid::new(EPOCH, 0).0;
@@ -717,13 +719,13 @@ async fn fuzzy_snapshot_is_not_served_read_only() {
             follower
                 .say(&[QuorumPacket::new(PacketKind::UPTODATE, -1)])
                 .await;
-            while member.pipeline.role() != Role::Learning {
+            while member.pipeline.role() != Role::Learner {
                 tokio::task::yield_now().await;
             }
         }
         let link = *member.links.lock().keys().next().unwrap();
         member.input(Input::Down(link));
-        while member.pipeline.role() != Role::Idle {
+        while member.pipeline.role() != Role::Looking {
             tokio::task::yield_now().await;
         }
         member.serve_read_only();

@@ -6,7 +6,7 @@ use std::time::Instant;
 use crate::admin::metrics::Metrics;
 use crate::zab::Status;
 
-pub(super) struct Times {
+pub(super) struct ElectionTimes {
     /// When this server started looking for a leader. `None` in any other role.
     looking: Option<Instant>,
     /// When this server stopped serving clients. `None` while serving.
@@ -15,12 +15,12 @@ pub(super) struct Times {
     syncing: Option<Instant>,
 }
 
-impl Times {
+impl ElectionTimes {
     /// A member starts out looking for a leader.
-    pub fn begin(metrics: &Metrics) -> Times {
+    pub fn begin(metrics: &Metrics) -> ElectionTimes {
         metrics.looking_count.increment();
         let now = Some(Instant::now());
-        Times {
+        ElectionTimes {
             looking: now,
             unavailable: now,
             syncing: None,

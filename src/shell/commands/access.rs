@@ -35,7 +35,9 @@ fn entry_json(entry: &Acl<'_>) -> Json {
 }
 
 pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
-    let acl = print::parse_acl(call.argument(1), |complaint| call.out.aside(complaint));
+    let acl = print::parse_acl(call.argument(1), |complaint| {
+        call.out.stderr_line(complaint)
+    });
     let version = call.number("v", -1)?;
     if call.given.has("R") {
         let mut failed = Vec::new();

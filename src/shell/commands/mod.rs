@@ -98,7 +98,7 @@ impl Command {
             "stat" => "stat [-w] path",
             "ls" => "ls [-w] path",
             "delete" => {
-                out.aside(
+                out.stderr_line(
                     "'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.",
                 );
                 return Ok(given);
@@ -106,7 +106,7 @@ impl Command {
             _ => return Ok(given),
         };
         let name = self.name;
-        out.aside(format!(
+        out.stderr_line(format!(
             "'{name} path [watch]' has been deprecated. Please use '{now}' instead."
         ));
         let mut words = words.to_vec();

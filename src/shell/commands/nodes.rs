@@ -20,7 +20,7 @@ pub(super) const SET_HELP: &str = "\n -b         Supply data in base64 format\n 
 
 /// The default number of deletes per multi, and the maximum number of multis in flight.
 const BATCH: i32 = 1000;
-const BATCHES_UNDER_WAY: usize = 10;
+const BATCHES_IN_FLIGHT_MAX: usize = 10;
 const TTL_MAX: i64 = 0xff_ffff_ffff;
 
 pub(in crate::shell) fn open_acl() -> Vec<Acl<'static>> {
@@ -66,7 +66,7 @@ pub(super) fn create(call: &Call<'_>) -> Result<Json, Failed> {
     };
     let acl = match given.argument(2) {
         None => open_acl(),
-        Some(text) => print::parse_acl(text, |complaint| call.out.aside(complaint)),
+        Some(text) => print::parse_acl(text, |complaint| call.out.stderr_line(complaint)),
     };
     let data = given.argument(1).map(str::as_bytes);
     let created = call.client.create(call.path(), data, &acl, kind);
@@ -75,17 +75,17 @@ pub(super) fn create(call: &Call<'_>) -> Result<Json, Failed> {
             match *code {
                 ErrorCode::EPHEMERAL_ON_LOCAL_SESSION => {
                     call.out
-                        .aside("Unable to create ephemeral node on a local session");
+                        .stderr_line("Unable to create ephemeral node on a local session");
                 }
                 code @ ErrorCode::INVALID_ACL => {
                     call.out
-                        .aside(crate::shell::exception_text(code, path.as_deref()));
+                        .stderr_line(crate::shell::exception_text(code, path.as_deref()));
                 }
                 _ => {}
             }
         }
     })?;
-    call.out.aside(format!("Created {}", created.path));
+    call.out.stderr_line(format!("Created {}", created.path));
     Ok(Json::object(vec![("created", created.path.into())]))
 }
 
@@ -117,20 +117,20 @@ pub(super) fn delete_all(call: &Call<'_>) -> Result<Json, Failed> {
         }
         return Ok(deleted(tree.len()));
     }
-    let mut under_way = VecDeque::new();
+    let mut in_flight = VecDeque::new();
     let mut all_done = true;
     for paths in tree.chunks(batch as usize) {
-        if under_way.len() == BATCHES_UNDER_WAY
-            && let Some(oldest) = under_way.pop_front()
+        if in_flight.len() == BATCHES_IN_FLIGHT_MAX
+            && let Some(oldest) = in_flight.pop_front()
         {
             all_done &= crate::client::Batch::is_done(oldest);
         }
         if !all_done {
             break;
         }
-        under_way.push_back(client.begin_delete_all(paths));
+        in_flight.push_back(client.begin_delete_all(paths));
     }
-    for batch in under_way {
+    for batch in in_flight {
         all_done &= batch.is_done();
     }
     if !all_done {
@@ -138,7 +138,7 @@ pub(super) fn delete_all(call: &Call<'_>) -> Result<Json, Failed> {
         if call.out.is_json {
             return Err(Failed::new(text));
         }
-        call.out.aside(text);
+        call.out.stderr_line(text);
     }
     Ok(deleted(tree.len()))
 }
@@ -305,7 +305,8 @@ fn page(call: &Call<'_>) -> Result<Json, Failed> {
     let next = names.last().filter(|_| has_more).cloned();
     call.out.names(&names);
     if let Some(next) = &next {
-        call.out.aside(format!("There are more: --after {next}"));
+        call.out
+            .stderr_line(format!("There are more: --after {next}"));
     }
     let mut json = vec![
         ("path", Json::from(call.path())),

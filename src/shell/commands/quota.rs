@@ -33,17 +33,17 @@ const PERSISTENT: CreateKind = CreateKind {
 
 /// Quota limits or usage, by name. -1 means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Track(BTreeMap<String, i64>);
+struct StatsTrack(BTreeMap<String, i64>);
 
-impl Track {
-    fn parse(text: &[u8]) -> Track {
+impl StatsTrack {
+    fn parse(text: &[u8]) -> StatsTrack {
         let text = jute::decode_utf8(text);
         let entries = text.split([',', ';']).filter_map(|entry| {
             let mut parts = entry.split('=');
             let (name, number) = (parts.next()?, parts.next()?);
             Some((name.to_owned(), number.parse().unwrap_or(-1)))
         });
-        Track(entries.collect())
+        StatsTrack(entries.collect())
     }
 
     fn get(&self, name: &str) -> i64 {
@@ -60,7 +60,7 @@ impl Track {
     }
 }
 
-impl fmt::Display for Track {
+impl fmt::Display for StatsTrack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "count={},bytes={}", self.get(COUNT), self.get(BYTES))?;
         let others = self
@@ -103,7 +103,7 @@ pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
     let refuse = |text: &str| match call.out.is_json {
         true => Err(Failed::new(text)),
         false => {
-            call.out.aside(text);
+            call.out.stderr_line(text);
             Ok(Json::Null)
         }
     };
@@ -152,14 +152,14 @@ fn create(call: &Call<'_>, path: &str, name: &str, number: i64) -> Result<(), Fa
         path::child(&quota, STATS_NODE),
     );
     if client.exists(&limits, false)?.is_none() {
-        let mut track = Track::default();
+        let mut track = StatsTrack::default();
         for (_, name, _) in OPTIONS {
             track.set(name, -1);
         }
         track.set(name, number);
         let text = track.to_string();
         client.create(&limits, Some(text.as_bytes()), &open, PERSISTENT)?;
-        let nothing = Track::parse(b"count=0,bytes=0").to_string();
+        let nothing = StatsTrack::parse(b"count=0,bytes=0").to_string();
         client.create(&stats, Some(nothing.as_bytes()), &open, PERSISTENT)?;
         warn_if_exceeded(call, &track, &read(client, &stats)?);
     } else {
@@ -175,12 +175,12 @@ fn is(error: &CallError, code: ErrorCode) -> bool {
     matches!(error, CallError::Server(Failure { code: found, .. }) if *found == code)
 }
 
-fn read(client: &Client, path: &str) -> Result<Track, CallError> {
+fn read(client: &Client, path: &str) -> Result<StatsTrack, CallError> {
     let (data, _) = client.get_data(path, false)?;
-    Ok(Track::parse(data.as_deref().unwrap_or_default()))
+    Ok(StatsTrack::parse(data.as_deref().unwrap_or_default()))
 }
 
-fn warn_if_exceeded(call: &Call<'_>, limits: &Track, used: &Track) {
+fn warn_if_exceeded(call: &Call<'_>, limits: &StatsTrack, used: &StatsTrack) {
     for (what, soft, hard) in [("count", COUNT, COUNT_HARD), ("bytes", BYTES, BYTES_HARD)] {
         let used = used.get(soft);
         let is_less = |limit: i64| limit > -1 && limit < used;
@@ -232,14 +232,15 @@ fn no_quota_above(client: &Client, path: &str) -> Result<(), Failed> {
 pub(super) fn list(call: &Call<'_>) -> Result<Json, Failed> {
     let path = call.path();
     call.out
-        .aside(format!("absolute path is {}", limits_path(path)));
+        .stderr_line(format!("absolute path is {}", limits_path(path)));
     let read = || {
         let limits = read(call.client, &limits_path(path))?;
         Ok((limits, read(call.client, &stats_path(path))?))
     };
     let (limits, stats) = match read() {
         Err(error) if is(&error, ErrorCode::NO_NODE) && !call.out.is_json => {
-            call.out.aside(format!("quota for {path} does not exist."));
+            call.out
+                .stderr_line(format!("quota for {path} does not exist."));
             return Ok(Json::Null);
         }
         found => found?,
@@ -291,7 +292,7 @@ mod tests {
 
     #[test]
     fn stats_track_format_matches_java() {
-        let mut track = Track::default();
+        let mut track = StatsTrack::default();
         assert_eq!(track.to_string(), "count=-1,bytes=-1");
         for (_, name, _) in OPTIONS {
             track.set(name, -1);
@@ -299,8 +300,8 @@ mod tests {
         track.set(COUNT_HARD, 5);
         let text = "count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=5";
         assert_eq!(track.to_string(), text);
-        assert_eq!(Track::parse(text.as_bytes()), track);
-        assert_eq!(Track::parse(b"count=3,bytes=7").get(BYTES), 7);
-        assert_eq!(Track::parse(b"\xff").get(COUNT), -1);
+        assert_eq!(StatsTrack::parse(text.as_bytes()), track);
+        assert_eq!(StatsTrack::parse(b"count=3,bytes=7").get(BYTES), 7);
+        assert_eq!(StatsTrack::parse(b"\xff").get(COUNT), -1);
     }
 }

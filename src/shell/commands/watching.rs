@@ -1,7 +1,7 @@
 //! Commands that add persistent watches and remove watches.
 
 use super::Call;
-use crate::client::{Removed, WatchKind};
+use crate::client::{WatchKind, WatcherType};
 use crate::json::Json;
 use crate::shell::Failed;
 
@@ -24,13 +24,13 @@ pub(super) fn add(call: &Call<'_>) -> Result<Json, Failed> {
 
 pub(super) fn remove(call: &Call<'_>) -> Result<Json, Failed> {
     let kinds = [
-        ("c", Removed::Children),
-        ("d", Removed::Data),
-        ("p", Removed::Persistent),
-        ("r", Removed::Recursive),
+        ("c", WatcherType::Children),
+        ("d", WatcherType::Data),
+        ("p", WatcherType::Persistent),
+        ("r", WatcherType::Recursive),
     ];
     let given = kinds.iter().find(|(option, _)| call.given.has(option));
-    let what = given.map_or(Removed::Any, |(_, what)| *what);
+    let what = given.map_or(WatcherType::Any, |(_, what)| *what);
     call.client
         .remove_watches(call.path(), what, call.given.has("l"))?;
     Ok(Json::Null)

@@ -37,7 +37,7 @@ pub fn about_to_write(
             )
         }
         Write::Append(txns) => continues(truth, node, stable, stable.log.last(), txns),
-        Write::Cut(zxid) => {
+        Write::Truncate(zxid) => {
             committed_above(truth, stable, *zxid, lost);
             Ok(())
         }

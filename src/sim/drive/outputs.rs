@@ -45,7 +45,7 @@ impl World {
             }
             Output::Persist(write) => self.persist(node, write),
             Output::Deliver(zxid) => self.deliver(node, zxid),
-            Output::Upward(link, packet) => self.upward(node, link, &packet, inputs),
+            Output::Forwarded(link, packet) => self.handle_forwarded(node, link, &packet, inputs),
             // The servers of this simulator have no clients.
             Output::SyncedHere => {}
             // Leaders in this simulator generate their own writes.
@@ -134,8 +134,8 @@ impl World {
                 process.log.txns.extend(txns.iter().cloned());
                 disk::Write::Append(txns)
             }
-            Write::Cut(zxid) => {
-                process.log.cut(zxid);
+            Write::Truncate(zxid) => {
+                process.log.truncate_after(zxid);
                 if process.tree.last_zxid() > zxid {
                     let what = format!(
                         "server {node} cuts its log to {zxid} below its tree's {}",
@@ -144,7 +144,7 @@ impl World {
                     self.oracle.fail("logs", what);
                     return;
                 }
-                disk::Write::Cut(zxid)
+                disk::Write::Truncate(zxid)
             }
             Write::Snapshot { link, zxid } => {
                 let Some(image) = process.snapshots.remove(&link).filter(|i| i.zxid == zxid) else {

@@ -9,7 +9,7 @@ use super::system::sockets::{self, Stream};
 use super::wires::Pipe;
 use super::{CLIENT_PORT, Time};
 use crate::ids::{Epoch, SessionId, Xid, Zxid};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::proto::client::{
     ConnectRequest, ConnectResponse, CreateResponse, ErrorResponse, MultiHeader, ReplyHeader,
     RequestHeader, WatcherEvent,
@@ -26,7 +26,7 @@ pub struct Connection {
     pub server: usize,
     stream: Stream,
     up: Pipe,
-    came: Vec<u8>,
+    received: Vec<u8>,
     answers: VecDeque<(Time, Answer)>,
     last: Time,
     is_connected: bool,
@@ -86,7 +86,7 @@ impl Connection {
             server,
             stream,
             up: Pipe::default(),
-            came: Vec::new(),
+            received: Vec::new(),
             answers: VecDeque::new(),
             last: 0,
             is_connected: false,
@@ -111,25 +111,25 @@ impl Connection {
         passwords: &mut Passwords,
     ) -> Result<(), String> {
         self.ended |= !self.up.empty(&self.stream, now, usize::MAX);
-        self.ended = self.ended || !self.stream.read(&mut self.came, usize::MAX);
-        if self.came.is_empty() {
+        self.ended = self.ended || !self.stream.read(&mut self.received, usize::MAX);
+        if self.received.is_empty() {
             return Ok(());
         }
-        let came = std::mem::take(&mut self.came);
-        let mut rest = &came[..];
+        let received = std::mem::take(&mut self.received);
+        let mut rest = &received[..];
         let mut answers = Vec::new();
         while let Ok(Some((frame, after))) = jute::frame::split(rest, usize::MAX >> 1) {
             rest = after;
             answers.push(self.answer(frame, epoch, passwords)?);
         }
-        if makes(Mistake::EventsLate) {
+        if is_enabled(InjectedBug::EventsLate) {
             answers.sort_by_key(|answer| matches!(answer, Answer::Event { .. }));
         }
         self.last = self.last.max(now + delay);
         let last = self.last;
         self.answers
             .extend(answers.into_iter().map(|answer| (last, answer)));
-        self.came = rest.to_vec();
+        self.received = rest.to_vec();
         Ok(())
     }
 

@@ -3,9 +3,9 @@
 use super::clients::Connection;
 use super::{MS, Time, World};
 use crate::sim::checkers::{Verdict, violated};
-use crate::sim::workload::{Act, Client, Role};
+use crate::sim::workload::{Action, Client, Role};
 
-pub struct Customer {
+pub struct ClientDriver {
     pub client: Client,
     connection: Option<Connection>,
     pub wakes_at: Option<Time>,
@@ -16,25 +16,25 @@ impl World {
         let number = self.customers.len() as u64 + 1;
         let rng = self.rng.fork();
         let client = Client::new(role, number, self.nodes.len(), self.scenario.habits, rng);
-        self.customers.push(Customer {
+        self.customers.push(ClientDriver {
             client,
             connection: None,
             wakes_at: Some(self.now + self.rng.below(300) * MS),
         });
     }
 
-    pub(super) fn attend(&mut self, at: usize) -> Verdict {
+    pub(super) fn drive_client(&mut self, at: usize) -> Verdict {
         let mut acts = Vec::new();
-        let customer = &mut self.customers[at];
-        if customer.wakes_at.is_some_and(|due| due <= self.now) {
-            let next = customer.client.wake(self.now, &mut self.history, &mut acts);
-            customer.wakes_at = next;
+        let driver = &mut self.customers[at];
+        if driver.wakes_at.is_some_and(|due| due <= self.now) {
+            let next = driver.client.wake(self.now, &mut self.history, &mut acts);
+            driver.wakes_at = next;
             self.act(at, std::mem::take(&mut acts));
         }
         let (low, high) = self.scenario.link_delay;
         let delay = self.rng.between(low, high);
-        let customer = &mut self.customers[at];
-        let Some(connection) = &mut customer.connection else {
+        let driver = &mut self.customers[at];
+        let Some(connection) = &mut driver.connection else {
             return Ok(());
         };
         let epoch = self.nodes[connection.server].epoch;
@@ -54,33 +54,29 @@ impl World {
                 &mut acts,
             )?;
             self.act(at, std::mem::take(&mut acts));
-            let customer = &mut self.customers[at];
-            if !was_connected && customer.client.is_connected() {
+            let driver = &mut self.customers[at];
+            if !was_connected && driver.client.is_connected() {
                 // The client was waiting for the handshake response, and can now send requests.
-                customer.wakes_at = Some(self.now);
+                driver.wakes_at = Some(self.now);
             }
         }
-        let customer = &mut self.customers[at];
-        if customer
-            .connection
-            .as_ref()
-            .is_some_and(Connection::is_over)
-        {
-            customer.connection = None;
-            customer.client.disconnected();
+        let driver = &mut self.customers[at];
+        if driver.connection.as_ref().is_some_and(Connection::is_over) {
+            driver.connection = None;
+            driver.client.disconnected();
         }
         Ok(())
     }
 
-    fn act(&mut self, at: usize, acts: Vec<Act>) {
+    fn act(&mut self, at: usize, acts: Vec<Action>) {
         for act in acts {
             match act {
-                Act::Connect(server) => {
+                Action::Connect(server) => {
                     self.customers[at].connection = Connection::open(server).ok();
                     let is_open = self.customers[at].connection.is_some();
                     trace!("client {} connects to {}: {is_open}", at + 1, server + 1);
                 }
-                Act::Send(request) => {
+                Action::Send(request) => {
                     trace!("client {} -> {request:?}", at + 1);
                     let (low, high) = self.scenario.link_delay;
                     let delay = self.rng.between(low, high);
@@ -88,7 +84,7 @@ impl World {
                         connection.send(self.now, delay, &request, &self.passwords);
                     }
                 }
-                Act::Disconnect => self.customers[at].connection = None,
+                Action::Disconnect => self.customers[at].connection = None,
             }
         }
     }

@@ -27,12 +27,12 @@ pub fn of_world(process: u32) -> PathBuf {
     PARENT.join(format!("ferrokeeper-sim-{process:010}"))
 }
 
-pub fn prepare(place: &Path, id: usize, zoo_cfg: &str) {
-    let data = place.join("data");
+pub fn prepare(dir: &Path, id: usize, zoo_cfg: &str) {
+    let data = dir.join("data");
     fs::create_dir_all(&data).expect("there is space for a directory");
     write(&data.join("myid"), &id.to_string());
     let text = format!("dataDir={}\n{zoo_cfg}", data.display());
-    write(&place.join("zoo.cfg"), &text);
+    write(&dir.join("zoo.cfg"), &text);
 }
 
 fn write(path: &Path, text: &str) {
@@ -40,29 +40,29 @@ fn write(path: &Path, text: &str) {
     written.expect("there is space for a small file");
 }
 
-pub fn mark_new(place: &Path) {
-    write(&place.join(INITIALIZE), "");
+pub fn mark_new(dir: &Path) {
+    write(&dir.join(INITIALIZE), "");
 }
 
-pub fn is_marked_new(place: &Path) -> bool {
-    place.join(INITIALIZE).exists()
+pub fn is_marked_new(dir: &Path) -> bool {
+    dir.join(INITIALIZE).exists()
 }
 
 /// The directory for the next process.
-pub fn next(place: &Path) -> PathBuf {
-    let name = place.file_name().and_then(|name| name.to_str());
+pub fn next(dir: &Path) -> PathBuf {
+    let name = dir.file_name().and_then(|name| name.to_str());
     let number: u32 = name.and_then(|name| name.parse().ok()).unwrap_or(0);
-    place.with_file_name((number + 1).to_string())
+    dir.with_file_name((number + 1).to_string())
 }
 
 /// Copies a process's files for the next process. After a power failure, files are truncated to their synced length.
-pub fn copy(place: &Path, power_failed: bool) -> PathBuf {
-    let next = next(place);
-    copy_all(place, &next, power_failed).expect("no other thread runs");
+pub fn copy(dir: &Path, power_failed: bool) -> PathBuf {
+    let next = next(dir);
+    copy_all(dir, &next, power_failed).expect("no other thread runs");
     // The file contains the paths of the data directory and of the dynamic configuration.
     let file = next.join("zoo.cfg");
     let text = fs::read_to_string(&file).expect("a server always has its zoo.cfg");
-    let [old, new] = [place, &next].map(|place| format!("{}/", place.display()));
+    let [old, new] = [dir, &next].map(|dir| format!("{}/", dir.display()));
     write(&file, &text.replace(&old, &new));
     next
 }

@@ -27,7 +27,7 @@ impl World {
         match self.truth.committed.get(self.truth.position(after)) {
             Some(known) if known.bytes == txn => return Ok(()),
             Some(_) if self.scenario.plot == Plot::Restore && zxid.epoch() > after.epoch() => {
-                self.truth.go_back(after, zxid);
+                self.truth.roll_back(after, zxid);
             }
             Some(known) => return wrong(format!("others applied {} there", known.zxid)),
             None if !zxid.follows(after) => return wrong("there is a gap".to_owned()),
@@ -67,7 +67,7 @@ impl World {
     /// Checks an expired session. The client must have been silent for long enough, unless faults kept its touches from
     /// the leader.
     fn expired(&self, session: SessionId) -> Verdict {
-        let mut clients = self.customers.iter().map(|customer| &customer.client);
+        let mut clients = self.customers.iter().map(|driver| &driver.client);
         let client = clients.find(|client| client.session == session && client.is_connected());
         let Some(client) = client.filter(|_| self.must_serve) else {
             return Ok(());

@@ -31,10 +31,10 @@ use super::rng::Rng;
 use super::truth::Truth;
 use super::workload::{History, Leave, MS, Role, Time};
 use crate::ids::Epoch;
-use crate::mistake::{self, Mistake};
+use crate::mistake::{self, InjectedBug};
 use clients::Passwords;
-use customers::Customer;
-use guests::Guest;
+use customers::ClientDriver;
+use guests::SideWorkload;
 use operator::Operator;
 use scenario::{Fault, Plot, Scenario};
 use servers::Node;
@@ -69,10 +69,10 @@ struct World {
     scenario: Scenario,
     nodes: Vec<Node>,
     wires: Wires,
-    customers: Vec<Customer>,
+    customers: Vec<ClientDriver>,
     passwords: Passwords,
     operator: Operator,
-    guests: Vec<Guest>,
+    guests: Vec<SideWorkload>,
     truth: Truth,
     history: History,
     /// The newest epoch of any server.
@@ -90,7 +90,7 @@ struct World {
 }
 
 /// Runs one world, prints the result, and exits: with status 0 if there was no violation.
-fn run(seed: u64, traces: bool, mistake: Option<Mistake>) -> ! {
+fn run(seed: u64, traces: bool, mistake: Option<InjectedBug>) -> ! {
     std::panic::set_hook(Box::new(|panic| {
         trace::print(panic);
         leave(1)
@@ -99,20 +99,20 @@ fn run(seed: u64, traces: bool, mistake: Option<Mistake>) -> ! {
     let _ = std::fs::remove_dir_all(directories::of_world(std::process::id()));
     let mut rng = Rng::new(seed);
     let scenario = Scenario::of(&mut rng);
-    mistake::make(mistake);
+    mistake::inject(mistake);
     hooks::shrink_by(scenario.shrinks_by);
     threads::begin(rng.fork(), scenario.preemptions);
     trace::begin(traces);
     let mut world = World::new(scenario, rng);
     let verdict = world.run();
-    let figures = seeds::Figures {
+    let stats = seeds::RunStats {
         simulated_ms: world.now / MS,
         txns: world.truth.committed.len() as u64,
         epochs: world.newest.0 as u64,
         snapshots: world.snapshots,
     };
     match &verdict {
-        Ok(()) => println!("\n{figures}"),
+        Ok(()) => println!("\n{stats}"),
         Err(violation) => trace::print(violation),
     }
     leave(verdict.is_err().into())
@@ -165,15 +165,15 @@ impl World {
         while !self.advance()? {
             self.now += STEP;
             threads::sleep(self.now.saturating_sub(threads::now()));
-            self.look_after_servers()?;
+            self.poll_servers()?;
             self.compare_trees()?;
             self.nemesis();
             self.wires
                 .pass(self.now, self.scenario.link_delay, &mut self.rng);
             self.operate();
-            self.see_guests_off()?;
-            for customer in 0..self.customers.len() {
-                self.attend(customer)?;
+            self.reap_side_workloads()?;
+            for driver in 0..self.customers.len() {
+                self.drive_client(driver)?;
             }
         }
         match self.scenario.plot {
@@ -205,7 +205,7 @@ impl World {
                 return Ok(false);
             }
             Phase::Recovery => {
-                let waits = |c: &&Customer| c.client.role != Role::Worker && !c.client.is_done;
+                let waits = |c: &&ClientDriver| c.client.role != Role::Worker && !c.client.is_done;
                 let waiting = self.customers.iter().find(waits);
                 let waiting = waiting.map(|c| format!("no write: {:?}", c.client.role));
                 let waits_for_members = self.scenario.reconfigures && !self.has_first_members();
@@ -220,7 +220,7 @@ impl World {
                 (waiting, RECOVERY_MS_MAX)
             }
             Phase::Leaving => {
-                let waiting = self.unquiet();
+                let waiting = self.pending_work();
                 if waiting.is_none() {
                     ephemerals::all_gone(&self.truth)?;
                     return Ok(true);
@@ -233,8 +233,8 @@ impl World {
     }
 
     fn leave(&mut self) {
-        for customer in &mut self.customers {
-            let client = &mut customer.client;
+        for driver in &mut self.customers {
+            let client = &mut driver.client;
             let properly = client.role == Role::Worker && self.rng.chance(600);
             client.leaving = Some(if properly {
                 Leave::Properly
@@ -242,12 +242,12 @@ impl World {
                 Leave::Vanish
             });
             client.is_done &= client.role == Role::Worker;
-            customer.wakes_at = Some(self.now);
+            driver.wakes_at = Some(self.now);
         }
     }
 
     /// Describes a remaining client or session, or a server that has not caught up, if any.
-    fn unquiet(&self) -> Option<String> {
+    fn pending_work(&self) -> Option<String> {
         if let Some(at) = self.customers.iter().position(|c| !c.client.is_done) {
             return Some(format!("client {} is there", at + 1));
         }

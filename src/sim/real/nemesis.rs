@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::guests::{self, administrator, strangers};
 use super::scenario::{Fault, Plot};
-use super::system::disks::{self, Accident};
+use super::system::disks::{self, SyncFault};
 use super::system::{clocks, threads};
 use super::{MS, Node, Phase, Time, World, directories};
 use crate::ids::Zxid;
@@ -50,17 +50,19 @@ impl World {
             Fault::Kill => self.kill(victim),
             Fault::KillAll => all.for_each(|node| self.kill(node)),
             Fault::KillAtSync => {
-                let accidents = [Accident::KilledBeforeSync, Accident::KilledAfterSync];
-                let accident = (self.rng.below(30), *self.rng.pick(&accidents));
+                let sync_faults = [SyncFault::KilledBeforeSync, SyncFault::KilledAfterSync];
+                let sync_fault = (self.rng.below(30), *self.rng.pick(&sync_faults));
                 // Sometimes all servers are killed, so that only the data on disk survives.
                 let hits_all = self.rng.chance(300);
                 for at in all.filter(|at| hits_all || *at == victim) {
-                    disks::of(at).accident = Some(accident);
+                    disks::of(at).sync_fault = Some(sync_fault);
                 }
             }
             Fault::Stop => self.nodes[victim].stop = None,
             Fault::Freeze => threads::freeze(victim, self.within(100, 6000)),
-            Fault::FreezeAtWork => self.invite(victim, administrator::freezes_at_work),
+            Fault::FreezeAtWork => {
+                self.spawn_side_workload(victim, administrator::freezes_during_ttl_cleanup)
+            }
             Fault::Rejoin => {
                 self.kill(victim);
                 self.wires.narrow = Some((victim, self.rng.between(100_000, 200_000)));
@@ -90,7 +92,7 @@ impl World {
             Fault::SlowDisk => disks::of(victim).slow_until = self.within(100, 4000),
             Fault::HangingDisk => disks::of(victim).hangs_until = self.within(500, 10_000),
             Fault::FailingDisk => {
-                disks::of(victim).accident = Some((self.rng.below(60), Accident::SyncFails))
+                disks::of(victim).sync_fault = Some((self.rng.below(60), SyncFault::SyncFails))
             }
             Fault::FullDisk => {
                 let mut disk = disks::of(victim);
@@ -101,12 +103,12 @@ impl World {
                 disk.has_failed = true;
             }
             Fault::Wipe => self.wipe(victim),
-            Fault::Clock => clocks::set_wrong(victim, self.rng.between(0, 7200) as i64 - 3600),
+            Fault::Clock => clocks::set_skew(victim, self.rng.between(0, 7200) as i64 - 3600),
             Fault::Stranger => {
                 let stranger = *self.rng.pick(strangers::ALL);
-                self.invite(victim, stranger);
+                self.spawn_side_workload(victim, stranger);
             }
-            Fault::Siege => all.for_each(guests::besiege),
+            Fault::Siege => all.for_each(guests::flood_election_port),
         }
     }
 
@@ -122,19 +124,21 @@ impl World {
             Plot::Strangers => {
                 for stranger in strangers::ALL {
                     let server = self.rng.index(self.nodes.len());
-                    self.invite(server, *stranger);
+                    self.spawn_side_workload(server, *stranger);
                 }
                 // Each role handles a sync differently.
                 for server in 0..self.nodes.len() {
-                    self.invite(server, strangers::writes_behind_syncs);
+                    self.spawn_side_workload(server, strangers::writes_behind_syncs);
                 }
             }
             Plot::NarrowLine => self.wires.narrow = Some((follower, 4000)),
-            Plot::StalledDisk => self.invite(follower, strangers::outlasts_a_stalled_disk),
-            Plot::Backups => self.invite(follower, administrator::backs_up),
-            Plot::NewPort => self.invite(0, administrator::moves_the_quorum_port),
-            Plot::Restore => self.invite(0, administrator::restores),
-            Plot::SmallDisk => self.invite(0, administrator::fills_the_disk),
+            Plot::StalledDisk => {
+                self.spawn_side_workload(follower, strangers::outlasts_a_stalled_disk)
+            }
+            Plot::Backups => self.spawn_side_workload(follower, administrator::backs_up),
+            Plot::NewPort => self.spawn_side_workload(0, administrator::moves_the_quorum_port),
+            Plot::Restore => self.spawn_side_workload(0, administrator::restores),
+            Plot::SmallDisk => self.spawn_side_workload(0, administrator::fills_the_disk),
         }
     }
 
@@ -168,13 +172,13 @@ impl World {
             return;
         }
         trace!("server {} loses its disk", victim + 1);
-        let place = directories::next(&self.nodes[victim].place);
-        directories::prepare(&place, victim + 1, &self.zoo_cfg(victim));
+        let dir = directories::next(&self.nodes[victim].dir);
+        directories::prepare(&dir, victim + 1, &self.zoo_cfg(victim));
         let node = &mut self.nodes[victim];
-        if directories::is_marked_new(&node.place) {
-            directories::mark_new(&place);
+        if directories::is_marked_new(&node.dir) {
+            directories::mark_new(&dir);
         }
-        (node.place, node.applied, node.has_data) = (place, Zxid::ZERO, false);
+        (node.dir, node.applied, node.has_data) = (dir, Zxid::ZERO, false);
     }
 
     /// Picks the server to hit, preferring the leader.
@@ -198,7 +202,7 @@ impl World {
             threads::freeze(at, 0);
             let mut disk = disks::of(at);
             (disk.slow_until, disk.hangs_until) = (0, 0);
-            (disk.accident, disk.others_bytes, disk.counted) = (None, 0, None);
+            (disk.sync_fault, disk.others_bytes, disk.counted) = (None, 0, None);
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::sim::workload::{Answer, Request};
 use crate::tree::path;
 
 /// How long the operator waits for a response before trying another server.
-const PATIENCE: Time = 2000 * MS;
+const RESPONSE_TIMEOUT: Time = 2000 * MS;
 const TIMEOUT_MS: i32 = 4000;
 
 pub struct Operator {
@@ -130,7 +130,7 @@ impl Operator {
         };
         connection.send(now, 0, &reconfigure, &self.passwords);
         self.next_xid += 1;
-        self.gives_up_at = now + PATIENCE;
+        self.gives_up_at = now + RESPONSE_TIMEOUT;
         self.connection = Some(connection);
         trace!("the operator asks server {} for {change:?}", server + 1);
     }

@@ -2,7 +2,7 @@
 
 use super::{MS, Time};
 use crate::ids::Zxid;
-use crate::mistake::Mistake;
+use crate::mistake::InjectedBug;
 use crate::sim::rng::Rng;
 use crate::sim::workload::Habits;
 
@@ -284,8 +284,8 @@ impl Scenario {
     }
 
     /// Whether this injected bug is likely to show in this scenario. Other worlds can be skipped.
-    pub fn can_show(&self, mistake: Mistake) -> bool {
-        use Mistake as M;
+    pub fn can_expose(&self, mistake: InjectedBug) -> bool {
+        use InjectedBug as M;
         let is = |plot| self.plot == plot;
         let is_shrunk = self.shrinks_by > 1;
         let is_ensemble = !self.is_standalone;

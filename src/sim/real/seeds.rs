@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::directories;
 use super::scenario::Scenario;
-use crate::mistake::Mistake;
+use crate::mistake::InjectedBug;
 use crate::sim::rng::Rng;
 
 const SEED: &str = "SIM_WORLD_SEED";
@@ -23,7 +23,7 @@ pub struct Search<'a> {
     /// The command-line arguments that make this program call [`run_world_if_asked`].
     pub arguments: &'a [&'a str],
     /// The bug to inject. Seeds that are unlikely to expose the bug are skipped.
-    pub mistake: Option<Mistake>,
+    pub mistake: Option<InjectedBug>,
     pub traces: bool,
     /// Prints each failure and continues.
     pub keeps_going: bool,
@@ -34,21 +34,21 @@ pub struct Found {
     pub passed: u64,
     /// How many of the passed worlds had reconfigurations.
     pub reconfigured: u64,
-    pub figures: Figures,
+    pub stats: RunStats,
     /// The failed seeds in ascending order, each with its output.
     pub failures: Vec<(u64, String)>,
 }
 
 /// Statistics of one world, or summed over many.
 #[derive(Debug, Default)]
-pub struct Figures {
+pub struct RunStats {
     pub simulated_ms: u64,
     pub txns: u64,
     pub epochs: u64,
     pub snapshots: u64,
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for RunStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -58,7 +58,7 @@ impl fmt::Display for Figures {
     }
 }
 
-impl Figures {
+impl RunStats {
     /// Adds the statistics that a world printed.
     fn add(&mut self, line: &str) {
         let numbers = line.split(' ').filter_map(|word| word.parse::<u64>().ok());
@@ -80,7 +80,7 @@ pub fn run_world_if_asked() {
     let Some(seed) = variable(SEED).and_then(|seed| seed.parse().ok()) else {
         return;
     };
-    let mistake = variable(MISTAKE).and_then(|name| Mistake::named(&name));
+    let mistake = variable(MISTAKE).and_then(|name| InjectedBug::named(&name));
     let traces = variable(TRACE).is_some_and(|traces| traces == "true");
     // SAFETY: the call has no precondition.
     unsafe { libc::alarm(HANGS_AFTER_S) };
@@ -92,7 +92,7 @@ impl Search<'_> {
     /// Runs one world per core at a time, until one fails.
     pub fn run(&self, seeds: impl Iterator<Item = u64> + Send) -> Found {
         let worlds = seeds.map(|seed| (seed, Scenario::of(&mut Rng::new(seed))));
-        let worlds = worlds.filter(|(_, world)| self.mistake.is_none_or(|m| world.can_show(m)));
+        let worlds = worlds.filter(|(_, world)| self.mistake.is_none_or(|m| world.can_expose(m)));
         let (worlds, found) = (Mutex::new(worlds), Mutex::new(Found::default()));
         let next = || match self.keeps_going || found.lock().failures.is_empty() {
             true => worlds.lock().next(),
@@ -106,7 +106,7 @@ impl Search<'_> {
                     Ok(said) => {
                         found.passed += 1;
                         found.reconfigured += u64::from(scenario.reconfigures);
-                        found.figures.add(said.lines().last().unwrap_or_default());
+                        found.stats.add(said.lines().last().unwrap_or_default());
                     }
                     Err(what) => {
                         if self.keeps_going {

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use super::hooks::{self, End, Event};
 use super::scenario::Plot;
-use super::system::disks::{self, Accident};
+use super::system::disks::{self, SyncFault};
 use super::system::sockets;
 use super::system::threads::{self, Owner};
 use super::{ADMIN_PORT, CLIENT_PORT, MS, SUPER, Time, World, directories};
@@ -22,7 +22,7 @@ use crate::{server, storage, tools};
 /// A machine with one server.
 #[derive(Default)]
 pub struct Node {
-    pub place: PathBuf,
+    pub dir: PathBuf,
     /// `None` while the process runs.
     pub starts_at: Option<Time>,
     /// Never dropped, because the destructors could wait for killed threads.
@@ -44,11 +44,14 @@ pub struct Node {
 
 impl Node {
     fn role(&self) -> Role {
-        self.pipeline.map_or(Role::Idle, Pipeline::role)
+        self.pipeline.map_or(Role::Looking, Pipeline::role)
     }
 
     pub fn serves(&self) -> bool {
-        matches!(self.role(), Role::Alone | Role::Leading | Role::Learning)
+        matches!(
+            self.role(),
+            Role::Standalone | Role::Leading | Role::Learner
+        )
     }
 
     pub fn leads(&self) -> bool {
@@ -56,25 +59,25 @@ impl Node {
     }
 }
 
-pub fn load(place: &Path) -> Result<Config, String> {
-    let loaded = Config::load(&place.join("zoo.cfg"), &SystemProperties::default());
+pub fn load(dir: &Path) -> Result<Config, String> {
+    let loaded = Config::load(&dir.join("zoo.cfg"), &SystemProperties::default());
     loaded.map(|(config, _)| config).map_err(|e| e.to_string())
 }
 
 impl World {
     pub(super) fn add_server(&mut self) {
         let at = self.nodes.len();
-        let place = directories::of_world(std::process::id()).join(format!("{}/0", at + 1));
-        directories::prepare(&place, at + 1, &self.zoo_cfg(at));
+        let dir = directories::of_world(std::process::id()).join(format!("{}/0", at + 1));
+        directories::prepare(&dir, at + 1, &self.zoo_cfg(at));
         if self.scenario.marks_new_servers {
-            directories::mark_new(&place);
+            directories::mark_new(&dir);
         }
         if self.scenario.first_zxid > Zxid::ZERO {
-            import_empty_tree(&place, self.scenario.first_zxid);
+            import_empty_tree(&dir, self.scenario.first_zxid);
         }
         disks::of(at).delay = self.scenario.disk_delay;
         self.nodes.push(Node {
-            place,
+            dir,
             starts_at: Some(self.rng.below(100) * MS),
             ..Node::default()
         });
@@ -97,7 +100,7 @@ impl World {
     }
 
     /// Processes the servers' events, and starts the servers that are due.
-    pub(super) fn look_after_servers(&mut self) -> Verdict {
+    pub(super) fn poll_servers(&mut self) -> Verdict {
         for (at, event) in hooks::take_events() {
             match event {
                 Event::Started(own) => self.nodes[at].pipeline = Some(&**Box::leak(Box::new(own))),
@@ -124,7 +127,7 @@ impl World {
                 .pipeline
                 .filter(|_| self.rng.chance(self.scenario.checkpoints))
             {
-                pipeline.checkpoints.ask_for_one();
+                pipeline.checkpoints.request_checkpoint();
             }
             if node.starts_at.take_if(|due| *due <= self.now).is_some() {
                 self.start(at);
@@ -140,21 +143,21 @@ impl World {
         self.nodes[at].starts += 1;
         // A RocksDB background thread may block forever on a killed process.
         storage::set_background_threads(self.nodes.iter().map(|node| node.starts).sum());
-        let place = self.nodes[at].place.clone();
+        let dir = self.nodes[at].dir.clone();
         let is_killed = self.kills_at_start();
         let mut disk = disks::of(at);
         let is_small = self.scenario.plot == Plot::SmallDisk;
-        disk.counted = is_small.then(|| place.clone());
+        disk.counted = is_small.then(|| dir.clone());
         disk.has_failed = disk.others_bytes > 0 && !is_small;
         if is_killed {
-            disk.accident = Some((self.rng.below(80), Accident::KilledBeforeSync));
+            disk.sync_fault = Some((self.rng.below(80), SyncFault::KilledBeforeSync));
         }
         let (stop, stopped) = oneshot::channel();
         self.nodes[at].stop = Some(stop);
         let stopped = move || Ok(async { _ = stopped.await });
         threads::spawn(Owner::Server(at), move || {
             let run = |config| server::run_until(&config, stopped).map_err(|e| e.to_string());
-            let ran = load(&place).and_then(run);
+            let ran = load(&dir).and_then(run);
             hooks::end_process(ran.map_or_else(End::Failed, |()| End::Stopped));
         });
     }
@@ -171,25 +174,25 @@ impl World {
         if !power_fails {
             sockets::close_all(at).expect("a process can list its descriptors");
         }
-        disks::of(at).accident = None;
+        disks::of(at).sync_fault = None;
         let node = &mut self.nodes[at];
         // Dropping the sender would wake a task of the dead process.
         std::mem::forget(node.stop.take());
         (node.pipeline, node.compared) = (None, Zxid::ZERO);
-        node.place = directories::copy(&node.place, power_fails);
+        node.dir = directories::copy(&node.dir, power_fails);
         node.starts_at = Some(self.now + self.rng.between(10, 3000) * MS);
         if self.scenario.is_standalone && self.scenario.plot == Plot::Faults && self.rng.chance(200)
         {
             trace!("the server becomes an ensemble of one");
             self.scenario.is_standalone = false;
-            directories::prepare(&self.nodes[at].place, at + 1, &self.zoo_cfg(at));
+            directories::prepare(&self.nodes[at].dir, at + 1, &self.zoo_cfg(at));
         }
     }
 }
 
 /// Imports an empty tree at `zxid`, as if from a Java server with a long history.
-fn import_empty_tree(place: &Path, zxid: Zxid) {
-    let config = load(place).expect("the configuration is valid");
+fn import_empty_tree(dir: &Path, zxid: Zxid) {
+    let config = load(dir).expect("the configuration is valid");
     let mut tree = Tree::new(true);
     tree.set_last_zxid(zxid);
     storage::java::write_snapshot(&config.data_dir, &tree).expect("there is space for it");

@@ -16,5 +16,5 @@ fn a_few_seeds_pass() {
     };
     let found = search.run(0..6);
     assert_eq!(found.failures, []);
-    assert!(found.figures.txns > 0, "{}", found.figures);
+    assert!(found.stats.txns > 0, "{}", found.stats);
 }

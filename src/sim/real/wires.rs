@@ -14,9 +14,9 @@ pub struct Pipe {
     waiting_bytes: usize,
     /// The arrival time of the last queued data. Later data never arrives earlier.
     last: Time,
-    /// Whether EOF was read, and (`told`) whether EOF was forwarded.
+    /// Whether EOF was read, and (`eof_forwarded`) whether EOF was forwarded.
     ended: bool,
-    told: bool,
+    eof_forwarded: bool,
 }
 
 impl Pipe {
@@ -54,8 +54,8 @@ impl Pipe {
                 self.waiting.pop_front();
             }
         }
-        if self.ended && !self.told {
-            self.told = true;
+        if self.ended && !self.eof_forwarded {
+            self.eof_forwarded = true;
             to.end();
         }
         true
@@ -110,7 +110,7 @@ impl Wires {
                         is_whole &= pipes[from].empty(&streams[to], now, bytes_max);
                     }
                 }
-                is_whole && !pipes.iter().all(|pipe| pipe.told)
+                is_whole && !pipes.iter().all(|pipe| pipe.eof_forwarded)
             });
     }
 

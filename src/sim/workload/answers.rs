@@ -1,7 +1,7 @@
 //! Checks a client's responses as they arrive.
 
-use super::shelf::SHELF;
-use super::{Act, Answer, Client, History, Link, Request, Time, What};
+use super::shelf::LARGE_NODES_ROOT;
+use super::{Action, Answer, Client, History, Link, Request, RequestKind, Time};
 use crate::ids::{Epoch, SessionId, Zxid};
 use crate::ops::keeper::Flag;
 use crate::ops::{Route, route};
@@ -22,7 +22,7 @@ impl Client {
         truth: &Truth,
         newest: Option<Epoch>,
         history: &mut History,
-        acts: &mut Vec<Act>,
+        acts: &mut Vec<Action>,
     ) -> Verdict {
         self.heard_at = now;
         match answer {
@@ -30,8 +30,8 @@ impl Client {
             Answer::Pong => {}
             Answer::Event { zxid, kind, path } => {
                 self.look_again |= path == "/lock";
-                return match &mut self.shelf_watch {
-                    Some(watch) if path.starts_with(SHELF) => {
+                return match &mut self.recursive_watch {
+                    Some(watch) if path.starts_with(LARGE_NODES_ROOT) => {
                         watch.fired(truth, &path, kind, Zxid(zxid))
                     }
                     _ => self.watches.fired(truth, &path, kind, zxid),
@@ -58,10 +58,10 @@ impl Client {
                 if is_write && is_judged && outstanding.op != OpCode::CLOSE_SESSION {
                     Requests::acknowledged(truth, self.session, xid, zxid, error, path.as_deref())?;
                 }
-                if !matches!(outstanding.what, What::Watches) {
+                if !matches!(outstanding.what, RequestKind::Watches) {
                     self.watches.seen(truth, zxid)?;
                 }
-                if let Some(watch) = &mut self.shelf_watch {
+                if let Some(watch) = &mut self.recursive_watch {
                     watch.seen(truth, zxid)?;
                 }
                 let stale = newest.is_some_and(|newest| newest > epoch);
@@ -81,7 +81,7 @@ impl Client {
         Ok(())
     }
 
-    fn connected(&mut self, now: Time, session: SessionId, acts: &mut Vec<Act>) {
+    fn connected(&mut self, now: Time, session: SessionId, acts: &mut Vec<Action>) {
         self.link = Link::Up;
         if session == SessionId::NONE {
             self.session = SessionId::NONE;
@@ -94,7 +94,7 @@ impl Client {
             self.order = SessionOrder::default();
         }
         self.session = session;
-        acts.push(Act::Send(Request::Auth(format!(
+        acts.push(Action::Send(Request::Auth(format!(
             "client{}:secret",
             self.number
         ))));
@@ -105,32 +105,32 @@ impl Client {
                 &self.watches.of(Kind::Exist),
                 &self.watches.of(Kind::Child),
             );
-            self.send(What::Watches, OpCode::SET_WATCHES, body, now, acts);
+            self.send(RequestKind::Watches, OpCode::SET_WATCHES, body, now, acts);
         }
         // Sent after setWatches, because any response may reflect a later state than the client last saw.
         let body = requests::get(Flag::PATH, false);
-        self.send(What::Flags, OpCode::GET_DATA, body, now, acts);
+        self.send(RequestKind::Flags, OpCode::GET_DATA, body, now, acts);
     }
 
     fn reply(
         &mut self,
         now: Time,
-        what: What,
+        what: RequestKind,
         reply: Reply,
         truth: &Truth,
         history: &mut History,
     ) -> Verdict {
         let Reply { zxid, error, .. } = reply;
         match what {
-            What::Write(at) => conclude(history, &[at], now, zxid, error),
-            What::Pair(a, b) if error == ErrorCode::OK => {
+            RequestKind::Write(at) => conclude(history, &[at], now, zxid, error),
+            RequestKind::Pair(a, b) if error == ErrorCode::OK => {
                 conclude(history, &[a, b], now, zxid, error);
             }
-            What::Pair(a, b) => {
+            RequestKind::Pair(a, b) => {
                 history.forget(a);
                 history.forget(b);
             }
-            What::Read {
+            RequestKind::Read {
                 path,
                 watch,
                 counts,
@@ -160,7 +160,7 @@ impl Client {
                     history.end(at, now, zxid, answer);
                 }
             }
-            What::Exists { path, watch } => {
+            RequestKind::Exists { path, watch } => {
                 let exists = error == ErrorCode::OK;
                 if exists != truth.node(&path, zxid).is_some() {
                     return violated(
@@ -173,43 +173,46 @@ impl Client {
                     self.watches.set(&path, kind, zxid);
                 }
             }
-            What::Children { watch } => {
+            RequestKind::Children { watch } => {
                 let is_there = self.listed(&reply, truth)?;
                 if is_there && watch {
                     self.watches.set("/lock", Kind::Child, zxid);
                 }
             }
             // A client in the lock queue watches the queue for changes.
-            What::Rank => {
+            RequestKind::Rank => {
                 if self.listed(&reply, truth)? {
                     self.watches.set("/lock", Kind::Child, zxid);
                 }
             }
-            What::Queue => {
+            RequestKind::Queue => {
                 self.ticket = reply.path;
                 self.look_again = true;
             }
-            What::Watches => self.rewatched(truth, zxid),
-            What::Flags => self.has_extensions = error == ErrorCode::OK,
-            What::Close if error == ErrorCode::OK => {
+            RequestKind::Watches => self.rewatched(truth, zxid),
+            RequestKind::Flags => self.has_extensions = error == ErrorCode::OK,
+            RequestKind::Close if error == ErrorCode::OK => {
                 self.is_done = true;
                 ephemerals::closed(truth, self.session)?;
             }
-            What::Probe if error == ErrorCode::OK => self.is_done = true,
-            What::Close => {
+            RequestKind::Probe if error == ErrorCode::OK => self.is_done = true,
+            RequestKind::Close => {
                 self.session = SessionId::NONE;
                 self.is_done = true;
             }
-            What::Other(expected) => self.check(&expected, &reply, truth)?,
-            What::Sync if error != ErrorCode::OK => {
+            RequestKind::Other(expected) => self.check(&expected, &reply, truth)?,
+            RequestKind::Sync if error != ErrorCode::OK => {
                 // The read after a failed sync may be stale.
-                if let Some(What::Read { counts, .. }) =
+                if let Some(RequestKind::Read { counts, .. }) =
                     self.outstanding.front_mut().map(|next| &mut next.what)
                 {
                     *counts = None;
                 }
             }
-            What::Sync | What::Release | What::Ephemeral | What::Probe => {}
+            RequestKind::Sync
+            | RequestKind::Release
+            | RequestKind::Ephemeral
+            | RequestKind::Probe => {}
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Chooses the next random request of a worker client.
 
-use super::{Act, Client, EPHEMERALS_MAX, History, KEYS, LOCK_KEY, Time, What, path_of};
+use super::{Action, Client, EPHEMERALS_MAX, History, KEYS, LOCK_KEY, RequestKind, Time, path_of};
 use crate::proto::OpCode;
 use crate::sim::checkers::linearizability::Call;
 use crate::sim::requests;
@@ -11,7 +11,7 @@ impl Client {
         self.number << 32 | self.values
     }
 
-    fn create_ephemeral(&mut self, now: Time, acts: &mut Vec<Act>) {
+    fn create_ephemeral(&mut self, now: Time, acts: &mut Vec<Action>) {
         let name = self.rng.below(EPHEMERALS_MAX);
         let path = self.ephemeral(name);
         let body = requests::create(&path, b"", requests::EPHEMERAL);
@@ -19,21 +19,26 @@ impl Client {
             true => OpCode::CREATE_IF_NOT_EXISTS,
             false => OpCode::CREATE,
         };
-        self.send(What::Ephemeral, op, body, now, acts);
+        self.send(RequestKind::Ephemeral, op, body, now, acts);
     }
 
-    pub(super) fn something(&mut self, now: Time, history: &mut History, acts: &mut Vec<Act>) {
+    pub(super) fn send_random_request(
+        &mut self,
+        now: Time,
+        history: &mut History,
+        acts: &mut Vec<Action>,
+    ) {
         if self.look_again && self.ticket.is_some() {
             self.look_again = false;
             let body = requests::children("/lock", true);
-            self.send(What::Rank, OpCode::GET_CHILDREN, body, now, acts);
+            self.send(RequestKind::Rank, OpCode::GET_CHILDREN, body, now, acts);
             return;
         }
         if self.habits.many_ephemerals && self.rng.chance(200) {
             return self.create_ephemeral(now, acts);
         }
         if self.rng.chance(self.habits.shelves) {
-            return self.use_shelf(now, acts);
+            return self.send_large_node_request(now, acts);
         }
         let key = self.rng.below(u64::from(KEYS)) as u32;
         let path = path_of(key);
@@ -48,7 +53,7 @@ impl Client {
                 };
                 let at = history.begin(key, Call::Set { value, expected }, now);
                 let body = requests::set(&path, &value.to_be_bytes(), expected);
-                self.send(What::Write(at), OpCode::SET_DATA, body, now, acts);
+                self.send(RequestKind::Write(at), OpCode::SET_DATA, body, now, acts);
             }
             28..42 => {
                 let key = if self.rng.chance(200) { LOCK_KEY } else { key };
@@ -56,13 +61,13 @@ impl Client {
                 let value = self.value();
                 let at = history.begin(key, Call::Create { value }, now);
                 let body = requests::create(&path, &value.to_be_bytes(), requests::PERSISTENT);
-                self.send(What::Write(at), OpCode::CREATE, body, now, acts);
+                self.send(RequestKind::Write(at), OpCode::CREATE, body, now, acts);
             }
             42..46 => {
                 let expected = -1;
                 let at = history.begin(key, Call::Delete { expected }, now);
                 let body = requests::delete(&path, expected);
-                self.send(What::Write(at), OpCode::DELETE, body, now, acts);
+                self.send(RequestKind::Write(at), OpCode::DELETE, body, now, acts);
             }
             46..50 => {
                 let other = (key + 1) % KEYS;
@@ -77,11 +82,11 @@ impl Client {
                     (&path, &first.to_be_bytes()),
                     (&path_of(other), &second.to_be_bytes()),
                 ]);
-                self.send(What::Pair(a, b), OpCode::MULTI, body, now, acts);
+                self.send(RequestKind::Pair(a, b), OpCode::MULTI, body, now, acts);
             }
             50..62 => {
                 let body = requests::get(&path, watch);
-                let what = What::Read {
+                let what = RequestKind::Read {
                     path,
                     watch,
                     counts: None,
@@ -90,9 +95,15 @@ impl Client {
             }
             62..74 => {
                 let at = history.begin(key, Call::Read, now);
-                self.send(What::Sync, OpCode::SYNC, requests::sync(&path), now, acts);
+                self.send(
+                    RequestKind::Sync,
+                    OpCode::SYNC,
+                    requests::sync(&path),
+                    now,
+                    acts,
+                );
                 let body = requests::get(&path, false);
-                let what = What::Read {
+                let what = RequestKind::Read {
                     path,
                     watch: false,
                     counts: Some(at),
@@ -102,7 +113,7 @@ impl Client {
             74..80 => {
                 let body = requests::exists(&path, watch);
                 self.send(
-                    What::Exists { path, watch },
+                    RequestKind::Exists { path, watch },
                     OpCode::EXISTS,
                     body,
                     now,
@@ -112,7 +123,7 @@ impl Client {
             80..86 => {
                 let body = requests::children("/lock", watch);
                 self.send(
-                    What::Children { watch },
+                    RequestKind::Children { watch },
                     OpCode::GET_CHILDREN,
                     body,
                     now,
@@ -133,12 +144,12 @@ impl Client {
                         }
                         _ => (OpCode::DELETE, requests::delete(&ticket, -1)),
                     };
-                    self.send(What::Release, op, body, now, acts);
+                    self.send(RequestKind::Release, op, body, now, acts);
                 }
                 None => {
                     let flags = requests::EPHEMERAL_SEQUENTIAL;
                     let body = requests::create("/lock/n-", b"", flags);
-                    self.send(What::Queue, OpCode::CREATE, body, now, acts);
+                    self.send(RequestKind::Queue, OpCode::CREATE, body, now, acts);
                 }
             },
         }

@@ -1,7 +1,7 @@
 //! The simulated clients. They read, write, create ephemerals, take locks, watch, sync and move between servers. After
 //! a connection loss they reconnect with their session and watches, as real client libraries do. They either close
 //! their session or just vanish. Each client checks responses as they arrive. Clients do no I/O: they know servers only
-//! by number, and return each action as an [`Act`].
+//! by number, and return each action as an [`Action`].
 
 mod answers;
 mod asking;
@@ -67,7 +67,7 @@ pub enum Answer {
     },
 }
 
-pub enum Act {
+pub enum Action {
     /// Connects to that server. Any previous connection is already closed.
     Connect(NodeIx),
     Send(Request),
@@ -82,7 +82,7 @@ pub enum Role {
 }
 
 #[derive(Clone, Debug)]
-enum What {
+enum RequestKind {
     /// Index into the history.
     Write(usize),
     Pair(usize, usize),
@@ -117,7 +117,7 @@ enum What {
 
 struct Outstanding {
     xid: i32,
-    what: What,
+    what: RequestKind,
     op: OpCode,
 }
 
@@ -163,7 +163,7 @@ pub struct Client {
     link: Link,
     outstanding: VecDeque<Outstanding>,
     watches: ClientWatches,
-    shelf_watch: Option<RecursiveWatch>,
+    recursive_watch: Option<RecursiveWatch>,
     order: SessionOrder,
     /// When the client last received a message from the server.
     pub heard_at: Time,
@@ -240,7 +240,7 @@ impl Client {
             link: Link::Down,
             outstanding: VecDeque::new(),
             watches: ClientWatches::default(),
-            shelf_watch: None,
+            recursive_watch: None,
             order: SessionOrder::default(),
             heard_at: 0,
             asked_at: 0,
@@ -259,13 +259,18 @@ impl Client {
     }
 
     /// Appends the actions that are due to `acts`, and returns the next wakeup time.
-    pub fn wake(&mut self, now: Time, history: &mut History, acts: &mut Vec<Act>) -> Option<Time> {
+    pub fn wake(
+        &mut self,
+        now: Time,
+        history: &mut History,
+        acts: &mut Vec<Action>,
+    ) -> Option<Time> {
         if self.is_done {
             return None;
         }
         if self.leaving == Some(Leave::Vanish) {
             self.is_done = true;
-            acts.push(Act::Disconnect);
+            acts.push(Action::Disconnect);
             return None;
         }
         match self.link {
@@ -280,8 +285,8 @@ impl Client {
                 };
                 self.link = Link::Connecting;
                 self.heard_at = now;
-                acts.push(Act::Connect(server));
-                acts.push(Act::Send(Request::Connect {
+                acts.push(Action::Connect(server));
+                acts.push(Action::Send(Request::Connect {
                     session: self.session,
                     timeout_ms: self.timeout_ms,
                     last_zxid: self.last_zxid,
@@ -300,8 +305,8 @@ impl Client {
         }
     }
 
-    fn drop_link(&mut self, acts: &mut Vec<Act>) {
-        acts.push(Act::Disconnect);
+    fn drop_link(&mut self, acts: &mut Vec<Action>) {
+        acts.push(Action::Disconnect);
         self.disconnected();
     }
 
@@ -309,7 +314,7 @@ impl Client {
     pub fn disconnected(&mut self) {
         self.link = Link::Down;
         self.outstanding.clear();
-        self.shelf_watch = None;
+        self.recursive_watch = None;
         self.look_again = false;
         self.has_extensions = false;
         if self.habits.numbers_anew {
@@ -317,7 +322,7 @@ impl Client {
         }
     }
 
-    fn work(&mut self, now: Time, history: &mut History, acts: &mut Vec<Act>) -> Time {
+    fn work(&mut self, now: Time, history: &mut History, acts: &mut Vec<Action>) -> Time {
         if now > self.heard_at + self.timeout() * 2 / 3 {
             self.drop_link(acts);
             return now + self.rng.between(1, 50) * MS;
@@ -326,15 +331,21 @@ impl Client {
             if !self
                 .outstanding
                 .iter()
-                .any(|o| matches!(o.what, What::Close))
+                .any(|o| matches!(o.what, RequestKind::Close))
             {
                 if self.rng.chance(400) {
                     // This create may upgrade a local session, with the close pipelined right behind.
                     let path = self.ephemeral("last");
                     let body = requests::create(&path, b"", requests::EPHEMERAL);
-                    self.send(What::Ephemeral, OpCode::CREATE, body, now, acts);
+                    self.send(RequestKind::Ephemeral, OpCode::CREATE, body, now, acts);
                 }
-                self.send(What::Close, OpCode::CLOSE_SESSION, Vec::new(), now, acts);
+                self.send(
+                    RequestKind::Close,
+                    OpCode::CLOSE_SESSION,
+                    Vec::new(),
+                    now,
+                    acts,
+                );
             }
             return now + 500 * MS;
         }
@@ -343,15 +354,15 @@ impl Client {
                 self.values += 1;
                 let path = format!("/probe-{}-{}", self.number, self.values);
                 let body = requests::create(&path, b"", requests::PERSISTENT);
-                self.send(What::Probe, OpCode::CREATE, body, now, acts);
+                self.send(RequestKind::Probe, OpCode::CREATE, body, now, acts);
             }
             return now + 300 * MS;
         }
         if self.outstanding.len() < OUTSTANDING_MAX && self.rng.chance(self.habits.busy) {
-            self.something(now, history, acts);
+            self.send_random_request(now, history, acts);
         } else if now > self.asked_at + self.timeout() / 4 {
             self.asked_at = now;
-            acts.push(Act::Send(Request::Ping));
+            acts.push(Action::Send(Request::Ping));
         }
         if self.rng.chance(self.habits.moves) {
             self.drop_link(acts);
@@ -360,12 +371,19 @@ impl Client {
         now + self.rng.between(3, 60) * MS
     }
 
-    fn send(&mut self, what: What, op: OpCode, body: Vec<u8>, now: Time, acts: &mut Vec<Act>) {
+    fn send(
+        &mut self,
+        what: RequestKind,
+        op: OpCode,
+        body: Vec<u8>,
+        now: Time,
+        acts: &mut Vec<Action>,
+    ) {
         let xid = self.next_xid;
         self.next_xid += 1;
         self.asked_at = now;
         self.outstanding.push_back(Outstanding { xid, what, op });
-        acts.push(Act::Send(Request::Do { xid, op, body }));
+        acts.push(Action::Send(Request::Do { xid, op, body }));
     }
 
     fn ephemeral(&self, name: impl std::fmt::Display) -> String {

@@ -3,14 +3,14 @@
 //! znode that only that client may access.
 
 use super::answers::Reply;
-use super::{Act, Client, LARGE_BYTES, Time, What};
+use super::{Action, Client, LARGE_BYTES, RequestKind, Time};
 use crate::proto::{ErrorCode, OpCode};
 use crate::sim::checkers::watches::RecursiveWatch;
 use crate::sim::checkers::{Verdict, reads, violated};
 use crate::sim::requests::{self, CONTAINER, PERSISTENT, bytes};
 use crate::sim::truth::Truth;
 
-pub const SHELF: &str = "/shelf";
+pub const LARGE_NODES_ROOT: &str = "/shelf";
 /// The addWatch mode, and the watcher type in checkWatches and removeWatches.
 const RECURSIVE_MODE: i32 = 1;
 const RECURSIVE_KIND: i32 = 5;
@@ -38,29 +38,32 @@ pub enum Expected {
 type Asked = (OpCode, Vec<u8>, Expected);
 
 impl Client {
-    pub(super) fn use_shelf(&mut self, now: Time, acts: &mut Vec<Act>) {
+    pub(super) fn send_large_node_request(&mut self, now: Time, acts: &mut Vec<Action>) {
         let (op, body, expected) = match self.rng.below(20) {
-            0..2 => self.read_shelf(),
+            0..2 => self.large_node_read(),
             2 => self.use_rights(),
             3 if self.has_extensions => self.use_extension(),
-            _ => self.write_shelf(),
+            _ => self.large_node_write(),
         };
-        self.send(What::Other(expected), op, body, now, acts);
+        self.send(RequestKind::Other(expected), op, body, now, acts);
     }
 
     /// Random paths of a directory below `/shelf` and of a znode in that directory.
-    fn shelf_paths(&mut self) -> (String, String) {
-        let directory = format!("{SHELF}/d{}", self.rng.below(4));
+    fn large_node_paths(&mut self) -> (String, String) {
+        let directory = format!("{LARGE_NODES_ROOT}/d{}", self.rng.below(4));
         let node = format!("{directory}/n{}", self.rng.below(2));
         (directory, node)
     }
 
-    fn write_shelf(&mut self) -> Asked {
-        let (directory, node) = self.shelf_paths();
+    fn large_node_write(&mut self) -> Asked {
+        let (directory, node) = self.large_node_paths();
         let data = [self.rng.next() as u8; LARGE_BYTES];
-        let large = format!("{SHELF}/l{}", self.rng.below(16));
+        let large = format!("{LARGE_NODES_ROOT}/l{}", self.rng.below(16));
         let (op, body) = match self.rng.below(20) {
-            0 => (OpCode::CREATE, requests::create(SHELF, b"", PERSISTENT)),
+            0 => (
+                OpCode::CREATE,
+                requests::create(LARGE_NODES_ROOT, b"", PERSISTENT),
+            ),
             1..3 => (
                 OpCode::CREATE_CONTAINER,
                 requests::create(&directory, b"", CONTAINER),
@@ -79,8 +82,8 @@ impl Client {
         (op, body, Expected::Anything)
     }
 
-    fn read_shelf(&mut self) -> Asked {
-        let (path, node) = self.shelf_paths();
+    fn large_node_read(&mut self) -> Asked {
+        let (path, node) = self.large_node_paths();
         match self.rng.below(10) {
             0 => (
                 OpCode::GET_CHILDREN2,
@@ -94,8 +97,8 @@ impl Client {
             ),
             2 => (
                 OpCode::GET_ALL_CHILDREN_NUMBER,
-                bytes(&SHELF),
-                Expected::Count(SHELF.to_owned()),
+                bytes(&LARGE_NODES_ROOT),
+                Expected::Count(LARGE_NODES_ROOT.to_owned()),
             ),
             3 => (OpCode::GET_EPHEMERALS, bytes(&"/"), Expected::Ephemerals),
             4 => {
@@ -109,22 +112,22 @@ impl Client {
             5 => (OpCode::WHO_AM_I, Vec::new(), Expected::Right(true)),
             6 => (
                 OpCode::CHECK_WATCHES,
-                bytes(&(SHELF, RECURSIVE_KIND)),
+                bytes(&(LARGE_NODES_ROOT, RECURSIVE_KIND)),
                 Expected::WatchIsThere,
             ),
             7 => (
                 OpCode::REMOVE_WATCHES,
-                bytes(&(SHELF, RECURSIVE_KIND)),
+                bytes(&(LARGE_NODES_ROOT, RECURSIVE_KIND)),
                 Expected::WatchEnds,
             ),
             8 => (
                 OpCode::SET_WATCHES2,
-                requests::set_recursive_watch(SHELF),
+                requests::set_recursive_watch(LARGE_NODES_ROOT),
                 Expected::WatchBegins,
             ),
             _ => (
                 OpCode::ADD_WATCH,
-                bytes(&(SHELF, RECURSIVE_MODE)),
+                bytes(&(LARGE_NODES_ROOT, RECURSIVE_MODE)),
                 Expected::WatchBegins,
             ),
         }
@@ -145,7 +148,7 @@ impl Client {
 
     /// One of ClickHouse Keeper's operations.
     fn use_extension(&mut self) -> Asked {
-        let (path, _) = self.shelf_paths();
+        let (path, _) = self.large_node_paths();
         let list = (&path, false, 0_u8);
         match self.rng.below(7) {
             0 => (
@@ -211,11 +214,11 @@ impl Client {
             Expected::Right(true) => error != ErrorCode::NO_AUTH,
             Expected::Right(false) => !is_ok,
             Expected::WatchBegins => {
-                self.shelf_watch = Some(RecursiveWatch::new(truth, SHELF, zxid));
+                self.recursive_watch = Some(RecursiveWatch::new(truth, LARGE_NODES_ROOT, zxid));
                 is_ok
             }
-            Expected::WatchIsThere => is_ok == self.shelf_watch.is_some(),
-            Expected::WatchEnds => is_ok == self.shelf_watch.take().is_some(),
+            Expected::WatchIsThere => is_ok == self.recursive_watch.is_some(),
+            Expected::WatchEnds => is_ok == self.recursive_watch.take().is_some(),
         };
         match holds {
             true => Ok(()),

@@ -19,18 +19,18 @@ use super::log::LogEnd;
 
 /// The Java files that were imported.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct TakenOver {
+pub struct ImportedFiles {
     files: Vec<String>,
     end: Option<(String, LogEnd)>,
 }
 
-impl TakenOver {
+impl ImportedFiles {
     /// Lists Java's files. Call before reading the first one: files that appear later do not count as imported.
-    pub fn list(data_dir: &Path, data_log_dir: &Path) -> TakenOver {
+    pub fn list(data_dir: &Path, data_log_dir: &Path) -> ImportedFiles {
         let mut names = [files(data_dir), files(data_log_dir)].concat();
         names.sort_unstable();
         names.dedup();
-        TakenOver {
+        ImportedFiles {
             files: names,
             end: None,
         }
@@ -58,12 +58,12 @@ impl TakenOver {
     }
 
     /// Reads the `taken-over` file. A missing file means that nothing was imported.
-    pub fn read(data_dir: &Path) -> io::Result<TakenOver> {
+    pub fn read(data_dir: &Path) -> io::Result<ImportedFiles> {
         let text = match fs::read(place(data_dir)) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Vec::new(),
             text => text?,
         };
-        let mut taken = TakenOver::default();
+        let mut taken = ImportedFiles::default();
         for line in String::from_utf8_lossy(&text).lines() {
             match line.strip_prefix("end ") {
                 Some(end) => taken.end = parse_end(end),
@@ -173,10 +173,10 @@ mod tests {
         let dir = directory();
         let (log, snapshot) = ("version-2/log.1", "version-2/snapshot.9");
         fs::write(dir.path().join(log), b"12345").unwrap();
-        let mut taken = TakenOver::list(dir.path(), dir.path());
+        let mut taken = ImportedFiles::list(dir.path(), dir.path());
         taken.ends((&dir.path().join(log), &LogEnd::new(5, &[])));
         taken.write(dir.path()).unwrap();
-        assert_eq!(TakenOver::read(dir.path()).unwrap(), taken);
+        assert_eq!(ImportedFiles::read(dir.path()).unwrap(), taken);
         let example = || {
             taken
                 .is_outdated([dir.path(); 2])

@@ -15,7 +15,7 @@ mod read;
 mod tests;
 mod write;
 
-pub use beside::{TakenOver, files, writer};
+pub use beside::{ImportedFiles, files, writer};
 pub use log::{LogEnd, LogFiles};
 pub use read::{JavaData, all_logs, logs_after, read};
 #[cfg(test)]

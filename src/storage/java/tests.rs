@@ -250,14 +250,14 @@ fn torn_tail_is_not_mistaken_for_new_writes() {
         &sum[..6],
     ] {
         let dir = directory(&[("log.500000001", &[&whole, tail].concat())]);
-        let mut taken = TakenOver::list(dir.path(), dir.path());
+        let mut taken = ImportedFiles::list(dir.path(), dir.path());
         let mut log = LogFiles::after(&dir.path().join(VERSION_DIR), FIRST - 1, 1 << 20).unwrap();
         while log.next().unwrap().is_some() {}
         taken.ends(log.end().unwrap());
         assert_eq!(taken.is_outdated([dir.path(); 2]), None, "{tail:?}");
         fs::create_dir(dir.path().join("ferrokeeper")).unwrap();
         taken.write(dir.path()).unwrap();
-        assert_eq!(TakenOver::read(dir.path()).unwrap(), taken);
+        assert_eq!(ImportedFiles::read(dir.path()).unwrap(), taken);
         let more = log_of(1..=1, b"")[HEADER.len()..].to_vec();
         let longer = [&whole[..], &more].concat();
         fs::write(dir.path().join("version-2/log.500000001"), longer).unwrap();

@@ -63,8 +63,8 @@ impl LogHandle {
         let store = self.shared.store();
         let bytes = store.bytes_behind(0);
         let free = room::free_bytes(&store.dir).unwrap_or(u64::MAX - bytes);
-        let (begun, next) = match self.has_state_beside() {
-            true => self.merge_bytes(),
+        let (begun, next) = match self.shares_disk_with_state() {
+            true => self.compaction_bytes(),
             false => (0, 0),
         };
         let space = (bytes + free).saturating_sub(begun + next);

@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 
 use super::LogHandle;
 use crate::storage::StorageError;
-use crate::storage::room::{self, Left, Room};
+use crate::storage::room::{self, DiskBudget, Headroom};
 
 /// The temporary disk space that a compaction of the state needs.
 #[derive(Clone)]
-pub(in crate::storage) enum Merge {
+pub(in crate::storage) enum CompactionSpace {
     /// Space reserved for the next compaction. Deletes and checkpoints may use it, because they make the compaction
     /// smaller.
     Needs(u64),
@@ -21,12 +21,12 @@ pub(in crate::storage) enum Merge {
 
 impl LogHandle {
     /// How much may still be appended before the disk is full.
-    pub fn left(&self) -> Left {
+    pub fn left(&self) -> Headroom {
         let shared = &*self.shared;
-        if !self.has_state_beside() {
+        if !self.shares_disk_with_state() {
             return shared.room.left(self.unwritten(), 0, 0);
         }
-        let (begun, next) = self.merge_bytes();
+        let (begun, next) = self.compaction_bytes();
         let (taken, behind) = (self.unwritten() + begun, self.bytes_behind());
         // A checkpoint writes the path of each deleted node before the log can be purged, so deletes must leave space
         // for that.
@@ -41,26 +41,26 @@ impl LogHandle {
 
     /// How much may still be appended before the state's disk is full, if that is a different disk. Uses a cached
     /// value, because that disk may hang.
-    pub fn left_for_state(&self) -> Option<Left> {
-        let left = (*self.shared.left_for_state.lock())?;
+    pub fn state_disk_headroom(&self) -> Option<Headroom> {
+        let left = (*self.shared.state_disk_headroom.lock())?;
         Some(left.before_checkpoint_of(self.bytes_behind()))
     }
 
     /// The bytes that a running compaction has yet to write, and the bytes that the next compaction needs.
-    pub(in crate::storage) fn merge_bytes(&self) -> (u64, u64) {
+    pub(in crate::storage) fn compaction_bytes(&self) -> (u64, u64) {
         let merge = self.shared.merge.lock().clone();
         match merge {
-            Merge::Needs(bytes) => (0, bytes),
-            Merge::Begun { dir, end_bytes } => {
+            CompactionSpace::Needs(bytes) => (0, bytes),
+            CompactionSpace::Begun { dir, end_bytes } => {
                 (end_bytes.saturating_sub(room::bytes_of(&dir, ".sst")), 0)
             }
         }
     }
 
     /// Whether `bytes` can be written to `dir` without forcing this server to reject writes.
-    pub(in crate::storage) fn has_place_at(&self, dir: &Path, bytes: u64) -> bool {
+    pub(in crate::storage) fn has_spare_space_at(&self, dir: &Path, bytes: u64) -> bool {
         let is_beside = room::is_same_disk(dir, &self.shared.store().dir);
-        !is_beside || self.left().has_place_beside(bytes)
+        !is_beside || self.left().has_spare_space(bytes)
     }
 
     /// Memtable bytes that still have to be flushed, either now or at the next startup.
@@ -78,11 +78,11 @@ impl LogHandle {
 
     /// Fails if appending `bytes` would use the space needed to restart. An ensemble member cannot reject the leader's
     /// transactions, so it stops before writing them and can then restart any number of times.
-    pub fn check_room(&self, bytes: usize) -> Result<(), StorageError> {
+    pub fn check_space(&self, bytes: usize) -> Result<(), StorageError> {
         let shared = &*self.shared;
         match self.has_room(bytes) {
             false => {
-                shared.room.outgrown();
+                shared.room.mark_out_of_space();
                 Err(StorageError::NoSpace {
                     place: shared.store().dir.clone(),
                     why: "the rest is kept for a restart".to_owned(),
@@ -92,19 +92,19 @@ impl LogHandle {
         }
     }
 
-    pub(in crate::storage) fn keep_ballast(&self) {
-        self.shared.room.keep_ballast();
+    pub(in crate::storage) fn ensure_ballast(&self) {
+        self.shared.room.ensure_ballast();
     }
 
     /// Records whether the state directory `dir` is on the same disk as the log.
-    pub(in crate::storage) fn has_state_at(&self, dir: &Path) {
+    pub(in crate::storage) fn set_state_dir(&self, dir: &Path) {
         let is_beside = room::is_same_disk(dir, &self.shared.store().dir);
-        let beside = &self.shared.has_state_beside;
+        let beside = &self.shared.shares_disk_with_state;
         beside.store(is_beside, Ordering::Relaxed);
     }
 
-    pub(in crate::storage) fn has_state_beside(&self) -> bool {
-        self.shared.has_state_beside.load(Ordering::Relaxed)
+    pub(in crate::storage) fn shares_disk_with_state(&self) -> bool {
+        self.shared.shares_disk_with_state.load(Ordering::Relaxed)
     }
 
     /// Records how many of the appended bytes have been checkpointed.
@@ -113,12 +113,12 @@ impl LogHandle {
     }
 
     /// Reserves space for a compaction of the state, and caches the resulting headroom of `room`, the state's disk.
-    pub(in crate::storage) fn set_aside(&self, merge: Merge, room: &Room) {
+    pub(in crate::storage) fn set_aside(&self, merge: CompactionSpace, room: &DiskBudget) {
         *self.shared.merge.lock() = merge;
-        if !self.has_state_beside() {
-            let (begun, next) = self.merge_bytes();
+        if !self.shares_disk_with_state() {
+            let (begun, next) = self.compaction_bytes();
             let left = room.left(begun, 0, next);
-            *self.shared.left_for_state.lock() = Some(left);
+            *self.shared.state_disk_headroom.lock() = Some(left);
         }
     }
 

@@ -169,10 +169,10 @@ impl SnapshotReader {
         }
         self.tree.add_reserved();
         self.tree.restored(zxid);
-        self.tree.was_sent();
+        self.tree.mark_from_snapshot();
         // A file records the zxid at which writing ended. A leader's stream does not.
         if self.is_file {
-            self.tree.settles_soon();
+            self.tree.start_digest_grace();
         }
         ops::recount_quotas(&mut self.tree);
         let (tree, digest) = (self.tree, self.digest);
@@ -327,7 +327,7 @@ impl SnapshotReader {
         }
         if !rest.is_empty() {
             let last: i64 = self.part(&mut rest)?;
-            self.tree.shows(last);
+            self.tree.extend_fuzzy_range(last);
             self.take_seal(&mut rest)?;
             self.last = Some(Zxid(last));
         }
@@ -349,7 +349,7 @@ impl SnapshotReader {
         let record: DigestRecord = self.part(rest)?;
         if record.version == digest::VERSION && record.zxid != 0 {
             self.digest = Some((Zxid(record.zxid), record.digest as u64));
-            self.tree.shows(record.zxid);
+            self.tree.extend_fuzzy_range(record.zxid);
         }
         Ok(())
     }

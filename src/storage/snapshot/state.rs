@@ -11,7 +11,7 @@ use crate::ids::Zxid;
 use crate::ops::put;
 use crate::storage::{self, Restore};
 use crate::tree::acl;
-use crate::tree::digest::{self, NodeDigest, Numbers};
+use crate::tree::digest::{self, NodeDigest, StatFields};
 use jute::{Buffer, Text};
 
 pub struct StateWriter<W> {
@@ -111,7 +111,7 @@ impl<W: Write> Restore for StateWriter<W> {
         }
         self.nodes += 1;
         let path = if path == "/" { "" } else { path };
-        let numbers = Numbers {
+        let numbers = StatFields {
             czxid: node.czxid,
             mzxid: node.mzxid,
             pzxid: node.pzxid,

@@ -234,7 +234,7 @@ fn fuzzy_tree_checks_digests_once_consistent() {
 #[test]
 fn fuzzy_tree_records_digests_once_consistent() {
     let mut tree = Tree::new(true);
-    tree.shows(0x180);
+    tree.extend_fuzzy_range(0x180);
     for zxid in [0x80, 0x100, 0x180, 0x200] {
         tree.finish_txn(Zxid(zxid), None);
     }
@@ -247,8 +247,8 @@ fn fuzzy_tree_records_digests_once_consistent() {
 #[test]
 fn digest_checks_start_after_first_match() {
     let mut tree = Tree::new(true);
-    tree.shows(0x100);
-    tree.was_sent();
+    tree.extend_fuzzy_range(0x100);
+    tree.mark_from_snapshot();
     let says = |tree_digest| {
         let version = crate::tree::digest::VERSION;
         Some(TxnDigest {
@@ -315,7 +315,7 @@ fn digest_grace_period_starts_at_end_of_file() {
 fn a_transaction_without_a_digest_does_not_settle_a_tree() {
     let (mut tree, _) = sent_and_wrong();
     tree.finish_txn(Zxid(1), None);
-    assert!(!tree.has_settled());
+    assert!(!tree.is_digest_confirmed());
 }
 
 #[test]

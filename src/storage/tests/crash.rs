@@ -24,7 +24,7 @@ fn append_until_killed(dir: &Path) {
             let zxid = storage.log.last_zxid();
             let mut batch = CheckpointBatch::new(zxid);
             for z in checkpointed + 1..=zxid {
-                let mut twin = Twin::default();
+                let mut twin = Model::default();
                 let path = twin.apply(&txn(z, &format!("/n{z}"), Some(&[z as u8; 300])));
                 twin.put_into(&path, &mut batch);
             }

@@ -138,7 +138,7 @@ fn missing_or_corrupt_ack_mark_is_detected() {
 fn tables() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();
-    let mut twin = Twin::default();
+    let mut twin = Model::default();
     let mut batch = CheckpointBatch::new(900);
     for zxid in 1..=1000 {
         append(&mut storage.log, zxid..=zxid, 600);
@@ -297,7 +297,7 @@ fn every_file() -> tempfile::TempDir {
     install.switch(&mut storage.log, &storage.state).unwrap();
     storage.epochs.set_accepted(1).unwrap();
     storage.epochs.set_current(1).unwrap();
-    let mut twin = Twin::default();
+    let mut twin = Model::default();
     let mut batch = CheckpointBatch::new(900).behind(1);
     for zxid in 6..=1000 {
         append(&mut storage.log, zxid..=zxid, 600);

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::storage::Importing;
-use crate::storage::java::TakenOver;
+use crate::storage::java::ImportedFiles;
 use crate::storage::lock::DirectoryLock;
 use crate::storage::view::View;
 
@@ -75,7 +75,7 @@ fn early_import_failure_prevents_empty_start() {
         let in_the_way = dir.path().join(format!("ferrokeeper/{store}/FORMAT.tmp"));
         fs::create_dir_all(&in_the_way).unwrap();
         let import = StorageConfig {
-            beside_java: true,
+            allow_java_files: true,
             ..config(dir.path())
         };
         assert!(open(&import, &mut Restored::default()).is_err());
@@ -100,11 +100,11 @@ fn startup_is_refused_after_later_java_writes() {
         ..config(dir.path())
     };
     let import = StorageConfig {
-        beside_java: true,
+        allow_java_files: true,
         ..start.clone()
     };
     let importing = Importing::begin(dir.path()).unwrap();
-    let taken_over = TakenOver::list(dir.path(), log_dir.path());
+    let taken_over = ImportedFiles::list(dir.path(), log_dir.path());
     open(&import, &mut Restored::default()).map(drop).unwrap();
     taken_over.write(dir.path()).unwrap();
     importing.end().unwrap();

@@ -118,7 +118,7 @@ fn full_disk_stops_log_and_ballast_allows_restart() {
         assert!(error.to_string().contains("Free some space"), "{error}");
         assert!(last > 100, "{last}");
         assert!(handle.left().bytes < 0, "{:?}", handle.left());
-        assert!(handle.check_room(1).is_err());
+        assert!(handle.check_space(1).is_err());
         let mut bytes = Vec::new();
         group::push(&mut bytes, &txn(last + 1, "/n", None));
         let again = storage.log.append(last + 1, &bytes).map(drop);
@@ -144,13 +144,13 @@ fn out_of_space_marker_persists_until_append_or_install() {
         |storage| drop(storage.places.begin_install(7).unwrap()),
     ];
     for go_on in ways_on {
-        open().log.handle().check_room(usize::MAX / 4).unwrap_err();
-        assert!(open().opened.was_outgrown);
+        open().log.handle().check_space(usize::MAX / 4).unwrap_err();
+        assert!(open().opened.ran_out_of_space);
         let mut storage = open();
-        assert!(storage.opened.was_outgrown);
+        assert!(storage.opened.ran_out_of_space);
         go_on(&mut storage);
         drop(storage);
-        assert!(!open().opened.was_outgrown);
+        assert!(!open().opened.ran_out_of_space);
     }
 }
 
@@ -163,7 +163,7 @@ fn member_on_full_disk_can_restart_repeatedly() {
         for _ in 0..8 {
             let (mut storage, restored) = open_at(disk.dir.path()).unwrap();
             assert_eq!(restored.replayed.len() as i64, last);
-            while storage.log.handle().check_room(20_100).is_ok() {
+            while storage.log.handle().check_space(20_100).is_ok() {
                 last += 1;
                 append(&mut storage.log, last..=last, 20_000);
             }
@@ -219,7 +219,7 @@ fn checkpoint_without_space_is_retried_and_loses_nothing() {
         let error = loop {
             zxid += 1;
             append(&mut storage.log, zxid..=zxid, 10);
-            storage.state.see_to_merges((zxid as u64) << 20);
+            storage.state.schedule_compactions((zxid as u64) << 20);
             if let Err(error) = storage.state.write(batch_of(zxid)) {
                 break error;
             }
@@ -281,7 +281,7 @@ fn batch_of(zxid: i64, nodes: std::ops::Range<u64>, is_deleted: bool) -> Checkpo
 }
 
 fn merge(storage: &Storage, nodes: u64) {
-    storage.state.see_to_merges(nodes * NODE_BYTES);
+    storage.state.schedule_compactions(nodes * NODE_BYTES);
     storage.state.settle();
 }
 
@@ -311,7 +311,7 @@ fn compressible_tree_larger_than_disk_is_compacted() {
 
 fn takes_writes(storage: &Storage) -> bool {
     let log = storage.log.handle();
-    let mut disks = [Some(log.left()), log.left_for_state()]
+    let mut disks = [Some(log.left()), log.state_disk_headroom()]
         .into_iter()
         .flatten();
     disks.all(|left| left.bytes >= left.reserved)
@@ -401,7 +401,7 @@ fn backups_fit(sizes: [u64; 2], expected: [bool; 2], fill: impl Fn(&mut Storage,
             let mut storage = open(&config, &mut Restored::default()).unwrap();
             fill(&mut storage, &disk);
             let view = View::open(&config).unwrap();
-            let fits = |bytes| view.has_place_beside(disk.dir.path(), bytes);
+            let fits = |bytes| view.has_spare_space(disk.dir.path(), bytes);
             assert_eq!(sizes.map(fits), expected, "{is_apart}");
         }
     });
@@ -472,13 +472,13 @@ fn checkpoint_leaves_space_for_running_compaction() {
         checkpoint_of(&mut storage, 0..16, false);
         let batch = batch_of(2, 0..16, false);
         disk.leave(24 * NODE_BYTES);
-        storage.state.see_to_merges(16 * NODE_BYTES);
+        storage.state.schedule_compactions(16 * NODE_BYTES);
         // The checkpoint fits if the compaction has already finished.
         if let Err(error) = storage.state.write(batch) {
             assert!(error.to_string().contains("would take"), "{error}");
         }
         storage.state.settle();
-        assert_eq!(storage.state.failed_merges(), 0);
+        assert_eq!(storage.state.failed_compactions(), 0);
     });
 }
 
@@ -539,8 +539,8 @@ fn out_of_space_compaction_does_not_stop_checkpoints() {
         checkpoint_of(&mut storage, 0..16, false);
         disk.leave(4 << 20);
         // A tree size of zero makes the compaction appear to fit, so it starts.
-        storage.state.see_to_merges(0);
-        storage.state.await_failed_merge();
+        storage.state.schedule_compactions(0);
+        storage.state.await_failed_compaction();
         disk.leave_all();
         checkpoint_of(&mut storage, 0..1, false);
     });
@@ -559,8 +559,8 @@ fn corruption_during_compaction_stops_checkpoints() {
         std::os::unix::fs::FileExt::write_all_at(&table.unwrap(), &[0; 64], 4 << 20).unwrap();
         checkpoint_of(&mut storage, 0..16, false);
         disk.leave(12 << 20);
-        storage.state.see_to_merges(0);
-        storage.state.await_failed_merge();
+        storage.state.schedule_compactions(0);
+        storage.state.await_failed_compaction();
         let zxid = storage.log.last_zxid();
         assert!(storage.state.write(CheckpointBatch::new(zxid)).is_err());
     });

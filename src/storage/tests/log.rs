@@ -180,7 +180,7 @@ fn a_purge_frees_files_and_keeps_what_was_asked_for() {
         append(&mut storage.log, zxid..=zxid + 9, 1000);
     }
     let mut batch = CheckpointBatch::new(3900);
-    let mut twin = Twin::default();
+    let mut twin = Model::default();
     for zxid in 1..=3900 {
         let path = twin.apply(&txn(zxid, &format!("/n{zxid}"), Some(&[zxid as u8; 1000])));
         twin.put_into(&path, &mut batch);
@@ -310,15 +310,15 @@ fn sync_on_append_can_be_toggled() {
         (log.0.log.last_zxid(), log.1.replayed.len())
     };
     append(&mut storage.log, 1..=3, 10);
-    storage.log.set_eager(false).unwrap();
-    assert!(!storage.log.handle().is_eager());
+    storage.log.set_sync_on_append(false).unwrap();
+    assert!(!storage.log.handle().sync_on_append());
     append(&mut storage.log, 4..=6, 10);
     // The state must not get ahead of the log, even though appends do not sync.
     let mut batch = CheckpointBatch::new(5);
     batch.put_acl(1, b"world");
     storage.state.write(batch).unwrap();
-    storage.log.set_eager(true).unwrap();
-    assert!(storage.log.handle().is_eager());
+    storage.log.set_sync_on_append(true).unwrap();
+    assert!(storage.log.handle().sync_on_append());
     append(&mut storage.log, 7..=9, 10);
     assert_eq!(acknowledged(crash_image(dir.path()).path()), (9, 4));
 
@@ -328,8 +328,11 @@ fn sync_on_append_can_be_toggled() {
         ..config(other.path())
     };
     let mut storage = open(&never, &mut Restored::default()).unwrap();
-    storage.log.set_eager(true).unwrap();
-    assert!(!storage.log.handle().is_eager(), "forceSync=no is for all");
+    storage.log.set_sync_on_append(true).unwrap();
+    assert!(
+        !storage.log.handle().sync_on_append(),
+        "forceSync=no is for all"
+    );
 }
 
 #[test]

@@ -20,7 +20,7 @@ use super::*;
 
 /// The content of a store, as maps. A transaction sets or deletes one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Twin {
+struct Model {
     nodes: BTreeMap<String, (i64, Option<Vec<u8>>)>,
     sessions: BTreeMap<i64, i32>,
     acls: BTreeMap<u32, Vec<u8>>,
@@ -30,7 +30,7 @@ struct Twin {
 /// Records the `Restore` callbacks from `open`, to check what was replayed and in which order.
 #[derive(Debug, Default)]
 struct Restored {
-    twin: Twin,
+    twin: Model,
     marker: Option<i64>,
     replayed: Vec<i64>,
 }
@@ -72,7 +72,7 @@ impl Restore for Restored {
     }
 }
 
-impl Twin {
+impl Model {
     /// Applies a transaction and returns the path that it changed.
     fn apply(&mut self, txn: &[u8]) -> String {
         self.zxid = group::zxid_of(txn).unwrap();

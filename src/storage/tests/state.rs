@@ -12,7 +12,7 @@ fn reserved_batch_does_not_reallocate() {
     };
     let mut batch = CheckpointBatch::new(1);
     for round in 0..100 {
-        batch.make_room(64, 1 << 20);
+        batch.preallocate(64, 1 << 20);
         let room = batch.capacity();
         for child in 0..64 {
             batch.put_node(&format!("/some/where/{round}/{child}"), &node);
@@ -149,12 +149,12 @@ fn idle_store_flushes_its_log() {
     storage.state.write(CheckpointBatch::new(700)).unwrap();
     let handle = storage.log.handle();
     assert!(
-        !storage.state.tidy_if_idle().unwrap(),
+        !storage.state.flush_if_idle().unwrap(),
         "there was an append since the last tick"
     );
-    assert!(storage.state.tidy_if_idle().unwrap());
+    assert!(storage.state.flush_if_idle().unwrap());
     assert!(
-        !storage.state.tidy_if_idle().unwrap(),
+        !storage.state.flush_if_idle().unwrap(),
         "nothing is left to give back"
     );
     handle.settle();
@@ -171,7 +171,7 @@ fn idle_flush_skips_small_memtable() {
     let (mut storage, _) = open_at(dir.path()).unwrap();
     for (zxids, is_enough) in [(1..=20, false), (21..=700, true), (701..=720, false)] {
         append(&mut storage.log, zxids, 200);
-        assert_eq!(storage.log.handle().tidy().unwrap(), is_enough);
+        assert_eq!(storage.log.handle().flush_idle().unwrap(), is_enough);
     }
 }
 
@@ -243,7 +243,7 @@ proptest! {
     fn checkpoint_and_replay_give_the_tree(steps in proptest::collection::vec(step(), 1..40)) {
         let mut dir = tempfile::tempdir().unwrap();
         let (mut storage, _) = open_at(dir.path()).unwrap();
-        let mut twin = Twin::default();
+        let mut twin = Model::default();
         let mut dirty = std::collections::BTreeSet::new();
         for step in steps {
             match step {

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::storage::small;
 
 pub const FILE: &str = "MANIFEST";
@@ -78,7 +78,7 @@ impl Manifest {
         let mut content = Vec::new();
         let read = file.take(BYTES_MAX).read_to_end(&mut content);
         read.map_err(failed)?;
-        if makes(Mistake::ManifestReadInPart) {
+        if is_enabled(InjectedBug::ManifestReadInPart) {
             content.truncate(4096);
         }
         let text = String::from_utf8_lossy(&content);

@@ -16,7 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use manifest::{Base, Manifest, SealedFile, Segment};
 
-use super::migrate::{mend, refused, replay, storage_config};
+use super::migrate::{refused, replay, replay_until_exact, storage_config};
 use super::progress::Progress;
 use super::staging::Staging;
 use crate::client::word;
@@ -26,7 +26,7 @@ use crate::pipeline::checkpoint::recovery::Restoring;
 use crate::pipeline::checkpoint::stored_bytes;
 use crate::proto::txn::TxnHeader;
 use crate::server::ServerError;
-use crate::storage::check_java_did_not_go_on;
+use crate::storage::check_no_newer_java_data;
 use crate::storage::java::{self, LogWriter};
 use crate::storage::snapshot::Limits;
 use crate::storage::view::View;
@@ -38,7 +38,7 @@ const LOOK_BYTES: u64 = 1 << 20;
 
 /// Summary of one backup run.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Taken {
+pub struct BackupSummary {
     /// The snapshot's zxid and node count, if a snapshot was written.
     pub base: Option<(Zxid, usize)>,
     pub txns: u64,
@@ -47,7 +47,7 @@ pub struct Taken {
     pub gap: bool,
 }
 
-impl std::fmt::Display for Taken {
+impl std::fmt::Display for BackupSummary {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if self.gap {
             f.write_str("the server has not kept the log since the last backup; ")?;
@@ -60,13 +60,13 @@ impl std::fmt::Display for Taken {
 }
 
 /// Adds the changes since the last run to the backup in `dir`. With `whole`, also writes a full snapshot.
-pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<Taken, ServerError> {
+pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary, ServerError> {
     check_place(config, dir)?;
     // Query the server before opening the stores, so that the view includes everything applied by now.
     let (asked_ms, served) = (now_ms(), served(config));
     let view = View::open(&storage_config(config))?;
     // Otherwise stale data would be recorded as complete up to the present.
-    check_java_did_not_go_on(&storage_config(config))?;
+    check_no_newer_java_data(&storage_config(config))?;
     if config.is_distributed() && view.epochs.is_fuzzy() {
         return Err(refused(
             "this member has a snapshot of its leader, and may lack the transactions that complete it. Back up again \
@@ -127,7 +127,7 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<Taken, ServerErr
     manifest
         .write(dir)
         .map_err(|e| refused(format!("{}: {e}", dir.display())))?;
-    Ok(Taken {
+    Ok(BackupSummary {
         base,
         txns,
         last: Zxid(manifest.last_zxid()),
@@ -269,7 +269,7 @@ fn stored_tree(config: &Config, view: &View, has_digest: bool) -> Result<Tree, S
     let mut restoring = Restoring::new(config.extended_types_enabled, has_digest);
     view.restore(&mut restoring)?;
     let mut tree = restoring.finish();
-    mend(&mut tree, &view.log, &view.epochs)?;
+    replay_until_exact(&mut tree, &view.log, &view.epochs)?;
     Ok(tree)
 }
 
@@ -304,7 +304,7 @@ fn write_base(
 
 /// A backup must not use disk space that the server needs.
 fn check_space(view: &View, dir: &Path, bytes: u64, what: &str) -> Result<(), ServerError> {
-    match view.has_place_beside(dir, bytes) {
+    match view.has_spare_space(dir, bytes) {
         true => Ok(()),
         false => Err(refused(format!(
             "{} is on the server's disk, which has no space for {what}",
@@ -567,7 +567,7 @@ mod tests {
         let config = server(dir.path(), &golden_txns()[..5]);
         let files = java::version_dir(dir.path()).unwrap();
         fs::write(files.join("log.1"), b"").unwrap();
-        let imported = java::TakenOver::list(dir.path(), dir.path());
+        let imported = java::ImportedFiles::list(dir.path(), dir.path());
         imported.write(dir.path()).unwrap();
         take(&config, to.path(), false).unwrap();
 

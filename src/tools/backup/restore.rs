@@ -7,7 +7,7 @@ use std::path::Path;
 use super::manifest::{Base, Manifest, Segment};
 use crate::config::Config;
 use crate::ids::Zxid;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::proto::txn::TxnHeader;
 use crate::server::ServerError;
 use crate::storage::Importing;
@@ -49,7 +49,7 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
     let up_to = match target {
         Target::Zxid(zxid) if zxid > last => return Err(outside(manifest, target)),
         Target::Zxid(zxid) => zxid,
-        Target::Time(_) if makes(Mistake::RestoreBeyondBackup) => last,
+        Target::Time(_) if is_enabled(InjectedBug::RestoreBeyondBackup) => last,
         Target::Time(ms) if !spans(manifest).iter().any(|span| span.contains(&ms)) => {
             return Err(outside(manifest, target));
         }
@@ -136,7 +136,7 @@ fn times(manifest: &Manifest) -> String {
 pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Migrated, ServerError> {
     let manifest = read(dir)?;
     let Plan { base, segments } = plan(&manifest, target).map_err(refused)?;
-    let _heirs = migrate::heirs(config);
+    let _chown_guards = migrate::chown_guards(config);
     let _lock = Importing::lock(&config.data_dir)?;
     // Link only the required files into a separate directory, because the reader uses every file it finds.
     let staging = config.data_dir.join("ferrokeeper").join("restoring");
@@ -158,7 +158,7 @@ pub fn restore(config: &Config, dir: &Path, target: Target) -> Result<Migrated, 
         Target::Time(ms) => Some(last_by(&staging, Zxid(base.zxid), ms, config)?),
     };
     let seen = Some(Zxid(manifest.last_zxid()));
-    let restored = migrate::take_over(config, &staging, &staging, up_to, seen);
+    let restored = migrate::import_from(config, &staging, &staging, up_to, seen);
     clear(&staging)?;
     restored
 }

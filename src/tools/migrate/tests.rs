@@ -27,7 +27,7 @@ fn config(dir: &Path) -> Config {
 
 /// Imports without checking for a running server, since anything may be using the configured port on this machine.
 fn import_files(config: &Config) -> Result<Migrated, ServerError> {
-    take_over(config, &config.data_dir, &config.data_log_dir, None, None)
+    import_from(config, &config.data_dir, &config.data_log_dir, None, None)
 }
 
 /// A Java server's directory with a log of all transactions. The snapshot is named after the transaction at
@@ -51,7 +51,7 @@ fn java_directory(data: &Path, named: usize, written: usize) {
 
 /// Validates the directory as a starting Java server does: the snapshot's digest when the tree reaches its zxid, then
 /// the digest of every transaction.
-fn assert_java_is_content(data: &Path) {
+fn assert_java_accepts(data: &Path) {
     let bare = || Tree::bare(true);
     let mut java = java::read(data, data, LIMITS, bare).unwrap();
     let (at, sum) = java.snapshot.digest.unwrap();
@@ -93,7 +93,7 @@ fn fuzzy_snapshot_survives_import_and_export() {
             let back = dir.path().join("back");
             let gave = export(&config, &back, &back).unwrap();
             assert_eq!(gave.last, over.last);
-            assert_java_is_content(&back);
+            assert_java_accepts(&back);
         }
     }
 }
@@ -176,7 +176,7 @@ fn an_export_by_root_leaves_the_server_its_files() {
     chown(&config.data_dir, Some(USER), None).unwrap();
     import_files(&config).unwrap();
     let own = config.data_dir.join("ferrokeeper");
-    drop(Heir::of(&own));
+    drop(ChownGuard::of(&own));
     let to = dir.path().join("java");
     export(&config, &to, &to).unwrap();
     let mut found = Vec::new();
@@ -218,7 +218,7 @@ fn an_export_that_fails_leaves_no_snapshot_and_no_log() {
     assert_eq!(java::files(&back), ["version-2/log.old"]);
     fs::remove_dir(in_the_way).unwrap();
     export(&config, &back, &back).unwrap();
-    assert_java_is_content(&back);
+    assert_java_accepts(&back);
 }
 
 /// A Java member would start with an empty tree and win the election against members with earlier epochs, which would
@@ -276,7 +276,7 @@ fn export_starts_where_fuzzy_snapshot_becomes_consistent() {
         export(&config, &back, &back).unwrap().snapshot,
         Zxid(mended)
     );
-    assert_java_is_content(&back);
+    assert_java_accepts(&back);
 }
 
 /// Java truncates a log after the first transaction whose zxid is at least that of the TRUNC.
@@ -295,7 +295,7 @@ fn an_exported_log_begins_with_the_last_transaction_of_the_snapshot() {
         assert_eq!(gave.txns, (txns.len() - 1 - at) as u64);
         let (_, mut log) = java::all_logs(&back, LIMITS).unwrap();
         assert_eq!(log.next().unwrap().unwrap().0, gave.snapshot.0);
-        assert_java_is_content(&back);
+        assert_java_accepts(&back);
     }
 }
 
@@ -321,7 +321,7 @@ fn an_export_that_is_killed_leaves_no_snapshot_and_no_log() {
     assert_eq!(java::files(&killed), [""; 0]);
     fs::remove_file(killed.join("version-2/acceptedEpoch.tmp")).unwrap();
     export(&config, &killed, &killed).unwrap();
-    assert_java_is_content(&killed);
+    assert_java_accepts(&killed);
     assert_eq!(fs::read_dir(killed.join("version-2")).unwrap().count(), 4);
 }
 
@@ -448,7 +448,7 @@ fn restore_to_nonexistent_zxid_is_refused() {
     let from = dir.path().join("from");
     java_directory(&from, 3, 3);
     let txns = golden_txns();
-    let as_of = |zxid| take_over(&config, &from, &from, Some(zxid), None);
+    let as_of = |zxid| import_from(&config, &from, &from, Some(zxid), None);
     let beyond = Zxid(txns[txns.len() - 1].0 + 1);
     let refused = as_of(beyond).unwrap_err().to_string();
     assert!(refused.contains("there is no transaction"), "{refused}");

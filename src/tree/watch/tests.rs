@@ -38,7 +38,7 @@ fn listing_batch_is_bounded_by_watch_count() {
     let (mut next, mut all) = (0, 0);
     while let Some(piece) = watches.data_watches(&mut next) {
         let listed: usize = piece.map(|(_, conns)| conns.count()).sum();
-        assert!(listed < PIECE_WATCHES + conns, "{listed} at once");
+        assert!(listed < BATCH_WATCHES + conns, "{listed} at once");
         all += listed;
     }
     assert_eq!(all, paths * conns);
@@ -174,7 +174,7 @@ fn closing_connection_removes_its_watches() {
 fn watches_of_closed_connection_are_removed_in_batches() {
     let mut w = Watches::default();
     add(&mut w, B, "/1", Modes::CHILD);
-    for i in 0..2 * PIECE_WATCHES + 1 {
+    for i in 0..2 * BATCH_WATCHES + 1 {
         add(&mut w, A, &format!("/{i}"), Modes::DATA);
     }
     let mut pieces = 1;
@@ -231,7 +231,7 @@ fn per_connection_limit_does_not_affect_other_connections() {
 }
 
 /// A simple model that maps connection and path to watch modes.
-type Twin = BTreeMap<(ConnId, String), u8>;
+type Model = BTreeMap<(ConnId, String), u8>;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -257,13 +257,13 @@ fn is_above(upper: &str, path: &str) -> bool {
     upper != path && rest.is_some_and(|rest| rest.starts_with('/'))
 }
 
-fn trigger(twin: &mut Twin, path: &str, table: Table) -> Vec<u32> {
+fn trigger(model: &mut Model, path: &str, table: Table) -> Vec<u32> {
     let (reach, once) = match table {
         Table::Data => (Modes::DATA_TABLE.0, Modes::DATA.0),
         Table::Child => (Modes::CHILD_TABLE.0, Modes::CHILD.0),
     };
     let mut out = BTreeSet::new();
-    for ((conn, watched), modes) in twin.iter_mut() {
+    for ((conn, watched), modes) in model.iter_mut() {
         if watched == path && *modes & reach != 0 {
             *modes &= !once;
             out.insert(conn.0);
@@ -273,40 +273,40 @@ fn trigger(twin: &mut Twin, path: &str, table: Table) -> Vec<u32> {
             out.insert(conn.0);
         }
     }
-    twin.retain(|_, modes| *modes != 0);
+    model.retain(|_, modes| *modes != 0);
     out.into_iter().collect()
 }
 
 proptest! {
     #[test]
     fn matches_reference_model(steps in proptest::collection::vec(step(), 1..200)) {
-        let (mut w, mut twin) = (Watches::default(), Twin::new());
+        let (mut w, mut model) = (Watches::default(), Model::new());
         for step in steps {
             match step {
                 Step::Add(conn, path, modes) => {
                     add(&mut w, ConnId(conn), PATHS[path], Modes(modes));
-                    *twin.entry((ConnId(conn), PATHS[path].to_owned())).or_default() |= modes;
+                    *model.entry((ConnId(conn), PATHS[path].to_owned())).or_default() |= modes;
                 }
                 Step::Remove(conn, path, modes) => {
-                    let held = twin.entry((ConnId(conn), PATHS[path].to_owned())).or_default();
+                    let held = model.entry((ConnId(conn), PATHS[path].to_owned())).or_default();
                     let was_there = *held & modes != 0;
                     *held &= !modes;
                     prop_assert_eq!(w.remove(ConnId(conn), PATHS[path], Modes(modes)), was_there);
                 }
                 Step::Trigger(path, data) => {
                     let table = if data { Table::Data } else { Table::Child };
-                    let expected = trigger(&mut twin, PATHS[path], table);
+                    let expected = trigger(&mut model, PATHS[path], table);
                     prop_assert_eq!(fired(&mut w, PATHS[path], table), expected);
                 }
                 Step::Leave(conn) => {
                     prop_assert!(!w.remove_some(ConnId(conn)));
-                    twin.retain(|(who, _), _| who.0 != conn);
+                    model.retain(|(who, _), _| who.0 != conn);
                 }
             }
-            twin.retain(|_, modes| *modes != 0);
-            let modes: u32 = twin.values().map(|modes| modes.count_ones()).sum();
-            let paths: BTreeSet<_> = twin.keys().map(|(_, path)| path).collect();
-            let conns: BTreeSet<_> = twin.keys().map(|(conn, _)| conn).collect();
+            model.retain(|_, modes| *modes != 0);
+            let modes: u32 = model.values().map(|modes| modes.count_ones()).sum();
+            let paths: BTreeSet<_> = model.keys().map(|(_, path)| path).collect();
+            let conns: BTreeSet<_> = model.keys().map(|(conn, _)| conn).collect();
             prop_assert_eq!(sizes(&w), (modes as usize, paths.len(), conns.len()));
         }
     }

@@ -163,7 +163,7 @@ fn non_candidate_votes_for_any_candidate() {
 #[test]
 fn non_candidate_adopts_round_of_candidate() {
     let mut server = Server::looking(9, candidacy(3, 7));
-    server.election.begin_anew();
+    server.election.reset();
     for _ in 0..3 {
         server
             .election

@@ -7,8 +7,8 @@ use crate::proto::quorum::PacketKind;
 use super::super::learner_link::Phase as LinkPhase;
 use super::super::role::{Ctx, End, simple};
 use super::super::{Output, Txn};
-use super::{Cut, Leader, Phase, with_txn};
-use crate::mistake::{Mistake, makes};
+use super::{CloseReason, Leader, Phase, with_txn};
+use crate::mistake::{InjectedBug, is_enabled};
 
 impl Leader {
     pub(in crate::zab) fn propose(
@@ -36,7 +36,7 @@ impl Leader {
             }
             self.see_config(&txns, ctx);
             ctx.disk.append(txns, ctx.out);
-            self.cut_laggards(ctx);
+            self.disconnect_laggards(ctx);
         }
         match is_used_up {
             true => End::look("the epoch has no more counters"),
@@ -50,7 +50,7 @@ impl Leader {
         link: LinkId,
         zxid: Zxid,
         ctx: &mut Ctx<'_>,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), CloseReason> {
         if zxid.counter() == 0 {
             return Ok(());
         }
@@ -60,12 +60,12 @@ impl Leader {
         let Some(learner) = self.links.get_mut(&link) else {
             return Ok(());
         };
-        let LinkPhase::Live { acked, owes } = &mut learner.phase else {
+        let LinkPhase::Live { acked, ack_due } = &mut learner.phase else {
             return Ok(());
         };
         if zxid > *acked {
             *acked = zxid;
-            owes.take_if(|(received, _)| *received <= zxid);
+            ack_due.take_if(|(received, _)| *received <= zxid);
             if !learner.is_observer {
                 self.advance_commit(ctx);
             }
@@ -92,14 +92,14 @@ impl Leader {
     pub(super) fn advance_commit(&mut self, ctx: &mut Ctx<'_>) {
         while self.phase == Phase::Serving && self.successor.is_none() {
             let reached = |id: ServerId| self.reached(id, ctx);
-            let mut of_committed = ctx.configs.quorum().horizon(reached).flatten();
-            if makes(Mistake::CommitWithoutQuorum) {
+            let mut of_committed = ctx.configs.quorum().highest_reached(reached).flatten();
+            if is_enabled(InjectedBug::CommitWithoutQuorum) {
                 of_committed = Some(ctx.disk.durable());
             }
-            if makes(Mistake::MembersByNewQuorum)
+            if is_enabled(InjectedBug::MembersByNewQuorum)
                 && let Some(newer) = ctx.configs.newer_quorum()
             {
-                of_committed = newer.horizon(reached).flatten();
+                of_committed = newer.highest_reached(reached).flatten();
             }
             let Some(to) = of_committed.map(|to| to.min(self.proposals.last())) else {
                 return;
@@ -109,9 +109,9 @@ impl Leader {
             if let (Some(at), Some(newer)) = (reconfig, ctx.configs.newer_quorum())
                 && to >= at
             {
-                let of_newer = newer.horizon(|id| self.reached(id, ctx)).flatten();
+                let of_newer = newer.highest_reached(|id| self.reached(id, ctx)).flatten();
                 to = match of_newer {
-                    _ if makes(Mistake::MembersByOldQuorum) => at,
+                    _ if is_enabled(InjectedBug::MembersByOldQuorum) => at,
                     Some(zxid) if zxid >= at => at,
                     _ => before(at, ctx),
                 };

@@ -5,12 +5,12 @@ use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use super::super::learner_link::{
-    LearnerLink, Phase as LinkPhase, Rival, may_sync, of_server, settled_rivals,
+    IdConflict, LearnerLink, Phase as LinkPhase, decided_id_conflicts, may_sync, of_server,
 };
 use super::super::role::{Ctx, End, simple};
 use super::super::{HistoryForm, Output, Timestamp};
-use super::{Cut, Leader, Phase, with_txn};
-use crate::mistake::{Mistake, makes};
+use super::{CloseReason, Leader, Phase, with_txn};
+use crate::mistake::{InjectedBug, is_enabled};
 
 impl Leader {
     pub(super) fn greeted(
@@ -18,7 +18,7 @@ impl Leader {
         link: LinkId,
         packet: &QuorumPacket,
         ctx: &mut Ctx<'_>,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), CloseReason> {
         let is_observer = match packet.kind {
             PacketKind::FOLLOWERINFO => false,
             PacketKind::OBSERVERINFO => true,
@@ -50,18 +50,18 @@ impl Leader {
                 && let Some(learner) = self.links.get_mut(&link)
             {
                 learner.server = server;
-                learner.rival_since = Some((ctx.now, packet.clone()));
+                learner.conflict_since = Some((ctx.now, packet.clone()));
                 return Ok(());
             }
-            self.cut(older, "it connected again", ctx);
+            self.disconnect(older, "it connected again", ctx);
         }
         if let Some(learner) = self.links.get_mut(&link) {
             learner.server = server;
             learner.is_observer = is_observer;
             learner.phase = LinkPhase::Greeted;
-            learner.rival_since = None;
+            learner.conflict_since = None;
         }
-        if self.phase == Phase::CollectingEpochs && makes(Mistake::EpochReused) {
+        if self.phase == Phase::CollectingEpochs && is_enabled(InjectedBug::EpochReused) {
             self.epoch = Epoch(ctx.disk.current_epoch().0 + 1);
             self.epochs_from.insert(server);
         } else if self.phase == Phase::CollectingEpochs {
@@ -79,19 +79,19 @@ impl Leader {
     }
 
     /// Resolves conflicts where a new learner has the same server id as an older connection.
-    pub(super) fn settle_rivals(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
-        for rival in settled_rivals(&self.links, ctx.now, ctx.config) {
-            if rival.is_sent_away {
-                self.cut(rival.link, Rival::WHY, ctx);
+    pub(super) fn resolve_id_conflicts(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
+        for conflict in decided_id_conflicts(&self.links, ctx.now, ctx.config) {
+            if conflict.is_rejected {
+                self.disconnect(conflict.link, IdConflict::WHY, ctx);
                 continue;
             }
-            if let Some(older) = rival.older {
-                self.cut(older, "it connected again", ctx);
+            if let Some(older) = conflict.older {
+                self.disconnect(older, "it connected again", ctx);
             }
-            if let Err(why) = self.greeted(rival.link, &rival.greeting, ctx) {
-                self.cut(rival.link, &why, ctx);
+            if let Err(why) = self.greeted(conflict.link, &conflict.greeting, ctx) {
+                self.disconnect(conflict.link, &why, ctx);
             }
-            self.check_epoch(rival.link, Zxid(rival.greeting.zxid).epoch(), ctx)?;
+            self.check_epoch(conflict.link, Zxid(conflict.greeting.zxid).epoch(), ctx)?;
         }
         Ok(())
     }
@@ -130,7 +130,7 @@ impl Leader {
         link: LinkId,
         packet: &QuorumPacket,
         ctx: &mut Ctx<'_>,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), CloseReason> {
         if packet.kind != PacketKind::ACKEPOCH {
             return Err(format!("{} instead of ACKEPOCH", packet.kind));
         }
@@ -145,7 +145,7 @@ impl Leader {
                 // This learner will never count towards this epoch, and would win an election.
                 let (quorum, id) = (ctx.configs.quorum(), learner.server);
                 if zxid != Zxid(-1) && quorum.is_voter(id) && quorum.has_weight(id) {
-                    self.outdone_at.get_or_insert(ctx.now);
+                    self.newer_history_at.get_or_insert(ctx.now);
                 }
                 return Err(format!(
                     "its history, {current} {zxid}, is more recent than mine"
@@ -173,7 +173,7 @@ impl Leader {
         link: LinkId,
         zxid: Zxid,
         ctx: &mut Ctx<'_>,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), CloseReason> {
         let end = self.proposals.committed();
         let plan = match self.phase {
             Phase::Serving => ctx.plan_sync(zxid, end),
@@ -212,7 +212,7 @@ impl Leader {
         if after < readable {
             receiving = 1;
             let first = ctx.disk.log().successor(after);
-            let skipped = first.filter(|_| makes(Mistake::DiffSkipsOne));
+            let skipped = first.filter(|_| is_enabled(InjectedBug::DiffSkipsOne));
             ctx.out.push(Output::SendHistory {
                 link,
                 after: skipped.unwrap_or(after),
@@ -261,7 +261,7 @@ impl Leader {
         link: LinkId,
         packet: &QuorumPacket,
         ctx: &mut Ctx<'_>,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), CloseReason> {
         let zxid = Zxid(packet.zxid);
         let Some(learner) = self.links.get_mut(&link) else {
             return Ok(());
@@ -301,7 +301,7 @@ impl Leader {
         };
         learner.phase = LinkPhase::Live {
             acked: position,
-            owes: None,
+            ack_due: None,
         };
         learner.heard = ctx.now;
         learner.answered = self.pinged;
@@ -337,7 +337,7 @@ impl Leader {
                 ctx.out
                     .push(Output::Send(link, with_txn(PacketKind::PROPOSAL, txn)));
             }
-            self.ask_anew_for_syncs();
+            self.require_new_ping();
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::ids::{ServerId, Zxid};
 use crate::membership::Membership;
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::proto::quorum::{PacketKind, QuorumPacket};
 
 use super::super::configs::stays;
@@ -32,7 +32,7 @@ pub(super) struct Overlap {
 
 impl Leader {
     /// Reports the synced followers if they changed.
-    pub(in crate::zab) fn tell_synced(&mut self, out: &mut Vec<Output>) {
+    pub(in crate::zab) fn report_synced(&mut self, out: &mut Vec<Output>) {
         if std::mem::take(&mut self.links_changed) {
             let synced = self.links.values();
             let synced = synced.filter(|learner| learner.is_synced() && !learner.is_observer);
@@ -72,7 +72,7 @@ impl Leader {
     pub(super) fn commit_config(&mut self, at: Zxid, config: Membership, ctx: &mut Ctx<'_>) {
         let designated = self.designated(at, &config, ctx);
         let last = self.proposals.last();
-        let overlaps = last > at && !makes(Mistake::OverlapByNewQuorum);
+        let overlaps = last > at && !is_enabled(InjectedBug::OverlapByNewQuorum);
         self.overlap = overlaps.then(|| Overlap {
             old: ctx.configs.quorum().clone(),
             last,
@@ -86,7 +86,7 @@ impl Leader {
         let half_way = |learner: &LearnerLink| learner.is_pinged() && !learner.is_live();
         for link in self.links_where(half_way) {
             // This learner got the old configuration in NEWLEADER.
-            self.cut(link, "the configuration changed while it joined", ctx);
+            self.disconnect(link, "the configuration changed while it joined", ctx);
         }
         self.answer_overtaken_syncs(ctx);
         for (link, learner) in &self.links {
@@ -114,7 +114,7 @@ impl Leader {
             true => Some(overlap.last),
             false => self.reached(id, ctx),
         };
-        let of_old = overlap.old.horizon(reached).flatten();
+        let of_old = overlap.old.highest_reached(reached).flatten();
         let acked = of_old.map_or(overlap.acked, |zxid| zxid.max(overlap.acked));
         overlap.acked = acked;
         self.overlap = (acked < overlap.last).then_some(overlap);

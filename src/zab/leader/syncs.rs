@@ -23,7 +23,7 @@ struct SyncRequest {
     /// The sequence number of the first ping sent after the sync arrived.
     ping: u64,
     /// The learner that sent it. `None`: a client of this server.
-    asker: Option<LinkId>,
+    requester: Option<LinkId>,
 }
 
 /// Pending syncs: one queue for local clients and one for learners. There may be very many. `after` and `ping` never
@@ -33,7 +33,7 @@ pub(super) struct Syncs([VecDeque<SyncRequest>; 2]);
 
 impl Syncs {
     fn push(&mut self, sync: SyncRequest) {
-        self.0[usize::from(sync.asker.is_some())].push_back(sync);
+        self.0[usize::from(sync.requester.is_some())].push_back(sync);
     }
 
     pub(super) fn len(&self) -> usize {
@@ -46,7 +46,7 @@ impl Syncs {
 
     pub(super) fn forget(&mut self, link: LinkId) {
         let [_, of_learners] = &mut self.0;
-        of_learners.retain(|sync| sync.asker != Some(link));
+        of_learners.retain(|sync| sync.requester != Some(link));
     }
 
     /// The first zxid above `committed` that a sync waits for.
@@ -78,7 +78,7 @@ impl Leader {
         }
     }
 
-    fn ask_for_sync(&mut self, asker: Option<LinkId>, prepared: Zxid, ctx: &mut Ctx<'_>) {
+    fn ask_for_sync(&mut self, requester: Option<LinkId>, prepared: Zxid, ctx: &mut Ctx<'_>) {
         // Counter 0 marks the start of an epoch, not a transaction.
         let after = match prepared.counter() {
             0 => self.proposals.last(),
@@ -87,21 +87,21 @@ impl Leader {
         self.syncs.push(SyncRequest {
             after,
             ping: self.pinged + 1,
-            asker,
+            requester,
         });
         self.answer_syncs(ctx);
     }
 
     /// A follower went live. It may have sent its ACK before the pending syncs arrived, so it only counts for them once
     /// it answers a new ping.
-    pub(super) fn ask_anew_for_syncs(&mut self) {
+    pub(super) fn require_new_ping(&mut self) {
         for sync in self.syncs.0.iter_mut().flatten() {
             sync.ping = self.pinged + 1;
         }
     }
 
     /// A live learner answered a ping. Learners answer pings in order, so counting is enough.
-    pub(super) fn still_follows(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(super) fn ping_answered(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.answered = self.pinged.min(learner.answered + 1);
         }
@@ -132,7 +132,7 @@ impl Leader {
     fn answer_where(&mut self, ctx: &mut Ctx<'_>, is_due: impl Fn(&SyncRequest) -> bool) {
         for queue in &mut self.syncs.0 {
             while let Some(sync) = pop_if(queue, &is_due) {
-                match sync.asker {
+                match sync.requester {
                     Some(link) => ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO)),
                     None => ctx.disk.upward(Output::SyncedHere, ctx.out),
                 }
@@ -151,6 +151,6 @@ impl Leader {
                     .map_or(0, |learner| learner.answered),
             }
         };
-        ctx.configs.quorum().horizon(answered).unwrap_or(0)
+        ctx.configs.quorum().highest_reached(answered).unwrap_or(0)
     }
 }

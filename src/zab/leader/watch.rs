@@ -2,7 +2,7 @@
 //! Java's `Leader.lead`, and `LearnerHandler.SyncLimitCheck`.
 
 use crate::ids::{LinkId, ServerId, Zxid};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 use crate::proto::quorum::PacketKind;
 
 use super::super::Timestamp;
@@ -29,13 +29,13 @@ impl Leader {
         }
     }
 
-    pub(super) fn cut_silent(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn disconnect_silent(&mut self, ctx: &mut Ctx<'_>) {
         let config = ctx.config;
         let now = ctx.now;
         let is_silent =
             |learner: &LearnerLink| learner.silent_at(config).is_some_and(|at| at <= now);
         for link in self.links_where(is_silent) {
-            self.cut(link, "nothing heard from it", ctx);
+            self.disconnect(link, "nothing heard from it", ctx);
         }
     }
 
@@ -44,31 +44,31 @@ impl Leader {
     pub(super) fn received(&mut self, link: LinkId, pinged: Zxid, now: Timestamp) {
         let received = pinged.min(self.proposals.last());
         if let Some(learner) = self.links.get_mut(&link)
-            && let LinkPhase::Live { acked, owes } = &mut learner.phase
-            && owes.is_none()
+            && let LinkPhase::Live { acked, ack_due } = &mut learner.phase
+            && ack_due.is_none()
             // Counter 0 marks the start of an epoch, not a proposal to acknowledge.
             && received.counter() > 0
             && received > *acked
         {
-            *owes = Some((received, now));
+            *ack_due = Some((received, now));
         }
     }
 
     /// Disconnects followers whose ACKs lag by too much time or too many bytes.
-    pub(super) fn cut_laggards(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn disconnect_laggards(&mut self, ctx: &mut Ctx<'_>) {
         let mut all_acked = self.proposals.last().min(ctx.disk.durable());
         let mut laggards = Vec::new();
         for (link, learner) in &self.links {
-            let LinkPhase::Live { acked, owes } = learner.phase else {
+            let LinkPhase::Live { acked, ack_due } = learner.phase else {
                 continue;
             };
             if learner.is_observer {
                 continue;
             }
             all_acked = all_acked.min(acked);
-            let since = match makes(Mistake::LateFromProposal) {
+            let since = match is_enabled(InjectedBug::LateFromProposal) {
                 true => self.proposals.waits_since(acked),
-                false => owes.map(|(_, since)| since),
+                false => ack_due.map(|(_, since)| since),
             };
             let is_late = since.is_some_and(|since| ctx.now > since.after(ctx.sync_ms()));
             if is_late || self.proposals.bytes_behind(acked) > ctx.config.bytes_in_flight_max {
@@ -77,7 +77,7 @@ impl Leader {
         }
         self.proposals.acked_by_all(all_acked);
         for link in laggards {
-            self.cut(link, "it acknowledges too late", ctx);
+            self.disconnect(link, "it acknowledges too late", ctx);
         }
     }
 
@@ -95,7 +95,7 @@ impl Leader {
     }
 
     /// Whether the live followers are a quorum without this server.
-    pub(in crate::zab) fn can_be_spared(&self, ctx: &Ctx<'_>) -> bool {
+    pub(in crate::zab) fn has_quorum_without_self(&self, ctx: &Ctx<'_>) -> bool {
         let follows = |id: ServerId| {
             let mut links = self.links.values();
             links.any(|learner| learner.is_follower(id) && learner.is_live())

@@ -9,7 +9,7 @@ use super::super::role::{Ctx, End, packet_out_of_place};
 use super::super::{Output, Write};
 use super::syncing::Sync;
 use super::{Learner, Phase};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 
 impl Learner {
     pub(in crate::zab) fn connected(&mut self, to: ServerId, link: LinkId, ctx: &mut Ctx<'_>) {
@@ -56,11 +56,11 @@ impl Learner {
         if epoch > accepted {
             self.phase = Phase::Promising(epoch);
             ctx.disk.write(Write::AcceptedEpoch(epoch), ctx.out);
-            if makes(Mistake::PromiseBeforeDurable) {
+            if is_enabled(InjectedBug::PromiseBeforeDurable) {
                 let current = ctx.disk.current_epoch().0 as i32;
                 self.ack_epoch(link, epoch, current, ctx);
             }
-        } else if makes(Mistake::PromiseTwice) {
+        } else if is_enabled(InjectedBug::PromiseTwice) {
             let current = ctx.disk.current_epoch().0 as i32;
             self.ack_epoch(link, epoch, current, ctx);
         } else {
@@ -120,7 +120,7 @@ pub(super) fn begin_sync(
         PacketKind::SNAP if zxid < Zxid::ZERO || zxid.epoch() > epoch => {
             return End::look(format!("a snapshot of {zxid} in epoch {}", epoch.0));
         }
-        PacketKind::SNAP if makes(Mistake::SnapshotInPart) => {
+        PacketKind::SNAP if is_enabled(InjectedBug::SnapshotInPart) => {
             ctx.disk.install(link, zxid, ctx.out);
             return Ok(Phase::Syncing(Sync::new(epoch, zxid)));
         }
@@ -137,21 +137,21 @@ pub(super) fn begin_sync(
             return Err(End::Resync(why.to_owned()));
         }
         PacketKind::DIFF => {}
-        PacketKind::TRUNC if zxid == last || makes(Mistake::TruncIgnored) => {}
+        PacketKind::TRUNC if zxid == last || is_enabled(InjectedBug::TruncIgnored) => {}
         // A Java server before 3.9.4 records zxid 0 for everything that it received as an observer, and may send that
         // zxid by mistake.
         PacketKind::TRUNC if zxid == Zxid::ZERO => {
             return Err(End::Resync("the whole log would be cut".to_owned()));
         }
         PacketKind::TRUNC if zxid >= ctx.disk.delivered() && ctx.disk.log().contains(zxid) => {
-            ctx.disk.write(Write::Cut(zxid), ctx.out);
+            ctx.disk.write(Write::Truncate(zxid), ctx.out);
         }
         PacketKind::TRUNC => {
             return Err(End::Resync(format!("the log cannot be cut at {zxid}")));
         }
         _ => return packet_out_of_place(packet, "waiting for DIFF, TRUNC or SNAP"),
     }
-    if makes(Mistake::EpochBeforeHistory) {
+    if is_enabled(InjectedBug::EpochBeforeHistory) {
         ctx.disk.write(Write::CurrentEpoch(epoch), ctx.out);
     }
     // What remains of the log is part of the leader's history. It becomes committed at UPTODATE.

@@ -16,7 +16,7 @@ use super::super::observer_master::ObserverMaster;
 use super::super::role::{Ctx, End, membership, packet_out_of_place, simple};
 use super::super::{Output, Txn, Write};
 use super::{Broadcast, Learner, Phase};
-use crate::mistake::{Mistake, makes};
+use crate::mistake::{InjectedBug, is_enabled};
 
 /// Limit on the bytes of transactions beyond the local log that a [`Comparison`] buffers in memory.
 const COMPARED_BYTES_MAX: usize = 16 << 20;
@@ -98,7 +98,7 @@ impl Learner {
                 let has_tail = common < log.last();
                 ctx.out.push(Output::DropSnapshot(link));
                 if has_tail {
-                    ctx.disk.write(Write::Cut(common), ctx.out);
+                    ctx.disk.write(Write::Truncate(common), ctx.out);
                 }
                 committed
             }
@@ -182,7 +182,7 @@ impl Learner {
         let epoch = sync.epoch;
         ctx.disk.write(Write::CurrentEpoch(epoch), ctx.out);
         let sync = std::mem::replace(sync, Sync::new(epoch, Zxid::ZERO));
-        if makes(Mistake::JoinBeforeDurable) {
+        if is_enabled(InjectedBug::JoinBeforeDurable) {
             ctx.send(link, simple(PacketKind::ACK, Zxid::new(epoch, 0)));
             self.phase = Phase::Acknowledged(sync);
             return Ok(());

@@ -11,9 +11,9 @@ use super::cluster::Cluster;
 use super::*;
 
 /// A deterministic pseudo-random generator (SplitMix64).
-struct Luck(u64);
+struct Rng(u64);
 
-impl Luck {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
@@ -31,27 +31,27 @@ impl Luck {
     }
 }
 
-fn suffer(seed: u64, voters: i64) -> Cluster {
-    let mut luck = Luck(seed);
+fn run_with_faults(seed: u64, voters: i64) -> Cluster {
+    let mut rng = Rng(seed);
     let mut cluster = Cluster::new(&members(voters, 0));
-    let trouble = 20 + luck.below(200);
+    let trouble = 20 + rng.below(200);
     cluster.start_all();
     for _ in 0..6000 {
-        let turn = luck.next() as usize;
-        if !cluster.happen(turn) || luck.one_in(60) {
-            cluster.now = cluster.now.after(1 + luck.below(150));
+        let turn = rng.next() as usize;
+        if !cluster.happen(turn) || rng.one_in(60) {
+            cluster.now = cluster.now.after(1 + rng.below(150));
             cluster.tick_all();
         }
-        if luck.one_in(8) && cluster.leader().is_some() {
-            cluster.propose(1 + luck.below(3) as u32);
+        if rng.one_in(8) && cluster.leader().is_some() {
+            cluster.propose(1 + rng.below(3) as u32);
         }
-        if !luck.one_in(trouble) {
+        if !rng.one_in(trouble) {
             continue;
         }
-        let id = 1 + luck.below(voters as u64) as i64;
-        match luck.below(4) {
+        let id = 1 + rng.below(voters as u64) as i64;
+        match rng.below(4) {
             0 => cluster.crash(id),
-            1 => cluster.break_any(luck.next() as usize),
+            1 => cluster.break_any(rng.next() as usize),
             2 => cluster.purge(id),
             _ if cluster.nodes[&id].peer.is_none() => cluster.start(id),
             _ => {}
@@ -87,7 +87,7 @@ const SEEDS: u64 = 40;
 fn three_servers_survive_random_faults() {
     for seed in 0..SEEDS {
         println!("seed {seed}");
-        recover(&mut suffer(seed, 3));
+        recover(&mut run_with_faults(seed, 3));
     }
 }
 
@@ -95,12 +95,14 @@ fn three_servers_survive_random_faults() {
 fn five_servers_survive_random_faults() {
     for seed in 0..SEEDS {
         println!("seed {seed}");
-        recover(&mut suffer(seed, 5));
+        recover(&mut run_with_faults(seed, 5));
     }
 }
 
 #[test]
 fn random_faults_still_allow_progress() {
-    let delivered: usize = (0..20).map(|seed| suffer(seed, 3).history.len()).sum();
+    let delivered: usize = (0..20)
+        .map(|seed| run_with_faults(seed, 3).history.len())
+        .sum();
     assert!(delivered > 200, "{delivered} transactions");
 }

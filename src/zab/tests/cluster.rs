@@ -210,7 +210,7 @@ impl Cluster {
             Event::Input(input) => self.step(id, input),
             Event::Write(write) => {
                 let mark = write.mark();
-                let takes_away = matches!(write, Write::Cut(_) | Write::Snapshot { .. });
+                let takes_away = matches!(write, Write::Truncate(_) | Write::Snapshot { .. });
                 self.persist(id, write);
                 if takes_away {
                     self.check_committed(0);
@@ -348,7 +348,7 @@ impl Cluster {
             Write::AcceptedEpoch(epoch) => store.accepted = epoch,
             Write::CurrentEpoch(epoch) => store.current = epoch,
             Write::Append(txns) => store.log.extend(txns),
-            Write::Cut(to) => store.log.retain(|txn| txn.zxid <= to),
+            Write::Truncate(to) => store.log.retain(|txn| txn.zxid <= to),
             Write::Snapshot { link, zxid } => {
                 let (of, tree) = node.snapshots.remove(&link).unwrap();
                 assert_eq!(of, zxid);

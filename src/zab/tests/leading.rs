@@ -330,7 +330,7 @@ fn sync_response_follows_awaited_commits() {
     script.persist();
     script.step(Input::Sync(LinkId(1), z(2, 1)));
     script.from(2, PacketKind::PING, z(2, 1));
-    assert_eq!(script.peer.syncs_that_wait(), 1);
+    assert_eq!(script.peer.pending_sync_count(), 1);
     let out = script.from(2, PacketKind::ACK, z(2, 1));
     assert_eq!(
         out,
@@ -341,7 +341,7 @@ fn sync_response_follows_awaited_commits() {
             "1 <- SYNC 0.0"
         ]
     );
-    assert_eq!(script.peer.syncs_that_wait(), 0);
+    assert_eq!(script.peer.pending_sync_count(), 0);
 }
 
 #[test]
@@ -349,7 +349,7 @@ fn a_sync_does_not_overtake_a_request_that_is_prepared_and_not_yet_proposed() {
     let mut script = Script::leading_two(used(3, 3));
     script.step(Input::Sync(LinkId(1), z(2, 1)));
     script.from(2, PacketKind::PING, z(2, 0));
-    assert_eq!(script.peer.syncs_that_wait(), 1);
+    assert_eq!(script.peer.pending_sync_count(), 1);
     script.propose([z(2, 1)]);
     script.persist();
     let out = script.from(2, PacketKind::ACK, z(2, 1));
@@ -389,7 +389,7 @@ fn very_many_syncs_may_wait_for_one_ping() {
     }
     for left in [SYNCS - 1, 0] {
         script.from(1, PacketKind::PING, z(2, 0));
-        assert_eq!(script.peer.syncs_that_wait(), left);
+        assert_eq!(script.peer.pending_sync_count(), left);
     }
 }
 
@@ -426,7 +426,7 @@ fn a_sync_is_answered_when_a_quorum_still_follows() {
         NONE,
         "of a lost role"
     );
-    assert_eq!(script.peer.syncs_that_wait(), 0);
+    assert_eq!(script.peer.pending_sync_count(), 0);
 }
 
 #[test]

@@ -123,8 +123,8 @@ impl Admin {
     }
 
     /// Waits until the server has applied that transaction.
-    pub fn await_zxid(&mut self, zxid: i64, patience: Duration) -> Result<()> {
-        let deadline = Instant::now() + patience;
+    pub fn await_zxid(&mut self, zxid: i64, timeout: Duration) -> Result<()> {
+        let deadline = Instant::now() + timeout;
         loop {
             let replies = self.call(&[Request::new(11, vec![])])?;
             if replies.iter().any(|(h, _)| h.zxid >= zxid) {
@@ -132,7 +132,7 @@ impl Admin {
             }
             ensure!(
                 Instant::now() < deadline,
-                "a member has not got {zxid:x} within {patience:?}"
+                "a member has not got {zxid:x} within {timeout:?}"
             );
             std::thread::sleep(Duration::from_micros(300));
         }

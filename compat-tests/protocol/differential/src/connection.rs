@@ -43,8 +43,8 @@ impl Connection {
         self.input.splice(self.start..self.start, frames);
     }
 
-    pub fn receive(&mut self, patience: Duration) -> Incoming {
-        let deadline = Instant::now() + patience;
+    pub fn receive(&mut self, timeout: Duration) -> Incoming {
+        let deadline = Instant::now() + timeout;
         loop {
             if let Some(frame) = self.buffered() {
                 return Incoming::Frame(frame);

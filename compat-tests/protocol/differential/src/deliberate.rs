@@ -186,28 +186,28 @@ fn created(c: &mut Cursor<'_>) -> Option<()> {
 
 /// Where a request may appear in a pipelined burst (one socket write).
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Place {
+pub enum BurstPosition {
     Anywhere,
     First,
     Last,
     Alone,
 }
 
-pub fn place(request: &Request) -> Place {
+pub fn burst_position(request: &Request) -> BurstPosition {
     match request.op {
         // A rejected auth closes the connection while later requests are still unread.
         100 if request.cut == 0 => match request.fields.as_slice() {
             [_, Field::Str(scheme), Field::Buf(_)] if scheme == b"digest" || scheme == b"ip" => {
-                Place::First
+                BurstPosition::First
             }
-            _ => Place::Alone,
+            _ => BurstPosition::Alone,
         },
-        -11 => Place::Last,
-        7 if request.path().is_none_or(|path| path == b"/") => Place::Last,
-        14 if has_null(&request.fields) => Place::Last,
-        14 | 19 if makes_ephemeral_container(request) => Place::Last,
-        1..=9 | 11 | 12 | 14..=19 | 21 | 22 | 101 | 103..=107 => Place::Anywhere,
-        _ => Place::Alone,
+        -11 => BurstPosition::Last,
+        7 if request.path().is_none_or(|path| path == b"/") => BurstPosition::Last,
+        14 if has_null(&request.fields) => BurstPosition::Last,
+        14 | 19 if makes_ephemeral_container(request) => BurstPosition::Last,
+        1..=9 | 11 | 12 | 14..=19 | 21 | 22 | 101 | 103..=107 => BurstPosition::Anywhere,
+        _ => BurstPosition::Alone,
     }
 }
 

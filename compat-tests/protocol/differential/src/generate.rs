@@ -1,7 +1,7 @@
 //! Generates a script from a seed: mostly valid requests on a few paths, so that they conflict, plus every kind of bad
 //! argument.
 
-use crate::deliberate::{Place, avoided, place, stops_followers};
+use crate::deliberate::{BurstPosition, avoided, burst_position, stops_followers};
 use crate::profile::Profile;
 use crate::request::{Field, Request};
 use crate::rng::Rng;
@@ -287,7 +287,7 @@ impl Generator {
         let mut action = match self.rng.weighted(&[50, 32, 4, 3, 3, 3]) {
             0 if self.rng.chance(20) => {
                 let mut requests = self.burst();
-                requests.retain(|r| place(r) == Place::Anywhere);
+                requests.retain(|r| burst_position(r) == BurstPosition::Anywhere);
                 Action::ConnectSend(
                     Hello {
                         passwd_len: 16,
@@ -401,27 +401,27 @@ impl Generator {
             if avoided(&request).is_some() || self.profile.ensemble && stops_followers(&request) {
                 continue;
             }
-            match place(&request) {
-                Place::Anywhere => {
+            match burst_position(&request) {
+                BurstPosition::Anywhere => {
                     let writes = matches!(request.op, 1 | 2 | 5 | 7 | 14..=16 | 19 | 21);
                     burst.push(request);
                     if writes && self.profile.enforces_quota {
                         break;
                     }
                 }
-                Place::First if burst.is_empty() => burst.push(request),
-                Place::First => burst.insert(0, request),
-                Place::Last => {
+                BurstPosition::First if burst.is_empty() => burst.push(request),
+                BurstPosition::First => burst.insert(0, request),
+                BurstPosition::Last => {
                     burst.push(request);
                     break;
                 }
-                Place::Alone => return vec![request],
+                BurstPosition::Alone => return vec![request],
             }
         }
         // If several requests must come first in the burst, keeps only the first.
         let mut seen = false;
         burst.retain(|r| {
-            let first = place(r) == Place::First;
+            let first = burst_position(r) == BurstPosition::First;
             let keep = !(first && seen);
             seen |= first;
             keep
@@ -879,5 +879,5 @@ impl Generator {
 
 /// Whether the generator expects the connection to be closed after this request.
 fn closes(request: &Request) -> bool {
-    place(request) == Place::Alone && request.op != 102 || request.op == -11
+    burst_position(request) == BurstPosition::Alone && request.op != 102 || request.op == -11
 }

@@ -24,7 +24,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use compare::{Difference, compare};
 use coverage::Coverage;
-use play::{Patience, Player, Transcript};
+use play::{Player, Timeouts, Transcript};
 use profile::Profile;
 use report::Report;
 use script::Script;
@@ -185,7 +185,7 @@ impl<'a> Comparison<'a> {
 
     /// If the servers differ, saves the script as `name`.script and returns a description of the difference.
     fn check(&mut self, name: &str, script: &Script) -> Result<Option<String>> {
-        let played = self.pair.play(script, PATIENT)?;
+        let played = self.pair.play(script, LONG_TIMEOUTS)?;
         self.coverage.add(&played.left);
         if self.arguments.verbose {
             print_transcript(&played.left);
@@ -212,7 +212,11 @@ impl<'a> Comparison<'a> {
     /// Updates `difference` to what the shrunk script shows.
     fn shrink(&mut self, script: &Script, difference: &mut Difference) -> Script {
         shrink::shrink(script, self.arguments.attempts, |candidate| {
-            match self.pair.play(candidate, IMPATIENT).map(|p| p.difference) {
+            match self
+                .pair
+                .play(candidate, SHORT_TIMEOUTS)
+                .map(|p| p.difference)
+            {
                 Ok(Some(found)) if found.signature == difference.signature => {
                     *difference = found;
                     true
@@ -228,12 +232,12 @@ fn describe(difference: &Difference) -> String {
 }
 
 /// Generous enough for a loaded machine. A later response counts as missing.
-const PATIENT: Patience = Patience {
+const LONG_TIMEOUTS: Timeouts = Timeouts {
     reply: Duration::from_secs(30),
     close: Duration::from_secs(15),
 };
 /// Shorter, because missing responses are common while shrinking.
-const IMPATIENT: Patience = Patience {
+const SHORT_TIMEOUTS: Timeouts = Timeouts {
     reply: Duration::from_secs(3),
     close: Duration::from_secs(2),
 };
@@ -274,7 +278,7 @@ impl Pair {
     }
 
     /// Resets both servers to the same state, restarting them if that fails, and plays the script on both at the same time.
-    fn play(&mut self, script: &Script, patience: Patience) -> Result<Played> {
+    fn play(&mut self, script: &Script, timeouts: Timeouts) -> Result<Played> {
         let (left_base, right_base) = match self.level() {
             Ok(base) => base,
             Err(e) => {
@@ -289,7 +293,7 @@ impl Pair {
         let turn = self.played;
         let play = |server: &mut Server, base, has_model| {
             let addresses = server.addresses(turn);
-            Player::new(addresses, server.admins(), base, patience)
+            Player::new(addresses, server.admins(), base, timeouts)
                 .with_model(has_model)
                 .play(script)
         };
@@ -355,7 +359,8 @@ fn initial_difference(pair: &mut Pair) -> Result<Option<Difference>> {
     for server in [&mut pair.left, &mut pair.right] {
         let addresses = server.addresses(0);
         let epoch = server.admin()?.zxid & !0xffff_ffff;
-        transcripts.push(Player::new(addresses, server.admins(), epoch, PATIENT).play(&empty)?);
+        transcripts
+            .push(Player::new(addresses, server.admins(), epoch, LONG_TIMEOUTS).play(&empty)?);
     }
     Ok(compare(&transcripts[0], &transcripts[1], &[]))
 }

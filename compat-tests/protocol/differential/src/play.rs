@@ -38,7 +38,7 @@ pub struct Transcript {
 
 /// Timeouts for expected responses and disconnects.
 #[derive(Clone, Copy)]
-pub struct Patience {
+pub struct Timeouts {
     pub reply: Duration,
     pub close: Duration,
 }
@@ -60,7 +60,7 @@ pub struct Player<'a> {
     seen: i64,
     view: View,
     clients: Vec<Client>,
-    patience: Patience,
+    patience: Timeouts,
     entries: Vec<Entry>,
     /// Sessions that a client abandoned for a new one. Unless closed, they would expire during a later script.
     left_behind: Vec<(usize, Session)>,
@@ -74,7 +74,7 @@ impl<'a> Player<'a> {
         addresses: Vec<SocketAddr>,
         admins: &'a mut [Admin],
         zxid_base: i64,
-        patience: Patience,
+        patience: Timeouts,
     ) -> Player<'a> {
         Player {
             addresses,

@@ -7,12 +7,12 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Asked, error};
+use super::{ViewRequest, error};
 use crate::json::{Json, Object};
 use crate::pipeline::Pipeline;
 use crate::tree::first_names::FirstNames;
 use crate::tree::{Node, NodeId, Tree, path};
-use crate::turns::Turns;
+use crate::turns::FairSemaphore;
 
 /// Limits on the children scanned per hold of the tree lock, and on the children in one response.
 const CHILDREN_SEEN_MAX: usize = 2000;
@@ -24,7 +24,7 @@ const NAMES_BYTES_MAX: usize = 128 << 10;
 /// Limit on attempts. The scan restarts if the last child of the previous chunk was deleted.
 const LOOKS_MAX: usize = 5;
 /// After this long a scan yields the permit to other addresses.
-const TURN_TIME: Duration = Duration::from_millis(100);
+const TIME_SLICE: Duration = Duration::from_millis(100);
 
 /// The state of a scan between chunks.
 struct Search {
@@ -46,7 +46,11 @@ impl Search {
 
 /// The first children after the name `after` whose names contain `find`. A long scan releases and reacquires the permit
 /// many times.
-pub(super) async fn children(asked: Asked, turns: &Turns, remote: IpAddr) -> io::Result<Object> {
+pub(super) async fn children(
+    asked: ViewRequest,
+    turns: &FairSemaphore,
+    remote: IpAddr,
+) -> io::Result<Object> {
     let asked = Arc::new(asked);
     let limit = asked.argument("limit").parse().unwrap_or(CHILDREN_SHOWN);
     for _ in 0..LOOKS_MAX {
@@ -61,7 +65,7 @@ pub(super) async fn children(asked: Asked, turns: &Turns, remote: IpAddr) -> io:
                     arguments,
                     may_read,
                     search,
-                    TURN_TIME,
+                    TIME_SLICE,
                 )
             };
             match turns.run(remote, go_on).await? {
@@ -96,7 +100,7 @@ fn look(
             None => tree.children(parent),
             Some((name, czxid)) => {
                 let seen = child_of(&tree, wanted, name);
-                tree.children_behind(seen.filter(|seen| tree.node(*seen).czxid == *czxid)?)
+                tree.siblings_after(seen.filter(|seen| tree.node(*seen).czxid == *czxid)?)
             }
         };
         let mut czxid = 0;

@@ -79,7 +79,7 @@ pub(super) async fn data(
         data: Buffer::from(&data[..]),
         version,
     };
-    carry_out(pipeline, editor, OpCode::SET_DATA, &record).await
+    execute(pipeline, editor, OpCode::SET_DATA, &record).await
 }
 
 /// Replaces the node's ACL with the body, in the syntax of the shell's `setAcl`.
@@ -98,7 +98,7 @@ pub(super) async fn list(
         acl: Some(list),
         version,
     };
-    carry_out(pipeline, editor, OpCode::SET_ACL, &record).await
+    execute(pipeline, editor, OpCode::SET_ACL, &record).await
 }
 
 async fn whole(body: &mut Body<'_>, bytes_max: usize) -> Result<Vec<u8>, Refused> {
@@ -109,7 +109,7 @@ async fn whole(body: &mut Body<'_>, bytes_max: usize) -> Result<Vec<u8>, Refused
     }
 }
 
-async fn carry_out(
+async fn execute(
     pipeline: &Arc<Pipeline>,
     editor: Editor,
     op: OpCode,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::sessions::Lately;
+use super::sessions::RecentRequests;
 use crate::admin::metrics::Recent;
 use crate::json::{Json, Object};
 use crate::pipeline::wall_ms;
@@ -46,7 +46,7 @@ struct Ring {
 
 impl History {
     /// Takes samples until the server stops.
-    pub async fn record(self: Arc<Self>, status: Arc<Status>, lately: Arc<Lately>) {
+    pub async fn record(self: Arc<Self>, status: Arc<Status>, lately: Arc<RecentRequests>) {
         let stats = &status.pipeline.stats;
         let (mut read, mut write, mut sync) = <(Recent, Recent, Recent)>::default();
         let counters = || {

@@ -20,7 +20,7 @@ use crate::admin::four_letter::StatusSource;
 use crate::admin::version;
 use crate::ids::{ServerId, Zxid};
 use crate::json::{Json, Object};
-use crate::server::ensemble::{Member, MemberView};
+use crate::server::ensemble::{MemberView, QuorumPeer};
 use crate::server::status::Status;
 
 const EVERY: Duration = Duration::from_secs(3);
@@ -32,7 +32,7 @@ const QUESTION_AGAIN: Duration = Duration::from_secs(600);
 
 /// The status that a member reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct StatusReport {
     state: String,
     zxid: Option<i64>,
     /// How many transactions the member was ahead of this server at response time. `None` if the epochs differ, because
@@ -47,20 +47,20 @@ pub(super) struct Told {
 
 /// How a member was queried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
-    Question,
-    Word,
+pub(super) enum QueryMethod {
+    ElectionPort,
+    Srvr,
     /// The member is connected, but has given no usable response since this time.
     Neither(Instant),
 }
 
 /// A member without an entry is down.
-pub(super) type Answers = HashMap<ServerId, (Way, Told)>;
+pub(super) type Answers = HashMap<ServerId, (QueryMethod, StatusReport)>;
 
 #[derive(Default)]
-pub(super) struct Watch(Mutex<Option<(Instant, Answers)>>);
+pub(super) struct Poller(Mutex<Option<(Instant, Answers)>>);
 
-impl Watch {
+impl Poller {
     pub async fn look(&self, status: &Status) -> Answers {
         let Some(own) = status.member() else {
             return Answers::default();
@@ -82,11 +82,13 @@ impl Watch {
         }
         let mut answers = Answers::default();
         while let Some(answered) = asked.join_next().await {
-            if let Ok(Some((id, (way, mut told)))) = answered {
+            if let Ok(Some((id, (way, mut report)))) = answered {
                 let own = status.pipeline.tree().last_zxid();
-                let zxid = told.zxid.filter(|zxid| Zxid(*zxid).epoch() == own.epoch());
-                told.ahead = zxid.map(|zxid| zxid - own.0);
-                answers.insert(id, (way, told));
+                let zxid = report
+                    .zxid
+                    .filter(|zxid| Zxid(*zxid).epoch() == own.epoch());
+                report.ahead = zxid.map(|zxid| zxid - own.0);
+                answers.insert(id, (way, report));
             }
         }
         *last = Some((Instant::now(), answers.clone()));
@@ -94,32 +96,39 @@ impl Watch {
     }
 }
 
-async fn ask(own: &Arc<Member>, view: &MemberView, before: Option<Way>) -> Option<(Way, Told)> {
-    if before != Some(Way::Question) {
+async fn ask(
+    own: &Arc<QuorumPeer>,
+    view: &MemberView,
+    before: Option<QueryMethod>,
+) -> Option<(QueryMethod, StatusReport)> {
+    if before != Some(QueryMethod::ElectionPort) {
         let word = match &view.client {
             Some((host, port)) => timeout(WORD_LIMIT, word(host, *port)).await.ok().flatten(),
             None => None,
         };
-        if let Some(told) = word
-            && (before.is_some() || told.is_of_java())
+        if let Some(report) = word
+            && (before.is_some() || report.is_of_java())
         {
-            return Some((Way::Word, told));
+            return Some((QueryMethod::Srvr, report));
         }
-        if let Some(Way::Neither(since)) = before
+        if let Some(QueryMethod::Neither(since)) = before
             && since.elapsed() < QUESTION_AGAIN
             && own.is_connected(view.id)
         {
-            return Some((Way::Neither(since), Told::of_silent(view)));
+            return Some((QueryMethod::Neither(since), StatusReport::of_silent(view)));
         }
     }
     let answer = timeout(ANSWER_LIMIT, own.ask(view.id)).await.ok()?.ok()?;
     Some(match parse(&answer) {
-        Some(told) => (Way::Question, told),
-        None => (Way::Neither(Instant::now()), Told::of_silent(view)),
+        Some(report) => (QueryMethod::ElectionPort, report),
+        None => (
+            QueryMethod::Neither(Instant::now()),
+            StatusReport::of_silent(view),
+        ),
     })
 }
 
-async fn word(host: &str, port: u16) -> Option<Told> {
+async fn word(host: &str, port: u16) -> Option<StatusReport> {
     let mut stream = TcpStream::connect((host, port)).await.ok()?;
     stream.write_all(b"srvr").await.ok()?;
     let mut text = Vec::new();
@@ -154,11 +163,11 @@ fn state(status: &Status) -> &'static str {
 }
 
 /// Parses a response. The input is untrusted: the peer may only pretend to be a member.
-fn parse(text: &str) -> Option<Told> {
+fn parse(text: &str) -> Option<StatusReport> {
     if text.contains("not currently serving") {
-        return Some(Told {
+        return Some(StatusReport {
             state: "not serving".to_owned(),
-            ..Told::default()
+            ..StatusReport::default()
         });
     }
     let line = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
@@ -179,7 +188,7 @@ fn parse(text: &str) -> Option<Told> {
         let at = rest.strip_suffix('/')?.parse().ok()?;
         Some((at, scheme == "https"))
     });
-    Some(Told {
+    Some(StatusReport {
         state: state.to_owned(),
         zxid: Some(i64::from_str_radix(zxid, 16).ok()?),
         ahead: None,
@@ -190,29 +199,29 @@ fn parse(text: &str) -> Option<Told> {
 }
 
 /// Shortens `3.9.5-ferrokeeper-0.1.0, built on ...` to `Ferrokeeper 0.1.0`.
-fn named_version(told: &str) -> String {
-    let told = told.split(',').next().unwrap_or_default();
-    match told.split_once("-ferrokeeper-") {
+fn named_version(report: &str) -> String {
+    let report = report.split(',').next().unwrap_or_default();
+    match report.split_once("-ferrokeeper-") {
         Some((_, own)) => format!("Ferrokeeper {own}"),
-        None => format!("ZooKeeper {}", told.split('-').next().unwrap_or_default()),
+        None => format!("ZooKeeper {}", report.split('-').next().unwrap_or_default()),
     }
 }
 
-impl Told {
+impl StatusReport {
     fn is_of_java(&self) -> bool {
         let version = self.version.as_deref().unwrap_or_default();
         version.starts_with("ZooKeeper")
     }
 
-    fn of_silent(view: &MemberView) -> Told {
-        Told {
+    fn of_silent(view: &MemberView) -> StatusReport {
+        StatusReport {
             state: view.state.unwrap_or("up").to_owned(),
-            ..Told::default()
+            ..StatusReport::default()
         }
     }
 
-    fn of_self(status: &Status, zxid: i64) -> Told {
-        Told {
+    fn of_self(status: &Status, zxid: i64) -> StatusReport {
+        StatusReport {
             state: state(status).to_owned(),
             zxid: Some(zxid),
             ahead: Some(0),
@@ -230,52 +239,59 @@ pub(super) fn show(status: &Status, own_zxid: i64, answers: &Answers, out: &mut 
     let Some(member) = status.member() else {
         return;
     };
-    let told = |view: &MemberView| match view.is_self {
-        true => Some(Told::of_self(status, own_zxid)),
-        false => answers.get(&view.id).map(|(_, told)| told.clone()),
+    let report = |view: &MemberView| match view.is_self {
+        true => Some(StatusReport::of_self(status, own_zxid)),
+        false => answers.get(&view.id).map(|(_, report)| report.clone()),
     };
     let members: Vec<_> = member
         .members()
         .into_iter()
-        .map(|v| (told(&v), v))
+        .map(|v| (report(&v), v))
         .collect();
-    let ahead = members.iter().filter_map(|(told, _)| told.as_ref()?.ahead);
+    let ahead = members
+        .iter()
+        .filter_map(|(report, _)| report.as_ref()?.ahead);
     let first = ahead.max().unwrap_or(0);
-    let serves = |told: &Option<Told>| {
-        let state = told.as_ref().map_or("", |told| &*told.state);
+    let serves = |report: &Option<StatusReport>| {
+        let state = report.as_ref().map_or("", |report| &*report.state);
         matches!(state, "leader" | "follower") || state == "up" && status.state().is_some()
     };
     let voters = members.iter().filter(|(_, view)| view.is_voter);
-    let serving = voters.clone().filter(|(told, _)| serves(told));
+    let serving = voters.clone().filter(|(report, _)| serves(report));
     let serving: Vec<ServerId> = serving.map(|(_, view)| view.id).collect();
-    let leader = members
-        .iter()
-        .find(|(told, _)| told.as_ref().is_some_and(|told| told.state == "leader"));
-    let up = voters.clone().filter(|(told, _)| told.is_some()).count();
+    let leader = members.iter().find(|(report, _)| {
+        report
+            .as_ref()
+            .is_some_and(|report| report.state == "leader")
+    });
+    let up = voters
+        .clone()
+        .filter(|(report, _)| report.is_some())
+        .count();
     let quorum = Object::default()
         .with("serving", serving.len())
         .with("voters", voters.count())
         .with("up", up)
         .with("holds", leader.is_some() && member.are_quorum(&serving))
         .with("leader", leader.map(|(_, view)| view.id.0));
-    let shown = members.into_iter().map(|(told, view)| {
+    let shown = members.into_iter().map(|(report, view)| {
         let mut one = Object::default()
             .with("id", view.id.0)
             .with("self", view.is_self)
             .with("voter", view.is_voter)
             .with("host", &*view.host);
-        let Some(told) = told else {
+        let Some(report) = report else {
             return one.with("state", "down");
         };
-        one.put("state", told.state);
-        one.put("zxid", told.zxid.map(hex));
-        one.put("behind", told.ahead.map(|ahead| first - ahead));
-        one.put("version", told.version);
-        if let Some((free, total)) = told.disk {
+        one.put("state", report.state);
+        one.put("zxid", report.zxid.map(hex));
+        one.put("behind", report.ahead.map(|ahead| first - ahead));
+        one.put("version", report.version);
+        if let Some((free, total)) = report.disk {
             one.put("disk_free", free);
             one.put("disk_total", total);
         }
-        if let Some((at, is_tls)) = told.dashboard {
+        if let Some((at, is_tls)) = report.dashboard {
             one.put("dashboard", link(&view.host, at, is_tls));
         }
         one
@@ -309,14 +325,17 @@ mod tests {
     #[test]
     fn parses_status_reports_and_rejects_garbage() {
         let java = "Zookeeper version: 3.9.5-x, built on y\nLatency min/avg/max: 0/0.0/0\nZxid: 0x100000005\nMode: follower\nNode count: 5\n";
-        let told = parse(java).expect("it is an answer");
-        assert_eq!((&*told.state, told.zxid), ("follower", Some(0x1_0000_0005)));
-        assert_eq!(told.version.as_deref(), Some("ZooKeeper 3.9.5"));
-        assert!(told.is_of_java());
+        let report = parse(java).expect("it is an answer");
+        assert_eq!(
+            (&*report.state, report.zxid),
+            ("follower", Some(0x1_0000_0005))
+        );
+        assert_eq!(report.version.as_deref(), Some("ZooKeeper 3.9.5"));
+        assert!(report.is_of_java());
         let own = "Zookeeper version: 3.9.5-ferrokeeper-0.1.0, built on y\nZxid: 0x1\nMode: looking\nDisk: 5 10\nDashboard: https://[::]:8080/\n";
-        let told = parse(own).expect("it is an answer");
-        assert_eq!((told.is_of_java(), told.disk), (false, Some((5, 10))));
-        let (at, is_tls) = told.dashboard.expect("it has one");
+        let report = parse(own).expect("it is an answer");
+        assert_eq!((report.is_of_java(), report.disk), (false, Some((5, 10))));
+        let (at, is_tls) = report.dashboard.expect("it has one");
         assert_eq!((at.port(), is_tls), (8080, true));
         for text in [
             "",

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::{Asked, hex};
+use super::{ViewRequest, hex};
 use crate::auth::{Id, scheme};
 use crate::ids::ConnId;
 use crate::json::Object;
@@ -17,24 +17,24 @@ use crate::pipeline::Pipeline;
 const SESSIONS_MAX: usize = 100;
 /// Limit on the total size of one client's user names.
 const USERS_BYTES_MAX: usize = 1 << 10;
-const LATELY: Duration = Duration::from_secs(60);
+const RECENT_WINDOW: Duration = Duration::from_secs(60);
 
 /// Each client's request count at two earlier times.
-pub(super) struct Lately(Mutex<[(Instant, HashMap<ConnId, u64>); 2]>);
+pub(super) struct RecentRequests(Mutex<[(Instant, HashMap<ConnId, u64>); 2]>);
 
-impl Default for Lately {
-    fn default() -> Lately {
-        Lately(Mutex::new(
+impl Default for RecentRequests {
+    fn default() -> RecentRequests {
+        RecentRequests(Mutex::new(
             [(); 2].map(|()| (Instant::now(), HashMap::new())),
         ))
     }
 }
 
-impl Lately {
+impl RecentRequests {
     /// Call every few seconds. Records each client's request count once a minute.
     pub fn beat(&self, pipeline: &Pipeline) {
         let mut kept = self.0.lock();
-        if kept[1].0.elapsed() < LATELY {
+        if kept[1].0.elapsed() < RECENT_WINDOW {
             return;
         }
         let clients = pipeline.connections.all().into_iter();
@@ -46,7 +46,7 @@ impl Lately {
 }
 
 /// One page of clients, sorted by `order` and starting at `offset`.
-pub(super) fn sessions(asked: &Asked) -> Object {
+pub(super) fn sessions(asked: &ViewRequest) -> Object {
     let pipeline = &asked.status.pipeline;
     let shows_users = asked.may_do_everything();
     let offset: usize = asked.argument("offset").parse().unwrap_or(0);

@@ -22,7 +22,7 @@ struct Learner {
 }
 
 impl Learner {
-    async fn join(member: &Member, port: u16, kind: PacketKind, serverid: i64) -> Learner {
+    async fn join(member: &QuorumPeer, port: u16, kind: PacketKind, serverid: i64) -> Learner {
         let members = member.core.lock().peer.committed_config().clone();
         let host = &members.servers[&ServerId(1)].addresses[0].host;
         let stream = loop {
@@ -48,7 +48,7 @@ impl Learner {
         let begin = learner.hears(PacketKind::NEWLEADER).await.zxid;
         learner.say(QuorumPacket::new(PacketKind::ACK, begin)).await;
         learner.hears(PacketKind::UPTODATE).await;
-        until(|| member.pipeline.role() != Role::Idle).await;
+        until(|| member.pipeline.role() != Role::Looking).await;
         learner
     }
 
@@ -71,7 +71,7 @@ impl Learner {
     }
 
     /// Sends large writes and a ping, and waits until the member has handled the ping.
-    async fn flood(&mut self, member: &Member, writes: i32, is_heard: impl Fn() -> bool) {
+    async fn flood(&mut self, member: &QuorumPeer, writes: i32, is_heard: impl Fn() -> bool) {
         member.pipeline.sessions().track(SESSION, 4000, 0);
         for cxid in 0..writes {
             assert!(self.say(long_write(cxid)).await);
@@ -116,7 +116,7 @@ async fn follower_keeps_its_leader_when_an_observer_floods_it() {
     }
     while observer.say(long_write(0)).await {}
     until(|| member.backlogs.lock().is_empty()).await;
-    assert_eq!(member.pipeline.role(), Role::Learning);
+    assert_eq!(member.pipeline.role(), Role::Learner);
     member.leave();
     member.pipeline.journal.stop();
     follower.disk.join().unwrap().unwrap();
@@ -215,7 +215,11 @@ async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied()
 /// Server 1 leads, and the test plays its only follower.
 async fn leader(
     dir: &std::path::Path,
-) -> (Arc<Member>, Learner, JoinHandle<Result<Log, StorageError>>) {
+) -> (
+    Arc<QuorumPeer>,
+    Learner,
+    JoinHandle<Result<Log, StorageError>>,
+) {
     let zoo_cfg = format!(
         "dataDir={}\nclientPort=2181\ninitLimit=1000\nsyncLimit=1000\n\
          server.1={}:9888:9889\nserver.2=127.0.0.1:10:11\n",
@@ -223,7 +227,7 @@ async fn leader(
         own_host(),
     );
     let (member, inbox, disk) = member_of(dir, &zoo_cfg).await;
-    member.begin(inbox, Doors::default());
+    member.begin(inbox, ClientPorts::default());
     let vote = Notification {
         leader: 1,
         ..said(PeerState::Looking)

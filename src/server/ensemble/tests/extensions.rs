@@ -38,9 +38,9 @@ async fn the_extensions_last_as_long_as_the_clients_of_a_role() {
     let link = *member.links.lock().keys().next().unwrap();
     let mut core = member.core.lock();
     member.step(&mut core, Input::Down(link));
-    assert_eq!(serves(), (Role::Learning, Reach::Everywhere));
+    assert_eq!(serves(), (Role::Learner, Reach::Everywhere));
     member.finish(core);
-    assert_eq!(serves(), (Role::Idle, Reach::Nowhere));
+    assert_eq!(serves(), (Role::Looking, Reach::Nowhere));
     member.leave();
     pipeline.journal.stop();
     follower.disk.join().unwrap().unwrap();
@@ -56,7 +56,7 @@ async fn leader_advertises_extensions_only_while_all_members_support_them() {
         dir.path().display(),
     );
     let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
-    member.begin(inbox, Doors::default());
+    member.begin(inbox, ClientPorts::default());
     let reaches = async |reach| {
         while member.pipeline.rules().extensions.reach() != reach {
             tokio::task::yield_now().await;
@@ -102,7 +102,7 @@ async fn leader_advertises_extensions_only_while_all_members_support_them() {
         {
             let mut core = member.core.lock();
             member.forget_extensions(&mut core);
-            member.look_at_extensions(&mut core);
+            member.update_extensions(&mut core);
             member.finish(core);
         }
         while !extensions.may_have_java_members() {

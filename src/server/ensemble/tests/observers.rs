@@ -14,18 +14,21 @@ async fn sync_enabled_false_applies_only_to_observers() {
         // The member sends the greeting only once the disk is ready.
         learner.hears().await;
         learner.give_history().await;
-        assert!(learner.log.is_eager(), "its ACK may count for a quorum");
+        assert!(
+            learner.log.sync_on_append(),
+            "its ACK may count for a quorum"
+        );
         let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
         learner.say(&[up_to_date]).await;
         let member = learner.member.clone();
-        while member.pipeline.role() != Role::Learning {
+        while member.pipeline.role() != Role::Learner {
             tokio::task::yield_now().await;
         }
         member.disk_is_ready().await;
-        assert_eq!(learner.log.is_eager(), waits, "{role} {lines}");
+        assert_eq!(learner.log.sync_on_append(), waits, "{role} {lines}");
         member.wait_for_the_disk(&mut member.core.lock(), true);
         member.disk_is_ready().await;
-        assert!(learner.log.is_eager(), "as a voter");
+        assert!(learner.log.sync_on_append(), "as a voter");
         member.leave();
         member.pipeline.journal.stop();
         learner.disk.join().unwrap().unwrap();
@@ -43,7 +46,7 @@ async fn an_observer_that_no_follower_serves_joins_the_leader_and_does_not_stay(
     let mut rest = Vec::new();
     let leaves = observer.leader.read_to_end(&mut rest);
     tokio::time::timeout(PATIENCE, leaves).await.unwrap().ok();
-    assert_eq!(observer.member.pipeline.role(), Role::Idle);
+    assert_eq!(observer.member.pipeline.role(), Role::Looking);
     observer.member.leave();
     observer.member.pipeline.journal.stop();
     observer.disk.join().unwrap().unwrap();

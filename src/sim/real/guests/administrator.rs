@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use super::{MS, Outcome, Session, Visit, ensure, sockets, threads};
+use super::{MS, Outcome, ScriptContext, Session, ensure, sockets, threads};
 use crate::pipeline::checkpoint::recovery::Restoring;
 use crate::pipeline::wall_ms;
 use crate::proto::{ErrorCode, OpCode};
@@ -17,11 +17,11 @@ use crate::tools::backup;
 use crate::tools::backup::restore::{Target, restore};
 
 /// Increments a counter in a znode while taking backups. Then restores a random point in time for a new server.
-pub fn backs_up(mut visit: Visit) -> Outcome {
+pub fn backs_up(mut context: ScriptContext) -> Outcome {
     const PATH: &str = "/counter";
-    let config = servers::load(&visit.place)?;
-    let backup = visit.place.with_file_name("backup");
-    let mut session = Session::open(&visit, "the operator")?;
+    let config = servers::load(&context.dir)?;
+    let backup = context.dir.with_file_name("backup");
+    let mut session = Session::open(&context, "the operator")?;
     session.ask(OpCode::CREATE, requests::create(PATH, b"", PERSISTENT))?;
     backup::take(&config, &backup, false)?;
     let mut moments = Vec::new();
@@ -36,13 +36,13 @@ pub fn backs_up(mut visit: Visit) -> Outcome {
             ensure(!taken.gap, "the log was purged before its time")?;
         }
     }
-    let place = visit.place.with_file_name("restored");
-    directories::prepare(&place, 1, "clientPort=2181\nextendedTypesEnabled=true\n");
-    let new = servers::load(&place)?;
+    let dir = context.dir.with_file_name("restored");
+    directories::prepare(&dir, 1, "clientPort=2181\nextendedTypesEnabled=true\n");
+    let new = servers::load(&dir)?;
     let beyond = restore(&new, &backup, Target::Time(wall_ms() + 1000));
     ensure(beyond.is_err(), "a time after the last backup is restored")?;
     // The backup of a member may end just before the last recorded point in time.
-    let (moment, count) = *visit.rng.pick(&moments[..moments.len() - 1]);
+    let (moment, count) = *context.rng.pick(&moments[..moments.len() - 1]);
     restore(&new, &backup, moment)?;
     let mut restoring = Restoring::new(true, true);
     storage::open(&StorageConfig::new(&new.data_dir), &mut restoring)?;
@@ -55,13 +55,13 @@ pub fn backs_up(mut visit: Visit) -> Outcome {
 }
 
 /// Fetches a snapshot from the AdminServer, and restores the snapshot later.
-pub fn restores(mut visit: Visit) -> Outcome {
-    threads::sleep(visit.rng.below(2000) * MS);
-    let snapshot = http(&visit, "GET /commands/snapshot", &[])?;
-    threads::sleep(visit.rng.between(1000, 5000) * MS);
-    await_removals(&visit)?;
-    http(&visit, "POST /commands/restore", &snapshot)?;
-    let mut session = Session::open(&visit, "the operator")?;
+pub fn restores(mut context: ScriptContext) -> Outcome {
+    threads::sleep(context.rng.below(2000) * MS);
+    let snapshot = http(&context, "GET /commands/snapshot", &[])?;
+    threads::sleep(context.rng.between(1000, 5000) * MS);
+    await_removals(&context)?;
+    http(&context, "POST /commands/restore", &snapshot)?;
+    let mut session = Session::open(&context, "the operator")?;
     let later = session.try_ask(OpCode::EXISTS, requests::exists("/old", false))?;
     ensure(
         later.err == ErrorCode::NO_NODE,
@@ -70,18 +70,18 @@ pub fn restores(mut visit: Visit) -> Outcome {
 }
 
 /// Freezes the leader long enough that the other members may elect a new one.
-pub fn freezes_at_work(mut visit: Visit) -> Outcome {
-    await_removals(&visit)?;
+pub fn freezes_during_ttl_cleanup(mut context: ScriptContext) -> Outcome {
+    await_removals(&context)?;
     threads::freeze(
-        visit.server,
-        threads::now() + visit.rng.between(1200, 2500) * MS,
+        context.server,
+        threads::now() + context.rng.between(1200, 2500) * MS,
     );
     Ok(())
 }
 
 /// Creates many TTL znodes that expire immediately, and waits until the server starts deleting them.
-fn await_removals(visit: &Visit) -> Outcome {
-    let mut session = Session::open(visit, "the client with outdated nodes")?;
+fn await_removals(context: &ScriptContext) -> Outcome {
+    let mut session = Session::open(context, "the client with outdated nodes")?;
     session.try_ask(OpCode::CREATE, requests::create("/old", b"", PERSISTENT))?;
     let create = (OpCode::CREATE_TTL, requests::create_ttl("/old/", 1));
     for _ in 0..2 {
@@ -100,22 +100,22 @@ fn await_removals(visit: &Visit) -> Outcome {
     Err("outdated nodes stay".into())
 }
 
-pub fn moves_the_quorum_port(visit: Visit) -> Outcome {
-    let mut session = Session::open(&visit, "the operator")?;
+pub fn moves_the_quorum_port(context: ScriptContext) -> Outcome {
+    let mut session = Session::open(&context, "the operator")?;
     session.send(&[Request::Auth(SUPER.to_owned())])?;
-    let joining = operator::line(visit.server, false, 1);
+    let joining = operator::line(context.server, false, 1);
     session.ask(
         OpCode::RECONFIG,
         requests::reconfig(Some(&joining), None, None),
     )?;
     threads::sleep(1000 * MS);
-    let listens = TcpStream::connect(sockets::address(visit.server, QUORUM_PORT + 1)).is_ok();
+    let listens = TcpStream::connect(sockets::address(context.server, QUORUM_PORT + 1)).is_ok();
     ensure(listens, "the leader does not listen on its new port")
 }
 
 /// Returns the response body.
-fn http(visit: &Visit, request: &str, body: &[u8]) -> Outcome<Vec<u8>> {
-    let address = sockets::address(visit.server, ADMIN_PORT);
+fn http(context: &ScriptContext, request: &str, body: &[u8]) -> Outcome<Vec<u8>> {
+    let address = sockets::address(context.server, ADMIN_PORT);
     let mut stream = TcpStream::connect(address)?;
     let head = format!(
         "{request} HTTP/1.1\r\nHost: {address}\r\nAuthorization: digest {SUPER}\r\nConnection: close\r\n\
@@ -133,9 +133,9 @@ fn http(visit: &Visit, request: &str, body: &[u8]) -> Outcome<Vec<u8>> {
 
 /// Writes until the server rejects writes. A new session must then be able to delete. Finally fills the disk
 /// completely, and the server must still start.
-pub fn fills_the_disk(mut visit: Visit) -> Outcome {
-    let mut session = Session::open(&visit, "the client that fills the disk")?;
-    let data: Vec<u8> = (0..200_000).map(|_| visit.rng.next() as u8).collect();
+pub fn fills_the_disk(mut context: ScriptContext) -> Outcome {
+    let mut session = Session::open(&context, "the client that fills the disk")?;
+    let data: Vec<u8> = (0..200_000).map(|_| context.rng.next() as u8).collect();
     let mut count = 0;
     let mut create = || {
         count += 1;
@@ -147,10 +147,10 @@ pub fn fills_the_disk(mut visit: Visit) -> Outcome {
         count > 20,
         "writes are refused while the disk is nearly empty",
     )?;
-    let mut session = Session::open(&visit, "the client that deletes")?;
+    let mut session = Session::open(&context, "the client that deletes")?;
     session.ask(OpCode::DELETE, requests::delete("/large1", -1))?;
-    hooks::kill(visit.server);
-    disks::of(visit.server).fill(0);
+    hooks::kill(context.server);
+    disks::of(context.server).fill(0);
     // The world restarts the server, and reports a violation if the start fails.
     threads::sleep(5000 * MS);
     Ok(())

@@ -23,31 +23,31 @@ use crate::sim::rng::Rng;
 use crate::sim::workload::Request;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
-type Script = fn(Visit) -> Outcome;
-pub type Guest = JoinHandle<Outcome>;
+type Script = fn(ScriptContext) -> Outcome;
+pub type SideWorkload = JoinHandle<Outcome>;
 
-pub struct Visit {
+pub struct ScriptContext {
     server: usize,
     /// The server's directory.
-    place: PathBuf,
+    dir: PathBuf,
     rng: Rng,
 }
 
-impl Visit {
+impl ScriptContext {
     fn connect(&self) -> std::io::Result<TcpStream> {
         TcpStream::connect(sockets::address(self.server, CLIENT_PORT))
     }
 }
 
 impl World {
-    pub(super) fn invite(&mut self, server: usize, script: Script) {
-        let (place, rng) = (self.nodes[server].place.clone(), self.rng.fork());
-        let visit = Visit { server, place, rng };
+    pub(super) fn spawn_side_workload(&mut self, server: usize, script: Script) {
+        let (dir, rng) = (self.nodes[server].dir.clone(), self.rng.fork());
+        let context = ScriptContext { server, dir, rng };
         self.guests
-            .push(threads::spawn(Owner::Guest, move || script(visit)));
+            .push(threads::spawn(Owner::SideWorkload, move || script(context)));
     }
 
-    pub(super) fn see_guests_off(&mut self) -> Verdict {
+    pub(super) fn reap_side_workloads(&mut self) -> Verdict {
         for guest in self.guests.extract_if(.., |guest| guest.is_finished()) {
             if let Ok(Err(why)) = guest.join()
                 && self.scenario.plot != Plot::Faults
@@ -60,10 +60,10 @@ impl World {
 }
 
 /// Keeps more silent connections open to the server's election port than the port has connection slots.
-pub fn besiege(server: usize) {
+pub fn flood_election_port(server: usize) {
     const CONNECTIONS: usize = 130;
     let address = sockets::address(server, ELECTION_PORT);
-    threads::spawn(Owner::Guest, move || {
+    threads::spawn(Owner::SideWorkload, move || {
         let mut silent: Vec<Stream> = Vec::new();
         loop {
             silent.retain(|stream| stream.read(&mut Vec::new(), 1));
@@ -92,10 +92,10 @@ struct Session {
 impl Session {
     const TIMEOUT_MS: i32 = 2400;
 
-    fn open(visit: &Visit, name: &'static str) -> Outcome<Session> {
+    fn open(context: &ScriptContext, name: &'static str) -> Outcome<Session> {
         let mut session = Session {
             name,
-            stream: visit.connect()?,
+            stream: context.connect()?,
             xid: 0,
             id: SessionId::NONE,
             passwords: Passwords::new(),

@@ -1,6 +1,6 @@
 //! Slow, greedy and hostile clients. None may harm other clients, and the honest ones must be served.
 
-use super::{MS, Outcome, Script, Session, Visit, ensure, threads};
+use super::{MS, Outcome, Script, ScriptContext, Session, ensure, threads};
 use crate::proto::{ErrorCode, OpCode};
 use crate::sim::real::system::disks;
 use crate::sim::requests::{self, EPHEMERAL};
@@ -10,17 +10,21 @@ pub const ALL: &[Script] = &[
     floods,
     reads_behind_a_write,
     reads_slowly,
-    leaves_its_answers,
-    swells_a_multi,
+    never_reads_responses,
+    sends_oversized_multi,
     adds_identities,
     writes_behind_syncs,
     closes_behind_a_create,
-    comes_back_at_once,
+    reconnects_with_same_xid,
 ];
 
 /// Opens a session that owns a large znode, and builds `reads` requests that read the znode.
-fn reader(visit: &Visit, path: &'static str, reads: usize) -> Outcome<(Session, Vec<Request>)> {
-    let mut session = Session::open(visit, path)?;
+fn reader(
+    context: &ScriptContext,
+    path: &'static str,
+    reads: usize,
+) -> Outcome<(Session, Vec<Request>)> {
+    let mut session = Session::open(context, path)?;
     let create = requests::create(path, &[0; LARGE_BYTES], EPHEMERAL);
     session.ask(OpCode::CREATE, create)?;
     let read = |_| session.request(OpCode::GET_DATA, requests::get(path, false));
@@ -29,14 +33,14 @@ fn reader(visit: &Visit, path: &'static str, reads: usize) -> Outcome<(Session, 
 }
 
 /// Sends requests until the server stops accepting them, and never reads.
-fn floods(visit: Visit) -> Outcome {
-    let (mut session, reads) = reader(&visit, "/flood", 100)?;
+fn floods(context: ScriptContext) -> Outcome {
+    let (mut session, reads) = reader(&context, "/flood", 100)?;
     let is_stopped = (0..1000).any(|_| session.send(&reads).is_err());
     ensure(is_stopped, "a flood is taken without end")
 }
 
-fn reads_behind_a_write(visit: Visit) -> Outcome {
-    let (mut session, mut all) = reader(&visit, "/greedy", 120)?;
+fn reads_behind_a_write(context: ScriptContext) -> Outcome {
+    let (mut session, mut all) = reader(&context, "/greedy", 120)?;
     let write = requests::set("/greedy", &[1; LARGE_BYTES], -1);
     all.insert(0, session.request(OpCode::SET_DATA, write));
     session.send(&all)?;
@@ -44,8 +48,8 @@ fn reads_behind_a_write(visit: Visit) -> Outcome {
 }
 
 /// Keeps pinging, but reads no responses for longer than the session timeout.
-fn reads_slowly(visit: Visit) -> Outcome {
-    let (mut session, reads) = reader(&visit, "/slow", 30)?;
+fn reads_slowly(context: ScriptContext) -> Outcome {
+    let (mut session, reads) = reader(&context, "/slow", 30)?;
     session.send(&reads)?;
     ping(&mut session)?;
     reads.iter().try_for_each(|_| session.answer().map(drop))?;
@@ -63,9 +67,9 @@ fn ping(session: &mut Session) -> Outcome {
 }
 
 /// Closes the session, but neither reads the responses nor closes the connection.
-fn leaves_its_answers(mut visit: Visit) -> Outcome {
-    let reads = visit.rng.between(2, 6) as usize;
-    let (mut session, mut all) = reader(&visit, "/careless", reads)?;
+fn never_reads_responses(mut context: ScriptContext) -> Outcome {
+    let reads = context.rng.between(2, 6) as usize;
+    let (mut session, mut all) = reader(&context, "/careless", reads)?;
     all.push(session.request(OpCode::CLOSE_SESSION, Vec::new()));
     session.send(&all)?;
     threads::sleep(8000 * MS);
@@ -80,24 +84,24 @@ fn identities(count: usize) -> Vec<Request> {
 }
 
 /// Each znode of the multi gets an ACL that expands to all of the client's identities.
-fn swells_a_multi(visit: Visit) -> Outcome {
-    let mut session = Session::open(&visit, "a client with a swollen multi")?;
+fn sends_oversized_multi(context: ScriptContext) -> Outcome {
+    let mut session = Session::open(&context, "a client with a swollen multi")?;
     session.send(&identities(20))?;
     let create = |n| requests::create_own(&format!("/swollen{n}"), EPHEMERAL);
     let multi = requests::multi_of((0..20).map(|n| (OpCode::CREATE, create(n))));
     session.try_ask(OpCode::MULTI, multi).map(drop)
 }
 
-fn adds_identities(visit: Visit) -> Outcome {
-    let mut session = Session::open(&visit, "a client with many identities")?;
+fn adds_identities(context: ScriptContext) -> Outcome {
+    let mut session = Session::open(&context, "a client with many identities")?;
     // The server may close the connection at any point.
     let _ = session.send(&identities(1030));
     let _ = session.ask(OpCode::DELETE, requests::delete("/none", -1));
     Ok(())
 }
 
-pub fn writes_behind_syncs(visit: Visit) -> Outcome {
-    let mut session = Session::open(&visit, "a client that writes behind a sync")?;
+pub fn writes_behind_syncs(context: ScriptContext) -> Outcome {
+    let mut session = Session::open(&context, "a client that writes behind a sync")?;
     for _ in 0..30 {
         let sync = session.request(OpCode::SYNC, requests::sync("/"));
         let write = session.request(OpCode::DELETE, requests::delete("/none", -1));
@@ -109,14 +113,14 @@ pub fn writes_behind_syncs(visit: Visit) -> Outcome {
 }
 
 /// The create upgrades a local session to a global one.
-fn closes_behind_a_create(visit: Visit) -> Outcome {
-    let mut session = Session::open(&visit, "a client that closes at once")?;
+fn closes_behind_a_create(context: ScriptContext) -> Outcome {
+    let mut session = Session::open(&context, "a client that closes at once")?;
     let create = session.request(OpCode::CREATE, requests::create("/brief", b"", EPHEMERAL));
     let close = session.request(OpCode::CLOSE_SESSION, Vec::new());
     session.send(&[create, close])?;
     session.answer()?;
     session.answer()?;
-    let mut next = Session::open(&visit, "the next client")?;
+    let mut next = Session::open(&context, "the next client")?;
     let exists = next.try_ask(OpCode::EXISTS, requests::exists("/brief", false))?;
     ensure(
         exists.err == ErrorCode::NO_NODE,
@@ -125,8 +129,8 @@ fn closes_behind_a_create(visit: Visit) -> Outcome {
 }
 
 /// Abandons an outstanding write, reconnects, and reuses the xid for a write that must fail.
-fn comes_back_at_once(visit: Visit) -> Outcome {
-    let (mut session, _) = reader(&visit, "/restless", 0)?;
+fn reconnects_with_same_xid(context: ScriptContext) -> Outcome {
+    let (mut session, _) = reader(&context, "/restless", 0)?;
     let write = |path| Request::Do {
         xid: 1,
         op: OpCode::SET_DATA,
@@ -134,7 +138,7 @@ fn comes_back_at_once(visit: Visit) -> Outcome {
     };
     for _ in 0..10 {
         session.send(&[write("/restless")])?;
-        session.stream = visit.connect()?;
+        session.stream = context.connect()?;
         session.send(&[session.greeting(), write("/none")])?;
         session.frame()?;
         ensure(
@@ -146,9 +150,9 @@ fn comes_back_at_once(visit: Visit) -> Outcome {
 }
 
 /// Holds a lock while the server's disk is stalled.
-pub fn outlasts_a_stalled_disk(visit: Visit) -> Outcome {
-    let (mut session, _) = reader(&visit, "/held", 0)?;
-    disks::of(visit.server).hangs_until = threads::now() + 5500 * MS;
+pub fn outlasts_a_stalled_disk(context: ScriptContext) -> Outcome {
+    let (mut session, _) = reader(&context, "/held", 0)?;
+    disks::of(context.server).hangs_until = threads::now() + 5500 * MS;
     ping(&mut session)?;
     let write = requests::set("/held", b"", -1);
     session.ask(OpCode::SET_DATA, write).map(drop)

@@ -13,17 +13,17 @@ const SECOND: Time = 1000 * MS;
 const BEGAN_S: i64 = 1_600_000_000;
 const UP_S: i64 = 60;
 
-static WRONG_S: [AtomicI64; SERVERS_MAX] = [const { AtomicI64::new(0) }; SERVERS_MAX];
+static SKEW_S: [AtomicI64; SERVERS_MAX] = [const { AtomicI64::new(0) }; SERVERS_MAX];
 
-pub fn set_wrong(server: usize, seconds: i64) {
-    WRONG_S[server].store(seconds, Ordering::Relaxed);
+pub fn set_skew(server: usize, seconds: i64) {
+    SKEW_S[server].store(seconds, Ordering::Relaxed);
 }
 
 /// The calling thread's value of `clock` at the start of the world.
 fn offset(clock: clockid_t) -> Time {
-    let wrong_s = |server: usize| WRONG_S[server].load(Ordering::Relaxed);
+    let skew_s = |server: usize| SKEW_S[server].load(Ordering::Relaxed);
     let seconds = match clock {
-        libc::CLOCK_REALTIME => BEGAN_S + threads::server().map_or(0, wrong_s),
+        libc::CLOCK_REALTIME => BEGAN_S + threads::server().map_or(0, skew_s),
         _ => UP_S,
     };
     seconds as Time * SECOND

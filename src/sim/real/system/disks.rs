@@ -26,7 +26,7 @@ pub struct Disk {
     /// No fsync completes before this time.
     pub hangs_until: Time,
     /// A fault that strikes after this many more fsyncs.
-    pub accident: Option<(u64, Accident)>,
+    pub sync_fault: Option<(u64, SyncFault)>,
     /// The disk has failed or been full since the server started, so the server is allowed to exit.
     pub has_failed: bool,
     /// Space used by other programs.
@@ -36,7 +36,7 @@ pub struct Disk {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Accident {
+pub enum SyncFault {
     SyncFails,
     KilledBeforeSync,
     KilledAfterSync,
@@ -60,16 +60,16 @@ impl Disk {
     }
 
     /// Returns the latency of the next fsync, and the fault that strikes it, if any.
-    fn next_sync(&mut self) -> (Time, Option<Accident>) {
+    fn next_sync(&mut self) -> (Time, Option<SyncFault>) {
         let now = threads::now();
         let slow = if now < self.slow_until { SLOW } else { 0 };
         let time = threads::with_rng(|rng| rng.between(self.delay.0, self.delay.1 + slow));
-        let accident = self.accident.take_if(|(syncs, _)| *syncs == 0);
-        if let Some((syncs, _)) = &mut self.accident {
+        let sync_fault = self.sync_fault.take_if(|(syncs, _)| *syncs == 0);
+        if let Some((syncs, _)) = &mut self.sync_fault {
             *syncs -= 1;
         }
         let hangs = self.hangs_until.saturating_sub(now);
-        (hangs + time, accident.map(|(_, accident)| accident))
+        (hangs + time, sync_fault.map(|(_, sync_fault)| sync_fault))
     }
 }
 
@@ -96,14 +96,14 @@ fn sync(fd: c_int) -> c_int {
     let Some((inode, bytes)) = inode_of(fd) else {
         return -1;
     };
-    let mut accident = None;
+    let mut sync_fault = None;
     if let Some(server) = threads::server() {
         let time;
-        (time, accident) = of(server).next_sync();
+        (time, sync_fault) = of(server).next_sync();
         threads::sleep(time);
-        match accident {
-            Some(Accident::KilledBeforeSync) => hooks::end_process(End::Killed),
-            Some(Accident::SyncFails) => {
+        match sync_fault {
+            Some(SyncFault::KilledBeforeSync) => hooks::end_process(End::Killed),
+            Some(SyncFault::SyncFails) => {
                 of(server).has_failed = true;
                 return fail(libc::EIO);
             }
@@ -112,7 +112,7 @@ fn sync(fd: c_int) -> c_int {
         }
     }
     SYNCED.lock().insert(inode, bytes);
-    if let Some(Accident::KilledAfterSync) = accident {
+    if let Some(SyncFault::KilledAfterSync) = sync_fault {
         hooks::end_process(End::Killed);
     }
     0

@@ -19,8 +19,8 @@ use crate::hooks::scaled;
 use crate::sim::workload::{MS, Time};
 
 /// The retry interval and the timeout of a side workload's blocking socket calls.
-const GUEST_TRIES_EVERY: Time = 5 * MS;
-const GUEST_PATIENCE: Time = 10_000 * MS;
+const BLOCKING_RETRY_INTERVAL: Time = 5 * MS;
+const BLOCKING_TIMEOUT: Time = 10_000 * MS;
 
 struct Network {
     /// The server that each socket belongs to.
@@ -167,11 +167,11 @@ replace! {
     }
 
     fn recv(fd: c_int, buffer: *mut c_void, length: usize, flags: c_int) -> isize {
-        block_guest(|| real::recv(fd, buffer, length, flags | libc::MSG_DONTWAIT))
+        emulate_blocking(|| real::recv(fd, buffer, length, flags | libc::MSG_DONTWAIT))
     }
 
     fn send(fd: c_int, buffer: *const c_void, length: usize, flags: c_int) -> isize {
-        block_guest(|| real::send(fd, buffer, length, flags | libc::MSG_DONTWAIT))
+        emulate_blocking(|| real::send(fd, buffer, length, flags | libc::MSG_DONTWAIT))
     }
 }
 
@@ -215,15 +215,15 @@ fn connect_servers(fd: c_int, from: usize, address: SocketAddrV4) -> io::Result<
     Ok(())
 }
 
-fn block_guest(mut call: impl FnMut() -> isize) -> isize {
-    let until = threads::now() + GUEST_PATIENCE;
+fn emulate_blocking(mut call: impl FnMut() -> isize) -> isize {
+    let until = threads::now() + BLOCKING_TIMEOUT;
     loop {
         let result = call();
         let blocks = result < 0 && io::Error::last_os_error().kind() == io::ErrorKind::WouldBlock;
-        if !blocks || threads::owner() != Some(Owner::Guest) || threads::now() >= until {
+        if !blocks || threads::owner() != Some(Owner::SideWorkload) || threads::now() >= until {
             return result;
         }
-        threads::sleep(GUEST_TRIES_EVERY);
+        threads::sleep(BLOCKING_RETRY_INTERVAL);
     }
 }
 

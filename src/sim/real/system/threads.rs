@@ -16,7 +16,7 @@ use crate::sim::workload::{MS, Time};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     World,
-    Guest,
+    SideWorkload,
     Server(usize),
     /// RocksDB's background threads are shared by all servers.
     RocksDb,
