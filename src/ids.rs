@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 
 /// A transaction id: the leader's epoch in the upper 32 bits, a counter in the lower 32. Only this file knows the
 /// layout.

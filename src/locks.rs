@@ -5,10 +5,10 @@ pub use parking_lot::{Condvar, MutexGuard, RwLockReadGuard};
 #[cfg(not(any(test, feature = "sim")))]
 pub use parking_lot::{Mutex, RwLock};
 #[cfg(any(test, feature = "sim"))]
-pub use turns::{Mutex, RwLock};
+pub use preemptible::{Mutex, RwLock};
 
 #[cfg(any(test, feature = "sim"))]
-mod turns {
+mod preemptible {
     use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 
     use crate::sim::steps::lock_in_turn;

@@ -5,8 +5,8 @@
 //! ```
 //! Corresponds to the pattern in Java's `logback.xml`.
 
-mod flood;
-mod outlet;
+mod lossy_writer;
+mod rate_limit;
 
 use std::fmt::{self, Write as _};
 use std::sync::{Mutex, OnceLock};
@@ -23,8 +23,8 @@ use tracing_subscriber::registry::LookupSpan;
 
 use crate::json;
 use crate::timestamp;
-use flood::CallSiteLimiter;
-use outlet::LossyWriter;
+use lossy_writer::LossyWriter;
+use rate_limit::CallSiteLimiter;
 
 /// Set once the configuration is read.
 static MY_ID: OnceLock<i64> = OnceLock::new();
@@ -50,7 +50,7 @@ impl LogFormat {
 pub fn begin(level: &str, shape: LogFormat) {
     let wanted = std::env::var("RUST_LOG").ok();
     let wanted = wanted.and_then(|targets| targets.parse::<Targets>().ok());
-    let stderr = LossyWriter::new(std::io::stderr(), shape, outlet::WRITE_TIMEOUT);
+    let stderr = LossyWriter::new(std::io::stderr(), shape, lossy_writer::WRITE_TIMEOUT);
     let lines = tracing_subscriber::fmt::layer()
         // Otherwise a write error would be reported on stderr, which panics. The server must keep running if the log's
         // reader exits or the log's disk is full.
@@ -246,7 +246,7 @@ struct EventText {
 impl EventText {
     fn cut(&mut self) {
         let fields = self.fields.iter_mut().map(|(_, value)| value);
-        fields.chain([&mut self.message]).for_each(flood::cut);
+        fields.chain([&mut self.message]).for_each(rate_limit::cut);
     }
 }
 

@@ -6,7 +6,7 @@ use std::hint::black_box;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use ferrokeeper::auth::{AuthSettings, Id, Providers};
 use ferrokeeper::ids::{ConnId, SessionId};
-use ferrokeeper::ops::pending::Pending;
+use ferrokeeper::ops::outstanding::Pending;
 use ferrokeeper::ops::{self, Read, ReadContext, Rules, Unwatched, Write, WriteContext, Written};
 use ferrokeeper::proto::client::{
     CreateRequest, DeleteRequest, GetDataRequest, MultiHeader, SetDataRequest,

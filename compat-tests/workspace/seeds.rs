@@ -1,6 +1,6 @@
 //! Runs many seeds of both simulators on the optimised library: no seed fails, and every injected bug is detected.
 
-use ferrokeeper::mistake::InjectedBug;
+use ferrokeeper::injected_bug::InjectedBug;
 use ferrokeeper::sim::real::seeds::{Search, run_world_if_asked};
 use ferrokeeper::sim::{Options, run};
 

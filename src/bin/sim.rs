@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use ferrokeeper::mistake::InjectedBug;
+use ferrokeeper::injected_bug::InjectedBug;
 use ferrokeeper::sim::real::seeds::{Search, run_world_if_asked};
 use ferrokeeper::sim::{self, Options};
 

@@ -13,8 +13,8 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::codec::{Decoder, Encoder};
 
+use super::four_letter;
 use super::tls::ClientTls;
-use super::word;
 use crate::net::peer_stream::PeerStream;
 use crate::proto::client::{ConnectRequest, ConnectResponse};
 
@@ -199,7 +199,7 @@ async fn try_each<T, F: Future<Output = io::Result<T>>>(
                 return Ok(connected);
             }
             // An error from a server that was reached is more informative than a failure to connect.
-            Err(_) if word::reached_server(&failed) => {}
+            Err(_) if four_letter::reached_server(&failed) => {}
             Err(why) => failed = why,
         }
     }

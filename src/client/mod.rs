@@ -6,16 +6,16 @@
 mod calls;
 pub mod connect_string;
 mod connection;
+pub mod four_letter;
 pub mod path;
 pub mod sasl;
 mod session;
 mod srv;
+mod subtree;
 #[cfg(test)]
 mod tests;
 pub mod tls;
-mod trees;
 mod watches;
-pub mod word;
 
 use std::fmt;
 use std::sync::Arc;
@@ -183,7 +183,7 @@ impl Client {
         let Some((host, port)) = reached else {
             return Some(why);
         };
-        let told = word::diagnose((&host, port), self.by_tls);
+        let told = four_letter::diagnose((&host, port), self.by_tls);
         Some(told.map_or(why, |told| format!("{host}:{port}: {told}")))
     }
 

@@ -11,7 +11,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connection::{Connection, Handshake, Identity, read_write_address};
-use super::{CLOSE_LIMIT, ConnectFailure, Event, Options, Request, Shared, State, sasl, srv, word};
+use super::{
+    CLOSE_LIMIT, ConnectFailure, Event, Options, Request, Shared, State, four_letter, sasl, srv,
+};
 use crate::proto::client::{AuthPacket, ReplyHeader, RequestHeader, SetWatches, WatcherEvent};
 use crate::proto::{ErrorCode, KeeperState, OpCode};
 
@@ -198,8 +200,8 @@ impl Session {
                 Ok(connected) => return Some(connected),
                 Err(why) => why,
             };
-            let is_reached = word::reached_server(&why);
-            let why = word::remedy(&why).map_or_else(|| why.to_string(), str::to_owned);
+            let is_reached = four_letter::reached_server(&why);
+            let why = four_letter::remedy(&why).map_or_else(|| why.to_string(), str::to_owned);
             let (host, port) = &server;
             let why = format!("{host}:{port}: {why}");
             self.record_failure(why, is_reached.then_some(server));

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use super::properties::{self, Entry};
 use crate::ids::ServerId;
 use crate::membership::{Membership, ServerLine};
-use crate::storage::small;
+use crate::storage::atomic_file;
 
 /// The contents of the committed membership file. The version goes in the file name instead:
 /// `zoo.cfg.dynamic.100000000`.
@@ -122,25 +122,25 @@ impl DynamicFiles {
     /// file yet.
     pub fn back_up(&self) -> io::Result<()> {
         let text = fs::read(&self.base)?;
-        small::replace_as(&beside(&self.base, ".bak"), &text, &self.base)
+        atomic_file::replace_as(&beside(&self.base, ".bak"), &text, &self.base)
     }
 
     /// Tests whether zoo.cfg can be replaced, by rewriting it unchanged. Fails in a read-only directory, and for a
     /// single file mounted into a container.
     pub fn try_to_replace(&self) -> io::Result<()> {
         let text = fs::read(&self.base)?;
-        small::replace_as(&self.base, &text, &self.base)
+        atomic_file::replace_as(&self.base, &text, &self.base)
     }
 
     /// Persists a proposed membership, which may have been committed by the time the server restarts.
     pub fn write_proposed(&self, members: &Membership) -> io::Result<()> {
-        small::replace(&self.proposed_file(), proposed_text(members).as_bytes())
+        atomic_file::replace(&self.proposed_file(), proposed_text(members).as_bytes())
     }
 
     /// Persists this server's own line, which is needed to start with a membership that omits this server (not yet
     /// added, or removed). The server then follows without a vote.
     pub fn write_own(&self, own: &ServerLine) -> io::Result<()> {
-        small::replace(&own_file(&self.base), own.to_string().as_bytes())
+        atomic_file::replace(&own_file(&self.base), own.to_string().as_bytes())
     }
 
     /// Persists the committed membership, and deletes the proposed membership file unless the proposal is newer.
@@ -152,7 +152,7 @@ impl DynamicFiles {
         earlier: Option<ServerLine>,
     ) -> io::Result<()> {
         let file = self.committed_file(members.version);
-        small::replace(&file, committed_text(members).as_bytes())?;
+        atomic_file::replace(&file, committed_text(members).as_bytes())?;
         if self.is_static_file {
             self.refer_to(&file, members, earlier)?;
         }
@@ -180,11 +180,11 @@ impl DynamicFiles {
         })?;
         let pointer = fs::canonicalize(file)?.display().to_string();
         let text = static_text(&entries, &pointer, &own);
-        small::replace_as(&self.base, text.as_bytes(), &self.base)
+        atomic_file::replace_as(&self.base, text.as_bytes(), &self.base)
     }
 
     fn remove_proposed(&self) -> io::Result<()> {
-        small::remove(&self.proposed_file())
+        atomic_file::remove(&self.proposed_file())
     }
 }
 

@@ -13,11 +13,11 @@ pub mod keys;
 mod load;
 mod membership;
 pub mod properties;
+mod redact;
 mod release;
 pub mod report;
 mod sasl;
 mod settings;
-mod shown;
 mod system_properties;
 mod tls;
 pub mod values;
@@ -153,7 +153,7 @@ pub struct ConfigSource {
 impl ConfigSource {
     /// The file's text with passwords redacted.
     pub fn redacted_text(&self) -> String {
-        shown::text(&self.text)
+        redact::text(&self.text)
     }
 }
 

@@ -16,12 +16,12 @@ use tokio::time::Sleep;
 use super::socket::Socket;
 use super::{Detection, FourLetterHandler, Held};
 use crate::auth::Id;
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::pipeline::Pipeline;
 use crate::pipeline::serving::admission::{RequestThrottle, ThrottlePermit, Waited};
 use crate::pipeline::serving::client::{Client, Next, Phase};
-use crate::pipeline::serving::line::{PendingPermit, QueuePermit, QueuePosition};
 use crate::pipeline::serving::outbox::Outbox;
+use crate::pipeline::serving::wait_queue::{PendingPermit, QueuePermit, QueuePosition};
 
 /// Maximum size of one socket read.
 const READ_BYTES: usize = 64 << 10;

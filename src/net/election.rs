@@ -24,14 +24,14 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
+use crate::fair_semaphore::FairSemaphore;
 use crate::ids::ServerId;
 use crate::logging::RepeatFilter;
 use crate::membership::{Membership, PeerAddress, ServerLine};
 use crate::net::peer_auth::PeerAuth;
 use crate::net::peer_stream::{PeerSecurity, PeerStream};
-use crate::net::places::ConnectionSlots;
+use crate::net::slots::ConnectionSlots;
 use crate::proto::election::Notification;
-use crate::turns::FairSemaphore;
 
 pub use ask::About;
 pub use inbox::ElectionInbox;

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::sync::LazyLock;
 
 use super::loops::Loops;
+use crate::fair_semaphore::FairSemaphore;
 use crate::tls::session::Handshake;
-use crate::turns::FairSemaphore;
 
 /// Handshake steps computed concurrently, or half the cores if that is more.
 const STEPS_MAX: usize = 4;

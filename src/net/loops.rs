@@ -16,7 +16,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use super::rest::{ParkPolicy, SPIN_TIME};
+use super::park::{ParkPolicy, SPIN_TIME};
 use crate::pipeline::serving::outbox::Outbox;
 
 /// How many connections are flushed before yielding to other tasks.

@@ -8,18 +8,18 @@ mod handshakes;
 pub mod http;
 pub mod listener;
 pub mod loops;
+mod park;
 pub mod peer_auth;
 pub mod peer_stream;
-pub mod places;
 pub mod quorum;
 pub mod reach;
-mod rest;
 pub mod security;
+pub mod slots;
 mod socket;
 
 use std::sync::Arc;
 
-use crate::turns::FairSemaphore;
+use crate::fair_semaphore::FairSemaphore;
 
 /// Whether the first bytes of a connection are a four-letter command.
 #[derive(Debug, PartialEq, Eq)]

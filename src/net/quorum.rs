@@ -21,12 +21,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 use super::peer_stream::{PeerSecurity, PeerStream};
-use super::places::{ConnectionSlot, ConnectionSlots};
 use super::reach::Tries;
+use super::slots::{ConnectionSlot, ConnectionSlots};
+use crate::fair_semaphore::FairSemaphore;
 use crate::ids::{LinkId, ServerId};
 use crate::logging::RepeatFilter;
 use crate::proto::quorum::{PacketKind, Progress, QuorumPacket};
-use crate::turns::FairSemaphore;
 
 /// Limit on bytes queued for a slow learner, on top of [`Link::allow`]. Beyond that, the learner is disconnected and
 /// has to resync.

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use rustls::pki_types::UnixTime;
 
-use super::places::ConnectionSlots;
+use super::slots::ConnectionSlots;
 use super::socket::Socket;
 use crate::auth::Id;
+use crate::fair_semaphore::FairSemaphore;
 use crate::pipeline::Pipeline;
 use crate::tls::context::Context;
 use crate::tls::names;
-use crate::turns::FairSemaphore;
 
 /// Timeout for TLS detection, the handshake and the certificate checks together. The value is Netty's.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);

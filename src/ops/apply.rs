@@ -1,6 +1,6 @@
 //! Applies transactions to the tree. Newly committed transactions and log replay use the same code.
 
-use super::applying::{Applied, Apply, ChangeListener};
+use super::apply_context::{Applied, Apply, ChangeListener};
 use super::{
     close_session, create, create_session, delete, multi, quota, reconfig, set_acl, set_data,
 };

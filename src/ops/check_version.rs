@@ -1,6 +1,6 @@
 //! check: only inside a multi.
 
-use super::judging::{WriteContext, next_version};
+use super::write_context::{WriteContext, next_version};
 use super::{put, valid_path};
 use crate::auth::perm;
 use crate::proto::client::CheckVersionRequest;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::applying::{Applied, Apply};
-use super::judging::{DIGEST_BYTES, WriteContext};
-use super::pending::Effect;
+use super::apply_context::{Applied, Apply};
+use super::outstanding::Effect;
+use super::write_context::{DIGEST_BYTES, WriteContext};
 use super::{ChangeListener, put};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::proto::txn::{CloseSessionTxn, TxnHeader};
 use crate::proto::{ErrorCode, OpCode};
 use crate::tree::path;

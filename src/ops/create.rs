@@ -1,8 +1,8 @@
 //! create, create2, createContainer and createTTL, as single requests and in a multi.
 
-use super::applying::{Applied, Apply};
-use super::judging::{WriteContext, put_acl};
-use super::pending::{ChangeRecord, Effect};
+use super::apply_context::{Applied, Apply};
+use super::outstanding::{ChangeRecord, Effect};
+use super::write_context::{WriteContext, put_acl};
 use super::{ChangeListener, put, quota, required};
 use crate::auth::{self, perm};
 use crate::proto::client::{CreateRequest, CreateTtlRequest};
@@ -242,7 +242,7 @@ pub(super) fn apply<'a>(
         }
     };
     let acl = match new.acl.as_deref() {
-        Some([only]) if super::judging::is_open(only) => cx.tree.open_acl(),
+        Some([only]) if super::write_context::is_open(only) => cx.tree.open_acl(),
         list => AclList::from_iter(list.unwrap_or_default().iter().map(acl::from_wire)),
     };
     let path = new.path.or_empty();

@@ -1,6 +1,6 @@
 //! createSession: issued by the server on behalf of a connecting client.
 
-use super::applying::{Applied, Apply};
+use super::apply_context::{Applied, Apply};
 use super::{ChangeListener, put};
 use crate::proto::txn::CreateSessionTxn;
 use crate::proto::{ErrorCode, OpCode};

@@ -1,8 +1,8 @@
 //! delete, and the removal of empty containers and expired TTL znodes.
 
-use super::applying::{Applied, Apply};
-use super::judging::{WriteContext, next_version};
-use super::pending::{ChangeRecord, Effect};
+use super::apply_context::{Applied, Apply};
+use super::outstanding::{ChangeRecord, Effect};
+use super::write_context::{WriteContext, next_version};
 use super::{ChangeListener, put, required};
 use crate::auth::perm;
 use crate::proto::client::{DeleteContainerRequest, DeleteRequest};

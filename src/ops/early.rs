@@ -2,7 +2,7 @@
 //! The leader checks again, because the local tree may be stale. Corresponds to Java's
 //! `ZooKeeperServer.authWriteRequest`.
 
-use super::judging::fix_up;
+use super::write_context::fix_up;
 use super::{Rules, Write};
 use crate::auth::{Id, perm};
 use crate::proto::client::{CreateRequest, DeleteRequest, SetAclRequest, SetDataRequest};

@@ -1,7 +1,7 @@
 //! getEphemerals: the ephemerals of the client's own session, by prefix.
 
 use super::put;
-use super::reading::ReadContext;
+use super::read_context::ReadContext;
 use jute::Text;
 
 pub(super) fn get(ctx: &ReadContext<'_>, prefix: Option<&str>, out: &mut Vec<u8>) {

@@ -8,7 +8,7 @@
 #![deny(clippy::disallowed_methods)]
 
 mod apply;
-mod applying;
+mod apply_context;
 mod check_version;
 mod close_session;
 mod create;
@@ -18,15 +18,14 @@ mod early;
 mod ephemerals;
 mod forwarding;
 mod global;
-mod judging;
 pub mod keeper;
 mod kinds;
 pub mod members;
 mod multi;
-pub mod pending;
+pub mod outstanding;
 mod quota;
 pub mod read;
-mod reading;
+mod read_context;
 mod reconfig;
 mod set_acl;
 mod set_data;
@@ -35,19 +34,20 @@ mod tests;
 mod validate;
 pub mod watches;
 mod write;
+mod write_context;
 
 pub use apply::{apply, leading_bytes, leading_path, path_of, rebuild_quota_index, recount_quotas};
-pub use applying::{Applied, Change, ChangeListener, Unwatched};
+pub use apply_context::{Applied, Change, ChangeListener, Unwatched};
 pub use early::refusal as early_refusal;
 pub use forwarding::Forwarding;
 pub use global::needs_global_session;
-pub use judging::WriteContext;
 pub use kinds::{Read, Route, Write, route};
 pub use multi::{only_deletes, parts};
 pub use read::{LONG_READ_BYTES, estimate_response_bytes, new_list_bytes, put_stat, read};
-pub use reading::{ReadContext, WatchTable};
+pub use read_context::{ReadContext, WatchTable};
 pub use validate::{Invalid, validate};
 pub use write::{Written, write};
+pub use write_context::WriteContext;
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,8 +1,8 @@
 //! multi: several writes in one atomic transaction. (multiRead writes nothing, and is in `read`.)
 
 use super::apply::apply_one;
-use super::applying::{Applied, Apply};
-use super::judging::{Refusal, WriteContext};
+use super::apply_context::{Applied, Apply};
+use super::write_context::{Refusal, WriteContext};
 use super::{
     ChangeListener, LIMIT_EXCEEDED, check_version, create, delete, keeper, leading_path, put,
     set_data, validate,

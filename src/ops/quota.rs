@@ -1,7 +1,7 @@
 //! Tracks and enforces quotas. Limits and usage are stored in znodes that clients can read and write. Each server
 //! updates the usage deterministically when applying a change, without a separate transaction.
 
-use super::judging::WriteContext;
+use super::write_context::WriteContext;
 use crate::proto::ErrorCode;
 use crate::tree::quota::{
     QuotaLimits, QuotaUsage, exceeds, limited_path, limits_path, may_hold, stats_path, tracked_path,

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::reading::ReadContext;
+use super::read_context::ReadContext;
 use super::{
     ENTRY_BYTES, LIMIT_EXCEEDED, Read, ephemerals, keeper, leading_bytes, multi, put, required,
     watches,

@@ -3,9 +3,9 @@
 //! Errors are checked in the same order as in Java. The order is part of the interface: a caller without permission
 //! learns whether the feature is enabled, and whether the new configuration is valid.
 
-use super::applying::{Applied, Apply};
-use super::judging::{DIGEST_BYTES, WriteContext};
-use super::pending::Effect;
+use super::apply_context::{Applied, Apply};
+use super::outstanding::Effect;
+use super::write_context::{DIGEST_BYTES, WriteContext};
 use super::{ChangeListener, LIMIT_EXCEEDED, put, set_data};
 use crate::auth::perm;
 use crate::membership::Membership;

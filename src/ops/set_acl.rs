@@ -1,8 +1,8 @@
 //! setACL.
 
-use super::applying::{Applied, Apply};
-use super::judging::{WriteContext, next_version, put_acl};
-use super::pending::Effect;
+use super::apply_context::{Applied, Apply};
+use super::outstanding::Effect;
+use super::write_context::{WriteContext, next_version, put_acl};
 use super::{ChangeListener, put, valid_path};
 use crate::auth::perm;
 use crate::proto::client::SetAclRequest;

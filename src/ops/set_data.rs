@@ -1,8 +1,8 @@
 //! setData.
 
-use super::applying::{Applied, Apply};
-use super::judging::{WriteContext, next_version};
-use super::pending::Effect;
+use super::apply_context::{Applied, Apply};
+use super::outstanding::Effect;
+use super::write_context::{WriteContext, next_version};
 use super::{ChangeListener, put, quota, valid_path};
 use crate::auth::perm;
 use crate::proto::client::SetDataRequest;

@@ -6,7 +6,7 @@ mod containers;
 mod extensions;
 mod limits;
 
-use super::pending::Pending;
+use super::outstanding::Pending;
 use super::*;
 use crate::auth::AuthSettings;
 use crate::ids::SessionId;

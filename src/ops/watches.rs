@@ -1,7 +1,7 @@
 //! addWatch, removeWatches, checkWatches, setWatches and setWatches2.
 
 use super::put;
-use super::reading::ReadContext;
+use super::read_context::ReadContext;
 use crate::proto::client::{ReplyHeader, SetWatches, SetWatches2, WatcherEvent};
 use crate::proto::{ErrorCode, EventType, KeeperState};
 use crate::tree::Node;

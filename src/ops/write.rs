@@ -1,6 +1,6 @@
 //! Turns writes into transactions: the bytes that are logged, proposed and applied.
 
-use super::judging::{DIGEST_BYTES, Refusal, WriteContext};
+use super::write_context::{DIGEST_BYTES, Refusal, WriteContext};
 use super::{
     LIMIT_EXCEEDED, Write, close_session, create, create_session, delete, keeper, multi, put,
     reconfig, set_acl, set_data,

@@ -9,12 +9,12 @@
 
 pub mod checkpoint;
 pub mod journal;
+mod pauses;
 pub mod restore;
 pub mod serving;
 pub mod stats;
 #[cfg(test)]
 pub(crate) mod tests;
-mod unheard;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -33,8 +33,10 @@ use journal::{
     GROUP_BYTES_MAX, GroupCommitSettings, GroupSource, Journal, OUTSTANDING_BYTES_MAX, Quorum,
     Request, Wake,
 };
+use pauses::PauseDetector;
 use serving::admission::{LargeRequests, RequestThrottle, RequestThrottleSettings};
 use serving::client::Client;
+use serving::client_log::ClientLog;
 use serving::connection_throttle::{ConnectionThrottle, ConnectionThrottleSettings};
 use serving::connections::Connections;
 pub use serving::frames::Received;
@@ -42,9 +44,7 @@ use serving::hot_paths::HotPaths;
 use serving::sasl::SaslSettings;
 use serving::upstream::Forward;
 use serving::upstream::Upstream;
-use serving::visitors::ClientLog;
 use stats::Stats;
-use unheard::PauseDetector;
 
 /// The settings that affect request processing.
 #[derive(Clone, Debug)]
@@ -95,7 +95,7 @@ pub struct Pipeline {
     rules: Rules,
     settings: Settings,
     large: LargeRequests,
-    line: serving::line::WaitQueue,
+    line: serving::wait_queue::WaitQueue,
     throttle: Option<Arc<RequestThrottle>>,
     connection_throttle: Option<Mutex<ConnectionThrottle>>,
     pub checkpoints: Checkpoints,

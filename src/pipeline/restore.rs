@@ -10,7 +10,7 @@ use super::checkpoint::write_aside;
 use super::journal::Role;
 use super::{Pipeline, wall_ms};
 use crate::ids::{Epoch, SessionId, Zxid};
-use crate::ops::pending::Pending;
+use crate::ops::outstanding::Pending;
 use crate::ops::{self, Rules, Unwatched, Write, WriteContext};
 use crate::storage::{Install, Log, State, StorageError, StoreDirs, group};
 use crate::tree::Tree;

@@ -2,6 +2,7 @@
 //! Java's `ZooKeeperServerMain`.
 
 mod admin;
+pub mod client_log;
 mod client_port;
 mod containers;
 mod ensemble;
@@ -13,7 +14,6 @@ mod resolve;
 mod sasl;
 mod status;
 mod tls;
-pub mod visitors;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::auth::{AuthSettings, Providers};
 use crate::config::{Config, ListenAddress, MetricsProvider};
 use crate::hooks;
 use crate::ids::ServerId;
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::net::FourLetterHandler;
 use crate::net::descriptors;
 use crate::net::listener::{BACKLOG, ListenSettings};
@@ -287,7 +287,7 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
         })?
     };
 
-    let visitors = visitors::spawn_writer(&config.data_dir, pipeline.clone(), stop.clone())?;
+    let visitors = client_log::spawn_writer(&config.data_dir, pipeline.clone(), stop.clone())?;
 
     let (loops, threads) = Loops::start(Loops::count(config.client_threads_min))?;
     let certificates = securities.watch(stop.clone())?;

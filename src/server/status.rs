@@ -20,6 +20,7 @@ use crate::admin::metrics::{Metrics, Sink};
 use crate::admin::process;
 use crate::admin::stats::Sizes;
 use crate::config::ConfigSource;
+use crate::fair_semaphore::FairSemaphore;
 use crate::ids::ConnId;
 use crate::net::{Detection, FourLetterHandler, Held};
 use crate::pipeline::Pipeline;
@@ -28,7 +29,6 @@ use crate::pipeline::serving::client::Client;
 use crate::proto::OpCode;
 use crate::storage::{LogHandle, disk_space};
 use crate::tree::Tree;
-use crate::turns::FairSemaphore;
 
 /// The Java server's default trace mask.
 const TRACE_MASK: i64 = 306;

@@ -12,11 +12,11 @@ use tokio::net::TcpStream;
 
 use super::ServerError;
 use crate::config::{ClientTls, Config, QuorumTls};
+use crate::fair_semaphore::FairSemaphore;
 use crate::net::peer_stream::{HandshakeFuture, Handshaker, PeerSecurity, PeerStream};
-use crate::net::places::ConnectionSlots;
 use crate::net::security::{CHECKS_MAX, ClientSecurity};
+use crate::net::slots::ConnectionSlots;
 use crate::tls::context::{Context, Current};
-use crate::turns::FairSemaphore;
 
 /// Interval for polling the store files. Symlinks to the files and their directories are resolved each time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

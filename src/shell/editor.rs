@@ -15,7 +15,7 @@ use rustyline::{CompletionType, Config, Context, Editor, Helper, Hinter, Validat
 
 use super::commands::Command;
 use super::printer::painted;
-use super::{Shell, all_commands, pages};
+use super::{Shell, all_commands, pager};
 use crate::client::{Client, State, path};
 
 const HISTORY_LINES: usize = 1000;
@@ -58,7 +58,7 @@ pub(super) fn run(shell: &mut Shell) -> bool {
     let behind = edited.clone();
     shell.printer.print_events_above(Box::new(move |text| {
         let text = match &*behind.lock() {
-            Some(edited) => edited.below(&text, pages::size().columns),
+            Some(edited) => edited.below(&text, pager::size().columns),
             None => format!("{text}\n"),
         };
         let mut out = std::io::stdout().lock();

@@ -7,7 +7,7 @@ pub mod arguments;
 mod commands;
 mod editor;
 mod options;
-mod pages;
+mod pager;
 pub mod print;
 mod printer;
 

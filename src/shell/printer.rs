@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::pages;
+use super::pager;
 use crate::client::Event;
 use crate::json::Json;
 use crate::logging;
@@ -67,7 +67,7 @@ impl Printer {
         if self.is_json || !io::stdout().is_terminal() {
             return self.line(list);
         }
-        let size = pages::size();
+        let size = pager::size();
         if list.chars().count() <= size.columns {
             return self.line(list);
         }
@@ -77,11 +77,11 @@ impl Printer {
             shown
         };
         let names: Vec<String> = names.iter().map(shown).collect();
-        let text = pages::columns(&names, size.columns);
+        let text = pager::columns(&names, size.columns);
         self.print_events();
         let written = match text.lines().count() < size.rows {
             true => io::stdout().write_all(text.as_bytes()),
-            false => pages::show(&text),
+            false => pager::show(&text),
         };
         if written.is_err() {
             std::process::exit(PIPE_CLOSED);

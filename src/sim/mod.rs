@@ -31,7 +31,7 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::mistake::{self, InjectedBug};
+use crate::injected_bug::{self, InjectedBug};
 
 pub use checkers::Violation;
 pub use world::Outcome;
@@ -56,10 +56,10 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     if options.trace {
         println!("seed {seed}: {scenario:?}");
     }
-    mistake::inject(options.mistake);
+    injected_bug::inject(options.mistake);
     let mut world = world::World::new(scenario, rng, options.trace);
     let done = catch_unwind(AssertUnwindSafe(|| world.run()));
-    mistake::inject(None);
+    injected_bug::inject(None);
     done.unwrap_or_else(|panic| {
         let what = panic
             .downcast_ref::<String>()

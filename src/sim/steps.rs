@@ -7,7 +7,7 @@ use std::cell::OnceCell;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use super::rng::Rng;
-use crate::mistake;
+use crate::injected_bug;
 
 /// One end of the two channels by which a thread and [`interleave`] take turns.
 struct Handover(Sender<()>, Receiver<()>);
@@ -36,13 +36,13 @@ pub fn lock_in_turn<G>(mut try_lock: impl FnMut() -> Option<G>) -> Option<G> {
 
 /// Runs the closures concurrently. Whenever one reaches a lock, the seed chooses which one continues.
 pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send>>) {
-    let mistake = mistake::injected();
+    let mistake = injected_bug::injected();
     let start = |run: Box<dyn FnOnce() + Send>| {
         let ((go, goes), (stand, stands)) = (channel(), channel());
         let thread = std::thread::spawn(move || {
             let _ = goes.recv();
             let _ = OWN.with(|own| own.set(Handover(stand, goes)));
-            mistake::inject(mistake);
+            injected_bug::inject(mistake);
             run();
         });
         (Handover(go, stands), thread)

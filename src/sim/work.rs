@@ -14,7 +14,7 @@ use super::world::{Event, Phase, World};
 use crate::auth::Id;
 use crate::ids::{Epoch, SessionId, Zxid};
 use crate::ops::members::Members;
-use crate::ops::pending::Pending;
+use crate::ops::outstanding::Pending;
 use crate::ops::{self, Rules, WriteContext};
 use crate::proto::OpCode;
 use crate::proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};

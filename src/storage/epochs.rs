@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 
 use super::error::{ADVICE_DAMAGED, StorageError};
-use super::{mark, small};
+use super::{atomic_file, mark};
 
 /// This server's accepted and current epochs, with related marks and flags.
 #[derive(Debug)]
@@ -119,8 +119,8 @@ impl Epochs {
     fn set_flag(&self, name: &str, is_set: bool) -> Result<(), StorageError> {
         let path = self.dir.join(name);
         let changed = match is_set {
-            true => small::replace(&path, b""),
-            false => small::remove(&path),
+            true => atomic_file::replace(&path, b""),
+            false => atomic_file::remove(&path),
         };
         changed.map_err(|e| StorageError::io("changing", &path, e))
     }
@@ -146,7 +146,7 @@ const FUZZY: &str = "fuzzy";
 const EXACT: &str = "exact-mark";
 
 fn read(path: &Path) -> Result<Option<i64>, StorageError> {
-    let content = small::read(path).map_err(|e| StorageError::io("reading", path, e))?;
+    let content = atomic_file::read(path).map_err(|e| StorageError::io("reading", path, e))?;
     let Some(content) = content else {
         return Ok(None);
     };
@@ -163,7 +163,7 @@ fn read(path: &Path) -> Result<Option<i64>, StorageError> {
 }
 
 fn write(path: &Path, epoch: i64) -> Result<(), StorageError> {
-    small::replace(path, epoch.to_string().as_bytes())
+    atomic_file::replace(path, epoch.to_string().as_bytes())
         .map_err(|e| StorageError::io("writing", path, e))
 }
 

@@ -15,12 +15,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::batch::CheckpointBatch;
+use super::disk_budget::DiskBudget;
 use super::error::{ADVICE_DAMAGED, StorageError};
 use super::layout::Locks;
 use super::log::Log;
-use super::room::DiskBudget;
 use super::state::{Checkpoint, Pace, State};
-use super::{StorageConfig, mark, small};
+use super::{StorageConfig, atomic_file, mark};
 
 const GENERATION: &str = "generation";
 /// The files and directories of generation 0. They live directly in the root, whereas later generations each have a
@@ -61,7 +61,7 @@ pub(super) fn in_use(log: &Path, state: &Path) -> Result<(PathBuf, PathBuf), Sto
 
 fn read(state: &Path) -> Result<u64, StorageError> {
     let path = state.join(GENERATION);
-    let content = small::read(&path).map_err(|e| StorageError::io("reading", &path, e))?;
+    let content = atomic_file::read(&path).map_err(|e| StorageError::io("reading", &path, e))?;
     let Some(content) = content else {
         return Ok(0);
     };
@@ -125,7 +125,7 @@ impl StoreDirs {
             };
             removed
                 .and_then(|()| fs::create_dir(dir))
-                .and_then(|()| small::sync_parent(dir))
+                .and_then(|()| atomic_file::sync_parent(dir))
                 .map_err(|e| StorageError::io("creating", dir, e))?;
         }
         // The new log is complete after this zxid and holds nothing earlier.
@@ -185,7 +185,7 @@ impl Install {
             .places
             .open_state(self.generation, &new_log, Pace::Background)?;
         let path = self.places.state.join(GENERATION);
-        small::replace(&path, format!("{}\n", self.generation).as_bytes())
+        atomic_file::replace(&path, format!("{}\n", self.generation).as_bytes())
             .map_err(|e| StorageError::io("writing", &path, e))?;
         state.replace(new_state, || log.replace(new_log));
         for root in [&self.places.log, &self.places.state] {

@@ -19,7 +19,7 @@ use super::error::{ADVICE_PAIR, DirectoryKind, StorageError};
 use super::java::{self, ImportedFiles};
 use super::lock::DirectoryLock;
 use super::mark::AckMark;
-use super::{StorageConfig, small};
+use super::{StorageConfig, atomic_file};
 
 /// The newest format that this program reads and writes.
 const FORMAT: u32 = 1;
@@ -151,8 +151,8 @@ impl Importing {
         let path = Self::path(data_dir);
         let is_new = !path.exists();
         fs::create_dir_all(data_dir.join("ferrokeeper"))
-            .and_then(|()| small::replace(&path, b""))
-            .and_then(|()| small::sync_parent(&data_dir.join("ferrokeeper")))
+            .and_then(|()| atomic_file::replace(&path, b""))
+            .and_then(|()| atomic_file::sync_parent(&data_dir.join("ferrokeeper")))
             .map_err(|e| StorageError::io("writing", &path, e))?;
         Ok(Importing { path, is_new })
     }
@@ -167,7 +167,7 @@ impl Importing {
 
     /// Call when the import is complete.
     pub fn end(self) -> Result<(), StorageError> {
-        small::remove(&self.path).map_err(|e| StorageError::io("removing", &self.path, e))
+        atomic_file::remove(&self.path).map_err(|e| StorageError::io("removing", &self.path, e))
     }
 }
 
@@ -241,10 +241,10 @@ fn directory(
 }
 
 fn sync_new_directories(base: &Path) -> io::Result<()> {
-    small::sync_parent(&base.join("ferrokeeper").join("x"))?;
-    small::sync_parent(&base.join("ferrokeeper"))?;
+    atomic_file::sync_parent(&base.join("ferrokeeper").join("x"))?;
+    atomic_file::sync_parent(&base.join("ferrokeeper"))?;
     match base.canonicalize() {
-        Ok(base) => small::sync_parent(&base).or(Ok(())),
+        Ok(base) => atomic_file::sync_parent(&base).or(Ok(())),
         Err(_) => Ok(()),
     }
 }
@@ -276,7 +276,7 @@ fn read_format(kind: DirectoryKind, dir: &Path) -> Result<Option<String>, Storag
         dir: dir.to_path_buf(),
         why,
     };
-    let content = small::read(&path).map_err(|e| StorageError::io("reading", &path, e))?;
+    let content = atomic_file::read(&path).map_err(|e| StorageError::io("reading", &path, e))?;
     let Some(content) = content else {
         return match unexpected_file(dir).map_err(|e| StorageError::io("listing", dir, e))? {
             Some(name) => Err(foreign(format!("it has no FORMAT file but holds {name}"))),
@@ -328,7 +328,7 @@ fn unexpected_file(dir: &Path) -> io::Result<Option<String>> {
 fn write_format(kind: DirectoryKind, dir: &Path, id: &str) -> Result<(), StorageError> {
     let path = dir.join("FORMAT");
     let text = format!("ferrokeeper {}\nformat {FORMAT}\nstore {id}\n", name(kind));
-    small::replace(&path, text.as_bytes()).map_err(|e| StorageError::io("writing", &path, e))
+    atomic_file::replace(&path, text.as_bytes()).map_err(|e| StorageError::io("writing", &path, e))
 }
 
 fn new_id() -> io::Result<String> {

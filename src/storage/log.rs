@@ -19,12 +19,12 @@ use parking_lot::{Mutex, RwLock};
 use rocksdb::{DB, DBRawIterator, ErrorKind, ReadOptions, ReadTier, WriteBatch, WriteOptions};
 
 use super::StorageConfig;
+use super::disk_budget::{self, DiskBudget, Headroom};
 use super::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
-use super::figures::DbMetrics;
 use super::group::{self, Txns};
 use super::layout::Locks;
 use super::mark::{self, AckMark};
-use super::room::{self, DiskBudget, Headroom};
+use super::metrics::DbMetrics;
 use crate::ids::Zxid;
 use crate::logging::RepeatFilter;
 
@@ -652,7 +652,7 @@ impl Store {
     /// The error for a failed or stuck flush. The usual cause is a full disk.
     fn room_error(&self, why: String) -> StorageError {
         let place = self.dir.clone();
-        if room::is_full(&place) {
+        if disk_budget::is_full(&place) {
             return StorageError::NoSpace { place, why };
         }
         let doing = "appending to the log";

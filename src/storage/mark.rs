@@ -10,8 +10,8 @@ use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use super::atomic_file;
 use super::error::{ADVICE_DAMAGED, StorageError};
-use super::small;
 
 const LEN: usize = 16;
 const MAGIC: &[u8; 4] = b"FKzx";
@@ -87,7 +87,7 @@ pub(super) fn write_purged(dir: &Path, zxid: i64) -> Result<(), StorageError> {
 
 /// Reads a mark that may be stale. Returns `None` if the mark is torn or missing.
 pub(super) fn read_hint(path: &Path) -> Option<i64> {
-    decode(&small::read(path).ok()??)
+    decode(&atomic_file::read(path).ok()??)
 }
 
 /// Overwrites a mark in place, without a sync.
@@ -101,11 +101,11 @@ pub(super) fn write_hint(path: &Path, zxid: i64) -> std::io::Result<()> {
 }
 
 pub(super) fn write_durably(path: &Path, zxid: i64) -> Result<(), StorageError> {
-    small::replace(path, &encode(zxid)).map_err(|e| StorageError::io("writing", path, e))
+    atomic_file::replace(path, &encode(zxid)).map_err(|e| StorageError::io("writing", path, e))
 }
 
 fn read(path: &Path) -> Result<Option<i64>, StorageError> {
-    let content = small::read(path).map_err(|e| StorageError::io("reading", path, e))?;
+    let content = atomic_file::read(path).map_err(|e| StorageError::io("reading", path, e))?;
     let Some(content) = content else {
         return Ok(None);
     };

@@ -21,11 +21,12 @@ use std::time::{Duration, Instant};
 
 use crate::ids::Zxid;
 
+pub(crate) mod atomic_file;
 mod background;
 mod batch;
+mod disk_budget;
 mod epochs;
 mod error;
-mod figures;
 pub mod group;
 mod install;
 pub mod java;
@@ -33,9 +34,8 @@ mod layout;
 mod lock;
 mod mark;
 mod memory;
+mod metrics;
 mod record;
-mod room;
-pub(crate) mod small;
 
 /// Options shared by both stores, which minimise RocksDB's threads, files and log output.
 macro_rules! quiet {
@@ -62,20 +62,20 @@ pub mod view;
 
 pub use background::{lower_background_priority, set_background_threads};
 pub use batch::CheckpointBatch;
+use disk_budget::DiskBudget;
+pub use disk_budget::{Headroom, disk_space};
 pub use epochs::Epochs;
 pub use error::{DirectoryKind, StorageError};
-pub use figures::DbMetrics;
 pub use install::{Install, StoreDirs};
 pub use layout::{Importing, check_no_newer_java_data};
 pub use log::{Log, LogHandle, LogReader, Purge, Runs};
 pub use memory::release_memory;
+pub use metrics::DbMetrics;
 pub use record::NodeRecord;
-use room::DiskBudget;
-pub use room::{Headroom, disk_space};
 use state::Pace;
 
 use crate::hooks;
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 pub use state::{Checkpoint, State};
 
 /// Data directories and storage settings.
@@ -183,7 +183,7 @@ pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, S
     let locks = Arc::new(layout.locks);
     let (log_dir, state_dir) = install::current(&layout.log, &layout.state)?;
     let ran_out_of_space = room.ran_out_of_space();
-    room.begin(room::bytes_of(&log_dir.join("db"), ".log"));
+    room.begin(disk_budget::bytes_of(&log_dir.join("db"), ".log"));
     let mut log = Log::open(&log_dir, config, Arc::clone(&locks), room)?;
     let state = State::open(
         &state_dir,
@@ -298,7 +298,7 @@ fn store_dir(dir: &Path) -> Result<PathBuf, StorageError> {
     let dir = dir.join("db");
     if !dir.is_dir() {
         std::fs::create_dir(&dir)
-            .and_then(|()| small::sync_parent(&dir))
+            .and_then(|()| atomic_file::sync_parent(&dir))
             .map_err(|e| StorageError::io("creating", &dir, e))?;
     }
     Ok(dir)

@@ -21,13 +21,13 @@ use rocksdb::{
 };
 
 use super::batch::{ACL, CheckpointBatch, MARKER, NODE, SESSION};
+use super::disk_budget::DiskBudget;
 use super::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
-use super::figures::DbMetrics;
 use super::layout::Locks;
 use super::log::{CompactionSpace, LogHandle};
+use super::metrics::DbMetrics;
 use super::record::NodeRecord;
-use super::room::DiskBudget;
-use super::{Restore, memory, room};
+use super::{Restore, disk_budget, memory};
 
 /// Rate limit for compactions and checkpoints, which keeps the log's sync latency low.
 const BYTES_PER_SECOND: i64 = 40 << 20;
@@ -141,7 +141,7 @@ impl State {
         let db_dir = super::store_dir(dir)?;
         let mut options = options(&db_dir, pace);
         // Decide before opening, because compactions start as soon as the database is open.
-        let merges = room.has_space_for(room::bytes_of(&db_dir, ".sst"));
+        let merges = room.has_space_for(disk_budget::bytes_of(&db_dir, ".sst"));
         options.set_disable_auto_compactions(!merges);
         let tables_dir = dir.join("tables");
         let db = match DB::open(&options, &db_dir) {
@@ -163,7 +163,7 @@ impl State {
             },
             holds_checkpoints: false,
             stored_bytes: 0,
-            wasted_bytes: room::bytes_of(&db_dir, ".sst"),
+            wasted_bytes: disk_budget::bytes_of(&db_dir, ".sst"),
         };
         let store = Store {
             db,
@@ -610,7 +610,7 @@ impl Checkpoint<'_> {
             // Otherwise a power failure could leave the state ahead of the log.
             state.log.sync()?;
         }
-        let added = room::bytes_of(&store.tables_dir, "");
+        let added = disk_budget::bytes_of(&store.tables_dir, "");
         state.prepare_compaction(&store, added);
         let mut ingest = IngestExternalFileOptions::default();
         ingest.set_move_files(true);

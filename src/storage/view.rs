@@ -8,10 +8,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::disk_budget::{self, DiskBudget};
 use super::epochs::Epochs;
 use super::layout;
 use super::log::LogHandle;
-use super::room::{self, DiskBudget};
 use super::state::StateView;
 use super::{Restore, StorageConfig, StorageError, install};
 
@@ -54,12 +54,12 @@ impl View {
 
     /// Whether `bytes` can be written to `dir` without forcing the server to reject writes.
     pub fn has_spare_space(&self, dir: &Path, bytes: u64) -> bool {
-        if !room::is_same_disk(dir, &self.state_dir) {
+        if !disk_budget::is_same_disk(dir, &self.state_dir) {
             return self.log.has_spare_space_at(dir, bytes);
         }
         // The server reserves space for a checkpoint and for a subsequent compaction, which writes no more than it
         // reads.
-        let tables = room::bytes_of(&self.state_dir.join("db"), ".sst");
+        let tables = disk_budget::bytes_of(&self.state_dir.join("db"), ".sst");
         let bytes = bytes + tables + 2 * self.log_bytes_behind();
         let left = DiskBudget::of(&self.state_dir).left(0, 0, 0);
         left.has_spare_space(bytes) && self.log.has_spare_space_at(dir, bytes)

@@ -15,9 +15,9 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion, version};
 
 use super::chain::Purpose;
-use super::resumable::Resumable;
 use super::revocation::CrlCache;
 use super::session::Session;
+use super::session_cache::Resumable;
 use super::store::{self, KeyEntry, StoreError};
 use super::trust::{ClientVerifier, ServerVerifier, Trust};
 use super::x509::Certificate;

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::path::Path;
 
-use super::heir::ChownGuard;
+use super::chown::ChownGuard;
 use super::progress::Progress;
 use super::staging::Staging;
 use crate::config::Config;

@@ -4,7 +4,7 @@
 //! Corresponds to Java's `zkServer.sh status` and `zkTxnLogToolkit.sh`. Java has no backup tool.
 
 pub mod backup;
-mod heir;
+mod chown;
 mod history;
 pub mod migrate;
 mod progress;
@@ -26,7 +26,7 @@ use crate::logging;
 use crate::net::descriptors;
 use crate::proto::txn::TxnHeader;
 use crate::server::ServerError;
-use crate::server::visitors::{self, ClientLogEntry};
+use crate::server::client_log::{self, ClientLogEntry};
 use crate::timestamp;
 use backup::restore;
 use history::{Change, Filter};
@@ -245,7 +245,7 @@ fn tell(arguments: &LogArgs, properties: &SystemProperties) -> Result<(), Stoppe
     // Clients are unknown when reading another server's files.
     let visitors = config
         .as_ref()
-        .map(|config| visitors::read(&config.data_dir));
+        .map(|config| client_log::read(&config.data_dir));
     let visitors = visitors.unwrap_or_default();
     let is_member = config.as_ref().is_some_and(Config::is_distributed);
     let mut out = io::BufWriter::new(io::stdout().lock());

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::migrate::refused;
 use crate::server::ServerError;
-use crate::storage::{java, small};
+use crate::storage::{atomic_file, java};
 
 pub(super) const STAGING: &str = "incoming";
 const CURRENT_EPOCH: &str = "version-2/currentEpoch";
@@ -39,7 +39,7 @@ impl Staging {
         for name in names {
             let place = dir.join(&name);
             fs::rename(self.0.join(name), &place)
-                .and_then(|()| small::sync_parent(&place))
+                .and_then(|()| atomic_file::sync_parent(&place))
                 .map_err(|e| refused(format!("{}: {e}", place.display())))?;
         }
         Ok(())

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::{FAILED, Stopped, WRONG};
 use crate::admin::four_letter::LONG_NODES;
 use crate::client::connect_string::ConnectString;
+use crate::client::four_letter;
 use crate::client::tls::{ClientTls, Properties};
-use crate::client::word;
 use crate::config::{Config, SystemProperties};
 use crate::json::Json;
 
@@ -157,29 +157,29 @@ impl Server {
     fn ask(&self) -> Result<String, String> {
         let address = (self.host.as_str(), self.port);
         let answer = match &self.tls {
-            None => word::ask(address, "srvr"),
+            None => four_letter::ask(address, "srvr"),
             Some(tls) => self.ask_by_tls(tls),
         };
         let why = match answer {
             Ok(answer) if answer.lines().any(|line| line.starts_with(MODE)) => return Ok(answer),
             Ok(answer) => answer.lines().next().unwrap_or("no answer").to_owned(),
-            Err(e) if !word::reached_server(&e) => {
+            Err(e) if !four_letter::reached_server(&e) => {
                 return Err(format!(
                     "Error contacting service. It is probably not running. ({e})"
                 ));
             }
-            Err(e) => match word::remedy(&e) {
+            Err(e) => match four_letter::remedy(&e) {
                 Some(remedy) => return Err(format!("Error contacting service: {remedy}.")),
                 None => e.to_string(),
             },
         };
-        let told = word::diagnose(address, self.tls.is_some());
+        let told = four_letter::diagnose(address, self.tls.is_some());
         let why = told.map_or_else(|| format!("it does not serve ({why})"), str::to_owned);
         Err(format!("Error contacting service: {why}."))
     }
 
     fn ask_by_tls(&self, tls: &ClientTls) -> io::Result<String> {
-        let tcp = word::dial((&self.host, self.port))?;
+        let tcp = four_letter::dial((&self.host, self.port))?;
         let mut stream = tls.blocking(tcp, &self.host)?;
         stream.write_all(b"srvr")?;
         let mut answer = String::new();

@@ -10,14 +10,14 @@ pub mod acl;
 pub mod changes;
 pub mod cursor;
 pub mod digest;
-mod fetch;
 pub mod first_names;
 mod index;
 mod node;
 pub mod path;
+mod prefetch;
+mod prefix_index;
 pub mod quota;
 pub mod stored;
-mod tops;
 pub mod watch;
 
 use std::sync::OnceLock;

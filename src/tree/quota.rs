@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use super::tops::PrefixIndex;
+use super::prefix_index::PrefixIndex;
 
 /// The parent of all quota nodes.
 pub const QUOTA_ROOT: &str = "/zookeeper/quota";

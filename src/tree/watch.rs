@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 
 use super::index::{PathHash, PathIndex};
 use super::node::NodeId;
-use super::tops::PrefixIndex;
+use super::prefix_index::PrefixIndex;
 use crate::hashing::RandomState;
 use crate::ids::ConnId;
 

@@ -9,7 +9,7 @@ use crate::membership::{Membership, Role};
 use super::disk::Disk;
 use super::quorum::Quorum;
 use super::{Output, Write};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 
 #[derive(Debug)]
 pub(super) struct Configs {

@@ -10,7 +10,7 @@ use crate::ids::{Epoch, LinkId, Zxid};
 
 use super::role::pop_if;
 use super::{Durable, LogShape, Mark, Output, Txn, Write};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 
 #[derive(Debug)]
 pub(super) struct Disk {

@@ -11,7 +11,7 @@ use crate::proto::quorum::{PacketKind, QuorumPacket};
 use super::learner::{next_committed, take, txn_of};
 use super::observer_master::ObserverMaster;
 use super::role::{Ctx, End, handle_control_packet, pop_if, simple};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 
 #[derive(Debug)]
 pub(super) struct Follower {

@@ -15,9 +15,9 @@
 
 mod broadcast;
 mod joining;
+mod liveness;
 mod reconfig;
 mod syncs;
-mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ use super::learner_link::{LearnerLink, Phase as LinkPhase, syncs_under_way};
 use super::proposals::Proposals;
 use super::role::{Ctx, End};
 use super::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Txn, Write};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use reconfig::Overlap;
 use syncs::Syncs;
 

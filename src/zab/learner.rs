@@ -11,7 +11,7 @@
 //! Stricter than Java: a proposal that leaves a gap in the log triggers a snapshot request (ZOOKEEPER-2846), and
 //! everything received during synchronisation is logged before NEWLEADER is acknowledged (ZOOKEEPER-3911).
 
-mod greeting;
+mod discovery;
 mod syncing;
 
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
@@ -23,7 +23,7 @@ use super::observer::Observer;
 use super::observer_master::ObserverMaster;
 use super::role::{Ctx, End, packet_out_of_place, simple};
 use super::{LearnerStatus, Mark, Output, Timestamp};
-use greeting::begin_sync;
+use discovery::begin_sync;
 use syncing::{Comparison, Sync};
 pub(super) use syncing::{next_committed, take, txn_of};
 

@@ -19,7 +19,7 @@ use super::vote::Vote;
 use super::{
     Durable, Input, LearnerStatus, LogShape, Mark, Output, PeerConfig, Status, Timestamp, Write,
 };
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 
 /// One server's part in the protocol.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use parking_lot::Mutex;
 
 use super::{Response, StatusSource, Whitelist, Word, answer};
-use crate::turns::{FairSemaphore, Permit};
+use crate::fair_semaphore::{FairSemaphore, Permit};
 
 /// Smaller listings do not count against `LONG_MAX`.
 const LONG_BYTES_MIN: usize = 1 << 20;

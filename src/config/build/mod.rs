@@ -15,16 +15,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::ids::ServerId;
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::membership::MembershipError;
-use crate::mistake::{InjectedBug, is_enabled};
 
 use super::diagnostics::{ConfigError, Invalid, Level, Notice, Origin};
 use super::load::{SourceFile, Sources};
 use super::settings::{Diagnostics, RawSetting, Reader, Settings};
 use super::system_properties::SystemProperties;
 use super::{
-    Config, ConfigSource, Loaded, Membership, Positional, ServerLine, dynamic, properties, release,
-    shown,
+    Config, ConfigSource, Loaded, Membership, Positional, ServerLine, dynamic, properties, redact,
+    release,
 };
 
 const MILLISECONDS: &str = "a number of milliseconds";
@@ -166,7 +166,7 @@ fn finish(
 ) -> Result<Loaded, Invalid> {
     let mut reader = Reader::new(settings, &mut diagnostics);
     let mut config = read(source, identity, version, &mut reader);
-    config.source.properties = shown::properties(settings);
+    config.source.properties = redact::properties(settings);
     config.last_seen = last_seen;
     config.warn_unsupported(settings, &mut diagnostics);
     // Sorted by line. Messages without a line come first.

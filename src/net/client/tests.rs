@@ -7,11 +7,11 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 
 use super::*;
+use crate::fair_semaphore::FairSemaphore;
 use crate::pipeline::Settings;
 use crate::pipeline::tests::{Rig, connect, get, ping, request, settings};
 use crate::proto::client::{ExistsRequest, MultiHeader, SetDataRequest};
 use crate::proto::{Buffer, OpCode, Text};
-use crate::turns::FairSemaphore;
 
 /// Four-letter commands that respond with the id of the thread that runs them.
 struct ThreadWords;

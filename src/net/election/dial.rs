@@ -12,12 +12,12 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::{ElectionNetConfig, Shared};
+use crate::fair_semaphore::FairSemaphore;
 use crate::ids::ServerId;
 use crate::logging::RepeatFilter;
 use crate::net::peer_stream::PeerStream;
 use crate::net::reach::{Address, Connecting, Tries};
 use crate::proto::election::{Greeting, GreetingVersion};
-use crate::turns::FairSemaphore;
 
 /// Delay between attempts to reach a member.
 const PAUSE: Duration = Duration::from_secs(1);

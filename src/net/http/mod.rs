@@ -21,9 +21,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::peer_stream::PeerStream;
-use super::places::{ConnectionSlot, ConnectionSlots};
+use super::slots::{ConnectionSlot, ConnectionSlots};
+use crate::fair_semaphore::{FairSemaphore, Permit};
 use crate::tls::context::Context;
-use crate::turns::{FairSemaphore, Permit};
 use head::{Framing, HEAD_BYTES_MAX, Head, Refused};
 
 /// At the limit, a new connection evicts one that is silent, between two requests, or between two reads of a body.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::super::read::{LISTED_CHILD_COST, RESPONSE_BYTES_MAX, children};
-use super::super::reading::ReadContext;
+use super::super::read_context::ReadContext;
 use super::super::{LIMIT_EXCEEDED, put, put_stat, required};
 use super::nodes;
 use crate::auth::perm;

@@ -1,17 +1,17 @@
 //! ClickHouse Keeper's protocol extensions: checks, removals and listings that ZooKeeper lacks. Writes become ordinary
 //! ZooKeeper transactions, so Java members can still follow.
 
-mod answers;
 mod lists;
 mod multi_read;
 mod nodes;
+mod responses;
 mod writes;
 
-pub use answers::{answer, is_extended};
 pub(super) use lists::{filtered, looks_at_children, recursive, with_stats_and_data};
 pub(super) use multi_read::{multi_read, multi_read_bytes};
 pub use nodes::Flag;
 pub(super) use nodes::{children, data, exists, stat};
+pub use responses::{answer, is_extended};
 pub(super) use writes::{Request, check};
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};

@@ -1,7 +1,7 @@
 //! multiRead for ClickHouse clients: accepts more read types than Java, with watches, and far more operations.
 
 use super::super::read::refuse_multi_read;
-use super::super::reading::ReadContext;
+use super::super::read_context::ReadContext;
 use super::super::{LIMIT_EXCEEDED, Read, estimate_response_bytes, put, read};
 use crate::auth::Id;
 use crate::proto::ErrorCode;

@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering;
 
 use super::super::Rules;
-use super::super::judging::WriteContext;
-use super::super::reading::ReadContext;
+use super::super::read_context::ReadContext;
+use super::super::write_context::WriteContext;
 use crate::proto::Stat;
 
 const TOP: &str = "/keeper";

@@ -1,6 +1,6 @@
 //! Extended writes and checks, as single requests or in a multi.
 
-use super::super::judging::{WriteContext, next_version};
+use super::super::write_context::{WriteContext, next_version};
 use super::super::{create, delete, multi, put, valid_path};
 use super::nodes;
 use crate::auth::perm;

@@ -4,9 +4,9 @@
 //! The frequency depends on how much a restart would have to replay: a checkpoint is due when the log has grown enough
 //! since the last one, so that frequently changed znodes are written only once.
 
-mod ages;
+mod full_tree;
+mod log_age;
 pub mod recovery;
-mod whole;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,8 +18,8 @@ use super::stats::Stats;
 use super::wall_ms;
 use crate::hooks;
 use crate::ids::Zxid;
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::locks::{Mutex, RwLock};
-use crate::mistake::{InjectedBug, is_enabled};
 use crate::ops::put;
 use crate::proto::Acl;
 use crate::storage::{
@@ -30,8 +30,8 @@ use crate::tree::Tree;
 use crate::tree::acl::{self, AclList};
 use crate::tree::changes::Image;
 use crate::tree::stored::StoredNode;
-use ages::Ages;
-pub use whole::write_aside;
+pub use full_tree::write_aside;
+use log_age::Ages;
 
 /// Bounds on the log growth that triggers a checkpoint. Within these, the threshold is the size of the tree, since a
 /// large tree is slow to load anyway.

@@ -10,8 +10,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::locks::{Mutex, MutexGuard};
-use crate::mistake::{InjectedBug, is_enabled};
 
 use super::group::Group;
 use super::queue::{Queue, Sealed};

@@ -9,7 +9,6 @@
 //! Lock order: the log ([`disk`]), `proposing`, the queue. On a member, delivering committed transactions has its own
 //! lock, which is taken before the tree's ([`Journal::no_delivery`]).
 
-mod ahead;
 mod disk;
 mod durable;
 mod group;
@@ -18,6 +17,7 @@ mod queue;
 mod replication;
 mod role;
 mod space;
+mod stall_monitor;
 #[cfg(test)]
 mod testing;
 
@@ -25,12 +25,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use super::pauses::PauseDetector;
 use super::stats::Stats;
-use super::unheard::PauseDetector;
 use super::wall_ms;
 use crate::ids::Zxid;
 use crate::locks::{Condvar, Mutex};
-use ahead::StallMonitor;
 use disk::Disk;
 pub use disk::Wake;
 use durable::Durable;
@@ -43,6 +42,7 @@ pub use replication::{LogJob, Quorum};
 use role::CurrentRole;
 pub use role::Role;
 use space::Space;
+use stall_monitor::StallMonitor;
 
 /// The last stage, which receives transactions once they are durable (standalone) or committed (ensemble).
 pub(super) trait Final: Sync {

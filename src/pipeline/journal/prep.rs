@@ -10,7 +10,7 @@ use super::group::{Group, Queued};
 use crate::auth::Id;
 use crate::ids::{Epoch, SessionId, Zxid};
 use crate::ops::members::Members;
-use crate::ops::pending::Pending;
+use crate::ops::outstanding::Pending;
 use crate::ops::{self, Rules, Write, WriteContext, Written};
 use crate::pipeline::serving::admission::Held;
 use crate::pipeline::serving::client::Client;

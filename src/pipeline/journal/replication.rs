@@ -18,8 +18,8 @@ use super::role::Role;
 use super::{Final, Journal, wall_ms};
 use crate::hooks;
 use crate::ids::Zxid;
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::locks::{Mutex, MutexGuard};
-use crate::mistake::{InjectedBug, is_enabled};
 use crate::storage::{Log, LogHandle, Purge, StorageError};
 use crate::zab::Txn;
 

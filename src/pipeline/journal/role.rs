@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use super::Journal;
 use super::prep::Prep;
 use crate::ids::{Epoch, Zxid};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::ops::members::Members;
 use crate::tree::Tree;
 

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use super::Journal;
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::ops::{self, Write};
 use crate::storage::{Headroom, Log};
 

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use super::Journal;
-use super::ahead::StallMonitor;
 use super::group::Group;
 use super::queue::Queue;
+use super::stall_monitor::StallMonitor;
 use crate::ids::Zxid;
 use crate::locks::MutexGuard;
 use crate::storage::Headroom;

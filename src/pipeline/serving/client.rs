@@ -18,17 +18,17 @@ use smallvec::SmallVec;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::hooks;
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::locks::{Mutex, MutexGuard};
-use crate::mistake::{InjectedBug, is_enabled};
 
 use super::admission::Held;
 use super::client_stats::ClientStats;
 use super::events::EventCursor;
-use super::kept::{MemoryBudget, Share};
-use super::line::QueuePosition;
+use super::memory_budget::{MemoryBudget, Share};
 use super::outbox::Outbox;
+use super::oversized::TooLong;
 use super::sasl::Exchange;
-use super::too_long::TooLong;
+use super::wait_queue::QueuePosition;
 use crate::auth::Id;
 use crate::ids::{ConnId, Zxid};
 use crate::ops::{Read, Write};

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use super::audit;
 use super::client::{Client, Overrun, Sink, State};
 use super::events::{EventCollector, EventCursor};
-use super::kept::MemoryBudget;
+use super::memory_budget::MemoryBudget;
 use super::outbox::Outbox;
 use crate::admin::metrics::Metrics;
 use crate::auth::{self, Id, IndexedIds, Providers, perm};

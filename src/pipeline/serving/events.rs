@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashTable};
 
-use super::kept::Share;
+use super::memory_budget::Share;
 use crate::hashing::RandomState;
 use crate::ids::ConnId;
 use crate::tree::acl::AclList;
@@ -197,7 +197,7 @@ impl EventCursor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pipeline::serving::kept::MemoryBudget;
+    use crate::pipeline::serving::memory_budget::MemoryBudget;
 
     /// If each connection scanned all events, this would take hours.
     #[test]

@@ -11,7 +11,7 @@ use super::admission::held;
 use super::client::{Client, Phase, State, Waiting};
 use super::frames::Batch;
 use crate::ids::{ConnId, SessionId, Zxid};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::ops::{Write, put};
 use crate::pipeline::journal::{Request, Role};
 use crate::pipeline::{Pipeline, wall_ms};

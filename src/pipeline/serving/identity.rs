@@ -7,7 +7,7 @@ use super::reply::header_frame;
 use super::sasl::{Proved, Step};
 use crate::auth::{AuthOutcome, Id, scheme};
 use crate::ids::SessionId;
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::ops;
 use crate::pipeline::{Pipeline, wall_ms};
 use crate::proto::client::{AuthPacket, GetSaslRequest, RequestHeader, SetSaslResponse};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::client::{Client, Phase, State, Waiting};
 use super::frames::Batch;
 use crate::ids::SessionId;
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::ops::{self, Write};
 use crate::pipeline::journal::{Request, Role};
 use crate::pipeline::{Pipeline, wall_ms};

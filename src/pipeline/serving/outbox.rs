@@ -7,8 +7,8 @@ use std::task::{Context, Poll, Waker};
 use crate::locks::Mutex;
 
 use super::client::Client;
-use super::ear::PollWatermark;
-use super::line::{CleanupQueue, Spent, WaitQueue};
+use super::poll_watermark::PollWatermark;
+use super::wait_queue::{CleanupQueue, Spent, WaitQueue};
 
 /// The applying thread flushes up to this many connections itself, which saves a thread hop.
 const DIRECT_SENDS_MAX: usize = 64;
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
     use crate::ids::ConnId;
     use crate::pipeline::serving::client::Sink;
-    use crate::pipeline::serving::kept::MemoryBudget;
+    use crate::pipeline::serving::memory_budget::MemoryBudget;
 
     #[derive(Clone, Default)]
     struct Counted(Arc<AtomicUsize>);

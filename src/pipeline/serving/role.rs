@@ -2,8 +2,8 @@
 //! Corresponds to the subclasses of Java's `ZooKeeperServer`.
 
 use crate::ids::{Epoch, LinkId, SessionId, Zxid};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::membership::Membership;
-use crate::mistake::{InjectedBug, is_enabled};
 use crate::ops::keeper::Reach;
 use crate::pipeline::journal::Role;
 use crate::pipeline::{Pipeline, wall_ms};

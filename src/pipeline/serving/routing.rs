@@ -10,7 +10,7 @@ use super::local::NoUpgrade;
 use super::reply::{error_of, header_frame, put_reply};
 use crate::auth::Id;
 use crate::ids::{SessionId, Xid};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::ops::{self, Read, ReadContext, Route, WatchTable, Write, Written};
 use crate::pipeline::journal::{Preparing, Request, Role};
 use crate::pipeline::{Pipeline, wall_ms};

@@ -12,8 +12,8 @@ use super::client::Client;
 use crate::auth::Id;
 use crate::hashing::RandomState;
 use crate::ids::{LinkId, SessionId, Zxid};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::locks::Mutex;
-use crate::mistake::{InjectedBug, is_enabled};
 use crate::proto::OpCode;
 use crate::session::Session;
 

@@ -2,7 +2,7 @@
 
 use super::member::LINK;
 use super::*;
-use crate::mistake::{self, InjectedBug};
+use crate::injected_bug::{self, InjectedBug};
 use crate::sim::steps::interleave;
 
 const SEEDS: u64 = 200;
@@ -19,7 +19,7 @@ fn without_owner(pipeline: &Pipeline) -> usize {
 #[test]
 #[should_panic = "an ephemeral node has no owner"]
 fn checking_session_too_early_orphans_an_ephemeral() {
-    mistake::inject(Some(InjectedBug::ClosingAskedEarly));
+    injected_bug::inject(Some(InjectedBug::ClosingAskedEarly));
     no_ephemeral_outlives_its_session();
 }
 

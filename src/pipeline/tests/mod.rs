@@ -14,10 +14,10 @@ mod limits;
 mod local;
 mod member;
 mod order;
+mod permissions;
 mod read_only;
-mod rights;
 mod roles;
-mod slow;
+mod slow_clients;
 
 use std::cell::RefCell;
 use std::io;

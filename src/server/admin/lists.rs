@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use tokio::sync::Mutex;
 
-use crate::turns::{FairSemaphore, Permit};
+use crate::fair_semaphore::{FairSemaphore, Permit};
 
 /// Requests whose list is being built or queued. The same number of addresses get one spare permit each.
 const ASKED_MAX: usize = 8;

@@ -5,11 +5,11 @@
 
 mod auth;
 mod backup;
-mod call;
 pub(super) mod dashboard;
 mod host;
 mod limiter;
 mod lists;
+mod local_client;
 mod shed;
 #[cfg(test)]
 mod tests;
@@ -28,7 +28,7 @@ use crate::net::http::head::Head;
 use crate::net::http::{
     Body, Content, HttpPort, Request, Response, ResponseFuture, Site, Transport,
 };
-use crate::net::places::ConnectionSlots;
+use crate::net::slots::ConnectionSlots;
 use crate::tls::context::Context;
 use auth::Denied;
 pub(super) use backup::Backup;

@@ -13,14 +13,14 @@ use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::backlog::TIME_SLICE;
-use super::figures::Heard;
+use super::metrics::Heard;
 use super::{Core, DeferredAction, QuorumPeer, start};
 use crate::auth::Id;
 use crate::ids::{LinkId, ServerId, SessionId, Zxid};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::net::peer_stream::{PeerStream, is_probe};
-use crate::net::places::ConnectionSlot;
 use crate::net::quorum::{self, Events, Link};
+use crate::net::slots::ConnectionSlot;
 use crate::ops;
 use crate::pipeline::journal::Role;
 use crate::pipeline::serving::upstream::Forward;

@@ -7,19 +7,19 @@
 
 mod acks;
 mod backlog;
+mod combining_lock;
 mod config_files;
 mod disk;
 mod extensions;
-mod figures;
-mod later;
-mod leaving;
+mod learner_master;
 mod links;
-mod long;
-mod masters;
+mod metrics;
 mod read_only;
 mod receive;
+mod shutdown;
 mod start;
 mod status;
+mod sync_stream;
 mod times;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -37,8 +37,8 @@ pub(in crate::server) use status::MemberView;
 
 use crate::admin::metrics::DetailedSummary;
 use crate::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::membership::change::Limits;
-use crate::mistake::{InjectedBug, is_enabled};
 use crate::net::election::ElectionNet;
 use crate::net::peer_auth::PeerAuth;
 use crate::net::peer_stream::PeerSecurity;
@@ -52,10 +52,10 @@ use crate::storage::{Epochs, LogHandle, Purge, State, StoreDirs};
 use crate::zab::quorum::is_quorum;
 use crate::zab::{Input, Mark, Output, Peer, Status, Timestamp, Txn, Write};
 use acks::Acks;
+use combining_lock::CombiningLock;
 use extensions::{ExtensionState, Served};
-use figures::LearnerQueueMetrics;
-use later::CombiningLock;
-use masters::Masters;
+use learner_master::Masters;
+use metrics::LearnerQueueMetrics;
 use times::ElectionTimes;
 
 /// The driver's settings. The state machine has its own.
@@ -193,7 +193,7 @@ impl QuorumPeer {
     /// Feeds inputs that arrived together, under one hold of the core lock.
     fn inputs(self: &Arc<Self>, inputs: impl IntoIterator<Item = Input>) {
         let leaving = self.leaving.load(Ordering::Relaxed);
-        let counts = |input: &Input| !leaving || leaving::still_counts(input);
+        let counts = |input: &Input| !leaving || shutdown::still_counts(input);
         let mut core = self.core.lock();
         let now = self.now();
         for input in inputs.into_iter().filter(counts) {
@@ -485,7 +485,7 @@ impl QuorumPeer {
                 up_to,
                 form,
             } => {
-                let history = long::history(self.log.clone(), after, up_to, form);
+                let history = sync_stream::history(self.log.clone(), after, up_to, form);
                 self.send_stream(core, link, history, move |_| Input::Sent(link));
             }
             Output::SendSnapshot(link) => {
@@ -493,7 +493,7 @@ impl QuorumPeer {
                 metrics.snap_count.increment();
                 let under_way = core.peer.syncs_under_way(true);
                 metrics.inflight_snap_count.record(under_way as i64);
-                let snapshot = long::snapshot(self.pipeline.clone());
+                let snapshot = sync_stream::snapshot(self.pipeline.clone());
                 self.send_stream(core, link, snapshot, move |snapshot| {
                     Input::SentSnapshot(link, snapshot.zxid())
                 });
@@ -612,7 +612,7 @@ impl QuorumPeer {
         if let Some(link) = self.unflushed(core, link) {
             let member = self.clone();
             let tell = move |pieces: &P| member.input(sent(pieces));
-            link.send_chunks(Box::new(long::OnComplete::new(pieces, tell)));
+            link.send_chunks(Box::new(sync_stream::OnComplete::new(pieces, tell)));
         }
     }
 

@@ -11,16 +11,16 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 use super::acks::Acks;
+use super::combining_lock::CombiningLock;
 use super::config_files::ConfigFiles;
-use super::later::CombiningLock;
-use super::masters::Masters;
+use super::learner_master::Masters;
 use super::receive::Snapshots;
 use super::times::ElectionTimes;
 use super::{Core, QuorumAdapter, QuorumPeer, QuorumPeerSettings, Stores};
 use crate::config::Config;
 use crate::ids::{Epoch, ServerId, Zxid};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::membership::change;
-use crate::mistake::{InjectedBug, is_enabled};
 use crate::net::election::{ElectionInbox, ElectionNet, ElectionNetConfig};
 use crate::net::peer_auth::PeerAuth;
 use crate::net::peer_stream::PeerSecurity;
@@ -30,7 +30,7 @@ use crate::pipeline::journal::Wake;
 use crate::server::ServerError;
 use crate::server::client_port::ClientPorts;
 use crate::storage::snapshot::Limits;
-use crate::storage::{Epochs, LogHandle, small};
+use crate::storage::{Epochs, LogHandle, atomic_file};
 use crate::zab::{Durable, Input, LogShape, Peer, PeerConfig, Status, Timestamp};
 
 /// How long an election waits for better votes after it has a quorum.
@@ -129,7 +129,7 @@ pub(in crate::server) fn forget_initialize(data_log_dir: &Path) -> Result<(), Se
         return Ok(());
     }
     let marker = data_log_dir.join(INITIALIZE);
-    small::remove(&marker)
+    atomic_file::remove(&marker)
         .map_err(|e| ServerError::Ensemble(format!("removing {}: {e}", marker.display())))
 }
 

@@ -709,7 +709,7 @@ async fn fuzzy_snapshot_is_not_served_read_only() {
         let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
         follower.say(&[info]).await;
         follower.hears().await;
-        let mut snapshot = long::snapshot(member.pipeline.clone());
+        let mut snapshot = sync_stream::snapshot(member.pipeline.clone());
         let mut bytes = BytesMut::new();
         while snapshot.next(&mut bytes).unwrap() {}
         QuorumPacket::new(PacketKind::NEWLEADER, begin).encode(&mut bytes);

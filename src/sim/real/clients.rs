@@ -9,7 +9,7 @@ use super::system::sockets::{self, Stream};
 use super::wires::Pipe;
 use super::{CLIENT_PORT, Time};
 use crate::ids::{Epoch, SessionId, Xid, Zxid};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::proto::client::{
     ConnectRequest, ConnectResponse, CreateResponse, ErrorResponse, MultiHeader, ReplyHeader,
     RequestHeader, WatcherEvent,

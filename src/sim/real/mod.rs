@@ -10,10 +10,9 @@
 #[macro_use]
 mod trace;
 
+mod client_driver;
 mod clients;
-mod customers;
 mod directories;
-mod guests;
 mod history;
 pub mod hooks;
 mod nemesis;
@@ -21,6 +20,7 @@ mod operator;
 mod scenario;
 pub mod seeds;
 mod servers;
+mod side_workloads;
 mod system;
 #[cfg(test)]
 mod tests;
@@ -31,13 +31,13 @@ use super::rng::Rng;
 use super::truth::Truth;
 use super::workload::{History, Leave, MS, Role, Time};
 use crate::ids::Epoch;
-use crate::mistake::{self, InjectedBug};
+use crate::injected_bug::{self, InjectedBug};
+use client_driver::ClientDriver;
 use clients::Passwords;
-use customers::ClientDriver;
-use guests::SideWorkload;
 use operator::Operator;
 use scenario::{Fault, Plot, Scenario};
 use servers::Node;
+use side_workloads::SideWorkload;
 use system::threads;
 use wires::Wires;
 
@@ -99,7 +99,7 @@ fn run(seed: u64, traces: bool, mistake: Option<InjectedBug>) -> ! {
     let _ = std::fs::remove_dir_all(directories::of_world(std::process::id()));
     let mut rng = Rng::new(seed);
     let scenario = Scenario::of(&mut rng);
-    mistake::inject(mistake);
+    injected_bug::inject(mistake);
     hooks::shrink_by(scenario.shrinks_by);
     threads::begin(rng.fork(), scenario.preemptions);
     trace::begin(traces);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::guests::{self, administrator, strangers};
 use super::scenario::{Fault, Plot};
+use super::side_workloads::{self, administrator, hostile_clients};
 use super::system::disks::{self, SyncFault};
 use super::system::{clocks, threads};
 use super::{MS, Node, Phase, Time, World, directories};
@@ -105,10 +105,10 @@ impl World {
             Fault::Wipe => self.wipe(victim),
             Fault::Clock => clocks::set_skew(victim, self.rng.between(0, 7200) as i64 - 3600),
             Fault::Stranger => {
-                let stranger = *self.rng.pick(strangers::ALL);
+                let stranger = *self.rng.pick(hostile_clients::ALL);
                 self.spawn_side_workload(victim, stranger);
             }
-            Fault::Siege => all.for_each(guests::flood_election_port),
+            Fault::Siege => all.for_each(side_workloads::flood_election_port),
         }
     }
 
@@ -122,18 +122,18 @@ impl World {
         match self.scenario.plot {
             Plot::Faults => {}
             Plot::Strangers => {
-                for stranger in strangers::ALL {
+                for stranger in hostile_clients::ALL {
                     let server = self.rng.index(self.nodes.len());
                     self.spawn_side_workload(server, *stranger);
                 }
                 // Each role handles a sync differently.
                 for server in 0..self.nodes.len() {
-                    self.spawn_side_workload(server, strangers::writes_behind_syncs);
+                    self.spawn_side_workload(server, hostile_clients::writes_behind_syncs);
                 }
             }
             Plot::NarrowLine => self.wires.narrow = Some((follower, 4000)),
             Plot::StalledDisk => {
-                self.spawn_side_workload(follower, strangers::outlasts_a_stalled_disk)
+                self.spawn_side_workload(follower, hostile_clients::outlasts_a_stalled_disk)
             }
             Plot::Backups => self.spawn_side_workload(follower, administrator::backs_up),
             Plot::NewPort => self.spawn_side_workload(0, administrator::moves_the_quorum_port),

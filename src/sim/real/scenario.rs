@@ -2,7 +2,7 @@
 
 use super::{MS, Time};
 use crate::ids::Zxid;
-use crate::mistake::InjectedBug;
+use crate::injected_bug::InjectedBug;
 use crate::sim::rng::Rng;
 use crate::sim::workload::Habits;
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::directories;
 use super::scenario::Scenario;
-use crate::mistake::InjectedBug;
+use crate::injected_bug::InjectedBug;
 use crate::sim::rng::Rng;
 
 const SEED: &str = "SIM_WORLD_SEED";

@@ -3,9 +3,9 @@
 //! their session or just vanish. Each client checks responses as they arrive. Clients do no I/O: they know servers only
 //! by number, and return each action as an [`Action`].
 
-mod answers;
-mod asking;
-mod shelf;
+mod generate;
+mod large_nodes;
+mod responses;
 
 use std::collections::VecDeque;
 
@@ -110,7 +110,7 @@ enum RequestKind {
     Watches,
     /// Reads the server's feature flags.
     Flags,
-    Other(shelf::Expected),
+    Other(large_nodes::Expected),
     Probe,
     Close,
 }

@@ -8,14 +8,14 @@
 //! the end of the log. A torn last entry is where the server crashed. A torn entry in the middle is corruption, which
 //! Java's reader silently skips. Corresponds to Java's `FileTxnSnapLog` and `FileTxnLog`.
 
-mod beside;
+mod imported;
 mod log;
 mod read;
 #[cfg(test)]
 mod tests;
 mod write;
 
-pub use beside::{ImportedFiles, files, writer};
+pub use imported::{ImportedFiles, files, writer};
 pub use log::{LogEnd, LogFiles};
 pub use read::{JavaData, all_logs, logs_after, read};
 #[cfg(test)]

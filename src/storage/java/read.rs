@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use super::super::small;
+use super::super::atomic_file;
 use super::super::snapshot::{Limits, Snapshot, SnapshotError, SnapshotReader};
 use super::{JavaError, LogFiles, VERSION_DIR, io, numbered};
 use crate::ids::{Epoch, Zxid};
@@ -159,7 +159,7 @@ fn read_snapshot(
 }
 
 fn epoch(path: &Path) -> Result<Option<i64>, JavaError> {
-    let Some(content) = small::read(path).map_err(io("reading", path))? else {
+    let Some(content) = atomic_file::read(path).map_err(io("reading", path))? else {
         return Ok(None);
     };
     let text = String::from_utf8_lossy(&content);

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use super::super::small;
+use super::super::atomic_file;
 use super::super::snapshot::{Adler32, SnapshotWriter};
 use super::log::{END_OF_ENTRY, HEADER};
 use super::{JavaError, VERSION_DIR, io, numbered};
@@ -17,7 +17,7 @@ pub fn version_dir(base: &Path) -> Result<PathBuf, JavaError> {
     let dir = base.join(VERSION_DIR);
     if !dir.is_dir() {
         fs::create_dir_all(&dir).map_err(io("creating", &dir))?;
-        small::sync_parent(&dir).map_err(io("syncing", &dir))?;
+        atomic_file::sync_parent(&dir).map_err(io("syncing", &dir))?;
     }
     Ok(dir)
 }
@@ -60,7 +60,7 @@ pub fn write_snapshot(data_dir: &Path, tree: &Tree) -> Result<PathBuf, JavaError
     }
     file.sync_all().map_err(io("syncing", &beside))?;
     fs::rename(&beside, &path)
-        .and_then(|()| small::sync_parent(&path))
+        .and_then(|()| atomic_file::sync_parent(&path))
         .map_err(io("renaming", &beside))?;
     Ok(path)
 }
@@ -74,7 +74,8 @@ pub fn write_epochs(
     for (name, epoch) in [("acceptedEpoch", accepted), ("currentEpoch", current)] {
         if let Some(epoch) = epoch {
             let path = dir.join(name);
-            small::replace(&path, epoch.to_string().as_bytes()).map_err(io("writing", &path))?;
+            atomic_file::replace(&path, epoch.to_string().as_bytes())
+                .map_err(io("writing", &path))?;
         }
     }
     Ok(())
@@ -86,7 +87,7 @@ pub fn remove_current_epoch(data_dir: &Path) -> Result<(), JavaError> {
     match fs::remove_file(&path) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed
-            .and_then(|()| small::sync_parent(&path))
+            .and_then(|()| atomic_file::sync_parent(&path))
             .map_err(io("removing", &path)),
     }
 }
@@ -125,7 +126,7 @@ impl LogWriter {
         let path = self.path;
         let file = self.file.into_inner().map_err(|e| e.into_error());
         file.and_then(|file| file.sync_all())
-            .and_then(|()| small::sync_parent(&path))
+            .and_then(|()| atomic_file::sync_parent(&path))
             .map_err(io("writing", &path))
     }
 }

@@ -9,7 +9,7 @@ use super::{KEY_MAX, LogHandle, Store, checked, failed, key};
 use crate::ids::Zxid;
 use crate::proto::txn::TxnHeader;
 use crate::storage::group::Txns;
-use crate::storage::{StorageError, mark, room};
+use crate::storage::{StorageError, disk_budget, mark};
 
 /// Size cap for time-based log retention. Retention is also capped at half of the disk space available to the log. A
 /// member reads the whole log at startup.
@@ -46,7 +46,7 @@ impl LogHandle {
         let zxid = i64::from_be_bytes(up_to);
         let purge = Purge {
             up_to: Zxid(zxid),
-            is_pressing: room::is_scarce(&store.dir, bytes),
+            is_pressing: disk_budget::is_scarce(&store.dir, bytes),
         };
         if bytes < shared.file_bytes / 2 || !release(purge) {
             return Ok(false);
@@ -62,7 +62,7 @@ impl LogHandle {
     pub fn surplus(&self) -> i64 {
         let store = self.shared.store();
         let bytes = store.bytes_behind(0);
-        let free = room::free_bytes(&store.dir).unwrap_or(u64::MAX - bytes);
+        let free = disk_budget::free_bytes(&store.dir).unwrap_or(u64::MAX - bytes);
         let (begun, next) = match self.shares_disk_with_state() {
             true => self.compaction_bytes(),
             false => (0, 0),

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::LogHandle;
 use crate::storage::StorageError;
-use crate::storage::room::{self, DiskBudget, Headroom};
+use crate::storage::disk_budget::{self, DiskBudget, Headroom};
 
 /// The temporary disk space that a compaction of the state needs.
 #[derive(Clone)]
@@ -51,15 +51,16 @@ impl LogHandle {
         let merge = self.shared.merge.lock().clone();
         match merge {
             CompactionSpace::Needs(bytes) => (0, bytes),
-            CompactionSpace::Begun { dir, end_bytes } => {
-                (end_bytes.saturating_sub(room::bytes_of(&dir, ".sst")), 0)
-            }
+            CompactionSpace::Begun { dir, end_bytes } => (
+                end_bytes.saturating_sub(disk_budget::bytes_of(&dir, ".sst")),
+                0,
+            ),
         }
     }
 
     /// Whether `bytes` can be written to `dir` without forcing this server to reject writes.
     pub(in crate::storage) fn has_spare_space_at(&self, dir: &Path, bytes: u64) -> bool {
-        let is_beside = room::is_same_disk(dir, &self.shared.store().dir);
+        let is_beside = disk_budget::is_same_disk(dir, &self.shared.store().dir);
         !is_beside || self.left().has_spare_space(bytes)
     }
 
@@ -98,7 +99,7 @@ impl LogHandle {
 
     /// Records whether the state directory `dir` is on the same disk as the log.
     pub(in crate::storage) fn set_state_dir(&self, dir: &Path) {
-        let is_beside = room::is_same_disk(dir, &self.shared.store().dir);
+        let is_beside = disk_budget::is_same_disk(dir, &self.shared.store().dir);
         let beside = &self.shared.shares_disk_with_state;
         beside.store(is_beside, Ordering::Relaxed);
     }

@@ -27,7 +27,7 @@ impl SmallDisk {
 
     /// Fills the disk with a file, and leaves `bytes` free.
     pub(crate) fn leave(&self, bytes: u64) {
-        let free = room::free_bytes(self.dir.path()).unwrap();
+        let free = disk_budget::free_bytes(self.dir.path()).unwrap();
         let others = vec![0; (free - bytes) as usize];
         fs::write(self.dir.path().join("others"), others).unwrap();
     }

@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use crate::mistake::{InjectedBug, is_enabled};
-use crate::storage::small;
+use crate::injected_bug::{InjectedBug, is_enabled};
+use crate::storage::atomic_file;
 
 pub const FILE: &str = "MANIFEST";
 /// Each run adds a line of about 200 bytes. This is enough for one run an hour for forty years.
@@ -93,7 +93,7 @@ impl Manifest {
             let why = "the backup has too many parts: begin another one";
             return Err(io::Error::other(why));
         }
-        small::replace(&dir.join(FILE), text.as_bytes())
+        atomic_file::replace(&dir.join(FILE), text.as_bytes())
     }
 
     pub fn text(&self) -> String {

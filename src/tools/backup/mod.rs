@@ -19,7 +19,7 @@ use manifest::{Base, Manifest, SealedFile, Segment};
 use super::migrate::{refused, replay, replay_until_exact, storage_config};
 use super::progress::Progress;
 use super::staging::Staging;
-use crate::client::word;
+use crate::client::four_letter;
 use crate::config::Config;
 use crate::ids::Zxid;
 use crate::pipeline::checkpoint::recovery::Restoring;
@@ -402,7 +402,7 @@ fn served(config: &Config) -> Option<Served> {
         true => "localhost",
         false => address.address.host.as_deref()?,
     };
-    let answer = word::ask((host, address.address.port), "srvr").ok()?;
+    let answer = four_letter::ask((host, address.address.port), "srvr").ok()?;
     let value = |name| answer.lines().find_map(|line| line.strip_prefix(name));
     Some(Served {
         applied: i64::from_str_radix(value("Zxid: 0x")?.trim(), 16).ok()?,

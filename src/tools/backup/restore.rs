@@ -7,7 +7,7 @@ use std::path::Path;
 use super::manifest::{Base, Manifest, Segment};
 use crate::config::Config;
 use crate::ids::Zxid;
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::proto::txn::TxnHeader;
 use crate::server::ServerError;
 use crate::storage::Importing;

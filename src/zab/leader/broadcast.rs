@@ -8,7 +8,7 @@ use super::super::learner_link::Phase as LinkPhase;
 use super::super::role::{Ctx, End, simple};
 use super::super::{Output, Txn};
 use super::{CloseReason, Leader, Phase, with_txn};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 
 impl Leader {
     pub(in crate::zab) fn propose(

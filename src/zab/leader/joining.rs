@@ -10,7 +10,7 @@ use super::super::learner_link::{
 use super::super::role::{Ctx, End, simple};
 use super::super::{HistoryForm, Output, Timestamp};
 use super::{CloseReason, Leader, Phase, with_txn};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 
 impl Leader {
     pub(super) fn greeted(

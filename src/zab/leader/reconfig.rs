@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::ids::{ServerId, Zxid};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::membership::Membership;
-use crate::mistake::{InjectedBug, is_enabled};
 use crate::proto::quorum::{PacketKind, QuorumPacket};
 
 use super::super::configs::stays;

@@ -16,7 +16,7 @@ use super::super::observer_master::ObserverMaster;
 use super::super::role::{Ctx, End, membership, packet_out_of_place, simple};
 use super::super::{Output, Txn, Write};
 use super::{Broadcast, Learner, Phase};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 
 /// Limit on the bytes of transactions beyond the local log that a [`Comparison`] buffers in memory.
 const COMPARED_BYTES_MAX: usize = 16 << 20;

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{ViewRequest, error};
+use crate::fair_semaphore::FairSemaphore;
 use crate::json::{Json, Object};
 use crate::pipeline::Pipeline;
 use crate::tree::first_names::FirstNames;
 use crate::tree::{Node, NodeId, Tree, path};
-use crate::turns::FairSemaphore;
 
 /// Limits on the children scanned per hold of the tree lock, and on the children in one response.
 const CHILDREN_SEEN_MAX: usize = 2000;

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::super::auth;
-use super::super::call::{self, Failure};
+use super::super::local_client::{self, Failure};
 use crate::auth::{Id, Providers, perm};
 use crate::net::http::{Body, Request};
 use crate::pipeline::Pipeline;
@@ -116,7 +116,7 @@ async fn execute(
     record: &impl serde::Serialize,
 ) -> Result<(), Refused> {
     let Editor { remote, ids } = editor;
-    match call::call(pipeline, remote, ids, op, record).await {
+    match local_client::call(pipeline, remote, ids, op, record).await {
         Ok(()) => Ok(()),
         Err(failure) => {
             let status = match failure {

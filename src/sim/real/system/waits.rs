@@ -9,7 +9,7 @@ use libc::{clockid_t, pthread_cond_t, pthread_mutex_t, pthread_t, timespec};
 
 use super::threads::{self, Baton, Key, NEVER, Owner};
 use super::{clocks, fail};
-use crate::mistake::{self, InjectedBug};
+use crate::injected_bug::{self, InjectedBug};
 use crate::sim::workload::{MS, Time};
 
 /// The simulated duration of one iteration of a busy loop, which would otherwise stop the clock.
@@ -26,7 +26,7 @@ replace! {
     ) -> c_int {
         // Rust always passes attributes, and C++ never does.
         let owner = threads::owner().filter(|_| !attributes.is_null()).unwrap_or(Owner::RocksDb);
-        let (baton, mistake) = (Baton::new(), mistake::injected());
+        let (baton, mistake) = (Baton::new(), injected_bug::injected());
         let start = Box::into_raw(Box::new(Start { owner, baton, mistake, routine, argument }));
         let error = real::pthread_create(handle, attributes, run_thread, start.cast());
         assert_eq!(error, 0, "the machine has no thread left");
@@ -132,7 +132,7 @@ extern "C" fn run_thread(start: *mut c_void) -> *mut c_void {
     // SAFETY: `pthread_create` allocated the `Start`, which is never freed.
     let start = unsafe { *start.cast::<Start>() };
     threads::enter(start.owner, start.baton);
-    mistake::inject(start.mistake);
+    injected_bug::inject(start.mistake);
     let result = (start.routine)(start.argument);
     threads::leave();
     result

@@ -2,7 +2,7 @@
 
 use super::quota;
 use crate::ids::SessionId;
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::proto::{ErrorCode, OpCode, Stat};
 use crate::tree::acl::AclList;
 use crate::tree::{Kind, NodeId, Tree, path};

@@ -15,8 +15,8 @@ use crate::ids::SessionId;
 use crate::ops::put;
 use crate::pipeline::Pipeline;
 use crate::pipeline::serving::client::{Client, Next, Sink};
-use crate::pipeline::serving::line::QueuePosition;
 use crate::pipeline::serving::outbox::Outbox;
+use crate::pipeline::serving::wait_queue::QueuePosition;
 use crate::proto::client::{ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader};
 use crate::proto::{Buffer, ErrorCode, OpCode, Trailing};
 

@@ -13,7 +13,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use super::super::small;
+use super::super::atomic_file;
 use super::VERSION_DIR;
 use super::log::LogEnd;
 
@@ -80,7 +80,7 @@ impl ImportedFiles {
             format!("end {name} {offset} {bytes} {crc:08x}")
         });
         let lines: Vec<String> = self.files.iter().cloned().chain(end).collect();
-        small::replace(&place(data_dir), lines.join("\n").as_bytes())
+        atomic_file::replace(&place(data_dir), lines.join("\n").as_bytes())
     }
 }
 

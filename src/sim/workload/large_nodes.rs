@@ -2,7 +2,7 @@
 //! subtree with large znodes, containers and TTL znodes, which inflates logs and snapshots. Each client also has a
 //! znode that only that client may access.
 
-use super::answers::Reply;
+use super::responses::Reply;
 use super::{Action, Client, LARGE_BYTES, RequestKind, Time};
 use crate::proto::{ErrorCode, OpCode};
 use crate::sim::checkers::watches::RecursiveWatch;

@@ -1,7 +1,7 @@
 //! The context, helpers and error type for validating a write.
 
 use super::members::Members;
-use super::pending::{ChangeRecord, Effect, Pending};
+use super::outstanding::{ChangeRecord, Effect, Pending};
 use super::{Rules, WorkMeter, put};
 use crate::auth::{self, AclEntry, AclError, Id, RequestedAcl};
 use crate::ids::SessionId;

@@ -9,7 +9,7 @@ use super::super::role::{Ctx, End, packet_out_of_place};
 use super::super::{Output, Write};
 use super::syncing::Sync;
 use super::{Learner, Phase};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 
 impl Learner {
     pub(in crate::zab) fn connected(&mut self, to: ServerId, link: LinkId, ctx: &mut Ctx<'_>) {

@@ -2,7 +2,7 @@
 //! Java's `Leader.lead`, and `LearnerHandler.SyncLimitCheck`.
 
 use crate::ids::{LinkId, ServerId, Zxid};
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::proto::quorum::PacketKind;
 
 use super::super::Timestamp;

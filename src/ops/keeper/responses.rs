@@ -1,6 +1,6 @@
 //! Responses to extension requests, whose transaction may contain more and different operations than the request.
 
-use super::super::applying::Applied;
+use super::super::apply_context::Applied;
 use super::super::multi;
 use super::{Request, covers};
 use crate::proto::OpCode;

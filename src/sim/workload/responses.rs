@@ -1,6 +1,6 @@
 //! Checks a client's responses as they arrive.
 
-use super::shelf::LARGE_NODES_ROOT;
+use super::large_nodes::LARGE_NODES_ROOT;
 use super::{Action, Answer, Client, History, Link, Request, RequestKind, Time};
 use crate::ids::{Epoch, SessionId, Zxid};
 use crate::ops::keeper::Flag;

@@ -13,9 +13,9 @@ use hashbrown::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::fair_semaphore::network;
 use crate::hashing::RandomState;
-use crate::mistake::{InjectedBug, is_enabled};
-use crate::turns::network;
+use crate::injected_bug::{InjectedBug, is_enabled};
 
 pub struct ConnectionSlots {
     max: usize,

@@ -2,7 +2,7 @@
 //! calm plot every script must succeed. When faults are injected, the scripts only add stress.
 
 pub mod administrator;
-pub mod strangers;
+pub mod hostile_clients;
 
 use std::error::Error;
 use std::io::{Read, Write};

@@ -8,7 +8,7 @@ use bytes::BytesMut;
 
 use crate::hooks;
 use crate::ids::Zxid;
-use crate::mistake::{InjectedBug, is_enabled};
+use crate::injected_bug::{InjectedBug, is_enabled};
 use crate::net::quorum::Chunks;
 use crate::pipeline::Pipeline;
 use crate::proto::quorum::{PacketKind, QuorumPacket};
