@@ -93,7 +93,7 @@ for name in $(compgen -e); do
       letters=${name#*_}
       key=${key_of[${letters//_/}]:-}
       if [ -n "$key" ]; then
-        case $name=$value in ZOO_*=[Yy]es) value=true ;; ZOO_*=[Nn]o) value=false ;; esac
+        case $name=${value,,} in ZOO_*=yes | ZOO_FIPS_MODE=1) value=true ;; ZOO_*=no) value=false ;; esac
         config[$key]=$value
       elif [[ $name == *@(AUTH|SASL|SSL|TLS|ACL|PASSWORD)* ]] && [[ ${value,,} != @(no|false) ]]; then
         stop "$name is unknown here, and it would not be safe to ignore it"

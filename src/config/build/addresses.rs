@@ -70,12 +70,13 @@ pub(super) fn for_clients(
     only: Option<&ServerLine>,
     r: &mut Reader<'_>,
 ) -> (Option<ListenAddress>, Option<ListenAddress>) {
-    // `clientPort=0` means no port up to ZooKeeper 3.8, and any free port in later releases. If another client port is
-    // configured, the older meaning applies: a TLS-only server must not open a plaintext port.
+    // `clientPort=0` means no port up to ZooKeeper 3.8, and any free port since. The older meaning applies wherever another
+    // port is configured, or a reconfiguration can add one: a server meant for TLS only must not open a plaintext port.
     let has_other_port = r
         .setting("secureClientPort")
-        .is_some_and(|port| port.value != "0")
-        || own.is_some_and(|own| own.client.is_some() || own.secure_client.is_some());
+        .is_some_and(|port| values::integer(&port.value) != Some(0))
+        || own.is_some()
+        || only.is_some_and(ServerLine::has_client_ports);
     let mut read = |key: &str, what: &str, part: fn(&ServerLine) -> Option<&ListenAddress>| {
         let from_file = listen_address(key, &format!("{key}Address"), r)
             .filter(|address| !has_other_port || address.port != 0);

@@ -122,7 +122,7 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
     let tls = set(&QUORUM, user, reload, r);
     if let Some(setting) = r
         .setting("fips-mode")
-        .filter(|setting| setting.value == "true")
+        .filter(|setting| setting.value.eq_ignore_ascii_case("true"))
     {
         let text = "fips-mode: taken as ZooKeeper takes it; the cryptography of this server is not validated by FIPS 140";
         let notice = Notice::at(Level::Info, &setting.origin, text);

@@ -17,11 +17,20 @@ fn all_missing_ensemble_settings_are_reported() {
 }
 
 #[test]
-fn client_port_0_yields_to_the_port_in_the_own_server_line() {
-    let mut sources = sources("dataDir=/d\nclientPort=0\nserver.1=localhost:2888:3888;2181\n");
-    sources.my_id = file("/d/myid", "1");
-    let (config, _) = Config::from_sources(&sources, &SystemProperties::default()).unwrap();
-    assert_eq!(config.client_address, Some(ListenAddress::new(None, 2181)));
+fn client_port_0_yields_to_the_server_line() {
+    let listed = Some(ListenAddress::new(None, 2181));
+    for (client_part, my_id, expected) in [
+        (";2181", true, &listed),
+        (";2181", false, &listed),
+        ("", true, &None),
+    ] {
+        let mut sources = sources(&format!(
+            "dataDir=/d\nclientPort=0\nserver.1=localhost:2888:3888{client_part}\n"
+        ));
+        sources.my_id = file("/d/myid", "1").filter(|_| my_id);
+        let (config, _) = Config::from_sources(&sources, &SystemProperties::default()).unwrap();
+        assert_eq!(config.client_address, *expected, "{client_part} {my_id}");
+    }
 }
 
 /// The zoo.cfg that the official container image generates.
