@@ -142,9 +142,10 @@ pub fn run(name: &'static str, arguments: impl IntoIterator<Item = OsString>) ->
         },
         Err(wrong) => {
             let _ = wrong.print();
-            match wrong.use_stderr() {
-                true => ExitCode::from(2),
-                false => ExitCode::SUCCESS,
+            if wrong.use_stderr() {
+                ExitCode::from(2)
+            } else {
+                ExitCode::SUCCESS
             }
         }
     }

@@ -83,22 +83,22 @@ fn named(name: &str, is_real: bool) -> Result<InjectedBug, String> {
 /// For each injected bug, prints the first seed that detects the bug, and the violation.
 fn detect_all_bugs(seeds: Range<u64>, is_real: bool) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
-    let mistakes = match is_real {
-        true => InjectedBug::OF_SERVERS,
-        false => InjectedBug::OF_PROTOCOL,
+    let mistakes = if is_real {
+        InjectedBug::OF_SERVERS
+    } else {
+        InjectedBug::OF_PROTOCOL
     };
     let (mut passed, mut missed) = (0, 0);
     for mistake in mistakes {
         let name = format!("{mistake:?}");
-        let caught = match is_real {
-            true => {
-                let search = Search {
-                    mistake: Some(*mistake),
-                    ..Search::default()
-                };
-                search.run(seeds.clone()).failures.into_iter().next()
-            }
-            false => first_detecting_seed(seeds.clone(), *mistake),
+        let caught = if is_real {
+            let search = Search {
+                mistake: Some(*mistake),
+                ..Search::default()
+            };
+            search.run(seeds.clone()).failures.into_iter().next()
+        } else {
+            first_detecting_seed(seeds.clone(), *mistake)
         };
         match caught {
             Some((seed, what)) => {

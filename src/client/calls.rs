@@ -154,9 +154,10 @@ impl Client {
                     acl: Some(acl),
                     flags: kind.flags(),
                 };
-                let op = match kind.container {
-                    true => OpCode::CREATE_CONTAINER,
-                    false => OpCode::CREATE,
+                let op = if kind.container {
+                    OpCode::CREATE_CONTAINER
+                } else {
+                    OpCode::CREATE
                 };
                 self.call(op, Some(path), &request, None, read)
             }

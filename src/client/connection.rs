@@ -250,9 +250,10 @@ mod tests {
         let all = ["10.0.0.3:1", "10.0.0.2:1", "10.0.0.1:1"];
         let all @ [silent, second, third] = all.map(|address| address.parse().unwrap());
         let dial = |address: SocketAddr| async move {
-            match address == silent {
-                true => std::future::pending().await,
-                false => Ok(address),
+            if address == silent {
+                std::future::pending().await
+            } else {
+                Ok(address)
             }
         };
         let (limit, mut last) = (Duration::from_secs(6), None);

@@ -87,11 +87,12 @@ pub fn diagnose(address: (&str, u16), by_tls: bool) -> Option<&'static str> {
     if answer.starts_with(&TLS_ALERT) {
         return (!by_tls).then_some(WANTS_TLS);
     }
-    match by_tls {
-        true => (!answer.is_empty()).then_some(KNOWS_NO_TLS),
-        false => answer
+    if by_tls {
+        (!answer.is_empty()).then_some(KNOWS_NO_TLS)
+    } else {
+        answer
             .starts_with(NOT_SERVING.as_bytes())
-            .then_some(NO_QUORUM),
+            .then_some(NO_QUORUM)
     }
 }
 

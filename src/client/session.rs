@@ -227,9 +227,10 @@ impl Session {
         if let Err(why) = self.prime_connection(&mut connection).await {
             return End::Lost(why);
         }
-        let (state, event) = match handshake.read_only {
-            true => (State::ConnectedReadOnly, KeeperState::CONNECTED_READ_ONLY),
-            false => (State::Connected, KeeperState::SYNC_CONNECTED),
+        let (state, event) = if handshake.read_only {
+            (State::ConnectedReadOnly, KeeperState::CONNECTED_READ_ONLY)
+        } else {
+            (State::Connected, KeeperState::SYNC_CONNECTED)
         };
         self.set(state);
         self.emit_state(event);

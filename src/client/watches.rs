@@ -91,9 +91,10 @@ impl Watches {
                     }
                 }
                 told.dedup();
-                return match told.is_empty() {
-                    true => Err(ErrorCode::NO_WATCHER),
-                    false => Ok(told),
+                return if told.is_empty() {
+                    Err(ErrorCode::NO_WATCHER)
+                } else {
+                    Ok(told)
                 };
             }
             _ => {}

@@ -86,9 +86,12 @@ fn read_or(
         }
         _ => (dynamic_file, path.to_owned()),
     };
-    let beside_dynamic = |file: PathBuf| match dynamic_file.is_some() && file.is_file() {
-        true => read_file(&file).map(Some),
-        false => Ok(None),
+    let beside_dynamic = |file: PathBuf| {
+        if dynamic_file.is_some() && file.is_file() {
+            read_file(&file).map(Some)
+        } else {
+            Ok(None)
+        }
     };
     let next = beside_dynamic(dynamic::proposed_file(&base))?;
     let own = beside_dynamic(dynamic::own_file(&base))?;

@@ -19,9 +19,12 @@ pub(super) fn text(text: &str) -> String {
     if entries(&shown).iter().all(is_hidden) {
         return shown;
     }
-    properties::write(entries(text).iter().map(|entry| match has_secret(entry) {
-        true => (&*entry.key, HIDDEN),
-        false => (&*entry.key, &*entry.value),
+    properties::write(entries(text).iter().map(|entry| {
+        if has_secret(entry) {
+            (&*entry.key, HIDDEN)
+        } else {
+            (&*entry.key, &*entry.value)
+        }
     }))
 }
 

@@ -55,11 +55,13 @@ impl Config {
                 [(name, _)] => format!("{name} has no effect: {reason}"),
                 _ => {
                     // The warning already starts with the first setting's location, so do not repeat it.
-                    let named =
-                        |(name, setting): &(&str, &Setting)| match setting.origin == first.origin {
-                            true => (*name).to_owned(),
-                            false => format!("{name} ({})", setting.origin),
-                        };
+                    let named = |(name, setting): &(&str, &Setting)| {
+                        if setting.origin == first.origin {
+                            (*name).to_owned()
+                        } else {
+                            format!("{name} ({})", setting.origin)
+                        }
+                    };
                     let names: Vec<String> = missed.iter().map(named).collect();
                     format!("{} have no effect: {reason}", names.join(", "))
                 }

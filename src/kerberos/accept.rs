@@ -158,12 +158,13 @@ impl Acceptor {
                 seconds,
             });
         }
-        match (shown - now).abs() > skew {
-            true => Err(Refusal::ClockSkew {
+        if (shown - now).abs() > skew {
+            Err(Refusal::ClockSkew {
                 client: client(),
                 seconds: shown - now,
-            }),
-            false => Ok(()),
+            })
+        } else {
+            Ok(())
         }
     }
 }
@@ -250,9 +251,10 @@ fn unframed(token: &[u8]) -> Result<&[u8], Refusal> {
         let mut outer = Reader::new(token, "the token");
         let mut inner = outer.enter(FRAME)?;
         outer.end()?;
-        match inner.enter(OBJECT_IDENTIFIER)?.rest() == MECHANISM {
-            true => Ok(inner.rest()),
-            false => Err(Refusal::NotKerberos),
+        if inner.enter(OBJECT_IDENTIFIER)?.rest() == MECHANISM {
+            Ok(inner.rest())
+        } else {
+            Err(Refusal::NotKerberos)
         }
     };
     let inner = frame().map_err(|_| Refusal::NotKerberos)?;

@@ -63,9 +63,10 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn end(&self) -> Result<(), Refusal> {
-        match self.rest.is_empty() {
-            true => Ok(()),
-            false => Err(self.malformed()),
+        if self.rest.is_empty() {
+            Ok(())
+        } else {
+            Err(self.malformed())
         }
     }
 

@@ -45,9 +45,10 @@ impl Keytab {
             [5, 2, ..] => true,
             _ => return Err(KeytabError::NoKeytab),
         };
-        let order = match has_name_type {
-            true => Order::Big,
-            false => Order::Native,
+        let order = if has_name_type {
+            Order::Big
+        } else {
+            Order::Native
         };
         let mut entries = Vec::new();
         let mut at = 2;
@@ -110,9 +111,10 @@ impl Keytab {
             service: principal.to_string(),
             enctype: enctype.into(),
             kvno: kvno.unwrap_or(0),
-            has: match has.is_empty() {
-                true => "nothing of it".to_owned(),
-                false => has.join(", "),
+            has: if has.is_empty() {
+                "nothing of it".to_owned()
+            } else {
+                has.join(", ")
             },
         })
     }
@@ -131,9 +133,10 @@ impl Keytab {
         let line = |entry: &Entry| format!("{} ({})", entry.principal, entry.enctype);
         let mut lines: Vec<String> = self.entries.iter().map(line).collect();
         lines.dedup();
-        match lines.is_empty() {
-            true => "nothing".to_owned(),
-            false => lines.join(", "),
+        if lines.is_empty() {
+            "nothing".to_owned()
+        } else {
+            lines.join(", ")
         }
     }
 }
@@ -141,9 +144,10 @@ impl Keytab {
 fn entry(mut fields: Fields<'_>, has_name_type: bool) -> Result<Entry, &'static str> {
     let cut = "its fields do not fit into its length";
     let count = usize::from(fields.u16().ok_or(cut)?);
-    let count = match has_name_type {
-        true => count,
-        false => count.checked_sub(1).ok_or("it has no realm")?,
+    let count = if has_name_type {
+        count
+    } else {
+        count.checked_sub(1).ok_or("it has no realm")?
     };
     let text = "a name is not in UTF-8";
     let realm = fields.text().ok_or(cut)?.ok_or(text)?;

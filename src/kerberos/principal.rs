@@ -34,9 +34,10 @@ impl Principal {
         };
         let components = name.split('/').map(str::to_owned).collect();
         let principal = Principal::new(components, realm.to_owned());
-        match principal.is_well_formed() {
-            true => Ok(principal),
-            false => Err(malformed()),
+        if principal.is_well_formed() {
+            Ok(principal)
+        } else {
+            Err(malformed())
         }
     }
 
@@ -72,9 +73,10 @@ impl fmt::Display for Principal {
     /// Escapes control characters, which could forge log lines.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = format!("{}@{}", self.components.join("/"), self.realm);
-        match text.contains(char::is_control) {
-            true => write!(f, "{}", text.escape_debug()),
-            false => f.write_str(&text),
+        if text.contains(char::is_control) {
+            write!(f, "{}", text.escape_debug())
+        } else {
+            f.write_str(&text)
         }
     }
 }

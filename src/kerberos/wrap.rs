@@ -239,10 +239,7 @@ mod tests {
         ) {
             let enctypes = [Enctype::Aes128Sha1, Enctype::Aes256Sha1, Enctype::Aes128Sha256, Enctype::Aes256Sha384];
             let (mut context, mut initiator) = pair(enctypes[which], is_acceptors_key);
-            let mut token = match is_sealed {
-                true => initiator.seal(&plain, extra, rotation),
-                false => initiator.wrap(&plain, rotation),
-            };
+            let mut token = if is_sealed { initiator.seal(&plain, extra, rotation) } else { initiator.wrap(&plain, rotation) };
             let at = place.index(token.len());
             token[at] ^= 1 << bit;
             let damaged = context.unwrap(&token);

@@ -82,9 +82,10 @@ pub struct HostText<'a>(pub &'a str);
 
 impl fmt::Display for HostText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.contains([':', '%']) {
-            true => write!(f, "[{}]", self.0),
-            false => f.write_str(self.0),
+        if self.0.contains([':', '%']) {
+            write!(f, "[{}]", self.0)
+        } else {
+            f.write_str(self.0)
         }
     }
 }

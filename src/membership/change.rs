@@ -37,12 +37,13 @@ use ChangeError::{BadArguments, Unreadable};
 const LIST_BYTES_MAX: usize = 64 << 10;
 
 fn check_length(list: &str) -> Result<(), ChangeError> {
-    match list.len() > LIST_BYTES_MAX {
-        true => Err(BadArguments(format!(
+    if list.len() > LIST_BYTES_MAX {
+        Err(BadArguments(format!(
             "a list of members has {} bytes, at most {LIST_BYTES_MAX} are allowed",
             list.len()
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -121,11 +122,12 @@ fn joiner(text: &str, limits: Limits) -> Result<ServerLine, ChangeError> {
 
 fn enough(next: Membership, limits: Limits) -> Result<Membership, ChangeError> {
     let needed = 1 + usize::from(limits.standalone_enabled);
-    match next.voters().count() < needed {
-        true => Err(BadArguments(format!(
+    if next.voters().count() < needed {
+        Err(BadArguments(format!(
             "a configuration needs at least {needed} participants"
-        ))),
-        false => Ok(next),
+        )))
+    } else {
+        Ok(next)
     }
 }
 

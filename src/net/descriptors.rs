@@ -63,9 +63,10 @@ fn limit() -> io::Result<libc::rlimit> {
 
 /// Fails if the descriptor of this socket belongs to the reserve.
 pub fn check_for_client(socket: &Socket) -> io::Result<()> {
-    match is_reserved(socket.as_raw_fd() as u64, limit()?.rlim_cur) {
-        true => Err(io::Error::from_raw_os_error(libc::EMFILE)),
-        false => Ok(()),
+    if is_reserved(socket.as_raw_fd() as u64, limit()?.rlim_cur) {
+        Err(io::Error::from_raw_os_error(libc::EMFILE))
+    } else {
+        Ok(())
     }
 }
 
@@ -79,9 +80,10 @@ pub fn dup_for_client(socket: &Socket) -> io::Result<Socket> {
 /// files.
 pub async fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (stream, remote) = listener.accept().await?;
-    match is_one_too_many(stream.as_raw_fd() as u64, limit()?.rlim_cur) {
-        true => Err(io::Error::from_raw_os_error(libc::EMFILE)),
-        false => Ok((stream, remote)),
+    if is_one_too_many(stream.as_raw_fd() as u64, limit()?.rlim_cur) {
+        Err(io::Error::from_raw_os_error(libc::EMFILE))
+    } else {
+        Ok((stream, remote))
     }
 }
 

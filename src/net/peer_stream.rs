@@ -42,9 +42,10 @@ impl Raw<'_> {
         let told = self.0.try_io(Interest::READABLE, || {
             let n = read()?;
             taken = Some(n);
-            match 0 < n && n < room {
-                true => Err(io::ErrorKind::WouldBlock.into()),
-                false => Ok(n),
+            if 0 < n && n < room {
+                Err(io::ErrorKind::WouldBlock.into())
+            } else {
+                Ok(n)
             }
         });
         taken.map_or(told, Ok)

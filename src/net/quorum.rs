@@ -176,9 +176,10 @@ impl Link {
 
     /// The size limit for a whole packet, including authinfo.
     fn whole_bytes_max(&self) -> usize {
-        match self.slot.is_some() && !self.is_served.load(Ordering::Relaxed) {
-            true => GREETING_BYTES_MAX,
-            false => usize::MAX,
+        if self.slot.is_some() && !self.is_served.load(Ordering::Relaxed) {
+            GREETING_BYTES_MAX
+        } else {
+            usize::MAX
         }
     }
 

@@ -118,9 +118,10 @@ async fn first_of<T, F: Future<Output = Option<T>>>(attempts: Vec<F>) -> Option<
                 Poll::Pending => true,
             }
         });
-        match found.is_some() || attempts.is_empty() {
-            true => Poll::Ready(found.take()),
-            false => Poll::Pending,
+        if found.is_some() || attempts.is_empty() {
+            Poll::Ready(found.take())
+        } else {
+            Poll::Pending
         }
     })
     .await

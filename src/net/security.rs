@@ -120,9 +120,10 @@ impl ClientSecurity {
             found.map_err(|_| Refused::Quietly)?.map_err(Refused::Io)
         };
         if !speaks_tls.await? {
-            let counter = match remote.ip().is_loopback() {
-                true => &pipeline.stats.non_mtls_local,
-                false => &pipeline.stats.non_mtls_remote,
+            let counter = if remote.ip().is_loopback() {
+                &pipeline.stats.non_mtls_local
+            } else {
+                &pipeline.stats.non_mtls_remote
             };
             counter.fetch_add(1, Ordering::Relaxed);
             return Ok((socket, Vec::new()));
@@ -137,9 +138,10 @@ impl ClientSecurity {
         let under_way = UnderWay(handshakes);
         let current = self.context.current();
         let securing = async {
-            match socket.is_probe().await {
-                true => Ok(None),
-                false => socket.secure(current.server.clone()).await.map(Some),
+            if socket.is_probe().await {
+                Ok(None)
+            } else {
+                socket.secure(current.server.clone()).await.map(Some)
             }
         };
         let places = self.handshakes.as_ref();

@@ -126,9 +126,10 @@ impl ConnectionSlot {
             .lock()
             .by_number
             .contains_key(&self.number);
-        match is_kept {
-            true => Ok(()),
-            false => Err(io::ErrorKind::ConnectionAborted.into()),
+        if is_kept {
+            Ok(())
+        } else {
+            Err(io::ErrorKind::ConnectionAborted.into())
         }
     }
 

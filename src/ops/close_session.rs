@@ -37,9 +37,10 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, out: &mut Vec<u8>) -> Result<OpC
     if ctx.rules.close_session_lists_paths {
         // The list may be truncated to fit, because every member also deletes unlisted ephemerals. The list only
         // matters to members whose tree is ahead (a fuzzy snapshot) and no longer has the znodes.
-        let mut room = match is_enabled(InjectedBug::SessionEndsTooLong) {
-            true => usize::MAX,
-            false => ctx.rules.txn_bytes_max.saturating_sub(BESIDE_PATHS_BYTES),
+        let mut room = if is_enabled(InjectedBug::SessionEndsTooLong) {
+            usize::MAX
+        } else {
+            ctx.rules.txn_bytes_max.saturating_sub(BESIDE_PATHS_BYTES)
         };
         let bytes = paths.iter().map(|path| LENGTH_BYTES + path.len());
         if bytes.sum::<usize>() > room {

@@ -186,9 +186,10 @@ impl WorkMeter {
     fn charge(&self, times: usize) -> Result<(), ErrorCode> {
         let before = self.times.get();
         self.times.set(before + times);
-        match before > WORK_MAX {
-            true => Err(LIMIT_EXCEEDED),
-            false => Ok(()),
+        if before > WORK_MAX {
+            Err(LIMIT_EXCEEDED)
+        } else {
+            Ok(())
         }
     }
 }

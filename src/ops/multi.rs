@@ -55,9 +55,10 @@ pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<Request<'_>>, Re
     loop {
         let header: MultiHeader = jute::read(&mut rest)?;
         if header.done {
-            return match reads {
-                true => Err(Refusal::Undecodable),
-                false => Ok(requests),
+            return if reads {
+                Err(Refusal::Undecodable)
+            } else {
+                Ok(requests)
             };
         }
         // Reads are accepted until the first write, as in a multiRead.
@@ -188,9 +189,10 @@ pub(super) fn check(
     put(out, &parts);
     for request in requests {
         let part_at = out.len();
-        let outcome = match failed {
-            true => Err(ErrorCode::RUNTIME_INCONSISTENCY),
-            false => check_one(ctx, request, part_at - began, out),
+        let outcome = if failed {
+            Err(ErrorCode::RUNTIME_INCONSISTENCY)
+        } else {
+            check_one(ctx, request, part_at - began, out)
         };
         parts += match outcome {
             Ok(parts) => parts,

@@ -41,9 +41,10 @@ fn check_text(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCode> {
         data.len() > TEXT_BYTES_MAX || entries.count() > TEXT_ENTRIES_MAX
     };
     let is_too_long = is_quota && data.is_some_and(is_long);
-    match is_too_long || !may_hold(path, data) {
-        true => Err(ErrorCode::BAD_ARGUMENTS),
-        false => Ok(()),
+    if is_too_long || !may_hold(path, data) {
+        Err(ErrorCode::BAD_ARGUMENTS)
+    } else {
+        Ok(())
     }
 }
 

@@ -84,9 +84,10 @@ pub fn write(
         };
         put(out, &digest);
     }
-    match is_extended {
-        true => Written::Extended,
-        false => Written::Txn,
+    if is_extended {
+        Written::Extended
+    } else {
+        Written::Txn
     }
 }
 

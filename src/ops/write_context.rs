@@ -55,9 +55,10 @@ impl WriteContext<'_> {
 
     pub(super) fn allow(&self, node: &ChangeRecord, perm: i32) -> Result<(), ErrorCode> {
         let entries = auth::weight(&node.acl);
-        let times = match entries > SHORT_ACL {
-            true => self.ids.len().max(ASSUMED_WATCHERS),
-            false => self.ids.len(),
+        let times = if entries > SHORT_ACL {
+            self.ids.len().max(ASSUMED_WATCHERS)
+        } else {
+            self.ids.len()
         };
         self.work_meter.charge(entries * times)?;
         if self.rules.providers.check(&node.acl, perm, self.ids) {

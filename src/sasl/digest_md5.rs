@@ -248,9 +248,10 @@ impl Reply {
     pub fn check(self, answer: &[u8]) -> Result<(), Refusal> {
         let answer = bounded(answer, CHALLENGE_BYTES_MAX)?;
         let answer = Directives::parse(&answer)?;
-        match constant_time_eq(answer.one("rspauth")?, &self.rspauth) {
-            true => Ok(()),
-            false => Err(Refusal::Impostor(self.user)),
+        if constant_time_eq(answer.one("rspauth")?, &self.rspauth) {
+            Ok(())
+        } else {
+            Err(Refusal::Impostor(self.user))
         }
     }
 }

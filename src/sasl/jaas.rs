@@ -254,12 +254,13 @@ fn flag(text: &str) -> IResult<&str, ()> {
     let flags = ["required", "requisite", "sufficient", "optional"];
     let is_flag = |word: &String| flags.iter().any(|flag| word.eq_ignore_ascii_case(flag));
     let (rest, word) = text_value(text)?;
-    match is_flag(&word) {
-        true => Ok((rest, ())),
-        false => Err(nom::Err::Error(nom::error::Error::new(
+    if is_flag(&word) {
+        Ok((rest, ()))
+    } else {
+        Err(nom::Err::Error(nom::error::Error::new(
             text,
             ErrorKind::Tag,
-        ))),
+        )))
     }
 }
 
@@ -307,9 +308,10 @@ fn named(text: &str) -> IResult<&str, char> {
 
 /// Up to three digits if the first one is at most 3, otherwise two, so that the value fits into a byte.
 fn octal(text: &str) -> IResult<&str, char> {
-    let digits = match text.starts_with(['0', '1', '2', '3']) {
-        true => 3,
-        false => 2,
+    let digits = if text.starts_with(['0', '1', '2', '3']) {
+        3
+    } else {
+        2
     };
     let digit = satisfy(|c| c.is_digit(8));
     let number = fold_many_m_n(

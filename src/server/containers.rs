@@ -18,9 +18,10 @@ pub(super) struct Containers {
 impl Containers {
     pub fn new(settings: &Settings, now: Instant) -> Containers {
         let is_off = settings.container_check_ms == 0 || settings.container_per_minute == 0;
-        let interval = match is_off {
-            true => Duration::from_secs(365 * 24 * 3600),
-            false => Duration::from_millis(settings.container_check_ms),
+        let interval = if is_off {
+            Duration::from_secs(365 * 24 * 3600)
+        } else {
+            Duration::from_millis(settings.container_check_ms)
         };
         Containers {
             interval,

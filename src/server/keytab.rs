@@ -96,9 +96,10 @@ fn read(path: &Path) -> Result<Keytab, KeytabFileError> {
     let mut bytes = Vec::new();
     let limit = KEYTAB_BYTES_MAX as u64 + 1;
     File::open(path)?.take(limit).read_to_end(&mut bytes)?;
-    match bytes.len() > KEYTAB_BYTES_MAX {
-        true => Err(KeytabFileError::TooLarge),
-        false => Ok(Keytab::parse(&bytes)?),
+    if bytes.len() > KEYTAB_BYTES_MAX {
+        Err(KeytabFileError::TooLarge)
+    } else {
+        Ok(Keytab::parse(&bytes)?)
     }
 }
 

@@ -186,10 +186,11 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
     let state = Arc::new(state);
     let log_handle = log.handle();
     pipeline.journal.poll_free_space(&log);
-    let mut runtime = match config.is_distributed() {
+    let mut runtime = if config.is_distributed() {
         // Multi-threaded, because one worker may block on the disk.
-        true => tokio::runtime::Builder::new_multi_thread(),
-        false => tokio::runtime::Builder::new_current_thread(),
+        tokio::runtime::Builder::new_multi_thread()
+    } else {
+        tokio::runtime::Builder::new_current_thread()
     };
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let runtime = runtime.worker_threads(cores.max(2)).enable_all().build()?;
@@ -306,20 +307,20 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
         let (loops, pipeline) = (loops.clone(), pipeline.clone());
         let opened = ClientPort::open(address, settings, security, loops, pipeline, words.clone());
         let opened = opened.map_err(|error| ServerError::Listen { address: at, error })?;
-        match is_secure {
-            true => listeners.secure = Some(opened),
-            false => listeners.plain = Some(opened),
+        if is_secure {
+            listeners.secure = Some(opened)
+        } else {
+            listeners.plain = Some(opened)
         }
     }
     if let Some(own) = config.own_line() {
         listeners.follow(own);
     }
-    match config.audit_enabled {
-        true => {
-            tracing::info!("ZooKeeper audit is enabled.");
-            audit::of_server("serverStart", Outcome::Success);
-        }
-        false => tracing::info!("ZooKeeper audit is disabled."),
+    if config.audit_enabled {
+        tracing::info!("ZooKeeper audit is enabled.");
+        audit::of_server("serverStart", Outcome::Success);
+    } else {
+        tracing::info!("ZooKeeper audit is disabled.")
     }
     let leaving = member.as_ref().map(|(member, _)| member.clone());
     match member {
@@ -372,9 +373,10 @@ pub(crate) fn storage_config(config: &Config) -> StorageConfig {
         force_sync: config.force_sync,
         autocreate: config.data_dir_autocreate,
         fsync_warning_threshold_ms: config.fsync_warning_threshold_ms,
-        replay: match config.is_distributed() {
-            true => Replay::None,
-            false => Replay::All,
+        replay: if config.is_distributed() {
+            Replay::None
+        } else {
+            Replay::All
         },
         ..StorageConfig::new(&config.data_dir)
     }
@@ -554,9 +556,10 @@ pub(crate) fn rules(config: &Config) -> Result<Rules, ServerError> {
         extended_types: config.extended_types_enabled,
         enforce_quota: config.enforce_quota,
         close_session_lists_paths: config.close_session_txn_enabled,
-        txn_bytes_max: match is_enabled(InjectedBug::TxnTooLong) {
-            true => usize::MAX,
-            false => config.field_bytes_max(),
+        txn_bytes_max: if is_enabled(InjectedBug::TxnTooLong) {
+            usize::MAX
+        } else {
+            config.field_bytes_max()
         },
         reconfig_enabled: config.reconfig_enabled,
         container_never_used_ms: config.container.never_used_ms_max as i64,

@@ -174,9 +174,10 @@ fn peer_auth(jaas: &Jaas, path: &Path, config: &QuorumSasl) -> Result<Arc<PeerAu
     let find = |name: &str| jaas.section(name).ok_or_else(|| missing(name, path));
     let (learner, server) = (&config.learner_section, &config.server_section);
     let login = find(learner)?;
-    let login = match config.learner_requires {
-        true => Some(usable(login, learner, path, |section| section.login())?),
-        false => None,
+    let login = if config.learner_requires {
+        Some(usable(login, learner, path, |section| section.login())?)
+    } else {
+        None
     };
     let accounts = usable(find(server)?, server, path, |section| section.accounts())?;
     Ok(Arc::new(PeerAuth {

@@ -444,9 +444,10 @@ impl StatusSource for Status {
                 bytes += path.len() + conns.len() * size_of::<ConnId>();
                 by_path.push((path.to_owned(), conns));
             }
-            match bytes >= WATCH_LIST_BYTES_MAX {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
+            if bytes >= WATCH_LIST_BYTES_MAX {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
             }
         });
         for (path, conns) in by_path {

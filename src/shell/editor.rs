@@ -142,9 +142,10 @@ impl EditLine {
 
 /// Green if there is a session, otherwise yellow.
 fn in_colour(prompt: &str) -> String {
-    let colour = match prompt.contains("(CONNECTED") {
-        true => GREEN,
-        false => YELLOW,
+    let colour = if prompt.contains("(CONNECTED") {
+        GREEN
+    } else {
+        YELLOW
     };
     painted(colour, prompt)
 }

@@ -198,9 +198,10 @@ pub fn run(arguments: Arguments, properties: &Properties) -> ExitCode {
             Some(_) => failed.exit_code,
         });
     }
-    match command.is_empty() {
-        false => shell.execute(&command),
-        true => shell.read_commands(),
+    if !command.is_empty() {
+        shell.execute(&command)
+    } else {
+        shell.read_commands()
     }
     if let Some(client) = shell.client.take() {
         // Events during the close are not shown.
@@ -367,9 +368,10 @@ impl Shell {
         let client = self.client.clone();
         let Some(client) = client.filter(|client| client.state().is_alive()) else {
             self.printer.line("Not connected");
-            return match self.printer.is_json {
-                true => Err(Failed::new("Not connected")),
-                false => Ok(Some(Json::Null)),
+            return if self.printer.is_json {
+                Err(Failed::new("Not connected"))
+            } else {
+                Ok(Some(Json::Null))
             };
         };
         match (command, name.as_str()) {

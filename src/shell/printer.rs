@@ -79,9 +79,10 @@ impl Printer {
         let names: Vec<String> = names.iter().map(shown).collect();
         let text = pager::columns(&names, size.columns);
         self.print_events();
-        let written = match text.lines().count() < size.rows {
-            true => io::stdout().write_all(text.as_bytes()),
-            false => pager::show(&text),
+        let written = if text.lines().count() < size.rows {
+            io::stdout().write_all(text.as_bytes())
+        } else {
+            pager::show(&text)
         };
         if written.is_err() {
             std::process::exit(PIPE_CLOSED);
@@ -163,9 +164,10 @@ impl Printer {
 
 pub fn complain(text: &str) {
     let mut stderr = io::stderr();
-    let _ = match stderr.is_terminal() {
-        true => writeln!(stderr, "{}", painted(RED, &for_terminal(text, true))),
-        false => writeln!(stderr, "{text}"),
+    let _ = if stderr.is_terminal() {
+        writeln!(stderr, "{}", painted(RED, &for_terminal(text, true)))
+    } else {
+        writeln!(stderr, "{text}")
     };
 }
 
@@ -176,9 +178,10 @@ fn has_colours() -> bool {
 }
 
 pub fn painted(colour: &str, text: &str) -> String {
-    match has_colours() {
-        true => format!("\x1b[{colour}m{text}\x1b[0m"),
-        false => text.to_owned(),
+    if has_colours() {
+        format!("\x1b[{colour}m{text}\x1b[0m")
+    } else {
+        text.to_owned()
     }
 }
 

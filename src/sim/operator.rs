@@ -75,9 +75,10 @@ impl World {
         self.ask_for(leader, &request);
         self.overlap(leader);
         if self.operator.chance(500) {
-            let victim = match self.operator.chance(500) {
-                true => leader,
-                false => self.operator.index(self.servers.len()),
+            let victim = if self.operator.chance(500) {
+                leader
+            } else {
+                self.operator.index(self.servers.len())
             };
             let things = self.operator.between(1, 30);
             self.servers[victim].crash_in.get_or_insert(things);
@@ -137,9 +138,10 @@ impl World {
     /// The server's line, sometimes with a different role or address. (Simulated servers find each other by id, not by
     /// address.)
     fn changed(&mut self, mut line: ServerLine) -> ServerLine {
-        line.role = match self.operator.chance(200) {
-            true => Role::Observer,
-            false => Role::Participant,
+        line.role = if self.operator.chance(200) {
+            Role::Observer
+        } else {
+            Role::Participant
         };
         if self.operator.chance(150) {
             line.addresses[0].quorum_port += self.operator.between(1, 3) as u16;

@@ -106,9 +106,10 @@ impl Scenario {
         let guests = operator.index(3);
         // A second generator, for the same reason.
         let mut of_epochs = Rng::new(seed.rotate_left(32));
-        let counter_end = match of_epochs.chance(SHORT_EPOCHS) {
-            true => of_epochs.between(20, 200) as u32,
-            false => u32::MAX,
+        let counter_end = if of_epochs.chance(SHORT_EPOCHS) {
+            of_epochs.between(20, 200) as u32
+        } else {
+            u32::MAX
         };
         // A third generator, for limits that most ensembles leave at their defaults.
         let mut of_limits = Rng::new((!seed).rotate_left(32));

@@ -334,9 +334,10 @@ fn lines(scenario: &Scenario) -> Vec<ServerLine> {
                 quorum_port: 2888,
                 election_port: 3888,
             }],
-            role: match is_observer {
-                true => membership::Role::Observer,
-                false => membership::Role::Participant,
+            role: if is_observer {
+                membership::Role::Observer
+            } else {
+                membership::Role::Participant
             },
             client: Some(ListenAddress::new(None, 2181)),
             secure_client: None,

@@ -118,9 +118,10 @@ impl Epochs {
 
     fn set_flag(&self, name: &str, is_set: bool) -> Result<(), StorageError> {
         let path = self.dir.join(name);
-        let changed = match is_set {
-            true => atomic_file::replace(&path, b""),
-            false => atomic_file::remove(&path),
+        let changed = if is_set {
+            atomic_file::replace(&path, b"")
+        } else {
+            atomic_file::remove(&path)
         };
         changed.map_err(|e| StorageError::io("changing", &path, e))
     }

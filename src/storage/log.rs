@@ -537,12 +537,13 @@ impl Shared {
         let last = self.last.load(Ordering::Relaxed);
         let mut waited = Duration::ZERO;
         loop {
-            let put = match Zxid(zxid).epoch() == Zxid(last).epoch() {
-                true => store.db.put_opt(key(zxid), group, write),
-                false => store.end_of_epoch().and_then(|mut batch| {
+            let put = if Zxid(zxid).epoch() == Zxid(last).epoch() {
+                store.db.put_opt(key(zxid), group, write)
+            } else {
+                store.end_of_epoch().and_then(|mut batch| {
                     batch.put(key(zxid), group);
                     store.db.write_opt(batch, write)
-                }),
+                })
             };
             match put {
                 Err(e) if e.kind() == ErrorKind::Incomplete => {

@@ -157,9 +157,10 @@ impl State {
         let progress = Progress {
             marker,
             log_bytes_at_tick: 0,
-            merges: match merges {
-                true => CompactionPolicy::Rarely,
-                false => CompactionPolicy::Never,
+            merges: if merges {
+                CompactionPolicy::Rarely
+            } else {
+                CompactionPolicy::Never
             },
             holds_checkpoints: false,
             stored_bytes: 0,
@@ -224,22 +225,22 @@ impl State {
 
     /// Whether `bytes` of other files fit on this disk without causing writes to be rejected.
     pub fn has_spare_space(&self, bytes: u64) -> bool {
-        let left = match self.log.shares_disk_with_state() {
-            true => self.log.left(),
-            false => {
-                let (begun, next) = self.log.compaction_bytes();
-                let left = self.room.left(begun, 0, next);
-                left.before_checkpoint_of(self.log.bytes_behind())
-            }
+        let left = if self.log.shares_disk_with_state() {
+            self.log.left()
+        } else {
+            let (begun, next) = self.log.compaction_bytes();
+            let left = self.room.left(begun, 0, next);
+            left.before_checkpoint_of(self.log.bytes_behind())
         };
         left.has_spare_space(bytes)
     }
 
     /// Bytes that the log has yet to flush to the state's disk.
     fn log_bytes_unwritten(&self) -> u64 {
-        match self.log.shares_disk_with_state() {
-            true => self.log.unwritten(),
-            false => 0,
+        if self.log.shares_disk_with_state() {
+            self.log.unwritten()
+        } else {
+            0
         }
     }
 
@@ -256,12 +257,13 @@ impl State {
         let set_aside = |has_begun| {
             let end_bytes = files_bytes + added + tree_bytes;
             let is_tight = !self.room.has_space_for(TIGHT_TREES * end_bytes);
-            let merge = match has_begun && is_tight {
-                true => CompactionSpace::Begun {
+            let merge = if has_begun && is_tight {
+                CompactionSpace::Begun {
                     dir: store.dir.clone(),
                     end_bytes,
-                },
-                false => CompactionSpace::Needs(tree_bytes),
+                }
+            } else {
+                CompactionSpace::Needs(tree_bytes)
             };
             self.log.set_aside(merge, &self.room);
         };
@@ -277,18 +279,20 @@ impl State {
             progress.wasted_bytes = 0;
         }
         let wasted = progress.wasted_bytes.min(files_bytes);
-        let trees = match wasted > tree_bytes / WASTED_PART {
-            true => TIGHT_TREES,
+        let trees = if wasted > tree_bytes / WASTED_PART {
+            TIGHT_TREES
+        } else {
             // With little garbage, compact only if the same amount again would leave no space for the compaction.
-            false => 1,
+            1
         };
         let is_urgent =
             wasted > WASTED_BYTES_MIN && !self.room.has_space_for(wasted + trees * tree_bytes);
         progress.holds_checkpoints = false;
         // An urgent compaction runs before the next checkpoint, so it need not leave space for that checkpoint.
-        let needed = match is_urgent {
-            true => tree_bytes + self.log_bytes_unwritten(),
-            false => tree_bytes + self.log.bytes_behind(),
+        let needed = if is_urgent {
+            tree_bytes + self.log_bytes_unwritten()
+        } else {
+            tree_bytes + self.log.bytes_behind()
         };
         let was_off = progress.merges == CompactionPolicy::Never;
         // Hysteresis, so that compactions do not flap on and off near the limit.

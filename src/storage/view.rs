@@ -67,9 +67,10 @@ impl View {
 
     /// Approximate log bytes not yet checkpointed.
     fn log_bytes_behind(&self) -> u64 {
-        match self.log.last_zxid() > self.marker() {
-            true => self.log.bytes_from(self.marker() + 1) + self.log.unwritten(),
-            false => 0,
+        if self.log.last_zxid() > self.marker() {
+            self.log.bytes_from(self.marker() + 1) + self.log.unwritten()
+        } else {
+            0
         }
     }
 

@@ -232,9 +232,10 @@ fn check_by_itself(certificate: &Certificate<'_>, now: i64) -> Result<(), Certif
     if now > *certificate.validity.end() {
         return Err(CertificateError::Expired);
     }
-    match certificate.extensions.has_unknown {
-        true => Err(CertificateError::UnhandledCriticalExtension),
-        false => Ok(()),
+    if certificate.extensions.has_unknown {
+        Err(CertificateError::UnhandledCriticalExtension)
+    } else {
+        Ok(())
     }
 }
 
@@ -262,9 +263,10 @@ pub fn check_purpose(
         && extensions
             .netscape_purposes
             .is_none_or(|bits| bits & netscape_bit != 0);
-    match is_allowed && extensions.usage.is_none_or(|usage| usage.signs) {
-        true => Ok(()),
-        false => Err(CertificateError::InvalidPurpose),
+    if is_allowed && extensions.usage.is_none_or(|usage| usage.signs) {
+        Ok(())
+    } else {
+        Err(CertificateError::InvalidPurpose)
     }
 }
 

@@ -87,9 +87,10 @@ fn is_within(name: &GeneralName<'_>, subtree: &GeneralName<'_>) -> Option<bool> 
         MAIL => {
             let (address, subtree) = texts()?;
             let (_, host) = address.rsplit_once('@')?;
-            Some(match subtree.contains('@') {
-                true => address.eq_ignore_ascii_case(&subtree),
-                false => is_host_within(host, &subtree),
+            Some(if subtree.contains('@') {
+                address.eq_ignore_ascii_case(&subtree)
+            } else {
+                is_host_within(host, &subtree)
             })
         }
         URI => {

@@ -144,9 +144,10 @@ impl Context {
         let (own, others) = chain.split_first().ok_or("there is no certificate")?;
         let checked = trust.check(own, others, Purpose::Client, UnixTime::now());
         checked.map_err(|why| why.to_string())?;
-        match self.settings.crl {
-            true => self.lists.check(chain, trust),
-            false => Ok(()),
+        if self.settings.crl {
+            self.lists.check(chain, trust)
+        } else {
+            Ok(())
         }
     }
 
@@ -356,9 +357,10 @@ impl Keys {
                 Err(e) => why.push(format!("the key '{name}' cannot be used: {e}")),
             }
         }
-        match keys.is_empty() {
-            true => Err(store_error(store, why.join("; "))),
-            false => Ok(Keys(keys)),
+        if keys.is_empty() {
+            Err(store_error(store, why.join("; ")))
+        } else {
+            Ok(Keys(keys))
         }
     }
 

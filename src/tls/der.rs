@@ -81,9 +81,10 @@ impl<'a> Reader<'a> {
 
     /// Like [`Reader::enter`], for an optional element.
     pub fn enter_if(&mut self, tag: u8) -> Option<Option<Reader<'a>>> {
-        match self.next_is(tag) {
-            true => self.enter(tag).map(Some),
-            false => Some(None),
+        if self.next_is(tag) {
+            self.enter(tag).map(Some)
+        } else {
+            Some(None)
         }
     }
 

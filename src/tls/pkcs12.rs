@@ -152,9 +152,10 @@ impl<'a> Secret<'a> {
     }
 
     fn within_limits(self) -> Result<Secret<'a>, Reason> {
-        match self.rounds <= ROUNDS_MAX {
-            true => Ok(self),
-            false => Err(TOO_MUCH_WORK),
+        if self.rounds <= ROUNDS_MAX {
+            Ok(self)
+        } else {
+            Err(TOO_MUCH_WORK)
         }
     }
 
@@ -237,9 +238,10 @@ impl<'a> MacData<'a> {
             },
             _ => return Err(UNKNOWN),
         };
-        match is_right {
-            true => Ok(()),
-            false => Err(WRONG_PASSWORD),
+        if is_right {
+            Ok(())
+        } else {
+            Err(WRONG_PASSWORD)
         }
     }
 
@@ -301,9 +303,10 @@ impl Found {
             let mut bag = list(bag.whole)?;
             bag.any()?;
             bag.any()?;
-            match bag.is_empty() {
-                true => Some(BagAttributes::default()),
-                false => BagAttributes::parse(bag.enter(SET)?),
+            if bag.is_empty() {
+                Some(BagAttributes::default())
+            } else {
+                BagAttributes::parse(bag.enter(SET)?)
             }
         };
         let attrs = attributes().ok_or(DAMAGED)?;

@@ -376,9 +376,10 @@ impl Write for Timed {
 
 fn left_until(until: Instant) -> io::Result<Duration> {
     let left = until.saturating_duration_since(Instant::now());
-    match left < Duration::from_millis(1) {
-        true => Err(io::ErrorKind::TimedOut.into()),
-        false => Ok(left),
+    if left < Duration::from_millis(1) {
+        Err(io::ErrorKind::TimedOut.into())
+    } else {
+        Ok(left)
     }
 }
 

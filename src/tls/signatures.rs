@@ -65,9 +65,10 @@ pub fn check_tls12(
     let is_right = |algorithm: &&dyn SignatureVerificationAlgorithm| {
         key.signed(message, signature.signature(), *algorithm)
     };
-    match algorithms.iter().any(is_right) {
-        true => Ok(HandshakeSignatureValid::assertion()),
-        false => Err(CertificateError::BadSignature.into()),
+    if algorithms.iter().any(is_right) {
+        Ok(HandshakeSignatureValid::assertion())
+    } else {
+        Err(CertificateError::BadSignature.into())
     }
 }
 

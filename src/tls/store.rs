@@ -63,9 +63,10 @@ pub fn read_trusted(store: &TlsStore) -> Result<Vec<CertificateDer<'static>>, St
         }
         is_readable
     });
-    match trusted.is_empty() {
-        true => Err(error(store, "it has no certificate to trust")),
-        false => Ok(trusted),
+    if trusted.is_empty() {
+        Err(error(store, "it has no certificate to trust"))
+    } else {
+        Ok(trusted)
     }
 }
 

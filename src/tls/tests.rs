@@ -192,9 +192,10 @@ fn truncated_stores_are_rejected() {
                 path,
                 ..a_store(name, "secret")
             };
-            let is_read = match name.starts_with("ca") {
-                true => store::read_trusted(&cut).is_ok(),
-                false => store::read_keys(&cut).is_ok(),
+            let is_read = if name.starts_with("ca") {
+                store::read_trusted(&cut).is_ok()
+            } else {
+                store::read_keys(&cut).is_ok()
             };
             assert!(!is_read, "{name} cut at {length}");
         }

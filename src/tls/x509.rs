@@ -200,9 +200,10 @@ impl<'a> Extensions<'a> {
             [0x55, 0x1d, 19] => {
                 let mut value = value.enter(SEQUENCE)?;
                 let is_authority = value.next_is(BOOLEAN) && value.any()?.contents != [0];
-                let below_max = match value.is_empty() {
-                    true => u32::MAX,
-                    false => value.number()?,
+                let below_max = if value.is_empty() {
+                    u32::MAX
+                } else {
+                    value.number()?
                 };
                 self.authority = is_authority.then_some(below_max);
             }
@@ -246,9 +247,10 @@ impl<'a> Extensions<'a> {
 pub fn extension_of(element: Element<'_>) -> Option<(&[u8], bool, Reader<'_>)> {
     let mut extension = Reader::new(element.contents);
     let kind = extension.take(OBJECT_IDENTIFIER)?.contents;
-    let is_critical = match extension.next_is(BOOLEAN) {
-        true => extension.any()?.contents != [0],
-        false => false,
+    let is_critical = if extension.next_is(BOOLEAN) {
+        extension.any()?.contents != [0]
+    } else {
+        false
     };
     let value = Reader::new(extension.take(OCTET_STRING)?.contents);
     Some((kind, is_critical, value))

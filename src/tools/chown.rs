@@ -56,9 +56,10 @@ impl ChownGuard {
 fn first_missing(mut place: &Path) -> Option<(&Path, fs::Metadata)> {
     loop {
         let parent = place.parent()?;
-        let above = match parent.as_os_str().is_empty() {
-            true => Path::new("."),
-            false => parent,
+        let above = if parent.as_os_str().is_empty() {
+            Path::new(".")
+        } else {
+            parent
         };
         match fs::metadata(above) {
             Ok(found) => return Some((place, found)),

@@ -115,9 +115,10 @@ pub(super) fn import_from(
     let mut java = java.map_err(refused)?;
 
     // Do not mark existing stores as incomplete: they must stay usable even if this run is interrupted.
-    let importing = match Importing::is_target_unused(&config.data_dir) {
-        true => Some(Importing::begin(&config.data_dir)?),
-        false => None,
+    let importing = if Importing::is_target_unused(&config.data_dir) {
+        Some(Importing::begin(&config.data_dir)?)
+    } else {
+        None
     };
     let mut nothing = Restoring::new(config.extended_types_enabled, false);
     let mut store = match storage::open(&storage_config(config), &mut nothing) {
@@ -133,9 +134,10 @@ pub(super) fn import_from(
         importing.map_or(Ok(()), Importing::end)?;
         let (dir, log_dir) = (config.data_dir.display(), config.data_log_dir.display());
         // Both directories must be moved away, because either one would bring the data back.
-        let and_log = match config.data_log_dir == config.data_dir {
-            true => String::new(),
-            false => format!(" and {log_dir}/ferrokeeper"),
+        let and_log = if config.data_log_dir == config.data_dir {
+            String::new()
+        } else {
+            format!(" and {log_dir}/ferrokeeper")
         };
         return Err(refused(format!(
             "{dir} holds data of this server already (up to zxid 0x{:x}). To replace it, move {dir}/ferrokeeper{and_log} \

@@ -238,9 +238,10 @@ fn tell(arguments: &LogArgs, properties: &SystemProperties) -> Result<(), Stoppe
     };
     let json = is_json(&arguments.output);
     let source = &arguments.source;
-    let config = match source.is_dir() {
-        true => None,
-        false => Some(Config::load(source, properties)?.0),
+    let config = if source.is_dir() {
+        None
+    } else {
+        Some(Config::load(source, properties)?.0)
     };
     // Clients are unknown when reading another server's files.
     let visitors = config

@@ -26,9 +26,10 @@ pub(super) fn run(
     client: &Properties,
 ) -> Result<(), Stopped> {
     let file = Path::new(server);
-    let servers = match file.is_file() {
-        true => vec![of_file(file, properties, client)?],
-        false => of_address(server, client)?,
+    let servers = if file.is_file() {
+        vec![of_file(file, properties, client)?]
+    } else {
+        of_address(server, client)?
     };
     let mut down = Vec::new();
     for server in &servers {
@@ -88,9 +89,10 @@ fn of_file(
             "Unable to find either secure or unsecure client port in any configs. Terminating.";
         stopped(text, FAILED)
     })?;
-    let host = match listener.address.is_wildcard() {
-        true => "localhost".to_owned(),
-        false => listener.address.host.clone().unwrap_or_default(),
+    let host = if listener.address.is_wildcard() {
+        "localhost".to_owned()
+    } else {
+        listener.address.host.clone().unwrap_or_default()
     };
     let port = listener.address.port;
     let mut tls = None;

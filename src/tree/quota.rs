@@ -320,9 +320,10 @@ impl QuotaIndex {
 
     /// The path whose quota applies to `path`: the path itself or its nearest ancestor with a quota.
     pub fn deepest<'a>(&self, path: &'a str) -> Option<&'a str> {
-        match self.marked.is_empty() {
-            true => None,
-            false => self.marked.nearest(path),
+        if self.marked.is_empty() {
+            None
+        } else {
+            self.marked.nearest(path)
         }
     }
 }

@@ -422,9 +422,10 @@ impl Watches {
 
     /// The per-connection limit that applies when adding `more` bytes.
     fn conn_bytes_max(&self, more: usize) -> usize {
-        match self.bytes + more > self.bytes_max {
-            true => CONN_BYTES_MAX.min(self.bytes_max / self.by_conn.len().max(1)),
-            false => CONN_BYTES_MAX,
+        if self.bytes + more > self.bytes_max {
+            CONN_BYTES_MAX.min(self.bytes_max / self.by_conn.len().max(1))
+        } else {
+            CONN_BYTES_MAX
         }
     }
 

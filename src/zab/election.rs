@@ -578,12 +578,13 @@ impl Election {
             said.is_some_and(|said| said.vote == round.proposal)
         };
         let voters = self.configs.voters();
-        match voters
+        if voters
             .iter()
             .all(|id| round.lost == Some(*id) || agrees(id))
         {
-            true => 0,
-            false => self.settings.finalize_wait_ms,
+            0
+        } else {
+            self.settings.finalize_wait_ms
         }
     }
 }

@@ -112,8 +112,9 @@ pub(super) fn activate(
         return Ok(());
     }
     let changed_part = ctx.configs.commit(config, ctx.disk, ctx.out);
-    match changed_part || designated != leader {
-        true => Err(End::Designated(designated)),
-        false => Ok(()),
+    if changed_part || designated != leader {
+        Err(End::Designated(designated))
+    } else {
+        Ok(())
     }
 }

@@ -258,13 +258,14 @@ impl Leader {
     /// for too long, because other voters may be waiting in vain. Corresponds to Java's `Leader.reportLookingSid`.
     pub(super) fn voter_looks(&self, voter: ServerId, ctx: &Ctx<'_>) -> Result<(), End> {
         let is_too_long = |max: u64| ctx.now > self.since.after(max);
-        match self.phase == Phase::CollectingEpochs
+        if self.phase == Phase::CollectingEpochs
             && ctx.config.epoch_wait_ms_max.is_some_and(is_too_long)
         {
-            true => End::look(format!(
+            End::look(format!(
                 "server {voter} elected this one and looks for another leader, and no quorum has come"
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

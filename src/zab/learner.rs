@@ -187,24 +187,22 @@ impl Learner {
     }
 
     pub(super) fn unreachable(&mut self, to: ServerId) -> Result<(), End> {
-        match to == self.leader && self.link.is_none() {
-            true => End::look(format!("server {to}, the leader, cannot be reached")),
-            false => Ok(()),
+        if to == self.leader && self.link.is_none() {
+            End::look(format!("server {to}, the leader, cannot be reached"))
+        } else {
+            Ok(())
         }
     }
 
     pub(super) fn down(&mut self, link: LinkId) -> Result<(), End> {
-        match self.link == Some(link) {
-            true => {
-                self.link = None;
-                End::look("the connection to the leader is lost")
+        if self.link == Some(link) {
+            self.link = None;
+            End::look("the connection to the leader is lost")
+        } else {
+            if let Some(observers) = &mut self.observers {
+                observers.down(link);
             }
-            false => {
-                if let Some(observers) = &mut self.observers {
-                    observers.down(link);
-                }
-                Ok(())
-            }
+            Ok(())
         }
     }
 

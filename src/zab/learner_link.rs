@@ -215,9 +215,10 @@ pub(super) fn of_server(
 /// The learner's name in log messages.
 impl fmt::Display for LearnerLink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.is_greeted() {
-            true => write!(f, "server {}", self.server),
-            false => f.write_str("a learner that has not said who it is"),
+        if self.is_greeted() {
+            write!(f, "server {}", self.server)
+        } else {
+            f.write_str("a learner that has not said who it is")
         }
     }
 }
@@ -241,15 +242,17 @@ pub(super) fn may_sync<'a>(
     config: &PeerConfig,
 ) -> Result<(), String> {
     let with_snapshot = plan == SyncPlan::Snap;
-    let (name, max) = match with_snapshot {
-        true => ("snapshots", config.snapshot_syncs_max),
-        false => ("transactions", config.diff_syncs_max),
+    let (name, max) = if with_snapshot {
+        ("snapshots", config.snapshot_syncs_max)
+    } else {
+        ("transactions", config.diff_syncs_max)
     };
     let under_way = syncs_under_way(links, with_snapshot);
-    match learner.is_observer && under_way >= max {
-        true => Err(format!(
+    if learner.is_observer && under_way >= max {
+        Err(format!(
             "{under_way} learners get {name} at the moment, at most {max} may; it has to come again"
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }

@@ -35,9 +35,10 @@ impl Observer {
         self.awaited
             .take_if(|(zxid, _)| *zxid <= ctx.disk.durable());
         let (_, since) = self.awaited.get_or_insert((ctx.disk.log().last(), ctx.now));
-        match ctx.now > since.after(ctx.sync_ms()) {
-            true => End::look("its own disk takes too long"),
-            false => Ok(()),
+        if ctx.now > since.after(ctx.sync_ms()) {
+            End::look("its own disk takes too long")
+        } else {
+            Ok(())
         }
     }
 

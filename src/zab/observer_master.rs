@@ -115,9 +115,10 @@ impl ObserverMaster {
         }
         let (committed, durable) = (ctx.disk.committed(), ctx.disk.durable());
         // Proposals from before the observer master started can only be read from the log.
-        let available = match durable >= self.recent_after {
-            true => committed,
-            false => committed.min(durable),
+        let available = if durable >= self.recent_after {
+            committed
+        } else {
+            committed.min(durable)
         };
         while let Some((after, _)) = self.syncs.front().copied()
             && after < available

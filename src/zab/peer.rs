@@ -374,9 +374,10 @@ impl Peer {
             }
             (_, End::Look(reason) | End::Resync(reason)) => {
                 tracing::warn!("looking for a leader: {reason}");
-                match self.configs.is_observer() {
-                    true => Next::LookIn(self.config.observer_election_delay_ms),
-                    false => Next::Look,
+                if self.configs.is_observer() {
+                    Next::LookIn(self.config.observer_election_delay_ms)
+                } else {
+                    Next::Look
                 }
             }
             (_, End::LookLater(reason)) => {

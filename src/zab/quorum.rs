@@ -39,9 +39,10 @@ pub fn is_quorum(membership: &Membership, agrees: &dyn Fn(ServerId) -> bool) -> 
 impl Quorum {
     pub fn new(membership: &Membership) -> Quorum {
         let voters: Vec<ServerId> = membership.voters().map(|voter| voter.id).collect();
-        let groups = match membership.is_hierarchical() {
-            true => Groups::Weighted(groups(membership)),
-            false => Groups::None,
+        let groups = if membership.is_hierarchical() {
+            Groups::Weighted(groups(membership))
+        } else {
+            Groups::None
         };
         Quorum { voters, groups }
     }

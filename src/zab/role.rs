@@ -32,9 +32,10 @@ impl Ctx<'_> {
     /// How to synchronise a learner whose log ends at `learner` up to `end`.
     pub(super) fn plan_sync(&self, learner: Zxid, end: Zxid) -> SyncPlan {
         let needs_snapshot = self.disk.is_from_backup(learner) || self.disk.is_far_behind(learner);
-        match self.config.always_snapshot || needs_snapshot {
-            true => SyncPlan::Snap,
-            false => plan_sync(learner, self.disk.log(), end, self.config.history_sent_max),
+        if self.config.always_snapshot || needs_snapshot {
+            SyncPlan::Snap
+        } else {
+            plan_sync(learner, self.disk.log(), end, self.config.history_sent_max)
         }
     }
 
@@ -44,9 +45,10 @@ impl Ctx<'_> {
     /// leader's history.
     pub(super) fn plan_first_sync(&self, learner: Zxid, end: Zxid) -> SyncPlan {
         let has_tail = learner > end && learner.counter() != 0 && end.counter() != 0;
-        match has_tail && !self.config.always_snapshot && !self.disk.is_from_backup(end) {
-            true => SyncPlan::Trunc { to: end },
-            false => self.plan_sync(learner, end),
+        if has_tail && !self.config.always_snapshot && !self.disk.is_from_backup(end) {
+            SyncPlan::Trunc { to: end }
+        } else {
+            self.plan_sync(learner, end)
         }
     }
 

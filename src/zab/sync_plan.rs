@@ -43,9 +43,10 @@ pub fn plan_sync(learner: Zxid, log: &LogShape, end: Zxid, history_max: u64) -> 
         SyncPlan::Trunc { to } => to,
         SyncPlan::Snap => return SyncPlan::Snap,
     };
-    match log.count_after(after) - log.count_after(end) > history_max {
-        true => SyncPlan::Snap,
-        false => plan,
+    if log.count_after(after) - log.count_after(end) > history_max {
+        SyncPlan::Snap
+    } else {
+        plan
     }
 }
 
@@ -64,16 +65,18 @@ fn place(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
         // leader was established, so all history before the epoch is committed, and this leader has it. But a log with
         // only later epochs may continue a restored backup that lacks part of that history.
         let may_be_restored = floor == log.base() && !log.contains(learner.next());
-        return match learner < end && !may_be_restored {
-            true => SyncPlan::Diff { after: floor },
-            false => SyncPlan::Snap,
+        return if learner < end && !may_be_restored {
+            SyncPlan::Diff { after: floor }
+        } else {
+            SyncPlan::Snap
         };
     }
     // Within an epoch, proposals reach a learner without gaps. So a learner with a later zxid of the same epoch has
     // `floor`. If the epochs differ, nothing is certain. A zxid with counter 0 is not a transaction.
-    match floor == end && floor.epoch() == learner.epoch() && floor.counter() != 0 {
-        true => SyncPlan::Trunc { to: floor },
-        false => SyncPlan::Snap,
+    if floor == end && floor.epoch() == learner.epoch() && floor.counter() != 0 {
+        SyncPlan::Trunc { to: floor }
+    } else {
+        SyncPlan::Snap
     }
 }
 

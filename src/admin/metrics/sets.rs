@@ -48,9 +48,10 @@ impl<T: Default, S: BuildHasher> Keyed<Arc<T>, S> {
     /// Returns one learner's value. The caller keeps the handle and records without further lookups.
     fn of(&self, key: &str) -> Arc<T> {
         let mut entries = self.entries.write();
-        match entries.len() < LEARNERS_MAX || entries.contains_key(key) {
-            true => entries.entry(key.into()).or_default().clone(),
-            false => Arc::default(),
+        if entries.len() < LEARNERS_MAX || entries.contains_key(key) {
+            entries.entry(key.into()).or_default().clone()
+        } else {
+            Arc::default()
         }
     }
 }

@@ -85,9 +85,10 @@ pub(super) fn settings(
 ) -> Settings {
     let mut given = lines_of(&sources.zoo_cfg, diagnostics);
     if let Some(dynamic) = &sources.dynamic {
-        match sources.is_dynamic_in_data_dir {
-            true => drop_superseded(&mut given, dynamic, sources, diagnostics),
-            false => forbid_static_membership(&given, diagnostics),
+        if sources.is_dynamic_in_data_dir {
+            drop_superseded(&mut given, dynamic, sources, diagnostics)
+        } else {
+            forbid_static_membership(&given, diagnostics)
         }
         given.extend(dynamic_lines(dynamic, diagnostics));
     }

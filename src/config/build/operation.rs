@@ -47,11 +47,12 @@ pub(super) fn autopurge(r: &mut Reader<'_>) -> Autopurge {
     if retained != 3
         && let Some(setting) = r.setting("autopurge.snapRetainCount")
     {
-        let text = match retained < 3 {
-            true => format!("Invalid autopurge.snapRetainCount: {retained}. Defaulting to 3"),
-            false => "autopurge.snapRetainCount has no effect: there is one state, and the log behind it; a \
-                      backup keeps more"
-                .to_owned(),
+        let text = if retained < 3 {
+            format!("Invalid autopurge.snapRetainCount: {retained}. Defaulting to 3")
+        } else {
+            "autopurge.snapRetainCount has no effect: there is one state, and the log behind it; a \
+              backup keeps more"
+                .to_owned()
         };
         r.diagnostics.warn(&setting.origin, text);
     } else {
@@ -167,10 +168,11 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
     let host = r.nonempty("metricsProvider.httpHost");
     let is_served = provider == MetricsProvider::Prometheus;
     let [http, https] = [HTTP_PORT, HTTPS_PORT].map(|key| {
-        let port = match is_served {
-            true => r.int(key, -1, -1..=65535, "a port number, -1 for none,"),
+        let port = if is_served {
+            r.int(key, -1, -1..=65535, "a port number, -1 for none,")
+        } else {
             // Java reads the port only for the Prometheus provider, and config templates leave it empty otherwise.
-            false => values::integer(&r.text(key)?)?,
+            values::integer(&r.text(key)?)?
         };
         u16::try_from(port).ok()
     });

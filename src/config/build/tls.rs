@@ -142,9 +142,10 @@ pub(super) fn admin(user: &str, needs_certificates: bool, r: &mut Reader<'_>) ->
         server_trust_store: None,
         verifies_clients: false,
         dials: false,
-        client_auth: Some(match needs_certificates {
-            true => ClientAuth::Need,
-            false => ClientAuth::None,
+        client_auth: Some(if needs_certificates {
+            ClientAuth::Need
+        } else {
+            ClientAuth::None
         }),
         ..QUORUM
     };
@@ -502,9 +503,12 @@ fn cipher_suites(
         .iter()
         .partition(|name| CIPHER_SUITES.contains(*name));
     let is_of_1_3 = |name: &&str| !name.contains("_WITH_");
-    let usable = known.iter().any(|name| match is_of_1_3(name) {
-        true => protocols.v1_3,
-        false => protocols.v1_2,
+    let usable = known.iter().any(|name| {
+        if is_of_1_3(name) {
+            protocols.v1_3
+        } else {
+            protocols.v1_2
+        }
     });
     let all = CIPHER_SUITES.join(", ");
     if !usable {

@@ -146,9 +146,10 @@ fn every_key_behaves_as_the_table_says() {
         // As in Java, a standalone server ignores ensemble settings.
         let is_of_use = members
             || keys::find(key).is_some_and(|known| known.key.verdict != Verdict::EnsembleOnly);
-        let fate = match is_of_use && DIFFERENT.lines().map(str::trim).any(is_different) {
-            true => Warns,
-            false => row.fate,
+        let fate = if is_of_use && DIFFERENT.lines().map(str::trim).any(is_different) {
+            Warns
+        } else {
+            row.fate
         };
         let (warned, errors, line) = said(key, value, members);
         let at = format!("./zoo.cfg:{line}: ");

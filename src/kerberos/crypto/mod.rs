@@ -141,9 +141,10 @@ impl Key {
         }
         let integrity = self.derive(usage, Purpose::Integrity);
         let plain = cts::decrypt(&self.derive(usage, Purpose::Encryption), body);
-        let is_genuine = match enctype.protects_plaintext() {
-            true => is_tag(enctype, &integrity, &[&plain], tag),
-            false => is_tag(enctype, &integrity, &[&cts::IV, body], tag),
+        let is_genuine = if enctype.protects_plaintext() {
+            is_tag(enctype, &integrity, &[&plain], tag)
+        } else {
+            is_tag(enctype, &integrity, &[&cts::IV, body], tag)
         };
         is_genuine.then(|| plain[CONFOUNDER_BYTES..].to_vec())
     }
@@ -157,9 +158,10 @@ impl Key {
         let integrity = self.derive(usage, Purpose::Integrity);
         let plain = [confounder, plain].concat();
         let mut sealed = cts::encrypt(&self.derive(usage, Purpose::Encryption), &plain);
-        let tag = match self.enctype.protects_plaintext() {
-            true => tag(self.enctype, &integrity, &[&plain]),
-            false => tag(self.enctype, &integrity, &[&cts::IV, &sealed]),
+        let tag = if self.enctype.protects_plaintext() {
+            tag(self.enctype, &integrity, &[&plain])
+        } else {
+            tag(self.enctype, &integrity, &[&cts::IV, &sealed])
         };
         sealed.extend_from_slice(&tag);
         sealed

@@ -166,9 +166,10 @@ async fn greet(
     let greeting = Greeting {
         server_id: shared.config.id.0,
         addresses: shared.configs.lock().own_addresses.clone(),
-        version: match shared.config.multiple_addresses {
-            true => GreetingVersion::V2,
-            false => GreetingVersion::V1,
+        version: if shared.config.multiple_addresses {
+            GreetingVersion::V2
+        } else {
+            GreetingVersion::V1
         },
     };
     let mut bytes = BytesMut::new();

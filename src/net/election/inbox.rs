@@ -44,9 +44,10 @@ impl SharedInbox {
     /// Adds a notification, replacing any pending one from the same server.
     pub(super) fn put(&self, from: ServerId, notification: Notification, is_listed: bool) {
         let mut arrived = self.arrived.lock();
-        let queue = match is_listed {
-            true => &mut arrived.members,
-            false => &mut arrived.unlisted,
+        let queue = if is_listed {
+            &mut arrived.members
+        } else {
+            &mut arrived.unlisted
         };
         match queue.iter_mut().find(|(sender, _)| *sender == from) {
             Some((_, before)) => *before = notification,

@@ -165,10 +165,11 @@ async fn read_greeting(
         Tie::Keep(peer) => shared.connected(peer, stream, bytes),
         Tie::DialBack => {
             drop(stream);
-            match greeting.addresses.is_empty() {
-                true => dial::configured(shared.clone(), peer),
+            if greeting.addresses.is_empty() {
+                dial::configured(shared.clone(), peer)
+            } else {
                 // For an unlisted server, the greeting is the only source of an address.
-                false => dial::at(shared.clone(), peer, greeting.addresses, remote.ip()),
+                dial::at(shared.clone(), peer, greeting.addresses, remote.ip())
             }
         }
         Tie::Myself => tracing::warn!(

@@ -220,9 +220,10 @@ impl Checkpointer<'_> {
 
     /// If the log's disk is nearly full, purges all of the log that a restart does not need.
     pub(super) fn free_space(&self) -> Result<(), StorageError> {
-        match self.journal.is_log_out_of_space() {
-            true => self.purge_up_to(self.state.durable_zxid(), 0),
-            false => Ok(()),
+        if self.journal.is_log_out_of_space() {
+            self.purge_up_to(self.state.durable_zxid(), 0)
+        } else {
+            Ok(())
         }
     }
 

@@ -266,9 +266,10 @@ impl Journal {
 
     /// How long the current inline write has kept its thread from reading client sockets. Zero below `UNHEARD_MIN`.
     pub fn keeps_from_clients_for(&self) -> Duration {
-        let busy = match self.disk.is_written_here.load(Ordering::Relaxed) {
-            true => self.is_busy_for(),
-            false => Duration::ZERO,
+        let busy = if self.disk.is_written_here.load(Ordering::Relaxed) {
+            self.is_busy_for()
+        } else {
+            Duration::ZERO
         };
         if busy < UNHEARD_MIN {
             Duration::ZERO

@@ -160,9 +160,10 @@ impl Preparing<'_> {
         journal.group_bytes.store(bytes, Ordering::Relaxed);
         journal.outstanding.fetch_add(txns, Ordering::Relaxed);
         let is_alone = queue.lone.is(&prep.group.brought_by);
-        match is_alone && journal.may_write_here() {
-            true => Wake::WriteHere,
-            false => Wake::Disk,
+        if is_alone && journal.may_write_here() {
+            Wake::WriteHere
+        } else {
+            Wake::Disk
         }
     }
 }

@@ -103,9 +103,10 @@ impl Journal {
             }
         }
         drop(queue);
-        match is_alone && self.may_write_here() {
-            true => Wake::WriteHere,
-            false => Wake::Disk,
+        if is_alone && self.may_write_here() {
+            Wake::WriteHere
+        } else {
+            Wake::Disk
         }
     }
 
@@ -148,12 +149,13 @@ impl Journal {
         group: Group,
         proposing: Proposing<'_>,
     ) -> Result<(), StorageError> {
-        let proposed = match group.is_prepared {
-            true => self.propose(replication, group),
-            false => Some(Proposed {
+        let proposed = if group.is_prepared {
+            self.propose(replication, group)
+        } else {
+            Some(Proposed {
                 before: Vec::new(),
                 group,
-            }),
+            })
         };
         drop(proposing);
         match proposed {

@@ -422,9 +422,10 @@ impl Client {
     /// Sends raw text and then closes, for four-letter commands.
     pub fn finish_with(&self, text: Vec<u8>) {
         let mut state = self.state.lock();
-        match state.out.is_empty() {
-            true => state.out = text,
-            false => state.out.extend_from_slice(&text),
+        if state.out.is_empty() {
+            state.out = text
+        } else {
+            state.out.extend_from_slice(&text)
         }
         state.finishing = true;
     }
@@ -590,11 +591,12 @@ impl Client {
 
     fn charge_unsent(&self, state: &mut State) {
         let bytes = state.own_bytes();
-        let now = match bytes > hooks::scaled(OUT_BYTES_HIGH) {
-            true => bytes,
+        let now = if bytes > hooks::scaled(OUT_BYTES_HIGH) {
+            bytes
+        } else {
             // Shared events are charged only once. Charge one byte, so that this connection is a candidate for
             // eviction.
-            false => usize::from(!state.between.is_empty()),
+            usize::from(!state.between.is_empty())
         };
         let before = std::mem::replace(&mut state.unsent_memory, now);
         self.unsent_memory.change(self.id, before, now);

@@ -357,9 +357,10 @@ impl Pipeline {
         let is_too_long =
             length > self.settings.frame_bytes_max && length > self.long_bytes_max(client, rest);
         HEADER_LEN
-            + match is_too_long {
-                true => length.min(SEEN_BYTES),
-                false => length,
+            + if is_too_long {
+                length.min(SEEN_BYTES)
+            } else {
+                length
             }
     }
 

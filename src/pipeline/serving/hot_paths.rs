@@ -130,9 +130,10 @@ impl Seen {
             None => self.room_for(path),
         };
         let known = &mut self.paths[at];
-        match is_write {
-            true => known.writes += count,
-            false => known.reads += count,
+        if is_write {
+            known.writes += count
+        } else {
+            known.reads += count
         }
     }
 

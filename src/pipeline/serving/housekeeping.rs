@@ -112,9 +112,10 @@ impl Pipeline {
         let (now, now_ms) = (Instant::now(), self.now_ms());
         for client in self.connections.all() {
             client.outbox().ear.ask(now_ms);
-            match client.is_idle_too_long(now, patience) {
-                true => client.kill(),
-                false => self.touch_if_unread(&client, now_ms),
+            if client.is_idle_too_long(now, patience) {
+                client.kill()
+            } else {
+                self.touch_if_unread(&client, now_ms)
             }
         }
     }

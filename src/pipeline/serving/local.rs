@@ -78,9 +78,10 @@ impl Pipeline {
             return Err(NoUpgrade::Refused(ErrorCode::EPHEMERAL_ON_LOCAL_SESSION));
         }
         if !session.upgrade() {
-            return match session.has_ended_locally() {
-                true => Err(NoUpgrade::Ended),
-                false => Ok(()),
+            return if session.has_ended_locally() {
+                Err(NoUpgrade::Ended)
+            } else {
+                Ok(())
             };
         }
         tracing::info!("Upgrading session {}", session.id);
@@ -157,9 +158,10 @@ impl Pipeline {
     }
 
     pub fn local_session_count(&self) -> usize {
-        match self.settings.local_sessions {
-            true => self.sessions.local_len(),
-            false => 0,
+        if self.settings.local_sessions {
+            self.sessions.local_len()
+        } else {
+            0
         }
     }
 }

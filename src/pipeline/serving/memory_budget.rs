@@ -51,9 +51,10 @@ impl MemoryBudget {
 
     /// If the budget is exceeded, returns the connection to evict: the one that has held a large buffer the longest.
     pub fn next_to_evict(&self) -> Option<ConnId> {
-        match self.is_too_much() {
-            true => self.conns.lock().pop_front(),
-            false => None,
+        if self.is_too_much() {
+            self.conns.lock().pop_front()
+        } else {
+            None
         }
     }
 }

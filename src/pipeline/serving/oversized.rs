@@ -31,9 +31,10 @@ impl Pipeline {
         let mut frame = input.get(HEADER_LEN..).unwrap_or_default();
         let header = jute::read::<RequestHeader>(&mut frame);
         let is_multi_read = header.is_ok_and(|header| header.op == OpCode::MULTI_READ);
-        match is_multi_read && client.is_extended.load(Ordering::Relaxed) {
-            true => self.rules.extensions.request_bytes_max(),
-            false => self.settings.frame_bytes_max,
+        if is_multi_read && client.is_extended.load(Ordering::Relaxed) {
+            self.rules.extensions.request_bytes_max()
+        } else {
+            self.settings.frame_bytes_max
         }
     }
 
@@ -54,9 +55,10 @@ impl Pipeline {
             return state.close_in_order();
         };
         let is_answered = is_answered(op) && self.may_ask(state);
-        let outcome = match is_answered {
-            true => "refused",
-            false => "refused, and its connection closed",
+        let outcome = if is_answered {
+            "refused"
+        } else {
+            "refused, and its connection closed"
         };
         tracing::warn!(
             "a request of {length} bytes is {outcome}: jute.maxbuffer is {}. It is {} {:?} of {}, session {}. Raise \
@@ -67,9 +69,10 @@ impl Pipeline {
             client.remote,
             session.id,
         );
-        match is_answered {
-            true => state.too_long = Some(TooLong { xid, left: length }),
-            false => state.close_in_order(),
+        if is_answered {
+            state.too_long = Some(TooLong { xid, left: length })
+        } else {
+            state.close_in_order()
         }
     }
 

@@ -47,9 +47,10 @@ impl Pipeline {
             state.close_in_order();
             return;
         };
-        let route = match ops::keeper::covers(header.op) && !self.rules.extensions.are_served() {
-            true => Route::Refused,
-            false => ops::route(header.op),
+        let route = if ops::keeper::covers(header.op) && !self.rules.extensions.are_served() {
+            Route::Refused
+        } else {
+            ops::route(header.op)
         };
         batch.takes_long |= route.may_take_long();
         client.stats.last_op.store(header.op.0, Ordering::Relaxed);
@@ -248,13 +249,14 @@ impl Pipeline {
         if op == Write::CloseSession && !session.begin_closing() {
             return;
         }
-        let refused_as = match session.is_local() {
-            true => match self.upgrade_for(session, batch, op, body) {
+        let refused_as = if session.is_local() {
+            match self.upgrade_for(session, batch, op, body) {
                 Ok(()) => None,
                 Err(NoUpgrade::Refused(code)) => Some(code),
                 Err(NoUpgrade::Ended) => return,
-            },
-            false => None,
+            }
+        } else {
+            None
         };
         if self.role() == Role::Learner {
             let number = self

@@ -171,9 +171,10 @@ impl Upstream {
         body: &[u8],
         ids: &[Id],
     ) -> i32 {
-        let number = match is_enabled(InjectedBug::NumbersOfClients) {
-            true => xid,
-            false => self.numbers.next(),
+        let number = if is_enabled(InjectedBug::NumbersOfClients) {
+            xid
+        } else {
+            self.numbers.next()
         };
         self.request(session, number, op, body, ids);
         number

@@ -464,12 +464,13 @@ fn records_match_clickhouse_keeper_wire_format() {
             // As in Java, every create with a Stat is reported as create2. ClickHouse parses the result by its own
             // request.
             let answered = if *op < 500 { 15 } else { *op };
-            let (asked, answer) = match is_part {
-                false => (format!("00000001 {op:08x} {body}"), answer.clone()),
-                true => (
+            let (asked, answer) = if !is_part {
+                (format!("00000001 {op:08x} {body}"), answer.clone())
+            } else {
+                (
                     format!("00000001 {multi:08x} {op:08x} 00 ffffffff {body} {END}"),
                     format!("{answered:08x} 00 00000000 {answer} {END}"),
-                ),
+                )
             };
             rig.send(&peer, &framed(|out| out.extend(bytes(&asked))));
             rig.disk();

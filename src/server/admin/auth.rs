@@ -117,12 +117,13 @@ pub(super) fn authorize(pipeline: &Pipeline, ids: &[Id]) -> Result<(), Denied> {
         perm::ADMIN,
     ];
     let providers = &pipeline.rules().providers;
-    match rights
+    if rights
         .iter()
         .all(|right| providers.check(list, *right, ids))
     {
-        true => Ok(()),
-        false => Err(Denied::NotAuthorized),
+        Ok(())
+    } else {
+        Err(Denied::NotAuthorized)
     }
 }
 

@@ -132,9 +132,10 @@ impl Backup {
     pub async fn restore(&self, body: &mut Body<'_>) -> io::Result<Zxid> {
         let _busy = self.begin()?;
         let tree = Tree::bare(self.extended_types);
-        let tree = match self.has_digest {
-            true => tree,
-            false => tree.without_digest(),
+        let tree = if self.has_digest {
+            tree
+        } else {
+            tree.without_digest()
         };
         let mut reader = SnapshotReader::file(tree, self.limits);
         while let Some(piece) = body.next().await? {

@@ -214,9 +214,10 @@ impl Dashboard {
             let why = "the argument version is missing: that of the data, or of the list";
             return Err(edit::Refused(400, why.to_owned()));
         };
-        match request.head.path.ends_with("/acl") {
-            true => edit::list(pipeline, editor, path, version, body).await,
-            false => edit::data(pipeline, editor, path, version, body).await,
+        if request.head.path.ends_with("/acl") {
+            edit::list(pipeline, editor, path, version, body).await
+        } else {
+            edit::data(pipeline, editor, path, version, body).await
         }
     }
 }

@@ -131,9 +131,10 @@ impl AdminServer {
             _ => None,
         };
         if let Some((good, word)) = probe {
-            return match is_get {
-                true => Response::new(if good { 200 } else { 503 }, TEXT, format!("{word}\n")),
-                false => not_allowed("GET, HEAD"),
+            return if is_get {
+                Response::new(if good { 200 } else { 503 }, TEXT, format!("{word}\n"))
+            } else {
+                not_allowed("GET, HEAD")
             };
         }
         if !self.hosts.allow(request) {
@@ -195,9 +196,10 @@ impl AdminServer {
         match command.action {
             Action::Reply(reply) => {
                 let run = self.reply(command, reply, request);
-                let turns = match command.reads_directories() {
-                    true => &*self.status.at_directories,
-                    false => &self.status.at_commands,
+                let turns = if command.reads_directories() {
+                    &*self.status.at_directories
+                } else {
+                    &self.status.at_commands
                 };
                 match turns.run(request.remote.ip(), run).await {
                     Ok(text) => Response::new(200, JSON, text),
@@ -246,9 +248,10 @@ impl AdminServer {
             &pipeline.rules().providers,
             self.settings.trusts_forwarded_for,
         )?;
-        match self.dashboard.serves(request, &ids) {
-            true => auth::authorize(pipeline, &ids),
-            false => Err(Denied::NotAuthorized),
+        if self.dashboard.serves(request, &ids) {
+            auth::authorize(pipeline, &ids)
+        } else {
+            Err(Denied::NotAuthorized)
         }
     }
 
@@ -266,9 +269,10 @@ impl AdminServer {
         let streaming = request.head.arguments.get("streaming");
         let streaming = streaming.is_none_or(|value| value.eq_ignore_ascii_case("true"));
         // Take the slot before writing the file, which may need the disk space of the evicted snapshot.
-        let place = match streaming {
-            true => self.sent.enter(request.remote.ip()),
-            false => None,
+        let place = if streaming {
+            self.sent.enter(request.remote.ip())
+        } else {
+            None
         };
         if streaming && place.is_none() {
             return without_members(503);

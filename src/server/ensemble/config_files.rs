@@ -52,9 +52,10 @@ impl ConfigFiles {
         };
         let is_kept =
             dynamic::newest_in_data_dir(&config.data_dir).is_some_and(|(_, kept)| kept == version);
-        let replaced = match is_kept {
-            true => Ok(()),
-            false => files.files.try_to_replace(),
+        let replaced = if is_kept {
+            Ok(())
+        } else {
+            files.files.try_to_replace()
         };
         if is_kept || replaced.is_err() {
             files.files = DynamicFiles::in_data_dir(&config.data_dir, id);

@@ -144,9 +144,10 @@ impl QuorumPeer {
     ) -> io::Result<()> {
         let settings = &self.settings;
         let hear = async {
-            match is_probe(&stream).await {
-                true => Ok(None),
-                false => self.hear(stream, remote).await.map(Some),
+            if is_probe(&stream).await {
+                Ok(None)
+            } else {
+                self.hear(stream, remote).await.map(Some)
             }
         };
         let Some((stream, received)) = place.wait(settings.handshake_limit, hear).await? else {
@@ -226,9 +227,10 @@ impl QuorumPeer {
         let task = self.runtime.spawn(async move {
             let settings = &member.settings;
             // Add jitter: many observers may have lost the same leader at once.
-            let pause = match is_observer {
-                true => start::random_below(settings.observer_reconnect_ms_max),
-                false => 0,
+            let pause = if is_observer {
+                start::random_below(settings.observer_reconnect_ms_max)
+            } else {
+                0
             };
             let pause = Duration::from_millis(pause);
             tokio::time::sleep(pause).await;

@@ -658,9 +658,12 @@ impl Quorum for QuorumAdapter {
         core.proposing = false;
         // The state machine's writes must stay in order. These jobs were queued before the group that is about to be
         // written, so they must run first.
-        let before = core.accepted.then(|| match core.has_log_jobs {
-            true => self.0.pipeline.journal.take_log_jobs(),
-            false => Vec::new(),
+        let before = core.accepted.then(|| {
+            if core.has_log_jobs {
+                self.0.pipeline.journal.take_log_jobs()
+            } else {
+                Vec::new()
+            }
         });
         core.has_log_jobs &= before.is_none();
         self.0.finish(core);

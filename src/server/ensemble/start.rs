@@ -108,9 +108,10 @@ fn may_have_lost_data(
     forget_initialize(data_log_dir)?;
     let is_lost = epochs.current().is_none() && !autocreate;
     if is_lost {
-        let what = match is_empty {
-            true => format!("no data here, and no {}", marker.display()),
-            false => "only a part of what a leader sent is here".to_owned(),
+        let what = if is_empty {
+            format!("no data here, and no {}", marker.display())
+        } else {
+            "only a part of what a leader sent is here".to_owned()
         };
         tracing::warn!(
             "{what}: without a vote until a leader has sent its tree (db.autocreate=false)"

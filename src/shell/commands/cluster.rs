@@ -22,9 +22,10 @@ pub(super) fn config(call: &Call<'_>) -> Result<Json, Failed> {
     let (data, stat) = call.client.get_config(call.given.has("w"))?;
     let data = data.as_deref().unwrap_or(b"null");
     let text = jute::decode_utf8(data).into_owned();
-    let shown = match call.given.has("c") {
-        true => client_string(&text),
-        false => text,
+    let shown = if call.given.has("c") {
+        client_string(&text)
+    } else {
+        text
     };
     call.out.line(&shown);
     if call.given.has("s") {
@@ -51,9 +52,10 @@ fn client_string(config: &str) -> String {
             let address = server.split(';').nth(1).map(str::trim);
             // As in Java, a member without a plaintext client port yields an empty entry.
             let address = address.unwrap_or_default();
-            addresses.push(match address.is_empty() || address.contains(':') {
-                true => address.to_owned(),
-                false => format!("0.0.0.0:{address}"),
+            addresses.push(if address.is_empty() || address.contains(':') {
+                address.to_owned()
+            } else {
+                format!("0.0.0.0:{address}")
             });
         }
     }

@@ -169,9 +169,10 @@ pub(super) fn visit(
 ) -> Result<(), Failed> {
     client.get_data(root, watch)?;
     visit(root)?;
-    let mut listed = match watch {
-        true => None,
-        false => client.list_tree(root)?.map(by_parent),
+    let mut listed = if watch {
+        None
+    } else {
+        client.list_tree(root)?.map(by_parent)
     };
     let mut parents = vec![root.to_owned()];
     while let Some(parent) = parents.pop() {
@@ -242,11 +243,10 @@ pub(super) fn get(call: &Call<'_>) -> Result<Json, Failed> {
 
 pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
     let text = call.argument(1);
-    let data = match call.given.has("b") {
-        true => {
-            print::from_base64(text).ok_or_else(|| Failed::new("the data is not in base 64"))?
-        }
-        false => text.as_bytes().to_vec(),
+    let data = if call.given.has("b") {
+        print::from_base64(text).ok_or_else(|| Failed::new("the data is not in base 64"))?
+    } else {
+        text.as_bytes().to_vec()
     };
     let version = call.number("v", -1)?;
     let stat = call.client.set_data(call.path(), &data, version)?;

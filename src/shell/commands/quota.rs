@@ -100,9 +100,10 @@ pub(super) fn set(call: &Call<'_>) -> Result<Json, Failed> {
         return Err(call.wrong());
     }
     let path = call.path();
-    let refuse = |text: &str| match call.out.is_json {
-        true => Err(Failed::new(text)),
-        false => {
+    let refuse = |text: &str| {
+        if call.out.is_json {
+            Err(Failed::new(text))
+        } else {
             call.out.stderr_line(text);
             Ok(Json::Null)
         }

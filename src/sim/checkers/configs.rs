@@ -58,12 +58,13 @@ impl Configs {
             .in_force
             .entry(config.version)
             .or_insert_with(|| config.clone());
-        match known.has_same_members(config) {
-            true => Ok(()),
-            false => violated(
+        if known.has_same_members(config) {
+            Ok(())
+        } else {
+            violated(
                 NAME,
                 format!("server {node} has {config}, and elsewhere this version is {known}"),
-            ),
+            )
         }
     }
 
@@ -114,15 +115,16 @@ impl Configs {
             return Ok(());
         };
         let knows = |id| version(id) >= Some(new.version);
-        match Quorum::new(new).met(knows) || Quorum::new(old).met(|id| knows(id) || has(id)) {
-            true => Ok(()),
-            false => violated(
+        if Quorum::new(new).met(knows) || Quorum::new(old).met(|id| knows(id) || has(id)) {
+            Ok(())
+        } else {
+            violated(
                 NAME,
                 format!(
                     "{zxid} was committed while the members before {} can elect a leader without it",
                     Zxid(new.version)
                 ),
-            ),
+            )
         }
     }
 

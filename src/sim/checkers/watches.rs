@@ -152,12 +152,13 @@ impl RecursiveWatch {
     pub fn fired(&mut self, truth: &Truth, path: &str, event: EventType, zxid: Zxid) -> Verdict {
         let next = self.next(truth);
         self.heard += 1;
-        match next == Some((zxid, path, event)) {
-            true => Ok(()),
-            false => violated(
+        if next == Some((zxid, path, event)) {
+            Ok(())
+        } else {
+            violated(
                 NAME,
                 format!("{event} of {path} at {zxid} came, and not {next:x?}"),
-            ),
+            )
         }
     }
 

@@ -209,9 +209,10 @@ impl World {
                 let waiting = self.customers.iter().find(waits);
                 let waiting = waiting.map(|c| format!("no write: {:?}", c.client.role));
                 let waits_for_members = self.scenario.reconfigures && !self.has_first_members();
-                let waiting = match waits_for_members {
-                    true => Some("the members of the beginning are not back".to_owned()),
-                    false => waiting,
+                let waiting = if waits_for_members {
+                    Some("the members of the beginning are not back".to_owned())
+                } else {
+                    waiting
                 };
                 if waiting.is_none() {
                     self.leave();

@@ -176,15 +176,16 @@ impl Operator {
             };
         }
         let at = self.rng.index(self.servers);
-        match self.rng.chance(400) {
-            true => Change {
+        if self.rng.chance(400) {
+            Change {
                 leaving: Some((at + 1).to_string()),
                 ..Change::default()
-            },
-            false => Change {
+            }
+        } else {
+            Change {
                 joining: Some(self.changed(at)),
                 ..Change::default()
-            },
+            }
         }
     }
 

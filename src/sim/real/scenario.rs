@@ -188,9 +188,10 @@ impl Scenario {
         // Learner syncs are only stressed by a large tree that changes quickly.
         let is_busy = has_faults && faults == JOINS;
         // With frequent faults there is hardly ever a leader, and clients make no progress.
-        let pause = match rng.chance(350) {
-            true => (rng.between(20, 300) * MS, rng.between(400, 2500) * MS),
-            false => (rng.between(100, 1000) * MS, rng.between(2000, 6000) * MS),
+        let pause = if rng.chance(350) {
+            (rng.between(20, 300) * MS, rng.between(400, 2500) * MS)
+        } else {
+            (rng.between(100, 1000) * MS, rng.between(2000, 6000) * MS)
         };
         let options = OPTIONS.iter().filter(|_| has_faults && rng.chance(150));
         Scenario {
@@ -204,9 +205,10 @@ impl Scenario {
                 }
                 _ => 0,
             },
-            first_zxid: match has_faults && is_standalone && rng.chance(400) {
-                true => Zxid((1 << 32) - rng.between(1, 100) as i64),
-                false => Zxid::ZERO,
+            first_zxid: if has_faults && is_standalone && rng.chance(400) {
+                Zxid((1 << 32) - rng.between(1, 100) as i64)
+            } else {
+                Zxid::ZERO
             },
             reconfigures: has_faults && !is_standalone && rng.chance(600),
             clients: if is_busy {

@@ -94,9 +94,12 @@ impl Search<'_> {
         let worlds = seeds.map(|seed| (seed, Scenario::of(&mut Rng::new(seed))));
         let worlds = worlds.filter(|(_, world)| self.mistake.is_none_or(|m| world.can_expose(m)));
         let (worlds, found) = (Mutex::new(worlds), Mutex::new(Found::default()));
-        let next = || match self.keeps_going || found.lock().failures.is_empty() {
-            true => worlds.lock().next(),
-            false => None,
+        let next = || {
+            if self.keeps_going || found.lock().failures.is_empty() {
+                worlds.lock().next()
+            } else {
+                None
+            }
         };
         let work = || {
             while let Some((seed, scenario)) = next() {

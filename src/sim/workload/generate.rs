@@ -15,9 +15,10 @@ impl Client {
         let name = self.rng.below(EPHEMERALS_MAX);
         let path = self.ephemeral(name);
         let body = requests::create(&path, b"", requests::EPHEMERAL);
-        let op = match self.has_extensions && self.rng.chance(500) {
-            true => OpCode::CREATE_IF_NOT_EXISTS,
-            false => OpCode::CREATE,
+        let op = if self.has_extensions && self.rng.chance(500) {
+            OpCode::CREATE_IF_NOT_EXISTS
+        } else {
+            OpCode::CREATE
         };
         self.send(RequestKind::Ephemeral, op, body, now, acts);
     }

@@ -220,12 +220,13 @@ impl Client {
             Expected::WatchIsThere => is_ok == self.recursive_watch.is_some(),
             Expected::WatchEnds => is_ok == self.recursive_watch.take().is_some(),
         };
-        match holds {
-            true => Ok(()),
-            false => violated(
+        if holds {
+            Ok(())
+        } else {
+            violated(
                 "reads",
                 format!("{expected:?} at {zxid}: {error}, {count:?}"),
-            ),
+            )
         }
     }
 }

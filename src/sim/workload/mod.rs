@@ -387,9 +387,10 @@ impl Client {
     }
 
     fn ephemeral(&self, name: impl std::fmt::Display) -> String {
-        let rest = match self.habits.many_ephemerals {
-            true => LONG_NAME_BYTES,
-            false => 0,
+        let rest = if self.habits.many_ephemerals {
+            LONG_NAME_BYTES
+        } else {
+            0
         };
         format!("/e{}-{name}{:x>rest$}", self.number, "")
     }

@@ -63,9 +63,10 @@ impl LogHandle {
         let store = self.shared.store();
         let bytes = store.bytes_behind(0);
         let free = disk_budget::free_bytes(&store.dir).unwrap_or(u64::MAX - bytes);
-        let (begun, next) = match self.shares_disk_with_state() {
-            true => self.compaction_bytes(),
-            false => (0, 0),
+        let (begun, next) = if self.shares_disk_with_state() {
+            self.compaction_bytes()
+        } else {
+            (0, 0)
         };
         let space = (bytes + free).saturating_sub(begun + next);
         self.last_beyond(OLD_BYTES_MAX.min(space / 2))
@@ -85,9 +86,10 @@ impl LogHandle {
         let (mut too_many, mut behind) = (0, i64::MAX);
         while behind - too_many > 1 {
             let middle = too_many + (behind - too_many) / 2;
-            match store.bytes_behind(middle) > bytes_max {
-                true => too_many = middle,
-                false => behind = middle,
+            if store.bytes_behind(middle) > bytes_max {
+                too_many = middle
+            } else {
+                behind = middle
             }
         }
         behind

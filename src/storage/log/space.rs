@@ -81,15 +81,14 @@ impl LogHandle {
     /// transactions, so it stops before writing them and can then restart any number of times.
     pub fn check_space(&self, bytes: usize) -> Result<(), StorageError> {
         let shared = &*self.shared;
-        match self.has_room(bytes) {
-            false => {
-                shared.room.mark_out_of_space();
-                Err(StorageError::NoSpace {
-                    place: shared.store().dir.clone(),
-                    why: "the rest is kept for a restart".to_owned(),
-                })
-            }
-            true => Ok(()),
+        if !self.has_room(bytes) {
+            shared.room.mark_out_of_space();
+            Err(StorageError::NoSpace {
+                place: shared.store().dir.clone(),
+                why: "the rest is kept for a restart".to_owned(),
+            })
+        } else {
+            Ok(())
         }
     }
 

@@ -539,12 +539,9 @@ proptest! {
         }
         let began = history.txns.len();
         let mut steps = during.into_iter();
-        let mut write_piece: WritePiece = match is_java {
-            true => Box::new(java_writer(&history.tree)),
-            false => {
-                let mut writer = SnapshotWriter::packet(&history.tree);
-                Box::new(move |tree, out| writer.fill(tree, 1, out))
-            }
+        let mut write_piece: WritePiece = if is_java { Box::new(java_writer(&history.tree)) } else {
+            let mut writer = SnapshotWriter::packet(&history.tree);
+            Box::new(move |tree, out| writer.fill(tree, 1, out))
         };
         let mut bytes = Vec::new();
         while write_piece(&history.tree, &mut bytes) {
@@ -700,9 +697,10 @@ fn java_writer(tree: &Tree) -> impl FnMut(&Tree, &mut Vec<u8>) -> bool + use<> {
         };
         let node = tree.node(id);
         let key = keys.iter().find(|(_, list)| list == tree.acl(node));
-        let acl = match tree.acl_is_open(node) {
-            true => OPEN_KEY,
-            false => key.map_or(LATER_LIST, |(key, _)| *key),
+        let acl = if tree.acl_is_open(node) {
+            OPEN_KEY
+        } else {
+            key.map_or(LATER_LIST, |(key, _)| *key)
         };
         ops::put(out, &Text::from(&*path));
         let record = NodeRecord {

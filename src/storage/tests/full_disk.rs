@@ -272,9 +272,10 @@ fn batch_of(zxid: i64, nodes: std::ops::Range<u64>, is_deleted: bool) -> Checkpo
         ..NodeRecord::default()
     };
     for path in nodes.map(|n| format!("/n{n}")) {
-        match is_deleted {
-            true => batch.delete_node(&path),
-            false => batch.put_node(&path, &node),
+        if is_deleted {
+            batch.delete_node(&path)
+        } else {
+            batch.put_node(&path, &node)
         }
     }
     batch

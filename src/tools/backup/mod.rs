@@ -74,12 +74,12 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary, S
         ));
     }
     let opened_ms = now_ms();
-    let end = match config.is_distributed() {
-        false => view.log.last_zxid(),
-        true => view
-            .committed()
+    let end = if !config.is_distributed() {
+        view.log.last_zxid()
+    } else {
+        view.committed()
             .max(served.map_or(0, |served| served.applied))
-            .min(view.log.last_zxid()),
+            .min(view.log.last_zxid())
     };
     // Only this user may read the backup, because access to the data on the server is restricted.
     fs::DirBuilder::new()
@@ -141,12 +141,13 @@ fn check_place(config: &Config, dir: &Path) -> Result<(), ServerError> {
     let place = |dir: &Path| dir.canonicalize().ok();
     let to = place(dir);
     let own = [&config.data_dir, &config.data_log_dir];
-    match to.is_some() && own.into_iter().any(|own| place(own) == to) {
-        true => Err(refused(format!(
+    if to.is_some() && own.into_iter().any(|own| place(own) == to) {
+        Err(refused(format!(
             "{} has the server's own data: choose another directory for backups, which may be below it",
             dir.display()
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -192,12 +193,13 @@ fn check_same_history(
     let ends = view.log.last_zxid();
     if had > ends {
         let why = format!("the backup ends at zxid 0x{had:x}, this server at 0x{ends:x}");
-        return Err(match config.is_distributed() {
-            true => refused(format!(
+        return Err(if config.is_distributed() {
+            refused(format!(
                 "{why}. Back up again when it has caught up with its leader; if it was given older data, use another \
-                 directory"
-            )),
-            false => other(why),
+             directory"
+            ))
+        } else {
+            other(why)
         });
     }
     // The log starts exactly where the backup ends, so there is no common transaction to compare. Compare the trees
@@ -304,12 +306,13 @@ fn write_base(
 
 /// A backup must not use disk space that the server needs.
 fn check_space(view: &View, dir: &Path, bytes: u64, what: &str) -> Result<(), ServerError> {
-    match view.has_spare_space(dir, bytes) {
-        true => Ok(()),
-        false => Err(refused(format!(
+    if view.has_spare_space(dir, bytes) {
+        Ok(())
+    } else {
+        Err(refused(format!(
             "{} is on the server's disk, which has no space for {what}",
             dir.display()
-        ))),
+        )))
     }
 }
 
@@ -398,9 +401,10 @@ struct Served {
 fn served(config: &Config) -> Option<Served> {
     let listeners = config.client_listeners();
     let address = listeners.iter().find(|listener| !listener.is_secure)?;
-    let host = match address.address.is_wildcard() {
-        true => "localhost",
-        false => address.address.host.as_deref()?,
+    let host = if address.address.is_wildcard() {
+        "localhost"
+    } else {
+        address.address.host.as_deref()?
     };
     let answer = four_letter::ask((host, address.address.port), "srvr").ok()?;
     let value = |name| answer.lines().find_map(|line| line.strip_prefix(name));

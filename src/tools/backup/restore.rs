@@ -122,13 +122,14 @@ fn times(manifest: &Manifest) -> String {
         )
     });
     let told: Vec<String> = told.collect();
-    match told.is_empty() {
-        false => format!("any time {}", told.join(", and ")),
-        true => format!(
+    if !told.is_empty() {
+        format!("any time {}", told.join(", and "))
+    } else {
+        format!(
             "one moment, {}, which is restored without --time; the next backup into its directory adds what \
-             follows",
+         follows",
             iso_date(spans.last().map_or(0, |span| *span.start()))
-        ),
+        )
     }
 }
 

@@ -38,9 +38,10 @@ impl Leader {
             ctx.disk.append(txns, ctx.out);
             self.disconnect_laggards(ctx);
         }
-        match is_used_up {
-            true => End::look("the epoch has no more counters"),
-            false => Ok(()),
+        if is_used_up {
+            End::look("the epoch has no more counters")
+        } else {
+            Ok(())
         }
     }
 
@@ -81,9 +82,10 @@ impl Leader {
 
     /// The same for any voter, including this server.
     pub(super) fn reached(&self, server: ServerId, ctx: &Ctx<'_>) -> Option<Zxid> {
-        match server == self.id {
-            true => Some(ctx.disk.durable()),
-            false => self.acked(server),
+        if server == self.id {
+            Some(ctx.disk.durable())
+        } else {
+            self.acked(server)
         }
     }
 
@@ -150,9 +152,10 @@ impl Leader {
         self.answer_overtaken_syncs(ctx);
         for (link, learner) in &self.links {
             if learner.is_live() {
-                let packet_of = match learner.is_observer {
-                    true => |txn| with_txn(PacketKind::INFORM, txn),
-                    false => |txn: &Txn| simple(PacketKind::COMMIT, txn.zxid),
+                let packet_of = if learner.is_observer {
+                    |txn| with_txn(PacketKind::INFORM, txn)
+                } else {
+                    |txn: &Txn| simple(PacketKind::COMMIT, txn.zxid)
                 };
                 let packets = self.proposals.between(from, to).map(packet_of);
                 ctx.out

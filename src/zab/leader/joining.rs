@@ -108,9 +108,10 @@ impl Leader {
             return Ok(());
         };
         let is_voter = learner.is_greeted() && ctx.configs.quorum().is_voter(learner.server);
-        match is_voter && accepted > self.epoch && self.phase != Phase::CollectingEpochs {
-            true => Err(End::Outdated(accepted)),
-            false => Ok(()),
+        if is_voter && accepted > self.epoch && self.phase != Phase::CollectingEpochs {
+            Err(End::Outdated(accepted))
+        } else {
+            Ok(())
         }
     }
 
@@ -275,9 +276,10 @@ impl Leader {
         if zxid != Zxid::new(self.epoch, 0) {
             // Learners before 3.8.5 and 3.9.2 also acknowledge what was sent before NEWLEADER, and may do so first.
             // These ACKs can be ignored, because the ACK of NEWLEADER covers them.
-            return match zxid <= position {
-                true => Ok(()),
-                false => Err(format!("it acknowledged {zxid}, which it did not get")),
+            return if zxid <= position {
+                Ok(())
+            } else {
+                Err(format!("it acknowledged {zxid}, which it did not get"))
             };
         }
         learner.phase = LinkPhase::Synced { position };
@@ -313,9 +315,10 @@ impl Leader {
                 link,
                 after: position,
                 up_to: readable,
-                form: match is_observer {
-                    true => HistoryForm::Inform,
-                    false => HistoryForm::Committed,
+                form: if is_observer {
+                    HistoryForm::Inform
+                } else {
+                    HistoryForm::Committed
                 },
             });
         }

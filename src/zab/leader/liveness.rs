@@ -66,9 +66,10 @@ impl Leader {
                 continue;
             }
             all_acked = all_acked.min(acked);
-            let since = match is_enabled(InjectedBug::LateFromProposal) {
-                true => self.proposals.waits_since(acked),
-                false => ack_due.map(|(_, since)| since),
+            let since = if is_enabled(InjectedBug::LateFromProposal) {
+                self.proposals.waits_since(acked)
+            } else {
+                ack_due.map(|(_, since)| since)
             };
             let is_late = since.is_some_and(|since| ctx.now > since.after(ctx.sync_ms()));
             if is_late || self.proposals.bytes_behind(acked) > ctx.config.bytes_in_flight_max {
@@ -88,9 +89,10 @@ impl Leader {
         let durable = ctx.disk.durable();
         let waits = self.proposals.waits_since(durable);
         let is_late = waits.is_some_and(|waits| ctx.now > waits.after(ctx.sync_ms()));
-        match is_late && self.proposals.committed() > durable {
-            true => End::look("its own disk takes too long"),
-            false => Ok(()),
+        if is_late && self.proposals.committed() > durable {
+            End::look("its own disk takes too long")
+        } else {
+            Ok(())
         }
     }
 

@@ -91,9 +91,10 @@ impl Leader {
         self.answer_overtaken_syncs(ctx);
         for (link, learner) in &self.links {
             if learner.is_live() {
-                let (kind, bytes) = match learner.is_observer {
-                    true => (PacketKind::INFORMANDACTIVATE, &bytes[..]),
-                    false => (PacketKind::COMMITANDACTIVATE, &[][..]),
+                let (kind, bytes) = if learner.is_observer {
+                    (PacketKind::INFORMANDACTIVATE, &bytes[..])
+                } else {
+                    (PacketKind::COMMITANDACTIVATE, &[][..])
                 };
                 let packet = QuorumPacket::with_designated_leader(kind, at.0, designated.0, bytes);
                 ctx.out.push(Output::Send(*link, packet));
@@ -110,9 +111,12 @@ impl Leader {
         let Some(mut overlap) = self.overlap.take().filter(|overlap| to <= overlap.last) else {
             return to;
         };
-        let reached = |id: ServerId| match overlap.informed.contains(&id) {
-            true => Some(overlap.last),
-            false => self.reached(id, ctx),
+        let reached = |id: ServerId| {
+            if overlap.informed.contains(&id) {
+                Some(overlap.last)
+            } else {
+                self.reached(id, ctx)
+            }
         };
         let of_old = overlap.old.highest_reached(reached).flatten();
         let acked = of_old.map_or(overlap.acked, |zxid| zxid.max(overlap.acked));
@@ -145,11 +149,10 @@ impl Leader {
     /// commits the proposals that were waiting for them.
     pub(super) fn check_overlap(&self, ctx: &Ctx<'_>) -> Result<(), End> {
         let is_late = |overlap: &Overlap| ctx.now > overlap.since.after(ctx.sync_ms());
-        match self.successor.is_none() && self.overlap.as_ref().is_some_and(is_late) {
-            true => {
-                End::look("too few have acknowledged what was proposed during the reconfiguration")
-            }
-            false => Ok(()),
+        if self.successor.is_none() && self.overlap.as_ref().is_some_and(is_late) {
+            End::look("too few have acknowledged what was proposed during the reconfiguration")
+        } else {
+            Ok(())
         }
     }
 

@@ -144,11 +144,12 @@ impl Leader {
     fn answered_by_quorum(&self, ctx: &Ctx<'_>) -> u64 {
         let answered = |id: ServerId| {
             let mut links = self.links.values();
-            match id == self.id {
-                true => u64::MAX,
-                false => links
+            if id == self.id {
+                u64::MAX
+            } else {
+                links
                     .find(|learner| learner.is_follower(id) && learner.is_live())
-                    .map_or(0, |learner| learner.answered),
+                    .map_or(0, |learner| learner.answered)
             }
         };
         ctx.configs.quorum().highest_reached(answered).unwrap_or(0)

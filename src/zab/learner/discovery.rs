@@ -25,9 +25,10 @@ impl Learner {
             protocol_version: PROTOCOL_VERSION,
             config_version: ctx.configs.committed().version,
         };
-        let kind = match self.is_observer {
-            true => PacketKind::OBSERVERINFO,
-            false => PacketKind::FOLLOWERINFO,
+        let kind = if self.is_observer {
+            PacketKind::OBSERVERINFO
+        } else {
+            PacketKind::FOLLOWERINFO
         };
         let accepted = Zxid::new(ctx.disk.accepted_epoch(), 0);
         ctx.send(
@@ -83,17 +84,13 @@ impl Learner {
         // then.
         let may_count = current != -1;
         let last = ctx.disk.log().last();
-        self.wants_snapshot = match may_count {
-            true => ctx.disk.may_have_lost_data(),
-            false => {
-                let is_from_backup = ctx.disk.is_from_backup(last);
-                self.wants_snapshot || ctx.disk.is_outgrown() || is_from_backup
-            }
+        self.wants_snapshot = if may_count {
+            ctx.disk.may_have_lost_data()
+        } else {
+            let is_from_backup = ctx.disk.is_from_backup(last);
+            self.wants_snapshot || ctx.disk.is_outgrown() || is_from_backup
         };
-        let last = match self.wants_snapshot {
-            true => Zxid(-1),
-            false => last,
-        };
+        let last = if self.wants_snapshot { Zxid(-1) } else { last };
         self.phase = Phase::Asking(epoch);
         ctx.send(
             link,

@@ -152,9 +152,12 @@ impl Learner {
             let committed = sync.committed;
             sync.unacked.retain(|zxid| *zxid > committed);
         }
-        result.map_err(|reason| match self.wants_snapshot {
-            true => End::Look(reason),
-            false => End::Resync(reason),
+        result.map_err(|reason| {
+            if self.wants_snapshot {
+                End::Look(reason)
+            } else {
+                End::Resync(reason)
+            }
         })
     }
 
@@ -221,15 +224,14 @@ impl Learner {
             epoch,
             upstream: Some(link),
         });
-        self.phase = Phase::Serving(match self.is_observer {
-            true => Broadcast::Observer(Observer::new(epoch)),
-            false => {
-                let serves = ctx.config.serves_observers;
-                self.observers = serves.then(|| ObserverMaster::new(epoch, ctx));
-                let mut follower = Follower::new(epoch, sync.unacked);
-                follower.persisted(link, ctx);
-                Broadcast::Follower(follower)
-            }
+        self.phase = Phase::Serving(if self.is_observer {
+            Broadcast::Observer(Observer::new(epoch))
+        } else {
+            let serves = ctx.config.serves_observers;
+            self.observers = serves.then(|| ObserverMaster::new(epoch, ctx));
+            let mut follower = Follower::new(epoch, sync.unacked);
+            follower.persisted(link, ctx);
+            Broadcast::Follower(follower)
         });
         Ok(())
     }
@@ -297,11 +299,12 @@ pub(in crate::zab) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<
         ctx.disk.append(vec![txn], ctx.out);
         return Ok(());
     }
-    match log.contains(next) || next <= log.base() {
-        true => Ok(()),
-        false => Err(format!(
+    if log.contains(next) || next <= log.base() {
+        Ok(())
+    } else {
+        Err(format!(
             "a proposal {next} behind a log that ends at {last}"
-        )),
+        ))
     }
 }
 
@@ -314,8 +317,9 @@ pub(in crate::zab) fn next_committed(
     if zxid <= committed {
         return Ok(None);
     }
-    match ctx.disk.log().successor(committed) == Some(zxid) {
-        true => Ok(Some(zxid)),
-        false => Err(format!("COMMIT {zxid} behind {committed}")),
+    if ctx.disk.log().successor(committed) == Some(zxid) {
+        Ok(Some(zxid))
+    } else {
+        Err(format!("COMMIT {zxid} behind {committed}"))
     }
 }

@@ -137,12 +137,12 @@ fn look(
             let child = tree.node(child_of(&tree, wanted, name)?);
             let one = Object::default().with("name", name.as_str());
             // Only users who may read a child see more than its name.
-            Some(match may_read(&tree, child) {
-                true => one
-                    .with("children", i64::from(child.child_count()))
+            Some(if may_read(&tree, child) {
+                one.with("children", i64::from(child.child_count()))
                     .with("bytes", child.data_len())
-                    .with("ephemeral", tree.stat(child).ephemeral_owner != 0),
-                false => one,
+                    .with("ephemeral", tree.stat(child).ephemeral_owner != 0)
+            } else {
+                one
             })
         });
         return Some(Break(

@@ -139,9 +139,12 @@ fn parse_list(text: &str) -> Result<Vec<Acl<'static>>, String> {
         .filter(|entry| !entry.is_empty())
         .map(parse_entry)
         .collect();
-    entries.and_then(|list| match list.is_empty() {
-        true => Err("the list is empty".to_owned()),
-        false => Ok(list),
+    entries.and_then(|list| {
+        if list.is_empty() {
+            Err("the list is empty".to_owned())
+        } else {
+            Ok(list)
+        }
     })
 }
 

@@ -239,9 +239,12 @@ pub(super) fn show(status: &Status, own_zxid: i64, answers: &Answers, out: &mut 
     let Some(member) = status.member() else {
         return;
     };
-    let report = |view: &MemberView| match view.is_self {
-        true => Some(StatusReport::of_self(status, own_zxid)),
-        false => answers.get(&view.id).map(|(_, report)| report.clone()),
+    let report = |view: &MemberView| {
+        if view.is_self {
+            Some(StatusReport::of_self(status, own_zxid))
+        } else {
+            answers.get(&view.id).map(|(_, report)| report.clone())
+        }
     };
     let members: Vec<_> = member
         .members()

@@ -90,9 +90,10 @@ pub(super) fn sessions(asked: &ViewRequest) -> Object {
             )
             .with("watches", *watches)
             .with("ephemerals", *ephemerals);
-        match shows_users {
-            true => one.with("users", users(&client.ids())),
-            false => one,
+        if shows_users {
+            one.with("users", users(&client.ids()))
+        } else {
+            one
         }
     });
     Object::default()

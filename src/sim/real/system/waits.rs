@@ -156,9 +156,10 @@ unsafe fn futex(word: *mut u32, op: c_int, value: u32, timeout: *const timespec)
     if word.load(Ordering::Relaxed) != value {
         return fail(libc::EAGAIN);
     }
-    match wait_until(key, until.unwrap_or(NEVER)) {
-        true => 0,
-        false => fail(libc::ETIMEDOUT),
+    if wait_until(key, until.unwrap_or(NEVER)) {
+        0
+    } else {
+        fail(libc::ETIMEDOUT)
     }
 }
 

@@ -66,9 +66,10 @@ impl Generator {
     }
 
     fn part(&mut self) -> Request {
-        match self.0.chance(5) {
-            true => Request::new(13, vec![self.path(), self.version()]),
-            false => self.write(),
+        if self.0.chance(5) {
+            Request::new(13, vec![self.path(), self.version()])
+        } else {
+            self.write()
         }
     }
 
@@ -127,9 +128,10 @@ impl Generator {
 
     /// Picks a path, preferring znodes with children.
     fn top(&mut self) -> Field {
-        match self.0.chance(40) {
-            true => Field::str(self.0.pick(&["/", "/a", "/a/a"])),
-            false => self.path(),
+        if self.0.chance(40) {
+            Field::str(self.0.pick(&["/", "/a", "/a/a"]))
+        } else {
+            self.path()
         }
     }
 
