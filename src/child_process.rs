@@ -34,9 +34,11 @@ pub fn run_under(launcher: &[&str], test: impl FnOnce()) {
         .output()
         .unwrap();
     let [stdout, stderr] = [&child.stdout, &child.stderr].map(|text| String::from_utf8_lossy(text));
+    // Indented, so that the child's report is not mistaken for the parent's.
+    let report = format!("{stdout}{stderr}").replace('\n', "\n    ");
     assert!(
         child.status.success() && stdout.contains(" 1 passed"),
-        "{stdout}{stderr}"
+        "{report}"
     );
 }
 

@@ -238,7 +238,8 @@ fn checkpoint_without_space_is_retried_and_loses_nothing() {
         assert!(fs::write(other, vec![1; 12 << 20]).is_err());
         let mut storage = open(&config, &mut Restored::default()).unwrap();
         let remount = Command::new("mount")
-            .args(["-o", "remount,size=40m"])
+            // The current options name a user id from outside the namespace.
+            .args(["--options-mode=ignore", "-o", "remount,size=40m"])
             .arg(disk.dir.path())
             .status();
         assert!(remount.unwrap().success());
@@ -476,7 +477,7 @@ fn checkpoint_leaves_space_for_running_compaction() {
         storage.state.schedule_compactions(16 * NODE_BYTES);
         // The checkpoint fits if the compaction has already finished.
         if let Err(error) = storage.state.write(batch) {
-            assert!(error.to_string().contains("would take"), "{error}");
+            assert!(error.to_string().contains("would use"), "{error}");
         }
         storage.state.settle();
         assert_eq!(storage.state.failed_compactions(), 0);
