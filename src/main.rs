@@ -138,7 +138,7 @@ fn main() -> ExitCode {
 /// are on disk, so a restart recovers a known state.
 fn abort_on_panic(panic: &std::panic::PanicHookInfo<'_>) {
     let trace = std::backtrace::Backtrace::force_capture();
-    eprintln!("ferrokeeper stops, this is a bug: {panic}\n{trace}");
+    eprintln!("ferrokeeper is aborting, this is a bug: {panic}\n{trace}");
     tracing::error!("stopping: {panic}");
     std::process::abort();
 }
@@ -213,8 +213,9 @@ fn migrate(
             let _ = writeln!(io::stdout(), "{done}: {migrated}");
             if migrated.mismatches > 0 {
                 eprintln!(
-                    "{} digests differ from those of the tree here, so writes may be missing. Compare the data before \
-                     you rely on it. A member of an ensemble can start empty instead, and get the data from its leader",
+                    "{} digests differ from those computed for the local data, so writes may be missing. Compare the \
+                     data before you rely on it. A member of an ensemble can start empty instead, and get the data \
+                     from its leader",
                     migrated.mismatches
                 );
             }

@@ -83,7 +83,7 @@ def test_log_reports_roles_and_departures(start_mix):
     assert len(leader.log().removeprefix(before).splitlines()) == 1
 
     follower.spawn()
-    leader.wait_log(f"server {follower.sid} joins, and has all up to zxid 0x")
+    leader.wait_log(f"server {follower.sid} joins, and is up to date at zxid 0x")
     leader.kill()
     ensemble.leader().wait_log("serving as the leader: ")
     for server in ensemble:

@@ -25,10 +25,10 @@ pub struct RequestedAcl<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AclError {
     /// The response is InvalidACL (-114).
-    #[error("the access list is not valid")]
+    #[error("the ACL is invalid")]
     Invalid,
     /// An id is null although its scheme needs one. Java fails on that and responds with MarshallingError (-5).
-    #[error("an entry of the access list has no id")]
+    #[error("an ACL entry has no id")]
     NullId,
 }
 

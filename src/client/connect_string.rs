@@ -65,7 +65,7 @@ fn server(text: &str) -> Result<(String, u16), String> {
         "" => PORT,
         port => port
             .parse()
-            .map_err(|_| format!("{text}: the port {port:?} is no number from 0 to 65535"))?,
+            .map_err(|_| format!("{text}: the port {port:?} is not a number from 0 to 65535"))?,
     };
     match host {
         "" => Err(format!("{text}: there is no host")),

@@ -122,7 +122,7 @@ impl Connection {
         let (last_received, limit) = (self.last_received, self.read_timeout);
         async move {
             sleep_until(last_received + limit).await;
-            io::Error::other(format!("the server said nothing for {limit:?}"))
+            io::Error::other(format!("received nothing from the server for {limit:?}"))
         }
     }
 
@@ -208,7 +208,7 @@ async fn try_each<T, F: Future<Output = io::Result<T>>>(
 
 async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     timeout(limit, work).await.unwrap_or_else(|_| {
-        let why = format!("no answer within {limit:?}");
+        let why = format!("no response within {limit:?}");
         Err(io::Error::new(io::ErrorKind::TimedOut, why))
     })
 }

@@ -16,18 +16,18 @@ const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 /// Java's response while a server has no leader or is still loading its data.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
-const NO_QUORUM: &str = "it runs, but has no quorum: start more of the members. If they run, its log names those that \
-                         it cannot reach";
-const WANTS_TLS: &str = "it speaks TLS on this port: add -Dzookeeper.client.secure=true and \
+const NO_QUORUM: &str = "the server is running but has no quorum: start more members. If they are already running, the \
+                         server's log lists the unreachable ones";
+const WANTS_TLS: &str = "the server requires TLS on this port: add -Dzookeeper.client.secure=true and \
                          -Dzookeeper.ssl.trustStore.location=FILE";
 const KNOWS_NO_TLS: &str =
-    "it does not speak TLS on this port: leave out -Dzookeeper.client.secure=true";
+    "the server does not use TLS on this port: leave out -Dzookeeper.client.secure=true";
 const WANTS_CERTIFICATE: &str =
-    "it wants a certificate of the client: add -Dzookeeper.ssl.keyStore.location=FILE";
-const TRUSTS_NO_CLIENT: &str = "it does not trust the client's certificate: its ssl.trustStore has to hold the CA of \
-                                zookeeper.ssl.keyStore";
-const IS_NOT_TRUSTED: &str = "the client does not trust the server's certificate: zookeeper.ssl.trustStore has to hold \
-                              its CA";
+    "the server requires a client certificate: add -Dzookeeper.ssl.keyStore.location=FILE";
+const TRUSTS_NO_CLIENT: &str = "the server does not trust the client's certificate: the server's ssl.trustStore must \
+                                contain the CA of zookeeper.ssl.keyStore";
+const IS_NOT_TRUSTED: &str = "the client does not trust the server's certificate: zookeeper.ssl.trustStore must \
+                              contain its CA";
 
 /// Sends a four-letter command and returns the response.
 pub fn ask(address: (&str, u16), word: &str) -> io::Result<String> {

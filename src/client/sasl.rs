@@ -50,22 +50,22 @@ pub fn settings(properties: &Properties) -> Result<ClientSaslSettings, String> {
             Some(_) => Err(missing),
             None => Ok(ClientSaslSettings {
                 login: None,
-                remark: Some(format!("{missing}; this client is nobody to the server")),
+                remark: Some(format!("{missing}; connecting without SASL authentication")),
             }),
         };
     };
     let login = section.login().map_err(|error| {
         unusable(match error {
             SectionError::QuorumKerberos => format!(
-                "section {name}: this client does not know Kerberos, only DIGEST-MD5; -Dzookeeper.sasl.client=false \
-                 connects without"
+                "section {name}: this client does not support Kerberos, only DIGEST-MD5; -Dzookeeper.sasl.client=false \
+                 connects without SASL"
             ),
             other => format!("section {name}: {other}"),
         })
     })?;
     if is("fips-mode", false) {
         return Err(unusable(
-            "its login is for DIGEST-MD5, and FIPS does not know MD5; set zookeeper.fips-mode=false".to_owned(),
+            "the login uses DIGEST-MD5, which FIPS mode does not allow; set zookeeper.fips-mode=false".to_owned(),
         ));
     }
     Ok(ClientSaslSettings {
@@ -119,12 +119,12 @@ async fn ask(connection: &mut Connection, xid: i32, token: &[u8]) -> Result<Vec<
     let mut body = &frame[..];
     let header: ReplyHeader = jute::read(&mut body)?;
     if header.xid != xid {
-        let why = format!("the server answered {} where {xid} was asked", header.xid);
+        let why = format!("response has xid {}, expected {xid}", header.xid);
         return Err(Failure::Lost(io::Error::other(why)));
     }
     if !header.err.is_ok() {
         return Err(Failure::Refused(
-            "the server does not believe it".to_owned(),
+            "the server rejected the credentials".to_owned(),
         ));
     }
     let response: SetSaslResponse<'_> = jute::from_slice(body)?;

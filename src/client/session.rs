@@ -269,7 +269,7 @@ impl Session {
                 why = silence => Err(End::Lost(why)),
                 (at, address) = &mut writer, if handshake.read_only && self.pending.is_empty() => {
                     (self.next, self.writer) = (at, Some(address));
-                    Err(End::Lost(io::Error::other("another server takes writes")))
+                    Err(End::Lost(io::Error::other("found a read-write server")))
                 }
             };
             if let Err(end) = done {
@@ -321,7 +321,7 @@ impl Session {
                 Err(End::AuthFailed)
             }
             Err(_) => Err(End::Lost(io::Error::other(format!(
-                "the server said nothing of SASL for {limit:?}"
+                "no SASL response within {limit:?}"
             )))),
         }
     }
@@ -387,12 +387,12 @@ impl Session {
             PING | SET_WATCHES => Ok(()),
             xid => {
                 let Some((expected, request)) = self.pending.pop_front() else {
-                    let why = format!("the server answered {xid}, which nobody asked");
+                    let why = format!("response has xid {xid}, but no request is pending");
                     return Err(End::Lost(io::Error::other(why)));
                 };
                 if xid != expected {
                     self.complete(request, Err(ErrorCode::CONNECTION_LOSS));
-                    let why = format!("the server answered {xid} where {expected} was asked");
+                    let why = format!("response has xid {xid}, expected {expected}");
                     return Err(End::Lost(io::Error::other(why)));
                 }
                 if header.zxid > 0 {

@@ -14,8 +14,8 @@ pub fn look_up(name: &str) -> Result<Vec<(String, u16)>, String> {
     let failed = |why| format!("DNS SRV lookup failed for {name}: {why}");
     let answer = ask(name).map_err(failed)?;
     match servers(&answer) {
-        None => Err(failed("the answer cannot be read")),
-        Some(servers) if servers.is_empty() => Err(failed("its records name no server")),
+        None => Err(failed("malformed DNS response")),
+        Some(servers) if servers.is_empty() => Err(failed("the records list no server")),
         Some(servers) => Ok(servers),
     }
 }
@@ -40,7 +40,7 @@ fn search() -> Option<Search> {
 
 fn ask(name: &str) -> Result<Vec<u8>, &'static str> {
     let search = search().ok_or("the C library has no res_search")?;
-    let name = CString::new(name).map_err(|_| "it is no name")?;
+    let name = CString::new(name).map_err(|_| "invalid DNS name")?;
     let room = u16::MAX;
     let mut answer = vec![0; room.into()];
     // SAFETY: the name is NUL-terminated, and the buffer is `room` bytes long.
@@ -53,7 +53,7 @@ fn ask(name: &str) -> Result<Vec<u8>, &'static str> {
             room.into(),
         )
     };
-    let len = usize::try_from(len).map_err(|_| "it has no SRV records, or DNS does not answer")?;
+    let len = usize::try_from(len).map_err(|_| "no SRV records, or no response from DNS")?;
     answer.truncate(len);
     Ok(answer)
 }

@@ -40,7 +40,7 @@ impl ClientTls {
             for_clients => for_clients,
         };
         let trust_store = store("ssl.trustStore", properties)?.ok_or(
-            "client.secure is set, but not zookeeper.ssl.trustStore.location: whose certificates count?",
+            "client.secure is set, but zookeeper.ssl.trustStore.location is not: cannot verify the server",
         )?;
         let enabled = get("ssl.enabledProtocols");
         let named = |version: &str| {
@@ -122,7 +122,7 @@ impl ClientTls {
         }
         let own = chain
             .and_then(|chain| chain.first())
-            .ok_or_else(|| io::Error::other("the server showed no certificate"))?;
+            .ok_or_else(|| io::Error::other("the server presented no certificate"))?;
         names::check_host(own, host)
             .or_else(|why| names::check_host(own, &address.to_string()).map_err(|_| why))
             .map_err(io::Error::other)
@@ -144,7 +144,11 @@ fn store(key: &'static str, properties: &Properties) -> Result<Option<TlsStore>,
         "JKS" => StoreFormat::Jks,
         "PKCS12" | "P12" | "PFX" => StoreFormat::Pkcs12,
         "PEM" => StoreFormat::Pem,
-        _ => return Err(format!("{key}.type: is {location} JKS, PKCS12 or PEM?")),
+        _ => {
+            return Err(format!(
+                "{key}.type: unknown format of {location}; choose JKS, PKCS12 or PEM"
+            ));
+        }
     };
     Ok(Some(TlsStore {
         key,

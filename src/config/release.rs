@@ -15,15 +15,15 @@ use super::{Config, Membership};
 const UNSUPPORTED: &[(Feature, &str)] = &[
     (
         Feature::JavaFiles,
-        "logs and snapshots are kept in a format of this server's own, which paces and purges itself",
+        "logs and snapshots use this server's own format, and are written and purged automatically",
     ),
     (
         Feature::ThrottleShutdown,
-        "requests that wait for their turn are not answered when the server stops",
+        "throttled requests get no response when the server stops",
     ),
     (
         Feature::ResponseCache,
-        "reads are answered from memory, without a cache of responses",
+        "reads are served from memory, without a response cache",
     ),
 ];
 
@@ -69,7 +69,7 @@ impl Config {
             diagnostics.warn(&first.origin, text);
         }
         if self.admin.enabled && !self.admin.is_address_explicit {
-            let text = "admin.serverAddress is not set: the AdminServer listens on 127.0.0.1 alone";
+            let text = "admin.serverAddress is not set: the AdminServer listens on 127.0.0.1 only";
             diagnostics.notices.push(Notice::general(Level::Info, text));
         }
     }

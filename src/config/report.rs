@@ -103,7 +103,7 @@ fn as_a_member(
     let name = format!("{data_dir}/myid");
     missing.push(format!(
         "{name} is not on this machine, so this was checked as server {first}; each member needs that file, with its \
-         number"
+         server id"
     ));
     sources.my_id = Some(SourceFile {
         name,

@@ -193,7 +193,7 @@ fn established(
     }
     let enctype = clients_key.enctype();
     let bytes = &fresh.subkey[..enctype.key_bytes()];
-    let subkey = Key::new(enctype, bytes).expect("cut to the length of the type");
+    let subkey = Key::new(enctype, bytes).expect("the subkey has the enctype's key length");
     // Some implementations read the sequence number as signed.
     let send_seq = u32::from_be_bytes(fresh.sequence) >> 2;
     let content = messages::reply_content(&proof.time, &subkey, send_seq);

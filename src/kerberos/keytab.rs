@@ -32,7 +32,7 @@ struct Entry {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeytabError {
-    #[error("it is no keytab: it does not begin with 05 01 or 05 02")]
+    #[error("not a keytab: the file does not begin with 05 01 or 05 02")]
     NoKeytab,
     #[error("the entry at byte {at} is damaged: {what}")]
     Damaged { at: usize, what: &'static str },
@@ -58,7 +58,10 @@ impl Keytab {
                 rest: &bytes[at..],
                 order,
             };
-            let length = rest.u32().ok_or_else(|| damaged("its length is cut off"))? as i32;
+            let length = rest
+                .u32()
+                .ok_or_else(|| damaged("its length field is truncated"))?
+                as i32;
             let size = length.unsigned_abs() as usize;
             // A length of zero ends the file: the rest is preallocated space.
             if size == 0 {
@@ -112,7 +115,7 @@ impl Keytab {
             enctype: enctype.into(),
             kvno: kvno.unwrap_or(0),
             has: if has.is_empty() {
-                "nothing of it".to_owned()
+                "no keys for this principal".to_owned()
             } else {
                 has.join(", ")
             },
@@ -169,7 +172,7 @@ fn entry(mut fields: Fields<'_>, has_name_type: bool) -> Result<Entry, &'static 
     };
     let key = match Enctype::from_number(enctype) {
         Some(enctype) => {
-            Some(Key::new(enctype, bytes).ok_or("its key is not as long as its type asks for")?)
+            Some(Key::new(enctype, bytes).ok_or("wrong key length for its encryption type")?)
         }
         None => None,
     };
@@ -372,7 +375,7 @@ mod tests {
             .out;
         assert_eq!(
             text(&short),
-            "the entry at byte 2 is damaged: its key is not as long as its type asks for"
+            "the entry at byte 2 is damaged: wrong key length for its encryption type"
         );
         let mut many = whole.clone();
         many[6] = 0xff;

@@ -62,7 +62,7 @@ enum Piece {
 pub enum RuleError {
     #[error("Invalid rule: {0:?}; rules are DEFAULT and RULE:[n:format](pattern)s/from/to/g")]
     Syntax(String),
-    #[error("${number} in {text:?}: there are only ${most} and below")]
+    #[error("${number} in {text:?}: out of range, the maximum is ${most}")]
     Number {
         number: usize,
         most: usize,
@@ -70,7 +70,7 @@ pub enum RuleError {
     },
     #[error("a $ in {0:?} is not followed by a number")]
     NoNumber(String),
-    #[error("the pattern {pattern:?} is not understood: {why}")]
+    #[error("invalid pattern {pattern:?}: {why}")]
     Pattern { pattern: String, why: String },
 }
 
@@ -216,7 +216,7 @@ fn parse(text: &str) -> Result<Vec<Rule>, RuleError> {
         .parse(text)
         .map_err(|error| match error {
             nom::Err::Error(e) | nom::Err::Failure(e) => RuleError::Syntax(e.input.to_owned()),
-            nom::Err::Incomplete(_) => unreachable!("the parsers know that the text is complete"),
+            nom::Err::Incomplete(_) => unreachable!("complete parsers never return Incomplete"),
         })?;
     written.into_iter().map(compiled).collect()
 }
@@ -443,20 +443,20 @@ mod tests {
             ("DEFAULT RULE:[1:$1", "Invalid rule: \"RULE:[1:$1\""),
             ("RULE:[:$1]", "Invalid rule"),
             ("RULE:[1:$1](a", "Invalid rule: \"(a\""),
-            ("RULE:[1:$2]", "$2 in \"$2\": there are only $1 and below"),
+            (
+                "RULE:[1:$2]",
+                "$2 in \"$2\": out of range, the maximum is $1",
+            ),
             ("RULE:[1:$x]", "a $ in \"$x\" is not followed by a number"),
             (
                 "RULE:[1:$1]s/a/$1/",
-                "$1 in \"$1\": there are only $0 and below",
+                "$1 in \"$1\": out of range, the maximum is $0",
             ),
             (
                 "RULE:[1:$1]s/a/${b}/",
                 "a $ in \"${b}\" is not followed by a number",
             ),
-            (
-                "RULE:[1:$1](a(?=b)",
-                "the pattern \"a(?=b\" is not understood",
-            ),
+            ("RULE:[1:$1](a(?=b)", "invalid pattern \"a(?=b\""),
         ] {
             let error = LocalNames::new(rules, "R", false, false)
                 .unwrap_err()

@@ -70,7 +70,7 @@ impl EncTicketPart {
         let mut outer = Reader::new(bytes, "the ticket");
         let mut part = outer.enter(application(3))?.enter(SEQUENCE)?;
         let flags = part.enter(field(0))?.flags()?;
-        let key = key(&mut part.enter(field(1))?, "the session of the ticket")?;
+        let key = key(&mut part.enter(field(1))?, "the ticket's session")?;
         let realm = part.enter(field(2))?.text()?.to_owned();
         let client = principal(&mut part.enter(field(3))?, realm)?;
         part.enter(field(4))?;
@@ -125,7 +125,7 @@ impl Authenticator {
         let micros = part.enter(field(4))?.uint32()?;
         let (text, seconds) = part.enter(field(5))?.time()?;
         let subkey = match part.enter_if(field(6))? {
-            Some(mut subkey) => Some(key(&mut subkey, "the context of the client")?),
+            Some(mut subkey) => Some(key(&mut subkey, "the client's security context")?),
             None => None,
         };
         let sequence = match part.enter_if(field(7))? {

@@ -37,19 +37,19 @@ mod tests;
 pub enum Refusal {
     #[error("the token has {0} bytes, too many for Kerberos")]
     TooLong(usize),
-    #[error("the token does not begin as one of Kerberos does")]
+    #[error("the token is not a Kerberos token")]
     NotKerberos,
     #[error("{0} is malformed")]
     Malformed(&'static str),
-    #[error("{0} is not a principal that can be named here")]
+    #[error("{0} is not a supported principal name")]
     Unnameable(String),
     #[error(
-        "the client wants a ticket of its own session to count, which only users' own servers offer"
+        "the client requested user-to-user authentication (USE-SESSION-KEY), which is not supported"
     )]
     UserToUser,
     #[error("the ticket is for {asked}, and this server is {own}")]
     OtherService { asked: String, own: String },
-    #[error("{what} is encrypted with {enctype}, which this server does not know; it knows AES")]
+    #[error("{what} is encrypted with {enctype}, which is not supported; only AES is supported")]
     UnknownEnctype {
         what: &'static str,
         enctype: crypto::EnctypeName,
@@ -61,25 +61,25 @@ pub enum Refusal {
         kvno: u32,
         has: String,
     },
-    #[error("{0} was not encrypted with the key that belongs to it")]
+    #[error("cannot decrypt {0}: wrong key or corrupt data")]
     WrongKey(&'static str),
-    #[error("the ticket is of {ticket}, and who shows it says to be {shown}")]
+    #[error("the ticket was issued to {ticket}, but the authenticator names {shown}")]
     OtherClient { ticket: String, shown: String },
-    #[error("the ticket of {client} is valid only in {seconds} s")]
+    #[error("the ticket of {client} is not valid for another {seconds} s")]
     NotYetValid { client: String, seconds: i64 },
     #[error("the ticket of {client} expired {seconds} s ago")]
     Expired { client: String, seconds: i64 },
     #[error("the ticket of {0} is marked as not valid yet")]
     Invalid(String),
-    #[error("the clock of {client} differs by {seconds} s from the one here")]
+    #[error("the clock of {client} differs by {seconds} s from this server's clock")]
     ClockSkew { client: String, seconds: i64 },
-    #[error("this proof of {0} was shown before")]
+    #[error("replay detected: this authenticator of {0} was already used")]
     Replayed(String),
     #[error(
-        "{0} authenticated too often within the last minutes to tell whether this proof was shown before"
+        "cannot rule out a replay: {0} authenticated too often in the last minutes for the replay cache"
     )]
     TooManyProofs(String),
-    #[error("a token of the context is out of its order")]
+    #[error("a GSS wrap token is out of sequence")]
     OutOfOrder,
 }
 

@@ -12,7 +12,7 @@ pub struct Principal {
 pub enum PrincipalError {
     #[error("{0:?} is not of the form name/host@REALM")]
     Malformed(String),
-    #[error("{0:?} has no realm, and none is known as the default: write it behind an @")]
+    #[error("{0:?} has no realm, and no default realm is set: append @REALM")]
     NoRealm(String),
 }
 

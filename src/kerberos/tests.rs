@@ -266,11 +266,11 @@ fn invalid_tickets_are_rejected() {
     );
     begins(
         &|it| it.ticket_key = key(Enctype::Aes256Sha1, 2),
-        "the ticket was not encrypted with the key",
+        "cannot decrypt the ticket: wrong key",
     );
     begins(
         &|it| it.shown = &["bob"],
-        "the ticket is of alice@R, and who shows it says to be bob@R",
+        "the ticket was issued to alice@R, but the authenticator names bob@R",
     );
     begins(
         &|it| it.ticket_flags = 1 << 24,
@@ -278,7 +278,7 @@ fn invalid_tickets_are_rejected() {
     );
     begins(
         &|it| it.begins = NOW + 301,
-        "the ticket of alice@R is valid only in 301 s",
+        "the ticket of alice@R is not valid for another 301 s",
     );
     begins(
         &|it| it.ends = NOW - 301,
@@ -294,7 +294,7 @@ fn invalid_tickets_are_rejected() {
     );
     begins(
         &|it| it.options = 1 << 30,
-        "the client wants a ticket of its own session",
+        "the client requested user-to-user authentication",
     );
     for checksum in [
         None,
@@ -314,7 +314,7 @@ fn invalid_tickets_are_rejected() {
         let parts: &'static [&'static str] = parts.to_vec().leak();
         let told = refusal(|it| (it.client, it.shown) = (parts, parts));
         assert!(
-            told.ends_with("is not a principal that can be named here"),
+            told.ends_with("is not a supported principal name"),
             "{told}"
         );
         assert!(!told.contains('\n'));
@@ -467,7 +467,7 @@ fn unexpected_sasl_tokens_are_rejected() {
     };
     // A message protected with the client's key instead of the acceptor's subkey could be a replay.
     let own = trial.initiator().wrap(b"\x01\0\0\0", 0);
-    let malformed = gssapi::Refusal::Kerberos(Refusal::Malformed("the token of the context"));
+    let malformed = gssapi::Refusal::Kerberos(Refusal::Malformed("the GSS wrap token"));
     assert_eq!(server.step(&own).unwrap_err(), malformed);
 }
 

@@ -20,7 +20,7 @@ const WITH_ACCEPTORS_KEY: u8 = 4;
 const ACCEPTORS_USAGE: u32 = 22;
 const INITIATORS_USAGE: u32 = 24;
 
-const WHAT: &str = "the token of the context";
+const WHAT: &str = "the GSS wrap token";
 
 /// The acceptor's side of a security context.
 #[derive(Debug)]

@@ -80,7 +80,7 @@ fn has_room(out: &impl AsFd, timeout: Duration) -> bool {
 
 fn lost_lines(lost: u64, shape: LogFormat) -> String {
     let said = EventText {
-        message: format!("{lost} lines are missing here: nobody read this log"),
+        message: format!("{lost} lines are missing here: the log's reader did not keep up"),
         ..EventText::default()
     };
     let line = Line {

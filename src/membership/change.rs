@@ -82,7 +82,7 @@ pub fn adjust(
     limits: Limits,
 ) -> Result<Membership, ChangeError> {
     if last.is_hierarchical() {
-        let why = "the members are in groups: only all of them together can be replaced";
+        let why = "incremental reconfig is not supported with hierarchical quorums (groups)";
         return Err(BadArguments(why.to_owned()));
     }
     let (joining, leaving) = (joining.unwrap_or_default(), leaving.unwrap_or_default());

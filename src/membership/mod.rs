@@ -160,7 +160,7 @@ fn in_java_order(numbers: impl Iterator<Item = i64>) -> Vec<i64> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     #[error(
-        "Unrecognised parameter: {0}. Only server, group and weight lines and the version may stand here"
+        "Unrecognised parameter: {0}. Only server, group and weight lines and the version are allowed here"
     )]
     Key(String),
     #[error("{key}: For input string: \"{text}\"")]

@@ -231,7 +231,9 @@ impl Shared {
                 let task = connection::run(self.clone(), peer, worker, stream, read_ahead);
                 self.runtime.spawn(task);
             }
-            None => tracing::warn!("no room for a connection of server {peer}, closing it"),
+            None => tracing::warn!(
+                "closing the election connection of server {peer}: too many unlisted servers"
+            ),
         }
     }
 }

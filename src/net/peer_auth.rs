@@ -114,7 +114,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     const UNFINISHED: AuthError =
-        AuthError::Protocol("the server refuses it, or does not take part");
+        AuthError::Protocol("the server rejected the authentication, or does not use quorum SASL");
     let mut read = BytesMut::new();
     send(stream, QuorumAuthPacket::IN_PROGRESS, Some(b"")).await?;
     let challenge = receive(stream, &mut read).await?;
@@ -225,7 +225,7 @@ where
     let (magic, status, length) = (read.get_i64(), read.get_i32(), read.get_i32());
     if magic != QuorumAuthPacket::MAGIC {
         return Err(AuthError::Protocol(
-            "the other side does not take part in the exchange",
+            "the peer did not send a quorum SASL packet",
         ));
     }
     let token = match usize::try_from(length) {

@@ -221,7 +221,7 @@ impl Link {
             queue.items.push_back(Item::Packets(Packets::default()));
         }
         let Some(Item::Packets(packets)) = queue.items.back_mut() else {
-            unreachable!("it was just put there");
+            unreachable!("a packet batch was just pushed");
         };
         queue.bytes += packets.add(put);
         self.check_unsent(&mut queue);
@@ -258,7 +258,7 @@ impl Link {
         let allowed = || self.allowed.get().map_or(0, |bytes| bytes());
         if queue.bytes > UNSENT_BYTES_MAX && queue.bytes - UNSENT_BYTES_MAX > allowed() {
             tracing::warn!(
-                "closing the connection to {self}: {} bytes wait for it",
+                "closing the connection to {self}: {} bytes unsent, send queue limit exceeded",
                 queue.bytes
             );
             self.shut(queue);
@@ -437,7 +437,7 @@ async fn within<T>(limit: Duration, done: impl Future<Output = io::Result<T>>) -
         Ok(done) => done,
         Err(_) => Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("nothing moved for {limit:?} while it was brought up to date"),
+            format!("no progress for {limit:?} during synchronisation"),
         )),
     }
 }
@@ -493,7 +493,7 @@ impl Links {
                 ended = read(input, received, &link, &*events, limits) => ended,
                 () = link.close.notified() => Ok(()),
                 () = link.evicted() => {
-                    Err(End::Refused("others came, and it was not served yet".to_owned()))
+                    Err(End::Refused("evicted: too many pending learner connections".to_owned()))
                 }
             }
         };
@@ -587,7 +587,7 @@ async fn read(
             None => more.await,
         };
         match more {
-            Ok(0) => return Err(End::Left("it closed the connection".to_owned())),
+            Ok(0) => return Err(End::Left("the peer closed the connection".to_owned())),
             Ok(read) => handled += read,
             Err(e) => return Err(End::Left(e.to_string())),
         }

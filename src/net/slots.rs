@@ -106,7 +106,7 @@ impl ConnectionSlot {
             biased;
             ended = tokio::time::timeout(limit, done) => ended,
             () = self.evicted.notified() => {
-                let why = "others came, and it kept this server waiting for longest";
+                let why = "evicted: too many connections, and this one was stalled the longest";
                 return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));
             }
         };

@@ -197,7 +197,7 @@ impl WorkMeter {
 /// Appends a record to a growable buffer. This cannot fail for the server's own records.
 pub(crate) fn put<T: serde::Serialize + ?Sized>(out: &mut Vec<u8>, record: &T) {
     if let Err(e) = jute::write(out, record) {
-        panic!("a record of our own does not fit the format: {e}");
+        panic!("cannot serialize a server-generated record: {e}");
     }
 }
 

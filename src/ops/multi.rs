@@ -269,7 +269,7 @@ fn check_one(
         Request::Delete(r) => delete::check(ctx, r, out),
         Request::SetData(r) => set_data::check(ctx, r, out),
         Request::Check(r) => check_version::check(ctx, r, out),
-        Request::Extended(_) => unreachable!("it was handled above"),
+        Request::Extended(_) => unreachable!("extended requests are handled above"),
     })?;
     Ok(1)
 }
@@ -336,7 +336,7 @@ pub(super) fn validate_parts(body: &mut &[u8]) -> Result<(), jute::Error> {
 /// Rejects a nested multi, which could overflow the stack.
 fn refuse_nested(op: OpCode) -> Result<(), jute::Error> {
     match op {
-        OpCode::MULTI => Err(serde::de::Error::custom("a multi in a multi")),
+        OpCode::MULTI => Err(serde::de::Error::custom("nested multi")),
         _ => Ok(()),
     }
 }

@@ -385,9 +385,7 @@ fn known_bytes(ctx: &ReadContext<'_>, request: &multi::ReadRequest<'_>) -> usize
 #[cold]
 pub(super) fn refuse_multi_read(ctx: &ReadContext<'_>, key: &str) -> ErrorCode {
     let session = ctx.session;
-    tracing::warn!(
-        "a multiRead of session {session} asks for too much, and is refused. Raise {key}"
-    );
+    tracing::warn!("refusing a multiRead of session {session}: limit exceeded. Raise {key}");
     ErrorCode::BAD_ARGUMENTS
 }
 

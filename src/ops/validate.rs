@@ -21,7 +21,7 @@ use crate::proto::txn::{
 pub enum Invalid {
     #[error("its header cannot be read: {0}")]
     Header(Error),
-    #[error("its header is of {0}")]
+    #[error("its header has zxid {0}")]
     Zxid(Zxid),
     #[error("its record, {op}, cannot be read: {error}")]
     Record { op: OpCode, error: Error },

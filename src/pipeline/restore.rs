@@ -29,12 +29,14 @@ impl Pipeline {
         state: Arc<State>,
     ) -> Result<(), String> {
         if self.role() != Role::Standalone {
-            return Err("only a server that serves alone can be given another tree".to_owned());
+            return Err("restore is only supported on a standalone server".to_owned());
         }
         check_types(&new)?;
         remove_orphans(&mut new);
         if !state.has_spare_space(new.data_bytes()) {
-            return Err("the disk has no space for another tree beside the one in use".to_owned());
+            return Err(
+                "the disk has no space for the restored data beside the current data".to_owned(),
+            );
         }
         // Stage the new tree while still serving clients. Nothing changes until the switch.
         let mut install = write_aside(&new, zxid, &places).map_err(|e| e.to_string())?;
@@ -118,7 +120,7 @@ pub fn begin_epoch(
         };
         ops::write(&mut ctx, 0, op, &[], &mut txn);
         if let Err(e) = ops::apply(tree, &txn, &mut Unwatched) {
-            panic!("a transaction of our own cannot be read: {e}");
+            panic!("cannot decode a server-generated transaction: {e}");
         }
         group::push(&mut group, &txn);
         if group.len() >= GROUP_BYTES {

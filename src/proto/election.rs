@@ -166,7 +166,7 @@ pub struct Notification {
 pub enum NotificationError {
     #[error("a notification of {0} bytes, at least 28 are needed")]
     TooShort(usize),
-    #[error("state: {0} is none of 0 to 3")]
+    #[error("state: {0} is not in the range 0 to 3")]
     State(i32),
     #[error("config length: {length}, with {left} bytes left")]
     ConfigLength { length: i32, left: usize },

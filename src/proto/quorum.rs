@@ -198,7 +198,7 @@ const NULL_LEN: usize = 4;
 const HEAD_LEN: usize = 16;
 
 fn length_of(bytes: &[u8]) -> i32 {
-    i32::try_from(bytes.len()).expect("data is held below the jute limit by whoever made it")
+    i32::try_from(bytes.len()).expect("callers keep data below the jute limit")
 }
 
 /// Avoids `BytesMut::put_i32` and similar calls: they are not inlined, and every transaction takes several packets.
@@ -209,7 +209,7 @@ fn put_head(out: &mut BytesMut, kind: PacketKind, zxid: i64, length: i32) {
 }
 
 fn put_ids(out: &mut BytesMut, ids: &[Id<'_>]) {
-    jute::write(out, ids).expect("a growing buffer takes texts that came over the wire");
+    jute::write(out, ids).expect("ids decoded from the wire can be serialized");
 }
 
 /// The zxid of packets that do not refer to a transaction.
@@ -361,9 +361,7 @@ impl<'a> Scan<'a> {
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Stop> {
         let range = self.take(N)?;
-        Ok(self.bytes[range]
-            .try_into()
-            .expect("as long as was asked for"))
+        Ok(self.bytes[range].try_into().expect("the slice has N bytes"))
     }
 
     fn take(&mut self, length: usize) -> Result<Range, Stop> {

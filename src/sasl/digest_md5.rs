@@ -55,25 +55,25 @@ impl Service {
 /// Why authentication failed. Contains no password and nothing from which one could be derived.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    #[error("the token is no list of directives of DIGEST-MD5")]
+    #[error("the token is not a list of DIGEST-MD5 directives")]
     Malformed,
     #[error("the token has {0} bytes, too many for DIGEST-MD5")]
     TooLong(usize),
     #[error("the directive {0} is missing")]
     Missing(&'static str),
-    #[error("the directive {0} stands there more than once")]
+    #[error("the directive {0} appears more than once")]
     Repeated(&'static str),
-    #[error("the directive {name} is {value:?}, which is not offered here")]
+    #[error("the directive {name} is {value:?}, which this server does not offer")]
     NotOffered { name: &'static str, value: String },
-    #[error("the nonce is not that of the challenge")]
+    #[error("the nonce does not match the challenge")]
     OtherNonce,
-    #[error("user {0:?} is not among those that may authenticate")]
+    #[error("unknown user {0:?}")]
     UnknownUser(String),
     #[error("user {0:?} gave a wrong password")]
     WrongPassword(String),
     #[error("user {user:?} may not act as {other:?}")]
     MayNotActAs { user: String, other: String },
-    #[error("the other side does not know the password of user {0:?}")]
+    #[error("the peer does not know the password of user {0:?}")]
     Impostor(String),
 }
 

@@ -53,16 +53,17 @@ pub enum Refusal {
     #[error(transparent)]
     Kerberos(#[from] kerberos::Refusal),
     #[error(
-        "it sent no token of Kerberos to begin with; it may have tried DIGEST-MD5, which is not offered beside Kerberos"
+        "the client sent no initial Kerberos token; it may have tried DIGEST-MD5, which is not offered together \
+         with Kerberos"
     )]
     NoToken,
-    #[error("it did not wait for the offer of layers")]
+    #[error("the client sent data before the security layer offer")]
     NotEmpty,
-    #[error("it did not choose what was offered: authentication alone")]
+    #[error("the client did not choose the only QOP offered: authentication only")]
     OtherLayer,
-    #[error("it wants to act under a name that is not in UTF-8")]
+    #[error("the client's authorization ID is not valid UTF-8")]
     NotUtf8,
-    #[error("it sent {0} bytes to choose a layer")]
+    #[error("the client's security layer token is too long: {0} bytes")]
     TooLong(usize),
 }
 

@@ -67,7 +67,7 @@ impl Module {
 pub enum JaasError {
     #[error("line {line}: {what}")]
     Syntax { line: usize, what: &'static str },
-    #[error("the section {0} stands there twice")]
+    #[error("the section {0} is defined twice")]
     Repeated(String),
 }
 
@@ -81,15 +81,15 @@ pub enum SectionError {
     #[error("the login module {0} is not known; use {DIGEST} or {KERBEROS}")]
     UnknownModule(String),
     #[error(
-        "{KERBEROS} needs useKeyTab=true and keyTab=\"<file>\": clients are believed by the keys of a file, and \
+        "{KERBEROS} needs useKeyTab=true and keyTab=\"<file>\": clients are authenticated with a keytab, and \
          neither a ticket cache nor a password is used"
     )]
     NoKeytab,
     #[error(
-        "{KERBEROS} needs the principal that clients ask tickets for: principal=\"zookeeper/<host>@<REALM>\""
+        "{KERBEROS} needs the server's service principal: principal=\"zookeeper/<host>@<REALM>\""
     )]
     NoPrincipal,
-    #[error("it has no username and password")]
+    #[error("no username and password are set")]
     NoLogin,
     #[error("{0}: ${{...}} is not expanded by this server; write the value itself")]
     Expansion(String),
@@ -120,7 +120,7 @@ impl Jaas {
                 });
             }
             Err(nom::Err::Incomplete(_)) => {
-                unreachable!("the parsers know that the text is complete")
+                unreachable!("complete parsers never return Incomplete")
             }
         };
         let mut jaas = Jaas {

@@ -130,9 +130,9 @@ impl ClientPort {
         }
         match (&state.address, address) {
             (Some(old), Some(new)) => {
-                tracing::info!("the port for clients moves from {old} to {new}")
+                tracing::info!("the client port moves from {old} to {new}")
             }
-            (Some(old), None) => tracing::info!("the port for clients on {old} closes"),
+            (Some(old), None) => tracing::info!("closing the client port on {old}"),
             (None, _) => {}
         }
         state.address = address.cloned();
@@ -165,7 +165,7 @@ impl ClientPort {
             match self.try_bind(address).await {
                 Ok(bound) => return bound,
                 Err(error) if trouble.should_log(&error.to_string(), Instant::now()) => {
-                    tracing::error!("cannot listen for clients on {address}, trying on: {error}");
+                    tracing::error!("cannot listen for clients on {address}, retrying: {error}");
                 }
                 Err(_) => {}
             }

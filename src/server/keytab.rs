@@ -40,7 +40,7 @@ pub enum KeytabFileError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Keytab(#[from] KeytabError),
-    #[error("it has more than {KEYTAB_BYTES_MAX} bytes")]
+    #[error("the file has more than {KEYTAB_BYTES_MAX} bytes")]
     TooLarge,
 }
 
@@ -73,7 +73,7 @@ impl Keys for KeytabFile {
                     current.keytab = Arc::new(keytab);
                 }
                 Err(e) => tracing::error!(
-                    "{}: the keytab changed, and the keys from before are kept: {e}",
+                    "{}: the keytab changed, and the previous keys are kept: {e}",
                     self.path.display()
                 ),
             }

@@ -27,7 +27,7 @@ pub(crate) fn resolve(address: &ListenAddress) -> Result<SocketAddr, ServerError
         .to_socket_addrs()
         .map_err(|e| unresolved(e.to_string()))?
         .next()
-        .ok_or_else(|| unresolved("it has no address".to_owned()))
+        .ok_or_else(|| unresolved("no address found".to_owned()))
 }
 
 fn interface_number(name: &str) -> Option<u32> {

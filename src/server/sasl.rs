@@ -38,7 +38,7 @@ pub fn accounts(config: &Sasl) -> Result<SaslAccounts, ServerError> {
     let Some(path) = &config.jaas_file else {
         if config.is_expected_of_clients {
             tracing::warn!(
-                "clients cannot authenticate by SASL, though it is asked for: no file has their accounts; add \
+                "clients cannot authenticate by SASL, though it is configured: no JAAS file is set; add \
                  -Djava.security.auth.login.config=<file>"
             );
         }
@@ -145,7 +145,7 @@ fn gssapi(login: &KeytabLogin, config: &Kerberos, place: &str) -> Result<Mechani
         .map_err(|e| ServerError::Config(format!("security.auth_to_local: {e}")))?;
     if login.has_ignored_accounts {
         tracing::warn!(
-            "{place}: clients authenticate by Kerberos alone, as with ZooKeeper; the accounts beside it have no effect"
+            "{place}: clients authenticate by Kerberos alone, as with ZooKeeper; the DIGEST-MD5 accounts have no effect"
         );
     }
     tracing::info!("Clients authenticate by Kerberos as {service}, with the keys of {file}");
@@ -412,7 +412,7 @@ mod tests {
             Path::new("/dev/null"),
             "service/h@R",
             |_| {},
-            "keyTab /dev/null: it is no keytab",
+            "keyTab /dev/null: not a keytab",
         );
         fails(
             Path::new("/nowhere/k"),

@@ -573,7 +573,7 @@ fn ephemerals(pipeline: &Pipeline, bytes_max: usize) -> Vec<(i64, Vec<String>)> 
         }
     }
     if bytes >= bytes_max {
-        tracing::warn!("the list of ephemerals ends after {bytes} bytes");
+        tracing::warn!("the list of ephemerals is truncated after {bytes} bytes");
     }
     all
 }

@@ -100,8 +100,9 @@ impl TlsContexts {
         let missed = |e: &ServerError| tracing::warn!("Problem starting AdminServer: {e}");
         let admin = config.admin.tls.as_ref();
         let admin = admin.and_then(|tls| context("the AdminServer", tls).inspect_err(missed).ok());
-        let missed =
-            |e: &ServerError| tracing::warn!("no certificate names a user of the AdminServer: {e}");
+        let missed = |e: &ServerError| {
+            tracing::warn!("AdminServer users cannot authenticate by certificate: {e}")
+        };
         let users = config.admin.users.as_ref().filter(|_| admin.is_some());
         let admin_users = users.and_then(|tls| {
             context("users of the AdminServer", tls)
@@ -136,7 +137,7 @@ impl TlsContexts {
                             "the key and trust stores for {what} changed: new connections use them"
                         ),
                         Some(Err(e)) => tracing::error!(
-                            "the key and trust stores for {what} changed and cannot be used, so those of before \
+                            "the key and trust stores for {what} changed and cannot be used, so the previous ones \
                              stay in use: {e}"
                         ),
                     }

@@ -67,8 +67,9 @@ impl Arguments {
                         .parse()
                         .ok()
                         .filter(|ms| (1..=i32::MAX as u64).contains(ms));
-                    parsed.timeout_ms =
-                        number.ok_or_else(|| format!("-timeout: {text:?} is no number of ms"))?;
+                    parsed.timeout_ms = number.ok_or_else(|| {
+                        format!("-timeout: {text:?} is not a positive number of milliseconds")
+                    })?;
                 }
                 "-r" => parsed.read_only = true,
                 "-waitforconnection" => parsed.wait_for_connection = true,

@@ -70,7 +70,7 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let mut content = Vec::new();
     file.take(BYTES_MAX as u64 + 1).read_to_end(&mut content)?;
     if content.len() > BYTES_MAX {
-        let why = format!("it has more than {BYTES_MAX} bytes");
+        let why = format!("the file has more than {BYTES_MAX} bytes");
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
     Ok(Some(content))

@@ -94,7 +94,7 @@ impl DiskBudget {
     /// Records for the next startup that the log ran out of space.
     pub(super) fn mark_out_of_space(&self) {
         if let Err(e) = File::create(self.dir.join(OUTGROWN)) {
-            tracing::warn!("the next start does not know that the disk is full: {e}");
+            tracing::warn!("cannot record the full disk for the next startup: {e}");
         }
     }
 
@@ -123,7 +123,7 @@ impl DiskBudget {
         }
         match fs::remove_file(&path) {
             Ok(()) => tracing::warn!(
-                "only {} MiB free in {}: the ballast file is given up to start",
+                "only {} MiB free in {}: deleted the ballast file in order to start",
                 free / MIB,
                 self.dir.display()
             ),
@@ -143,7 +143,7 @@ impl DiskBudget {
             return;
         }
         if let Err(e) = make_ballast(&path, len) {
-            tracing::warn!("no ballast file {}: {e}", path.display());
+            tracing::warn!("cannot create the ballast file {}: {e}", path.display());
             let _ = fs::remove_file(&path);
         }
     }

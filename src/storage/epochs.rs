@@ -68,7 +68,7 @@ impl Epochs {
         }
         self.committed = Some(zxid);
         if let Err(e) = mark::write_hint(&self.dir.join(COMMITTED), zxid) {
-            tracing::warn!("cannot note what is committed: {e}");
+            tracing::warn!("cannot record the last committed zxid: {e}");
         }
     }
 

@@ -40,24 +40,25 @@ pub enum StorageError {
     Swapped { kind: DirectoryKind, found: PathBuf },
 
     #[error(
-        "{dir} is in use by another process ({holder}). Two servers on one directory would \
-         destroy it: stop the other one, or give this one a directory of its own.",
+        "{dir} is in use by another process ({holder}). Two servers on one directory would corrupt the data: stop the \
+         other one, or give this one a directory of its own.",
         dir = dir.display()
     )]
     InUse { dir: PathBuf, holder: String },
 
     #[error(
-        "{dir} is the data directory of a Java ZooKeeper (it holds {example}). Nothing in it was \
-         changed. Stop that server and run `ferrokeeper import` with the same configuration file to \
-         take its data over, or give this server an empty dataDir and dataLogDir.",
+        "{dir} is the data directory of a Java ZooKeeper (it holds {example}). Nothing in it was changed. Stop that \
+         server and run `ferrokeeper import` with the same configuration file to import its data, or give this server \
+         an empty dataDir and dataLogDir.",
         dir = dir.display()
     )]
     JavaData { dir: PathBuf, example: String },
 
     #[error(
-        "{dir} holds more of a Java ZooKeeper than when this server's data was made ({example}): one may have gone on \
-         from it. Nothing in it was changed. To go on from Java's data, remove {own} (and the directory of this name in dataLogDir) and run \
-         `ferrokeeper import` with the same configuration file; to go on from this server's, move {dir}/version-2 away.",
+        "{dir} holds Java ZooKeeper files that are newer than this server's data ({example}): a Java server may have \
+         run on them since. Nothing in it was changed. To continue from Java's data, remove {own} (and the directory \
+         of this name in dataLogDir) and run `ferrokeeper import` with the same configuration file; to continue from \
+         this server's, move {dir}/version-2 away.",
         dir = dir.display(), own = own.display()
     )]
     JavaWentOn {
@@ -108,8 +109,8 @@ pub enum StorageError {
     },
 
     #[error(
-        "{place} takes no more writes because an earlier write failed. Restart the server; \
-         everything that was acknowledged is kept.",
+        "{place} accepts no more writes because an earlier write failed. Restart the server; everything that was \
+         acknowledged is kept.",
         place = place.display()
     )]
     Poisoned { place: PathBuf },
@@ -129,10 +130,9 @@ pub enum StorageError {
 }
 
 /// What to do about a damaged log or state.
-pub(super) const ADVICE_DAMAGED: &str = "The server does not start, because it would serve a tree \
-     with holes. If this server is one of an ensemble, move both data directories away and start \
-     it again: it takes everything from the leader. If it stands alone, check the disk and restore \
-     both directories from a backup.";
+pub(super) const ADVICE_DAMAGED: &str = "The server does not start, because it would serve incomplete data. If this \
+    server is an ensemble member, move both data directories away and start it again: it will sync from the leader. If \
+    it is standalone, check the disk and restore both directories from a backup.";
 
 /// What to do when the two directories do not belong together.
 pub(super) const ADVICE_PAIR: &str = "Check dataDir and dataLogDir: both have to be those that \

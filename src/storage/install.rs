@@ -44,10 +44,7 @@ pub(super) fn current(log: &Path, state: &Path) -> Result<(PathBuf, PathBuf), St
     let is_there = store(log, generation).join("ack-mark").exists();
     for root in [log, state].into_iter().filter(|_| is_there) {
         if let Err(e) = remove_others(root, generation) {
-            tracing::warn!(
-                "cannot remove what is no longer in use in {}: {e}",
-                root.display()
-            );
+            tracing::warn!("cannot remove obsolete stores in {}: {e}", root.display());
         }
     }
     Ok((store(log, generation), store(state, generation)))
@@ -69,7 +66,7 @@ fn read(state: &Path) -> Result<u64, StorageError> {
     text.trim().parse().map_err(|_| StorageError::Damaged {
         what: "the state",
         place: path,
-        why: "the file that says which stores are in use holds no number".to_owned(),
+        why: "the generation file does not contain a number".to_owned(),
         advice: ADVICE_DAMAGED,
     })
 }

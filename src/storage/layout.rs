@@ -62,7 +62,10 @@ pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
             return Err(StorageError::Damaged {
                 what: "the pair of directories",
                 place: log,
-                why: format!("this log belongs to another state than {}", state.display()),
+                why: format!(
+                    "this log belongs to a different state store than {}",
+                    state.display()
+                ),
                 advice: ADVICE_PAIR,
             });
         }
@@ -71,7 +74,7 @@ pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
             return Err(StorageError::Damaged {
                 what: "the log",
                 place: log,
-                why: format!("the log that belongs to {} is not there", state.display()),
+                why: format!("the log that belongs to {} is missing", state.display()),
                 advice: ADVICE_PAIR,
             });
         }
@@ -79,7 +82,7 @@ pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
         // enough to rebuild the state.
         (None, Some(id)) => write_format(DirectoryKind::State, &state, &id)?,
         (None, None) => {
-            let id = new_id().map_err(|e| StorageError::io("naming the store", &log, e))?;
+            let id = new_id().map_err(|e| StorageError::io("generating the store ID", &log, e))?;
             AckMark::create(&log, 0)?;
             write_format(DirectoryKind::Log, &log, &id)?;
             write_format(DirectoryKind::State, &state, &id)?;
@@ -104,7 +107,7 @@ pub(super) fn find(config: &StorageConfig) -> Result<(PathBuf, PathBuf), Storage
         (Some(log_id), Some(state_id)) if log_id == state_id => Ok((log, state)),
         _ => Err(StorageError::Foreign {
             dir: state,
-            why: "there is no data of this server in it, or not all of it".to_owned(),
+            why: "this server's data is missing or incomplete".to_owned(),
         }),
     }
 }
@@ -134,8 +137,7 @@ impl Importing {
             return Ok(());
         }
         let dir = data_dir.to_path_buf();
-        let why =
-            "taking over a Java server's files into it was cut short; do that again".to_owned();
+        let why = "an import or restore into it was interrupted; run that command again".to_owned();
         Err(StorageError::Foreign { dir, why })
     }
 
@@ -301,11 +303,15 @@ fn read_format(kind: DirectoryKind, dir: &Path) -> Result<Option<String>, Storag
                 known: FORMAT,
             });
         }
-        _ => return Err(foreign("its FORMAT file names no format".to_owned())),
+        _ => {
+            return Err(foreign(
+                "its FORMAT file has no valid format version".to_owned(),
+            ));
+        }
     }
     match lines.next().and_then(|line| line.strip_prefix("store ")) {
         Some(id) if !id.is_empty() => Ok(Some(id.to_owned())),
-        _ => Err(foreign("its FORMAT file names no store".to_owned())),
+        _ => Err(foreign("its FORMAT file has no store ID".to_owned())),
     }
 }
 

@@ -168,7 +168,7 @@ impl Log {
                 }
             }
             if let Err(e) = synced {
-                tracing::error!("the log takes no more writes: {e}");
+                tracing::error!("the log accepts no more writes: {e}");
             }
         };
         let thread = std::thread::Builder::new().name("log-mark".to_owned());
@@ -188,7 +188,7 @@ impl Log {
         let shared = Arc::clone(&self.shared);
         let work = move || {
             if let Err(e) = shared.warm() {
-                tracing::warn!("the first syncs will be slower: {e}");
+                tracing::warn!("log warm-up failed, so the first syncs will be slower: {e}");
             }
         };
         let thread = std::thread::Builder::new().name("log-warm".to_owned());
@@ -281,7 +281,7 @@ impl Log {
         let in_state = shared.in_state.load(Ordering::Acquire);
         assert!(
             zxid >= in_state,
-            "0x{zxid:x} is below the state's 0x{in_state:x}"
+            "truncation to 0x{zxid:x} is below the state's checkpoint at 0x{in_state:x}"
         );
         if zxid >= self.last_zxid() {
             return Ok(());
@@ -312,7 +312,7 @@ impl Log {
         let mut write = WriteOptions::default();
         write.set_sync(true);
         let cut = store.db.write_opt(batch, &write);
-        shared.guard(cut.map_err(|e| failed("cutting the log", &store.dir, &e)))?;
+        shared.guard(cut.map_err(|e| failed("truncating the log", &store.dir, &e)))?;
         let purged = store.purged.load(Ordering::Acquire);
         let last = last_key(&store.db, &store.dir)?.unwrap_or(0).max(purged);
         shared.last.store(last, Ordering::Release);
@@ -642,7 +642,9 @@ impl Store {
             .db
             .property_int_value(rocksdb::properties::BACKGROUND_ERRORS);
         if !matches!(failed, Ok(Some(0))) || *waited > STALL_MAX {
-            let why = format!("it does not get its tables written (waited {waited:?})");
+            let why = format!(
+                "RocksDB write stall: memtable flushes have failed or are stuck (waited {waited:?})"
+            );
             return Err(self.room_error(why));
         }
         std::thread::sleep(STALL_STEP);

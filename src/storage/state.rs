@@ -304,14 +304,16 @@ impl State {
         };
         if merges != progress.merges {
             match merges.tell(&store.db) {
-                Ok(()) if was_off => tracing::info!("tables of the state are merged again"),
+                Ok(()) if was_off => tracing::info!("compaction of the state resumed"),
                 Ok(()) if merges == CompactionPolicy::Never => tracing::warn!(
-                    "tables of the state are not merged, which would need {} MiB free in {}",
+                    "compaction of the state paused: it needs {} MiB free in {}",
                     needed >> 20,
                     store.dir.display()
                 ),
                 Ok(()) => {}
-                Err(e) => return tracing::warn!("cannot change how the state is merged: {e}"),
+                Err(e) => {
+                    return tracing::warn!("cannot change the state's compaction policy: {e}");
+                }
             }
             progress.merges = merges;
             progress.holds_checkpoints = merges == CompactionPolicy::AtOnce;
@@ -357,7 +359,7 @@ impl State {
             let marker = self.durable_zxid();
             assert!(
                 zxid >= marker && zxid <= self.log.last_zxid(),
-                "a checkpoint of 0x{zxid:x} between 0x{marker:x} and the log's 0x{:x}",
+                "checkpoint 0x{zxid:x} is not between the marker 0x{marker:x} and the log's end 0x{:x}",
                 self.log.last_zxid()
             );
             self.log.state_reached(zxid);
@@ -569,7 +571,11 @@ impl Checkpoint<'_> {
     pub fn put(&mut self, batch: &mut CheckpointBatch) -> Result<(), StorageError> {
         let state = self.state;
         state.check_poison()?;
-        assert_eq!(batch.zxid(), self.zxid, "a batch of another checkpoint");
+        assert_eq!(
+            batch.zxid(),
+            self.zxid,
+            "the batch belongs to another checkpoint"
+        );
         let store = state.store.read();
         if store.installs == self.installs {
             batch.sort();
@@ -579,7 +585,8 @@ impl Checkpoint<'_> {
             let (in_merge, _) = state.log.compaction_bytes();
             let needed = batch.size_bytes() as u64 + in_log + in_merge;
             if !state.room.has_space_for(needed) {
-                let why = "writing a table would take what the log or a merge needs".to_owned();
+                let why = "writing a table would use space reserved for the log or for compaction"
+                    .to_owned();
                 return Err(StorageError::NoSpace { place: table, why });
             }
             let is_first = self.tables.is_empty();

@@ -20,7 +20,7 @@ use super::{constraints, policies, signatures};
 pub const CERTIFICATES_MAX: usize = 10;
 
 #[derive(Debug, thiserror::Error)]
-#[error("{shown} certificates are shown, and {allowed} are allowed")]
+#[error("the chain has {shown} certificates; the limit is {allowed}")]
 struct TooManyCertificates {
     shown: usize,
     allowed: usize,

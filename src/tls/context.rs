@@ -168,7 +168,7 @@ impl Context {
             (Err(why), None) if !self.settings.reverse_lookup => Err(why),
             (Err(why), None) => match reverse_lookup(address) {
                 Some(name) => names::check_host(own, &name).map_err(|e| format!("{why}; {e}")),
-                None => Err(format!("{why}, which has no name that resolves to it")),
+                None => Err(format!("{why}, which has no verified reverse DNS name")),
             },
         }
     }
@@ -387,7 +387,7 @@ fn certified(
     let own = chain.first().ok_or("it has no certificate")?;
     let own = Certificate::parse(own).ok_or("its certificate cannot be read")?;
     match key.public_key() {
-        Some(public) if *public != *own.key => Err("its certificate is of another key".to_owned()),
+        Some(public) if *public != *own.key => Err("it does not match its certificate".to_owned()),
         _ => Ok(CertifiedKey::new(chain, key)),
     }
 }

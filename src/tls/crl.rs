@@ -84,10 +84,10 @@ impl<'a> Crl<'a> {
         if self.issuer != certificate.issuer.der()
             || !signatures::is_signed_by(&self.signed, key, known)
         {
-            return Err("it is not signed by the issuer of the certificate");
+            return Err("the CRL is not signed by the certificate's issuer");
         }
         if now >= self.ends + GRACE_SECONDS {
-            return Err("it has expired");
+            return Err("the CRL has expired");
         }
         let allows = |extension: &Element<'_>| match x509::extension_of(*extension) {
             Some((SCOPE, _, scope)) => is_in_scope(certificate, scope) == Some(true),
@@ -95,13 +95,13 @@ impl<'a> Crl<'a> {
             None => false,
         };
         if !self.extensions.iter().all(allows) {
-            return Err("it is no complete list for this certificate");
+            return Err("not a complete CRL for this certificate");
         }
         let mut entries = self.entries;
         while !entries.is_empty() {
             let entry = entries.enter(SEQUENCE);
             let serial = entry.and_then(|mut entry| entry.take(INTEGER));
-            if serial.ok_or("it is damaged")?.contents == certificate.serial {
+            if serial.ok_or("the CRL is malformed")?.contents == certificate.serial {
                 return Ok(true);
             }
         }
@@ -150,6 +150,6 @@ mod tests {
         let after =
             |minutes: i64| list.has(&listed, key, list.ends + minutes * 60, &p521::ALGORITHMS);
         assert_eq!(after(14), Ok(true));
-        assert_eq!(after(16), Err("it has expired"));
+        assert_eq!(after(16), Err("the CRL has expired"));
     }
 }

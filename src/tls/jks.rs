@@ -25,7 +25,7 @@ pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     let password = utf16(password);
     let (content, digest) = file
         .split_at_checked(file.len().wrapping_sub(DIGEST_BYTES))
-        .ok_or("it is cut off")?;
+        .ok_or("the file is truncated")?;
     if !password.is_empty() {
         let expected = Sha1::new()
             .chain_update(&password)
@@ -38,11 +38,11 @@ pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
     }
     let mut input = Input(content);
     if input.take(4)? != MAGIC {
-        return Err("it is no JKS store".to_owned());
+        return Err("not a JKS store".to_owned());
     }
     let version = input.u32()?;
     if !(1..=2).contains(&version) {
-        return Err(format!("version {version} of the format is not known"));
+        return Err(format!("unsupported JKS version {version}"));
     }
     let entries = input.u32()?;
     let mut contents = Contents::default();
@@ -54,7 +54,7 @@ pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
             1 => {
                 let hidden = input.bytes()?;
                 let key = reveal(hidden, &password)
-                    .ok_or_else(|| format!("the password does not open the key '{alias}'"))?;
+                    .ok_or_else(|| format!("the password does not decrypt the key '{alias}'"))?;
                 let mut chain = Vec::new();
                 for _ in 0..input.u32()? {
                     chain.push(input.certificate(version)?);
@@ -66,7 +66,7 @@ pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
                 });
             }
             2 => contents.trusted.push(input.certificate(version)?),
-            other => return Err(format!("an entry of kind {other} is not known")),
+            other => return Err(format!("unsupported entry type {other}")),
         }
     }
     Ok(contents)
@@ -76,13 +76,16 @@ struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], String> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or("it is cut off")?;
+        let (taken, rest) = self
+            .0
+            .split_at_checked(count)
+            .ok_or("the file is truncated")?;
         self.0 = rest;
         Ok(taken)
     }
 
     fn u32(&mut self) -> Result<u32, String> {
-        let bytes = self.take(4)?.try_into().expect("four were asked for");
+        let bytes = self.take(4)?.try_into().expect("take(4) returns 4 bytes");
         Ok(u32::from_be_bytes(bytes))
     }
 
@@ -101,7 +104,7 @@ impl<'a> Input<'a> {
         if version == 2 {
             let kind = self.text()?;
             if kind != "X.509" {
-                return Err(format!("certificates of kind {kind} are not known"));
+                return Err(format!("unsupported certificate type {kind}"));
             }
         }
         Ok(CertificateDer::from(self.bytes()?.to_vec()))

@@ -166,10 +166,10 @@ pub fn check_host(certificate: &[u8], host: &str) -> Result<(), String> {
         return match common_name(&certificate.subject) {
             Some(common) if matches(host, &common) => Ok(()),
             Some(common) => Err(format!(
-                "the certificate is of {common}, not of <{host}>, and has no alternative names"
+                "the certificate is for {common}, not for <{host}>, and has no subject alternative names"
             )),
             None => Err(format!(
-                "the certificate has no name that could be <{host}>"
+                "the certificate has no name to match against <{host}>"
             )),
         };
     }

@@ -12,7 +12,7 @@ use super::store::{Contents, KeyEntry};
 
 /// Reads the certificates and the first key. As in Java, one file can be both key store and trust store.
 pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
-    let text = std::str::from_utf8(file).map_err(|_| "it is no text")?;
+    let text = std::str::from_utf8(file).map_err(|_| "not a PEM file: not valid UTF-8")?;
     let mut certificates = Vec::new();
     let mut keys = Vec::new();
     for (label, der) in sections(text)? {
@@ -40,19 +40,19 @@ pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {
 
 fn decrypt(der: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
     if password.is_empty() {
-        return Err("its private key is encrypted, and no password is set".to_owned());
+        return Err("the private key is encrypted, and no password is set".to_owned());
     }
     let info = EncryptedPrivateKeyInfoRef::try_from(der)
-        .map_err(|e| format!("its encrypted private key cannot be read: {e}"))?;
+        .map_err(|e| format!("the encrypted private key cannot be read: {e}"))?;
     let key = pbes2::open(
         &info.encryption_algorithm,
         password,
         info.encrypted_data.as_bytes(),
     );
     let key = key.map_err(|refused| match refused {
-        Refused::TooMuchWork => "it takes too much work to open its private key; encrypt it with fewer iterations",
+        Refused::TooMuchWork => "the private key is too expensive to decrypt; encrypt it with fewer iterations",
         Refused::WrongPassword => {
-            "the password does not open its private key (or its cipher is not known: PBES2 with AES or 3DES is)"
+            "the password does not decrypt the private key (or its cipher is not PBES2 with AES or 3DES)"
         }
     })?;
     Ok(PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key)))
@@ -69,7 +69,7 @@ pub fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
             open = Some((label, String::new()));
         } else if let Some(end) = marker(line, "-----END ") {
             let Some((label, base64)) = open.take().filter(|(label, _)| *label == end) else {
-                return Err(format!("line {place} ends a section that has no beginning"));
+                return Err(format!("line {place}: END without a matching BEGIN"));
             };
             let der = STANDARD
                 .decode(&base64)
@@ -89,7 +89,7 @@ pub fn sections(text: &str) -> Result<Vec<(&str, Vec<u8>)>, String> {
         }
     }
     match open {
-        Some((label, _)) => Err(format!("the section {label} has no end")),
+        Some((label, _)) => Err(format!("the section {label} has no END line")),
         None => Ok(found),
     }
 }

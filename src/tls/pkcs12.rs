@@ -21,13 +21,13 @@ use super::store::{Contents, KeyEntry};
 use super::x509::Certificate;
 
 type Reason = &'static str;
-const DAMAGED: Reason = "it is no PKCS12 store, or it was damaged";
+const DAMAGED: Reason = "not a PKCS12 store, or the file is damaged";
 const WRONG_PASSWORD: Reason = "the password is wrong, or the file was damaged";
 const UNKNOWN: Reason =
-    "it is protected in a way that is not known; convert it with keytool -importkeystore";
+    "the store uses an unsupported protection algorithm; convert it with keytool -importkeystore";
 
 const TOO_MUCH_WORK: Reason =
-    "it takes too much work to open it; convert it with keytool -importkeystore";
+    "the store is too expensive to decrypt; convert it with keytool -importkeystore";
 
 /// Strips the prefix 1.2.840.113549.1, which nearly all OIDs in a store share.
 fn pkcs(identifier: &[u8]) -> &[u8] {

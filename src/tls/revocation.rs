@@ -30,8 +30,8 @@ const REDIRECTS_MAX: usize = 8;
 /// How many distribution points are cached. At the limit, the least recently used is evicted.
 const LISTS_MAX: usize = 32;
 
-const REVOKED: &str = "the certificate, or one above it, is revoked";
-const NO_LIST: &str = "it is no list";
+const REVOKED: &str = "the certificate, or a CA in its chain, is revoked";
+const NO_LIST: &str = "not a valid CRL";
 
 /// A CRL, or the reason why there is none.
 type Loaded = Result<Arc<[u8]>, String>;
@@ -75,7 +75,7 @@ impl CrlCache {
         for certificate in chain.certificates.iter().rev() {
             let certificate = parse(certificate)?;
             if !signs_lists {
-                return Err(unknown("its issuer may not sign lists"));
+                return Err(unknown("its issuer may not sign CRLs"));
             }
             let is_listed = |list: &[u8]| {
                 let list = Crl::parse(list).ok_or(NO_LIST)?;
@@ -98,7 +98,7 @@ impl CrlCache {
     ) -> Result<(), String> {
         let places = &places[..places.len().min(DISTRIBUTION_POINTS_MAX)];
         if places.is_empty() {
-            return Err(unknown("it names no list of revoked certificates"));
+            return Err(unknown("it has no CRL distribution point"));
         }
         let mut why = Vec::new();
         // A host that failed recently is retried only if no other host gives a verdict.
@@ -165,7 +165,7 @@ impl CrlCache {
             let mut all = vec![self.get(first, began, retries)];
             all.extend(threads.into_iter().map(|thread| {
                 let thread = thread.map_err(|e| e.to_string())?;
-                thread.join().map_err(|_| "its thread failed")?
+                thread.join().map_err(|_| "the CRL fetch thread panicked")?
             }));
             all
         })
@@ -178,7 +178,7 @@ impl CrlCache {
         let list = self.place(place, began);
         let cached = list.try_lock_until(until);
         let cached = cached.filter(|_| Instant::now() < until);
-        let mut cached = cached.ok_or("it takes too long to come")?;
+        let mut cached = cached.ok_or("timed out waiting for the CRL")?;
         let counts_a_while = cached.list.is_some() || !retries;
         // Another thread may have fetched the CRL meanwhile.
         let is_answered = cached
@@ -220,7 +220,7 @@ fn is_before(list: &[u8], other: &[u8]) -> bool {
 }
 
 fn unknown(why: &str) -> String {
-    format!("whether the certificate is revoked is not known: {why}")
+    format!("the certificate's revocation status is not known: {why}")
 }
 
 fn fetch(place: &str, until: Instant) -> Result<Vec<u8>, String> {
@@ -228,14 +228,14 @@ fn fetch(place: &str, until: Instant) -> Result<Vec<u8>, String> {
         let path = path.strip_prefix("//").unwrap_or(path);
         // A device or a pipe could block the thread forever.
         if std::fs::metadata(path).is_ok_and(|about| !about.is_file()) {
-            return Err("it is no regular file".to_owned());
+            return Err("not a regular file".to_owned());
         }
         let file = std::fs::File::open(path).map_err(|e| e.to_string())?;
         bounded(file)?
     } else if let Some(rest) = place.strip_prefix("http://") {
         http(rest, until)?
     } else {
-        return Err("only http and file are known".to_owned());
+        return Err("only http and file URLs are supported".to_owned());
     };
     let list = match bytes.first() {
         Some(0x30) => bytes,
@@ -256,7 +256,7 @@ fn bounded(from: impl Read) -> Result<Vec<u8>, String> {
     let read = from.take(LIST_BYTES_MAX + 1).read_to_end(&mut bytes);
     match read {
         Err(e) => Err(e.to_string()),
-        Ok(n) if n as u64 > LIST_BYTES_MAX => Err("it is too long".to_owned()),
+        Ok(n) if n as u64 > LIST_BYTES_MAX => Err("the CRL is too large".to_owned()),
         Ok(_) => Ok(bytes),
     }
 }
@@ -276,12 +276,12 @@ fn http(rest: &str, until: Instant) -> Result<Vec<u8>, String> {
             ("200", _) => return Ok(body),
             ("301" | "302" | "303" | "307" | "308", Some((_, to))) => {
                 moved(authority, path, to.trim())
-                    .ok_or("it has moved to a place that is not of http")?
+                    .ok_or("redirected to a location that is not a valid http URL")?
             }
-            (status, _) => return Err(format!("it answers {status}")),
+            (status, _) => return Err(format!("HTTP status {status}")),
         };
     }
-    Err("it moves too often".to_owned())
+    Err("too many redirects".to_owned())
 }
 
 /// Resolves a redirect target to `host[:port]/path`.
@@ -316,7 +316,7 @@ fn exchange(authority: &str, path: &str, until: Instant) -> Result<(String, Vec<
     let end = answer
         .windows(4)
         .position(|four| four == b"\r\n\r\n")
-        .ok_or("it does not answer in HTTP")?;
+        .ok_or("not an HTTP response")?;
     let head = String::from_utf8_lossy(&answer[..end]);
     Ok((head.into_owned(), answer[end + 4..].to_vec()))
 }
@@ -337,7 +337,7 @@ fn resolve(name: String, until: Instant) -> io::Result<Vec<SocketAddr>> {
 
 /// Tries the addresses sequentially, splitting the remaining time among them.
 fn connect(addresses: &[SocketAddr], until: Instant) -> io::Result<Timed> {
-    let mut failed = io::Error::other("its host has no address");
+    let mut failed = io::Error::other("the host name resolves to no address");
     for (n, address) in addresses.iter().enumerate() {
         let left = (addresses.len() - n) as u32;
         match TcpStream::connect_timeout(address, left_until(until)? / left) {
@@ -406,10 +406,7 @@ mod tests {
         assert_eq!(named.revocation_lists.len(), 1);
         let lists = CrlCache::default();
         let told = lists.check(&shown, &trust).unwrap_err();
-        assert!(
-            told.ends_with("it names no list of revoked certificates"),
-            "{told}"
-        );
+        assert!(told.ends_with("it has no CRL distribution point"), "{told}");
         assert!(lists.cached.lock().is_empty());
     }
 
@@ -629,7 +626,7 @@ mod tests {
     #[test]
     fn a_device_is_not_read() {
         let told = fetch("file:///dev/null", Instant::now());
-        assert_eq!(told, Err("it is no regular file".to_owned()));
+        assert_eq!(told, Err("not a regular file".to_owned()));
     }
 
     #[test]

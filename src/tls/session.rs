@@ -94,7 +94,7 @@ impl Session {
                 return Ok(Handshake::Done);
             }
             if *handshake_bytes > HANDSHAKE_BYTES_MAX {
-                let why = "the handshake of TLS is too long";
+                let why = "the TLS handshake is too long";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));
             }
             match connection.read_tls(raw) {

@@ -39,7 +39,7 @@ pub struct KeyEntry {
 pub fn read_keys(store: &TlsStore) -> Result<Vec<KeyEntry>, StoreError> {
     let keys = read(store)?.keys;
     if keys.is_empty() {
-        return Err(error(store, "it has no private key"));
+        return Err(error(store, "the store has no private key"));
     }
     for KeyEntry { name, chain, .. } in &keys {
         if chain.is_empty() {
@@ -59,12 +59,12 @@ pub fn read_trusted(store: &TlsStore) -> Result<Vec<CertificateDer<'static>>, St
         let is_readable = Certificate::parse(certificate).is_some();
         if !is_readable {
             let file = store.path.display();
-            tracing::warn!("{file}: certificate {number} of it is left out, it cannot be read");
+            tracing::warn!("{file}: skipping certificate {number}, which cannot be parsed");
         }
         is_readable
     });
     if trusted.is_empty() {
-        Err(error(store, "it has no certificate to trust"))
+        Err(error(store, "the store has no trusted certificate"))
     } else {
         Ok(trusted)
     }
@@ -80,7 +80,7 @@ fn read(store: &TlsStore) -> Result<Contents, StoreError> {
             jks::read(&file, &password)
         }
         StoreFormat::Jks | StoreFormat::Pkcs12 if file.starts_with(&jks::JCEKS_MAGIC) => Err(
-            "it is a JCEKS store; convert it with keytool -importkeystore -deststoretype PKCS12"
+            "JCEKS is not supported; convert it with keytool -importkeystore -deststoretype PKCS12"
                 .to_owned(),
         ),
         StoreFormat::Jks | StoreFormat::Pkcs12 => pkcs12::read(&file, &password),
@@ -98,7 +98,7 @@ fn password(store: &TlsStore) -> Result<String, StoreError> {
         reason,
     };
     let bytes = read_file(path).map_err(fail)?;
-    let text = String::from_utf8(bytes).map_err(|_| fail("it is no text".to_owned()))?;
+    let text = String::from_utf8(bytes).map_err(|_| fail("not valid UTF-8".to_owned()))?;
     // Strip one trailing newline, because editors add one.
     let text = text.strip_suffix('\n').unwrap_or(&text);
     Ok(text.strip_suffix('\r').unwrap_or(text).to_owned())
@@ -107,14 +107,14 @@ fn password(store: &TlsStore) -> Result<String, StoreError> {
 fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     let about = std::fs::metadata(path).map_err(|e| e.to_string())?;
     if !about.is_file() {
-        return Err("it is no file".to_owned());
+        return Err("not a regular file".to_owned());
     }
     if about.len() > FILE_BYTES_MAX {
-        return Err(format!("{} bytes are too many", about.len()));
+        return Err(format!("the file is too large: {} bytes", about.len()));
     }
     let bytes = std::fs::read(path).map_err(|e| e.to_string())?;
     if bytes.is_empty() {
-        return Err("it is empty".to_owned());
+        return Err("the file is empty".to_owned());
     }
     Ok(bytes)
 }

@@ -148,20 +148,20 @@ fn errors_name_the_file_and_the_reason_but_no_password() {
         (
             "bob-encrypted.pem",
             "wrong-one",
-            "does not open its private key",
+            "does not decrypt the private key",
         ),
         (
             "bob-encrypted.pem",
             "",
-            "its private key is encrypted, and no password is set",
+            "the private key is encrypted, and no password is set",
         ),
         (
             "server.jks",
             "",
-            "the password does not open the key 'server'",
+            "the password does not decrypt the key 'server'",
         ),
-        ("ca.pem", "", "it has no private key"),
-        ("ca.jks", "secret", "it has no private key"),
+        ("ca.pem", "", "the store has no private key"),
+        ("ca.jks", "secret", "the store has no private key"),
         ("absent.jks", "secret", "No such file"),
     ];
     for (name, password, reason) in cases {
@@ -177,7 +177,7 @@ fn errors_name_the_file_and_the_reason_but_no_password() {
     let Err(error) = store::read_trusted(&a_store("server.jks", "secret")) else {
         panic!("a key is nothing to trust");
     };
-    assert!(error.to_string().contains("it has no certificate to trust"));
+    assert!(error.to_string().contains("has no trusted certificate"));
 }
 
 #[test]
@@ -596,10 +596,7 @@ fn revoked_certificates_are_found_in_their_list() {
     // The certificates name a web server that does not exist.
     let told = context.check_peer(&chain("bob.pem"), address, None, &current);
     let told = told.unwrap_err();
-    assert!(
-        told.contains("whether the certificate is revoked is not known"),
-        "{told}"
-    );
+    assert!(told.contains("revocation status is not known"), "{told}");
     let list = std::fs::read(data("revoked.crl")).unwrap();
     let judge = |name: &str| {
         let trust = current.trust_for_tests();

@@ -36,7 +36,7 @@ impl Trust {
         let mut store = Vec::new();
         for (n, certificate) in certificates.into_iter().enumerate() {
             let trusted = Trusted::new(certificate);
-            store.push(trusted.map_err(|e| format!("certificate {} of it: {e}", n + 1))?);
+            store.push(trusted.map_err(|e| format!("certificate {}: {e}", n + 1))?);
         }
         let hints = store.iter().filter_map(|one| {
             let subject = der::only(one.subject(), SEQUENCE)?;

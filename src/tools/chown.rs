@@ -73,7 +73,7 @@ impl Drop for ChownGuard {
         match self.give(&self.place) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
                 let (place, uid) = (self.place.display(), self.uid);
-                tracing::warn!("{place} belongs to root, and not to the user {uid}: {e}");
+                tracing::warn!("cannot change the owner of {place} from root to user {uid}: {e}");
             }
             _ => {}
         }

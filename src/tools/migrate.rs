@@ -74,7 +74,9 @@ fn check_java_has_stopped(config: &Config) -> Result<(), ServerError> {
     for dir in [&config.data_dir, &config.data_log_dir] {
         if let Some(pid) = java::writer(dir) {
             let dir = dir.display();
-            return Err(refused(format!("process {pid} writes to {dir}. {ADVICE}")));
+            return Err(refused(format!(
+                "process {pid} is writing to {dir}. {ADVICE}"
+            )));
         }
     }
     for listener in config.client_listeners() {
@@ -83,7 +85,7 @@ fn check_java_has_stopped(config: &Config) -> Result<(), ServerError> {
             && let Err(e) = TcpListener::bind(address)
             && e.kind() == ErrorKind::AddrInUse
         {
-            return Err(refused(format!("port {port} is served. {ADVICE}")));
+            return Err(refused(format!("port {port} is in use. {ADVICE}")));
         }
     }
     Ok(())
@@ -140,8 +142,8 @@ pub(super) fn import_from(
             format!(" and {log_dir}/ferrokeeper")
         };
         return Err(refused(format!(
-            "{dir} holds data of this server already (up to zxid 0x{:x}). To replace it, move {dir}/ferrokeeper{and_log} \
-             away first",
+            "{dir} already holds this server's data (up to zxid 0x{:x}). To replace it, move \
+             {dir}/ferrokeeper{and_log} away first",
             store.opened.last_zxid
         )));
     }
@@ -165,7 +167,7 @@ pub(super) fn import_from(
                 break;
             }
             return Err(refused(format!(
-                "the tree at zxid {} changed while it was saved: it can be restored as of {} and later",
+                "the snapshot at zxid {} is fuzzy: it can only be restored to zxid {} or later",
                 java.zxid,
                 tree.exact_from()
             )));
@@ -225,8 +227,9 @@ pub(super) fn import_from(
         && up_to.is_none()
     {
         return Err(refused(format!(
-            "{} cannot be read, and without it changes up to zxid {zxid} would be missing, which the log lacks. If it is \
-             compressed, start the Java server once without snapshot.compression.method. To do without it, move it away",
+            "{} cannot be read, and without it changes up to zxid {zxid} would be missing, because the log lacks them. \
+             If it is compressed, start the Java server once without snapshot.compression.method. To skip this \
+             snapshot, move it away",
             path.display()
         )));
     }
@@ -237,7 +240,7 @@ pub(super) fn import_from(
     if let Some((dir, example)) = taken_over.is_outdated([&config.data_dir, &config.data_log_dir]) {
         let dir = dir.display();
         return Err(refused(format!(
-            "a Java server writes to {dir} ({example}). Stop it, and do this again"
+            "a Java server is writing to {dir} ({example}). Stop it, and run this command again"
         )));
     }
     if is_import {
@@ -247,7 +250,7 @@ pub(super) fn import_from(
     // the next transaction's digest decides.
     let differs = differs && !tree.is_digest_confirmed();
     if differs {
-        tracing::error!("the tree differs from what the snapshot says it was");
+        tracing::error!("the loaded data does not match the snapshot's digest");
     }
     let mut end = Zxid(last);
     let mut promised = java.accepted_epoch;
@@ -350,7 +353,7 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
     if !storage::view::is_any_there(&storage_config(config)) {
         // Opening the stores would create new, empty ones.
         let dir = config.data_dir.display();
-        return Err(refused(format!("there is no data of this server in {dir}")));
+        return Err(refused(format!("this server has no data in {dir}")));
     }
     Importing::check_ended(&config.data_dir)?;
     for dir in [to, log_to] {

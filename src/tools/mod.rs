@@ -278,7 +278,7 @@ fn tell(arguments: &LogArgs, properties: &SystemProperties) -> Result<(), Stoppe
     if !json && began_behind > 0 && asked_from <= began_behind {
         writeln!(
             io::stderr(),
-            "the log begins behind zxid {}: what was before is not kept",
+            "the log begins after zxid {}: earlier transactions are not retained",
             Zxid(began_behind)
         )?;
     }

@@ -176,7 +176,10 @@ impl Server {
             },
         };
         let told = four_letter::diagnose(address, self.tls.is_some());
-        let why = told.map_or_else(|| format!("it does not serve ({why})"), str::to_owned);
+        let why = told.map_or_else(
+            || format!("the server is not serving requests ({why})"),
+            str::to_owned,
+        );
         Err(format!("Error contacting service: {why}."))
     }
 

@@ -95,7 +95,7 @@ impl Tree {
     pub fn begin_image(&mut self) -> Image {
         let changes = &mut self.changes;
         let was_under_way = std::mem::replace(changes.in_progress.get_mut(), true);
-        assert!(!was_under_way, "an image begins before the last one ended");
+        assert!(!was_under_way, "the previous image is still in progress");
         let generation = changes.generation;
         changes.generation = 1 - generation;
         let acls = std::mem::take(&mut self.acls.dirty);
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "before the last one ended")]
+    #[should_panic(expected = "still in progress")]
     fn images_do_not_overlap() {
         let mut tree = Tree::new(true);
         let _first = tree.begin_image();

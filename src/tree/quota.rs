@@ -196,7 +196,7 @@ impl QuotaUsage {
         }
         for (name, number) in others {
             use fmt::Write;
-            write!(text, ";{name}={number}").expect("a String takes everything");
+            write!(text, ";{name}={number}").expect("writing to a String cannot fail");
         }
         text.into_bytes()
     }

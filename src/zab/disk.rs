@@ -41,7 +41,7 @@ impl Disk {
         let last = durable.log.last();
         assert!(
             durable.log.contains(durable.delivered),
-            "the tree, at {}, is not of the log, {:?}",
+            "the last applied zxid, {}, is not in the log, {:?}",
             durable.delivered,
             durable.log
         );
@@ -130,7 +130,7 @@ impl Disk {
     pub(super) fn write(&mut self, write: Write, out: &mut Vec<Output>) {
         match &write {
             Write::AcceptedEpoch(epoch) => {
-                assert!(*epoch > self.accepted_epoch, "a promise cannot be undone");
+                assert!(*epoch > self.accepted_epoch, "acceptedEpoch must increase");
                 self.accepted_epoch = *epoch;
             }
             Write::CurrentEpoch(epoch) => {
@@ -143,18 +143,18 @@ impl Disk {
                 for txn in txns {
                     self.log
                         .append(txn.zxid)
-                        .expect("roles check what comes next");
+                        .expect("roles validate the zxid order");
                 }
             }
             Write::Truncate(zxid) => {
-                assert!(self.is_log_idle(), "a cut meets no append under way");
-                assert!(*zxid >= self.delivered, "what is delivered stays");
-                assert!(self.log.truncate(*zxid), "a cut is at an entry");
+                assert!(self.is_log_idle(), "truncation during an append");
+                assert!(*zxid >= self.delivered, "truncation of delivered entries");
+                assert!(self.log.truncate(*zxid), "truncation to an unknown zxid");
                 self.durable = self.durable.min(*zxid);
                 self.committed = self.committed.min(*zxid);
             }
             Write::Snapshot { zxid, .. } => {
-                assert!(self.is_log_idle(), "a snapshot meets no append under way");
+                assert!(self.is_log_idle(), "snapshot during an append");
                 self.log = LogShape::starting_at(*zxid);
                 self.durable = *zxid;
                 self.committed = *zxid;
@@ -181,7 +181,7 @@ impl Disk {
     pub(super) fn persisted(&mut self, mark: Mark, out: &mut Vec<Output>) {
         let Mark::Log(zxid) = mark else {
             let expected = self.pending.pop_front();
-            assert_eq!(Some(mark), expected, "the disk answers in order");
+            assert_eq!(Some(mark), expected, "disk writes complete in order");
             return;
         };
         let covered = |pending: &Mark| matches!(pending, Mark::Log(last) if *last <= zxid);

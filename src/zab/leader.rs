@@ -1,7 +1,7 @@
 //! The leader: establishes an epoch with a quorum, synchronises learners, then proposes and commits.
 //!
 //! Must not know what a transaction does, nor how packets travel. This file has the phases; `joining`, `broadcast`,
-//! `reconfig` and `watch` have the work done in them. `learner_link` has the state of each learner, and `proposals` the
+//! `reconfig` and `liveness` do the work in them. `learner_link` has the state of each learner, and `proposals` the
 //! outstanding proposals. Corresponds to Java's `Leader`.
 //!
 //! ```text
@@ -221,9 +221,10 @@ impl Leader {
                 result
             }
             LinkPhase::Promising => self.promised(link, &packet, ctx),
-            LinkPhase::Greeted | LinkPhase::Promised(_) | LinkPhase::Receiving => {
-                Err(format!("{} while it was my turn", packet.kind))
-            }
+            LinkPhase::Greeted | LinkPhase::Promised(_) | LinkPhase::Receiving => Err(format!(
+                "unexpected {} before the leader's reply",
+                packet.kind
+            )),
             LinkPhase::Syncing { .. } => self.syncing(link, &packet, ctx),
             // Further ACKs are for the history, which the ACK of NEWLEADER covers.
             LinkPhase::Synced { .. } => Ok(()),
@@ -262,7 +263,7 @@ impl Leader {
             && ctx.config.epoch_wait_ms_max.is_some_and(is_too_long)
         {
             End::look(format!(
-                "server {voter} elected this one and looks for another leader, and no quorum has come"
+                "server {voter} voted for this server but is looking for a leader again, and no quorum has joined"
             ))
         } else {
             Ok(())

@@ -236,7 +236,7 @@ impl Learner {
         }
         match &mut self.phase {
             Phase::Dialling | Phase::Promising(_) | Phase::Receiving(..) => {
-                packet_out_of_place(&packet, "it was my turn")
+                packet_out_of_place(&packet, "the leader should be waiting for this server")
             }
             Phase::Comparing(comparison) => {
                 if !comparison.ends_with(&packet) {

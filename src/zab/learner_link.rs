@@ -178,7 +178,7 @@ pub(super) struct IdConflict {
 }
 
 impl IdConflict {
-    pub(super) const WHY: &str = "another server with its number is alive: two have the same myid";
+    pub(super) const WHY: &str = "another server with its id is running: two have the same myid";
 }
 
 /// A server that reconnects has usually lost its older connection. But if the older connection shows activity, two
@@ -218,7 +218,7 @@ impl fmt::Display for LearnerLink {
         if self.is_greeted() {
             write!(f, "server {}", self.server)
         } else {
-            f.write_str("a learner that has not said who it is")
+            f.write_str("an unidentified learner")
         }
     }
 }
@@ -250,7 +250,7 @@ pub(super) fn may_sync<'a>(
     let under_way = syncs_under_way(links, with_snapshot);
     if learner.is_observer && under_way >= max {
         Err(format!(
-            "{under_way} learners get {name} at the moment, at most {max} may; it has to come again"
+            "{under_way} learners are receiving {name}, the limit is {max}; the observer must retry"
         ))
     } else {
         Ok(())

@@ -36,7 +36,7 @@ impl Observer {
             .take_if(|(zxid, _)| *zxid <= ctx.disk.durable());
         let (_, since) = self.awaited.get_or_insert((ctx.disk.log().last(), ctx.now));
         if ctx.now > since.after(ctx.sync_ms()) {
-            End::look("its own disk takes too long")
+            End::look("local log writes exceeded syncLimit")
         } else {
             Ok(())
         }

@@ -237,7 +237,7 @@ impl ObserverMaster {
                     Ok(())
                 }
                 PacketKind::ACK if Zxid(packet.zxid).counter() != 0 => {
-                    Err("an observer acknowledges nothing".to_owned())
+                    Err("unexpected ACK from an observer".to_owned())
                 }
                 _ => Ok(()),
             },
@@ -264,7 +264,7 @@ impl ObserverMaster {
                 return Err(format!("protocol {:#x} is too old", info.protocol_version));
             }
             Some(info) if info.config_version > ctx.configs.committed().version => {
-                return Err("its configuration is newer than mine".to_owned());
+                return Err("its configuration is newer than this server's".to_owned());
             }
             Some(info) => ServerId(info.serverid),
             None => {
@@ -280,7 +280,7 @@ impl ObserverMaster {
                 observer.conflict_since = Some((ctx.now, packet.clone()));
                 return Ok(());
             }
-            self.disconnect(older, "it connected again", ctx);
+            self.disconnect(older, "replaced by a new connection", ctx);
         }
         if let Some(observer) = self.links.get_mut(&link) {
             observer.server = server;
@@ -302,7 +302,7 @@ impl ObserverMaster {
                 continue;
             }
             if let Some(older) = conflict.older {
-                self.disconnect(older, "it connected again", ctx);
+                self.disconnect(older, "replaced by a new connection", ctx);
             }
             if let Err(why) = self.greeted(conflict.link, &conflict.greeting, ctx) {
                 self.disconnect(conflict.link, &why, ctx);
@@ -417,7 +417,7 @@ impl ObserverMaster {
             silent_at.is_some_and(|at| at <= now)
         };
         for link in self.links_where(is_silent) {
-            self.disconnect(link, "nothing heard from it", ctx);
+            self.disconnect(link, "read timed out", ctx);
         }
         self.resolve_id_conflicts(ctx);
         for link in self.links_where(LearnerLink::is_pinged) {

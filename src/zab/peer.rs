@@ -381,11 +381,11 @@ impl Peer {
                 }
             }
             (_, End::LookLater(reason)) => {
-                tracing::warn!("looking for a leader, later: {reason}");
+                tracing::warn!("looking for a leader after a delay: {reason}");
                 Next::LookIn(self.config.min_notification_ms)
             }
             (_, End::StepDown) => {
-                tracing::warn!("the disk is full: others may lead");
+                tracing::warn!("the disk is full: giving up leadership");
                 Next::LookIn(STEP_DOWN_PAUSE_MS)
             }
             (_, End::Outdated(epoch)) => {

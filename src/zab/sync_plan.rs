@@ -26,9 +26,9 @@ impl SyncPlan {
     /// Describes the plan for a log message.
     pub fn told(self, end: Zxid) -> String {
         match self {
-            SyncPlan::Diff { after } if after == end => format!("has all up to zxid {end}"),
-            SyncPlan::Diff { after } => format!("gets what follows zxid {after}, up to {end}"),
-            SyncPlan::Trunc { to } => format!("has to cut its log at zxid {to}"),
+            SyncPlan::Diff { after } if after == end => format!("is up to date at zxid {end}"),
+            SyncPlan::Diff { after } => format!("gets a DIFF after zxid {after}, up to {end}"),
+            SyncPlan::Trunc { to } => format!("must truncate its log to zxid {to}"),
             SyncPlan::Snap => "gets a snapshot".to_owned(),
         }
     }

@@ -150,5 +150,5 @@ def test_znodes_near_the_client_limit_are_reported(server, sandbox):
     # The warning is logged once an hour, so the second znode has none.
     assert re.findall(r'nearly too long for clients: (\d+), "(.*?)"', server.log()) == [("1", "/long")]
     assert re.search(
-        r'request of 2097177 bytes is refused: jute.maxbuffer .* setData "/long" of 127.0.0.1:', server.log()
+        r'request of 2097177 bytes is refused: jute.maxbuffer .* setData "/long" from 127.0.0.1:', server.log()
     )

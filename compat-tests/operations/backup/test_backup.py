@@ -209,7 +209,7 @@ def test_corruption_is_detected_before_anything_is_restored(sandbox, backup, pat
 def test_restore_does_not_overwrite_data(sandbox, backup):
     assert "in use" in fails(sandbox, "restore", backup.directory, backup.server.config).lower()
     server = stopped_server(sandbox, "/mine", b"")
-    assert "holds data of this server already" in fails(sandbox, "restore", backup.directory, server.config)
+    assert "already holds this server's data" in fails(sandbox, "restore", backup.directory, server.config)
     assert read_tree(server.start()) == {"/mine": b""}
 
 
@@ -219,7 +219,7 @@ def test_backup_refuses_the_directory_of_another_server(sandbox, backup):
     while connection.last_zxid < backup.writer.writes[-1].zxid + 10:
         connection.create("/other")
         connection.call(DELETE, text("/other") + struct.pack(">i", -1))
-    assert "of other data" in fails(sandbox, "backup", server.config, backup.directory)
+    assert "does not match this server" in fails(sandbox, "backup", server.config, backup.directory)
 
 
 def test_restore_refuses_a_zxid_after_the_backup(sandbox, backup):

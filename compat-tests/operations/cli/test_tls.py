@@ -73,7 +73,7 @@ def test_plaintext_to_the_secure_port(sandbox, server):
     # The hint depends on Ferrokeeper's TLS alert. Java closes the connection without one.
     secure_port = free_port()
     sandbox.server(server.settings | {"secureClientPort": secure_port}, "ferrokeeper")
-    hint = "it speaks TLS on this port: add -Dzookeeper.client.secure=true"
+    hint = "the server requires TLS on this port: add -Dzookeeper.client.secure=true"
     done = Shell(sandbox, f"127.0.0.1:{secure_port}").run("--quiet", "-timeout", "3000", "ls", "/")
     assert done.returncode == 1 and hint in done.stderr
     message = f"Error contacting service: {hint} and -Dzookeeper.ssl.trustStore.location=FILE."
@@ -81,7 +81,7 @@ def test_plaintext_to_the_secure_port(sandbox, server):
 
 
 def test_tls_to_the_plaintext_port(sandbox, server, cli, tls_flags):
-    hint = "it does not speak TLS on this port: leave out"
+    hint = "the server does not use TLS on this port: leave out"
     done = cli.run("-timeout", "3000", *tls_flags, "ls", "/")
     assert done.returncode == 1 and hint in done.stderr
     message = f"Error contacting service: {hint} -Dzookeeper.client.secure=true."

@@ -48,10 +48,10 @@ def test_member_without_a_quorum_is_not_reported_as_down(run, start_ensemble):
 
     done = eventually(f"{member} to listen", status_once_listening)
     assert done.returncode == 1
-    assert "Error contacting service: it runs, but has no quorum: start more" in done.stdout
+    assert "Error contacting service: the server is running but has no quorum: start more" in done.stdout
     done = run("cli", "-server", member.connect_string, "ls", "/")
     assert done.returncode == 1
-    assert "it runs, but has no quorum" in done.stderr.splitlines()[-1]
+    assert "the server is running but has no quorum" in done.stderr.splitlines()[-1]
 
 
 def test_bench(run, server, cli):

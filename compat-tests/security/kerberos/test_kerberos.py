@@ -212,7 +212,7 @@ def test_security_layer_that_was_not_offered_is_refused(realm, start_server):
         client = Client(server)
         assert client.login(realm.context(), choice) == AUTH_FAILED, choice
         assert client.is_closed()
-    wait_reason(server, "did not choose what was offered")
+    wait_reason(server, "did not choose the only QOP offered")
 
 
 def test_forged_last_token_is_refused(realm, start_server):
@@ -255,7 +255,7 @@ def test_replay_is_refused(realm, start_server):
     token = realm.context().step()
     assert Client(server).sasl(token)[0] == 0
     assert_refused(server, token)
-    wait_reason(server, f"this proof of {ALICE} was shown before")
+    wait_reason(server, f"this authenticator of {ALICE} was already used")
     assert ids_after_login(server, realm.context()) == [f"sasl:{ALICE}"]
 
 
@@ -374,4 +374,4 @@ def test_digest_accounts_are_ignored_next_to_kerberos(realm, start_server):
     server = start_server(more_logins=jaas.digest(user_bob="b"))
     assert ids_after_login(server, realm.context()) == [f"sasl:{ALICE}"]
     assert_refused(server, b"")
-    wait_reason(server, "the accounts beside it have no effect")
+    wait_reason(server, "the DIGEST-MD5 accounts have no effect")

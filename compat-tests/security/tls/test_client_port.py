@@ -276,9 +276,9 @@ def log_of_failed_start(start_server, settings):
     [
         ("server.jks", "wrongword", "ssl.keyStore.location: {}"),
         ("server.p12", "wrongword", "{}: the password is wrong"),
-        ("bob-encrypted.pem", "wrongword", "does not open its private key"),
+        ("bob-encrypted.pem", "wrongword", "does not decrypt the private key"),
         ("missing.jks", PASSWORD, "{}: No such file"),
-        ("ca.pem", PASSWORD, "{}: it has no private key"),
+        ("ca.pem", PASSWORD, "{}: the store has no private key"),
     ],
 )
 def test_unusable_key_store_stops_the_server(start_server, name, password, message):
@@ -292,7 +292,7 @@ def test_corrupt_key_store_stops_the_server(sandbox, start_server, name):
     path = sandbox.path / name
     contents = {"truncated": store(f"server{path.suffix}").read_bytes()[:500], "text": b"hello", "empty": b""}
     path.write_bytes(contents[path.stem])
-    message = f"{path}: it is empty" if path.stem == "empty" else str(path)
+    message = f"{path}: the file is empty" if path.stem == "empty" else str(path)
     assert message in log_of_failed_start(start_server, {"ssl.keyStore.location": path})
 
 
@@ -365,7 +365,7 @@ def test_revoked_certificate_is_refused(sandbox, start_server):
 def test_client_is_refused_if_the_crl_is_unreachable(start_server):
     server = start_server({"ssl.crl": "true"}, "ferrokeeper")
     assert not server.accepts("bob")
-    server.wait_log("whether the certificate is revoked is not known")
+    server.wait_log("revocation status is not known")
 
 
 # -- metrics --

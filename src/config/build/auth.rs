@@ -42,8 +42,8 @@ pub(super) fn auth(has_tls: bool, r: &mut Reader<'_>) -> Auth {
             provider_classes.push(setting.value.clone());
         } else {
             let text = format!(
-                "authProvider.{suffix} has no effect: the class '{}' cannot be loaded, so nobody has ids of its \
-                 scheme. Known ones: {} of {}",
+                "authProvider.{suffix} has no effect: the class '{}' cannot be loaded, so no client can authenticate \
+                 with its scheme. Known ones: {} in {}",
                 setting.value,
                 PROVIDERS.join(", "),
                 PACKAGE.trim_end_matches('.')

@@ -242,7 +242,7 @@ fn drop_superseded(
     diagnostics: &mut Diagnostics,
 ) {
     let text = format!(
-        "the members are those in {}, by the last reconfiguration, and not those in {}, which could not be replaced",
+        "using the members in {}, written by the last reconfiguration, not those in {}, which could not be replaced",
         dynamic.name, sources.zoo_cfg.name
     );
     diagnostics.general(Level::Warn, text);
@@ -274,11 +274,11 @@ fn dynamic_lines(file: &SourceFile, diagnostics: &mut Diagnostics) -> Vec<RawSet
         }
         let message = match line.key.as_str() {
             "version" => {
-                "dynamic file shouldn't have version inside; it is the end of the file's name"
+                "dynamic file shouldn't have version inside; the version is the suffix of the file name"
                     .to_owned()
             }
             key => format!(
-                "Unrecognised parameter: {key}. Only server, group and weight lines may stand here"
+                "Unrecognised parameter: {key}. Only server, group and weight lines are allowed here"
             ),
         };
         diagnostics.error(&line.origin, &line.key, message);
@@ -393,19 +393,19 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
     operation::check_known_class(
         "serverCnxnFactory",
         &["NIOServerCnxnFactory", "NettyServerCnxnFactory"],
-        "connections are those of this server",
+        "the built-in connection handling is used",
         r,
     );
     operation::check_known_class(
         "watchManagerName",
         &["WatchManager", "WatchManagerOptimized"],
-        "watches are kept as by this server",
+        "the built-in watch manager is used",
         r,
     );
     operation::check_known_class(
         "audit.impl.class",
         &["Slf4jAuditLogger", "Log4jAuditLogger"],
-        "with audit.enable=true the records are in this server's log",
+        "with audit.enable=true audit records go to the server log",
         r,
     );
     if r.int("electionAlg", 3, INT, COUNT) != 3

@@ -50,8 +50,8 @@ pub(super) fn autopurge(r: &mut Reader<'_>) -> Autopurge {
         let text = if retained < 3 {
             format!("Invalid autopurge.snapRetainCount: {retained}. Defaulting to 3")
         } else {
-            "autopurge.snapRetainCount has no effect: there is one state, and the log behind it; a \
-              backup keeps more"
+            "autopurge.snapRetainCount has no effect: only the current state and its transaction log are kept; use \
+             backups to keep more"
                 .to_owned()
         };
         r.diagnostics.warn(&setting.origin, text);
@@ -71,7 +71,8 @@ pub(super) fn autopurge(r: &mut Reader<'_>) -> Autopurge {
         None => (
             Some(0),
             format!(
-                "{key} is not set: the log goes when the tree has been saved; 0 keeps it while there is room"
+                "{key} is not set: the transaction log is purged once the data tree is saved; 0 keeps the log while \
+                 there is disk space"
             ),
         ),
     };
@@ -156,8 +157,8 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
             }
             other => {
                 let text = format!(
-                    "metricsProvider.className has no effect: the class {other} cannot be loaded, so metrics are \
-                     only where they always are. For Prometheus choose \
+                    "metricsProvider.className has no effect: the class {other} cannot be loaded, so only the built-in \
+                     metrics endpoints are available. For Prometheus choose \
                      org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
                 );
                 r.diagnostics.warn(&setting.origin, text);
@@ -184,8 +185,8 @@ pub(super) fn metrics(r: &mut Reader<'_>) -> Metrics {
             r.diagnostics.error(&setting.origin, HTTP_PORT, message);
         } else if http.is_some() && !accepts_plaintext {
             let text = format!(
-                "{HTTP_PORT} has no effect: only {HTTPS_PORT} is opened, as by ZooKeeper. With the same number for \
-                 both, that port takes HTTP too"
+                "{HTTP_PORT} has no effect: only {HTTPS_PORT} is opened, as in ZooKeeper. If both are set to the same \
+                 port, that port also accepts HTTP"
             );
             r.diagnostics.warn(&setting.origin, text);
         }

@@ -101,7 +101,7 @@ fn is_unified(key: &str, names: &Names, r: &mut Reader<'_>) -> bool {
         && !has_store
         && let Some(setting) = r.setting(key)
     {
-        let text = format!("{key}: only plaintext is taken, because {store} is not set");
+        let text = format!("{key}: only plaintext is accepted, because {store} is not set");
         let notice = Notice::at(Level::Warn, &setting.origin, text);
         r.diagnostics.notices.push(notice);
     }
@@ -124,7 +124,7 @@ pub(super) fn quorum(is_member: bool, r: &mut Reader<'_>) -> Option<QuorumTls> {
         .setting("fips-mode")
         .filter(|setting| setting.value.eq_ignore_ascii_case("true"))
     {
-        let text = "fips-mode: taken as ZooKeeper takes it; the cryptography of this server is not validated by FIPS 140";
+        let text = "fips-mode: interpreted as in ZooKeeper; this server's cryptography is not FIPS 140 validated";
         let notice = Notice::at(Level::Info, &setting.origin, text);
         r.diagnostics.notices.push(notice);
     }
@@ -303,20 +303,21 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
     {
         if crl {
             let text = format!(
-                "{ocsp} has no effect: whether a certificate is revoked is looked up in the list that it names"
+                "{ocsp} has no effect: revocation is checked against the CRL that the certificate names"
             );
             r.diagnostics.warn(&setting.origin, text);
         } else {
             let message = format!(
-                "OCSP is not available in this server, and revoked certificates would be believed; use {}.crl=true, \
-                 which reads the lists that certificates name",
+                "OCSP is not available in this server, and revoked certificates would be accepted; use {}.crl=true, \
+                 which checks the CRLs that certificates name",
                 names.prefix
             );
             r.diagnostics.error(&setting.origin, &ocsp, message);
         }
     }
     if let Some(setting) = r.setting(&supplier).filter(|_| is_used) {
-        let message = "this server cannot load Java classes, and others might be trusted than by this one; remove it";
+        let message = "this server cannot load Java classes, and ignoring this one could change which certificates are \
+                       trusted; remove the setting";
         r.diagnostics.error(&setting.origin, &supplier, message);
     }
     let user = user?;
@@ -335,7 +336,7 @@ fn set(names: &Names, user: Option<&str>, reload: bool, r: &mut Reader<'_>) -> O
         (client_auth != ClientAuth::None && server_trust_store.is_none()) || names.dials;
     if trust_store.is_none() && !has_trust_store && needs_trust {
         missing(format!(
-            "{}.location is not set, so nobody's certificate could be trusted; set it{}",
+            "{}.location is not set, so no certificate can be verified; set it{}",
             names.trust_store,
             if names.prefix == QUORUM.prefix {
                 String::new()
@@ -475,7 +476,7 @@ fn protocols(protocol: &str, enabled: &str, is_used: bool, r: &mut Reader<'_>) -
     }
     if let Some(setting) = listed.filter(|_| is_used && !broken.is_empty()) {
         let text = format!(
-            "{key}: broken and left out: {}. Who knows neither TLSv1.3 nor TLSv1.2 cannot connect",
+            "{key}: insecure and ignored: {}. Peers that support neither TLSv1.3 nor TLSv1.2 cannot connect",
             broken.join(", ")
         );
         r.diagnostics.warn(&setting.origin, text);
@@ -513,7 +514,8 @@ fn cipher_suites(
     let all = CIPHER_SUITES.join(", ");
     if !usable {
         let text = format!(
-            "{key}: none of these can be used with the enabled protocols. Who knows none of {all} cannot connect"
+            "{key}: none of these can be used with the enabled protocols. Peers that support none of {all} cannot \
+             connect"
         );
         r.diagnostics.warn(&setting.origin, text);
         return Vec::new();

@@ -66,11 +66,11 @@ const fn prop(name: &'static str) -> Key {
     Key::new(name, Property::Prefixed)
 }
 
-const THREADS: &str = "this server sizes its threads by itself";
-const JAVA_PIPELINE: &str = "it switches a detail of Java's request pipeline";
+const THREADS: &str = "this server sizes its thread pools automatically";
+const JAVA_PIPELINE: &str = "it only tunes Java's request pipeline";
 const TESTING: &str = "it exists for ZooKeeper's own tests";
 const NO_KERBEROS_LOGIN: &str =
-    "this server does not log in to Kerberos: it believes tickets for the key of its keytab";
+    "this server does not log in to Kerberos: it verifies tickets with the key in its keytab";
 const NEVER_READ: &str = "ZooKeeper does not read it either";
 
 pub static KEYS: &[Key] = &[

@@ -8,17 +8,17 @@ const UNSUPPORTED: &[(&str, &str, &str)] = &[
     (
         "oraclePath",
         "",
-        "an ensemble of two stops serving as soon as one of them is gone",
+        "an ensemble of two stops serving as soon as one member is down",
     ),
     (
         "snapshotSizeFactor",
         "0.33",
-        "this server decides itself whether a learner gets transactions or a snapshot",
+        "this server decides automatically whether a learner gets transactions or a snapshot",
     ),
     (
         "observerMaster.sizeLimit",
         "33554432",
-        "what a follower has not in memory any more it reads from its log for its observers",
+        "a follower serves its observers from its log when transactions are no longer in memory",
     ),
 ];
 

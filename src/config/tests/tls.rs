@@ -60,7 +60,7 @@ fn protocols_are_listed_or_follow_from_the_newest() {
         "{STORES}secureClientPort=2281\nssl.enabledProtocols=TLSv1.2,TLSv1.1"
     ));
     assert!(
-        told.contains(":6: ssl.enabledProtocols: broken and left out: TLSv1.1. Who knows neither"),
+        told.contains(":6: ssl.enabledProtocols: insecure and ignored: TLSv1.1. Peers that"),
         "{told}"
     );
     let told = refused("ssl.enabledProtocols=TLSv1.2,x");
@@ -105,7 +105,8 @@ fn unsupported_settings_are_rejected_with_advice() {
         ),
         (
             "ssl.ocsp=true",
-            "ssl.ocsp: OCSP is not available in this server, and revoked certificates would be believed; use ssl.crl=true",
+            "ssl.ocsp: OCSP is not available in this server, and revoked certificates would be accepted; use \
+             ssl.crl=true",
         ),
         (
             "ssl.context.supplier.class=x.Y",
@@ -226,7 +227,7 @@ fn quorum_tls_has_separate_settings() {
 fn unified_port_without_key_store_is_plaintext_only() {
     let told = only_warning("client.portUnification=true");
     assert!(
-        told.ends_with("only plaintext is taken, because ssl.keyStore.location is not set"),
+        told.ends_with("only plaintext is accepted, because ssl.keyStore.location is not set"),
         "{told}"
     );
     let (config, _) = read("client.portUnification=true");

@@ -43,7 +43,10 @@ impl Cipher {
 }
 
 pub(super) fn encrypt(key: &[u8], plain: &[u8]) -> Vec<u8> {
-    assert!(plain.len() >= BLOCK, "a confounder stands in front");
+    assert!(
+        plain.len() >= BLOCK,
+        "the plaintext starts with a confounder"
+    );
     let cipher = Cipher::new(key);
     let mut previous = IV;
     let mut blocks = Vec::with_capacity(plain.len().div_ceil(BLOCK));
@@ -66,7 +69,7 @@ pub(super) fn encrypt(key: &[u8], plain: &[u8]) -> Vec<u8> {
 }
 
 pub(super) fn decrypt(key: &[u8], sealed: &[u8]) -> Vec<u8> {
-    assert!(sealed.len() >= BLOCK, "what is shorter is refused before");
+    assert!(sealed.len() >= BLOCK, "the caller rejects shorter input");
     let cipher = Cipher::new(key);
     // The length of the ordinary CBC part, before the last two blocks. A single block is ordinary CBC.
     let plain_cbc = match sealed.len() {

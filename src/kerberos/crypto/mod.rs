@@ -202,7 +202,7 @@ fn is_tag(enctype: Enctype, key: &[u8], parts: &[&[u8]], given: &[u8]) -> bool {
 }
 
 fn mac<M: Mac + KeyInit>(key: &[u8], parts: &[&[u8]]) -> M {
-    let mut mac = <M as KeyInit>::new_from_slice(key).expect("a key of any length serves HMAC");
+    let mut mac = <M as KeyInit>::new_from_slice(key).expect("HMAC accepts keys of any length");
     for part in parts {
         mac.update(part);
     }

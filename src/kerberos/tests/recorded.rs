@@ -159,7 +159,7 @@ fn mit_and_jdk_clients_authenticate() {
         );
     }
     let other = exchange(MIT_TOKEN, &bytes(JDK_CHOICE), MIT_TIME).unwrap_err();
-    let wrong_key = gssapi::Refusal::Kerberos(Refusal::WrongKey("the token of the context"));
+    let wrong_key = gssapi::Refusal::Kerberos(Refusal::WrongKey("the GSS wrap token"));
     assert_eq!(other, wrong_key);
 }
 

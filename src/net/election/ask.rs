@@ -26,7 +26,7 @@ impl ElectionNet {
     /// Sets the callback that answers status queries.
     pub fn answer_with(&self, about: Arc<About>) {
         let is_first = self.shared.about.set(about).is_ok();
-        assert!(is_first, "a server has one answer");
+        assert!(is_first, "the status callback is set only once");
     }
 
     /// Whether there is an election connection to the member. The connection stays open as long as both servers run.

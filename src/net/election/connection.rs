@@ -60,7 +60,9 @@ pub(super) async fn run(
         }
         // Debug level only: a server's departure is already logged by its leader, and by failed dial attempts.
         Some(Err(error)) => tracing::debug!("election connection to server {peer} ends: {error}"),
-        Some(Ok(())) => tracing::debug!("election connection to server {peer} was closed by it"),
+        Some(Ok(())) => {
+            tracing::debug!("election connection to server {peer} was closed by the peer")
+        }
         None => tracing::debug!("election connection to server {peer} is replaced"),
     }
     shared.peers.lock().end_connection(peer, &worker);

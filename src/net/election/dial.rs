@@ -150,7 +150,7 @@ async fn attempt(shared: &Arc<Shared>, peer: ServerId, targets: &[Target]) -> bo
     let why = failures.join(", ");
     let should_log = |trouble: &mut RepeatFilter| trouble.should_log(&why, Instant::now());
     if shared.peers.lock().trouble(peer).is_some_and(should_log) {
-        tracing::warn!("server {peer} cannot be reached, trying on: election address {why}");
+        tracing::warn!("server {peer} cannot be reached, retrying: election address {why}");
     }
     false
 }

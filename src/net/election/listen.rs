@@ -63,7 +63,7 @@ async fn bind(address: &str, config: &ElectionNetConfig) -> Result<TcpListener, 
             });
         }
         if trouble.should_log(&error.to_string(), Instant::now()) {
-            tracing::warn!("cannot listen on the election address {address}, trying on: {error}");
+            tracing::warn!("cannot listen on the election address {address}, retrying: {error}");
         }
         tokio::time::sleep(BIND_RETRY).await;
     }
@@ -119,7 +119,7 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener, stop: Arc<No
             {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => tracing::warn!(
-                    "closing the election connection of {remote}: it does not say whose it is"
+                    "closing the election connection of {remote}: timed out waiting for the handshake"
                 ),
                 Err(error) => {
                     tracing::warn!("closing the election connection of {remote}: {error}")
@@ -135,7 +135,9 @@ async fn read_greeting(
     remote: SocketAddr,
 ) -> io::Result<()> {
     if is_probe(&stream).await {
-        tracing::debug!("{remote} connected to the election port and left without a word");
+        tracing::debug!(
+            "{remote} connected to the election port and disconnected without sending data"
+        );
         return Ok(());
     }
     dial::configure(&stream, &shared.config)?;
@@ -151,11 +153,11 @@ async fn read_greeting(
         if stream.read_buf(&mut bytes).await? == 0 {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                "it ends inside its greeting",
+                "end of stream in the initial message",
             ));
         }
     };
-    tracing::debug!("{remote} greets as server {}", greeting.server_id);
+    tracing::debug!("{remote} identifies as server {}", greeting.server_id);
     if let Some(auth) = &shared.config.auth {
         bytes = auth.ask(&mut stream, bytes, remote).await?;
     }
@@ -172,9 +174,9 @@ async fn read_greeting(
                 dial::at(shared.clone(), peer, greeting.addresses, remote.ip())
             }
         }
-        Tie::Myself => tracing::warn!(
-            "{remote} greets with the number of this server, {peer}: two servers have the same myid"
-        ),
+        Tie::Myself => {
+            tracing::warn!("{remote} sent this server's id, {peer}: two servers have the same myid")
+        }
     }
     Ok(())
 }

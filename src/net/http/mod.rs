@@ -199,19 +199,20 @@ impl HttpPort {
                 Ok((tcp, remote)) => {
                     let Some(slot) = places.enter(remote.ip()) else {
                         tracing::warn!(
-                            "{CONNECTIONS_MAX} requests for HTTP are being answered, closing the connection of {remote}"
+                            "closing the HTTP connection of {remote}: {CONNECTIONS_MAX} requests are already in \
+                             progress"
                         );
                         continue;
                     };
                     let port = port.clone();
                     tokio::spawn(async move {
                         if let Err(e) = port.serve(tcp, remote, slot).await {
-                            tracing::debug!(%remote, "a connection for HTTP ended: {e}");
+                            tracing::debug!(%remote, "HTTP connection ended: {e}");
                         }
                     });
                 }
                 Err(e) => {
-                    tracing::warn!("cannot accept HTTP: {e}");
+                    tracing::warn!("cannot accept an HTTP connection: {e}");
                     tokio::time::sleep(ACCEPT_RETRY).await;
                 }
             }
@@ -258,8 +259,7 @@ impl HttpPort {
         };
         let check = move || users.check_client(&chain).map(|()| chain);
         let checked = self.checks.run(remote.ip(), check).await?;
-        let untrusted =
-            |why: &String| tracing::info!(%remote, "a certificate names no user: {why}");
+        let untrusted = |why: &String| tracing::info!(%remote, "client certificate not accepted as a user identity: {why}");
         Ok(checked.inspect_err(untrusted).unwrap_or_default())
     }
 
@@ -357,7 +357,7 @@ impl Connection {
         if !is_long {
             return Connection::finish(head, body, response).await;
         }
-        let ended = || io::Error::other("others asked for long answers, and took this one's place");
+        let ended = || io::Error::other("evicted: too many concurrent large responses");
         let slot = port
             .long_answers
             .enter(request.remote.ip())
@@ -445,7 +445,7 @@ impl Connection {
                 self.write(head.as_bytes()).await?;
                 tokio::select! {
                     sent = self.send_file(file, len) => sent,
-                    () = slot.lost() => Err(io::Error::other("others asked for files, and took this one's place")),
+                    () = slot.lost() => Err(io::Error::other("evicted: too many concurrent file downloads")),
                 }
             }
         }

@@ -60,9 +60,9 @@ async fn wrong_password_fails_both_sides_without_leaking_it() {
         accepted.contains("user \"test\" gave a wrong password"),
         "{accepted}"
     );
-    assert!(dialled.contains("the server refuses it"), "{dialled}");
+    assert!(dialled.contains("the server rejected"), "{dialled}");
     let (_, unknown) = refused(member("guest", "secret", true)).await;
-    assert!(unknown.contains("user \"guest\" is not among"), "{unknown}");
+    assert!(unknown.contains("unknown user \"guest\""), "{unknown}");
     for text in [dialled, accepted, unknown, format!("{listener:?}")] {
         assert!(!text.contains("secret") && !text.contains("typo"), "{text}");
     }

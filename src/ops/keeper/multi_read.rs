@@ -83,6 +83,8 @@ fn skip(op: Read, rest: &mut &[u8]) -> Result<(), jute::Error> {
         Read::FilteredList => jute::read::<FilteredListRequest<'_>>(rest).map(drop),
         Read::ListWithStatsAndData => jute::read::<ListWithStatsAndDataRequest<'_>>(rest).map(drop),
         Read::ListRecursive => jute::read::<ListRecursiveRequest<'_>>(rest).map(drop),
-        _ => Err(serde::de::Error::custom("no read of a multiRead")),
+        _ => Err(serde::de::Error::custom(
+            "operation not allowed in a multiRead",
+        )),
     }
 }

@@ -55,7 +55,7 @@ impl<'a> Request<'a> {
 }
 
 /// Appends the request's sub-transactions and returns their count. Only the last one has the request's path, which lets
-/// `answers` map them back to the request. A no-op is encoded as a check. `bytes_before` is the size of the multi so
+/// `responses` map them back to the request. A no-op is encoded as a check. `bytes_before` is the size of the multi so
 /// far.
 pub fn check(
     ctx: &mut WriteContext<'_>,

@@ -493,7 +493,7 @@ impl Writer<'_> {
             self.checkpointer.free_space()?;
             if failures == 2 {
                 let place = place.display();
-                tracing::error!("the tree is not written, the log keeps growing: {why} ({place})");
+                tracing::error!("checkpoint failed, the log keeps growing: {why} ({place})");
             }
             if failures > 1 && !pace.waits_for_space() {
                 return Err(Unwritten::Stopped);

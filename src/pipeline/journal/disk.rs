@@ -5,7 +5,7 @@
 //! during one write form the next group, so the slower the disk, the larger the groups. If only one connection is
 //! writing, its own task writes, applies and responds inline, because waking a thread takes about as long as an fsync
 //! on a fast disk. Inline writes for another member run in a separate task, so that they do not block the link's task
-//! (see `ahead`).
+//! (see `stall_monitor`).
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -98,14 +98,14 @@ impl Journal {
                     Some(replication) => self.run_ahead(replication),
                     None => self.run_apply(next),
                 })
-                .expect("a server that starts gets its threads");
+                .expect("cannot spawn a thread at startup");
             let written = self.write_groups(next);
             self.durable.close();
             self.ahead.close();
             written
         });
         let log = self.disk.log.lock().take();
-        written.map(|()| log.expect("nobody else takes it"))
+        written.map(|()| log.expect("the log is taken only once"))
     }
 
     fn write_groups(&self, next: &dyn Final) -> Result<(), StorageError> {
@@ -247,7 +247,7 @@ impl Journal {
         log.handle().check_space(bytes)
     }
 
-    /// Runs disk I/O and publishes its start time, so that other threads can detect a stall and proceed: see `ahead`.
+    /// Runs disk I/O and publishes its start time, so that other threads can detect a stall: see `stall_monitor`.
     pub(super) fn on_disk<T>(&self, work: impl FnOnce() -> T) -> (T, Duration) {
         let began = Instant::now();
         let since_us = (began - self.epoch).as_micros() as u64;

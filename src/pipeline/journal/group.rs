@@ -110,7 +110,9 @@ impl Group {
 
     fn zxid_of(&self, txn: &Queued) -> Zxid {
         let at = txn.start + ZXID_AT;
-        let bytes = self.bytes[at..].first_chunk().expect("a header is longer");
+        let bytes = self.bytes[at..]
+            .first_chunk()
+            .expect("a transaction header contains a zxid");
         Zxid(i64::from_be_bytes(*bytes))
     }
 

@@ -205,7 +205,7 @@ impl Journal {
         let end = self.queue.lock().prep.as_mut().and_then(Prep::take_end);
         if let (Some(replication), Some(end)) = (self.replication.get(), end) {
             tracing::warn!(
-                "the counters of epoch {} are used up: a new one has to begin",
+                "zxid counter of epoch {} exhausted: a new epoch is required",
                 end.epoch().0
             );
             let bytes = Bytes::new();
@@ -335,7 +335,7 @@ impl Replication {
             return Err(front.after.min(up_to));
         }
         if front.group.last <= up_to {
-            return Ok(logged.pop_front().expect("it is there").group);
+            return Ok(logged.pop_front().expect("the front entry exists").group);
         }
         let part = front.group.take_up_to(up_to).ok_or(up_to)?;
         front.after = part.last;
@@ -348,7 +348,7 @@ impl Replication {
             ..Group::default()
         };
         let reader = self.log.read_after(after.0);
-        let mut reader = reader.expect("what is not in the state is not purged");
+        let mut reader = reader.expect("only checkpointed entries are purged");
         while group.bytes.len() < hooks::scaled(READ_BYTES_MAX) {
             match reader.next()? {
                 Some((zxid, txn)) if zxid <= up_to.0 => {

@@ -172,7 +172,8 @@ impl Shortage {
         self.is_scarce.store(is_scarce, Ordering::Relaxed);
         if is_scarce && bytes >= reserved {
             tracing::warn!(
-                "the disk fills up: after {} MiB more of transactions, writes are refused; free space where {dir} is",
+                "the disk is filling up: writes will be refused after another {} MiB of transactions; free space \
+                 where {dir} is",
                 (bytes - reserved) >> 20
             );
         }

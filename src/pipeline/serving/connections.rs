@@ -186,20 +186,23 @@ impl Connections {
 
     /// Evicts slow clients while the response budget is exceeded. Call before producing more responses.
     pub fn enforce_response_budget(&self) {
-        self.make_room(&self.unsent_memory, "it does not take its answers");
+        self.make_room(&self.unsent_memory, "client is not reading its responses");
     }
 
     /// Call when a client's input is buffered for later. Charges the buffer's capacity, not only its length.
     pub fn charge_receive_buffer(&self, client: &Client, unread: &Vec<u8>) {
         if client.charge_receive_buffer(unread.capacity()) {
-            self.make_room(&self.unread, "its request is incomplete or has to wait");
+            self.make_room(
+                &self.unread,
+                "client has an incomplete or throttled request",
+            );
         }
     }
 
     fn make_room(&self, kept: &MemoryBudget, why: &str) {
         while let Some(conn) = kept.next_to_evict() {
             if let Some(client) = self.get(conn) {
-                tracing::warn!(remote = %client.remote, "closing a connection: {why}, and others need the memory");
+                tracing::warn!(remote = %client.remote, "closing a connection: {why}, memory budget exhausted");
                 client.give_up();
             }
         }
@@ -444,7 +447,7 @@ impl<'a> WatchDispatcher<'a> {
             if let Some(client) = client.filter(|client| client.state().is_open()) {
                 tracing::warn!(
                     remote = %client.remote,
-                    "closing a connection: one transaction has too many events for those who watch"
+                    "closing a connection: one transaction triggered too many watch events"
                 );
                 client.give_up();
             }

@@ -82,7 +82,7 @@ impl Final for Pipeline {
                 }
                 let (header, applied) = match ops::apply(&mut tree, bytes, &mut firing) {
                     Ok(done) => done,
-                    Err(e) => panic!("a transaction of our own cannot be read: {e}"),
+                    Err(e) => panic!("cannot decode a server-generated transaction: {e}"),
                 };
                 firing.end_txn();
                 if self.settings.audit {
@@ -315,7 +315,10 @@ impl Pipeline {
                     } else if may_cost(state, ops::estimate_response_bytes(tree, op, &body, &ids)) {
                         self.answer(client, state, tree, watches, xid, op, &body, &ids);
                     } else {
-                        tracing::warn!(remote = %client.remote, "closing a connection: nodes grew too much while its reads waited");
+                        tracing::warn!(
+                            remote = %client.remote,
+                            "closing a connection: znodes grew too much while its reads were queued"
+                        );
                         state.kill();
                         state.wake();
                     }
@@ -358,7 +361,7 @@ impl Pipeline {
                 Waiting::Ready(bytes) => state.out().extend_from_slice(&bytes),
                 Waiting::Close => state.finish(),
                 Waiting::Write { .. } | Waiting::EarlierWrites { .. } | Waiting::Connect { .. } => {
-                    unreachable!("they wait for a transaction")
+                    unreachable!("these entries wait for a transaction")
                 }
             }
         }

@@ -274,7 +274,7 @@ impl Pipeline {
                         break;
                     }
                     Entry::Never => {
-                        tracing::info!(remote = %client.remote, "closing a connection: a request of it is stale");
+                        tracing::info!(remote = %client.remote, "closing a connection: stale request");
                         break;
                     }
                 }
@@ -388,7 +388,7 @@ impl Pipeline {
     #[cold]
     pub(super) fn reject_large(&self, client: &Client, state: &mut State) {
         self.stats.metrics.large_requests_rejected.add(1);
-        tracing::warn!(remote = %client.remote, "closing a connection: too many bytes of large requests are under way");
+        tracing::warn!(remote = %client.remote, "closing a connection: too many bytes of large requests in flight");
         state.close_in_order();
     }
 }
@@ -410,9 +410,9 @@ fn paths_of(mut input: &[u8], bytes_max: usize) -> impl Iterator<Item = &[u8]> {
 fn wrong_port(bytes: &[u8]) -> &'static str {
     match bytes.first_chunk() {
         Some(b"GET " | b"HEAD" | b"POST" | b"OPTI") => {
-            ". It speaks HTTP, which the AdminServer answers (admin.serverPort)"
+            ". The client sent HTTP, which is for the AdminServer (admin.serverPort)"
         }
-        Some([0x16, 3, ..]) => ". It speaks TLS, which is for secureClientPort",
+        Some([0x16, 3, ..]) => ". The client sent TLS, which is for secureClientPort",
         _ => "",
     }
 }

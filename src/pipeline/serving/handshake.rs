@@ -35,13 +35,13 @@ impl Pipeline {
         resumed: &mut Option<Resumed>,
     ) {
         let Ok(request) = jute::from_slice::<ConnectRequest<'_>>(frame) else {
-            tracing::warn!(remote = %client.remote, "closing a connection: its first frame is no handshake");
+            tracing::warn!(remote = %client.remote, "closing a connection: its first frame is not a connect request");
             return state.finish();
         };
         let id = SessionId(request.session_id);
         if !self.admits_session(id == SessionId::NONE) {
             self.stats.metrics.connection_rejected.add(1);
-            tracing::warn!(remote = %client.remote, "refusing a session: too many come at once");
+            tracing::warn!(remote = %client.remote, "refusing a session: connection throttle limit reached");
             return state.finish();
         }
         if !self.serves_clients() {

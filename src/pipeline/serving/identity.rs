@@ -136,7 +136,7 @@ fn add_ids(client: &Client, state: &mut State, proved: &[Id]) -> bool {
     let bytes = |id: &Id| size_of::<Id>() + id.scheme.len() + id.id.len();
     let all = || state.ids.iter().chain(proved.iter().filter(|id| !has(id)));
     if all().map(bytes).sum::<usize>() > IDS_BYTES_MAX && !is_enabled(InjectedBug::ManyIdentities) {
-        tracing::warn!(remote = %client.remote, "closing a connection: it has too many identities");
+        tracing::warn!(remote = %client.remote, "closing a connection: too many auth identities");
         return false;
     }
     state.ids = all().cloned().collect();

@@ -108,9 +108,9 @@ fn tell(found: &LongNodes) {
     };
     let named = found.named.iter().take(NAMED_IN_LOG_MAX).map(name);
     tracing::warn!(
-        "nodes that are nearly too long for clients: {}, {}. A client takes answers up to its jute.maxbuffer, 1 MB by \
-         default (4 MB before ZooKeeper 3.6), and loses its connection over longer ones. Spread what is below these \
-         nodes or in them, or raise jute.maxbuffer of the clients",
+        "znodes that are nearly too long for clients: {}, {}. A client accepts responses up to its jute.maxbuffer, \
+         1 MB by default (4 MB before ZooKeeper 3.6), and disconnects on larger ones. Split the children or data of \
+         these znodes, or raise jute.maxbuffer on the clients",
         found.count,
         named.collect::<Vec<_>>().join(", ")
     );

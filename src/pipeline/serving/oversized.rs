@@ -61,8 +61,8 @@ impl Pipeline {
             "refused, and its connection closed"
         };
         tracing::warn!(
-            "a request of {length} bytes is {outcome}: jute.maxbuffer is {}. It is {} {:?} of {}, session {}. Raise \
-             jute.maxbuffer on all servers and clients, or split what it has",
+            "a request of {length} bytes is {outcome}: jute.maxbuffer is {}. Request: {} {:?} from {}, session {}. \
+             Raise jute.maxbuffer on all servers and clients, or split the request",
             self.settings.frame_bytes_max,
             name_of(op),
             path_of(op, body),

@@ -376,7 +376,7 @@ impl Pipeline {
         {
             // Clients ignore this response and would silently miss events. Another server may have room for the
             // watches.
-            tracing::warn!(remote = %client.remote, "closing a connection: it brings too many watches");
+            tracing::warn!(remote = %client.remote, "closing a connection: too many watches to re-register");
             out.truncate(start);
             // Still send the events that fired: the client will not register these watches again.
             out.extend_from_slice(&events);

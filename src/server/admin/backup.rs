@@ -55,7 +55,9 @@ impl Drop for BusyGuard<'_> {
 impl Backup {
     fn begin(&self) -> io::Result<BusyGuard<'_>> {
         if self.is_busy.swap(true, Ordering::AcqRel) {
-            return Err(io::Error::other("another one is being made or restored"));
+            return Err(io::Error::other(
+                "another snapshot or restore is in progress",
+            ));
         }
         Ok(BusyGuard(&self.is_busy))
     }
@@ -123,8 +125,8 @@ impl Backup {
     /// The reason why this server cannot restore a snapshot, if any.
     pub fn refuses(&self) -> Option<&'static str> {
         self.places.is_none().then_some(
-            "a member of an ensemble does not take a tree that the others have not got: stop all of them, import the \
-             snapshot on each, and start them",
+            "a snapshot cannot be restored on a single member of an ensemble: stop all members, import the snapshot \
+             on each, and start them",
         )
     }
 

@@ -53,7 +53,7 @@ const PAGE: &str = concat!(
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; \
                       img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-const NOT_SERVED: &str = "who would be turned away as a client changes nothing here";
+const NOT_SERVED: &str = "editing requires the same authentication as the client port";
 
 const DATA_BYTES_MAX: usize = 64 << 10;
 /// A longer ACL is shown truncated and cannot be edited. An ACL can be megabytes long.
@@ -181,7 +181,7 @@ impl Dashboard {
     pub async fn children(&self, request: &Request) -> Result<Object, auth::Denied> {
         let asked = self.asked(request)?;
         let listed = children::children(asked, &self.turns, request.remote.ip()).await;
-        Ok(listed.unwrap_or_else(|_| error("the list cannot be made")))
+        Ok(listed.unwrap_or_else(|_| error("cannot list the children")))
     }
 
     async fn edit(&self, request: &Request, body: &mut Body<'_>) -> Response {
@@ -197,7 +197,7 @@ impl Dashboard {
 
     async fn try_edit(&self, request: &Request, body: &mut Body<'_>) -> Result<(), edit::Refused> {
         if !self.edits {
-            let why = "nothing is changed here unless admin.dashboard.edit=true says so";
+            let why = "editing is disabled: set admin.dashboard.edit=true to enable it";
             return Err(edit::Refused(403, why.to_owned()));
         }
         let pipeline = &self.status.pipeline;
@@ -211,7 +211,8 @@ impl Dashboard {
         // The request must give the expected version, so that the second of two concurrent edits fails.
         let version = arguments.get("version").and_then(|text| text.parse().ok());
         let Some(version) = version else {
-            let why = "the argument version is missing: that of the data, or of the list";
+            let why =
+                "the argument version is missing: give the expected data version or ACL version";
             return Err(edit::Refused(400, why.to_owned()));
         };
         if request.head.path.ends_with("/acl") {

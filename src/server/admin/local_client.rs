@@ -29,11 +29,11 @@ const XID: i32 = 1;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
-    #[error("this server does not serve")]
+    #[error("this server is not serving requests")]
     NotServing,
-    #[error("the connection ended before the answer: whether it happened is not known")]
+    #[error("the connection closed before the response: the outcome is unknown")]
     Lost,
-    #[error("there was no answer in time: whether it happened is not known")]
+    #[error("the request timed out: the outcome is unknown")]
     Late,
     #[error("refused: {0}")]
     Refused(ErrorCode),

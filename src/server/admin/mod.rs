@@ -40,7 +40,7 @@ use lists::Lists;
 const JSON: &str = "application/json";
 const HTML: &str = "text/html;charset=utf-8";
 const TEXT: &str = "text/plain;charset=utf-8";
-const OTHER_NAME: &str = "asked by a name that may be that of a page from elsewhere: ask by an address, or list the name in \
+const OTHER_NAME: &str = "host name not allowed (possible DNS rebinding): use an IP address, or list the name in \
                           admin.allowedHosts";
 /// Concurrent snapshot downloads, each from a separate file. A further download evicts the slowest.
 const SNAPSHOTS_SENT_MAX: usize = 2;
@@ -321,13 +321,13 @@ impl AdminServer {
                 metrics
                     .restore_time
                     .record(began.elapsed().as_millis() as i64);
-                tracing::warn!("the tree was replaced by a snapshot of zxid {zxid}");
+                tracing::warn!("all data was replaced by a snapshot of zxid {zxid}");
                 let members = Object::default().with("last_zxid", zxid.0);
                 json(200, &commands::finished(members, command.name(), None))
             }
             Err(e) => {
                 metrics.restore_error_count.increment();
-                tracing::error!("cannot restore what the AdminServer was given: {e}");
+                tracing::error!("cannot restore the snapshot uploaded to the AdminServer: {e}");
                 without_members(500)
             }
         }

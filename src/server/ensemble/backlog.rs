@@ -113,7 +113,9 @@ fn cancel(packet: &mut QuorumPacket, session: SessionId) {
             version: -1,
         };
         request.op = OpCode::DELETE;
-        request.record = jute::to_vec(&root).expect("it is short").into();
+        request.record = jute::to_vec(&root)
+            .expect("a short record always encodes")
+            .into();
         packet.data = Some(request.encode());
     }
 }
@@ -229,7 +231,9 @@ impl QuorumPeer {
             && let Some((bytes, id)) = longest
             && let Some(link) = self.link(id)
         {
-            tracing::warn!("closing the connection to {link}: {bytes} bytes of its requests wait");
+            tracing::warn!(
+                "closing the connection to {link}: {bytes} bytes of its requests queued, memory budget exhausted"
+            );
             link.close();
         }
     }

@@ -63,8 +63,8 @@ impl ConfigFiles {
         match replaced {
             Err(error) => {
                 tracing::warn!(
-                    "{} cannot be replaced ({error}): the members after a reconfiguration will be kept in {}, \
-                     and those in zoo.cfg do not count from then on",
+                    "{} cannot be replaced ({error}): after a reconfiguration the membership will be stored in {}, \
+                     and the server list in zoo.cfg will be ignored",
                     files.place.display(),
                     config.data_dir.display()
                 );
@@ -75,7 +75,7 @@ impl ConfigFiles {
             }
             Ok(()) if !is_kept && config.ensemble.dynamic_config_file.is_none() => {
                 let copied = files.files.back_up();
-                copied.map_err(|error| files.failed("keeping a copy of zoo.cfg", &error))?;
+                copied.map_err(|error| files.failed("backing up zoo.cfg", &error))?;
             }
             Ok(()) => {}
         }
@@ -91,7 +91,7 @@ impl ConfigFiles {
         let in_force = self.unwritten.take();
         let written = in_force.map_or(Ok(()), |in_force| self.write_committed(&in_force));
         let written = written.and_then(|()| self.files.write_proposed(members));
-        written.map_err(|error| self.failed("keeping the proposed members", &error))
+        written.map_err(|error| self.failed("writing the proposed configuration", &error))
     }
 
     /// Persists a committed configuration.
@@ -103,7 +103,7 @@ impl ConfigFiles {
         }
         self.unwritten = None;
         let written = self.write_committed(members);
-        written.map_err(|error| self.failed("writing the new members", &error))
+        written.map_err(|error| self.failed("writing the new configuration", &error))
     }
 
     fn write_committed(&mut self, members: &Membership) -> io::Result<()> {

@@ -73,7 +73,7 @@ impl QuorumPeer {
         snapshot: Option<SnapshotReader>,
     ) -> Result<(), StorageError> {
         match write {
-            Write::Append(_) => unreachable!("these are gathered and go to the log's thread"),
+            Write::Append(_) => unreachable!("appends are batched and go to the sync thread"),
             Write::AcceptedEpoch(epoch) => self.epochs.lock().set_accepted(epoch.0),
             Write::CurrentEpoch(epoch) => self.epochs.lock().set_current(epoch.0),
             Write::Truncate(zxid) => {
@@ -82,7 +82,8 @@ impl QuorumPeer {
                 Ok(())
             }
             Write::Snapshot { zxid, .. } => {
-                let snapshot = snapshot.expect("asked for once its stream is complete");
+                let snapshot =
+                    snapshot.expect("a snapshot is installed only after its stream is complete");
                 self.install(log, snapshot, zxid)
             }
             Write::SeenConfig(members) => self.keep(|files| files.see(&members)),

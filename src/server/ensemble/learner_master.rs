@@ -112,7 +112,9 @@ impl QuorumPeer {
                             self.core.lock().masters.chose(place);
                             return Ok(connected);
                         }
-                        Err(e) => tracing::debug!("no observer is served at {addresses:?}: {e}"),
+                        Err(e) => tracing::debug!(
+                            "cannot connect to the observer master at {addresses:?}: {e}"
+                        ),
                     }
                 }
                 let delay = random_below(self.settings.observer_reconnect_ms_max);

@@ -114,13 +114,13 @@ impl QuorumPeer {
                 Ok(listener) => return listener,
                 // Ignore the first failure: the previous role's listener may still be closing.
                 Err(e) if attempt == 2 => {
-                    tracing::error!("cannot listen for learners on {host}:{port}, trying on: {e}");
+                    tracing::error!("cannot listen for learners on {host}:{port}, retrying: {e}");
                 }
                 Err(_) => {}
             }
             tokio::time::sleep(LISTEN_PAUSE).await;
         }
-        unreachable!("it tries for ever")
+        unreachable!("the loop retries forever")
     }
 
     async fn accept(self: Arc<Self>, listener: TcpListener) {
@@ -151,7 +151,9 @@ impl QuorumPeer {
             }
         };
         let Some((stream, received)) = place.wait(settings.handshake_limit, hear).await? else {
-            tracing::debug!("{remote} connected to the quorum port and left without a word");
+            tracing::debug!(
+                "{remote} connected to the quorum port and disconnected without sending data"
+            );
             return Ok(());
         };
         let learner = self.inbound.enter(remote)?;
@@ -314,7 +316,7 @@ pub(super) async fn within<T>(
         Ok(done) => done,
         Err(_) => Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            "its handshake takes too long",
+            "the handshake timed out",
         )),
     }
 }
@@ -775,7 +777,7 @@ pub(super) mod tests {
             (&[], "header cannot be read"),
             (&good[..31], "header cannot be read"),
             (&good[..33], "cannot be read: the input ends"),
-            (&txn(ZXID + 1), "header is of 0x200000002"),
+            (&txn(ZXID + 1), "header has zxid 0x200000002"),
         ];
         for (bytes, wrong) in cases {
             for kind in [PacketKind::PROPOSAL, PacketKind::INFORM] {

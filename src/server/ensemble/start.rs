@@ -74,7 +74,7 @@ fn shape(log: &LogHandle) -> Result<LogShape, ServerError> {
     let zxids = runs.runs.into_iter();
     let zxids = zxids.map(|(first, last)| (Zxid(first), Zxid(last)));
     LogShape::read(Zxid(runs.base), zxids)
-        .map_err(|gap| ServerError::Ensemble(format!("the log has a hole: {gap}")))
+        .map_err(|gap| ServerError::Ensemble(format!("the transaction log has a gap: {gap}")))
 }
 
 /// Whether this server may have lost data that it voted for: the log is empty, and the operator has not declared the
@@ -94,7 +94,7 @@ fn may_have_lost_data(
         let is_new = is_empty && marker.exists();
         if is_new {
             tracing::info!(
-                "{} is there: beginning with an empty tree",
+                "{} exists: starting with an empty database",
                 marker.display()
             );
         }
@@ -109,13 +109,11 @@ fn may_have_lost_data(
     let is_lost = epochs.current().is_none() && !autocreate;
     if is_lost {
         let what = if is_empty {
-            format!("no data here, and no {}", marker.display())
+            format!("no local data, and no {}", marker.display())
         } else {
-            "only a part of what a leader sent is here".to_owned()
+            "the first synchronisation with a leader is incomplete".to_owned()
         };
-        tracing::warn!(
-            "{what}: without a vote until a leader has sent its tree (db.autocreate=false)"
-        );
+        tracing::warn!("{what}: not voting until synchronised with a leader (db.autocreate=false)");
     }
     Ok(is_lost)
 }
@@ -300,7 +298,7 @@ impl QuorumPeer {
         listeners: ClientPorts,
     ) {
         let first = self.listeners.set(listeners).is_ok();
-        assert!(first, "a member begins once");
+        assert!(first, "a quorum peer is started only once");
         self.apply_committed();
         let member = self.clone();
         self.runtime.spawn(async move {

@@ -43,7 +43,7 @@ impl Chunks for History {
                 return Ok(false);
             }
             return Err(io::Error::other(format!(
-                "what follows {} is purged from the log; it has to come again",
+                "the transactions after {} were purged from the log; the learner must reconnect",
                 self.after
             )));
         };

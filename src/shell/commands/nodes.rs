@@ -296,7 +296,7 @@ fn page(call: &Call<'_>) -> Result<Json, Failed> {
     const LIMIT: usize = 1000;
     if call.given.has("w") {
         return Err(Failed::new(
-            "ls watches whole lists alone: leave out --limit and --after, or -w",
+            "ls cannot watch a partial list: leave out --limit and --after, or -w",
         ));
     }
     let limit = call.number("limit", LIMIT)?.max(1);

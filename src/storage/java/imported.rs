@@ -51,7 +51,7 @@ impl ImportedFiles {
                 .find(|name| !self.files.iter().any(|known| number(known) == number(name)));
             let grown = || {
                 let (name, end) = self.end.as_ref()?;
-                goes_on(&dir.join(name), end).then(|| format!("{name} goes on"))
+                goes_on(&dir.join(name), end).then(|| format!("{name} has grown"))
             };
             new.or_else(grown).map(|example| (dir, example))
         })
@@ -187,7 +187,7 @@ mod tests {
         fs::write(dir.path().join(log), b"12345\0\0\0\0\0\0\0\0\0").unwrap();
         assert_eq!(example(), None, "there is room for more, and nothing in it");
         fs::write(dir.path().join(log), b"12345\0\0\0\x01").unwrap();
-        assert_eq!(example(), Some(format!("{log} goes on")));
+        assert_eq!(example(), Some(format!("{log} has grown")));
 
         // An operator who no longer needs Java's files compresses or removes them.
         let packed = dir.path().join(format!("{log}.gz"));

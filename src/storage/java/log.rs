@@ -115,7 +115,7 @@ impl LogFiles {
                 Entry::Torn(found) => {
                     let path = log.path.clone();
                     tracing::warn!(
-                        "{} ends in the middle of an entry at byte {at}: the server was cut off there",
+                        "{} ends in the middle of an entry at byte {at}: the Java server's last write was interrupted",
                         path.display()
                     );
                     self.end = Some((path.clone(), LogEnd::new(at, &found)));
@@ -135,7 +135,8 @@ impl LogFiles {
             if !Zxid(zxid).follows(Zxid(self.last)) {
                 // An earlier torn entry explains the gap, so report that instead.
                 if let Some((path, offset)) = self.torn.take() {
-                    let why = "an entry is torn, and later logs go on behind it".to_owned();
+                    let why = "an entry is torn, but later log files contain further transactions"
+                        .to_owned();
                     return Err(JavaError::Log { path, offset, why });
                 }
                 let path = log.path.clone();
@@ -162,8 +163,8 @@ impl LogFiles {
         for (path, offset, last) in &self.unconfirmed {
             let mut log = OpenLog::open(path.clone())?;
             if log.goes_on(*offset, *last, self.entry_bytes_max)? {
-                let why = "there is no whole entry, but the log goes on behind it. To do without the later \
-                           transactions, as a Java server would, cut the file there";
+                let why = "the entry is incomplete, but more transactions follow. To discard the later transactions, \
+                           as a Java server would, truncate the file at that offset";
                 return Err(log.damaged(*offset, why.to_owned()));
             }
         }
@@ -197,7 +198,7 @@ impl OpenLog {
             return Ok(false);
         }
         if header[..8] != HEADER[..8] {
-            return Err(self.damaged(0, "it does not begin as a log does".to_owned()));
+            return Err(self.damaged(0, "the transaction log header is invalid".to_owned()));
         }
         Ok(true)
     }
@@ -217,7 +218,7 @@ impl OpenLog {
         }
         let len = match usize::try_from(len) {
             Ok(len) if len <= bytes_max => len,
-            _ => return Err(self.damaged(start, format!("an entry of {len} bytes"))),
+            _ => return Err(self.damaged(start, format!("invalid entry length of {len} bytes"))),
         };
         let mut bytes = Vec::new();
         let limited = Read::take(&mut self.reader, len as u64).read_to_end(&mut bytes);

@@ -38,7 +38,7 @@ pub enum JavaError {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("{path} is no usable snapshot: {error}", path = path.display())]
+    #[error("{path} is not a usable snapshot: {error}", path = path.display())]
     Snapshot { path: PathBuf, error: SnapshotError },
     #[error("{path} is damaged at byte {offset}: {why}", path = path.display())]
     Log {
@@ -54,11 +54,11 @@ pub enum JavaError {
     },
     #[error("there is no usable snapshot in {dir}, but there are logs: data may have been lost", dir = dir.display())]
     NoSnapshot { dir: PathBuf },
-    #[error("there is nothing of a Java server in {dir}", dir = dir.display())]
+    #[error("there is no Java ZooKeeper data in {dir}", dir = dir.display())]
     Nothing { dir: PathBuf },
     #[error(
-        "there is no {dir}, where the log is that follows the snapshots: without it the last writes would be missing. Is \
-         its disk mounted, and dataLogDir the one that the Java server had? If there never was a log, make the directory",
+        "the transaction log directory {dir} does not exist: without it the last writes would be missing. Is its disk \
+         mounted, and is dataLogDir the one that the Java server used? If there never was a log, create the directory",
         dir = dir.display()
     )]
     NoLogDirectory { dir: PathBuf },

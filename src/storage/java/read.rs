@@ -46,7 +46,7 @@ pub fn read(
                 break;
             }
             Err(error @ JavaError::Snapshot { .. }) => {
-                tracing::warn!("{error}; trying the one before it");
+                tracing::warn!("{error}; trying the previous snapshot");
                 unreadable.push((Zxid(zxid), path));
             }
             Err(error) => return Err(error),

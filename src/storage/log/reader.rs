@@ -156,7 +156,8 @@ impl LogReader<'_> {
                     self.position += len;
                     if zxid >= self.from {
                         let end = self.position;
-                        let (_, group) = self.groups.current()?.expect("did not move");
+                        let (_, group) =
+                            self.groups.current()?.expect("the iterator has not moved");
                         return Ok(Some((zxid, &group[start..end])));
                     }
                 }

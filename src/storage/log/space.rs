@@ -85,7 +85,7 @@ impl LogHandle {
             shared.room.mark_out_of_space();
             Err(StorageError::NoSpace {
                 place: shared.store().dir.clone(),
-                why: "the rest is kept for a restart".to_owned(),
+                why: "the remaining space is reserved for a restart".to_owned(),
             })
         } else {
             Ok(())

@@ -137,7 +137,7 @@ impl SnapshotReader {
             _ => 2 * self.limits.field_bytes_max + REST_OF_ITEM,
         };
         if self.carry.len() > longest {
-            let found = format!("{} bytes without its end", self.carry.len());
+            let found = format!("{} bytes of an unterminated item", self.carry.len());
             return Err(self.error(found));
         }
         Ok(bytes.len())
@@ -250,7 +250,9 @@ impl SnapshotReader {
                     self.node(path, &node).map_err(Failure::Wrong)?;
                     Stage::Nodes
                 } else if !self.has_root {
-                    return Err(Failure::Wrong("the end, but no root".to_owned()));
+                    return Err(Failure::Wrong(
+                        "the end marker before the root znode".to_owned(),
+                    ));
                 } else if self.is_file {
                     Stage::Tail
                 } else {
@@ -276,7 +278,9 @@ impl SnapshotReader {
         }
         let is_child = self.has_root && path.starts_with('/') && !path.ends_with('/');
         if !is_root && !is_child {
-            return Err(format!("{path:?}, which is no path behind a root"));
+            return Err(format!(
+                "{path:?}, which is not a valid path or precedes the root"
+            ));
         }
         let acl = match self.keys.get(&node.acl) {
             _ if node.acl == OPEN_KEY => acl::OPEN,
@@ -360,7 +364,10 @@ impl SnapshotReader {
         let seal: Seal<'_> = self.part(rest)?;
         if seal.sum != sum || seal.end != END {
             self.offset = before;
-            return Err(self.error(format!("a seal of {:x} over {sum:x}", seal.sum)));
+            return Err(self.error(format!(
+                "checksum {:x} in the seal (computed {sum:x})",
+                seal.sum
+            )));
         }
         Ok(())
     }

@@ -152,6 +152,6 @@ impl<W: Write> Restore for StateWriter<W> {
     }
 
     fn txn(&mut self, zxid: i64, _bytes: &[u8]) -> Result<(), String> {
-        Err(format!("0x{zxid:x} is behind the state"))
+        Err(format!("0x{zxid:x} is newer than the state's checkpoint"))
     }
 }

@@ -394,8 +394,8 @@ fn errors_report_the_offset() {
     for (path, found) in [
         ("", "second time"),
         ("/a/b", "no parent"),
-        ("a", "no path"),
-        ("/a/", "no path"),
+        ("a", "not a valid path"),
+        ("/a/", "not a valid path"),
     ] {
         let mut stream = stream.clone();
         node(&mut stream, path);
@@ -429,7 +429,7 @@ fn untrusted_counts_do_not_preallocate() {
     let endless = (0..100)
         .map(|_| list.push(&[0; 60_000]))
         .find_map(Result::err);
-    assert!(endless.unwrap().found.contains("without its end"));
+    assert!(endless.unwrap().found.contains("unterminated"));
     // A negative count is rejected too.
     assert!(reader(false).push(&[0xff; 4]).is_err());
 }

@@ -265,7 +265,7 @@ fn lost_log_is_detected() {
     );
     fs::remove_dir_all(image.path().join("ferrokeeper/log")).unwrap();
     let error = refusal(image.path());
-    assert!(error.to_string().contains("is not there"), "{error}");
+    assert!(error.to_string().contains("is missing"), "{error}");
 }
 
 #[test]

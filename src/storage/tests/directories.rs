@@ -169,8 +169,8 @@ fn another_format_is_refused_and_not_changed() {
                 &b"ferrokeeper STORE\nformat 2\nstore 0\n"[..],
                 "newer Ferrokeeper (format 2",
             ),
-            (b"ferrokeeper STORE\nformat x\nstore 0\n", "names no format"),
-            (b"ferrokeeper STORE\nformat 1\n", "names no store"),
+            (b"ferrokeeper STORE\nformat x\nstore 0\n", "no valid format"),
+            (b"ferrokeeper STORE\nformat 1\n", "no store ID"),
             (b"\xff\xfe\x00garbage", "does not begin with"),
             (b"", "does not begin with"),
         ] {
@@ -239,7 +239,7 @@ fn log_and_state_have_to_belong_together() {
         .map(drop)
         .unwrap_err();
     assert!(
-        error.to_string().contains("belongs to another state"),
+        error.to_string().contains("a different state store"),
         "{error}"
     );
 
@@ -252,7 +252,7 @@ fn log_and_state_have_to_belong_together() {
     let error = open(&config, &mut Restored::default())
         .map(drop)
         .unwrap_err();
-    assert!(error.to_string().contains("is not there"), "{error}");
+    assert!(error.to_string().contains("is missing"), "{error}");
     drop(open(&pair(0, 1), &mut Restored::default()).unwrap());
 }
 

@@ -125,7 +125,7 @@ fn append_of_older_zxid_panics() {
 }
 
 #[test]
-#[should_panic(expected = "0x6 is below the state's 0x7")]
+#[should_panic(expected = "0x6 is below the state's checkpoint at 0x7")]
 fn truncate_below_state_panics() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();

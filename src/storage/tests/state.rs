@@ -176,7 +176,7 @@ fn idle_flush_skips_small_memtable() {
 }
 
 #[test]
-#[should_panic(expected = "a checkpoint of 0x8 between")]
+#[should_panic(expected = "checkpoint 0x8 is not between")]
 fn checkpoint_ahead_of_log_panics() {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();

@@ -90,7 +90,7 @@ impl Manifest {
     pub fn write(&self, dir: &Path) -> io::Result<()> {
         let text = self.text();
         if text.len() as u64 > BYTES_MAX {
-            let why = "the backup has too many parts: begin another one";
+            let why = "the backup has too many parts: start a new backup";
             return Err(io::Error::other(why));
         }
         atomic_file::replace(&dir.join(FILE), text.as_bytes())
@@ -199,7 +199,7 @@ impl SealedFile {
                 self.bytes
             )),
             Ok((_, sha256)) if sha256 != self.sha256 => Err(format!(
-                "{shown} is damaged: its checksum is not what it was"
+                "{shown} is damaged: its checksum does not match the manifest"
             )),
             Ok(_) => Ok(path),
         }

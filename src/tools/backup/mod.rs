@@ -69,8 +69,8 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary, S
     check_no_newer_java_data(&storage_config(config))?;
     if config.is_distributed() && view.epochs.is_fuzzy() {
         return Err(refused(
-            "this member has a snapshot of its leader, and may lack the transactions that complete it. Back up again \
-             when it serves, or back up another member",
+            "this member received a snapshot from its leader and may still lack the transactions that complete it. \
+             Back up again once the member is serving, or back up another member",
         ));
     }
     let opened_ms = now_ms();
@@ -143,7 +143,7 @@ fn check_place(config: &Config, dir: &Path) -> Result<(), ServerError> {
     let own = [&config.data_dir, &config.data_log_dir];
     if to.is_some() && own.into_iter().any(|own| place(own) == to) {
         Err(refused(format!(
-            "{} has the server's own data: choose another directory for backups, which may be below it",
+            "{} holds the server's own data: choose another directory for backups (a subdirectory is allowed)",
             dir.display()
         )))
     } else {
@@ -168,7 +168,7 @@ fn lock_directory(dir: &Path) -> Result<BackupLock, ServerError> {
     match lock.try_lock() {
         Err(TryLockError::WouldBlock) => {
             let dir = dir.display();
-            Err(refused(format!("another backup writes to {dir}")))
+            Err(refused(format!("another backup is writing to {dir}")))
         }
         // Some network file systems do not support locks. In that case, continue unlocked.
         _ => Ok(BackupLock(lock)),
@@ -187,7 +187,7 @@ fn check_same_history(
 ) -> Result<(), ServerError> {
     let other = |why: String| {
         refused(format!(
-            "{why}: the backup is of other data than this server's. Use another directory"
+            "{why}: the backup does not match this server's data. Use another directory"
         ))
     };
     let ends = view.log.last_zxid();
@@ -195,8 +195,8 @@ fn check_same_history(
         let why = format!("the backup ends at zxid 0x{had:x}, this server at 0x{ends:x}");
         return Err(if config.is_distributed() {
             refused(format!(
-                "{why}. Back up again when it has caught up with its leader; if it was given older data, use another \
-             directory"
+                "{why}. Back up again when this server has caught up with its leader; if it was given older data, use \
+                 another directory"
             ))
         } else {
             other(why)
@@ -469,7 +469,7 @@ mod tests {
         let mut others = txns.clone();
         *others[4].1.last_mut().unwrap() ^= 1;
         let refused = take(&server(dirs[2].path(), &others[..8]), to, false);
-        assert!(refused.unwrap_err().to_string().contains("of other data"));
+        assert!(refused.unwrap_err().to_string().contains("does not match"));
 
         let taken = take(&server(dirs[3].path(), &txns[..8]), to, false).unwrap();
         assert_eq!((taken.base, taken.txns), (None, 3));
@@ -507,7 +507,7 @@ mod tests {
             let to = to.path();
             take(&installed(old.path(), &txns[..5], first), to, false).unwrap();
             let refused = take(&installed(other.path(), &others[..8], 5), to, false);
-            assert!(refused.unwrap_err().to_string().contains("of other data"));
+            assert!(refused.unwrap_err().to_string().contains("does not match"));
             let taken = take(&installed(same.path(), &txns[..8], 5), to, false).unwrap();
             assert_eq!((taken.base, taken.txns), (None, 3));
         }
@@ -786,7 +786,7 @@ mod tests {
         *zxid = 0x9_0000_0001;
         txn[12..20].copy_from_slice(&zxid.to_be_bytes());
         let refused = take(&server(dirs[2].path(), &went_back), to, false);
-        assert!(refused.unwrap_err().to_string().contains("of other data"));
+        assert!(refused.unwrap_err().to_string().contains("does not match"));
     }
 
     #[test]

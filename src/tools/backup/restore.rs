@@ -59,7 +59,7 @@ fn plan(manifest: &Manifest, target: Target) -> Result<Plan<'_>, String> {
     };
     let segments = manifest.chain(base.zxid, up_to).ok_or_else(|| {
         format!(
-            "transactions are missing in the backup between the tree at 0x{:x} and 0x{up_to:x}",
+            "transactions are missing in the backup between the snapshot at 0x{:x} and 0x{up_to:x}",
             base.zxid
         )
     })?;
@@ -77,7 +77,7 @@ fn outside(manifest: &Manifest, target: Target) -> String {
         Target::Zxid(_) | Target::End => {
             let first = manifest.bases.iter().map(|base| base.zxid).min();
             format!(
-                "this zxid is not in the backup: it has any from {} to {}",
+                "this zxid is not in the backup: it covers zxids from {} to {}",
                 Zxid(first.unwrap_or(0)),
                 Zxid(manifest.last_zxid())
             )
@@ -211,7 +211,7 @@ pub fn verify(dir: &Path) -> Result<Vec<String>, ServerError> {
     )];
     for base in &manifest.bases {
         lines.push(format!(
-            "any zxid from {} to {} (tree of {})",
+            "any zxid from {} to {} (snapshot taken {})",
             Zxid(base.zxid),
             Zxid(manifest.reached(base.zxid).0),
             iso_date(base.taken_ms),
@@ -269,7 +269,7 @@ mod tests {
         }
         let at = |zxid| plan(&manifest, Target::Zxid(zxid)).map(|plan| plan.base.zxid);
         for zxid in [4, 21] {
-            assert!(at(zxid).unwrap_err().ends_with("any from 0x5 to 0x14"));
+            assert!(at(zxid).unwrap_err().ends_with("zxids from 0x5 to 0x14"));
         }
         let first = Manifest {
             until_ms: 99,

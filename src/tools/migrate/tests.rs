@@ -333,7 +333,7 @@ fn import_leaves_existing_data_unchanged() {
     let importing = config.data_dir.join("ferrokeeper/importing.tmp");
     fs::create_dir(importing).unwrap();
     let refused = import_files(&config).unwrap_err().to_string();
-    assert!(refused.contains("holds data"), "{refused}");
+    assert!(refused.contains("already holds"), "{refused}");
 }
 
 #[test]
@@ -584,6 +584,6 @@ fn an_import_that_failed_is_neither_exported_nor_backed_up() {
     import_files(&config).unwrap_err();
     let to = dir.path().join("java");
     let refused = export(&config, &to, &to).unwrap_err().to_string();
-    assert!(refused.contains("cut short"), "{refused}");
+    assert!(refused.contains("was interrupted"), "{refused}");
     assert!(storage::view::View::open(&storage_config(&config)).is_err());
 }

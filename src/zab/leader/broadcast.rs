@@ -39,7 +39,7 @@ impl Leader {
             self.disconnect_laggards(ctx);
         }
         if is_used_up {
-            End::look("the epoch has no more counters")
+            End::look("the epoch's zxid counter is exhausted")
         } else {
             Ok(())
         }

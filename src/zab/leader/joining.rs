@@ -22,11 +22,11 @@ impl Leader {
         let is_observer = match packet.kind {
             PacketKind::FOLLOWERINFO => false,
             PacketKind::OBSERVERINFO => true,
-            kind => return Err(format!("{kind} is no greeting")),
+            kind => return Err(format!("{kind} instead of FOLLOWERINFO or OBSERVERINFO")),
         };
         let info = LearnerInfo::decode(packet).map_err(|error| error.to_string())?;
         let server = match &info {
-            Some(info) if info.serverid == self.id.0 => return Err("it has my number".to_owned()),
+            Some(info) if info.serverid == self.id.0 => return Err("it has our myid".to_owned()),
             Some(info) => ServerId(info.serverid),
             None => {
                 self.anonymous -= 1;
@@ -35,14 +35,14 @@ impl Leader {
         };
         let accepted = Zxid(packet.zxid).epoch();
         if accepted.0 >= i64::from(i32::MAX) {
-            return Err("no epoch is left above the one it accepted".to_owned());
+            return Err("its acceptedEpoch is already at the maximum".to_owned());
         }
         if let Some(info) = &info {
             if info.protocol_version < PROTOCOL_VERSION {
                 return Err(format!("protocol {:#x} is too old", info.protocol_version));
             }
             if info.config_version > ctx.configs.committed().version {
-                return Err("its configuration is newer than mine".to_owned());
+                return Err("its configuration is newer than this server's".to_owned());
             }
         }
         if let Some((older, old)) = of_server(&self.links, server) {
@@ -53,7 +53,7 @@ impl Leader {
                 learner.conflict_since = Some((ctx.now, packet.clone()));
                 return Ok(());
             }
-            self.disconnect(older, "it connected again", ctx);
+            self.disconnect(older, "replaced by a new connection", ctx);
         }
         if let Some(learner) = self.links.get_mut(&link) {
             learner.server = server;
@@ -86,7 +86,7 @@ impl Leader {
                 continue;
             }
             if let Some(older) = conflict.older {
-                self.disconnect(older, "it connected again", ctx);
+                self.disconnect(older, "replaced by a new connection", ctx);
             }
             if let Err(why) = self.greeted(conflict.link, &conflict.greeting, ctx) {
                 self.disconnect(conflict.link, &why, ctx);
@@ -149,7 +149,7 @@ impl Leader {
                     self.newer_history_at.get_or_insert(ctx.now);
                 }
                 return Err(format!(
-                    "its history, {current} {zxid}, is more recent than mine"
+                    "its history, {current} {zxid}, is more recent than the leader's"
                 ));
             }
             if !learner.is_observer && zxid != Zxid(-1) {
@@ -279,7 +279,7 @@ impl Leader {
             return if zxid <= position {
                 Ok(())
             } else {
-                Err(format!("it acknowledged {zxid}, which it did not get"))
+                Err(format!("it acknowledged {zxid}, which was not sent to it"))
             };
         }
         learner.phase = LinkPhase::Synced { position };

@@ -35,7 +35,7 @@ impl Leader {
         let is_silent =
             |learner: &LearnerLink| learner.silent_at(config).is_some_and(|at| at <= now);
         for link in self.links_where(is_silent) {
-            self.disconnect(link, "nothing heard from it", ctx);
+            self.disconnect(link, "read timed out", ctx);
         }
     }
 
@@ -78,7 +78,7 @@ impl Leader {
         }
         self.proposals.acked_by_all(all_acked);
         for link in laggards {
-            self.disconnect(link, "it acknowledges too late", ctx);
+            self.disconnect(link, "timed out waiting for an ACK", ctx);
         }
     }
 
@@ -90,7 +90,7 @@ impl Leader {
         let waits = self.proposals.waits_since(durable);
         let is_late = waits.is_some_and(|waits| ctx.now > waits.after(ctx.sync_ms()));
         if is_late && self.proposals.committed() > durable {
-            End::look("its own disk takes too long")
+            End::look("local log writes exceeded syncLimit")
         } else {
             Ok(())
         }

@@ -62,7 +62,7 @@ impl Leader {
         }
         let of = |txn: &Txn| Some((txn.zxid, reconfig_of(txn)?));
         if let Some((zxid, config)) = txns.iter().find_map(of) {
-            assert!(self.reconfig.is_none(), "prep makes one at a time");
+            assert!(self.reconfig.is_none(), "only one reconfig at a time");
             self.reconfig = Some((zxid, config.clone()));
             ctx.configs.see(config, ctx.disk, ctx.out);
         }
@@ -150,7 +150,7 @@ impl Leader {
     pub(super) fn check_overlap(&self, ctx: &Ctx<'_>) -> Result<(), End> {
         let is_late = |overlap: &Overlap| ctx.now > overlap.since.after(ctx.sync_ms());
         if self.successor.is_none() && self.overlap.as_ref().is_some_and(is_late) {
-            End::look("too few have acknowledged what was proposed during the reconfiguration")
+            End::look("no quorum has acknowledged the proposals made during the reconfiguration")
         } else {
             Ok(())
         }

@@ -50,7 +50,7 @@ impl Learner {
         let accepted = ctx.disk.accepted_epoch();
         if epoch < accepted {
             return Err(End::LookLater(format!(
-                "the leader proposes epoch {}, {} is promised",
+                "the leader proposes epoch {}, but acceptedEpoch is {}",
                 epoch.0, accepted.0
             )));
         }
@@ -115,7 +115,7 @@ pub(super) fn begin_sync(
     );
     match packet.kind {
         PacketKind::SNAP if zxid < Zxid::ZERO || zxid.epoch() > epoch => {
-            return End::look(format!("a snapshot of {zxid} in epoch {}", epoch.0));
+            return End::look(format!("invalid SNAP zxid {zxid} in epoch {}", epoch.0));
         }
         PacketKind::SNAP if is_enabled(InjectedBug::SnapshotInPart) => {
             ctx.disk.install(link, zxid, ctx.out);
@@ -123,7 +123,7 @@ pub(super) fn begin_sync(
         }
         PacketKind::SNAP => return Ok(Phase::Receiving(epoch, zxid)),
         PacketKind::DIFF | PacketKind::TRUNC if wants_snapshot => {
-            return End::look("a snapshot was asked for and did not come");
+            return End::look("the leader did not send the requested snapshot");
         }
         PacketKind::DIFF | PacketKind::TRUNC if ctx.disk.is_from_backup(last) => {
             let why = "the data is from a backup, and needs a snapshot";
@@ -138,13 +138,15 @@ pub(super) fn begin_sync(
         // A Java server before 3.9.4 records zxid 0 for everything that it received as an observer, and may send that
         // zxid by mistake.
         PacketKind::TRUNC if zxid == Zxid::ZERO => {
-            return Err(End::Resync("the whole log would be cut".to_owned()));
+            return Err(End::Resync("TRUNC would discard the whole log".to_owned()));
         }
         PacketKind::TRUNC if zxid >= ctx.disk.delivered() && ctx.disk.log().contains(zxid) => {
             ctx.disk.write(Write::Truncate(zxid), ctx.out);
         }
         PacketKind::TRUNC => {
-            return Err(End::Resync(format!("the log cannot be cut at {zxid}")));
+            return Err(End::Resync(format!(
+                "the log cannot be truncated to {zxid}"
+            )));
         }
         _ => return packet_out_of_place(packet, "waiting for DIFF, TRUNC or SNAP"),
     }

@@ -141,7 +141,7 @@ impl Learner {
                 take(txn, sync.epoch, ctx).and_then(|()| sync.commit(Zxid(packet.zxid), ctx))
             }
             PacketKind::COMMITANDACTIVATE | PacketKind::INFORMANDACTIVATE => {
-                return End::look("the ensemble changed while I joined it");
+                return End::look("the ensemble was reconfigured during sync");
             }
             PacketKind::NEWLEADER => return self.new_leader(link, &packet, ctx),
             PacketKind::UPTODATE => return self.up_to_date(link, ctx),
@@ -168,7 +168,7 @@ impl Learner {
         ctx: &mut Ctx<'_>,
     ) -> Result<(), End> {
         let Phase::Syncing(sync) = &mut self.phase else {
-            return packet_out_of_place(packet, "NEWLEADER was there");
+            return packet_out_of_place(packet, "not syncing");
         };
         if Zxid(packet.zxid) != Zxid::new(sync.epoch, 0) {
             return End::look("NEWLEADER of another epoch");
@@ -216,7 +216,7 @@ impl Learner {
             let changed_part = ctx.configs.commit(config, ctx.disk, ctx.out);
             let is_in_force = ctx.configs.committed().version == version && version > old.version;
             if changed_part || (is_in_force && !leads_on) {
-                return End::look("the configuration in force has another leader or part for me");
+                return End::look("the new configuration changes the leader or this server's role");
             }
         }
         ctx.send(link, simple(PacketKind::ACK, Zxid::new(epoch, 0)));
@@ -303,7 +303,7 @@ pub(in crate::zab) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<
         Ok(())
     } else {
         Err(format!(
-            "a proposal {next} behind a log that ends at {last}"
+            "proposal {next} does not continue a log that ends at {last}"
         ))
     }
 }
@@ -320,6 +320,6 @@ pub(in crate::zab) fn next_committed(
     if ctx.disk.log().successor(committed) == Some(zxid) {
         Ok(Some(zxid))
     } else {
-        Err(format!("COMMIT {zxid} behind {committed}"))
+        Err(format!("COMMIT {zxid} does not follow {committed}"))
     }
 }

@@ -75,7 +75,9 @@ pub(super) async fn children(
             }
         }
     }
-    Ok(error("the list changes too quickly: ask again"))
+    Ok(error(
+        "the children change too quickly to be listed: try again",
+    ))
 }
 
 /// Continues a scan for `time`, but for at least one chunk. Returns `None` if the scan must restart.

@@ -52,7 +52,7 @@ pub(super) fn editor(
         name.eq_ignore_ascii_case(host)
     };
     if head.header("origin").is_some_and(|origin| !is_own(origin)) {
-        return refused(403, "asked by a page from elsewhere");
+        return refused(403, "cross-origin request refused");
     }
     let ids = auth::identities(request, providers, trusts_forwarded_for)
         .or_else(|denied| refused(denied.status(), denied.text()))?;
@@ -91,7 +91,7 @@ pub(super) async fn list(
     body: &mut Body<'_>,
 ) -> Result<(), Refused> {
     let text = whole(body, LIST_BYTES_MAX).await?;
-    let text = String::from_utf8(text).or_else(|_| refused(400, "the list is not UTF-8"))?;
+    let text = String::from_utf8(text).or_else(|_| refused(400, "the ACL is not UTF-8"))?;
     let list = parse_list(&text).or_else(|why| refused(400, why))?;
     let record = SetAclRequest {
         path: Text::from(path),
@@ -105,7 +105,7 @@ async fn whole(body: &mut Body<'_>, bytes_max: usize) -> Result<Vec<u8>, Refused
     match body.whole(bytes_max).await {
         Ok(Some(bytes)) => Ok(bytes),
         Ok(None) => refused(413, format!("more than {bytes_max} bytes")),
-        Err(_) => refused(400, "the end of the request is missing"),
+        Err(_) => refused(400, "the request body is incomplete"),
     }
 }
 
@@ -141,7 +141,7 @@ fn parse_list(text: &str) -> Result<Vec<Acl<'static>>, String> {
         .collect();
     entries.and_then(|list| {
         if list.is_empty() {
-            Err("the list is empty".to_owned())
+            Err("the ACL is empty".to_owned())
         } else {
             Ok(list)
         }
@@ -160,7 +160,11 @@ fn parse_entry(entry: &str) -> Result<Acl<'static>, String> {
             'r' => perm::READ,
             'w' => perm::WRITE,
             'a' => perm::ADMIN,
-            other => return Err(format!("{other} is no right: choose of cdrwa")),
+            other => {
+                return Err(format!(
+                    "{other} is not a permission: use letters from cdrwa"
+                ));
+            }
         };
     }
     let id = crate::proto::Id {
