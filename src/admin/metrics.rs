@@ -312,29 +312,29 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
 
-    fn figures(metrics: &Metrics) -> BTreeMap<String, Value> {
-        let mut figures = BTreeMap::new();
+    fn samples(metrics: &Metrics) -> BTreeMap<String, Value> {
+        let mut samples = BTreeMap::new();
         metrics.dump(&mut |name, value| {
-            let before = figures.insert(name.to_owned(), value);
+            let before = samples.insert(name.to_owned(), value);
             assert_eq!(before, None, "{name} twice");
         });
-        figures
+        samples
     }
 
     #[test]
     fn all_metrics_start_at_zero() {
-        let figures = figures(&Metrics::default());
+        let samples = samples(&Metrics::default());
         for name in [
             "commit_count",
             "cnt_fsynctime",
             "p999_readlatency",
             "p50_updatelatency",
         ] {
-            assert_eq!(figures[name], Value::Int(0), "{name}");
+            assert_eq!(samples[name], Value::Int(0), "{name}");
         }
-        assert_eq!(figures["avg_fsynctime"], Value::Float(0.0));
-        assert!(!figures.contains_key("p50_fsynctime"));
-        for (name, value) in figures {
+        assert_eq!(samples["avg_fsynctime"], Value::Float(0.0));
+        assert!(!samples.contains_key("p50_fsynctime"));
+        for (name, value) in samples {
             assert!(
                 matches!(value, Value::Int(0) | Value::Float(0.0)),
                 "{name} {value:?}"
@@ -353,7 +353,7 @@ mod tests {
         }
         metrics.write_per_namespace.record("app", 10);
         metrics.quota_exceeded_error_per_namespace.increment("app");
-        let found = figures(&metrics);
+        let found = samples(&metrics);
         for (name, value) in [
             ("commit_count", Value::Int(4)),
             ("avg_fsynctime", Value::Float(4.0)),
@@ -371,7 +371,7 @@ mod tests {
         }
         metrics.reset();
         assert!(
-            figures(&metrics)
+            samples(&metrics)
                 .values()
                 .all(|v| matches!(v, Value::Int(0) | Value::Float(0.0)))
         );
@@ -390,7 +390,7 @@ mod tests {
                 });
             }
         });
-        let found = figures(&metrics);
+        let found = samples(&metrics);
         assert_eq!(found["proposal_count"], Value::Int(40_000));
         assert_eq!(found["cnt_updatelatency"], Value::Int(40_000));
         assert_eq!(

@@ -9,7 +9,7 @@ use rustls::{AlertDescription, CertificateError};
 
 /// Timeout for connecting, and for each read and write.
 const LIMIT: Duration = Duration::from_secs(5);
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 /// The start of the TLS alert that a TLS-only port sends in response to plaintext.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
@@ -40,7 +40,7 @@ fn ask_for_bytes(address: (&str, u16), word: &str) -> io::Result<Vec<u8>> {
     (&stream).write_all(word.as_bytes())?;
     stream.shutdown(std::net::Shutdown::Write)?;
     let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer)?;
     Ok(answer)
 }
 

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     /// A response for `zk.test`: a CNAME, a compressed target, an uncompressed target, and the "no service" target `.`.
-    const ANSWER: &[u8] = b"\0\0\x81\x80\0\x01\0\x04\0\0\0\0\x02zk\x04test\0\0\x21\0\x01\
+    const RESPONSE: &[u8] = b"\0\0\x81\x80\0\x01\0\x04\0\0\0\0\x02zk\x04test\0\0\x21\0\x01\
         \xc0\x0c\0\x05\0\x01\0\0\0\0\0\x02\xc0\x0f\
         \xc0\x0f\0\x21\0\x01\0\0\0\0\0\x0a\0\0\0\0\x08\x85\x01a\xc0\x0c\
         \xc0\x0f\0\x21\0\x01\0\0\0\0\0\x09\0\x09\0\x09\0\x07\x01b\0\
@@ -116,13 +116,13 @@ mod tests {
     #[test]
     fn parses_hosts_and_ports() {
         let expected = vec![("a.zk.test".to_owned(), 2181), ("b".to_owned(), 7)];
-        assert_eq!(servers(ANSWER), Some(expected));
+        assert_eq!(servers(RESPONSE), Some(expected));
     }
 
     #[test]
     fn truncated_responses_and_pointer_loops_are_rejected() {
-        for len in 0..ANSWER.len() {
-            assert_eq!(servers(&ANSWER[..len]), None, "{len}");
+        for len in 0..RESPONSE.len() {
+            assert_eq!(servers(&RESPONSE[..len]), None, "{len}");
         }
         assert_eq!(name(b"\x01a\xc0\0", 0), None);
     }

@@ -38,7 +38,7 @@ impl<W: Write + AsFd> LossyWriter<W> {
             _ => Duration::ZERO,
         };
         for piece in line.chunks(PIECE_BYTES) {
-            if !has_room(&self.out, timeout) {
+            if !has_space(&self.out, timeout) {
                 return Ok(false);
             }
             self.out.write_all(piece)?;
@@ -63,7 +63,7 @@ impl<W: Write + AsFd> Write for LossyWriter<W> {
     }
 }
 
-fn has_room(out: &impl AsFd, timeout: Duration) -> bool {
+fn has_space(out: &impl AsFd, timeout: Duration) -> bool {
     let mut asked = libc::pollfd {
         fd: out.as_fd().as_raw_fd(),
         events: libc::POLLOUT,

@@ -51,7 +51,7 @@ struct Connection {
     /// The pending response to a four-letter command that runs on another thread.
     asked: Option<JoinHandle<Option<(String, Held)>>>,
     /// The permit for a large four-letter response, held until the response is sent.
-    long_answer: Held,
+    large_response: Held,
     /// Request bytes handled since this task last yielded.
     handled: usize,
     /// The latest requests were many or slow, so the task must yield before handling more.
@@ -157,7 +157,7 @@ impl Connection {
             stall: None,
             line: None,
             asked: None,
-            long_answer: None,
+            large_response: None,
             handled: 0,
             must_yield: false,
         }
@@ -186,7 +186,7 @@ impl Connection {
                 let Ok(Some(answer)) = answer else {
                     return Poll::Ready(());
                 };
-                self.answer_word(answer);
+                self.respond_to_command(answer);
             }
             self.client.flush();
             match self.client.next(cx.waker(), !self.unread.is_empty()) {
@@ -211,7 +211,7 @@ impl Connection {
                     return Poll::Pending;
                 }
                 Next::AwaitEnd => {
-                    self.long_answer = None;
+                    self.large_response = None;
                     self.release_permits();
                     return self.drain(cx);
                 }
@@ -392,7 +392,7 @@ impl Connection {
                         }));
                         return;
                     }
-                    return self.answer_word(words.answer(input, remote));
+                    return self.respond_to_command(words.answer(input, remote));
                 }
             }
         }
@@ -433,10 +433,10 @@ impl Connection {
         self.note_unread();
     }
 
-    fn answer_word(&mut self, (text, held): (String, Held)) {
+    fn respond_to_command(&mut self, (text, held): (String, Held)) {
         self.pipeline.stats.sent(1);
         self.pipeline.connections.enforce_response_budget();
-        self.long_answer = held;
+        self.large_response = held;
         self.client.finish_with(text.into_bytes());
     }
 

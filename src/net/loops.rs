@@ -120,10 +120,10 @@ async fn flush_outbox(outbox: Arc<Outbox>) {
 /// On request, advances the poll watermark once this thread has read all its sockets.
 async fn advance_watermark(outbox: Arc<Outbox>) {
     loop {
-        poll_fn(|cx| outbox.ear.poll_asked(cx)).await;
+        poll_fn(|cx| outbox.watermark.poll_asked(cx)).await;
         // During the yield, the runtime polls the sockets and handles their input.
         tokio::task::yield_now().await;
-        outbox.ear.mark_polled();
+        outbox.watermark.mark_polled();
     }
 }
 
@@ -306,11 +306,11 @@ mod tests {
         });
         began.recv().unwrap();
         near.write_all(&[1]).unwrap();
-        let ear = &loops.loops[0].1.ear;
-        ear.ask(5);
-        assert_eq!(ear.polled_until_ms(), None, "it is busy");
+        let watermark = &loops.loops[0].1.watermark;
+        watermark.ask(5);
+        assert_eq!(watermark.polled_until_ms(), None, "it is busy");
         end.send(()).unwrap();
-        while ear.polled_until_ms() != Some(5) {
+        while watermark.polled_until_ms() != Some(5) {
             std::thread::yield_now();
         }
         assert!(is_handled.load(Ordering::Relaxed));

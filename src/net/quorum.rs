@@ -71,7 +71,7 @@ pub trait Events: Send + Sync + 'static {
     /// stream.
     fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> Result<bool, String>;
     /// Backpressure: while this is false, the link is not read.
-    fn has_room(&self) -> bool {
+    fn has_space(&self) -> bool {
         true
     }
     /// The link's last event. `closing` is how long the close took.
@@ -576,7 +576,7 @@ async fn read(
         if handled >= TURN_BYTES {
             handled = 0;
             tokio::task::yield_now().await;
-            while !events.has_room() {
+            while !events.has_space() {
                 tokio::time::sleep(ROOM_PAUSE).await;
             }
         }

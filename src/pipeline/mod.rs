@@ -104,8 +104,8 @@ pub struct Pipeline {
     long_nodes: Mutex<serving::long_nodes::LargeNodeScan>,
     epoch: Instant,
     pub upstream: Upstream,
-    unheard: Arc<PauseDetector>,
-    pub visitors: ClientLog,
+    pauses: Arc<PauseDetector>,
+    pub client_log: ClientLog,
     unrecorded: serving::audit::PendingAudits,
 }
 
@@ -165,13 +165,13 @@ impl Pipeline {
         let connection_throttle = settings.connection_throttle.clone();
         let upstream = Upstream::new(settings.session_id_byte, wall_ms());
         let epoch = Instant::now();
-        let (stats, unheard) = (Arc::<Stats>::default(), Arc::<PauseDetector>::default());
+        let (stats, pauses) = (Arc::<Stats>::default(), Arc::<PauseDetector>::default());
         let (checkpoints, pending) = checkpoint::channel(stats.clone());
         let journal = Journal::new(
             tree.last_zxid(),
             settings.gathering,
             stats.clone(),
-            unheard.clone(),
+            pauses.clone(),
             epoch,
         );
         let pipeline = Pipeline {
@@ -193,8 +193,8 @@ impl Pipeline {
             long_nodes: Default::default(),
             epoch,
             upstream,
-            unheard,
-            visitors: Default::default(),
+            pauses,
+            client_log: Default::default(),
             unrecorded: Default::default(),
         };
         (Arc::new(pipeline), pending)

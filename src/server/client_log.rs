@@ -45,7 +45,7 @@ pub fn spawn_writer(
     super::thread("visitors", move || {
         loop {
             let is_last = stop.load(Ordering::Relaxed);
-            let lines = pipeline.visitors.take();
+            let lines = pipeline.client_log.take();
             if let Err(e) = append(&file, &lines)
                 && !std::mem::replace(&mut is_told, true)
             {
@@ -83,14 +83,14 @@ fn append(path: &Path, lines: &str) -> io::Result<()> {
 /// The clients by session id. For a client that reconnected, the latest entry.
 pub fn read(data_dir: &Path) -> HashMap<i64, ClientLogEntry> {
     let newer = file(data_dir);
-    let mut visitors = HashMap::new();
+    let mut client_log = HashMap::new();
     for path in [older(&newer), newer] {
         // A missing file only leaves clients unnamed.
         let Ok(file) = File::open(path) else { continue };
         let lines = BufReader::new(file).lines().map_while(Result::ok);
-        visitors.extend(lines.filter_map(|line| visitor(&line)));
+        client_log.extend(lines.filter_map(|line| visitor(&line)));
     }
-    visitors
+    client_log
 }
 
 /// Returns `None` for a line that a crash left too short to parse.
@@ -118,13 +118,13 @@ mod tests {
         assert_eq!(read(dir.path()).len(), 0);
         append(&file, "0x1 10.0.0.7:1\n0xff00000000000001 10.0.0.8:1\n").unwrap();
         append(&file, "0x1 10.0.0.7:2 digest:bob, sasl:eve\n0x2 10").unwrap();
-        let visitors = read(dir.path());
+        let client_log = read(dir.path());
         let bob = ClientLogEntry {
             address: "10.0.0.7:2".to_owned(),
             users: "digest:bob, sasl:eve".to_owned(),
         };
-        assert_eq!(visitors[&1], bob);
-        assert_eq!(visitors[&-0xff_ffff_ffff_ffff].address, "10.0.0.8:1");
+        assert_eq!(client_log[&1], bob);
+        assert_eq!(client_log[&-0xff_ffff_ffff_ffff].address, "10.0.0.8:1");
 
         let line = "0x3 10.0.0.9:1\n";
         let full = line.repeat(FILE_BYTES_MAX as usize / line.len() + 1);

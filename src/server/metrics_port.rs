@@ -145,7 +145,7 @@ impl Exporter {
             out.gauge(name, value as f64);
         }
         out.counter("ferrokeeper_slow_syncs_total", self.log.slow_syncs());
-        let (log, state) = (self.log.figures(), self.state.figures());
+        let (log, state) = (self.log.metrics(), self.state.metrics());
         for ((name, of_log), (_, of_state)) in log.named().into_iter().zip(state.named()) {
             let name = format!("ferrokeeper_rocksdb_{name}");
             out.family(&name, Kind::Gauge);

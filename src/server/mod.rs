@@ -244,7 +244,7 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
                 .upgrade()
                 .map_or_else(String::new, |s| members::about(&s))
         };
-        member.answer_with(Arc::new(about));
+        member.respond_with(Arc::new(about));
     }
     let words: Arc<dyn FourLetterHandler> = status.clone();
     {
@@ -288,7 +288,7 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
         })?
     };
 
-    let visitors = client_log::spawn_writer(&config.data_dir, pipeline.clone(), stop.clone())?;
+    let client_log = client_log::spawn_writer(&config.data_dir, pipeline.clone(), stop.clone())?;
 
     let (loops, threads) = Loops::start(Loops::count(config.client_threads_min))?;
     let certificates = securities.watch(stop.clone())?;
@@ -344,7 +344,7 @@ pub(crate) fn run_until<Stop: Future<Output = ()>>(
     pipeline.checkpoints.make_last();
     let _ = checkpointer.join();
     stop.store(true, Ordering::Relaxed);
-    let helpers = [Some(clock), Some(visitors), certificates];
+    let helpers = [Some(clock), Some(client_log), certificates];
     for helper in helpers.into_iter().flatten() {
         helper.thread().unpark();
         let _ = helper.join();

@@ -395,7 +395,7 @@ impl LogHandle {
         self.shared.appended_bytes.load(Ordering::Relaxed)
     }
 
-    pub fn figures(&self) -> DbMetrics {
+    pub fn metrics(&self) -> DbMetrics {
         DbMetrics::of(&self.shared.store().db)
     }
 

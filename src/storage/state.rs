@@ -189,7 +189,7 @@ impl State {
         self.progress.lock().marker
     }
 
-    pub fn figures(&self) -> DbMetrics {
+    pub fn metrics(&self) -> DbMetrics {
         DbMetrics::of(&self.store.read().db)
     }
 

@@ -244,16 +244,16 @@ fn tell(arguments: &LogArgs, properties: &SystemProperties) -> Result<(), Stoppe
         Some(Config::load(source, properties)?.0)
     };
     // Clients are unknown when reading another server's files.
-    let visitors = config
+    let client_log = config
         .as_ref()
         .map(|config| client_log::read(&config.data_dir));
-    let visitors = visitors.unwrap_or_default();
+    let client_log = client_log.unwrap_or_default();
     let is_member = config.as_ref().is_some_and(Config::is_distributed);
     let mut out = io::BufWriter::new(io::stdout().lock());
     let mut written = Ok(());
     let mut print = |header: &TxnHeader, change: &_| {
         if written.is_ok() {
-            let who = match visitors.get(&header.client_id) {
+            let who = match client_log.get(&header.client_id) {
                 Some(visitor) => SessionOrigin::Known(visitor),
                 // Each member only knows its own clients. The top byte of the session id identifies the member that
                 // created the session.

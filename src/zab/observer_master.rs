@@ -125,10 +125,10 @@ impl ObserverMaster {
             && !is_enabled(InjectedBug::ObserverSyncLate)
         {
             self.tell(after, ctx);
-            self.answer_syncs(ctx);
+            self.respond_to_syncs(ctx);
         }
         self.tell(available, ctx);
-        self.answer_syncs(ctx);
+        self.respond_to_syncs(ctx);
         self.recent.commit(self.told);
         self.recent.forget(durable);
         self.recent_after = self.recent_after.max(self.told.min(durable));
@@ -162,11 +162,11 @@ impl ObserverMaster {
     pub(super) fn answered(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
         self.syncs.push_back((ctx.disk.committed(), link));
         if !is_enabled(InjectedBug::ObserverSyncLate) {
-            self.answer_syncs(ctx);
+            self.respond_to_syncs(ctx);
         }
     }
 
-    fn answer_syncs(&mut self, ctx: &mut Ctx<'_>) {
+    fn respond_to_syncs(&mut self, ctx: &mut Ctx<'_>) {
         while let Some((_, link)) = pop_if(&mut self.syncs, |(after, _)| *after <= self.told) {
             if self.links.contains_key(&link) {
                 ctx.send(link, simple(PacketKind::SYNC, Zxid::ZERO));

@@ -57,8 +57,8 @@ impl ListingLimiter {
         let turn = asked.as_ref().map(|_| self.turn.lock());
         let long = turn.as_ref().and_then(|_| self.long.take(asker));
         // `wchs` scans all watches, but its response is short.
-        let has_room = word == Word::Wchs || long.is_some();
-        if turn.is_none() || !has_room {
+        let has_space = word == Word::Wchs || long.is_some();
+        if turn.is_none() || !has_space {
             let name = word.name();
             let text = format!("{name}: too many long lists are being sent, ask again later.\n");
             return (Response::Text(text), None);

@@ -14,7 +14,7 @@ use crate::net::peer_stream::PeerStream;
 use crate::net::reach::Tries;
 use crate::proto::election::QUESTION;
 
-const ANSWER_BYTES_MAX: u64 = 4096;
+const RESPONSE_BYTES_MAX: u64 = 4096;
 /// Limit on responses generated concurrently. Anybody may query, and the same blocking threads are needed to send
 /// snapshots and histories to learners.
 pub(super) const ANSWERING_MAX: usize = 1;
@@ -24,7 +24,7 @@ pub type About = dyn Fn() -> String + Send + Sync;
 
 impl ElectionNet {
     /// Sets the callback that answers status queries.
-    pub fn answer_with(&self, about: Arc<About>) {
+    pub fn respond_with(&self, about: Arc<About>) {
         let is_first = self.shared.about.set(about).is_ok();
         assert!(is_first, "the status callback is set only once");
     }
@@ -50,7 +50,7 @@ impl ElectionNet {
                     auth.prove(&mut stream, address).await?;
                 }
                 let mut answer = String::new();
-                let mut stream = stream.take(ANSWER_BYTES_MAX);
+                let mut stream = stream.take(RESPONSE_BYTES_MAX);
                 stream.read_to_string(&mut answer).await?;
                 Ok(answer)
             };

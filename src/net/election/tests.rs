@@ -369,7 +369,7 @@ async fn status_query_is_independent_of_the_election_connection() {
     let (one, _inbox) = start(1, &committed).await;
     let (two, mut inbox) = start(2, &committed).await;
     assert_eq!(one.ask(ServerId(2)).await.unwrap(), "", "it has no answer");
-    two.answer_with(Arc::new(|| "well\n".to_owned()));
+    two.respond_with(Arc::new(|| "well\n".to_owned()));
     assert_eq!(one.ask(ServerId(2)).await.unwrap(), "well\n");
     let stranger = one.ask(ServerId(3)).await;
     assert_eq!(stranger.unwrap_err().kind(), io::ErrorKind::NotFound);
@@ -384,7 +384,7 @@ async fn abandoned_status_queries_leave_no_work_queued() {
     let (net, _inbox) = start(1, &membership(&ports::<1>())).await;
     let answers = Arc::new(tokio::sync::Mutex::new(0));
     let made = answers.clone();
-    net.answer_with(Arc::new(move || {
+    net.respond_with(Arc::new(move || {
         *made.blocking_lock() += 1;
         "well".to_owned()
     }));

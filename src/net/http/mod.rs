@@ -36,7 +36,7 @@ const SPARE_TURNS_MAX: usize = CONNECTIONS_MAX / 4;
 /// Limit on concurrent certificate checks. The same number of sources get one spare permit each.
 const CHECKS_MAX: usize = 16;
 /// Limit on large responses buffered for slow clients. At the limit, the source with the most loses its oldest.
-const LONG_ANSWERS_MAX: usize = CONNECTIONS_MAX / 4;
+const LARGE_RESPONSES_MAX: usize = CONNECTIONS_MAX / 4;
 const LONG_BYTES_MIN: usize = 1 << 20;
 const PIECE_BYTES: usize = 64 << 10;
 /// How much of an unread body is discarded to keep the connection alive.
@@ -149,7 +149,7 @@ pub struct HttpPort {
     turns: FairSemaphore,
     /// Limits concurrent certificate checks, which keep running after their connection closes.
     checks: FairSemaphore,
-    long_answers: Arc<ConnectionSlots>,
+    large_responses: Arc<ConnectionSlots>,
 }
 
 impl HttpPort {
@@ -176,7 +176,7 @@ impl HttpPort {
             site,
             turns: FairSemaphore::new(CONCURRENT_REQUESTS_MAX, SPARE_TURNS_MAX),
             checks: FairSemaphore::new(CHECKS_MAX, CHECKS_MAX),
-            long_answers: ConnectionSlots::new(LONG_ANSWERS_MAX),
+            large_responses: ConnectionSlots::new(LARGE_RESPONSES_MAX),
         })
     }
 
@@ -359,7 +359,7 @@ impl Connection {
         }
         let ended = || io::Error::other("evicted: too many concurrent large responses");
         let slot = port
-            .long_answers
+            .large_responses
             .enter(request.remote.ip())
             .ok_or_else(ended)?;
         tokio::select! {

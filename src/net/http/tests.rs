@@ -230,7 +230,7 @@ async fn unsent_large_responses_are_bounded() {
     let (port, address) = patient_port(Arc::new(Long(vec![0; BYTES as usize].into())));
     let server = tokio::spawn(port.run());
     let mut slow = Vec::new();
-    for _ in 0..=LONG_ANSWERS_MAX {
+    for _ in 0..=LARGE_RESPONSES_MAX {
         let mut client = TcpStream::connect(address).await.unwrap();
         client.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
         client.read_u8().await.unwrap();

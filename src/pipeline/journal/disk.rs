@@ -46,7 +46,7 @@ const WRITTEN_HERE_US_MAX: u64 = 250;
 const COUNTED_US_MAX: u64 = 2 * WRITTEN_HERE_US_MAX;
 
 /// If an inline write blocks a thread for longer than this, heartbeats from the thread's clients may have gone unread.
-const UNHEARD_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// How long a member waits for disk space, and how often it polls.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -238,7 +238,7 @@ impl Journal {
     fn await_space(&self, log: &Log, bytes: usize) -> Result<(), StorageError> {
         let began = Instant::now();
         let wait = || {
-            while !log.handle().has_room(bytes) && began.elapsed() < SPACE_WAIT_MAX {
+            while !log.handle().has_space(bytes) && began.elapsed() < SPACE_WAIT_MAX {
                 self.poll_free_space(log);
                 std::thread::sleep(SPACE_LOOK);
             }
@@ -257,21 +257,21 @@ impl Journal {
         let done = work();
         writing.store(0, Ordering::Relaxed);
         let took = began.elapsed();
-        if took >= UNHEARD_MIN && self.disk.is_written_here.load(Ordering::Relaxed) {
+        if took >= PAUSE_MIN && self.disk.is_written_here.load(Ordering::Relaxed) {
             let now_ms = self.epoch.elapsed().as_millis() as i64;
-            self.unheard.own_clients(now_ms, took.as_millis() as i64);
+            self.pauses.own_clients(now_ms, took.as_millis() as i64);
         }
         (done, took)
     }
 
-    /// How long the current inline write has kept its thread from reading client sockets. Zero below `UNHEARD_MIN`.
+    /// How long the current inline write has kept its thread from reading client sockets. Zero below `PAUSE_MIN`.
     pub fn keeps_from_clients_for(&self) -> Duration {
         let busy = if self.disk.is_written_here.load(Ordering::Relaxed) {
             self.is_busy_for()
         } else {
             Duration::ZERO
         };
-        if busy < UNHEARD_MIN {
+        if busy < PAUSE_MIN {
             Duration::ZERO
         } else {
             busy

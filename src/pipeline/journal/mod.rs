@@ -81,7 +81,7 @@ pub struct Journal {
     /// Unset on a standalone server.
     replication: OnceLock<Replication>,
     stats: Arc<Stats>,
-    unheard: Arc<PauseDetector>,
+    pauses: Arc<PauseDetector>,
     /// Origin of the session clock.
     epoch: Instant,
 }
@@ -92,7 +92,7 @@ impl Journal {
         last: Zxid,
         gathering: GroupCommitSettings,
         stats: Arc<Stats>,
-        unheard: Arc<PauseDetector>,
+        pauses: Arc<PauseDetector>,
         epoch: Instant,
     ) -> Journal {
         Journal {
@@ -109,7 +109,7 @@ impl Journal {
             space: Space::default(),
             replication: OnceLock::new(),
             stats,
-            unheard,
+            pauses,
             epoch,
         }
     }

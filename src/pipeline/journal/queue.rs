@@ -159,8 +159,8 @@ impl Preparing<'_> {
             .fetch_add(added, Ordering::Relaxed);
         journal.group_bytes.store(bytes, Ordering::Relaxed);
         journal.outstanding.fetch_add(txns, Ordering::Relaxed);
-        let is_alone = queue.lone.is(&prep.group.brought_by);
-        if is_alone && journal.may_write_here() {
+        let is_single_writer = queue.lone.is(&prep.group.brought_by);
+        if is_single_writer && journal.may_write_here() {
             Wake::WriteHere
         } else {
             Wake::Disk

@@ -89,7 +89,7 @@ impl Journal {
     /// Queues the leader's proposals for the log. Pass the result to [`Journal::schedule_flush`] to flush them.
     pub fn append(&self, txns: &[Txn]) -> Wake {
         let mut queue = self.queue.lock();
-        let is_alone = !queue.has_work() && txns.len() <= WRITTEN_HERE_TXNS_MAX;
+        let is_single_writer = !queue.has_work() && txns.len() <= WRITTEN_HERE_TXNS_MAX;
         for txn in txns {
             if queue.received.bytes.len() >= GROUP_BYTES_MAX {
                 queue.seal();
@@ -103,7 +103,7 @@ impl Journal {
             }
         }
         drop(queue);
-        if is_alone && self.may_write_here() {
+        if is_single_writer && self.may_write_here() {
             Wake::WriteHere
         } else {
             Wake::Disk

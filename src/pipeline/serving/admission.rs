@@ -164,7 +164,7 @@ impl LargeRequests {
 
     /// Whether a request of this length would be admitted now.
     #[inline]
-    pub(super) fn has_room(&self, len: usize) -> bool {
+    pub(super) fn has_space(&self, len: usize) -> bool {
         len <= self.threshold
             || self.bytes.load(Ordering::Acquire).saturating_add(len) <= self.bytes_max
     }
@@ -412,24 +412,24 @@ mod tests {
     fn large_requests_hold_budget_until_dropped() {
         let large = LargeRequests::new(100, 250);
         assert!(large.enter(100).unwrap().is_none());
-        assert!(large.has_room(250) && !large.has_room(251) && large.has_room(100));
+        assert!(large.has_space(250) && !large.has_space(251) && large.has_space(100));
         let first = large.enter(150).unwrap();
         assert!(first.is_some());
-        assert!(!large.has_room(101));
+        assert!(!large.has_space(101));
         assert!(large.enter(101).is_err());
         // A rejected request holds no budget.
         let second = held(None, large.enter(100).unwrap());
         assert!(second.is_none());
         drop(first);
         assert!(held(None, large.enter(250).unwrap()).is_some());
-        assert!(large.has_room(250));
+        assert!(large.has_space(250));
     }
 
     #[test]
     fn huge_lengths_do_not_overflow() {
         let large = LargeRequests::new(1, usize::MAX);
         let _first = large.enter(2).unwrap();
-        assert!(large.has_room(usize::MAX));
-        assert!(LargeRequests::new(usize::MAX, 0).has_room(usize::MAX - 1));
+        assert!(large.has_space(usize::MAX));
+        assert!(LargeRequests::new(usize::MAX, 0).has_space(usize::MAX - 1));
     }
 }

@@ -203,7 +203,7 @@ pub(in crate::pipeline) struct State {
     between_bytes: usize,
     out: Vec<u8>,
     /// Size of the last read response. No further request is handled while a large one is unsent.
-    answer_bytes: usize,
+    response_bytes: usize,
     sent_bytes: u64,
     /// A thread is writing to the socket, outside the lock.
     sending: bool,
@@ -323,7 +323,7 @@ impl Client {
             between: VecDeque::new(),
             between_bytes: 0,
             out: Vec::new(),
-            answer_bytes: 0,
+            response_bytes: 0,
             sent_bytes: 0,
             sending: false,
             has_more: false,
@@ -762,7 +762,7 @@ impl State {
 
     /// The output buffer, for appending whole frames.
     pub(super) fn out(&mut self) -> &mut Vec<u8> {
-        if self.unsent() > hooks::scaled(OUT_BYTES_MAX) + self.answer_bytes {
+        if self.unsent() > hooks::scaled(OUT_BYTES_MAX) + self.response_bytes {
             self.kill();
             // The task may be waiting for a socket that will never become writable.
             self.wake();
@@ -813,7 +813,7 @@ impl State {
     }
 
     pub(super) fn answered(&mut self, bytes: usize) {
-        self.answer_bytes = bytes;
+        self.response_bytes = bytes;
     }
 
     /// The dropped writes still take effect, and the session's next connection waits for them.

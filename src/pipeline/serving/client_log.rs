@@ -69,25 +69,25 @@ mod tests {
 
     #[test]
     fn one_line_per_client() {
-        let visitors = ClientLog::default();
+        let client_log = ClientLog::default();
         let remote = SocketAddr::from(([10, 0, 0, 7], 4711));
         let ids = [
             Id::new("ip", "10.0.0.7"),
             Id::new("digest", "bob:hash="),
             Id::new("sasl", "eve\n0x1 forged"),
         ];
-        visitors.note(SessionId(0x10), remote, &ids);
-        visitors.note(SessionId(0x11), remote, &ids[..1]);
+        client_log.note(SessionId(0x10), remote, &ids);
+        client_log.note(SessionId(0x11), remote, &ids[..1]);
         let expected = "0x10 10.0.0.7:4711 digest:bob, sasl:eve\\n0x1 forged\n0x11 10.0.0.7:4711\n";
-        assert_eq!(visitors.take(), expected);
-        assert_eq!(visitors.take(), "");
+        assert_eq!(client_log.take(), expected);
+        assert_eq!(client_log.take(), "");
     }
 
     #[test]
     fn unwritten_entries_are_bounded() {
-        let visitors = ClientLog::default();
+        let client_log = ClientLog::default();
         let remote = SocketAddr::from(([10, 0, 0, 7], 4711));
-        (0..100_000).for_each(|n| visitors.note(SessionId(n), remote, &[]));
-        assert!(visitors.take().len() < WAITING_BYTES_MAX + 100);
+        (0..100_000).for_each(|n| client_log.note(SessionId(n), remote, &[]));
+        assert!(client_log.take().len() < WAITING_BYTES_MAX + 100);
     }
 }

@@ -466,7 +466,7 @@ impl<'a> WatchDispatcher<'a> {
 
     /// Locks the state of a connection that is about to get a response, after copying out its batched events, which
     /// must precede the response.
-    pub fn state_for_answer<'c>(&mut self, client: &'c Client) -> MutexGuard<'c, State> {
+    pub fn state_for_response<'c>(&mut self, client: &'c Client) -> MutexGuard<'c, State> {
         if self.watchers.told.binary_search(&client.id).is_ok() {
             self.hand_out();
         }

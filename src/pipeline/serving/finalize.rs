@@ -111,7 +111,7 @@ impl Final for Pipeline {
                         self.complete(client, (&header, bytes, &applied), &tree, &mut firing)
                 {
                     let other = uncounted.take_if(|u| u.came != came || u.client.id != client.id);
-                    self.count_answers(other, now, now_ms);
+                    self.count_responses(other, now, now_ms);
                     let same = uncounted.get_or_insert_with(|| Uncounted {
                         client: client.clone(),
                         came,
@@ -125,7 +125,7 @@ impl Final for Pipeline {
                 }
             }
             firing.end();
-            self.count_answers(uncounted, now, now_ms);
+            self.count_responses(uncounted, now, now_ms);
             let sent = firing.sent;
             room = room.saturating_sub(firing.output_bytes);
             let audit = std::mem::take(&mut firing.audit);
@@ -197,7 +197,7 @@ impl Pipeline {
         tree: &Tree,
         firing: &mut WatchDispatcher<'_>,
     ) -> Option<(u64, Option<Instant>)> {
-        let mut state = firing.state_for_answer(client);
+        let mut state = firing.state_for_response(client);
         if !state.is_open() {
             return None;
         }
@@ -250,13 +250,13 @@ impl Pipeline {
         }
         let watches = &mut firing.watchers.watches;
         let before = state.buffer_bytes();
-        answered += self.answer_waiting(client, &mut state, tree, watches, &mut slowest);
+        answered += self.respond_to_waiting(client, &mut state, tree, watches, &mut slowest);
         firing.output_bytes += state.buffer_bytes().saturating_sub(before);
         Some((answered, slowest))
     }
 
     #[inline]
-    fn count_answers(&self, uncounted: Option<Uncounted>, now: Instant, now_ms: i64) {
+    fn count_responses(&self, uncounted: Option<Uncounted>, now: Instant, now_ms: i64) {
         let Some(Uncounted {
             client,
             came,
@@ -279,7 +279,7 @@ impl Pipeline {
     }
 
     /// Responds to all queued requests up to the next write.
-    pub(super) fn answer_waiting(
+    pub(super) fn respond_to_waiting(
         &self,
         client: &Client,
         state: &mut State,

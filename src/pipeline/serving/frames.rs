@@ -227,7 +227,7 @@ impl Pipeline {
             let split = jute::frame::split(rest, bytes_max)
                 .or_else(|_| jute::frame::split(rest, self.long_bytes_max(client, rest)));
             let (frame, after) = match split {
-                Ok(Some(split)) if self.large.has_room(split.0.len()) => split,
+                Ok(Some(split)) if self.large.has_space(split.0.len()) => split,
                 Ok(None) if !self.announces_too_much(rest) => break,
                 Ok(_) => {
                     self.reject_large(client, state);
@@ -382,7 +382,7 @@ impl Pipeline {
     /// Whether the incomplete frame's announced length exceeds the remaining large-request budget.
     fn announces_too_much(&self, rest: &[u8]) -> bool {
         jute::frame::length(rest, self.settings.frame_bytes_max)
-            .is_ok_and(|len| len.is_some_and(|len| !self.large.has_room(len)))
+            .is_ok_and(|len| len.is_some_and(|len| !self.large.has_space(len)))
     }
 
     #[cold]

@@ -273,7 +273,7 @@ impl Pipeline {
         let password = password::password(id);
         put_response(state.out(), id.0, timeout_ms, &password, read_only);
         client.is_heard(self.now_ms());
-        self.visitors.note(id, client.remote, &state.ids);
+        self.client_log.note(id, client.remote, &state.ids);
         self.greeted(client);
     }
 

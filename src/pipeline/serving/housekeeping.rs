@@ -27,7 +27,7 @@ impl Pipeline {
 
     pub fn expire_sessions(&self) {
         let now_ms = self.now_ms();
-        self.unheard.look(now_ms);
+        self.pauses.look(now_ms);
         self.check_sessions(now_ms);
     }
 
@@ -87,7 +87,7 @@ impl Pipeline {
             return Some(soon_ms);
         }
         let since_ms = session.silent_since_ms();
-        let mut lost_ms = self.unheard.since(since_ms, conn.is_some());
+        let mut lost_ms = self.pauses.since(since_ms, conn.is_some());
         if conn.is_some() {
             lost_ms += self.journal.keeps_from_clients_for().as_millis() as i64;
         }
@@ -111,7 +111,7 @@ impl Pipeline {
     pub fn check_connections(&self, patience: Duration) {
         let (now, now_ms) = (Instant::now(), self.now_ms());
         for client in self.connections.all() {
-            client.outbox().ear.ask(now_ms);
+            client.outbox().watermark.ask(now_ms);
             if client.is_idle_too_long(now, patience) {
                 client.kill()
             } else {

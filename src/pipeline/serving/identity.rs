@@ -95,13 +95,13 @@ impl Pipeline {
 impl Pipeline {
     fn add_ids(&self, client: &Client, state: &mut State, proved: &[Id]) -> bool {
         let before = state.ids.len();
-        let has_room = add_ids(client, state, proved);
+        let has_space = add_ids(client, state, proved);
         if state.ids.len() > before
             && let Some(session) = &state.session
         {
-            self.visitors.note(session.id, client.remote, &state.ids);
+            self.client_log.note(session.id, client.remote, &state.ids);
         }
-        has_room
+        has_space
     }
 }
 

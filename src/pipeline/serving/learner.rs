@@ -142,7 +142,7 @@ impl Pipeline {
         let mut state = client.state();
         if state.sync_done() {
             let mut watches = self.connections.watches();
-            self.answer_waiting(client, &mut state, &tree, &mut watches, &mut None);
+            self.respond_to_waiting(client, &mut state, &tree, &mut watches, &mut None);
         }
         drop(state);
         drop(tree);

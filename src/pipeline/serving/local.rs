@@ -135,7 +135,7 @@ impl Pipeline {
         if !waits {
             let mut watches = self.connections.watches();
             batch.answered +=
-                self.answer_waiting(client, state, &batch.tree, &mut watches, &mut None);
+                self.respond_to_waiting(client, state, &batch.tree, &mut watches, &mut None);
         }
     }
 

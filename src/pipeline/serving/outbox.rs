@@ -19,7 +19,7 @@ const DIRECT_SENDS_MAX: usize = 64;
 pub struct Outbox {
     waiting: Mutex<Waiting>,
     /// The thread's poll watermark.
-    pub ear: PollWatermark,
+    pub watermark: PollWatermark,
     /// The thread's queue for potentially slow requests.
     pub line: WaitQueue,
     /// The thread's queue for closed connections with many watches.

@@ -66,7 +66,7 @@ impl Pipeline {
         session: &Session,
         now_ms: i64,
     ) -> bool {
-        let until_ms = client.outbox().ear.polled_until_ms();
+        let until_ms = client.outbox().watermark.polled_until_ms();
         until_ms.is_some_and(|until_ms| {
             let silent_ms = until_ms - client.heard_at_ms();
             now_ms - until_ms >= BUSY_MS && silent_ms < i64::from(session.timeout_ms())

@@ -88,7 +88,7 @@ impl Pipeline {
                 self.refuse(state, batch, header.xid, ErrorCode::NOT_READ_ONLY);
             }
             Route::Read(op @ Read::Sync) if is_enabled(InjectedBug::SyncIsARead) => {
-                self.answer_now(client, state, batch, (header.xid, op), body);
+                self.respond_now(client, state, batch, (header.xid, op), body);
             }
             Route::Read(Read::Sync) if self.role() == Role::Learner => {
                 self.sync_at_leader(client, state, batch, header.xid, body, large);
@@ -100,7 +100,7 @@ impl Pipeline {
             Route::Read(op)
                 if state.queue.is_empty() || is_enabled(InjectedBug::ReadOvertakesWrite) =>
             {
-                self.answer_now(client, state, batch, (header.xid, op), body);
+                self.respond_now(client, state, batch, (header.xid, op), body);
             }
             Route::Read(op) => {
                 let bytes = ops::estimate_response_bytes(&batch.tree, op, body, &state.ids);
@@ -138,7 +138,7 @@ impl Pipeline {
     }
 
     #[inline]
-    fn answer_now(
+    fn respond_now(
         &self,
         client: &Client,
         state: &mut State,

@@ -146,10 +146,10 @@ pub type PendingPermit = Pin<Box<dyn Future<Output = QueuePermit> + Send>>;
 impl Pipeline {
     /// Whether a large write arriving now has to wait.
     pub(super) fn has_line(&self) -> bool {
-        self.line.is_taken() || self.lacks_room()
+        self.line.is_taken() || self.lacks_space()
     }
 
-    fn lacks_room(&self) -> bool {
+    fn lacks_space(&self) -> bool {
         // Small writes bypass the queue, so they must not use up a learner's capacity for large ones.
         let short = || self.upstream.outstanding() * SHORT_BYTES_MAX;
         self.has_txn_backlog()
@@ -185,7 +185,7 @@ impl Pipeline {
             // Learners and small writes could use up the capacity indefinitely. In that case, admit one large write at
             // a time.
             let before = self.journal.prepared();
-            while self.lacks_room() && before.is_none_or(|last| self.tree().last_zxid() < last) {
+            while self.lacks_space() && before.is_none_or(|last| self.tree().last_zxid() < last) {
                 tokio::time::sleep(LOOK_PAUSE).await;
             }
             turn

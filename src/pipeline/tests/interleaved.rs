@@ -108,7 +108,7 @@ fn a_read_waits_for_earlier_writes_if_two_connections_resume_at_once() {
             let (rig, peer) = (rig.clone(), peer.clone());
             Box::new(move || {
                 rig.send(&peer, &greeting(session, 4000, false));
-                rig.answers_to_connect(&peer);
+                rig.connect_responses(&peer);
                 rig.pipeline.receive(&peer.client, &get(2, "/lock"), None);
             })
         };

@@ -14,7 +14,7 @@ fn groups_behind_stalled_log_are_proposed_and_written_in_order() {
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     leader.commit();
-    leader.rig.answers_to_connect(&peer);
+    leader.rig.connect_responses(&peer);
     let propose_ahead = |leader: &Server| {
         let pipeline = leader.pipeline();
         pipeline.journal.propose_now();
@@ -54,7 +54,7 @@ fn role_end_drops_unproposed_and_keeps_logged_txns() {
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     leader.commit();
-    leader.rig.answers_to_connect(&peer);
+    leader.rig.connect_responses(&peer);
     leader.rig.send(&peer, &create(1, "/logged", 0));
     leader.write();
     let logged = std::mem::take(&mut *leader.told.proposed.lock());
@@ -77,7 +77,7 @@ fn txns_logged_before_and_after_role_start_are_delivered() {
     let (mut leader, mut learner) = (Server::leader(), Server::new());
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
-    leader.rig.answers_to_connect(&peer);
+    leader.rig.connect_responses(&peer);
     let mut txns = leader.commit();
     for (xid, path) in ["/a", "/b", "/c", "/d"].into_iter().enumerate() {
         leader.rig.send(&peer, &create(xid as i32, path, 0));
@@ -103,7 +103,7 @@ fn few_proposals_are_written_inline_on_fast_disk() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
-    leader.rig.answers_to_connect(&peer);
+    leader.rig.connect_responses(&peer);
     let mut txns = leader.commit();
     for xid in 0..6 {
         leader.rig.send(&peer, &create(xid, "/n-", 2));

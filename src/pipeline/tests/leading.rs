@@ -11,7 +11,7 @@ fn leader_responds_only_after_commit() {
     leader.rig.send(&peer, &connect());
     let first = leader.commit();
     assert_eq!(first[0].zxid, Zxid::new(Epoch(1), 1));
-    leader.rig.answers_to_connect(&peer);
+    leader.rig.connect_responses(&peer);
     leader.rig.send(&peer, &create(1, "/a", 0));
     leader.rig.send(&peer, &get(2, "/a"));
     leader.write();
@@ -31,7 +31,7 @@ fn sync_on_leader_waits_for_quorum_and_earlier_writes() {
     for peer in [&writer, &reader] {
         leader.rig.send(peer, &connect());
         leader.commit();
-        leader.rig.answers_to_connect(peer);
+        leader.rig.connect_responses(peer);
     }
     leader.rig.send(&reader, &sync(1));
     assert!(
@@ -59,7 +59,7 @@ fn sync_on_leader_keeps_order_with_later_writes() {
     for peer in [&writer, &peer] {
         leader.rig.send(peer, &connect());
         leader.commit();
-        leader.rig.answers_to_connect(peer);
+        leader.rig.connect_responses(peer);
     }
     let requests = [
         create(1, "/a", 0),
@@ -129,7 +129,7 @@ fn moved_session_cannot_read_on_leader() {
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     leader.commit();
-    leader.rig.answers_to_connect(&peer);
+    leader.rig.connect_responses(&peer);
     leader.rig.send(&peer, &get(1, "/a"));
     assert_eq!(leader.rig.answers(&peer), [(1, NO_NODE)]);
     let session = peer.client.session().unwrap().id;

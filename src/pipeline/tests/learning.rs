@@ -42,7 +42,7 @@ fn txns_of_other_sessions_complete_no_request() {
     let other = leader.rig.peer();
     leader.rig.send(&other, &connect());
     learner.follow(&leader.commit());
-    leader.rig.answers_to_connect(&other);
+    leader.rig.connect_responses(&other);
     // The same cxid, from another session.
     leader.rig.send(&other, &create(1, "/b", 0));
     learner.follow(&leader.commit());
@@ -226,7 +226,7 @@ fn eager_acl_check_rejects_without_forwarding() {
     let peer = server.rig.peer();
     server.rig.send(&peer, &connect());
     server.commit();
-    server.rig.answers_to_connect(&peer);
+    server.rig.connect_responses(&peer);
     server.rig.send(&peer, &create(1, "/a", 0));
     server.rig.send(&peer, &closed_to_all(2, "/a"));
     let zxid = server.commit().last().unwrap().zxid;
@@ -243,7 +243,7 @@ fn eager_acl_check_rejects_without_forwarding() {
     let peer = server.rig.peer();
     server.rig.send(&peer, &greeting(session, 4000, false));
     pipeline.revalidated(session, true);
-    server.rig.answers_to_connect(&peer);
+    server.rig.connect_responses(&peer);
     server.rig.send(&peer, &create(4, "/a/b", 0));
     assert_eq!(server.rig.answers(&peer), [(4, ErrorCode::NO_AUTH.0)]);
     assert!(server.upstream.requests.lock().is_empty());
@@ -288,7 +288,7 @@ fn told_to(server: &Server, session: SessionId, seen: Zxid) -> Zxid {
     server.rig.send(&peer, &hello);
     server.pipeline().revalidated(session, true);
     assert_eq!(peer.client.phase(), Phase::Established);
-    server.rig.answers_to_connect(&peer);
+    server.rig.connect_responses(&peer);
     server.rig.send(&peer, &get(1, "/"));
     peer.client.flush();
     let header: ReplyHeader = jute::from_slice(&peer.wire.0.lock()[4..20]).unwrap();

@@ -519,7 +519,7 @@ fn a_client_of_the_leader_cannot_use_the_number_of_a_learners_write() {
     let other = leader.rig.peer();
     leader.rig.send(&other, &connect());
     learner.follow(&leader.commit());
-    leader.rig.answers_to_connect(&other);
+    leader.rig.connect_responses(&other);
     leader.rig.send(&other, &delete(number, "/a"));
     learner.follow(&leader.commit());
     assert_eq!(leader.rig.answers(&other), [(number, NO_NODE)]);

@@ -30,7 +30,7 @@ pub(super) fn client_of(server: &Server) -> (Peer, Arc<Session>) {
     let peer = server.rig.peer();
     server.rig.send(&peer, &connect());
     assert_eq!(peer.client.phase(), Phase::Established);
-    server.rig.answers_to_connect(&peer);
+    server.rig.connect_responses(&peer);
     let session = peer.client.session().unwrap();
     assert!(session.is_local());
     (peer, session)

@@ -198,7 +198,7 @@ impl Rig {
     }
 
     /// Discards the connect response.
-    fn answers_to_connect(&self, peer: &Peer) {
+    fn connect_responses(&self, peer: &Peer) {
         peer.client.flush();
         peer.wire.0.lock().clear();
     }

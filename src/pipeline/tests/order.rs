@@ -180,7 +180,7 @@ fn a_read_waits_for_writes_of_earlier_connections() {
                 &peer,
                 &[greeting(session, 4000, false), get(2, "/lock")].concat(),
             );
-            rig.answers_to_connect(&peer);
+            rig.connect_responses(&peer);
         }
         rig.disk();
         assert_eq!(rig.answers(&peer), [(2, OK)]);

@@ -227,7 +227,7 @@ fn resumed(learner: &Server, leader: &Server, session: SessionId) -> Peer {
     learner.rig.send(&peer, &greeting(session, 4000, false));
     let is_valid = leader.pipeline().revalidate_remote(LINK, session, 4000);
     learner.pipeline().revalidated(session, is_valid);
-    learner.rig.answers_to_connect(&peer);
+    learner.rig.connect_responses(&peer);
     assert_eq!(peer.client.phase(), Phase::Established);
     peer
 }
@@ -332,7 +332,7 @@ fn server_pause_does_not_expire_sessions() {
     rig.pipeline.disconnect(&gone.client);
     let session = |peer: &Peer| peer.client.session().unwrap();
     let later = rig.pipeline.now_ms() + 10_000;
-    rig.pipeline.unheard.own_clients(later, 10_000);
+    rig.pipeline.pauses.own_clients(later, 10_000);
     rig.pipeline.check_sessions(later);
     assert!(!session(&peer).is_closing());
     assert!(session(&gone).is_closing(), "nobody spoke for it");
@@ -342,11 +342,11 @@ fn server_pause_does_not_expire_sessions() {
     // While the whole process is paused, heartbeats from other servers' clients are missed too.
     let (other, last) = (SessionId(7), later + 20_000);
     let other = rig.pipeline.sessions().track(other, 4000, later + 10_000);
-    rig.pipeline.unheard.look(last - 5000);
-    rig.pipeline.unheard.look(last);
+    rig.pipeline.pauses.look(last - 5000);
+    rig.pipeline.pauses.look(last);
     rig.pipeline.check_sessions(last);
     assert!(!other.is_closing());
-    rig.pipeline.unheard.look(last + 1000);
+    rig.pipeline.pauses.look(last + 1000);
     rig.pipeline.check_sessions(last + 10_000);
     assert!(other.is_closing());
 }
@@ -359,7 +359,7 @@ fn periodic_disk_stalls_do_not_keep_dead_session_alive() {
     let began = rig.pipeline.now_ms();
     let ended = (1..20).find(|second| {
         let now = began + second * 1000;
-        rig.pipeline.unheard.own_clients(now, 150);
+        rig.pipeline.pauses.own_clients(now, 150);
         rig.pipeline.check_sessions(now);
         gone.is_closing()
     });

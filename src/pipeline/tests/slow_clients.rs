@@ -388,10 +388,10 @@ fn busy_io_thread_does_not_expire_session() {
     let rig = Rig::new();
     let client = rig.connected().client;
     let session = client.session().unwrap();
-    let ear = &client.outbox().ear;
+    let watermark = &client.outbox().watermark;
     let listens = |at_ms| {
-        ear.ask(at_ms);
-        ear.mark_polled();
+        watermark.ask(at_ms);
+        watermark.mark_polled();
     };
     let began = rig.pipeline.now_ms();
     listens(began);

@@ -76,7 +76,7 @@ pub(super) struct Dashboard {
     /// for each thread that has done so. Waiting addresses are served round-robin.
     turns: FairSemaphore,
     /// The same for the metrics views, which must not wait for a view that reads the disk.
-    figures: FairSemaphore,
+    metrics: FairSemaphore,
 }
 
 impl Dashboard {
@@ -93,7 +93,7 @@ impl Dashboard {
             history,
             lately,
             turns: FairSemaphore::new(1, 0),
-            figures: FairSemaphore::new(1, 0),
+            metrics: FairSemaphore::new(1, 0),
         }
     }
 
@@ -144,7 +144,7 @@ impl Dashboard {
         }
         let show = move || json(200, &ask(&asked));
         let turns = match rest {
-            "overview" | "history" => &self.figures,
+            "overview" | "history" => &self.metrics,
             _ => &self.turns,
         };
         let shown = turns.run(request.remote.ip(), show).await;
@@ -238,7 +238,7 @@ struct ViewRequest {
     /// See [`Dashboard::serves`].
     is_served: bool,
     arguments: crate::admin::commands::Arguments,
-    answers: members::Answers,
+    answers: members::Responses,
     history: Arc<History>,
     lately: Arc<RecentRequests>,
     edits: bool,
@@ -536,8 +536,8 @@ mod tests {
         let dashboard = Dashboard::new(status, &config);
         let views = ["sessions", "transactions", "hot", "node", "children"];
         let views = views.map(|view| (view, &dashboard.turns));
-        let figures = ["overview", "history"].map(|view| (view, &dashboard.figures));
-        for (view, turns) in views.into_iter().chain(figures) {
+        let metrics = ["overview", "history"].map(|view| (view, &dashboard.metrics));
+        for (view, turns) in views.into_iter().chain(metrics) {
             let text = format!("GET /dashboard/api/{view}?path=/ HTTP/1.0\r\n\r\n");
             let parsed = head::parse(text.as_bytes()).expect("it is valid");
             let request = Request {

@@ -22,7 +22,7 @@ use crate::proto::{Buffer, ErrorCode, OpCode, Trailing};
 
 /// Session timeout, for a call that gets stuck.
 const SESSION_MS: i32 = 10_000;
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Retry delay when too many requests are outstanding.
 const PAUSE: Duration = Duration::from_millis(20);
 const XID: i32 = 1;
@@ -126,7 +126,7 @@ pub(super) async fn call(
         line.ask(end).await.ok();
         answer
     };
-    let answered = tokio::time::timeout(ANSWER_LIMIT, exchange).await;
+    let answered = tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await;
     answered.unwrap_or(Err(Failure::Late))
 }
 
@@ -195,10 +195,10 @@ impl LocalConnection {
     }
 
     async fn answer(&self) -> Result<Vec<u8>, Failure> {
-        std::future::poll_fn(|cx| self.poll_answer(cx)).await
+        std::future::poll_fn(|cx| self.poll_response(cx)).await
     }
 
-    fn poll_answer(&self, cx: &mut Context<'_>) -> Poll<Result<Vec<u8>, Failure>> {
+    fn poll_response(&self, cx: &mut Context<'_>) -> Poll<Result<Vec<u8>, Failure>> {
         let mut ignored = Vec::new();
         while self.outbox.poll_take(cx, &mut ignored).is_ready() {
             ignored.clear();

@@ -426,7 +426,7 @@ impl Events for Outbound {
         self.member.snapshots.take(link.id, bytes)
     }
 
-    fn has_room(&self) -> bool {
+    fn has_space(&self) -> bool {
         let journal = &self.member.pipeline.journal;
         let bytes_max = match journal.role() {
             // Sessions depend on this learner's ping responses, so keep reading up to the maximum follower lag.
@@ -470,7 +470,7 @@ fn check(packet: &QuorumPacket) -> Result<(), String> {
 }
 
 /// The response to a leader's ping, listing the sessions touched since the previous one.
-pub(super) fn ping_answer(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
+pub(super) fn ping_response(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
     let touches: Vec<Touch> = touched
         .iter()
         .map(|(session, timeout_ms)| Touch {
@@ -600,7 +600,7 @@ impl QuorumPeer {
         }
         let touched = self.pipeline.upstream.take_touched();
         self.with_upstream(|link| {
-            link.send(&ping_answer(Zxid(NO_ZXID), &touched));
+            link.send(&ping_response(Zxid(NO_ZXID), &touched));
             link.flush();
         });
     }
@@ -662,14 +662,14 @@ impl QuorumPeer {
     /// The leader responds to syncs in order. If a response belongs to an observer that this follower serves, replaces
     /// the input with one for that observer.
     pub(super) fn addressed(&self, input: Input) -> Input {
-        let is_answer = match &input {
+        let is_response = match &input {
             Input::Packet(link, packet) if packet.kind == PacketKind::SYNC => {
                 let upstream = self.upstream.read();
                 upstream.as_ref().is_some_and(|leader| leader.id == *link)
             }
             _ => false,
         };
-        let observer = is_answer
+        let observer = is_response
             .then(|| self.pipeline.upstream.sync_answered())
             .flatten();
         observer.map_or(input, Input::Synced)

@@ -521,7 +521,7 @@ impl QuorumPeer {
             Output::AnswerPing(link, zxid) => {
                 core.pinged_at = Some(Instant::now());
                 let touched = self.pipeline.upstream.take_touched();
-                let mut answer = links::ping_answer(zxid, &touched);
+                let mut answer = links::ping_response(zxid, &touched);
                 self.report_observers(core, &mut answer);
                 self.send(core, link, &answer);
             }

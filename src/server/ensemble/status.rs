@@ -202,8 +202,8 @@ impl QuorumPeer {
     }
 
     /// Sets the callback that responds to other members' status queries.
-    pub(in crate::server) fn answer_with(&self, about: Arc<About>) {
-        self.election.answer_with(about);
+    pub(in crate::server) fn respond_with(&self, about: Arc<About>) {
+        self.election.respond_with(about);
     }
 
     /// The ensemble as `conf` shows it.

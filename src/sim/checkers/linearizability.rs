@@ -29,7 +29,7 @@ pub enum Call {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     Done,
     NoNode,
     Exists,
@@ -43,7 +43,7 @@ pub struct Operation {
     pub call: Call,
     pub from: u64,
     /// The response, with its arrival time.
-    pub answer: Option<(u64, Answer)>,
+    pub answer: Option<(u64, Response)>,
     /// Operations are tried in the order of their hints.
     pub hint: i64,
 }
@@ -51,20 +51,22 @@ pub struct Operation {
 /// A key's value and version, or `None` if the key does not exist.
 type Register = Option<(u64, i32)>;
 
-fn apply(register: Register, call: Call) -> (Register, Answer) {
+fn apply(register: Register, call: Call) -> (Register, Response) {
     match (call, register) {
-        (Call::Read, None) => (None, Answer::NoNode),
-        (Call::Read, Some((value, version))) => (register, Answer::Found { value, version }),
-        (Call::Create { value }, None) => (Some((value, 0)), Answer::Done),
-        (Call::Create { .. }, Some(_)) => (register, Answer::Exists),
-        (_, None) => (None, Answer::NoNode),
+        (Call::Read, None) => (None, Response::NoNode),
+        (Call::Read, Some((value, version))) => (register, Response::Found { value, version }),
+        (Call::Create { value }, None) => (Some((value, 0)), Response::Done),
+        (Call::Create { .. }, Some(_)) => (register, Response::Exists),
+        (_, None) => (None, Response::NoNode),
         (Call::Set { expected, .. } | Call::Delete { expected }, Some((_, version)))
             if expected != -1 && expected != version =>
         {
-            (register, Answer::BadVersion)
+            (register, Response::BadVersion)
         }
-        (Call::Set { value, .. }, Some((_, version))) => (Some((value, version + 1)), Answer::Done),
-        (Call::Delete { .. }, Some(_)) => (None, Answer::Done),
+        (Call::Set { value, .. }, Some((_, version))) => {
+            (Some((value, version + 1)), Response::Done)
+        }
+        (Call::Delete { .. }, Some(_)) => (None, Response::Done),
     }
 }
 
@@ -173,7 +175,7 @@ fn explain(operations: &[&Operation]) -> Option<bool> {
 mod tests {
     use super::*;
 
-    fn op(call: Call, from: u64, answer: Option<(u64, Answer)>) -> Operation {
+    fn op(call: Call, from: u64, answer: Option<(u64, Response)>) -> Operation {
         Operation {
             key: 1,
             call,
@@ -192,16 +194,16 @@ mod tests {
         }
     }
 
-    fn found(value: u64, version: i32) -> Answer {
-        Answer::Found { value, version }
+    fn found(value: u64, version: i32) -> Response {
+        Response::Found { value, version }
     }
 
     #[test]
     fn concurrent_operations_may_take_effect_in_any_order() {
         let history = [
-            op(CREATE, 0, Some((10, Answer::Done))),
-            op(set(2), 20, Some((50, Answer::Done))),
-            op(set(3), 20, Some((50, Answer::Done))),
+            op(CREATE, 0, Some((10, Response::Done))),
+            op(set(2), 20, Some((50, Response::Done))),
+            op(set(3), 20, Some((50, Response::Done))),
             op(Call::Read, 60, Some((70, found(2, 2)))),
         ];
         assert_eq!(check(&history), Ok(0));
@@ -210,8 +212,8 @@ mod tests {
     #[test]
     fn stale_read_is_not_linearizable() {
         let history = [
-            op(CREATE, 0, Some((10, Answer::Done))),
-            op(set(2), 20, Some((30, Answer::Done))),
+            op(CREATE, 0, Some((10, Response::Done))),
+            op(set(2), 20, Some((30, Response::Done))),
             op(Call::Read, 40, Some((50, found(1, 0)))),
         ];
         assert!(check(&history).is_err());
@@ -220,9 +222,9 @@ mod tests {
     #[test]
     fn lost_acknowledged_write_is_not_linearizable() {
         let history = [
-            op(CREATE, 0, Some((10, Answer::Done))),
-            op(set(2), 20, Some((30, Answer::Done))),
-            op(set(3), 40, Some((50, Answer::Done))),
+            op(CREATE, 0, Some((10, Response::Done))),
+            op(set(2), 20, Some((30, Response::Done))),
+            op(set(3), 40, Some((50, Response::Done))),
             op(Call::Read, 60, Some((70, found(3, 1)))),
         ];
         assert!(check(&history).is_err());
@@ -231,7 +233,7 @@ mod tests {
     #[test]
     fn unanswered_write_takes_effect_late_or_never() {
         let mut history = vec![
-            op(CREATE, 0, Some((10, Answer::Done))),
+            op(CREATE, 0, Some((10, Response::Done))),
             op(set(2), 20, None),
             op(Call::Read, 40, Some((50, found(1, 0)))),
             op(Call::Read, 60, Some((70, found(1, 0)))),
@@ -247,15 +249,15 @@ mod tests {
     fn only_one_compare_and_set_of_a_version_succeeds() {
         let cas = |value| Call::Set { value, expected: 0 };
         let history = [
-            op(CREATE, 0, Some((10, Answer::Done))),
-            op(cas(2), 20, Some((50, Answer::Done))),
-            op(cas(3), 20, Some((50, Answer::Done))),
+            op(CREATE, 0, Some((10, Response::Done))),
+            op(cas(2), 20, Some((50, Response::Done))),
+            op(cas(3), 20, Some((50, Response::Done))),
         ];
         assert!(check(&history).is_err());
         let history = [
-            op(CREATE, 0, Some((10, Answer::Done))),
-            op(cas(2), 20, Some((50, Answer::BadVersion))),
-            op(cas(3), 20, Some((50, Answer::Done))),
+            op(CREATE, 0, Some((10, Response::Done))),
+            op(cas(2), 20, Some((50, Response::BadVersion))),
+            op(cas(3), 20, Some((50, Response::Done))),
         ];
         assert_eq!(check(&history), Ok(0));
     }

@@ -13,10 +13,10 @@ pub struct ClientDriver {
 
 impl World {
     pub(super) fn add_client(&mut self, role: Role) {
-        let number = self.customers.len() as u64 + 1;
+        let number = self.drivers.len() as u64 + 1;
         let rng = self.rng.fork();
         let client = Client::new(role, number, self.nodes.len(), self.scenario.habits, rng);
-        self.customers.push(ClientDriver {
+        self.drivers.push(ClientDriver {
             client,
             connection: None,
             wakes_at: Some(self.now + self.rng.below(300) * MS),
@@ -25,7 +25,7 @@ impl World {
 
     pub(super) fn drive_client(&mut self, at: usize) -> Verdict {
         let mut acts = Vec::new();
-        let driver = &mut self.customers[at];
+        let driver = &mut self.drivers[at];
         if driver.wakes_at.is_some_and(|due| due <= self.now) {
             let next = driver.client.wake(self.now, &mut self.history, &mut acts);
             driver.wakes_at = next;
@@ -33,19 +33,19 @@ impl World {
         }
         let (low, high) = self.scenario.link_delay;
         let delay = self.rng.between(low, high);
-        let driver = &mut self.customers[at];
+        let driver = &mut self.drivers[at];
         let Some(connection) = &mut driver.connection else {
             return Ok(());
         };
         let epoch = self.nodes[connection.server].epoch;
         let passed = connection.pass(self.now, delay, epoch, &mut self.passwords);
         passed.or_else(|e| violated("answers", e))?;
-        while let Some(connection) = &mut self.customers[at].connection
+        while let Some(connection) = &mut self.drivers[at].connection
             && let Some(answer) = connection.next(self.now)
         {
             trace!("client {} <- {answer:?}", at + 1);
-            let was_connected = self.customers[at].client.is_connected();
-            self.customers[at].client.answered(
+            let was_connected = self.drivers[at].client.is_connected();
+            self.drivers[at].client.answered(
                 self.now,
                 answer,
                 &self.truth,
@@ -54,13 +54,13 @@ impl World {
                 &mut acts,
             )?;
             self.act(at, std::mem::take(&mut acts));
-            let driver = &mut self.customers[at];
+            let driver = &mut self.drivers[at];
             if !was_connected && driver.client.is_connected() {
                 // The client was waiting for the handshake response, and can now send requests.
                 driver.wakes_at = Some(self.now);
             }
         }
-        let driver = &mut self.customers[at];
+        let driver = &mut self.drivers[at];
         if driver.connection.as_ref().is_some_and(Connection::is_over) {
             driver.connection = None;
             driver.client.disconnected();
@@ -72,19 +72,19 @@ impl World {
         for act in acts {
             match act {
                 Action::Connect(server) => {
-                    self.customers[at].connection = Connection::open(server).ok();
-                    let is_open = self.customers[at].connection.is_some();
+                    self.drivers[at].connection = Connection::open(server).ok();
+                    let is_open = self.drivers[at].connection.is_some();
                     trace!("client {} connects to {}: {is_open}", at + 1, server + 1);
                 }
                 Action::Send(request) => {
                     trace!("client {} -> {request:?}", at + 1);
                     let (low, high) = self.scenario.link_delay;
                     let delay = self.rng.between(low, high);
-                    if let Some(connection) = &mut self.customers[at].connection {
+                    if let Some(connection) = &mut self.drivers[at].connection {
                         connection.send(self.now, delay, &request, &self.passwords);
                     }
                 }
-                Action::Disconnect => self.customers[at].connection = None,
+                Action::Disconnect => self.drivers[at].connection = None,
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::proto::client::{
 };
 use crate::proto::{ErrorCode, OpCode};
 use crate::sim::requests::{self, bytes as record};
-use crate::sim::workload::{Answer, Request};
+use crate::sim::workload::{Request, Response};
 
 /// The xid of auth requests.
 const AUTH_XID: i32 = -4;
@@ -27,7 +27,7 @@ pub struct Connection {
     stream: Stream,
     up: Pipe,
     received: Vec<u8>,
-    answers: VecDeque<(Time, Answer)>,
+    answers: VecDeque<(Time, Response)>,
     last: Time,
     is_connected: bool,
     asked: VecDeque<OpCode>,
@@ -123,7 +123,7 @@ impl Connection {
             answers.push(self.answer(frame, epoch, passwords)?);
         }
         if is_enabled(InjectedBug::EventsLate) {
-            answers.sort_by_key(|answer| matches!(answer, Answer::Event { .. }));
+            answers.sort_by_key(|answer| matches!(answer, Response::Event { .. }));
         }
         self.last = self.last.max(now + delay);
         let last = self.last;
@@ -134,7 +134,7 @@ impl Connection {
     }
 
     /// The next response that is due.
-    pub fn next(&mut self, now: Time) -> Option<Answer> {
+    pub fn next(&mut self, now: Time) -> Option<Response> {
         match self.answers.front() {
             Some((due, _)) if *due <= now => self.answers.pop_front().map(|(_, answer)| answer),
             _ => None,
@@ -151,7 +151,7 @@ impl Connection {
         mut frame: &[u8],
         epoch: Epoch,
         passwords: &mut Passwords,
-    ) -> Result<Answer, String> {
+    ) -> Result<Response, String> {
         let unreadable = |e: jute::Error| format!("an answer cannot be read: {e}");
         if !self.is_connected {
             self.is_connected = true;
@@ -160,15 +160,15 @@ impl Connection {
             if session != SessionId::NONE {
                 passwords.insert(session, response.passwd.or_empty().to_vec());
             }
-            return Ok(Answer::Connected { session });
+            return Ok(Response::Connected { session });
         }
         let header: ReplyHeader = jute::read(&mut frame).map_err(unreadable)?;
         if header.xid == Xid::PING.0 || header.xid == AUTH_XID {
-            return Ok(Answer::Pong);
+            return Ok(Response::Pong);
         }
         if header.xid == Xid::NOTIFICATION.0 {
             let event: WatcherEvent<'_> = jute::read(&mut frame).map_err(unreadable)?;
-            return Ok(Answer::Event {
+            return Ok(Response::Event {
                 zxid: header.zxid,
                 kind: event.kind,
                 path: event.path.or_empty().to_owned(),
@@ -187,7 +187,7 @@ impl Connection {
                 _ => {}
             }
         }
-        Ok(Answer::Reply {
+        Ok(Response::Reply {
             xid: header.xid,
             zxid: Zxid(header.zxid),
             error,

@@ -67,7 +67,7 @@ impl World {
     /// Checks an expired session. The client must have been silent for long enough, unless faults kept its touches from
     /// the leader.
     fn expired(&self, session: SessionId) -> Verdict {
-        let mut clients = self.customers.iter().map(|driver| &driver.client);
+        let mut clients = self.drivers.iter().map(|driver| &driver.client);
         let client = clients.find(|client| client.session == session && client.is_connected());
         let Some(client) = client.filter(|_| self.must_serve) else {
             return Ok(());

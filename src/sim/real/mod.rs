@@ -69,7 +69,7 @@ struct World {
     scenario: Scenario,
     nodes: Vec<Node>,
     wires: Wires,
-    customers: Vec<ClientDriver>,
+    drivers: Vec<ClientDriver>,
     passwords: Passwords,
     operator: Operator,
     guests: Vec<SideWorkload>,
@@ -131,7 +131,7 @@ impl World {
             operator: Operator::new(scenario.voters, scenario.observers, rng.fork()),
             nodes: Vec::new(),
             wires: Wires::default(),
-            customers: Vec::new(),
+            drivers: Vec::new(),
             passwords: Passwords::new(),
             guests: Vec::new(),
             truth: Truth::default(),
@@ -172,7 +172,7 @@ impl World {
                 .pass(self.now, self.scenario.link_delay, &mut self.rng);
             self.operate();
             self.reap_side_workloads()?;
-            for driver in 0..self.customers.len() {
+            for driver in 0..self.drivers.len() {
                 self.drive_client(driver)?;
             }
         }
@@ -206,7 +206,7 @@ impl World {
             }
             Phase::Recovery => {
                 let waits = |c: &&ClientDriver| c.client.role != Role::Worker && !c.client.is_done;
-                let waiting = self.customers.iter().find(waits);
+                let waiting = self.drivers.iter().find(waits);
                 let waiting = waiting.map(|c| format!("no write: {:?}", c.client.role));
                 let waits_for_members = self.scenario.reconfigures && !self.has_first_members();
                 let waiting = if waits_for_members {
@@ -234,7 +234,7 @@ impl World {
     }
 
     fn leave(&mut self) {
-        for driver in &mut self.customers {
+        for driver in &mut self.drivers {
             let client = &mut driver.client;
             let properly = client.role == Role::Worker && self.rng.chance(600);
             client.leaving = Some(if properly {
@@ -249,7 +249,7 @@ impl World {
 
     /// Describes a remaining client or session, or a server that has not caught up, if any.
     fn pending_work(&self) -> Option<String> {
-        if let Some(at) = self.customers.iter().position(|c| !c.client.is_done) {
+        if let Some(at) = self.drivers.iter().position(|c| !c.client.is_done) {
             return Some(format!("client {} is there", at + 1));
         }
         let sessions = self.truth.tree.sessions().count();

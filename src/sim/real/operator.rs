@@ -11,7 +11,7 @@ use crate::proto::OpCode;
 use crate::sim::requests;
 use crate::sim::rng::Rng;
 use crate::sim::truth::Truth;
-use crate::sim::workload::{Answer, Request};
+use crate::sim::workload::{Request, Response};
 use crate::tree::path;
 
 /// How long the operator waits for a response before trying another server.
@@ -91,7 +91,7 @@ impl Operator {
             let passed = connection.pass(now, 0, Epoch(0), &mut self.passwords);
             let mut is_answered = passed.is_err();
             while let Some(answer) = connection.next(now) {
-                is_answered |= matches!(answer, Answer::Reply { .. });
+                is_answered |= matches!(answer, Response::Reply { .. });
             }
             if is_answered || connection.is_over() || now >= self.gives_up_at {
                 self.connection = None;

@@ -44,7 +44,7 @@ pub enum Request {
 
 /// A message to a client.
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum Response {
     /// The session is [`SessionId::NONE`] if the requested session has expired.
     Connected {
         session: SessionId,
@@ -144,7 +144,7 @@ impl History {
         self.operations[at].call = Call::Read;
     }
 
-    fn end(&mut self, at: usize, now: Time, zxid: Zxid, answer: linearizability::Answer) {
+    fn end(&mut self, at: usize, now: Time, zxid: Zxid, answer: linearizability::Response) {
         self.operations[at].answer = Some((now, answer));
         self.operations[at].hint = zxid.0;
     }

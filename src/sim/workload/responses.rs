@@ -1,7 +1,7 @@
 //! Checks a client's responses as they arrive.
 
 use super::large_nodes::LARGE_NODES_ROOT;
-use super::{Action, Answer, Client, History, Link, Request, RequestKind, Time};
+use super::{Action, Client, History, Link, Request, RequestKind, Response, Time};
 use crate::ids::{Epoch, SessionId, Zxid};
 use crate::ops::keeper::Flag;
 use crate::ops::{Route, route};
@@ -18,7 +18,7 @@ impl Client {
     pub fn answered(
         &mut self,
         now: Time,
-        answer: Answer,
+        answer: Response,
         truth: &Truth,
         newest: Option<Epoch>,
         history: &mut History,
@@ -26,9 +26,9 @@ impl Client {
     ) -> Verdict {
         self.heard_at = now;
         match answer {
-            Answer::Connected { session } => self.connected(now, session, acts),
-            Answer::Pong => {}
-            Answer::Event { zxid, kind, path } => {
+            Response::Connected { session } => self.connected(now, session, acts),
+            Response::Pong => {}
+            Response::Event { zxid, kind, path } => {
                 self.look_again |= path == "/lock";
                 return match &mut self.recursive_watch {
                     Some(watch) if path.starts_with(LARGE_NODES_ROOT) => {
@@ -37,7 +37,7 @@ impl Client {
                     _ => self.watches.fired(truth, &path, kind, zxid),
                 };
             }
-            Answer::Reply {
+            Response::Reply {
                 xid,
                 zxid,
                 error,
@@ -151,8 +151,8 @@ impl Client {
                     && !reply.stale
                 {
                     let answer = match seen {
-                        None => linearizability::Answer::NoNode,
-                        Some((data, version)) => linearizability::Answer::Found {
+                        None => linearizability::Response::NoNode,
+                        Some((data, version)) => linearizability::Response::Found {
                             value: number(&data),
                             version,
                         },
@@ -255,12 +255,12 @@ fn number(data: &[u8]) -> u64 {
 }
 
 fn conclude(history: &mut History, ops: &[usize], now: Time, zxid: Zxid, error: ErrorCode) {
-    use linearizability::Answer;
+    use linearizability::Response;
     let answer = match error {
-        ErrorCode::OK => Answer::Done,
-        ErrorCode::NO_NODE => Answer::NoNode,
-        ErrorCode::NODE_EXISTS => Answer::Exists,
-        ErrorCode::BAD_VERSION => Answer::BadVersion,
+        ErrorCode::OK => Response::Done,
+        ErrorCode::NO_NODE => Response::NoNode,
+        ErrorCode::NODE_EXISTS => Response::Exists,
+        ErrorCode::BAD_VERSION => Response::BadVersion,
         _ => {
             for at in ops {
                 history.forget(*at);

@@ -72,7 +72,7 @@ impl LogHandle {
     }
 
     /// Whether appending `bytes` leaves enough space to restart.
-    pub fn has_room(&self, bytes: usize) -> bool {
+    pub fn has_space(&self, bytes: usize) -> bool {
         let room = &self.shared.room;
         room.is_startable(self.unwritten(), bytes as u64)
     }
@@ -81,7 +81,7 @@ impl LogHandle {
     /// transactions, so it stops before writing them and can then restart any number of times.
     pub fn check_space(&self, bytes: usize) -> Result<(), StorageError> {
         let shared = &*self.shared;
-        if !self.has_room(bytes) {
+        if !self.has_space(bytes) {
             shared.room.mark_out_of_space();
             Err(StorageError::NoSpace {
                 place: shared.store().dir.clone(),

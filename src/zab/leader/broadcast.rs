@@ -168,7 +168,7 @@ impl Leader {
     pub(super) fn committed(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
         self.proposals.commit(to);
         ctx.disk.commit(to, ctx.out);
-        self.answer_syncs(ctx);
+        self.respond_to_syncs(ctx);
         self.proposals.forget(ctx.disk.durable());
     }
 }

@@ -89,7 +89,7 @@ impl Leader {
             ping: self.pinged + 1,
             requester,
         });
-        self.answer_syncs(ctx);
+        self.respond_to_syncs(ctx);
     }
 
     /// A follower went live. It may have sent its ACK before the pending syncs arrived, so it only counts for them once
@@ -106,12 +106,12 @@ impl Leader {
             learner.answered = self.pinged.min(learner.answered + 1);
         }
         if !self.syncs.is_empty() {
-            self.answer_syncs(ctx);
+            self.respond_to_syncs(ctx);
         }
     }
 
     /// Responds to the syncs that are due. Sends the next ping if one is needed.
-    pub(super) fn answer_syncs(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn respond_to_syncs(&mut self, ctx: &mut Ctx<'_>) {
         if self.syncs.is_empty() {
             return;
         }

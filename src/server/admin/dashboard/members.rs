@@ -25,8 +25,8 @@ use crate::server::status::Status;
 
 const EVERY: Duration = Duration::from_secs(3);
 const WORD_LIMIT: Duration = Duration::from_millis(500);
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
-const ANSWER_BYTES_MAX: u64 = 4096;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_BYTES_MAX: u64 = 4096;
 /// Back-off after a member did not understand the election-port query. A Java server logs an error each time.
 const QUESTION_AGAIN: Duration = Duration::from_secs(600);
 
@@ -55,15 +55,15 @@ pub(super) enum QueryMethod {
 }
 
 /// A member without an entry is down.
-pub(super) type Answers = HashMap<ServerId, (QueryMethod, StatusReport)>;
+pub(super) type Responses = HashMap<ServerId, (QueryMethod, StatusReport)>;
 
 #[derive(Default)]
-pub(super) struct Poller(Mutex<Option<(Instant, Answers)>>);
+pub(super) struct Poller(Mutex<Option<(Instant, Responses)>>);
 
 impl Poller {
-    pub async fn look(&self, status: &Status) -> Answers {
+    pub async fn look(&self, status: &Status) -> Responses {
         let Some(own) = status.member() else {
-            return Answers::default();
+            return Responses::default();
         };
         let mut last = self.0.lock().await;
         let before = match last.take() {
@@ -72,7 +72,7 @@ impl Poller {
                 return answers;
             }
             Some((_, answers)) => answers,
-            None => Answers::default(),
+            None => Responses::default(),
         };
         let mut asked = JoinSet::new();
         for view in own.members().into_iter().filter(|view| !view.is_self) {
@@ -80,7 +80,7 @@ impl Poller {
             let own = own.clone();
             asked.spawn(async move { Some((view.id, ask(&own, &view, way).await?)) });
         }
-        let mut answers = Answers::default();
+        let mut answers = Responses::default();
         while let Some(answered) = asked.join_next().await {
             if let Ok(Some((id, (way, mut report)))) = answered {
                 let own = status.pipeline.tree().last_zxid();
@@ -118,7 +118,10 @@ async fn ask(
             return Some((QueryMethod::Neither(since), StatusReport::of_silent(view)));
         }
     }
-    let answer = timeout(ANSWER_LIMIT, own.ask(view.id)).await.ok()?.ok()?;
+    let answer = timeout(RESPONSE_TIMEOUT, own.ask(view.id))
+        .await
+        .ok()?
+        .ok()?;
     Some(match parse(&answer) {
         Some(report) => (QueryMethod::ElectionPort, report),
         None => (
@@ -132,7 +135,7 @@ async fn word(host: &str, port: u16) -> Option<StatusReport> {
     let mut stream = TcpStream::connect((host, port)).await.ok()?;
     stream.write_all(b"srvr").await.ok()?;
     let mut text = Vec::new();
-    let mut stream = stream.take(ANSWER_BYTES_MAX);
+    let mut stream = stream.take(RESPONSE_BYTES_MAX);
     stream.read_to_end(&mut text).await.ok()?;
     parse(&String::from_utf8_lossy(&text))
 }
@@ -235,7 +238,7 @@ impl StatusReport {
 }
 
 /// Adds the ensemble's status to the overview.
-pub(super) fn show(status: &Status, own_zxid: i64, answers: &Answers, out: &mut Object) {
+pub(super) fn show(status: &Status, own_zxid: i64, answers: &Responses, out: &mut Object) {
     let Some(member) = status.member() else {
         return;
     };
