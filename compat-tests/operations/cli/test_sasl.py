@@ -30,39 +30,39 @@ def server(module_sandbox):
 
 
 @pytest.fixture
-def jaas(sandbox):
+def login(sandbox):
     return jaas.flag(sandbox.path, **CLIENT_JAAS)
 
 
 @pytest.fixture
-def secret(cli, jaas):
+def secret(cli, login):
     """Creates /secret, which only bob may read."""
-    assert cli(jaas, "create", "/secret", "for bob", "sasl:bob:cdrwa")[1] == 0
+    assert cli(login, "create", "/secret", "for bob", "sasl:bob:cdrwa")[1] == 0
     yield
-    cli(jaas, "delete", "/secret")
+    cli(login, "delete", "/secret")
 
 
 @pytest.mark.parametrize("kind", ["ferrokeeper", pytest.param("java", marks=pytest.mark.java)])
-def test_login(sandbox, server, jaas, secret, kind):
+def test_login(sandbox, server, login, secret, kind):
     def shell(*flags):
         return Shell(sandbox, server.connect_string, kind, [*flags, NO_FIPS] if kind == "java" else flags)
 
-    output, status = shell(jaas)("get", "/secret")
+    output, status = shell(login)("get", "/secret")
     assert status == 0 and "for bob" in output and "state:SaslAuthenticated" in output
-    assert "sasl: bob" in shell(jaas)("whoami")[0].splitlines()
-    for other_user in (shell(), shell(jaas, section("Eve"))):
+    assert "sasl: bob" in shell(login)("whoami")[0].splitlines()
+    for other_user in (shell(), shell(login, section("Eve"))):
         output, status = other_user("get", "/secret")
         assert status == 1 and "Insufficient permission : /secret" in output
-    output, status = shell(jaas, section("Wrong"))("get", "/secret")
+    output, status = shell(login, section("Wrong"))("get", "/secret")
     assert status == 1 and "AuthFailed" in output and "for bob" not in output
 
 
-def test_flags_from_client_jvmflags(cli, jaas, secret):
-    assert cli("--quiet", "get", "/secret", env={"CLIENT_JVMFLAGS": jaas}) == ("for bob\n", 0)
+def test_flags_from_client_jvmflags(cli, login, secret):
+    assert cli("--quiet", "get", "/secret", env={"CLIENT_JVMFLAGS": login}) == ("for bob\n", 0)
 
 
-def test_each_session_authenticates_before_its_first_request(sandbox, server, cli, jaas, secret):
-    shell = Shell(sandbox, f"127.0.0.1:1,{server.connect_string}", flags=[jaas])
+def test_each_session_authenticates_before_its_first_request(sandbox, server, cli, login, secret):
+    shell = Shell(sandbox, f"127.0.0.1:1,{server.connect_string}", flags=[login])
     done = shell.run("--quiet", input=f"get /secret\nconnect {server.connect_string}\ndelete /secret\n")
     assert (done.stdout, done.stderr) == ("for bob\n", "")
     assert cli("--quiet", "ls", "/") == ("[zookeeper]\n", 0)
@@ -75,6 +75,6 @@ def test_file_without_a_client_section_is_only_a_warning(sandbox, cli):
     assert (output.splitlines()[-1], status) == ("[zookeeper]", 0)
 
 
-def test_missing_named_section_is_an_error(cli, jaas):
-    output, status = cli(jaas, section("Missing"), "ls", "/")
+def test_missing_named_section_is_an_error(cli, login):
+    output, status = cli(login, section("Missing"), "ls", "/")
     assert status == 2 and "no section Missing" in output
