@@ -1,4 +1,4 @@
-"""What cargo runs: unit tests, lints, documentation, the simulators and the fuzz targets.
+"""What cargo runs: unit tests, lints, the simulators and the fuzz targets.
 
 SIM_SEEDS and SIM_REAL_SEEDS set the number of seeds, FUZZ_SECONDS the time for each fuzz target.
 """
@@ -11,8 +11,9 @@ import pytest
 from harness import cases
 from harness.project import ROOT, TARGET
 
-# Cargo locks the target directory, so these tests run one after the other.
-pytestmark = [pytest.mark.xdist_group("cargo"), pytest.mark.slow, pytest.mark.timeout(3000)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(3000)]
+# Cargo locks the target directory, so tests with this marker run one after the other.
+cargo_lock = pytest.mark.xdist_group("cargo")
 
 # Optimising the server's unit tests takes three times as long as running them unoptimised. So only that crate is
 # compiled as for debugging, with assertions and overflow checks; its dependencies are those of the release.
@@ -31,9 +32,9 @@ CANNOT_RUN = "cannot run here: "
 
 @pytest.fixture
 def run(sandbox):
-    """Runs a command in the project's root, at low priority: the other tests have servers that must keep up."""
+    """Runs a command in the project's root."""
 
-    def run(*command, check=True, priority=15, **env):
+    def run(*command, check=True, priority=0, **env):
         env["CARGO_TARGET_DIR"] = TARGET
         return sandbox.run(["nice", f"-n{priority}", *command], cwd=ROOT, env=env, check=check)
 
@@ -58,27 +59,26 @@ def skipped_if_it_cannot_run(case):
     return case._replace(outcome="skipped", details=reason.splitlines()[0]) if found else case
 
 
+@cargo_lock
 @pytest.mark.standard
 def test_server_unit_tests(cargo_test):
     """These include some seeds of both simulators."""
     cargo_test(*SERVER_TESTS, "--", "--skip", TRACED, "--skip", AS_ROOT)
 
 
+@cargo_lock
 @pytest.mark.standard
 def test_other_unit_tests(cargo_test):
     cargo_test(*(f"--package={crate}" for crate in OTHER_CRATES))
 
 
+@cargo_lock
 @pytest.mark.standard
 def test_clippy(run):
     run("cargo", "clippy", "--release", "--locked", "--all-targets", "--features=sim", "--", "-Dwarnings")
 
 
-def test_simulators(cargo_test):
-    """Thousands of seeds pass, and every injected bug is found."""
-    cargo_test("-p", "ferrokeeper-server", "--test=seeds", "--features=sim")
-
-
+@cargo_lock
 @pytest.mark.root
 def test_unit_tests_as_root(cargo_test):
     cargo_test(*SERVER_TESTS, "--", "--ignored", AS_ROOT)
@@ -86,9 +86,16 @@ def test_unit_tests_as_root(cargo_test):
 
 if platform.machine() == "x86_64":  # The test reads the registers of the traced process.
 
+    @cargo_lock
     def test_storage_survives_a_fault_at_every_system_call(cargo_test):
-        # At low priority each of the many stops of the traced process takes long.
-        cargo_test(*SERVER_TESTS, "--", TRACED, priority=0)
+        cargo_test(*SERVER_TESTS, "--", TRACED)
+
+
+@cargo_lock
+def test_simulators(cargo_test):
+    """Thousands of seeds pass, and every injected bug is found."""
+    # Last and at low priority: the seeds use every core, and so fill the time in which the other tests wait.
+    cargo_test("-p", "ferrokeeper-server", "--test=seeds", "--features=sim", priority=10)
 
 
 @pytest.mark.parametrize("target", ["records", "frames"])
