@@ -7,17 +7,17 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueHint};
+use client::shell;
+use config::Positional;
+use tools::Tool;
 
-use crate::config::Positional;
 use crate::handbook;
-use crate::shell;
-use crate::tools::Tool;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     Run {
         start: Start,
-        /// The `key=value` of every `-D`, in order; for [`crate::config::SystemProperties::new`].
+        /// The `key=value` of every `-D`, in order; for [`config::SystemProperties::new`].
         definitions: Vec<String>,
     },
     CheckConfig {

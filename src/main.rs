@@ -1,16 +1,20 @@
-//! Entry point: reads the arguments and the configuration, sets up logging, and runs the server.
+#![doc = include_str!("ARCHITECTURE.md")]
+// The entry point: reads the arguments and the configuration, sets up logging, and runs the server.
+
+mod cli;
+pub mod handbook;
 
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
-use ferrokeeper::cli::{self, Command, Start};
-use ferrokeeper::client::tls::Properties;
-use ferrokeeper::config::{self, Config, Invalid, Level, Notice, SystemProperties};
-use ferrokeeper::logging::{self, LogFormat};
-use ferrokeeper::server::{self, ServerError};
-use ferrokeeper::tools::migrate::{self, Migrated};
-use ferrokeeper::{shell, tools};
+use base::logging::{self, LogFormat};
+use cli::{Command, Start};
+use client::shell;
+use client::tls::Properties;
+use config::{Config, Invalid, Level, Notice, SystemProperties};
+use server::ServerError;
+use tools::migrate::{self, Migrated};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

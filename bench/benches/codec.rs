@@ -3,13 +3,12 @@
 use std::hint::black_box;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use ferrokeeper::proto::client::{
+use jute::{Buffer, Text};
+use proto::client::{
     CreateRequest, GetChildrenResponse, GetDataRequest, GetDataResponse, ReplyHeader,
     RequestHeader, SetDataRequest,
 };
-
-use ferrokeeper::proto::{Acl, ErrorCode, Id, OpCode, Stat};
-use jute::{Buffer, Text};
+use proto::{Acl, ErrorCode, Id, OpCode, Stat};
 
 const PATH: &str = "/service/members/member-0000000042";
 

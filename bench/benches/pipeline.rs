@@ -3,18 +3,16 @@
 
 use std::hint::black_box;
 
+use base::ids::{ConnId, SessionId};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use ferrokeeper::auth::{AuthSettings, Id, Providers};
-use ferrokeeper::ids::{ConnId, SessionId};
-use ferrokeeper::ops::outstanding::Pending;
-use ferrokeeper::ops::{self, Read, ReadContext, Rules, Unwatched, Write, WriteContext, Written};
-use ferrokeeper::proto::client::{
-    CreateRequest, DeleteRequest, GetDataRequest, MultiHeader, SetDataRequest,
-};
-use ferrokeeper::proto::{Acl, Id as WireId, OpCode};
-use ferrokeeper::tree::Tree;
-use ferrokeeper::tree::watch::Watches;
+use datatree::auth::{AuthSettings, Id, Providers};
+use datatree::ops::outstanding::Pending;
+use datatree::ops::{self, Read, ReadContext, Rules, Unwatched, Write, WriteContext, Written};
+use datatree::tree::Tree;
+use datatree::tree::watch::Watches;
 use jute::{Buffer, Text};
+use proto::client::{CreateRequest, DeleteRequest, GetDataRequest, MultiHeader, SetDataRequest};
+use proto::{Acl, Id as WireId, OpCode};
 
 const SESSION: SessionId = SessionId(0x1_0000_0001);
 const NODES: usize = 1000;

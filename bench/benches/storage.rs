@@ -5,11 +5,11 @@ use std::hint::black_box;
 use std::path::Path;
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use ferrokeeper::pipeline::checkpoint::recovery::Restoring;
-use ferrokeeper::pipeline::checkpoint::write_aside;
-use ferrokeeper::proto::OpCode;
-use ferrokeeper::proto::txn::TxnHeader;
-use ferrokeeper::storage::{self, Log, Storage, StorageConfig, group};
+use pipeline::checkpoint::recovery::Restoring;
+use pipeline::checkpoint::write_aside;
+use proto::OpCode;
+use proto::txn::TxnHeader;
+use storage::{Log, Storage, StorageConfig, group};
 
 mod nodes;
 

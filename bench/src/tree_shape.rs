@@ -70,8 +70,9 @@ fn push_name(path: &mut String, n: u64) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::collections::HashSet;
+
+    use super::*;
 
     #[test]
     fn leaves_are_unique_and_well_formed_and_have_parents() {

@@ -1,8 +1,8 @@
 //! Runs many seeds of both simulators on the optimised library: no seed fails, and every injected bug is detected.
 
-use ferrokeeper::injected_bug::InjectedBug;
-use ferrokeeper::sim::real::seeds::{Search, run_world_if_asked};
-use ferrokeeper::sim::{Options, run};
+use base::injected_bug::InjectedBug;
+use sim::real::seeds::{Search, run_world_if_asked};
+use sim::{Options, run};
 
 fn count(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |count| count.parse().expect("a number of seeds"))

@@ -15,18 +15,19 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(3000)]
 # Cargo locks the target directory, so tests with this marker run one after the other.
 cargo_lock = pytest.mark.xdist_group("cargo")
 
-# Optimising the server's unit tests takes three times as long as running them unoptimised. So only that crate is
-# compiled as for debugging, with assertions and overflow checks; its dependencies are those of the release.
+# Optimising the server's unit tests takes three times as long as running them unoptimised. So only its crates are
+# compiled as for debugging, with assertions and overflow checks; their dependencies are those of the release.
 UNOPTIMISED = ("opt-level=0", "codegen-units=256", "incremental=true", "debug-assertions=true", "overflow-checks=true")
+SERVER_CRATES = sorted(f"ferrokeeper-{lib.parent.name}" for lib in ROOT.glob("src/*/lib.rs") if "-" not in lib.parent.name)
 SERVER_TESTS = [
-    *("-p", "ferrokeeper-server", "--lib"),
-    *(f"--config=profile.release.package.ferrokeeper-server.{setting}" for setting in UNOPTIMISED),
+    *(f"--package={crate}" for crate in SERVER_CRATES),
+    *(f"--config=profile.release.package.{crate}.{setting}" for crate in SERVER_CRATES for setting in UNOPTIMISED),
 ]
 OTHER_CRATES = ("ferrokeeper", "ferrokeeper-bench", "jute", "rocksdb-unity", "compat-differential")
 
-TRACED = "storage::tests::steps"
+TRACED = "tests::steps::"
 AS_ROOT = "an_export_by_root"
-# How a Rust test says that the machine lacks something; see src/child_process.rs.
+# How a Rust test says that the machine lacks something; see src/base/child_process.rs.
 CANNOT_RUN = "cannot run here: "
 
 
@@ -95,7 +96,21 @@ if platform.machine() == "x86_64":  # The test reads the registers of the traced
 def test_simulators(cargo_test):
     """Thousands of seeds pass, and every injected bug is found."""
     # Last and at low priority: the seeds use every core, and so fill the time in which the other tests wait.
-    cargo_test("-p", "ferrokeeper-server", "--test=seeds", "--features=sim", priority=10)
+    cargo_test("-p", "ferrokeeper-sim", "--test=seeds", "--features=testing", priority=10)
+
+
+@pytest.mark.standard
+@pytest.mark.parametrize("crate", ["ferrokeeper-zab", "ferrokeeper-datatree"])
+def test_pure_crates_need_neither_tokio_nor_a_c_compiler(run, crate):
+    listed = run("cargo", "tree", "--locked", "--package", crate, "--prefix=none", "--format={lib}").stdout.split()
+    assert "proto" in listed
+    assert not {"tokio", "rocksdb", "cc"} & set(listed)
+
+
+@pytest.mark.standard
+def test_a_plain_build_has_no_test_hooks(run):
+    listed = run("cargo", "tree", "--locked", "--edges=no-dev", "--prefix=none", "--format={lib}:{f}").stdout.split()
+    assert {crate for crate in listed if crate.startswith("base:")} == {"base:"}
 
 
 @pytest.mark.parametrize("target", ["records", "frames"])

@@ -29,10 +29,9 @@ pub use bytes::BufMut;
 pub use de::Deserializer;
 pub use error::Error;
 pub use ser::Serializer;
+use serde::{Deserialize, Serialize};
 pub use text::{Text, decode_utf8};
 pub use trailing::Trailing;
-
-use serde::{Deserialize, Serialize};
 
 /// Reads one record and advances `input` past it. On error `input` is unchanged.
 #[inline]

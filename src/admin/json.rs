@@ -3,8 +3,8 @@
 
 use std::fmt::Write;
 
-use super::java_text::Double;
-use crate::json::{self, Json, Object};
+use base::java_text::Double;
+use base::json::{self, Json, Object};
 
 pub fn print(members: &Object) -> String {
     let mut out = String::new();

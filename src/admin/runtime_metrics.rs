@@ -4,8 +4,8 @@
 //!
 //! Corresponds to Java's `DefaultExports`.
 
-use super::process::{self, Usage};
-use super::prometheus::{Exposition, Kind};
+use base::process::{self, Usage};
+use base::prometheus::{Exposition, Kind};
 
 /// Java's thread states. All threads of this server are reported as `WAITING`.
 const THREAD_STATES: [&str; 6] = [

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
-use super::metrics::{Counter, Summary};
+use base::metrics::{Counter, Summary};
 
 /// Statistics since startup or the last reset.
 #[derive(Default)]

@@ -14,10 +14,10 @@ use std::ops::Range;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use base::injected_bug::InjectedBug;
 use clap::Parser;
-use ferrokeeper::injected_bug::InjectedBug;
-use ferrokeeper::sim::real::seeds::{Search, run_world_if_asked};
-use ferrokeeper::sim::{self, Options};
+use sim::Options;
+use sim::real::seeds::{Search, run_world_if_asked};
 
 #[derive(Parser)]
 struct Args {

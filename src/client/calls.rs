@@ -1,13 +1,13 @@
 //! One method per operation. Paths are validated first, as in Java's client; an invalid path is reported as a message.
 
 use jute::{Buffer, Text};
+use proto::client::*;
+use proto::{Acl, ErrorCode, OpCode, Stat};
 use serde::Serialize;
 
-use super::session::auth_body;
-use super::watches::Registration;
-use super::{Client, Failure, Pending, WatchKind, path};
-use crate::proto::client::*;
-use crate::proto::{Acl, ErrorCode, OpCode, Stat};
+use crate::session::auth_body;
+use crate::watches::Registration;
+use crate::{Client, Failure, Pending, WatchKind, path};
 
 /// Why a call failed: an invalid path, or an error from the server or the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -343,7 +343,7 @@ impl Client {
     pub fn who_am_i(&self) -> Call<Vec<(String, String)>> {
         self.call(OpCode::WHO_AM_I, None, &(), None, |answer| {
             let answer: WhoAmIResponse<'_> = jute::from_slice(answer)?;
-            let pair = |info: &crate::proto::ClientInfo<'_>| {
+            let pair = |info: &proto::ClientInfo<'_>| {
                 let text = |text: &Text<'_>| text.or_empty().to_owned();
                 (text(&info.auth_scheme), text(&info.user))
             };

@@ -1,6 +1,6 @@
 //! Parses `host:port,host:port/chroot` or `dns-srv://name/chroot`. Corresponds to Java's `ConnectStringParser`.
 
-use super::{path, srv};
+use crate::{path, srv};
 
 const PORT: u16 = 2181;
 const DNS_SRV: &str = "dns-srv://";

@@ -8,15 +8,15 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use jute::frame::FrameCodec;
 use jute::{Buffer, Trailing};
+use net::peer_stream::PeerStream;
+use proto::client::{ConnectRequest, ConnectResponse};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::codec::{Decoder, Encoder};
 
-use super::four_letter;
-use super::tls::ClientTls;
-use crate::net::peer_stream::PeerStream;
-use crate::proto::client::{ConnectRequest, ConnectResponse};
+use crate::four_letter;
+use crate::tls::ClientTls;
 
 /// Maximum size of a frame from the server, above any `jute.maxbuffer` used in practice.
 const FRAME_BYTES_MAX: usize = 256 << 20;

@@ -6,15 +6,15 @@
 use std::io;
 
 use jute::Buffer;
+use proto::OpCode;
+use proto::client::{GetSaslRequest, ReplyHeader, SetSaslResponse};
+use security::sasl::digest_md5::{Client, Refusal, Service};
+use security::sasl::jaas::{Jaas, SectionError};
+use security::sasl::{Login, nonce};
 
-use super::connection::Connection;
-use super::session::packet;
-use super::tls::Properties;
-use crate::proto::OpCode;
-use crate::proto::client::{GetSaslRequest, ReplyHeader, SetSaslResponse};
-use crate::sasl::digest_md5::{Client, Refusal, Service};
-use crate::sasl::jaas::{Jaas, SectionError};
-use crate::sasl::{Login, nonce};
+use crate::connection::Connection;
+use crate::session::packet;
+use crate::tls::Properties;
 
 const FILE: &str = "java.security.auth.login.config";
 /// The JAAS section to use, unless `zookeeper.sasl.clientconfig` names another.

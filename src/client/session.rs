@@ -7,15 +7,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::client::{AuthPacket, ReplyHeader, RequestHeader, SetWatches, WatcherEvent};
+use proto::{ErrorCode, KeeperState, OpCode};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::connection::{Connection, Handshake, Identity, read_write_address};
-use super::{
+use crate::connection::{Connection, Handshake, Identity, read_write_address};
+use crate::{
     CLOSE_LIMIT, ConnectFailure, Event, Options, Request, Shared, State, four_letter, sasl, srv,
 };
-use crate::proto::client::{AuthPacket, ReplyHeader, RequestHeader, SetWatches, WatcherEvent};
-use crate::proto::{ErrorCode, KeeperState, OpCode};
 
 /// Reserved xids, not assigned to ordinary requests.
 const NOTIFICATION: i32 = -1;

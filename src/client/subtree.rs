@@ -1,14 +1,15 @@
 //! Deletes or lists a subtree with one request, if the server has ClickHouse Keeper's extensions. `None` means that the
 //! caller must go znode by znode: the server lacks the extension, or the subtree is partly inaccessible or too large.
 
-use super::Client;
-use super::calls::{Call, CallError, texts};
-use crate::ops::keeper::Flag;
-use crate::proto::client::{
+use datatree::ops::keeper::Flag;
+use jute::Text;
+use proto::client::{
     GetDataRequest, GetDataResponse, ListRecursiveRequest, RemoveRecursiveRequest,
 };
-use crate::proto::{ErrorCode, OpCode};
-use jute::Text;
+use proto::{ErrorCode, OpCode};
+
+use crate::Client;
+use crate::calls::{Call, CallError, texts};
 
 /// The limit is unsigned on the wire, so this is the maximum.
 const NO_LIMIT: i32 = -1;

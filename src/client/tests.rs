@@ -4,8 +4,9 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
+use proto::Stat;
+
 use super::*;
-use crate::proto::Stat;
 
 /// Returns a client and the listener that it connects to.
 fn begin(login: Option<Login>) -> (Client, TcpListener) {
@@ -65,7 +66,7 @@ fn paging_falls_back_when_server_closes_on_unknown_opcode() {
 fn a_call_fails_if_the_server_closes_during_sasl() {
     let (client, listener) = begin(Some(Login {
         user: "bob".to_owned(),
-        password: crate::sasl::Password::new("wrong".to_owned()),
+        password: security::sasl::Password::new("wrong".to_owned()),
     }));
     std::thread::spawn(move || {
         loop {

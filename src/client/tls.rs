@@ -7,14 +7,13 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use config::{CIPHER_SUITES, Secret, StoreFormat, Tls, TlsProtocols, TlsStore};
+use net::peer_stream::PeerStream;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use security::tls::store::StoreError;
+use security::tls::{context, names};
 use tokio::net::TcpStream;
-
-use crate::config::{CIPHER_SUITES, Secret, StoreFormat, Tls, TlsProtocols, TlsStore};
-use crate::net::peer_stream::PeerStream;
-use crate::tls::store::StoreError;
-use crate::tls::{context, names};
 
 /// Properties keyed by name, without the `zookeeper.` prefix.
 pub type Properties = BTreeMap<String, String>;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::proto::client::SetWatches2;
-use crate::proto::{ErrorCode, EventType, Text};
+use proto::client::SetWatches2;
+use proto::{ErrorCode, EventType, Text};
 
 /// Path bytes after which a setWatches packet is split, as in Java.
 const PACKET_BYTES: usize = 128 << 10;

@@ -9,10 +9,11 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::properties::{self, Entry};
-use crate::ids::ServerId;
-use crate::membership::{Membership, ServerLine};
-use crate::storage::atomic_file;
+use base::atomic_file;
+use base::ids::ServerId;
+use proto::membership::{Membership, ServerLine};
+
+use crate::properties::{self, Entry};
 
 /// The contents of the committed membership file. The version goes in the file name instead:
 /// `zoo.cfg.dynamic.100000000`.
@@ -205,9 +206,10 @@ fn beside(path: &Path, suffix: &str) -> PathBuf {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use proto::membership::Role;
+
     use super::*;
-    use crate::config::{Config, SystemProperties};
-    use crate::membership::Role;
+    use crate::{Config, SystemProperties};
 
     fn members(version: i64) -> Membership {
         let text = "server.10=c:1:2;2181\nserver.2=b:1:2:observer\nserver.1=a:1:2;a:2181";
@@ -273,8 +275,8 @@ mod tests {
         (dir, DynamicFiles::new(zoo_cfg, ServerId(1)))
     }
 
-    fn sources(files: &DynamicFiles) -> crate::config::Sources {
-        crate::config::load::read(&files.base).unwrap()
+    fn sources(files: &DynamicFiles) -> crate::Sources {
+        crate::load::read(&files.base).unwrap()
     }
 
     #[test]

@@ -6,8 +6,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::diagnostics::ConfigError;
-use super::{dynamic, properties};
+use crate::diagnostics::ConfigError;
+use crate::{dynamic, properties};
 
 /// A file's name and raw contents.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use super::diagnostics::{Level, Origin};
-use super::settings::{Diagnostics, Setting};
-use super::values;
-use crate::ids::ServerId;
-use crate::membership::{Membership, group_parts, server_line};
+use base::ids::ServerId;
+use proto::membership::{Membership, group_parts, server_line};
+
+use crate::diagnostics::{Level, Origin};
+use crate::settings::{Diagnostics, Setting};
+use crate::values;
 
 /// Parses the three kinds of lines. Invalid lines are reported and skipped.
 pub(super) fn read<'a>(
@@ -88,7 +89,7 @@ fn check_groups(
                     Some(origin) => diagnostics.error(origin, &format!("group.{group}"), message),
                     None => diagnostics
                         .errors
-                        .push(super::ConfigError::general(message)),
+                        .push(crate::ConfigError::general(message)),
                 }
             }
         }
@@ -101,7 +102,7 @@ fn check_groups(
             let message = format!("Server {} is not in a group", voter.id);
             diagnostics
                 .errors
-                .push(super::ConfigError::general(message));
+                .push(crate::ConfigError::general(message));
         }
     }
 }
@@ -114,7 +115,7 @@ pub(super) fn check(
 ) {
     let voters = membership.voters().count();
     let has_observers = membership.observers().next().is_some();
-    let mut error = |text: &str| diagnostics.errors.push(super::ConfigError::general(text));
+    let mut error = |text: &str| diagnostics.errors.push(crate::ConfigError::general(text));
     match voters {
         0 if !standalone_enabled => {
             error("standaloneEnabled = false then number of participants should be >0");

@@ -239,8 +239,9 @@ fn escape_into(text: &str, is_key: bool, out: &mut String) {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn pairs(text: &str) -> Vec<(String, String, u32)> {
         let entries = parse(text.as_bytes()).unwrap();

@@ -1,9 +1,9 @@
 //! Redacts passwords from the configuration, for the commands that display it. Java's AdminServer shows the passwords
 //! to anybody.
 
-use super::keys::{self, Property};
-use super::properties;
-use super::settings::Settings;
+use crate::keys::{self, Property};
+use crate::properties;
+use crate::settings::Settings;
 
 const HIDDEN: &str = "<hidden>";
 

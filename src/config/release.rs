@@ -7,10 +7,10 @@
 
 mod ensemble;
 
-use super::diagnostics::{Level, Notice};
-use super::keys::{Feature, Verdict};
-use super::settings::{Diagnostics, Setting, Settings};
-use super::{Config, Membership};
+use crate::diagnostics::{Level, Notice};
+use crate::keys::{Feature, Verdict};
+use crate::settings::{Diagnostics, Setting, Settings};
+use crate::{Config, Membership};
 
 const UNSUPPORTED: &[(Feature, &str)] = &[
     (
@@ -95,7 +95,7 @@ pub(super) fn is_unsupported_ensemble_key(key: &str) -> bool {
 }
 
 /// The sole server line, if there is exactly one. Used for a standalone server.
-pub(super) fn only_member(membership: &Membership) -> Option<&super::ServerLine> {
+pub(super) fn only_member(membership: &Membership) -> Option<&crate::ServerLine> {
     let mut servers = membership.servers.values();
     servers.next().filter(|_| servers.next().is_none())
 }

@@ -5,11 +5,11 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use super::build::cluster::MY_ID_IS_MISSING;
-use super::diagnostics::{ConfigError, Invalid, Level, Notice, Origin};
-use super::keys::Verdict;
-use super::settings::{Diagnostics, Setting, Settings};
-use super::{Config, Loaded, SourceFile, Sources, SystemProperties, build, load, release};
+use crate::build::cluster::MY_ID_IS_MISSING;
+use crate::diagnostics::{ConfigError, Invalid, Level, Notice, Origin};
+use crate::keys::Verdict;
+use crate::settings::{Diagnostics, Setting, Settings};
+use crate::{Config, Loaded, SourceFile, Sources, SystemProperties, build, load, release};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {

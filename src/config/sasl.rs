@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::Secret;
+use crate::Secret;
 
 #[derive(Debug, Clone)]
 pub struct Sasl {

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::diagnostics::{ConfigError, Level, Notice, Origin};
-use super::keys::{self, Found, Key, Verdict};
-use super::system_properties::SystemProperties;
-use super::values;
+use crate::diagnostics::{ConfigError, Level, Notice, Origin};
+use crate::keys::{self, Found, Key, Verdict};
+use crate::system_properties::SystemProperties;
+use crate::values;
 
 /// Collects errors and notices.
 #[derive(Debug, Default)]

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::Secret;
+use crate::Secret;
 
 /// One set of TLS settings. Client and quorum connections each have their own.
 #[derive(Debug, Clone)]

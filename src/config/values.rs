@@ -77,8 +77,9 @@ fn duration(input: &str) -> IResult<&str, i64> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn integers() {

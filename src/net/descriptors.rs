@@ -119,23 +119,12 @@ fn for_files(limit: u64) -> u64 {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use std::fs::File;
+    use base::child_process::{use_up_to, with_low_limit};
 
     use super::*;
-
-    /// Runs `test` in a child process that may open 256 files.
-    pub fn with_low_limit(test: impl FnOnce()) {
-        crate::child_process::run_under(&["prlimit", "--nofile=256"], test);
-    }
-
-    /// Takes all free descriptors below this number.
-    pub fn use_up_to(number: i32) -> Vec<File> {
-        let files = std::iter::repeat_with(|| File::open("/dev/null").unwrap());
-        files.take_while(|file| file.as_raw_fd() < number).collect()
-    }
 
     #[test]
     fn reserve_is_a_quarter_of_the_limit_up_to_a_cap() {

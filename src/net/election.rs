@@ -19,23 +19,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+pub use ask::About;
+use base::ids::ServerId;
+use base::logging::RepeatFilter;
 use bytes::{BufMut, Bytes, BytesMut};
+pub use inbox::ElectionInbox;
 use parking_lot::Mutex;
+use peers::Peers;
+use proto::election::Notification;
+use proto::membership::{Membership, PeerAddress, ServerLine};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use crate::fair_semaphore::FairSemaphore;
-use crate::ids::ServerId;
-use crate::logging::RepeatFilter;
-use crate::membership::{Membership, PeerAddress, ServerLine};
-use crate::net::peer_auth::PeerAuth;
-use crate::net::peer_stream::{PeerSecurity, PeerStream};
-use crate::net::slots::ConnectionSlots;
-use crate::proto::election::Notification;
-
-pub use ask::About;
-pub use inbox::ElectionInbox;
-use peers::Peers;
+use crate::peer_auth::PeerAuth;
+use crate::peer_stream::{PeerSecurity, PeerStream};
+use crate::slots::ConnectionSlots;
 
 #[derive(Clone, Debug)]
 pub struct ElectionNetConfig {

@@ -8,11 +8,10 @@ use std::fmt;
 use std::io;
 
 use bytes::{Buf, BytesMut};
+use proto::quorum::QuorumAuthPacket;
+use security::sasl::digest_md5::{Client, Refusal, Server, Service};
+use security::sasl::{Accounts, Login, nonce};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-
-use crate::proto::quorum::QuorumAuthPacket;
-use crate::sasl::digest_md5::{Client, Refusal, Server, Service};
-use crate::sasl::{Accounts, Login, nonce};
 
 /// Larger than any DIGEST-MD5 token.
 const TOKEN_BYTES_MAX: usize = 8192;

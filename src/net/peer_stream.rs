@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ServerConfig};
+use security::tls::session::{Handshake, Session};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::handshakes;
-use crate::tls::session::{Handshake, Session};
+use crate::handshakes;
 
 #[derive(Clone)]
 pub struct PeerStream(Arc<Inner>);
@@ -196,7 +196,7 @@ impl AsyncRead for PeerStream {
                     ready!(self.0.tcp.poll_read_ready(cx))?
                 }
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {
-                    super::loops::wake_after_others(cx);
+                    crate::io_thread::wake_after_others(cx);
                     return Poll::Pending;
                 }
                 done => return Poll::Ready(done),

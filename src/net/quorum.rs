@@ -13,20 +13,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use base::ids::{LinkId, ServerId};
+use base::logging::RepeatFilter;
 use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
+use proto::quorum::{PacketKind, Progress, QuorumPacket};
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
-use super::peer_stream::{PeerSecurity, PeerStream};
-use super::reach::Tries;
-use super::slots::{ConnectionSlot, ConnectionSlots};
 use crate::fair_semaphore::FairSemaphore;
-use crate::ids::{LinkId, ServerId};
-use crate::logging::RepeatFilter;
-use crate::proto::quorum::{PacketKind, Progress, QuorumPacket};
+use crate::peer_stream::{PeerSecurity, PeerStream};
+use crate::reach::Tries;
+use crate::slots::{ConnectionSlot, ConnectionSlots};
 
 /// Limit on bytes queued for a slow learner, on top of [`Link::allow`]. Beyond that, the learner is disconnected and
 /// has to resync.
@@ -622,7 +622,7 @@ fn decode_up_to_snapshot(
 /// Listens on `host`, or on all addresses if `on_all` is set.
 pub async fn listen(host: &str, port: u16, on_all: bool) -> io::Result<TcpListener> {
     let host = if on_all { "0.0.0.0" } else { host };
-    super::listener::for_members((host, port)).await
+    crate::listener::for_members((host, port)).await
 }
 
 /// Connection limits shared by all quorum listeners.
@@ -656,7 +656,7 @@ pub async fn accept(
 ) {
     let mut trouble = RepeatFilter::default();
     loop {
-        match super::descriptors::accept(&listener).await {
+        match crate::descriptors::accept(&listener).await {
             Ok((stream, mut remote)) => {
                 remote.set_ip(remote.ip().to_canonical());
                 if let Some(slot) = room.silent.enter(remote.ip()) {

@@ -145,8 +145,8 @@ pub(super) mod tests {
     }
 
     /// An address at which connecting hangs, because its accept queue is full.
-    pub(in crate::net) struct Silent {
-        pub(in crate::net) address: SocketAddr,
+    pub(crate) struct Silent {
+        pub(crate) address: SocketAddr,
         _listener: TcpListener,
         _queued: Vec<tokio::task::JoinHandle<()>>,
     }
@@ -157,7 +157,7 @@ pub(super) mod tests {
         }
     }
 
-    pub(in crate::net) async fn silent() -> Silent {
+    pub(crate) async fn silent() -> Silent {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let listener = socket.listen(0).unwrap();
@@ -191,7 +191,7 @@ pub(super) mod tests {
 
     /// An address that refuses connections until the test listens there. It stays bound as long as the process runs, so
     /// the kernel gives its port to no other test.
-    pub(in crate::net) fn reserved() -> SocketAddr {
+    pub(crate) fn reserved() -> SocketAddr {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         socket.set_reuseaddr(true).unwrap();

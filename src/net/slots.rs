@@ -9,13 +9,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::hashing::RandomState;
+use base::injected_bug::{InjectedBug, is_enabled};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::fair_semaphore::network;
-use crate::hashing::RandomState;
-use crate::injected_bug::{InjectedBug, is_enabled};
 
 pub struct ConnectionSlots {
     max: usize,

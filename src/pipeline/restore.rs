@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use super::checkpoint::recovery::{check_types, remove_orphans};
-use super::checkpoint::write_aside;
-use super::journal::Role;
-use super::{Pipeline, wall_ms};
-use crate::ids::{Epoch, SessionId, Zxid};
-use crate::ops::outstanding::Pending;
-use crate::ops::{self, Rules, Unwatched, Write, WriteContext};
-use crate::storage::{Install, Log, State, StorageError, StoreDirs, group};
-use crate::tree::Tree;
+use base::ids::{Epoch, SessionId, Zxid};
+use datatree::ops::outstanding::Pending;
+use datatree::ops::{self, Rules, Unwatched, Write, WriteContext};
+use datatree::tree::Tree;
+use storage::{Install, Log, State, StorageError, StoreDirs, group};
+
+use crate::checkpoint::recovery::{check_types, remove_orphans};
+use crate::checkpoint::write_aside;
+use crate::journal::Role;
+use crate::{Pipeline, wall_ms};
 
 /// Target size of a group in a log that is being staged for installation.
 pub const GROUP_BYTES: usize = 1 << 20;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::admin::metrics::{Metrics, Stages};
+use base::metrics::{Metrics, Stages};
+use proto::OpCode;
 
 pub struct Stats {
     pub received: AtomicU64,
@@ -142,5 +143,53 @@ impl Stats {
         self.latency_min_ms.store(i64::MAX, Ordering::Relaxed);
         self.latency_max_ms.store(0, Ordering::Relaxed);
         self.proposal_bytes.reset();
+    }
+}
+
+impl Stats {
+    /// Counts requests from this server's clients. An extension counts as the closest ZooKeeper operation.
+    pub fn count_requests(&self, op: OpCode, count: u64) {
+        let metrics = &self.metrics;
+        let counter = match op {
+            OpCode::ADD_WATCH => &metrics.op_count_add_watch,
+            OpCode::CHECK | OpCode::CHECK_NOT_EXISTS | OpCode::CHECK_STAT => {
+                &metrics.op_count_check
+            }
+            OpCode::CHECK_WATCHES => &metrics.op_count_check_watches,
+            OpCode::CLOSE_SESSION => &metrics.op_count_close_session,
+            OpCode::CREATE
+            | OpCode::CREATE2
+            | OpCode::CREATE_CONTAINER
+            | OpCode::CREATE_TTL
+            | OpCode::CREATE_IF_NOT_EXISTS => &metrics.op_count_create,
+            OpCode::CREATE_SESSION => &metrics.op_count_create_session,
+            OpCode::DELETE | OpCode::TRY_REMOVE | OpCode::REMOVE_RECURSIVE => {
+                &metrics.op_count_delete
+            }
+            OpCode::EXISTS => &metrics.op_count_exists,
+            OpCode::GET_ACL => &metrics.op_count_get_acl,
+            OpCode::GET_ALL_CHILDREN_NUMBER => &metrics.op_count_get_all_children_number,
+            OpCode::GET_CHILDREN
+            | OpCode::GET_CHILDREN2
+            | OpCode::GET_CHILDREN_PAGE
+            | OpCode::FILTERED_LIST
+            | OpCode::LIST_WITH_STATS_AND_DATA
+            | OpCode::LIST_RECURSIVE => &metrics.op_count_get_children,
+            OpCode::GET_DATA => &metrics.op_count_get_data,
+            OpCode::GET_EPHEMERALS => &metrics.op_count_get_ephemerals,
+            OpCode::MULTI => &metrics.op_count_multi,
+            OpCode::MULTI_READ => &metrics.op_count_multi_read,
+            OpCode::PING => &metrics.op_count_ping,
+            OpCode::RECONFIG => &metrics.op_count_reconfig,
+            OpCode::REMOVE_WATCHES => &metrics.op_count_remove_watches,
+            OpCode::SET_ACL => &metrics.op_count_set_acl,
+            OpCode::SET_DATA => &metrics.op_count_set_data,
+            OpCode::SET_WATCHES | OpCode::SET_WATCHES2 => &metrics.op_count_set_watches,
+            OpCode::SYNC => &metrics.op_count_sync,
+            OpCode::WHO_AM_I => &metrics.op_count_who_am_i,
+            _ => return,
+        };
+        counter.add(count);
+        metrics.op_count_total.add(count);
     }
 }

@@ -6,8 +6,8 @@
 use jute::{Buffer, Text, Trailing};
 use serde::{Deserialize, Serialize};
 
-use super::codes::{ErrorCode, EventType, KeeperState, OpCode};
-use super::data::{Acl, ClientInfo, Stat};
+use crate::codes::{ErrorCode, EventType, KeeperState, OpCode};
+use crate::data::{Acl, ClientInfo, Stat};
 
 // The handshake: frames without a header.
 
@@ -388,6 +388,19 @@ pub struct SetWatches2<'a> {
     pub persistent_watches: Option<Vec<Text<'a>>>,
     #[serde(borrow)]
     pub persistent_recursive_watches: Option<Vec<Text<'a>>>,
+}
+
+impl<'a> From<SetWatches<'a>> for SetWatches2<'a> {
+    fn from(old: SetWatches<'a>) -> Self {
+        SetWatches2 {
+            relative_zxid: old.relative_zxid,
+            data_watches: old.data_watches,
+            exist_watches: old.exist_watches,
+            child_watches: old.child_watches,
+            persistent_watches: Some(Vec::new()),
+            persistent_recursive_watches: Some(Vec::new()),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

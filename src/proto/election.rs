@@ -240,9 +240,10 @@ impl Notification {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::*;
     use proptest::collection::vec;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn greeting(version: i64, length: i32, address: &[u8]) -> BytesMut {
         let mut bytes = BytesMut::new();

@@ -11,8 +11,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use jute::{Buffer, Text};
 use serde::{Deserialize, Serialize};
 
-use super::codes::OpCode;
-use super::data::Id;
+use crate::codes::OpCode;
+use crate::data::Id;
 
 /// The type of a packet. Unknown values are not an error: receivers skip them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -619,9 +619,10 @@ impl QuorumAuthPacket<'_> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::*;
     use proptest::collection::vec;
     use proptest::prelude::*;
+
+    use super::*;
 
     const LENGTH_MAX: usize = 64;
 

@@ -5,8 +5,8 @@
 use jute::{Buffer, Text};
 use serde::{Deserialize, Serialize};
 
-use super::codes::{ErrorCode, OpCode};
-use super::data::Acl;
+use crate::codes::{ErrorCode, OpCode};
+use crate::data::Acl;
 
 /// Precedes the record of every transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

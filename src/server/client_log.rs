@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::pipeline::Pipeline;
+use pipeline::Pipeline;
 
 /// Size limit per file. There are two files, and the older is deleted when the newer is full.
 const FILE_BYTES_MAX: u64 = 8 << 20;
@@ -42,7 +42,7 @@ pub fn spawn_writer(
 ) -> io::Result<JoinHandle<()>> {
     let file = file(data_dir);
     let mut is_told = false;
-    super::thread("visitors", move || {
+    base::process::thread("visitors", move || {
         loop {
             let is_last = stop.load(Ordering::Relaxed);
             let lines = pipeline.client_log.take();

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::pipeline::{Pipeline, Settings};
+use pipeline::{Pipeline, Settings};
 
 pub(super) struct Containers {
     interval: Duration,

@@ -5,11 +5,11 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use crate::config::report::FileProblem;
-use crate::config::{Config, Sasl, Tls, TlsStore};
-use crate::sasl::jaas::{Jaas, Section};
-use crate::tls::context::Context;
-use crate::tls::store;
+use config::report::FileProblem;
+use config::{Config, Sasl, Tls, TlsStore};
+use security::sasl::jaas::{Jaas, Section};
+use security::tls::context::Context;
+use security::tls::store;
 
 pub fn check(config: &Config) -> Vec<FileProblem> {
     let clients = config.client_tls.as_ref().filter(|tls| !tls.is_spare);
@@ -76,4 +76,54 @@ fn missing(key: &str, file: &Path) -> Option<FileProblem> {
     Some(FileProblem::Warning(format!(
         "{key}: {file} {why}, so it was not checked"
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use config::{SystemProperties, report};
+
+    #[test]
+    fn config_can_be_checked_on_another_machine() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("zoo.cfg");
+        let check = |text: &str| {
+            let text =
+                format!("dataDir=/nowhere\nclientPort=2181\ninitLimit=5\nsyncLimit=2\n{text}");
+            std::fs::write(&path, text).unwrap();
+            report::check(&path, &SystemProperties::default(), super::check)
+        };
+        let members = "server.4=a:2888:3888\nserver.5=b:2888:3888\nserver.6=c:2888:3888\n";
+        let report = check(members);
+        assert!(report.is_valid, "{}", report.text);
+        let told = "/nowhere/myid is not on this machine, so this was checked as server 4";
+        assert!(report.text.contains(told), "{}", report.text);
+
+        let report = check("dynamicConfigFile=/nowhere/zoo.cfg.dynamic\n");
+        assert!(report.is_valid, "{}", report.text);
+        let told = "/nowhere/zoo.cfg.dynamic file is missing";
+        assert!(report.text.contains(told), "{}", report.text);
+
+        let quorum = format!(
+            "{members}sslQuorum=true\nssl.quorum.keyStore.location=/nowhere/key.pem\n\
+         ssl.quorum.trustStore.location=/nowhere/trust.pem\n"
+        );
+        let report = check(&quorum);
+        assert!(report.is_valid, "{}", report.text);
+        for store in [
+            "keyStore.location: /nowhere/key.pem",
+            "trustStore.location: /nowhere/trust.pem",
+        ] {
+            let told = format!("ssl.quorum.{store} is not on this machine");
+            assert!(report.text.contains(&told), "{}", report.text);
+        }
+
+        let store = dir.path().join("key.pem");
+        std::fs::write(&store, "no key").unwrap();
+        let report = check(&quorum.replace("/nowhere/key.pem", &store.display().to_string()));
+        assert!(!report.is_valid, "{}", report.text);
+        let told = format!("ssl.quorum.keyStore.location: {}: ", store.display());
+        assert!(report.text.contains(&told), "{}", report.text);
+    }
 }

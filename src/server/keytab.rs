@@ -10,9 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-
-use crate::kerberos::accept::Keys;
-use crate::kerberos::keytab::{KEYTAB_BYTES_MAX, Keytab, KeytabError};
+use security::kerberos::accept::Keys;
+use security::kerberos::keytab::{KEYTAB_BYTES_MAX, Keytab, KeytabError};
 
 pub struct KeytabFile {
     path: PathBuf,

@@ -7,17 +7,18 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::ServerError;
-use super::keytab::KeytabFile;
-use crate::config::{Kerberos, QuorumSasl, Sasl};
-use crate::kerberos::accept::{Acceptor, Keys};
-use crate::kerberos::krb5_conf::Krb5Conf;
-use crate::kerberos::local_name::LocalNames;
-use crate::kerberos::principal::Principal;
-use crate::net::peer_auth::PeerAuth;
-use crate::pipeline::serving::sasl::Mechanism;
-use crate::sasl::jaas::{Jaas, KeytabLogin, Offer, Section, SectionError};
-use crate::sasl::{Accounts, Password};
+use config::{Kerberos, QuorumSasl, Sasl};
+use net::peer_auth::PeerAuth;
+use pipeline::connection::sasl::Mechanism;
+use security::kerberos::accept::{Acceptor, Keys};
+use security::kerberos::krb5_conf::Krb5Conf;
+use security::kerberos::local_name::LocalNames;
+use security::kerberos::principal::Principal;
+use security::sasl::jaas::{Jaas, KeytabLogin, Offer, Section, SectionError};
+use security::sasl::{Accounts, Password};
+
+use crate::ServerError;
+use crate::keytab::KeytabFile;
 
 /// The user whose password can be overridden in the configuration.
 const SUPER: &str = "super";
@@ -207,9 +208,11 @@ fn missing(section: &str, path: &Path) -> ServerError {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::*;
-    use crate::config::Secret;
     use std::io::Write;
+
+    use config::Secret;
+
+    use super::*;
 
     const MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 

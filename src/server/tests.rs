@@ -3,8 +3,9 @@
 #![allow(clippy::unwrap_used)]
 use std::path::Path;
 
+use base::child_process;
+
 use super::*;
-use crate::child_process;
 
 #[test]
 fn unwritable_directory_error_gives_advice() {
@@ -15,7 +16,7 @@ fn unwritable_directory_error_gives_advice() {
         (ErrorKind::NotADirectory, "Correct dataDir"),
     ] {
         let error = ServerError::Storage(StorageError::CannotWriteDirectory {
-            kind: crate::storage::DirectoryKind::Log,
+            kind: storage::DirectoryKind::Log,
             dir: "/d".into(),
             source: kind.into(),
         });
@@ -82,7 +83,7 @@ fn fatal_error_skips_exit_handlers() {
     let code = exit_code_of(|_| {
         // SAFETY: `clean_up` is safe to call at any time.
         unsafe { libc::atexit(clean_up) };
-        exit(10, &"the disk has failed");
+        process::exit(10, &"the disk has failed");
     });
     assert_eq!(code, Some(10));
 }
@@ -118,11 +119,4 @@ fn a_stop_does_not_wait_for_commands() {
         end_process(10);
     });
     assert_eq!(code, Some(10));
-}
-
-#[test]
-fn session_id_byte_of_members_and_standalone() {
-    for (member, byte) in [(None, 1), (Some(1), 1), (Some(2), 2), (Some(0x1fe), 0xfe)] {
-        assert_eq!(session_id_byte(member), byte, "{member:?}");
-    }
 }

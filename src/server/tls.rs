@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use config::{ClientTls, Config, QuorumTls};
+use net::fair_semaphore::FairSemaphore;
+use net::peer_stream::{HandshakeFuture, Handshaker, PeerSecurity, PeerStream};
+use net::slots::ConnectionSlots;
 use rustls::pki_types::ServerName;
+use security::tls::context::{Context, Current};
 use tokio::net::TcpStream;
 
-use super::ServerError;
-use crate::config::{ClientTls, Config, QuorumTls};
-use crate::fair_semaphore::FairSemaphore;
-use crate::net::peer_stream::{HandshakeFuture, Handshaker, PeerSecurity, PeerStream};
-use crate::net::security::{CHECKS_MAX, ClientSecurity};
-use crate::net::slots::ConnectionSlots;
-use crate::tls::context::{Context, Current};
+use crate::ServerError;
+use crate::client_port::transport::{CHECKS_MAX, ClientSecurity};
 
 /// Interval for polling the store files. Symlinks to the files and their directories are resolved each time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ pub struct TlsContexts {
 impl TlsContexts {
     pub fn new(config: &Config) -> Result<TlsContexts, ServerError> {
         let mut reloaded = Vec::new();
-        let mut context = |what, tls: &crate::config::Tls| {
+        let mut context = |what, tls: &config::Tls| {
             let context =
                 Context::new(tls.clone()).map_err(|e| ServerError::Config(e.to_string()))?;
             let context = Arc::new(context);
@@ -144,7 +144,7 @@ impl TlsContexts {
                 }
             }
         };
-        super::thread("tls-reload", run).map(Some)
+        crate::thread("tls-reload", run).map(Some)
     }
 }
 
@@ -261,9 +261,10 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use std::io::{Read, Write};
 
+    use config::{SourceFile, Sources, SystemProperties};
+    use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};
+
     use super::*;
-    use crate::config::{SourceFile, Sources, SystemProperties};
-    use crate::net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};
 
     fn securities(settings: &str) -> Result<TlsContexts, ServerError> {
         let text = format!("dataDir=/d\nclientPort=2181\n{settings}");
@@ -314,7 +315,7 @@ mod tests {
             "admin.forceHttps=true\nadmin.needClientAuth=true\nssl.quorum.keyStore.location=DATA/server.pem\n\
              ssl.quorum.trustStore.location=DATA/ca.pem\n{settings}"
         );
-        let data = concat!(env!("CARGO_MANIFEST_DIR"), "/tls/testdata");
+        let data = concat!(env!("CARGO_MANIFEST_DIR"), "/../security/tls/testdata");
         let securities = securities(&settings.replace("DATA", data)).unwrap();
         let admin = securities.admin.unwrap();
         let client = admin.current().client.clone().unwrap();

@@ -7,11 +7,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::image::Image;
-use super::rng::Rng;
-use crate::ids::{Epoch, Zxid};
-use crate::membership::Membership;
-use crate::zab::{LogShape, Txn};
+use base::ids::{Epoch, Zxid};
+use base::rng::Rng;
+use proto::membership::Membership;
+use zab::{LogShape, Txn};
+
+use crate::image::Image;
 
 /// The transactions after `base`. The state contains at least everything up to `base`.
 #[derive(Clone)]
@@ -239,9 +240,10 @@ impl<M: Clone> Disk<M> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::*;
-    use crate::tree::Tree;
     use bytes::Bytes;
+    use datatree::tree::Tree;
+
+    use super::*;
 
     fn txn(epoch: i64, counter: u32) -> Txn {
         Txn {

@@ -8,13 +8,14 @@ mod quorum_port;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::image::Image;
-use super::network::NodeIx;
-use super::server::Process;
-use super::workload::MS;
-use super::world::{Event, Phase, World};
-use crate::membership::Membership;
-use crate::zab::{Durable, Input, Mark, Output, Peer, PeerConfig, Status, Timestamp};
+use proto::membership::Membership;
+use zab::{Durable, Input, Mark, Output, Peer, PeerConfig, Status, Timestamp};
+
+use crate::image::Image;
+use crate::network::NodeIx;
+use crate::server::Process;
+use crate::workload::MS;
+use crate::world::{Event, Phase, World};
 
 type Inputs = VecDeque<Input>;
 

@@ -1,9 +1,10 @@
 //! The nemesis: injects faults, and decides when they end.
 
-use super::network::NodeIx;
-use super::workload::MS;
-use super::world::{Event, Phase, World};
-use crate::zab::Status;
+use zab::Status;
+
+use crate::network::NodeIx;
+use crate::workload::MS;
+use crate::world::{Event, Phase, World};
 
 impl World {
     pub fn nemesis(&mut self) {

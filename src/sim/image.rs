@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
-use crate::ids::{SessionId, Zxid};
-use crate::ops;
-use crate::tree::acl::AclList;
-use crate::tree::stored::StoredNode;
-use crate::tree::{Node, NodeId, Tree};
+use base::ids::{SessionId, Zxid};
+use datatree::ops;
+use datatree::tree::acl::AclList;
+use datatree::tree::stored::StoredNode;
+use datatree::tree::{Node, NodeId, Tree};
 
 struct StoredOwned {
     path: String,

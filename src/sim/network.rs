@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::image::Image;
-use crate::ids::LinkId;
+use base::ids::LinkId;
+
+use crate::image::Image;
 
 /// The index of a server in the world.
 pub type NodeIx = usize;

@@ -3,16 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use super::network::NodeIx;
-use super::workload::MS;
-use super::world::{Event, Phase, World};
-use crate::ids::ServerId;
-use crate::membership::change::Limits;
-use crate::membership::{Membership, Role, ServerLine};
-use crate::ops;
-use crate::ops::members::Members;
-use crate::proto::client::ReconfigRequest;
-use crate::zab::{Peer, Status, quorum};
+use base::ids::ServerId;
+use datatree::ops;
+use datatree::ops::members::Members;
+use proto::client::ReconfigRequest;
+use proto::membership::change::Limits;
+use proto::membership::{Membership, Role, ServerLine};
+use zab::{Peer, Status, quorum};
+
+use crate::network::NodeIx;
+use crate::workload::MS;
+use crate::world::{Event, Phase, World};
 
 pub const LIMITS: Limits = Limits {
     standalone_enabled: false,
@@ -58,7 +59,7 @@ impl World {
         }
         let next = self.now + self.operator.between(50, 900) * MS;
         self.schedule(next, Event::Operator);
-        let leads = |process: &super::server::Process| {
+        let leads = |process: &crate::server::Process| {
             process.status == Status::Leading && process.serving.is_some()
         };
         let leaders = self.servers.iter().enumerate();

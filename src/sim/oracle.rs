@@ -1,22 +1,22 @@
 //! Combines all checkers. The world reports events, and the oracle keeps the first violation.
 
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use bytes::Bytes;
+use datatree::tree::Tree;
+use proto::election::{Notification, PeerState};
+use proto::membership::Membership;
+use proto::quorum::{PacketKind, QuorumPacket};
+use zab::quorum::Quorum;
 
-use super::checkers::configs::Configs;
-use super::checkers::delivery::Delivery;
-use super::checkers::digest::Digests;
-use super::checkers::durability::Durability;
-use super::checkers::leadership::Leadership;
-use super::checkers::{Verdict, Violation, logs, votes};
-use super::disk::{Stable, Write};
-use super::network::NodeIx;
-use super::truth::Truth;
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::membership::Membership;
-use crate::proto::election::{Notification, PeerState};
-use crate::proto::quorum::{PacketKind, QuorumPacket};
-use crate::tree::Tree;
-use crate::zab::quorum::Quorum;
+use crate::checkers::configs::Configs;
+use crate::checkers::delivery::Delivery;
+use crate::checkers::digest::Digests;
+use crate::checkers::durability::Durability;
+use crate::checkers::leadership::Leadership;
+use crate::checkers::{Verdict, Violation, logs, votes};
+use crate::disk::{Stable, Write};
+use crate::network::NodeIx;
+use crate::truth::Truth;
 
 pub struct Oracle {
     pub truth: Truth,
@@ -57,7 +57,7 @@ impl Oracle {
     pub fn proposed(&mut self, by: NodeIx, zxid: Zxid, bytes: &Bytes) {
         let earlier = self.truth.proposed.insert(
             zxid,
-            super::truth::Proposal {
+            crate::truth::Proposal {
                 by,
                 bytes: bytes.clone(),
             },

@@ -1,13 +1,12 @@
 //! Encodes the requests of simulated clients, and decodes the responses.
 
 use jute::{Buffer, Text};
-
-use crate::proto::client::{
+use proto::client::{
     CreateRequest, DeleteRequest, ExistsRequest, GetChildrenRequest, GetChildrenResponse,
     GetDataRequest, GetDataResponse, MultiHeader, ReconfigRequest, RemoveRecursiveRequest,
     SetDataRequest, SetWatches, SyncRequest,
 };
-use crate::proto::{Acl, ErrorCode, Id, OpCode};
+use proto::{Acl, ErrorCode, Id, OpCode};
 
 /// A jute record is just its fields in order, so a tuple works too.
 pub fn bytes<T: serde::Serialize>(record: &T) -> Vec<u8> {
@@ -24,7 +23,7 @@ const SEQUENTIAL_WITH_TTL: i32 = 6;
 fn acl(scheme: &'static str, id: &'static str) -> Option<Vec<Acl<'static>>> {
     let (scheme, id) = (Text::from(scheme), Text::from(id));
     Some(vec![Acl {
-        perms: crate::auth::perm::ALL,
+        perms: datatree::auth::perm::ALL,
         id: Id { scheme, id },
     }])
 }

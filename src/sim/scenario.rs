@@ -1,7 +1,8 @@
 //! Derives a scenario from a seed: the number of servers, network and disk latency, and the kinds and rates of faults.
 
-use super::rng::Rng;
-use super::workload::{MS, Time};
+use base::rng::Rng;
+
+use crate::workload::{MS, Time};
 
 /// The probability, per mille, that the nemesis chooses each fault.
 #[derive(Clone, Copy, Debug, Default)]

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::disk::{Disk, Log};
-use super::image::Image;
-use super::network::NodeIx;
-use super::work::Serving;
-use super::workload::Time;
-use crate::ids::{LinkId, ServerId};
-use crate::tree::Tree;
-use crate::zab::{Mark, Peer, Status, Txn};
+use base::ids::{LinkId, ServerId};
+use datatree::tree::Tree;
+use zab::{Mark, Peer, Status, Txn};
+
+use crate::disk::{Disk, Log};
+use crate::image::Image;
+use crate::network::NodeIx;
+use crate::work::Serving;
+use crate::workload::Time;
 
 pub struct Server {
     pub id: ServerId,
@@ -69,5 +70,5 @@ pub struct Process {
     /// When the next tick is scheduled.
     pub timer_at: Option<Time>,
     /// The epoch that the leader on each link announced.
-    pub announced: BTreeMap<LinkId, crate::ids::Epoch>,
+    pub announced: BTreeMap<LinkId, base::ids::Epoch>,
 }

@@ -1,12 +1,12 @@
 //! A few seeds of the protocol simulator. `compat-tests/workspace/seeds.rs` runs many, and injects bugs.
 
-use super::{Options, run};
+use crate::{Options, run};
 
 #[test]
 fn runs_are_deterministic() {
     for seed in [1, 77, 4711] {
         let (a, b) = (run(seed, Options::default()), run(seed, Options::default()));
-        let stats = |o: &super::Outcome| (o.events, o.committed, o.epochs, o.violation.clone());
+        let stats = |o: &crate::Outcome| (o.events, o.committed, o.epochs, o.violation.clone());
         assert_eq!(stats(&a), stats(&b));
         assert!(a.committed > 0, "seed {seed} did nothing");
     }
@@ -26,7 +26,7 @@ fn a_few_seeds_pass_with_and_without_an_operator() {
 /// ZOOKEEPER-1277: leaders repeatedly step down before the zxid counter overflows, and no data is lost.
 #[test]
 fn exhausted_zxid_counter_starts_a_new_epoch() {
-    let end = |seed: &u64| super::scenario::Scenario::of(*seed, None).0.counter_end;
+    let end = |seed: &u64| crate::scenario::Scenario::of(*seed, None).0.counter_end;
     let short = (0..100).filter(|seed| end(seed) < u32::MAX);
     let mut has_come_to_it = false;
     for seed in short {

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use base::ids::{SessionId, Zxid};
 use bytes::Bytes;
+use datatree::ops::{self, Applied, Change, ChangeListener};
+use datatree::tree::{Kind, Tree};
+use proto::{ErrorCode, EventType, OpCode};
 
-use super::network::NodeIx;
-use crate::ids::{SessionId, Zxid};
-use crate::ops::{self, Applied, Change, ChangeListener};
-use crate::proto::{ErrorCode, EventType, OpCode};
-use crate::tree::{Kind, Tree};
+use crate::network::NodeIx;
 
 pub struct Proposal {
     pub by: NodeIx,

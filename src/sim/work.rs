@@ -1,25 +1,25 @@
 //! The workload of the protocol simulator: a serving leader generates writes, and learners send syncs. Only
-//! [`real`](super::real) serves clients, with the server's own code.
+//! [`real`](crate::real) serves clients, with the server's own code.
 
 use std::collections::VecDeque;
 
+use base::ids::{Epoch, SessionId, Zxid};
+use base::rng::Rng;
 use bytes::Bytes;
+use datatree::auth::Id;
+use datatree::ops::members::Members;
+use datatree::ops::outstanding::Pending;
+use datatree::ops::{self, Rules, WriteContext};
+use datatree::tree::Tree;
+use proto::OpCode;
+use proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
+use zab::{Input, Txn};
 
-use super::checkers::violated;
-use super::network::NodeIx;
-use super::requests;
-use super::rng::Rng;
-use super::workload::MS;
-use super::world::{Event, Phase, World};
-use crate::auth::Id;
-use crate::ids::{Epoch, SessionId, Zxid};
-use crate::ops::members::Members;
-use crate::ops::outstanding::Pending;
-use crate::ops::{self, Rules, WriteContext};
-use crate::proto::OpCode;
-use crate::proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
-use crate::tree::Tree;
-use crate::zab::{Input, Txn};
+use crate::checkers::violated;
+use crate::network::NodeIx;
+use crate::requests;
+use crate::workload::MS;
+use crate::world::{Event, Phase, World};
 
 /// The state of a member while it serves.
 pub struct Serving {
@@ -181,7 +181,7 @@ impl World {
     pub(super) fn handle_forwarded(
         &mut self,
         node: NodeIx,
-        link: crate::ids::LinkId,
+        link: base::ids::LinkId,
         packet: &QuorumPacket,
         inputs: &mut VecDeque<Input>,
     ) {

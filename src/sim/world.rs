@@ -6,20 +6,21 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-use super::checkers::{Violation, liveness};
-use super::disk::Disk;
-use super::image::Image;
-use super::network::{Network, NodeIx, Side, WireId};
-use super::oracle::Oracle;
-use super::rng::Rng;
-use super::scenario::Scenario;
-use super::server::Server;
-use super::workload::{MS, Time};
-use crate::auth::{AuthSettings, Providers};
-use crate::ids::{LinkId, ServerId};
-use crate::membership::{self, ListenAddress, Membership, PeerAddress, ServerLine};
-use crate::ops::Rules;
-use crate::tree::Tree;
+use base::ids::{LinkId, ServerId};
+use base::rng::Rng;
+use datatree::auth::{AuthSettings, Providers};
+use datatree::ops::Rules;
+use datatree::tree::Tree;
+use proto::membership::{self, ListenAddress, Membership, PeerAddress, ServerLine};
+
+use crate::checkers::{Violation, liveness};
+use crate::disk::Disk;
+use crate::image::Image;
+use crate::network::{Network, NodeIx, Side, WireId};
+use crate::oracle::Oracle;
+use crate::scenario::Scenario;
+use crate::server::Server;
+use crate::workload::{MS, Time};
 
 pub enum Event {
     Start(NodeIx),
@@ -156,7 +157,7 @@ impl World {
             container_never_used_ms: 0,
             quota_warnings: Default::default(),
             multi_read: Default::default(),
-            extensions: crate::ops::keeper::Extensions::new(true, 1 << 20),
+            extensions: datatree::ops::keeper::Extensions::new(true, 1 << 20),
         };
         let lines = lines(&scenario);
         let membership = members(&scenario, &lines);

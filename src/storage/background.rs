@@ -1,6 +1,6 @@
 //! CPU priority of background work relative to request handling. One of the modules that use RocksDB directly.
 
-use crate::hooks;
+use base::hooks;
 
 /// Both stores share RocksDB's thread pools. With the default of one flush thread and one compaction thread, the log
 /// would wait for compactions of the state, and log writes would stall.

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::record::NodeRecord;
+use crate::record::NodeRecord;
 
 /// Key prefixes. Order matters: startup reads ACLs, then sessions, then nodes.
 pub(super) const MARKER: &[u8] = &[0];

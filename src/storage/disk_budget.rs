@@ -15,7 +15,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::injected_bug::{InjectedBug, is_enabled};
+use base::injected_bug::{InjectedBug, is_enabled};
 
 const MIB: u64 = 1 << 20;
 
@@ -271,8 +271,9 @@ fn make_ballast(path: &Path, len: u64) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::*;
     use std::os::unix::fs::MetadataExt;
+
+    use super::*;
 
     #[test]
     fn ballast_is_really_allocated() {

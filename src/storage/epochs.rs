@@ -7,8 +7,10 @@
 
 use std::path::{Path, PathBuf};
 
-use super::error::{ADVICE_DAMAGED, StorageError};
-use super::{atomic_file, mark};
+use base::atomic_file;
+
+use crate::error::{ADVICE_DAMAGED, StorageError};
+use crate::mark;
 
 /// This server's accepted and current epochs, with related marks and flags.
 #[derive(Debug)]

@@ -226,3 +226,9 @@ impl StorageError {
         Self::Io { doing, place, why }
     }
 }
+
+/// Exits after a storage error. Nothing more may be acknowledged, and only a restart can determine what the store
+/// contains.
+pub fn fatal(error: &StorageError) -> ! {
+    base::process::exit(error.exit_code(), error)
+}

@@ -3,7 +3,7 @@
 //! `[u32 big-endian length][transaction]`, repeated. A transaction starts with Java's `TxnHeader`, of which only the
 //! zxid is read here. The same bytes are proposed and exported without re-encoding.
 
-use crate::ids::Zxid;
+use base::ids::Zxid;
 
 /// A transaction header: clientId i64, cxid i32, zxid i64, time i64, type i32.
 const HEADER_LEN: usize = 32;
@@ -76,8 +76,9 @@ pub(super) fn is_valid(group: &[u8], after: i64, last: i64) -> bool {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn txn(zxid: i64, extra: usize) -> Vec<u8> {
         let mut bytes = vec![0; HEADER_LEN + extra];

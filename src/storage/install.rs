@@ -14,13 +14,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::batch::CheckpointBatch;
-use super::disk_budget::DiskBudget;
-use super::error::{ADVICE_DAMAGED, StorageError};
-use super::layout::Locks;
-use super::log::Log;
-use super::state::{Checkpoint, Pace, State};
-use super::{StorageConfig, atomic_file, mark};
+use base::atomic_file;
+
+use crate::batch::CheckpointBatch;
+use crate::disk_budget::DiskBudget;
+use crate::error::{ADVICE_DAMAGED, StorageError};
+use crate::layout::Locks;
+use crate::log::Log;
+use crate::state::{Checkpoint, Pace, State};
+use crate::{StorageConfig, mark};
 
 const GENERATION: &str = "generation";
 /// The files and directories of generation 0. They live directly in the root, whereas later generations each have a

@@ -15,11 +15,13 @@ use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::error::{ADVICE_PAIR, DirectoryKind, StorageError};
-use super::java::{self, ImportedFiles};
-use super::lock::DirectoryLock;
-use super::mark::AckMark;
-use super::{StorageConfig, atomic_file};
+use base::atomic_file;
+
+use crate::StorageConfig;
+use crate::error::{ADVICE_PAIR, DirectoryKind, StorageError};
+use crate::java::{self, ImportedFiles};
+use crate::lock::DirectoryLock;
+use crate::mark::AckMark;
 
 /// The newest format that this program reads and writes.
 const FORMAT: u32 = 1;
@@ -128,7 +130,7 @@ impl Importing {
 
     /// Whether there are no stores yet, or only the incomplete stores of an interrupted import.
     pub fn is_target_unused(data_dir: &Path) -> bool {
-        Self::path(data_dir).exists() || !super::view::is_there(data_dir)
+        Self::path(data_dir).exists() || !crate::view::is_there(data_dir)
     }
 
     /// Fails if an import has left the stores incomplete.

@@ -7,7 +7,7 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use super::error::StorageError;
+use crate::error::StorageError;
 
 /// The lock is held until this is dropped.
 #[derive(Debug)]

@@ -15,18 +15,18 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use base::ids::Zxid;
+use base::logging::RepeatFilter;
 use parking_lot::{Mutex, RwLock};
 use rocksdb::{DB, DBRawIterator, ErrorKind, ReadOptions, ReadTier, WriteBatch, WriteOptions};
 
-use super::StorageConfig;
-use super::disk_budget::{self, DiskBudget, Headroom};
-use super::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
-use super::group::{self, Txns};
-use super::layout::Locks;
-use super::mark::{self, AckMark};
-use super::metrics::DbMetrics;
-use crate::ids::Zxid;
-use crate::logging::RepeatFilter;
+use crate::StorageConfig;
+use crate::disk_budget::{self, DiskBudget, Headroom};
+use crate::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
+use crate::group::{self, Txns};
+use crate::layout::Locks;
+use crate::mark::{self, AckMark};
+use crate::metrics::DbMetrics;
 
 /// How long a stalled write waits for flushes. The timeout guards against a hung disk.
 const STALL_MAX: Duration = Duration::from_secs(60);
@@ -126,7 +126,7 @@ impl Log {
     ) -> Result<Self, StorageError> {
         let (mark, acknowledged) = AckMark::open(dir, mark::Use::Write)?;
         let purged = mark::read_purged(dir)?;
-        let db_dir = super::store_dir(dir)?;
+        let db_dir = crate::store_dir(dir)?;
         let db = DB::open(&options::options(&db_dir, config.log_file_bytes), &db_dir)
             .map_err(|e| open_failed(&db_dir, &e))?;
         let last = check_end(&db, &db_dir, purged, acknowledged)?;
@@ -449,8 +449,8 @@ impl LogHandle {
     }
 
     /// Waits until RocksDB has moved files down to the levels that a purge can delete from.
-    #[cfg(test)]
-    pub(crate) fn settle(&self) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn settle(&self) {
         let wait = rocksdb::WaitForCompactOptions::default();
         self.shared
             .store()
@@ -460,8 +460,8 @@ impl LogHandle {
     }
 
     /// Creates a gap by removing the group that ends with `zxid`.
-    #[cfg(test)]
-    pub(crate) fn lose(&self, zxid: i64) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn lose(&self, zxid: i64) {
         self.shared
             .store()
             .db
@@ -470,8 +470,8 @@ impl LogHandle {
     }
 
     /// Flushes all memtables.
-    #[cfg(test)]
-    pub(crate) fn flush(&self) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn flush(&self) {
         self.shared.store().db.flush().expect("a healthy store");
     }
 

@@ -10,8 +10,9 @@ use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::atomic_file;
-use super::error::{ADVICE_DAMAGED, StorageError};
+use base::atomic_file;
+
+use crate::error::{ADVICE_DAMAGED, StorageError};
 
 const LEN: usize = 16;
 const MAGIC: &[u8; 4] = b"FKzx";

@@ -5,9 +5,8 @@
 //! OS. mimalloc only releases free memory during later allocations, so an idle server would hold on to it.
 
 // Always link mimalloc, even when the global allocator is the system's, as in tests.
+use base::hooks;
 use mimalloc as _;
-
-use crate::hooks;
 
 /// Tunes glibc's malloc. Call before opening the first store. Idempotent.
 pub(super) fn tune_malloc() {

@@ -20,14 +20,14 @@ use rocksdb::{
     UniversalCompactOptions, properties,
 };
 
-use super::batch::{ACL, CheckpointBatch, MARKER, NODE, SESSION};
-use super::disk_budget::DiskBudget;
-use super::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
-use super::layout::Locks;
-use super::log::{CompactionSpace, LogHandle};
-use super::metrics::DbMetrics;
-use super::record::NodeRecord;
-use super::{Restore, disk_budget, memory};
+use crate::batch::{ACL, CheckpointBatch, MARKER, NODE, SESSION};
+use crate::disk_budget::DiskBudget;
+use crate::error::{ADVICE_DAMAGED, DirectoryKind, StorageError};
+use crate::layout::Locks;
+use crate::log::{CompactionSpace, LogHandle};
+use crate::metrics::DbMetrics;
+use crate::record::NodeRecord;
+use crate::{Restore, disk_budget, memory};
 
 /// Rate limit for compactions and checkpoints, which keeps the log's sync latency low.
 const BYTES_PER_SECOND: i64 = 40 << 20;
@@ -138,7 +138,7 @@ impl State {
         if !log.shares_disk_with_state() {
             room.begin(0);
         }
-        let db_dir = super::store_dir(dir)?;
+        let db_dir = crate::store_dir(dir)?;
         let mut options = options(&db_dir, pace);
         // Decide before opening, because compactions start as soon as the database is open.
         let merges = room.has_space_for(disk_budget::bytes_of(&db_dir, ".sst"));
@@ -719,7 +719,7 @@ fn options(dir: &Path, pace: Pace) -> Options {
     merge.set_max_merge_width(1 << 10);
 
     let mut options = Options::default();
-    options.create_if_missing(super::is_new_store(dir));
+    options.create_if_missing(crate::is_new_store(dir));
     options.set_paranoid_checks(true);
     // Checkpoints ingest tables directly, so only small writes go through a memtable.
     options.set_write_buffer_size(64 << 10);
@@ -736,7 +736,7 @@ fn options(dir: &Path, pace: Pace) -> Options {
         options.set_ratelimiter(BYTES_PER_SECOND, 100_000, 10);
     }
     options.set_max_open_files(64);
-    super::quiet!(options);
+    crate::quiet!(options);
     options
 }
 

@@ -8,12 +8,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::disk_budget::{self, DiskBudget};
-use super::epochs::Epochs;
-use super::layout;
-use super::log::LogHandle;
-use super::state::StateView;
-use super::{Restore, StorageConfig, StorageError, install};
+use crate::disk_budget::{self, DiskBudget};
+use crate::epochs::Epochs;
+use crate::layout;
+use crate::log::LogHandle;
+use crate::state::StateView;
+use crate::{Restore, StorageConfig, StorageError, install};
 
 /// Maximum number of attempts to open a view. An attempt fails if it races with a purge or a snapshot install.
 const ATTEMPTS: usize = 20;
@@ -88,8 +88,8 @@ fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
     // transactions.
     let epochs = Epochs::open(&state_root)?;
     let log = LogHandle::view(&log_dir, config)?;
-    super::check_pair(&log_dir, &log, state.marker())?;
-    super::check_whole(&log_dir, &log, state.marker())?;
+    crate::check_pair(&log_dir, &log, state.marker())?;
+    crate::check_whole(&log_dir, &log, state.marker())?;
     Ok(View {
         log,
         epochs,
@@ -116,9 +116,9 @@ fn has_store(dir: &Path, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::super::java::golden_txns;
-    use super::super::{group, open};
     use super::*;
+    use crate::testing::golden_txns;
+    use crate::{group, open};
 
     #[derive(Default)]
     struct Nothing(i64);
@@ -128,7 +128,7 @@ mod tests {
             Ok(())
         }
         fn session(&mut self, _: i64, _: i32) {}
-        fn node(&mut self, _: &str, _: super::super::NodeRecord<'_>) -> Result<(), String> {
+        fn node(&mut self, _: &str, _: crate::NodeRecord<'_>) -> Result<(), String> {
             Ok(())
         }
         fn marker(&mut self, zxid: i64) {

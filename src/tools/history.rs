@@ -3,17 +3,17 @@
 
 use std::path::Path;
 
+use config::Config;
 use jute::Text;
+use proto::txn::*;
+use proto::{Acl, OpCode};
 use serde::Deserialize;
+use server::ServerError;
+use storage::java::{self, JavaError};
+use storage::snapshot::Limits;
+use storage::view::View;
 
-use super::migrate::{refused, storage_config};
-use crate::config::Config;
-use crate::proto::txn::*;
-use crate::proto::{Acl, OpCode};
-use crate::server::ServerError;
-use crate::storage::java::{self, JavaError};
-use crate::storage::snapshot::Limits;
-use crate::storage::view::View;
+use crate::migrate::{refused, storage_config};
 
 /// One change: a whole transaction, or one operation of a multi.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -252,7 +252,7 @@ fn acl_text(acl: &[Acl<'_>]) -> String {
         };
         format!(
             "{scheme}:{id}:{}",
-            crate::shell::print::permissions(entry.perms)
+            client::shell::print::permissions(entry.perms)
         )
     };
     acl.iter().map(entry).collect::<Vec<_>>().join(",")
@@ -261,8 +261,9 @@ fn acl_text(acl: &[Acl<'_>]) -> String {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use proto::Id;
+
     use super::*;
-    use crate::proto::Id;
 
     fn wanted(path: Option<&str>, below: Option<&str>) -> Filter {
         Filter {
@@ -276,7 +277,7 @@ mod tests {
     #[test]
     fn transactions_after_gap_are_listed() {
         let (dir, aside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let txns = java::golden_txns();
+        let txns = storage::testing::golden_txns();
         let parts = [&txns[..2], &txns[4..6], &txns[8..9]];
         std::fs::create_dir(dir.path().join("version-2")).unwrap();
         for part in parts {

@@ -4,23 +4,26 @@ use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::path::Path;
 
-use super::chown::ChownGuard;
-use super::progress::Progress;
-use super::staging::Staging;
-use crate::config::Config;
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::membership::Role;
-use crate::ops::{self, Unwatched};
-use crate::pipeline::checkpoint::recovery::{Restoring, check_types};
-use crate::pipeline::checkpoint::write_aside;
-use crate::pipeline::restore::{GROUP_BYTES, begin_epoch};
-use crate::pipeline::wall_ms;
-use crate::server::{ServerError, resolve, rules};
-use crate::session::RESTORED_TIMEOUT_MS;
-use crate::storage::java::{self, ImportedFiles, LogWriter};
-use crate::storage::snapshot::Limits;
-use crate::storage::{self, Epochs, Importing, LogHandle, Replay, StorageConfig, group};
-use crate::tree::Tree;
+use base::ids::{Epoch, ServerId, Zxid};
+use config::Config;
+use datatree::ops::{self, Unwatched};
+use datatree::session::RESTORED_TIMEOUT_MS;
+use datatree::tree::Tree;
+use net::resolve::resolve;
+use pipeline::checkpoint::recovery::{Restoring, check_types};
+use pipeline::checkpoint::write_aside;
+use pipeline::restore::{GROUP_BYTES, begin_epoch};
+use pipeline::settings::rules;
+use pipeline::wall_ms;
+use proto::membership::Role;
+use server::ServerError;
+use storage::java::{self, ImportedFiles, LogWriter};
+use storage::snapshot::Limits;
+use storage::{Epochs, Importing, LogHandle, Replay, StorageConfig, group};
+
+use crate::chown::ChownGuard;
+use crate::progress::Progress;
+use crate::staging::Staging;
 
 pub(super) fn storage_config(config: &Config) -> StorageConfig {
     StorageConfig {
@@ -100,7 +103,7 @@ pub(super) fn import_from(
     up_to: Option<Zxid>,
     seen: Option<Zxid>,
 ) -> Result<Migrated, ServerError> {
-    let rules = rules(config)?;
+    let rules = rules(config).map_err(ServerError::Config)?;
     let bare = || {
         let tree = Tree::bare(config.extended_types_enabled);
         if config.tree_digest_enabled {

@@ -4,9 +4,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::migrate::refused;
-use crate::server::ServerError;
-use crate::storage::{atomic_file, java};
+use base::atomic_file;
+use server::ServerError;
+use storage::java;
+
+use crate::migrate::refused;
 
 pub(super) const STAGING: &str = "incoming";
 const CURRENT_EPOCH: &str = "version-2/currentEpoch";

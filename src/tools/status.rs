@@ -4,13 +4,14 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{FAILED, Stopped, WRONG};
-use crate::admin::four_letter::LONG_NODES;
-use crate::client::connect_string::ConnectString;
-use crate::client::four_letter;
-use crate::client::tls::{ClientTls, Properties};
-use crate::config::{Config, SystemProperties};
-use crate::json::Json;
+use admin::four_letter::LONG_NODES;
+use base::json::Json;
+use client::connect_string::ConnectString;
+use client::four_letter;
+use client::tls::{ClientTls, Properties};
+use config::{Config, SystemProperties};
+
+use crate::{FAILED, Stopped, WRONG};
 
 /// A server's address and optional TLS settings.
 struct Server {

@@ -3,13 +3,13 @@
 //! Must not know about roles. While a newer configuration is known but not yet active, decisions need a quorum of both.
 //! Corresponds to Java's `QuorumPeer.setLastSeenQuorumVerifier` and `QuorumPeer.processReconfig`.
 
-use crate::ids::ServerId;
-use crate::membership::{Membership, Role};
+use base::ids::ServerId;
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::membership::{Membership, Role};
 
-use super::disk::Disk;
-use super::quorum::Quorum;
-use super::{Output, Write};
-use crate::injected_bug::{InjectedBug, is_enabled};
+use crate::disk::Disk;
+use crate::quorum::Quorum;
+use crate::{Output, Write};
 
 #[derive(Debug)]
 pub(super) struct Configs {
@@ -165,9 +165,10 @@ pub(super) fn stays(id: ServerId, old: &Membership, new: &Membership) -> bool {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::ids::{Epoch, Zxid};
+
     use super::*;
-    use crate::ids::{Epoch, Zxid};
-    use crate::zab::{Durable, LogShape};
+    use crate::{Durable, LogShape};
 
     fn config(text: &str) -> Membership {
         text.replace(' ', "\n").parse().unwrap()

@@ -6,11 +6,11 @@
 
 use std::collections::VecDeque;
 
-use crate::ids::{Epoch, LinkId, Zxid};
+use base::ids::{Epoch, LinkId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
 
-use super::role::pop_if;
-use super::{Durable, LogShape, Mark, Output, Txn, Write};
-use crate::injected_bug::{InjectedBug, is_enabled};
+use crate::role::pop_if;
+use crate::{Durable, LogShape, Mark, Output, Txn, Write};
 
 #[derive(Debug)]
 pub(super) struct Disk {

@@ -15,14 +15,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::ids::{Epoch, ServerId, Zxid};
 use bytes::Bytes;
+use proto::election::{Notification, PeerState};
+use proto::membership::{Membership, Role};
 
-use super::quorum::Quorum;
-use super::vote::{Received, Vote};
-use super::{Output, Status, Timestamp};
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::membership::{Membership, Role};
-use crate::proto::election::{Notification, PeerState};
+use crate::quorum::Quorum;
+use crate::vote::{Received, Vote};
+use crate::{Output, Status, Timestamp};
 
 #[derive(Clone, Copy, Debug)]
 pub struct ElectionSettings {

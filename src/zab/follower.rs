@@ -4,14 +4,14 @@
 
 use std::collections::VecDeque;
 
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::membership::Membership;
-use crate::proto::quorum::{PacketKind, QuorumPacket};
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::membership::Membership;
+use proto::quorum::{PacketKind, QuorumPacket};
 
-use super::learner::{next_committed, take, txn_of};
-use super::observer_master::ObserverMaster;
-use super::role::{Ctx, End, handle_control_packet, pop_if, simple};
-use crate::injected_bug::{InjectedBug, is_enabled};
+use crate::learner::{next_committed, take, txn_of};
+use crate::observer_master::ObserverMaster;
+use crate::role::{Ctx, End, handle_control_packet, pop_if, simple};
 
 #[derive(Debug)]
 pub(super) struct Follower {

@@ -21,17 +21,17 @@ mod syncs;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::membership::Membership;
-use crate::proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
-
-use super::learner_link::{LearnerLink, Phase as LinkPhase, syncs_under_way};
-use super::proposals::Proposals;
-use super::role::{Ctx, End};
-use super::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Txn, Write};
-use crate::injected_bug::{InjectedBug, is_enabled};
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::membership::Membership;
+use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
 use reconfig::Overlap;
 use syncs::Syncs;
+
+use crate::learner_link::{LearnerLink, Phase as LinkPhase, syncs_under_way};
+use crate::proposals::Proposals;
+use crate::role::{Ctx, End};
+use crate::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Txn, Write};
 
 #[derive(Debug)]
 pub(super) struct Leader {

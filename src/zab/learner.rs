@@ -14,18 +14,18 @@
 mod discovery;
 mod syncing;
 
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::membership::Membership;
-use crate::proto::quorum::{PacketKind, QuorumPacket};
-
-use super::follower::Follower;
-use super::observer::Observer;
-use super::observer_master::ObserverMaster;
-use super::role::{Ctx, End, packet_out_of_place, simple};
-use super::{LearnerStatus, Mark, Output, Timestamp};
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use discovery::begin_sync;
+use proto::membership::Membership;
+use proto::quorum::{PacketKind, QuorumPacket};
 use syncing::{Comparison, Sync};
 pub(super) use syncing::{next_committed, take, txn_of};
+
+use crate::follower::Follower;
+use crate::observer::Observer;
+use crate::observer_master::ObserverMaster;
+use crate::role::{Ctx, End, packet_out_of_place, simple};
+use crate::{LearnerStatus, Mark, Output, Timestamp};
 
 #[derive(Debug)]
 pub(super) struct Learner {
@@ -151,13 +151,13 @@ impl Learner {
         }
     }
 
-    pub(super) fn deadline(&self, config: &super::PeerConfig) -> Option<Timestamp> {
+    pub(super) fn deadline(&self, config: &crate::PeerConfig) -> Option<Timestamp> {
         let of_observers = self.observers.as_ref().map(ObserverMaster::deadline);
         let silent_at = self.silent_at(config).into_iter();
         silent_at.chain(of_observers).min()
     }
 
-    fn silent_at(&self, ctx: &super::PeerConfig) -> Option<Timestamp> {
+    fn silent_at(&self, ctx: &crate::PeerConfig) -> Option<Timestamp> {
         let delay = match self.phase {
             Phase::Dialling if self.is_observer => ctx.observer_dial_delay_ms_max,
             _ => 0,

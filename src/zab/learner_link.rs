@@ -14,11 +14,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::ids::{LinkId, ServerId, Zxid};
-use crate::proto::quorum::QuorumPacket;
+use base::ids::{LinkId, ServerId, Zxid};
+use proto::quorum::QuorumPacket;
 
-use super::sync_plan::SyncPlan;
-use super::{PeerConfig, Timestamp};
+use crate::sync_plan::SyncPlan;
+use crate::{PeerConfig, Timestamp};
 
 #[derive(Debug)]
 pub(super) struct LearnerLink {

@@ -4,7 +4,7 @@
 //! gaps, because installing a snapshot starts a new log (ZOOKEEPER-2846). Corresponds to Java's `committedLog` and
 //! `TxnLogProposalIterator`.
 
-use crate::ids::Zxid;
+use base::ids::Zxid;
 
 /// Contiguous zxids of one epoch, both ends included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,8 +161,9 @@ impl LogShape {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::ids::Epoch;
+
     use super::*;
-    use crate::ids::Epoch;
 
     fn z(epoch: i64, counter: u32) -> Zxid {
         Zxid::new(Epoch(epoch), counter)

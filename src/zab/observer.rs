@@ -2,13 +2,13 @@
 //!
 //! See `learner` for how it joins. Corresponds to Java's `Observer`.
 
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::proto::quorum::{PacketKind, QuorumPacket};
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use proto::quorum::{PacketKind, QuorumPacket};
 
-use super::follower::activate;
-use super::learner::{next_committed, take, txn_of};
-use super::role::{Ctx, End, handle_control_packet};
-use super::{Timestamp, Txn};
+use crate::follower::activate;
+use crate::learner::{next_committed, take, txn_of};
+use crate::role::{Ctx, End, handle_control_packet};
+use crate::{Timestamp, Txn};
 
 #[derive(Debug)]
 pub(super) struct Observer {

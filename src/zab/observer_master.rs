@@ -12,16 +12,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::injected_bug::{InjectedBug, is_enabled};
-use crate::proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
-use super::learner_link::{
+use crate::learner_link::{
     IdConflict, LearnerLink, Phase, decided_id_conflicts, may_sync, of_server, syncs_under_way,
 };
-use super::proposals::Proposals;
-use super::role::{Ctx, pop_if, simple};
-use super::{HistoryForm, LearnerStatus, Output, PeerConfig, Timestamp, Txn};
+use crate::proposals::Proposals;
+use crate::role::{Ctx, pop_if, simple};
+use crate::{HistoryForm, LearnerStatus, Output, PeerConfig, Timestamp, Txn};
 
 #[derive(Debug)]
 pub(super) struct ObserverMaster {

@@ -5,21 +5,21 @@
 
 use std::collections::BTreeMap;
 
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::membership::Membership;
-use crate::proto::election::{Notification, PeerState};
+use base::ids::{Epoch, ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::election::{Notification, PeerState};
+use proto::membership::Membership;
 
-use super::configs::Configs;
-use super::disk::Disk;
-use super::election::{Candidacy, Election, ElectionSettings, Outcome};
-use super::leader::Leader;
-use super::learner::Learner;
-use super::role::{Ctx, End};
-use super::vote::Vote;
-use super::{
+use crate::configs::Configs;
+use crate::disk::Disk;
+use crate::election::{Candidacy, Election, ElectionSettings, Outcome};
+use crate::leader::Leader;
+use crate::learner::Learner;
+use crate::role::{Ctx, End};
+use crate::vote::Vote;
+use crate::{
     Durable, Input, LearnerStatus, LogShape, Mark, Output, PeerConfig, Status, Timestamp, Write,
 };
-use crate::injected_bug::{InjectedBug, is_enabled};
 
 /// One server's part in the protocol.
 #[derive(Debug)]

@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 
-use crate::ids::Zxid;
+use base::ids::Zxid;
 
-use super::role::pop_if;
-use super::{Timestamp, Txn};
+use crate::role::pop_if;
+use crate::{Timestamp, Txn};
 
 #[derive(Debug)]
 pub(super) struct Proposals {
@@ -105,8 +105,9 @@ impl Proposals {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::ids::Epoch;
+
     use super::*;
-    use crate::ids::Epoch;
 
     fn z(counter: u32) -> Zxid {
         Zxid::new(Epoch(3), counter)

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::ServerId;
-use crate::membership::Membership;
+use base::ids::ServerId;
+use proto::membership::Membership;
 
 /// The voters of a configuration, and how their votes count.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,16 +4,16 @@
 
 use std::collections::VecDeque;
 
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::membership::Membership;
-use crate::proto::OpCode;
-use crate::proto::quorum::{PacketKind, QuorumPacket};
-use crate::proto::txn::{SetDataTxn, TxnHeader};
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use proto::OpCode;
+use proto::membership::Membership;
+use proto::quorum::{PacketKind, QuorumPacket};
+use proto::txn::{SetDataTxn, TxnHeader};
 
-use super::configs::Configs;
-use super::disk::Disk;
-use super::sync_plan::{SyncPlan, plan_sync};
-use super::{Output, PeerConfig, Timestamp, Txn};
+use crate::configs::Configs;
+use crate::disk::Disk;
+use crate::sync_plan::{SyncPlan, plan_sync};
+use crate::{Output, PeerConfig, Timestamp, Txn};
 
 /// The peer's state that outlives roles, lent to the current role for one step.
 pub(super) struct Ctx<'a> {

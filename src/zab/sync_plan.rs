@@ -3,9 +3,9 @@
 //! A pure function with table-driven tests. Unless the log certainly continues the learner's history, the plan is SNAP,
 //! which is always safe. Corresponds to Java's `LearnerHandler.syncFollower`.
 
-use crate::ids::Zxid;
+use base::ids::Zxid;
 
-use super::LogShape;
+use crate::LogShape;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncPlan {
@@ -83,9 +83,10 @@ fn place(learner: Zxid, log: &LogShape, end: Zxid) -> SyncPlan {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::ids::Epoch;
+
     use super::SyncPlan::{Diff, Snap, Trunc};
     use super::*;
-    use crate::ids::Epoch;
 
     fn z(epoch: i64, counter: u32) -> Zxid {
         Zxid::new(Epoch(epoch), counter)

@@ -2,8 +2,8 @@
 //!
 //! Corresponds to Java's `Vote` and `FastLeaderElection.totalOrderPredicate`.
 
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::proto::election::{Notification, PeerState};
+use base::ids::{Epoch, ServerId, Zxid};
+use proto::election::{Notification, PeerState};
 
 /// A proposed leader and its credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

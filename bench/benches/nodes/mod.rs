@@ -1,6 +1,6 @@
 //! A tree of 100,000 nodes with 100 bytes each.
 
-use ferrokeeper::tree::{Kind, NewNode, Tree};
+use datatree::tree::{Kind, NewNode, Tree};
 
 pub const PARENTS: usize = 100;
 pub const LEAVES: usize = 1000;

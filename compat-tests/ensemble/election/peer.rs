@@ -5,11 +5,11 @@
 
 use std::time::{Duration, Instant};
 
-use ferrokeeper::ids::{Epoch, ServerId, Zxid};
-use ferrokeeper::membership::Membership;
-use ferrokeeper::net::election::{ElectionNet, ElectionNetConfig};
-use ferrokeeper::zab::election::{Candidacy, Election, ElectionSettings, Outcome};
-use ferrokeeper::zab::{Output, Timestamp};
+use base::ids::{Epoch, ServerId, Zxid};
+use net::election::{ElectionNet, ElectionNetConfig};
+use proto::membership::Membership;
+use zab::election::{Candidacy, Election, ElectionSettings, Outcome};
+use zab::{Output, Timestamp};
 
 fn main() {
     tracing_subscriber::fmt()

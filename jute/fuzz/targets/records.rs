@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 use proto::{client, quorum, txn};
 
 #[allow(dead_code, unused_imports)]
-#[path = "../../../src/proto/mod.rs"]
+#[path = "../../../src/proto/lib.rs"]
 mod proto;
 
 #[path = "../../../compat-tests/protocol/golden/records/list.rs"]

@@ -8,11 +8,10 @@ mod replies;
 mod tests;
 mod view;
 
-pub use view::{AdminSource, LeaderView, LearnerView, SnapshotView, VoterView, ZabView};
-
 use std::collections::HashMap;
 
-use crate::json::{Json, Object};
+use base::json::{Json, Object};
+pub use view::{AdminSource, LeaderView, LearnerView, SnapshotView, VoterView, ZabView};
 
 /// Arguments by name. If a name is repeated, the first value wins.
 pub type Arguments = HashMap<String, String>;

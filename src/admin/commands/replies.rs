@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use base::ids::Zxid;
+use base::java_text::Address;
+use base::json::{Json, Object};
+use base::metrics::Value;
+use base::{process, version};
+
 use super::Arguments;
 use super::view::AdminSource;
-use crate::admin::four_letter::{
+use crate::four_letter::{
     self, ConnectionSession, ConnectionView, ExpiryBucket, GlobalSessions, ServerState, WatchLine,
 };
-use crate::admin::java_text::Address;
-use crate::admin::metrics::Value;
-use crate::admin::stats::Sizes;
-use crate::admin::{process, version};
-use crate::ids::Zxid;
-use crate::json::{Json, Object};
+use crate::stats::Sizes;
 
 /// Caps watch listings: a server may have millions of watches, and anyone may request the list.
 const WATCHES_MAX: usize = 500_000;

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::admin::json;
+use crate::json;
 
 #[test]
 fn command_names_are_unique_and_sorted() {

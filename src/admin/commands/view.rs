@@ -1,8 +1,8 @@
 //! Data that only the AdminServer shows, supplied by the server.
 
-use std::net::SocketAddr;
+pub use quorum::view::{LeaderView, LearnerView, VoterView, ZabView};
 
-use crate::admin::four_letter::{ConnectionView, StatusSource};
+use crate::four_letter::{ConnectionView, StatusSource};
 
 /// Extends the data source of the four-letter commands. The rules of [`StatusSource`] apply to these methods too.
 pub trait AdminSource: StatusSource {
@@ -30,42 +30,4 @@ pub trait AdminSource: StatusSource {
 pub struct SnapshotView {
     pub zxid: i64,
     pub unix_s: i64,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeaderView {
-    pub is_self: bool,
-    /// -1 if there is no leader.
-    pub id: i64,
-    /// Empty if unknown.
-    pub address: String,
-}
-
-/// A member's ZAB state.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ZabView {
-    pub id: i64,
-    pub is_leader: bool,
-    pub is_voter: bool,
-    pub quorum_address: (String, u16),
-    pub election_address: (String, u16),
-    pub client_address: Option<(String, u16)>,
-    pub last_zxid: i64,
-    /// `election`, `synchronization` or `broadcast`.
-    pub phase: &'static str,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LearnerView {
-    pub address: Option<SocketAddr>,
-    pub id: i64,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VoterView {
-    pub id: i64,
-    pub server_addresses: Vec<String>,
-    pub election_addresses: Vec<String>,
-    /// Empty if unknown.
-    pub client_address: String,
 }

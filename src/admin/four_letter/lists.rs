@@ -5,10 +5,10 @@
 
 use std::net::IpAddr;
 
+use net::fair_semaphore::{FairSemaphore, Permit};
 use parking_lot::Mutex;
 
 use super::{Response, StatusSource, Whitelist, Word, answer};
-use crate::fair_semaphore::{FairSemaphore, Permit};
 
 /// Smaller listings do not count against `LONG_MAX`.
 const LONG_BYTES_MIN: usize = 1 << 20;

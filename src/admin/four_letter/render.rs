@@ -3,12 +3,13 @@
 use std::fmt::{self, Write};
 use std::ops::ControlFlow;
 
+use base::java_text::{Address, Date, Double};
+use base::metrics::{Sink, Value};
+use base::{process, version};
+
 use super::view::{ConnectionView, GlobalSessions, StatusSource, WatchLine};
 use super::{ServerView, Word};
-use crate::admin::java_text::{Address, Date, Double};
-use crate::admin::metrics::{Sink, Value};
-use crate::admin::stats::Sizes;
-use crate::admin::{process, version};
+use crate::stats::Sizes;
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 

@@ -4,11 +4,12 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 
+use base::metrics::{Metrics, Sink, Value};
+use base::version;
+use proto::OpCode;
+
 use super::*;
-use crate::admin::metrics::{Metrics, Sink, Value};
-use crate::admin::stats::Sizes;
-use crate::admin::version;
-use crate::proto::OpCode;
+use crate::stats::Sizes;
 
 /// A fake server that supplies the values in the expected responses.
 struct Fake {

@@ -3,9 +3,11 @@
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 
-use crate::admin::metrics::{Metrics, Sink};
-use crate::admin::stats::Sizes;
-use crate::proto::OpCode;
+use base::metrics::{Metrics, Sink};
+use proto::OpCode;
+pub use quorum::view::{EnsembleView, ServerState};
+
+use crate::stats::Sizes;
 
 /// Supplies the data. A method is called only if the command needs it, and the requesting connection waits for the
 /// result, so no method may block on that connection.
@@ -72,27 +74,6 @@ pub trait StatusSource {
 
     fn trace_mask(&self) -> i64;
     fn set_trace_mask(&self, mask: i64);
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ServerState {
-    Standalone,
-    Leader,
-    Follower,
-    Observer,
-    ReadOnly,
-}
-
-impl ServerState {
-    pub fn name(self) -> &'static str {
-        match self {
-            ServerState::Standalone => "standalone",
-            ServerState::Leader => "leader",
-            ServerState::Follower => "follower",
-            ServerState::Observer => "observer",
-            ServerState::ReadOnly => "read-only",
-        }
-    }
 }
 
 /// Statistics for `stat`, `srvr` and `mntr`.
@@ -224,19 +205,6 @@ pub struct ConfigView {
     pub listen_backlog: i32,
     pub server_id: i64,
     pub ensemble: Option<EnsembleView>,
-}
-
-/// The ensemble-only part of `conf`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EnsembleView {
-    pub init_limit: i32,
-    pub sync_limit: i32,
-    pub election_ports: Vec<u16>,
-    pub quorum_ports: Vec<u16>,
-    pub observer: bool,
-    /// The stored configuration: one line per server, then `version=`, with no trailing newline. `None` on a read-only
-    /// server.
-    pub membership: Option<String>,
 }
 
 /// The global sessions, as far as this server knows them.

@@ -5,10 +5,10 @@
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use super::super::diagnostics::{ConfigError, Level};
-use super::super::settings::{Reader, Setting};
-use super::super::{ListenAddress, ServerLine, values};
 use super::{INT, MILLISECONDS, POSITIVE, is_membership, warn_of_relative};
+use crate::diagnostics::{ConfigError, Level};
+use crate::settings::{Reader, Setting};
+use crate::{ListenAddress, ServerLine, values};
 
 pub(super) fn directories(r: &mut Reader<'_>) -> (PathBuf, PathBuf) {
     for key in ["dataDir", "dataLogDir"] {

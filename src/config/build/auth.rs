@@ -2,8 +2,8 @@
 //!
 //! Corresponds to Java's `ProviderRegistry` and `AuthenticationHelper`.
 
-use super::super::settings::Reader;
-use super::super::{Auth, EnforceAuth, Secret, values};
+use crate::settings::Reader;
+use crate::{Auth, EnforceAuth, Secret, values};
 
 /// Java's names of the hashes that this server supports. `SHA-256` may also be written `SHA256`.
 const DIGESTS: &[&str] = &[

@@ -4,14 +4,15 @@
 
 use std::path::PathBuf;
 
-use super::super::diagnostics::ConfigError;
-use super::super::settings::Reader;
-use super::super::{Config, ElectionPort, Ensemble, Membership, Role, membership, release};
+use base::ids::ServerId;
+
 use super::{COUNT, INT, MILLISECONDS, POSITIVE, TICKS};
-use crate::ids::ServerId;
+use crate::diagnostics::ConfigError;
+use crate::settings::Reader;
+use crate::{Config, ElectionPort, Ensemble, Membership, Role, membership, release};
 
 /// Java's message.
-pub(in crate::config) const MY_ID_IS_MISSING: &str = "myid file is missing";
+pub(crate) const MY_ID_IS_MISSING: &str = "myid file is missing";
 
 pub(super) fn membership(version: i64, standalone_enabled: bool, r: &mut Reader<'_>) -> Membership {
     // Marks these keys as read, only for the test that every key is read.

@@ -3,12 +3,12 @@
 //! Corresponds to the property handling in Java's `RequestThrottler`, `BlueThrottle`, `ContainerManager` and
 //! `FileTxnLog`.
 
-use super::super::diagnostics::Level;
-use super::super::settings::Reader;
-use super::super::{
+use super::{BYTES, COUNT, INT, LONG, MILLISECONDS, POSITIVE, count};
+use crate::diagnostics::Level;
+use crate::settings::Reader;
+use crate::{
     ConnectionThrottle, ConnectionWeights, Container, LargeRequest, MultiRead, RequestThrottle,
 };
-use super::{BYTES, COUNT, INT, LONG, MILLISECONDS, POSITIVE, count};
 
 pub(super) fn container(r: &mut Reader<'_>) -> Container {
     Container {

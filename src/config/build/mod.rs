@@ -14,15 +14,15 @@ mod tls;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::ids::ServerId;
-use crate::injected_bug::{InjectedBug, is_enabled};
-use crate::membership::MembershipError;
+use base::ids::ServerId;
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::membership::MembershipError;
 
-use super::diagnostics::{ConfigError, Invalid, Level, Notice, Origin};
-use super::load::{SourceFile, Sources};
-use super::settings::{Diagnostics, RawSetting, Reader, Settings};
-use super::system_properties::SystemProperties;
-use super::{
+use crate::diagnostics::{ConfigError, Invalid, Level, Notice, Origin};
+use crate::load::{SourceFile, Sources};
+use crate::settings::{Diagnostics, RawSetting, Reader, Settings};
+use crate::system_properties::SystemProperties;
+use crate::{
     Config, ConfigSource, Loaded, Membership, Positional, ServerLine, dynamic, properties, redact,
     release,
 };
@@ -215,7 +215,7 @@ fn normalize_group_or_weight(key: &str) -> Option<String> {
     let (name, number) = key.split_once('.')?;
     let mut families = ["group", "weight"].into_iter();
     let family = families.find(|family| name.starts_with(family))?;
-    super::values::integer(number).map(|_| format!("{family}.{number}"))
+    crate::values::integer(number).map(|_| format!("{family}.{number}"))
 }
 
 fn is_membership(key: &str) -> bool {

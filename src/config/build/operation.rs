@@ -3,12 +3,12 @@
 //! Corresponds to the settings handling in Java's `FourLetterCommands`, `DatadirCleanupManager`, `JettyAdminServer` and
 //! `MetricsProviderBootstrap`.
 
-use super::super::diagnostics::Level;
-use super::super::settings::Reader;
-use super::super::{
+use super::{COUNT, INT, MILLISECONDS, POSITIVE};
+use crate::diagnostics::Level;
+use crate::settings::Reader;
+use crate::{
     Admin, Autopurge, FourLetterWhitelist, ListenAddress, Metrics, MetricsProvider, values,
 };
-use super::{COUNT, INT, MILLISECONDS, POSITIVE};
 
 const FOUR_LETTER_WORDS: &[&str] = &[
     "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst",

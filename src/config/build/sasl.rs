@@ -4,8 +4,8 @@
 
 use std::path::PathBuf;
 
-use super::super::settings::Reader;
-use super::super::{Kerberos, QuorumSasl, Sasl, Secret};
+use crate::settings::Reader;
+use crate::{Kerberos, QuorumSasl, Sasl, Secret};
 
 const FILE: &str = "java.security.auth.login.config";
 const CLIENTS_SECTION: &str = "sasl.serverconfig";

@@ -4,15 +4,14 @@
 
 use std::path::Path;
 
-use super::super::diagnostics::{ConfigError, Level, Notice, Origin};
-use super::super::settings::{Diagnostics, Reader};
-use super::super::{
+use super::auth::X509_CLASS;
+use super::{COUNT, INT, MILLISECONDS};
+use crate::diagnostics::{ConfigError, Level, Notice, Origin};
+use crate::settings::{Diagnostics, Reader};
+use crate::{
     CIPHER_SUITES, ClientAuth, ClientTls, QuorumTls, Secret, StoreFormat, Tls, TlsProtocols,
     TlsStore, values,
 };
-use super::{COUNT, INT, MILLISECONDS};
-
-use super::auth::X509_CLASS;
 
 const DETECTION_MS: i64 = 5000;
 

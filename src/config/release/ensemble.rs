@@ -1,7 +1,7 @@
 //! The ensemble settings that this release does not support. As in Java, a standalone server ignores them, and so gets
 //! no warning.
 
-use super::super::settings::{Diagnostics, Settings};
+use crate::settings::{Diagnostics, Settings};
 
 /// Settings without effect: (key, Java's default, reason). A value other than the default causes a warning.
 const UNSUPPORTED: &[(&str, &str, &str)] = &[

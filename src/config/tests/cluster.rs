@@ -1,8 +1,9 @@
 //! Server lines, dynamic files, and the choice between standalone and ensemble.
 
+use base::ids::ServerId;
+use proto::membership::Membership;
+
 use super::*;
-use crate::ids::ServerId;
-use crate::membership::Membership;
 
 #[test]
 fn all_missing_ensemble_settings_are_reported() {
@@ -377,6 +378,6 @@ fn group_and_weight_keys_match_by_prefix() {
 fn negative_weight_from_reconfig_does_not_prevent_startup() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2\nweight.2=-1";
     let members: Membership = text.parse().unwrap();
-    let written = crate::config::dynamic::committed_text(&members);
+    let written = crate::dynamic::committed_text(&members);
     assert!(members_with(&written).has_same_members(&members));
 }

@@ -1,7 +1,6 @@
 //! Messages about a file, with their line and key.
 
 use super::*;
-use crate::server;
 
 #[test]
 fn familiar_java_log_lines_are_emitted() {
@@ -242,7 +241,7 @@ fn report_is_complete_and_hides_secrets() {
         format!("{BASE}DigestAuthenticationProvider.superDigest=super:hush\nkinit=x\nxyzzy=1\n"),
     )
     .unwrap();
-    let report = report::check(&path, &SystemProperties::default(), server::files::check);
+    let report = report::check(&path, &SystemProperties::default(), |_| Vec::new());
     assert!(report.is_valid);
     let name = path.display();
     for expected in [
@@ -261,7 +260,7 @@ fn report_is_complete_and_hides_secrets() {
     assert!(!report.text.contains("hush"));
 
     std::fs::write(&path, format!("{BASE}tickTime=x\n")).unwrap();
-    let report = report::check(&path, &SystemProperties::default(), server::files::check);
+    let report = report::check(&path, &SystemProperties::default(), |_| Vec::new());
     assert!(!report.is_valid);
     assert!(
         report
@@ -270,46 +269,4 @@ fn report_is_complete_and_hides_secrets() {
         "{}",
         report.text
     );
-}
-
-#[test]
-fn config_can_be_checked_on_another_machine() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("zoo.cfg");
-    let check = |text: &str| {
-        let text = format!("dataDir=/nowhere\nclientPort=2181\ninitLimit=5\nsyncLimit=2\n{text}");
-        std::fs::write(&path, text).unwrap();
-        report::check(&path, &SystemProperties::default(), server::files::check)
-    };
-    let members = "server.4=a:2888:3888\nserver.5=b:2888:3888\nserver.6=c:2888:3888\n";
-    let report = check(members);
-    assert!(report.is_valid, "{}", report.text);
-    let told = "/nowhere/myid is not on this machine, so this was checked as server 4";
-    assert!(report.text.contains(told), "{}", report.text);
-
-    let report = check("dynamicConfigFile=/nowhere/zoo.cfg.dynamic\n");
-    assert!(report.is_valid, "{}", report.text);
-    let told = "/nowhere/zoo.cfg.dynamic file is missing";
-    assert!(report.text.contains(told), "{}", report.text);
-
-    let quorum = format!(
-        "{members}sslQuorum=true\nssl.quorum.keyStore.location=/nowhere/key.pem\n\
-         ssl.quorum.trustStore.location=/nowhere/trust.pem\n"
-    );
-    let report = check(&quorum);
-    assert!(report.is_valid, "{}", report.text);
-    for store in [
-        "keyStore.location: /nowhere/key.pem",
-        "trustStore.location: /nowhere/trust.pem",
-    ] {
-        let told = format!("ssl.quorum.{store} is not on this machine");
-        assert!(report.text.contains(&told), "{}", report.text);
-    }
-
-    let store = dir.path().join("key.pem");
-    std::fs::write(&store, "no key").unwrap();
-    let report = check(&quorum.replace("/nowhere/key.pem", &store.display().to_string()));
-    assert!(!report.is_valid, "{}", report.text);
-    let told = format!("ssl.quorum.keyStore.location: {}: ", store.display());
-    assert!(report.text.contains(&told), "{}", report.text);
 }

@@ -10,8 +10,8 @@ mod sources;
 mod tls;
 mod values;
 
-use super::keys::{Feature, KEYS, Verdict};
 use super::*;
+use crate::keys::{Feature, KEYS, Verdict};
 
 const BASE: &str = "dataDir=/d\nclientPort=2181\n";
 

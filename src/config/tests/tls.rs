@@ -1,12 +1,12 @@
 //! TLS settings: their values, and which are refused.
 
 use super::*;
-use crate::config::{ClientAuth, StoreFormat, TlsProtocols};
+use crate::{ClientAuth, StoreFormat, TlsProtocols};
 
 const STORES: &str = "ssl.keyStore.location=/s/key.jks\nssl.trustStore.location=/s/trust.p12\n";
 const MEMBERS: &str = "initLimit=5\nsyncLimit=2\nserver.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
 
-fn client(text: &str) -> crate::config::ClientTls {
+fn client(text: &str) -> crate::ClientTls {
     let (config, _) = read(&format!("{STORES}secureClientPort=2281\n{text}"));
     config.client_tls.expect("there is a secure port")
 }

@@ -1,7 +1,7 @@
 //! Election addresses: taken from a configuration, and formatted for a greeting.
 
-use crate::ids::ServerId;
-use crate::membership::{Membership, PeerAddress};
+use base::ids::ServerId;
+use proto::membership::{Membership, PeerAddress};
 
 /// This server's listen addresses: from the committed configuration, or else from a proposed one that adds this server.
 pub(super) fn own(

@@ -5,14 +5,14 @@
 use std::io;
 use std::sync::Arc;
 
+use base::ids::ServerId;
 use bytes::{Buf, BytesMut};
+use proto::election::QUESTION;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{ElectionNet, Shared, dial};
-use crate::ids::ServerId;
-use crate::net::peer_stream::PeerStream;
-use crate::net::reach::Tries;
-use crate::proto::election::QUESTION;
+use crate::peer_stream::PeerStream;
+use crate::reach::Tries;
 
 const RESPONSE_BYTES_MAX: u64 = 4096;
 /// Limit on responses generated concurrently. Anybody may query, and the same blocking threads are needed to send

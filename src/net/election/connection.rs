@@ -4,14 +4,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::ids::ServerId;
 use bytes::{Buf, BytesMut};
+use proto::election::{FRAME_LEN_MAX, Notification};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::peers::Worker;
 use super::{Shared, dial};
-use crate::ids::ServerId;
-use crate::net::peer_stream::PeerStream;
-use crate::proto::election::{FRAME_LEN_MAX, Notification};
+use crate::peer_stream::PeerStream;
 
 /// After this many messages in a second, reading pauses until the next second. A server sends about ten in an election.
 const MESSAGES_PER_SECOND_MAX: u32 = 200;

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use base::ids::ServerId;
+use base::logging::RepeatFilter;
 use bytes::BytesMut;
+use proto::election::{Greeting, GreetingVersion};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::{ElectionNetConfig, Shared};
 use crate::fair_semaphore::FairSemaphore;
-use crate::ids::ServerId;
-use crate::logging::RepeatFilter;
-use crate::net::peer_stream::PeerStream;
-use crate::net::reach::{Address, Connecting, Tries};
-use crate::proto::election::{Greeting, GreetingVersion};
+use crate::peer_stream::PeerStream;
+use crate::reach::{Address, Connecting, Tries};
 
 /// Delay between attempts to reach a member.
 const PAUSE: Duration = Duration::from_secs(1);

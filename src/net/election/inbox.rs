@@ -5,11 +5,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::ids::ServerId;
 use parking_lot::Mutex;
+use proto::election::Notification;
 use tokio::sync::Notify;
-
-use crate::ids::ServerId;
-use crate::proto::election::Notification;
 
 /// Limit on pending notifications from unlisted servers. At the limit, the oldest is evicted.
 const UNLISTED_MAX: usize = 100;
@@ -90,8 +89,9 @@ impl ElectionInbox {
 
 #[cfg(test)]
 mod tests {
+    use proto::election::PeerState;
+
     use super::*;
-    use crate::proto::election::PeerState;
 
     fn said(round: i64) -> Notification {
         Notification {

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use base::ids::ServerId;
+use base::logging::RepeatFilter;
 use bytes::BytesMut;
+use proto::election::{Greeting, QUESTION};
+use proto::membership::PeerAddress;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 use super::peers::Tie;
 use super::{ElectionNetConfig, ElectionNetError, Shared, address, ask, dial};
-use crate::ids::ServerId;
-use crate::logging::RepeatFilter;
-use crate::membership::PeerAddress;
-use crate::net::listener;
-use crate::net::peer_stream::is_probe;
-use crate::proto::election::{Greeting, QUESTION};
+use crate::listener;
+use crate::peer_stream::is_probe;
 
 /// Delay between bind attempts: the port of a server that has just exited may stay in use for a while.
 const BIND_RETRY: Duration = Duration::from_secs(1);
@@ -94,7 +94,7 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener, stop: Arc<No
     let mut trouble = RepeatFilter::default();
     loop {
         let accepted = tokio::select! {
-            accepted = crate::net::descriptors::accept(&listener) => accepted,
+            accepted = crate::descriptors::accept(&listener) => accepted,
             () = stop.notified() => return,
         };
         let (stream, remote) = match accepted {

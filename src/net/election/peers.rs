@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base::ids::ServerId;
+use base::logging::RepeatFilter;
 use bytes::Bytes;
+use proto::election::ANONYMOUS;
 use tokio::sync::Notify;
-
-use crate::ids::ServerId;
-use crate::logging::RepeatFilter;
-use crate::proto::election::ANONYMOUS;
 
 /// Limit on connected servers that are in no configuration, since anybody can claim to be one. At the limit, the oldest
 /// connection is evicted.

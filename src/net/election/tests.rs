@@ -1,12 +1,12 @@
 #![allow(clippy::unwrap_used)]
 
+use proto::election::{Greeting, GreetingVersion, PeerState};
+use security::sasl::{Login, Password};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+use tokio::net::TcpStream;
 
 use super::*;
-use crate::proto::election::{Greeting, GreetingVersion, PeerState};
-use crate::sasl::{Login, Password};
-use tokio::net::TcpStream;
 
 fn notification(round: i64) -> Notification {
     Notification {
@@ -22,7 +22,7 @@ fn notification(round: i64) -> Notification {
 
 /// Reserves loopback ports for this test.
 fn ports<const N: usize>() -> [u16; N] {
-    [(); N].map(|()| crate::net::reach::tests::reserved().port())
+    [(); N].map(|()| crate::reach::tests::reserved().port())
 }
 
 fn membership(election_ports: &[u16]) -> Membership {
@@ -394,7 +394,7 @@ async fn abandoned_status_queries_leave_no_work_queued() {
         let _other_end = TcpStream::connect(listener.local_addr().unwrap()).await;
         let (tcp, remote) = listener.accept().await.unwrap();
         let stream = net.shared.config.security.accepted(tcp).await.unwrap();
-        let read = BytesMut::from(&crate::proto::election::QUESTION[..]);
+        let read = BytesMut::from(&proto::election::QUESTION[..]);
         tokio::select! {
             biased;
             _ = ask::answer(&net.shared, stream, read, remote) => panic!("no answer is ready"),
@@ -440,7 +440,7 @@ async fn only_the_first_addresses_of_a_greeting_are_dialled() {
 /// Each attempt takes a descriptor, and there may be many unlisted servers.
 #[tokio::test]
 async fn the_addresses_of_a_stranger_are_dialled_one_after_the_other() {
-    let silent = crate::net::reach::tests::silent().await;
+    let silent = crate::reach::tests::silent().await;
     let second = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let [own] = ports();
     let connect_timeout = Duration::from_millis(300);

@@ -250,8 +250,9 @@ pub fn crlf_line(bytes: &[u8], bytes_max: usize) -> Result<Option<(&[u8], usize)
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn head(text: &str) -> Head {
         let (head, len) = parse(text.as_bytes()).unwrap().unwrap();

@@ -16,15 +16,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use head::{Framing, HEAD_BYTES_MAX, Head, Refused};
 use rustls::pki_types::{CertificateDer, UnixTime};
+use security::tls::context::Context;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::peer_stream::PeerStream;
-use super::slots::{ConnectionSlot, ConnectionSlots};
 use crate::fair_semaphore::{FairSemaphore, Permit};
-use crate::tls::context::Context;
-use head::{Framing, HEAD_BYTES_MAX, Head, Refused};
+use crate::peer_stream::PeerStream;
+use crate::slots::{ConnectionSlot, ConnectionSlots};
 
 /// At the limit, a new connection evicts one that is silent, between two requests, or between two reads of a body.
 const CONNECTIONS_MAX: usize = 64;
@@ -160,14 +160,14 @@ impl HttpPort {
         idle: Duration,
         site: Arc<dyn Site>,
     ) -> io::Result<HttpPort> {
-        let settings = super::listener::ListenSettings {
+        let settings = crate::listener::ListenSettings {
             address,
-            backlog: super::listener::BACKLOG,
+            backlog: crate::listener::BACKLOG,
             per_ip_max: 0,
             total_max: 0,
             keepalive: false,
         };
-        let raw = super::listener::bind(&settings)?;
+        let raw = crate::listener::bind(&settings)?;
         Ok(HttpPort {
             listener: TcpListener::from_std(raw.into())?,
             transport,
@@ -195,7 +195,7 @@ impl HttpPort {
         let port = Arc::new(self);
         let places = ConnectionSlots::new(CONNECTIONS_MAX);
         loop {
-            match super::descriptors::accept(&port.listener).await {
+            match crate::descriptors::accept(&port.listener).await {
                 Ok((tcp, remote)) => {
                     let Some(slot) = places.enter(remote.ip()) else {
                         tracing::warn!(

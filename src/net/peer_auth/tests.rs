@@ -1,7 +1,8 @@
 #![allow(clippy::unwrap_used)]
-use super::*;
-use crate::sasl::Password;
+use security::sasl::Password;
 use tokio::io::DuplexStream;
+
+use super::*;
 
 fn member(user: &str, password: &str, is_required: bool) -> PeerAuth {
     let password = || Password::new(password.to_owned());

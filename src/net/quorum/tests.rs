@@ -499,7 +499,7 @@ fn packet_size_is_limited_until_the_learner_is_served() {
             vec![0; 100_000],
         )]);
         let mut many = QuorumPacket::new(PacketKind::REQUEST, 7);
-        let id = crate::proto::Id {
+        let id = proto::Id {
             scheme: "digest".into(),
             id: "user".into(),
         };
@@ -541,7 +541,7 @@ fn packet_size_is_limited_until_the_learner_is_served() {
 #[test]
 fn a_leader_is_dialled_again_after_the_pause() {
     test(async {
-        let left = crate::net::reach::tests::reserved();
+        let left = crate::reach::tests::reserved();
         let hosts = [("127.0.0.1".to_owned(), left.port())];
         let began = std::time::Instant::now();
         let pause = Duration::from_millis(150);
@@ -559,7 +559,7 @@ fn a_leader_is_dialled_again_after_the_pause() {
 #[test]
 fn a_leader_that_is_silent_at_one_address_is_found_at_another() {
     test(async {
-        let silent = crate::net::reach::tests::silent().await;
+        let silent = crate::reach::tests::silent().await;
         let listening = listen("127.0.0.1", 0, false).await.unwrap();
         let good = listening.local_addr().unwrap();
         let hosts = [silent.address, good].map(|at| (at.ip().to_string(), at.port()));
@@ -581,7 +581,7 @@ fn wildcard_listener_accepts_ipv4_and_ipv6() {
             let listener = listen(host, 0, on_all).await.unwrap();
             let port = listener.local_addr().unwrap().port();
             TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-            if crate::net::listener::has_ipv6() {
+            if crate::listener::has_ipv6() {
                 TcpStream::connect(("::1", port)).await.unwrap();
             }
         }

@@ -3,11 +3,12 @@
 //! Znodes are in memory in arrival order. Sorting them all at once would take as much memory as a second tree, so the
 //! key space is split into ranges of similar size, and each range is sorted separately.
 
+use base::ids::Zxid;
+use datatree::tree::stored::StoredNode;
+use datatree::tree::{Node, NodeId, Tree};
+use storage::{CheckpointBatch, Install, StorageError, StoreDirs};
+
 use super::{acl_bytes, record, table_bytes};
-use crate::ids::Zxid;
-use crate::storage::{CheckpointBatch, Install, StorageError, StoreDirs};
-use crate::tree::stored::StoredNode;
-use crate::tree::{Node, NodeId, Tree};
 
 /// Znodes sampled per range to find the range boundaries.
 const SAMPLES: usize = 64;
@@ -86,9 +87,10 @@ fn borders(tree: &Tree, parts: usize) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use storage::StorageConfig;
+
     use super::*;
-    use crate::pipeline::checkpoint::recovery::Restoring;
-    use crate::storage::{self, StorageConfig};
+    use crate::checkpoint::recovery::Restoring;
 
     const ZXID: i64 = (1 << 32) + 7;
 

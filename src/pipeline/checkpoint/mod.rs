@@ -13,25 +13,26 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use super::journal::Journal;
-use super::stats::Stats;
-use super::wall_ms;
-use crate::hooks;
-use crate::ids::Zxid;
-use crate::injected_bug::{InjectedBug, is_enabled};
-use crate::locks::{Mutex, RwLock};
-use crate::ops::put;
-use crate::proto::Acl;
-use crate::storage::{
+use base::hooks;
+use base::ids::Zxid;
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::{Mutex, RwLock};
+use datatree::ops::put;
+use datatree::tree::Tree;
+use datatree::tree::acl::{self, AclList};
+use datatree::tree::changes::Image;
+use datatree::tree::stored::StoredNode;
+pub use full_tree::write_aside;
+use log_age::Ages;
+use proto::Acl;
+use storage::{
     Checkpoint, CheckpointBatch, Install, Log, LogHandle, NodeRecord, State, StorageError,
     lower_background_priority, release_memory,
 };
-use crate::tree::Tree;
-use crate::tree::acl::{self, AclList};
-use crate::tree::changes::Image;
-use crate::tree::stored::StoredNode;
-pub use full_tree::write_aside;
-use log_age::Ages;
+
+use crate::journal::Journal;
+use crate::stats::Stats;
+use crate::wall_ms;
 
 /// Bounds on the log growth that triggers a checkpoint. Within these, the threshold is the size of the tree, since a
 /// large tree is slow to load anyway.
@@ -549,17 +550,18 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use std::collections::BTreeMap;
 
+    use base::child_process::in_mount_namespace;
+    use base::ids::SessionId;
+    use datatree::ops::Write;
+    use proto::client::{CreateRequest, DeleteRequest, SetDataRequest};
+    use proto::{Buffer, Id, Text};
+    use storage::testing::SmallDisk;
+    use storage::{Headroom, Storage, StorageConfig};
+
     use super::recovery::Restoring;
     use super::*;
-    use crate::child_process::in_mount_namespace;
-    use crate::ids::SessionId;
-    use crate::ops::Write;
-    use crate::pipeline::Pipeline;
-    use crate::pipeline::tests::{group_of, pipeline_of};
-    use crate::proto::client::{CreateRequest, DeleteRequest, SetDataRequest};
-    use crate::proto::{Buffer, Id, Text};
-    use crate::storage::tests::full_disk::SmallDisk;
-    use crate::storage::{self, Headroom, Storage, StorageConfig};
+    use crate::Pipeline;
+    use crate::testing::{group_of, pipeline_of};
 
     fn content(tree: &Tree) -> BTreeMap<String, String> {
         tree.all()
@@ -773,12 +775,12 @@ mod tests {
     fn stored_size_includes_acls() {
         let mut tree = Tree::new(true);
         let empty = stored_bytes(&tree);
-        let entry = crate::auth::AclEntry::new(31, "digest", "x".repeat(MIB));
-        let id = tree.create(crate::tree::NewNode {
+        let entry = datatree::auth::AclEntry::new(31, "digest", "x".repeat(MIB));
+        let id = tree.create(datatree::tree::NewNode {
             path: "/a",
             data: None,
             acl: AclList::from([entry]),
-            kind: crate::tree::Kind::Persistent,
+            kind: datatree::tree::Kind::Persistent,
             parent_cversion: -1,
             zxid: 1,
             time: 0,

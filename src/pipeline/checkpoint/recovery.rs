@@ -1,12 +1,12 @@
 //! Recovery: loads the stored state into a tree, then replays the log.
 
-use crate::ids::{SessionId, Zxid};
-use crate::ops::{self, Unwatched};
-use crate::proto::Acl;
-use crate::storage::{NodeRecord, Restore};
-use crate::tree::acl::{AclList, from_wire};
-use crate::tree::stored::StoredNode;
-use crate::tree::{Kind, Tree};
+use base::ids::{SessionId, Zxid};
+use datatree::ops::{self, Unwatched};
+use datatree::tree::acl::{AclList, from_wire};
+use datatree::tree::stored::StoredNode;
+use datatree::tree::{Kind, Tree};
+use proto::Acl;
+use storage::{NodeRecord, Restore};
 
 /// Builds a tree from the records that the storage reads on opening.
 pub struct Restoring {

@@ -9,40 +9,31 @@
 //! Lock order: the log ([`disk`]), `proposing`, the queue. On a member, delivering committed transactions has its own
 //! lock, which is taken before the tree's ([`Journal::no_delivery`]).
 
-mod disk;
-mod durable;
-mod group;
-mod prep;
-mod queue;
-mod replication;
-mod role;
-mod space;
-mod stall_monitor;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 mod testing;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use super::pauses::PauseDetector;
-use super::stats::Stats;
-use super::wall_ms;
-use crate::ids::Zxid;
-use crate::locks::{Condvar, Mutex};
-use disk::Disk;
-pub use disk::Wake;
-use durable::Durable;
-pub(super) use group::{Group, GroupSource, Queued};
-pub(super) use prep::{GROUP_BYTES_MAX, OUTSTANDING_BYTES_MAX, Prep, Request};
-pub(super) use queue::Preparing;
-use queue::Queue;
-use replication::Replication;
-pub use replication::{LogJob, Quorum};
-use role::CurrentRole;
-pub use role::Role;
-use space::Space;
-use stall_monitor::StallMonitor;
+use base::ids::Zxid;
+use base::locks::{Condvar, Mutex};
+
+use crate::commit::Replication;
+use crate::commit::durable::Durable;
+pub use crate::commit::{LogJob, Quorum};
+use crate::flow::pauses::PauseDetector;
+pub(super) use crate::prep::queue::Preparing;
+use crate::prep::queue::Queue;
+pub(super) use crate::prep::{GROUP_BYTES_MAX, OUTSTANDING_BYTES_MAX, Prep, Request};
+use crate::role::CurrentRole;
+pub use crate::role::Role;
+use crate::stats::Stats;
+use crate::sync::Disk;
+pub use crate::sync::Wake;
+pub(super) use crate::sync::group::{Group, GroupSource, Queued};
+use crate::sync::space::Space;
+use crate::sync::stall_monitor::StallMonitor;
 
 /// The last stage, which receives transactions once they are durable (standalone) or committed (ensemble).
 pub(super) trait Final: Sync {
@@ -63,27 +54,27 @@ pub struct GroupCommitSettings {
 }
 
 pub struct Journal {
-    role: CurrentRole,
-    queue: Mutex<Queue>,
+    pub(crate) role: CurrentRole,
+    pub(crate) queue: Mutex<Queue>,
     /// Wakes the sync thread when there is something to write.
-    work: Condvar,
-    gathering: GroupCommitSettings,
+    pub(crate) work: Condvar,
+    pub(crate) gathering: GroupCommitSettings,
     /// Number of requests whose transaction is not applied yet.
-    outstanding: AtomicUsize,
+    pub(crate) outstanding: AtomicUsize,
     /// Total size of those transactions.
-    outstanding_bytes: AtomicUsize,
+    pub(crate) outstanding_bytes: AtomicUsize,
     /// Size of the open group.
-    group_bytes: AtomicUsize,
-    disk: Disk,
-    ahead: StallMonitor,
-    durable: Durable,
-    space: Space,
+    pub(crate) group_bytes: AtomicUsize,
+    pub(crate) disk: Disk,
+    pub(crate) ahead: StallMonitor,
+    pub(crate) durable: Durable,
+    pub(crate) space: Space,
     /// Unset on a standalone server.
-    replication: OnceLock<Replication>,
-    stats: Arc<Stats>,
-    pauses: Arc<PauseDetector>,
+    pub(crate) replication: OnceLock<Replication>,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) pauses: Arc<PauseDetector>,
     /// Origin of the session clock.
-    epoch: Instant,
+    pub(crate) epoch: Instant,
 }
 
 impl Journal {

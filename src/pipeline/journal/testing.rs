@@ -2,13 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
+use base::ids::Zxid;
+use base::locks::MutexGuard;
+use storage::Headroom;
+
 use super::Journal;
-use super::group::Group;
-use super::queue::Queue;
-use super::stall_monitor::StallMonitor;
-use crate::ids::Zxid;
-use crate::locks::MutexGuard;
-use crate::storage::Headroom;
+use crate::prep::queue::Queue;
+use crate::sync::group::Group;
+use crate::sync::stall_monitor::StallMonitor;
 
 impl Journal {
     pub fn queue(&self) -> MutexGuard<'_, Queue> {

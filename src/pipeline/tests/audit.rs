@@ -1,8 +1,9 @@
 //! The contents of the audit log.
 
+use base::ids::Epoch;
+
 use super::member::{LINK, Server, client_of};
 use super::*;
-use crate::ids::Epoch;
 
 #[test]
 fn write_is_audited_once_after_client_disconnects() {

@@ -3,15 +3,16 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::child_process::in_mount_namespace;
+use base::ids::{Epoch, Zxid};
+use proto::Txn;
+use proto::client::MultiHeader;
+use storage::testing::SmallDisk;
+use storage::{CheckpointBatch, Headroom, Log, StorageConfig};
+
 use super::member::Server;
 use super::*;
-use crate::child_process::in_mount_namespace;
-use crate::ids::{Epoch, Zxid};
-use crate::pipeline::checkpoint::recovery::Restoring;
-use crate::proto::client::MultiHeader;
-use crate::storage::tests::full_disk::SmallDisk;
-use crate::storage::{self, CheckpointBatch, Headroom, Log, StorageConfig};
-use crate::zab::Txn;
+use crate::checkpoint::recovery::Restoring;
 
 fn log(dir: &std::path::Path) -> (Log, storage::State) {
     let config = StorageConfig {

@@ -2,9 +2,10 @@
 
 use std::task::Waker;
 
+use datatree::auth::perm;
+use proto::client::{AddWatchRequest, MultiHeader, SetWatches, WatcherEvent};
+
 use super::*;
-use crate::auth::perm;
-use crate::proto::client::{AddWatchRequest, MultiHeader, SetWatches, WatcherEvent};
 
 const PERSISTENT: i32 = 0;
 const RECURSIVE: i32 = 1;

@@ -1,11 +1,12 @@
 //! ClickHouse Keeper's extensions as clients see them on the wire.
 
-use super::*;
-use crate::ops::keeper::Reach;
-use crate::proto::client::{
+use datatree::ops::keeper::Reach;
+use proto::client::{
     CheckVersionRequest, FilteredListRequest, GetChildrenRequest, ListRecursiveRequest,
     ListWithStatsAndDataRequest, MultiHeader, RemoveRecursiveRequest,
 };
+
+use super::*;
 
 impl Rig {
     /// The bodies of the responses so far. Each response must be a success.
@@ -77,7 +78,7 @@ fn features_are_discovered_through_virtual_znodes() {
 
 #[test]
 fn all_reads_see_virtual_znodes() {
-    use crate::proto::Stat;
+    use proto::Stat;
     const TOP: &str = "/keeper";
     let rig = Rig::new();
     let peer = rig.connected();
@@ -120,7 +121,7 @@ fn all_reads_see_virtual_znodes() {
         answer(request(1, OpCode::GET_ALL_CHILDREN_NUMBER, &TOP)),
         [0, 0, 0, 3]
     );
-    let page = crate::proto::client::GetChildrenPageRequest {
+    let page = proto::client::GetChildrenPageRequest {
         path: TOP.into(),
         after: "b".into(),
         limit: 1,
@@ -255,8 +256,8 @@ fn list_requests_honour_filters_and_limits() {
     let body = rig.bodies(&peer).remove(0);
     let mut rest = &body[..];
     let names: Vec<Text<'_>> = jute::read(&mut rest).unwrap();
-    let parent: crate::proto::Stat = jute::read(&mut rest).unwrap();
-    let stats: Vec<crate::proto::Stat> = jute::read(&mut rest).unwrap();
+    let parent: proto::Stat = jute::read(&mut rest).unwrap();
+    let stats: Vec<proto::Stat> = jute::read(&mut rest).unwrap();
     let data: Vec<Buffer<'_>> = jute::read(&mut rest).unwrap();
     assert!(rest.is_empty());
     assert_eq!((names.len(), parent.num_children), (1, 2));

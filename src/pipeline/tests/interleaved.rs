@@ -1,9 +1,10 @@
 //! Races that a single thread cannot show: requests that overtake each other between two locks.
 
+use base::injected_bug::{self, InjectedBug};
+use base::interleave::interleave;
+
 use super::member::LINK;
 use super::*;
-use crate::injected_bug::{self, InjectedBug};
-use crate::sim::steps::interleave;
 
 const SEEDS: u64 = 200;
 const EPHEMERAL: i32 = 1;

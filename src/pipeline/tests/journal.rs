@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use base::ids::{Epoch, Zxid};
+use proto::Txn;
+
 use super::member::*;
 use super::*;
-use crate::ids::{Epoch, Zxid};
-use crate::pipeline::journal::{Final, Group, LogJob, Role, Wake};
-use crate::zab::Txn;
+use crate::journal::{Final, Group, LogJob, Role, Wake};
 
 #[test]
 fn groups_behind_stalled_log_are_proposed_and_written_in_order() {

@@ -1,8 +1,9 @@
 //! A leader and its clients: when responses are sent, which requests are rejected, and when the leader steps down.
 
+use base::ids::{Epoch, LinkId, Zxid};
+
 use super::member::*;
 use super::*;
-use crate::ids::{Epoch, LinkId, Zxid};
 
 #[test]
 fn leader_responds_only_after_commit() {

@@ -1,8 +1,9 @@
 //! A learner and its clients: what is forwarded to the leader, and how transactions are matched to requests.
 
+use base::ids::{Epoch, Zxid};
+
 use super::member::*;
 use super::*;
-use crate::ids::{Epoch, Zxid};
 
 #[test]
 fn clients_are_rejected_without_a_leader() {

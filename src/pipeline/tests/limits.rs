@@ -2,14 +2,15 @@
 
 use std::time::Instant;
 
-use super::super::serving::frames::{Batch, HELD_MAX, LOOK_EVERY, Received};
-use super::member::{LINK, Server, client_of};
-use super::*;
-use crate::proto::client::{
+use proto::client::{
     AuthPacket, FilteredListRequest, GetAllChildrenNumberRequest, GetEphemeralsRequest,
     MultiHeader, RemoveRecursiveRequest, SetWatches, SyncRequest,
 };
-use crate::proto::quorum::{ForwardedRequest, QuorumPacket};
+use proto::quorum::{ForwardedRequest, QuorumPacket};
+
+use super::member::{LINK, Server, client_of};
+use super::*;
+use crate::connection::frames::{Batch, HELD_MAX, LOOK_EVERY, Received};
 
 fn identify(user: &str) -> Vec<u8> {
     let record = AuthPacket {
@@ -42,7 +43,7 @@ fn too_many_identities_close_connection() {
 
     // A leader accepts as many identities as a connection can have.
     let ids = peer.client.state().ids.clone();
-    let ids: Vec<_> = ids.iter().map(crate::auth::Id::to_wire).collect();
+    let ids: Vec<_> = ids.iter().map(datatree::auth::Id::to_wire).collect();
     let mut packet = bytes::BytesMut::new();
     ForwardedRequest::put(&mut packet, 1, 1, OpCode::CREATE, &[], &ids);
     let packet = QuorumPacket::decode(&mut packet, 1024).unwrap().unwrap();

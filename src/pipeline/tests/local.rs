@@ -1,10 +1,11 @@
 //! Local sessions.
 
+use base::ids::Epoch;
+use datatree::session::Session;
+use proto::client::MultiHeader;
+
 use super::member::{LINK, Server, error_of, has_ended};
 use super::*;
-use crate::ids::Epoch;
-use crate::proto::client::MultiHeader;
-use crate::session::Session;
 
 const LEADER: u8 = 2;
 const LEARNER: u8 = 1;

@@ -2,15 +2,16 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use base::ids::{Epoch, LinkId, Zxid};
+use proto::Txn;
+use proto::client::SyncRequest;
+use proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
+use storage::{Log, Purge, StorageConfig};
+
 use super::*;
-use crate::ids::{Epoch, LinkId, Zxid};
-use crate::pipeline::checkpoint::recovery::Restoring;
-use crate::pipeline::journal::{LogJob, Quorum};
-use crate::pipeline::serving::upstream::Forward;
-use crate::proto::client::SyncRequest;
-use crate::proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
-use crate::storage::{self, Log, Purge, StorageConfig};
-use crate::zab::Txn;
+use crate::checkpoint::recovery::Restoring;
+use crate::forward::upstream::Forward;
+use crate::journal::{LogJob, Quorum};
 
 #[derive(Default)]
 pub(super) struct MockQuorum {
@@ -68,7 +69,7 @@ impl Forward for Upstream {
         cxid: i32,
         op: OpCode,
         body: &[u8],
-        _ids: &[crate::auth::Id],
+        _ids: &[datatree::auth::Id],
     ) {
         let request = (session, cxid, op, body.to_vec());
         self.requests.lock().push(request);

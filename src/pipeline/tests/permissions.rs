@@ -1,10 +1,11 @@
 //! Permissions: which operations and watch events a connection is allowed.
 
-use super::*;
-use crate::proto::client::{
+use proto::client::{
     AddWatchRequest, AuthPacket, GetChildrenPageRequest, GetChildrenPageResponse, MultiHeader,
     SetWatches, WatcherEvent,
 };
+
+use super::*;
 
 #[test]
 fn set_watches_fires_only_for_readable_znodes() {
@@ -104,7 +105,7 @@ fn the_events_of_one_transaction_come_in_its_order() {
     let unreadable = SetAclRequest {
         path: Text::from("/b"),
         acl: Some(vec![Acl {
-            perms: crate::auth::perm::WRITE,
+            perms: datatree::auth::perm::WRITE,
             id: Id {
                 scheme: Text::from("world"),
                 id: Text::from("anyone"),

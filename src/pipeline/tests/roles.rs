@@ -3,18 +3,19 @@
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
 
+use base::child_process::in_mount_namespace;
+use base::ids::{Epoch, LinkId, Zxid};
+use datatree::tree::stored::StoredNode;
+use datatree::tree::{Kind, NewNode};
+use storage::StorageConfig;
+use storage::testing::SmallDisk;
+
 use super::disk::{Stop, opened, wait_until};
 use super::member::{LINK, Server, client_of, create_as, error_of};
 use super::*;
-use crate::child_process::in_mount_namespace;
-use crate::ids::{Epoch, LinkId, Zxid};
-use crate::pipeline::checkpoint::recovery::Restoring;
-use crate::pipeline::checkpoint::write_aside;
-use crate::pipeline::journal::Role;
-use crate::storage::tests::full_disk::SmallDisk;
-use crate::storage::{self, StorageConfig};
-use crate::tree::stored::StoredNode;
-use crate::tree::{Kind, NewNode};
+use crate::checkpoint::recovery::Restoring;
+use crate::checkpoint::write_aside;
+use crate::journal::Role;
 
 #[test]
 fn former_leader_prepares_nothing_and_logs_proposals() {

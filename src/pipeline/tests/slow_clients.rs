@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
 use std::time::{Duration, Instant};
 
+use proto::client::{AddWatchRequest, GetAclRequest, MultiHeader};
+
 use super::*;
-use crate::proto::client::{AddWatchRequest, GetAclRequest, MultiHeader};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -177,7 +178,7 @@ fn events_of_one_group_are_bounded() {
 #[test]
 fn responses_queued_behind_syncs_are_bounded() {
     let (rig, clients) = crowd(10);
-    rig.pipeline.learn(crate::ids::Epoch(1));
+    rig.pipeline.learn(base::ids::Epoch(1));
     let burst = [member::sync(1), get(2, "/big"), get(3, "/big")].concat();
     for (client, _) in &clients {
         rig.pipeline.receive(client, &burst, None);

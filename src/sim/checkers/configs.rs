@@ -4,15 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::ids::{ServerId, Zxid};
+use proto::OpCode;
+use proto::membership::{Membership, Role};
+use zab::quorum::Quorum;
+
 use super::durability::holds;
 use super::{Verdict, violated};
-use crate::ids::{ServerId, Zxid};
-use crate::membership::{Membership, Role};
-use crate::proto::OpCode;
-use crate::sim::disk::Stable;
-use crate::sim::network::NodeIx;
-use crate::sim::truth::Truth;
-use crate::zab::quorum::Quorum;
+use crate::disk::Stable;
+use crate::network::NodeIx;
+use crate::truth::Truth;
 
 const NAME: &str = "configs";
 
@@ -175,7 +176,7 @@ mod tests {
         assert!(configs.configured(1, &other).is_err());
         let edited = config("server.1=a:1:2 server.2=b:1:2 server.3=c:1:2:observer version=5");
         assert!(configs.configured(2, &edited).is_err());
-        configs.listed(5, crate::ids::ServerId(3));
+        configs.listed(5, base::ids::ServerId(3));
         configs.configured(2, &edited).unwrap();
         assert!(configs.configured(1, &other).is_err(), "it has no vote");
     }

@@ -1,12 +1,12 @@
 //! Integrity, agreement and order. Every server delivers a prefix of the same history. Each delivered transaction was
 //! proposed with the same bytes, zxids increase, and the leader of an epoch has delivered all earlier epochs.
 
+use base::ids::{Epoch, Zxid};
 use bytes::Bytes;
 
 use super::{Verdict, violated};
-use crate::ids::{Epoch, Zxid};
-use crate::sim::network::NodeIx;
-use crate::sim::truth::Truth;
+use crate::network::NodeIx;
+use crate::truth::Truth;
 
 const NAME: &str = "delivery";
 

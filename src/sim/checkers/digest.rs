@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use base::ids::Zxid;
+use datatree::tree::Tree;
+
 use super::{Verdict, violated};
-use crate::ids::Zxid;
-use crate::sim::image;
-use crate::sim::network::NodeIx;
-use crate::tree::Tree;
+use crate::image;
+use crate::network::NodeIx;
 
 const NAME: &str = "digest";
 

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use base::ids::{Epoch, ServerId, Zxid};
+use zab::quorum::Quorum;
+
 use super::{Verdict, violated};
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::sim::disk::Stable;
-use crate::sim::network::NodeIx;
-use crate::sim::truth::Truth;
-use crate::zab::quorum::Quorum;
+use crate::disk::Stable;
+use crate::network::NodeIx;
+use crate::truth::Truth;
 
 const NAME: &str = "durability";
 

@@ -1,10 +1,11 @@
 //! Ephemeral znodes live exactly as long as their session: every ephemeral has a live session, closing a session
 //! deletes all of its ephemerals, and no session expires while its client is in contact.
 
+use base::ids::SessionId;
+use proto::OpCode;
+
 use super::{Verdict, violated};
-use crate::ids::SessionId;
-use crate::proto::OpCode;
-use crate::sim::truth::Truth;
+use crate::truth::Truth;
 
 const NAME: &str = "ephemerals";
 

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use base::ids::{Epoch, LinkId};
+
 use super::{Verdict, violated};
-use crate::ids::{Epoch, LinkId};
-use crate::sim::network::NodeIx;
+use crate::network::NodeIx;
 
 const NAME: &str = "leadership";
 

@@ -1,12 +1,13 @@
 //! Checks a server's disk writes: the log has no gaps, every logged transaction was proposed, and epochs never
 //! decrease. A committed transaction may be truncated only if a quorum still has it.
 
+use base::ids::Zxid;
+use zab::Txn;
+
 use super::{Verdict, violated};
-use crate::ids::Zxid;
-use crate::sim::disk::{Stable, Write};
-use crate::sim::network::NodeIx;
-use crate::sim::truth::Truth;
-use crate::zab::Txn;
+use crate::disk::{Stable, Write};
+use crate::network::NodeIx;
+use crate::truth::Truth;
 
 const NAME: &str = "logs";
 

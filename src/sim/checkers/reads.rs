@@ -1,9 +1,10 @@
 //! Every read returns the committed state at the zxid of the response. A read after a sync sees everything that was
 //! committed at the leader before the sync.
 
+use base::ids::Zxid;
+
 use super::{Verdict, violated};
-use crate::ids::Zxid;
-use crate::sim::truth::{Truth, Version};
+use crate::truth::{Truth, Version};
 
 const NAME: &str = "reads";
 

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use base::ids::{SessionId, Zxid};
+use proto::ErrorCode;
+
 use super::{Verdict, violated};
-use crate::ids::{SessionId, Zxid};
-use crate::proto::ErrorCode;
-use crate::sim::truth::{Committed, Truth};
+use crate::truth::{Committed, Truth};
 
 const NAME: &str = "requests";
 

@@ -1,8 +1,9 @@
 //! Ordering within a session, across all of its connections: response zxids never decrease, so the client reads its own
 //! writes and never goes back in time. Responses arrive in request order.
 
+use base::ids::{SessionId, Zxid};
+
 use super::{Verdict, violated};
-use crate::ids::{SessionId, Zxid};
 
 const NAME: &str = "session order";
 

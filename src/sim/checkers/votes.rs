@@ -1,9 +1,10 @@
 //! Votes reflect durable state: a server in leader election votes for itself with exactly the last zxid of its durable
 //! log and its durable epoch.
 
+use base::ids::{Epoch, Zxid};
+
 use super::{Verdict, violated};
-use crate::ids::{Epoch, Zxid};
-use crate::sim::network::NodeIx;
+use crate::network::NodeIx;
 
 const NAME: &str = "votes";
 

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use base::ids::Zxid;
+use proto::EventType;
+
 use super::{Verdict, violated};
-use crate::ids::Zxid;
-use crate::proto::EventType;
-use crate::sim::truth::Truth;
+use crate::truth::Truth;
 
 const NAME: &str = "watches";
 

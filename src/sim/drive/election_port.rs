@@ -1,13 +1,13 @@
 //! Election notifications. At most one is queued per pair of servers, and a newer one replaces the queued one.
 
+use base::ids::ServerId;
 use bytes::BytesMut;
+use proto::election::Notification;
+use zab::Input;
 
-use super::super::network::NodeIx;
-use super::super::server::Process;
-use super::super::world::{Event, World};
-use crate::ids::ServerId;
-use crate::proto::election::Notification;
-use crate::zab::Input;
+use crate::network::NodeIx;
+use crate::server::Process;
+use crate::world::{Event, World};
 
 impl World {
     pub(super) fn notify(&mut self, node: NodeIx, to: ServerId, notification: &Notification) {

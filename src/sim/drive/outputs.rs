@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use super::super::disk;
-use super::super::image::Image;
-use super::super::network::{NodeIx, Payload, WireId};
-use super::super::operator::members_of;
-use super::super::work::{Leader, Serving};
-use super::super::world::World;
+use base::ids::{LinkId, Zxid};
+use datatree::ops::members::Members;
+use datatree::ops::{self, Unwatched};
+use proto::quorum::{PacketKind, QuorumPacket};
+use zab::{Input, Output, Status, Write};
+
 use super::Inputs;
-use crate::ids::{LinkId, Zxid};
-use crate::ops::members::Members;
-use crate::ops::{self, Unwatched};
-use crate::proto::quorum::{PacketKind, QuorumPacket};
-use crate::zab::{Input, Output, Status, Write};
+use crate::disk;
+use crate::image::Image;
+use crate::network::{NodeIx, Payload, WireId};
+use crate::operator::members_of;
+use crate::work::{Leader, Serving};
+use crate::world::World;
 
 impl World {
     pub(super) fn perform(&mut self, node: NodeIx, output: Output, inputs: &mut Inputs) {
@@ -102,7 +103,7 @@ impl World {
     pub(super) fn serve(
         &mut self,
         node: NodeIx,
-        epoch: crate::ids::Epoch,
+        epoch: base::ids::Epoch,
         upstream: Option<LinkId>,
     ) {
         let server = &mut self.servers[node];

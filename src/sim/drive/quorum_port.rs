@@ -1,15 +1,15 @@
 //! Links between learners and leaders: connecting, sending and disconnecting.
 
+use base::ids::{LinkId, ServerId, Zxid};
 use bytes::BytesMut;
+use proto::quorum::{PacketKind, QuorumPacket};
+use zab::{HistoryForm, Input, Status};
 
-use super::super::network::{NodeIx, Payload, Side, WireId};
-use super::super::server::Dial;
-use super::super::workload::{MS, Time};
-use super::super::world::{Event, World};
 use super::Inputs;
-use crate::ids::{LinkId, ServerId, Zxid};
-use crate::proto::quorum::{PacketKind, QuorumPacket};
-use crate::zab::{HistoryForm, Input, Status};
+use crate::network::{NodeIx, Payload, Side, WireId};
+use crate::server::Dial;
+use crate::workload::{MS, Time};
+use crate::world::{Event, World};
 
 /// The maximum packet length. No simulated server is hostile, so the limit is never reached.
 const LENGTH_MAX: usize = 1 << 20;

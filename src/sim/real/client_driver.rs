@@ -2,8 +2,8 @@
 
 use super::clients::Connection;
 use super::{MS, Time, World};
-use crate::sim::checkers::{Verdict, violated};
-use crate::sim::workload::{Action, Client, Role};
+use crate::checkers::{Verdict, violated};
+use crate::workload::{Action, Client, Role};
 
 pub struct ClientDriver {
     pub client: Client,

@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
+use base::ids::{Epoch, SessionId, Xid, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
 use jute::{Buffer, Trailing};
+use proto::client::{
+    ConnectRequest, ConnectResponse, CreateResponse, ErrorResponse, MultiHeader, ReplyHeader,
+    RequestHeader, WatcherEvent,
+};
+use proto::{ErrorCode, OpCode};
 
 use super::system::sockets::{self, Stream};
 use super::wires::Pipe;
 use super::{CLIENT_PORT, Time};
-use crate::ids::{Epoch, SessionId, Xid, Zxid};
-use crate::injected_bug::{InjectedBug, is_enabled};
-use crate::proto::client::{
-    ConnectRequest, ConnectResponse, CreateResponse, ErrorResponse, MultiHeader, ReplyHeader,
-    RequestHeader, WatcherEvent,
-};
-use crate::proto::{ErrorCode, OpCode};
-use crate::sim::requests::{self, bytes as record};
-use crate::sim::workload::{Request, Response};
+use crate::requests::{self, bytes as record};
+use crate::workload::{Request, Response};
 
 /// The xid of auth requests.
 const AUTH_XID: i32 = -4;

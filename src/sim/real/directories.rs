@@ -7,8 +7,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use storage::disk_space;
+
 use super::system::disks;
-use crate::storage::disk_space;
 
 /// A container may have less shared memory than a few worlds need.
 const MEMORY_BYTES_MIN: u64 = 1 << 30;

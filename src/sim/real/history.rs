@@ -1,14 +1,14 @@
 //! The committed history, as applied by the servers. All servers must apply the same transactions, skip none, and reach
 //! the same tree.
 
+use base::ids::{SessionId, Zxid};
 use bytes::Bytes;
+use proto::txn::TxnHeader;
 
 use super::scenario::Plot;
 use super::{MS, Phase, Time, World};
-use crate::ids::{SessionId, Zxid};
-use crate::proto::txn::TxnHeader;
-use crate::sim::checkers::{Verdict, ephemerals, violated};
-use crate::sim::image;
+use crate::checkers::{Verdict, ephemerals, violated};
+use crate::image;
 
 const NAME: &str = "history";
 /// How long a session touch may take to reach the leader.

@@ -1,14 +1,15 @@
-//! The simulator's side of `crate::hooks`, and the queue through which other threads report to the world.
+//! The simulator's side of `base::hooks`, and the queue through which other threads report to the world.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use base::ids::Zxid;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use pipeline::Pipeline;
 
 use super::system::threads;
-use crate::ids::Zxid;
-use crate::pipeline::Pipeline;
 
 /// An event on a server's thread.
 pub(super) enum Event {
@@ -55,30 +56,40 @@ pub(super) fn kill(server: usize) {
     threads::kill(server);
 }
 
-/// Sets the divisor of [`scaled`].
+/// Sets the divisor of [`base::hooks::scaled`].
 pub(super) fn shrink_by(divisor: usize) {
     DIVISOR.store(divisor, Ordering::Relaxed);
 }
 
-pub fn started(pipeline: &Arc<Pipeline>) {
-    report(|| Event::Started(pipeline.clone()));
-}
+/// The hooks of real servers.
+pub(super) struct Hooks;
 
-pub fn applies(after: Zxid, txn: &[u8]) {
-    report(|| Event::Applies {
-        after,
-        txn: Bytes::copy_from_slice(txn),
-    });
-}
+impl base::hooks::Simulator for Hooks {
+    fn started(&self, pipeline: &dyn Any) {
+        let pipeline = pipeline.downcast_ref::<Arc<Pipeline>>();
+        report(|| Event::Started(pipeline.expect("the server passes its pipeline").clone()));
+    }
 
-pub fn exits(why: &dyn std::fmt::Display) {
-    end_process(End::Failed(why.to_string()));
-}
+    fn applies(&self, after: Zxid, txn: &[u8]) {
+        report(|| Event::Applies {
+            after,
+            txn: Bytes::copy_from_slice(txn),
+        });
+    }
 
-pub fn scaled(size: usize) -> usize {
-    size.div_ceil(DIVISOR.load(Ordering::Relaxed))
-}
+    fn exits(&self, why: &dyn std::fmt::Display) {
+        end_process(End::Failed(why.to_string()));
+    }
 
-pub fn shares_process() -> bool {
-    threads::owner().is_some()
+    fn scaled(&self, size: usize) -> usize {
+        size.div_ceil(DIVISOR.load(Ordering::Relaxed))
+    }
+
+    fn shares_process(&self) -> bool {
+        threads::owner().is_some()
+    }
+
+    fn may_preempt(&self) {
+        threads::may_preempt();
+    }
 }

@@ -14,7 +14,7 @@ mod client_driver;
 mod clients;
 mod directories;
 mod history;
-pub mod hooks;
+mod hooks;
 mod nemesis;
 mod operator;
 mod scenario;
@@ -26,12 +26,9 @@ mod system;
 mod tests;
 mod wires;
 
-use super::checkers::{Verdict, Violation, ephemerals, linearizability, liveness, violated};
-use super::rng::Rng;
-use super::truth::Truth;
-use super::workload::{History, Leave, MS, Role, Time};
-use crate::ids::Epoch;
-use crate::injected_bug::{self, InjectedBug};
+use base::ids::Epoch;
+use base::injected_bug::{self, InjectedBug};
+use base::rng::Rng;
 use client_driver::ClientDriver;
 use clients::Passwords;
 use operator::Operator;
@@ -39,9 +36,12 @@ use scenario::{Fault, Plot, Scenario};
 use servers::Node;
 use side_workloads::SideWorkload;
 use system::threads;
+pub use system::threads::may_preempt;
 use wires::Wires;
 
-pub use system::threads::may_preempt;
+use crate::checkers::{Verdict, Violation, ephemerals, linearizability, liveness, violated};
+use crate::truth::Truth;
+use crate::workload::{History, Leave, MS, Role, Time};
 
 const STEP: Time = 2 * MS;
 /// Time limits: from the last fault until a write succeeds through every server, and from then until all clients and
@@ -100,6 +100,7 @@ fn run(seed: u64, traces: bool, mistake: Option<InjectedBug>) -> ! {
     let mut rng = Rng::new(seed);
     let scenario = Scenario::of(&mut rng);
     injected_bug::inject(mistake);
+    base::hooks::register(&hooks::Hooks);
     hooks::shrink_by(scenario.shrinks_by);
     threads::begin(rng.fork(), scenario.preemptions);
     trace::begin(traces);

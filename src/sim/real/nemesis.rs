@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use base::ids::Zxid;
+
 use super::scenario::{Fault, Plot};
 use super::side_workloads::{self, administrator, hostile_clients};
 use super::system::disks::{self, SyncFault};
 use super::system::{clocks, threads};
 use super::{MS, Node, Phase, Time, World, directories};
-use crate::ids::Zxid;
 
 /// The free space on a nearly full disk: enough for clients to delete znodes.
 const NEARLY_FULL_BYTES: u64 = 3 << 20;

@@ -3,16 +3,17 @@
 
 use std::collections::BTreeMap;
 
+use base::ids::{Epoch, SessionId, Zxid};
+use base::rng::Rng;
+use datatree::tree::path;
+use proto::OpCode;
+
 use super::clients::{Connection, Passwords};
 use super::system::sockets;
 use super::{CLIENT_PORT, ELECTION_PORT, MS, Phase, QUORUM_PORT, SUPER, Time, World};
-use crate::ids::{Epoch, SessionId, Zxid};
-use crate::proto::OpCode;
-use crate::sim::requests;
-use crate::sim::rng::Rng;
-use crate::sim::truth::Truth;
-use crate::sim::workload::{Request, Response};
-use crate::tree::path;
+use crate::requests;
+use crate::truth::Truth;
+use crate::workload::{Request, Response};
 
 /// How long the operator waits for a response before trying another server.
 const RESPONSE_TIMEOUT: Time = 2000 * MS;

@@ -1,10 +1,11 @@
 //! Derives a world's scenario from the seed: the number of servers and clients, their settings, and the faults.
 
+use base::ids::Zxid;
+use base::injected_bug::InjectedBug;
+use base::rng::Rng;
+
 use super::{MS, Time};
-use crate::ids::Zxid;
-use crate::injected_bug::InjectedBug;
-use crate::sim::rng::Rng;
-use crate::sim::workload::Habits;
+use crate::workload::Habits;
 
 /// A request limit that fits any single request, but not the paths of all of a session's ephemerals.
 const SMALL_REQUEST_BYTES: u32 = 4000;

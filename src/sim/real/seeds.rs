@@ -4,12 +4,12 @@ use std::fmt;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use base::injected_bug::InjectedBug;
+use base::rng::Rng;
 use parking_lot::Mutex;
 
 use super::directories;
 use super::scenario::Scenario;
-use crate::injected_bug::InjectedBug;
-use crate::sim::rng::Rng;
 
 const SEED: &str = "SIM_WORLD_SEED";
 const MISTAKE: &str = "SIM_WORLD_MISTAKE";

@@ -2,6 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use base::ids::{Epoch, Zxid};
+use config::{Config, SystemProperties};
+use datatree::auth::digest::{self, Algorithm};
+use datatree::tree::Tree;
+use pipeline::Pipeline;
+use pipeline::journal::Role;
 use tokio::sync::oneshot;
 
 use super::hooks::{self, End, Event};
@@ -10,14 +16,7 @@ use super::system::disks::{self, SyncFault};
 use super::system::sockets;
 use super::system::threads::{self, Owner};
 use super::{ADMIN_PORT, CLIENT_PORT, MS, SUPER, Time, World, directories};
-use crate::auth::digest::{self, Algorithm};
-use crate::config::{Config, SystemProperties};
-use crate::ids::{Epoch, Zxid};
-use crate::pipeline::Pipeline;
-use crate::pipeline::journal::Role;
-use crate::sim::checkers::{Verdict, violated};
-use crate::tree::Tree;
-use crate::{server, storage, tools};
+use crate::checkers::{Verdict, violated};
 
 /// A machine with one server.
 #[derive(Default)]

@@ -7,11 +7,7 @@ fn a_few_seeds_pass() {
     // Each world runs in a child process, which runs this test again.
     run_world_if_asked();
     let search = Search {
-        arguments: &[
-            "--exact",
-            "--nocapture",
-            "sim::real::tests::a_few_seeds_pass",
-        ],
+        arguments: &["--exact", "--nocapture", "real::tests::a_few_seeds_pass"],
         ..Search::default()
     };
     let found = search.run(0..6);

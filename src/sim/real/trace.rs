@@ -10,7 +10,7 @@ static PRINTS: AtomicBool = AtomicBool::new(false);
 
 /// Adds a line to the trace.
 macro_rules! trace {
-    ($($line:tt)+) => { $crate::sim::real::trace::line(format_args!($($line)+)) };
+    ($($line:tt)+) => { $crate::real::trace::line(format_args!($($line)+)) };
 }
 
 pub fn begin(prints: bool) {

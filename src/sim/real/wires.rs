@@ -3,9 +3,10 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 
+use base::rng::Rng;
+
 use super::system::sockets::{self, Opened, Stream};
-use crate::sim::rng::Rng;
-use crate::sim::workload::{MS, Time};
+use crate::workload::{MS, Time};
 
 /// One direction of a connection.
 #[derive(Default)]

@@ -1,9 +1,10 @@
 //! Chooses the next random request of a worker client.
 
+use proto::OpCode;
+
 use super::{Action, Client, EPHEMERALS_MAX, History, KEYS, LOCK_KEY, RequestKind, Time, path_of};
-use crate::proto::OpCode;
-use crate::sim::checkers::linearizability::Call;
-use crate::sim::requests;
+use crate::checkers::linearizability::Call;
+use crate::requests;
 
 impl Client {
     fn value(&mut self) -> u64 {

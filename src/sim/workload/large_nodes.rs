@@ -2,13 +2,14 @@
 //! subtree with large znodes, containers and TTL znodes, which inflates logs and snapshots. Each client also has a
 //! znode that only that client may access.
 
+use proto::{ErrorCode, OpCode};
+
 use super::responses::Reply;
 use super::{Action, Client, LARGE_BYTES, RequestKind, Time};
-use crate::proto::{ErrorCode, OpCode};
-use crate::sim::checkers::watches::RecursiveWatch;
-use crate::sim::checkers::{Verdict, reads, violated};
-use crate::sim::requests::{self, CONTAINER, PERSISTENT, bytes};
-use crate::sim::truth::Truth;
+use crate::checkers::watches::RecursiveWatch;
+use crate::checkers::{Verdict, reads, violated};
+use crate::requests::{self, CONTAINER, PERSISTENT, bytes};
+use crate::truth::Truth;
 
 pub const LARGE_NODES_ROOT: &str = "/shelf";
 /// The addWatch mode, and the watcher type in checkWatches and removeWatches.

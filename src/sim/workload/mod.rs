@@ -9,14 +9,15 @@ mod responses;
 
 use std::collections::VecDeque;
 
-use super::checkers::linearizability::{self, Call, Operation};
-use super::checkers::session_order::SessionOrder;
-use super::checkers::watches::{ClientWatches, RecursiveWatch};
-use super::network::NodeIx;
-use super::requests;
-use super::rng::Rng;
-use crate::ids::{Epoch, SessionId, Zxid};
-use crate::proto::{ErrorCode, EventType, OpCode};
+use base::ids::{Epoch, SessionId, Zxid};
+use base::rng::Rng;
+use proto::{ErrorCode, EventType, OpCode};
+
+use crate::checkers::linearizability::{self, Call, Operation};
+use crate::checkers::session_order::SessionOrder;
+use crate::checkers::watches::{ClientWatches, RecursiveWatch};
+use crate::network::NodeIx;
+use crate::requests;
 
 /// Microseconds of simulated time.
 pub type Time = u64;

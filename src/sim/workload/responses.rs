@@ -1,18 +1,19 @@
 //! Checks a client's responses as they arrive.
 
+use base::ids::{Epoch, SessionId, Zxid};
+use datatree::ops::keeper::Flag;
+use datatree::ops::{Route, route};
+use proto::{ErrorCode, OpCode};
+
 use super::large_nodes::LARGE_NODES_ROOT;
 use super::{Action, Client, History, Link, Request, RequestKind, Response, Time};
-use crate::ids::{Epoch, SessionId, Zxid};
-use crate::ops::keeper::Flag;
-use crate::ops::{Route, route};
-use crate::proto::{ErrorCode, OpCode};
-use crate::sim::checkers::linearizability;
-use crate::sim::checkers::requests::Requests;
-use crate::sim::checkers::session_order::SessionOrder;
-use crate::sim::checkers::watches::Kind;
-use crate::sim::checkers::{Verdict, Violation, ephemerals, reads, violated};
-use crate::sim::requests;
-use crate::sim::truth::Truth;
+use crate::checkers::linearizability;
+use crate::checkers::requests::Requests;
+use crate::checkers::session_order::SessionOrder;
+use crate::checkers::watches::Kind;
+use crate::checkers::{Verdict, Violation, ephemerals, reads, violated};
+use crate::requests;
+use crate::truth::Truth;
 
 impl Client {
     pub fn answered(

@@ -13,7 +13,8 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use super::super::atomic_file;
+use base::atomic_file;
+
 use super::VERSION_DIR;
 use super::log::LogEnd;
 

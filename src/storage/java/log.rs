@@ -4,10 +4,11 @@ use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use super::super::group;
-use super::super::snapshot::Adler32;
+use base::ids::Zxid;
+
 use super::{JavaError, io, numbered};
-use crate::ids::Zxid;
+use crate::group;
+use crate::snapshot::Adler32;
 
 pub(super) const HEADER: [u8; 16] = *b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0";
 /// The byte that terminates every entry.
@@ -69,7 +70,7 @@ struct OpenLog {
 
 impl LogFiles {
     /// Reads transactions after `zxid`, the zxid of the snapshot before them.
-    pub(super) fn after(dir: &Path, zxid: i64, entry_bytes_max: usize) -> Result<Self, JavaError> {
+    pub(crate) fn after(dir: &Path, zxid: i64, entry_bytes_max: usize) -> Result<Self, JavaError> {
         let all = numbered(dir, "log")?;
         // Start with the last log that begins at or before the next zxid.
         let first = all.iter().rposition(|(begins, _)| *begins <= zxid + 1);

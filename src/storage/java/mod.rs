@@ -15,20 +15,18 @@ mod read;
 mod tests;
 mod write;
 
+use std::path::{Path, PathBuf};
+
 pub use imported::{ImportedFiles, files, writer};
 pub use log::{LogEnd, LogFiles};
 pub use read::{JavaData, all_logs, logs_after, read};
-#[cfg(test)]
-pub(crate) use tests::golden_txns;
 pub use write::{
     LogWriter, check_unused, remove_current_epoch, version_dir, write_epochs, write_snapshot,
 };
 
-use std::path::{Path, PathBuf};
+use crate::snapshot::SnapshotError;
 
-use super::snapshot::SnapshotError;
-
-const VERSION_DIR: &str = "version-2";
+pub(crate) const VERSION_DIR: &str = "version-2";
 
 #[derive(Debug, thiserror::Error)]
 pub enum JavaError {

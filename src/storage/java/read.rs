@@ -4,11 +4,12 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use super::super::atomic_file;
-use super::super::snapshot::{Limits, Snapshot, SnapshotError, SnapshotReader};
+use base::atomic_file;
+use base::ids::{Epoch, Zxid};
+use datatree::tree::Tree;
+
 use super::{JavaError, LogFiles, VERSION_DIR, io, numbered};
-use crate::ids::{Epoch, Zxid};
-use crate::tree::Tree;
+use crate::snapshot::{Limits, Snapshot, SnapshotError, SnapshotReader};
 
 /// How many snapshots are tried, newest first.
 const SNAPSHOTS_MAX: usize = 100;

@@ -2,57 +2,24 @@
 
 #![allow(clippy::unwrap_used)]
 
-use super::log::HEADER;
-use super::*;
-use crate::ids::Zxid;
-use crate::ops::{self, Unwatched};
-use crate::proto::OpCode;
-use crate::proto::txn::TxnHeader;
-use crate::storage::snapshot::Limits;
-use crate::tree::Tree;
 use std::fs;
 
-const GOLDEN: &str = include_str!("../../../compat-tests/protocol/golden/files.txt");
+use base::ids::Zxid;
+use datatree::ops::{self, Unwatched};
+use datatree::tree::Tree;
+use proto::OpCode;
+use proto::txn::TxnHeader;
+
+use super::log::HEADER;
+use super::*;
+use crate::snapshot::Limits;
+use crate::testing::{directory, golden, log_after};
+
 const FIRST: i64 = 0x5_0000_0001;
 const LAST: i64 = 0x5_0000_0017;
 const LIMITS: Limits = Limits {
     field_bytes_max: 1 << 20,
 };
-
-fn golden(kind: &str) -> Vec<u8> {
-    let line = GOLDEN
-        .lines()
-        .find_map(|line| line.strip_prefix(kind))
-        .unwrap();
-    let hex = line.trim().as_bytes().chunks(2);
-    hex.map(|d| u8::from_str_radix(std::str::from_utf8(d).unwrap(), 16).unwrap())
-        .collect()
-}
-
-/// A directory with these files in version-2.
-fn directory(files: &[(&str, &[u8])]) -> tempfile::TempDir {
-    let dir = tempfile::tempdir().unwrap();
-    fs::create_dir(dir.path().join(VERSION_DIR)).unwrap();
-    for (name, bytes) in files {
-        fs::write(dir.path().join(VERSION_DIR).join(name), bytes).unwrap();
-    }
-    dir
-}
-
-fn log_after(dir: &Path, zxid: i64) -> Result<Vec<(i64, Vec<u8>)>, JavaError> {
-    let mut files = LogFiles::after(&dir.join(VERSION_DIR), zxid, 1 << 20)?;
-    let mut txns = Vec::new();
-    while let Some(txn) = files.next()? {
-        txns.push(txn);
-    }
-    Ok(txns)
-}
-
-/// The golden log's transactions.
-pub(crate) fn golden_txns() -> Vec<(i64, Vec<u8>)> {
-    let dir = directory(&[("log.500000001", &golden("log "))]);
-    log_after(dir.path(), FIRST - 1).unwrap()
-}
 
 fn zxids(dir: &Path, zxid: i64) -> Result<Vec<i64>, JavaError> {
     Ok(log_after(dir, zxid)?.into_iter().map(|(z, _)| z).collect())

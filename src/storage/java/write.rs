@@ -4,11 +4,12 @@ use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use super::super::atomic_file;
-use super::super::snapshot::{Adler32, SnapshotWriter};
+use base::atomic_file;
+use datatree::tree::Tree;
+
 use super::log::{END_OF_ENTRY, HEADER};
 use super::{JavaError, VERSION_DIR, io, numbered};
-use crate::tree::Tree;
+use crate::snapshot::{Adler32, SnapshotWriter};
 
 const PIECE: usize = 1 << 20;
 

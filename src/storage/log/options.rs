@@ -4,8 +4,6 @@ use std::path::Path;
 
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, LogLevel, Options};
 
-use crate::storage;
-
 /// Rate limit for flushes, which leaves disk bandwidth for appends. This also caps sustained append throughput.
 const FLUSH_BYTES_PER_SECOND: i64 = 256 << 20;
 /// Refill period of the rate limiter, in microseconds.
@@ -18,7 +16,7 @@ pub(super) fn options(dir: &Path, file_bytes: usize) -> Options {
 
     let mut options = Options::default();
     // In an existing store, a missing CURRENT is corruption and must not create a new database.
-    options.create_if_missing(storage::is_new_store(dir));
+    options.create_if_missing(crate::is_new_store(dir));
     options.set_paranoid_checks(true);
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_track_and_verify_wals_in_manifest(true);
@@ -37,6 +35,6 @@ pub(super) fn options(dir: &Path, file_bytes: usize) -> Options {
     options.set_target_file_size_base(file_bytes as u64);
     options.set_max_background_jobs(2);
     options.set_max_open_files(64);
-    storage::quiet!(options);
+    crate::quiet!(options);
     options
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use base::ids::Zxid;
+use proto::txn::TxnHeader;
 use rocksdb::ReadOptions;
 
 use super::{KEY_MAX, LogHandle, Store, checked, failed, key};
-use crate::ids::Zxid;
-use crate::proto::txn::TxnHeader;
-use crate::storage::group::Txns;
-use crate::storage::{StorageError, disk_budget, mark};
+use crate::group::Txns;
+use crate::{StorageError, disk_budget, mark};
 
 /// Size cap for time-based log retention. Retention is also capped at half of the disk space available to the log. A
 /// member reads the whole log at startup.
@@ -78,7 +78,7 @@ impl LogHandle {
     }
 
     /// The lowest zxid from which the log's tables take at most `bytes_max` bytes.
-    pub(in crate::storage) fn last_beyond(&self, bytes_max: u64) -> i64 {
+    pub(crate) fn last_beyond(&self, bytes_max: u64) -> i64 {
         let store = self.shared.store();
         if store.bytes_behind(0) <= bytes_max {
             return 0;

@@ -5,12 +5,12 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use base::ids::Zxid;
 use rocksdb::{DBRawIterator, ReadOptions};
 
 use super::{LogHandle, Shared, Store, checked, damaged, key};
-use crate::ids::Zxid;
-use crate::storage::StorageError;
-use crate::storage::group::Txns;
+use crate::StorageError;
+use crate::group::Txns;
 
 impl LogHandle {
     /// Iterates over the transactions from `zxid` on, as of now.

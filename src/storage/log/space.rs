@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use super::LogHandle;
-use crate::storage::StorageError;
-use crate::storage::disk_budget::{self, DiskBudget, Headroom};
+use crate::StorageError;
+use crate::disk_budget::{self, DiskBudget, Headroom};
 
 /// The temporary disk space that a compaction of the state needs.
 #[derive(Clone)]
-pub(in crate::storage) enum CompactionSpace {
+pub(crate) enum CompactionSpace {
     /// Space reserved for the next compaction. Deletes and checkpoints may use it, because they make the compaction
     /// smaller.
     Needs(u64),
@@ -47,7 +47,7 @@ impl LogHandle {
     }
 
     /// The bytes that a running compaction has yet to write, and the bytes that the next compaction needs.
-    pub(in crate::storage) fn compaction_bytes(&self) -> (u64, u64) {
+    pub(crate) fn compaction_bytes(&self) -> (u64, u64) {
         let merge = self.shared.merge.lock().clone();
         match merge {
             CompactionSpace::Needs(bytes) => (0, bytes),
@@ -59,13 +59,13 @@ impl LogHandle {
     }
 
     /// Whether `bytes` can be written to `dir` without forcing this server to reject writes.
-    pub(in crate::storage) fn has_spare_space_at(&self, dir: &Path, bytes: u64) -> bool {
+    pub(crate) fn has_spare_space_at(&self, dir: &Path, bytes: u64) -> bool {
         let is_beside = disk_budget::is_same_disk(dir, &self.shared.store().dir);
         !is_beside || self.left().has_spare_space(bytes)
     }
 
     /// Memtable bytes that still have to be flushed, either now or at the next startup.
-    pub(in crate::storage) fn unwritten(&self) -> u64 {
+    pub(crate) fn unwritten(&self) -> u64 {
         let memtables = rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES;
         let memtables = self.shared.store().db.property_int_value(memtables);
         memtables.ok().flatten().unwrap_or(0)
@@ -92,28 +92,28 @@ impl LogHandle {
         }
     }
 
-    pub(in crate::storage) fn ensure_ballast(&self) {
+    pub(crate) fn ensure_ballast(&self) {
         self.shared.room.ensure_ballast();
     }
 
     /// Records whether the state directory `dir` is on the same disk as the log.
-    pub(in crate::storage) fn set_state_dir(&self, dir: &Path) {
+    pub(crate) fn set_state_dir(&self, dir: &Path) {
         let is_beside = disk_budget::is_same_disk(dir, &self.shared.store().dir);
         let beside = &self.shared.shares_disk_with_state;
         beside.store(is_beside, Ordering::Relaxed);
     }
 
-    pub(in crate::storage) fn shares_disk_with_state(&self) -> bool {
+    pub(crate) fn shares_disk_with_state(&self) -> bool {
         self.shared.shares_disk_with_state.load(Ordering::Relaxed)
     }
 
     /// Records how many of the appended bytes have been checkpointed.
-    pub(in crate::storage) fn in_state(&self, bytes: i64) {
+    pub(crate) fn in_state(&self, bytes: i64) {
         self.shared.bytes_in_state.store(bytes, Ordering::Relaxed);
     }
 
     /// Reserves space for a compaction of the state, and caches the resulting headroom of `room`, the state's disk.
-    pub(in crate::storage) fn set_aside(&self, merge: CompactionSpace, room: &DiskBudget) {
+    pub(crate) fn set_aside(&self, merge: CompactionSpace, room: &DiskBudget) {
         *self.shared.merge.lock() = merge;
         if !self.shares_disk_with_state() {
             let (begun, next) = self.compaction_bytes();
@@ -123,7 +123,7 @@ impl LogHandle {
     }
 
     /// Log bytes not yet checkpointed, which a restart would replay.
-    pub(in crate::storage) fn bytes_behind(&self) -> u64 {
+    pub(crate) fn bytes_behind(&self) -> u64 {
         let in_state = self.shared.bytes_in_state.load(Ordering::Relaxed);
         self.appended_bytes().saturating_add_signed(-in_state)
     }

@@ -24,14 +24,12 @@ mod tests;
 mod writer;
 
 pub use adler::Adler32;
+use jute::{Buffer, Text};
+use proto::Acl;
 pub use reader::{Limits, Snapshot, SnapshotError, SnapshotReader};
+use serde::{Deserialize, Serialize};
 pub use state::StateWriter;
 pub use writer::SnapshotWriter;
-
-use serde::{Deserialize, Serialize};
-
-use crate::proto::Acl;
-use jute::{Buffer, Text};
 
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKSN");
 const VERSION: i32 = 2;

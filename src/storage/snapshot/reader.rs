@@ -3,21 +3,21 @@
 //! The input is untrusted. Counts never drive preallocation, strings and buffers have a size limit, and malformed input
 //! yields an error with the offset and what was expected there. The live tree is not modified.
 
+use base::hashing::RandomState;
+use base::ids::{SessionId, Zxid};
+use datatree::auth::AclEntry;
+use datatree::ops;
+use datatree::tree::acl::{self, AclList};
+use datatree::tree::stored::StoredNode;
+use datatree::tree::{Tree, digest};
 use hashbrown::HashMap;
+use jute::Text;
 use serde::Deserialize;
 
 use super::{
     AclRecord, Adler32, DigestRecord, END, FileHeader, MAGIC, NodeRecord, OPEN_KEY, SIGNATURE,
     Seal, SessionRecord, VERSION,
 };
-use crate::auth::AclEntry;
-use crate::hashing::RandomState;
-use crate::ids::{SessionId, Zxid};
-use crate::ops;
-use crate::tree::acl::{self, AclList};
-use crate::tree::stored::StoredNode;
-use crate::tree::{Tree, digest};
-use jute::Text;
 
 /// Size limits for one item.
 #[derive(Clone, Copy, Debug)]

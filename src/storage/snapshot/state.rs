@@ -3,16 +3,17 @@
 
 use std::io::{self, Write};
 
+use base::ids::Zxid;
+use datatree::ops::put;
+use datatree::tree::acl;
+use datatree::tree::digest::{self, NodeDigest, StatFields};
+use jute::{Buffer, Text};
+
 use super::{
     Adler32, DB_ID, DigestRecord, END, FileHeader, MAGIC, NodeRecord, OPEN_KEY, Seal,
     SessionRecord, VERSION,
 };
-use crate::ids::Zxid;
-use crate::ops::put;
-use crate::storage::{self, Restore};
-use crate::tree::acl;
-use crate::tree::digest::{self, NodeDigest, StatFields};
-use jute::{Buffer, Text};
+use crate::Restore;
 
 pub struct StateWriter<W> {
     out: W,
@@ -105,7 +106,7 @@ impl<W: Write> Restore for StateWriter<W> {
         self.sessions.push(SessionRecord { id, timeout_ms });
     }
 
-    fn node(&mut self, path: &str, node: storage::NodeRecord<'_>) -> Result<(), String> {
+    fn node(&mut self, path: &str, node: crate::NodeRecord<'_>) -> Result<(), String> {
         if self.nodes == 0 {
             self.begin();
         }

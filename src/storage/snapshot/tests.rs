@@ -2,18 +2,20 @@
 
 #![allow(clippy::unwrap_used)]
 
-use super::*;
-use crate::ids::{SessionId, Zxid};
-use crate::ops;
-use crate::proto::txn::{
+use std::collections::BTreeMap;
+
+use base::ids::{SessionId, Zxid};
+use datatree::ops;
+use datatree::tree::acl::AclList;
+use datatree::tree::{Kind, NewNode, Tree};
+use proptest::prelude::*;
+use proto::txn::{
     CloseSessionTxn, CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, TxnDigest, TxnHeader,
 };
-use crate::proto::{OpCode, Stat};
-use crate::storage::Restore;
-use crate::tree::acl::AclList;
-use crate::tree::{Kind, NewNode, Tree};
-use proptest::prelude::*;
-use std::collections::BTreeMap;
+use proto::{OpCode, Stat};
+
+use super::*;
+use crate::Restore;
 
 /// Files that Java's release writes for a list of transactions; see `compat-tests/protocol/golden`.
 const GOLDEN: &str = include_str!("../../../compat-tests/protocol/golden/files.txt");
@@ -164,7 +166,7 @@ fn the_state_on_disk_becomes_a_file_of_the_same_tree() {
     let mut writer = StateWriter::new(Vec::new());
     for (id, list) in tree.acl_lists() {
         let mut bytes = Vec::new();
-        let list: Vec<_> = list.iter().map(crate::tree::acl::to_wire).collect();
+        let list: Vec<_> = list.iter().map(datatree::tree::acl::to_wire).collect();
         ops::put(&mut bytes, &list);
         writer.acl(id, &bytes).unwrap();
     }
@@ -176,7 +178,7 @@ fn the_state_on_disk_becomes_a_file_of_the_same_tree() {
         .map(|(id, node)| (tree.path_of(id), node))
         .collect();
     for (path, node) in nodes {
-        let record = crate::storage::NodeRecord {
+        let record = crate::NodeRecord {
             czxid: node.czxid,
             mzxid: node.mzxid,
             pzxid: node.pzxid(),
@@ -208,7 +210,7 @@ fn the_state_on_disk_becomes_a_file_of_the_same_tree() {
 /// Transactions already included in a fuzzy snapshot are replayed. Their digests do not match the tree yet.
 #[test]
 fn fuzzy_tree_checks_digests_once_consistent() {
-    let txns = || crate::storage::java::golden_txns();
+    let txns = || crate::testing::golden_txns();
     let mut late = Tree::new(true);
     let mut early = Tree::new(true);
     for (zxid, txn) in txns() {
@@ -220,7 +222,7 @@ fn fuzzy_tree_checks_digests_once_consistent() {
     }
     // Make the tree fuzzy: the zxid is older than the content, and one ACL is not known yet.
     let node = early.find("/a/b").unwrap();
-    let (owned, aversion) = (AclList::from([crate::auth::AclEntry::world(0)]), 0);
+    let (owned, aversion) = (AclList::from([datatree::auth::AclEntry::world(0)]), 0);
     early.set_acl(node, owned, aversion);
     early.set_last_zxid(Zxid(0x5_0000_0002));
     for (_, txn) in txns().into_iter().skip(2) {
@@ -250,7 +252,7 @@ fn digest_checks_start_after_first_match() {
     tree.extend_fuzzy_range(0x100);
     tree.mark_from_snapshot();
     let says = |tree_digest| {
-        let version = crate::tree::digest::VERSION;
+        let version = datatree::tree::digest::VERSION;
         Some(TxnDigest {
             version,
             tree_digest,
@@ -280,7 +282,7 @@ fn sent_and_wrong() -> (Tree, Option<TxnDigest>) {
     let stream = write(SnapshotWriter::packet(&tree), &tree, 1 << 20);
     let tree = read(false, &stream, 1000).unwrap().tree;
     let wrong = TxnDigest {
-        version: crate::tree::digest::VERSION,
+        version: datatree::tree::digest::VERSION,
         tree_digest: tree.digest_sum().unwrap() as i64 + 1,
     };
     (tree, Some(wrong))
@@ -435,7 +437,7 @@ fn untrusted_counts_do_not_preallocate() {
 }
 
 fn create(tree: &mut Tree, path: &str, zxid: i64, perms: i32) {
-    let acl = AclList::from([crate::auth::AclEntry::world(perms)]);
+    let acl = AclList::from([datatree::auth::AclEntry::world(perms)]);
     let node = NewNode {
         path,
         data: Some(path.as_bytes()),
@@ -471,7 +473,7 @@ proptest! {
         }
         let at_start = content(&tree).0;
         let mut stayed = at_start.clone();
-        let nobody = AclList::from([crate::auth::AclEntry::world(0)]);
+        let nobody = AclList::from([datatree::auth::AclEntry::world(0)]);
         let mut lists: Vec<(String, AclList)> = Vec::new();
         let mut writer = SnapshotWriter::packet(&tree);
         let mut bytes = Vec::new();
@@ -487,7 +489,7 @@ proptest! {
                     stayed.remove(&path(n));
                 }
                 (2, Some(id)) => {
-                    let acl = AclList::from([crate::auth::AclEntry::world(perms)]);
+                    let acl = AclList::from([datatree::auth::AclEntry::world(perms)]);
                     lists.push((path(n), acl.clone()));
                     tree.set_acl(id, acl, 7);
                 }
@@ -597,7 +599,7 @@ impl History {
         let zxid = self.txns.len() as i64 + 1;
         let node = self.tree.get(path);
         let acl = |perms| {
-            let id = crate::proto::Id {
+            let id = proto::Id {
                 scheme: "world".into(),
                 id: "anyone".into(),
             };
@@ -607,7 +609,7 @@ impl History {
         let mut record = Vec::new();
         let op = match (kind % 8, node) {
             (0..4, None) => {
-                let (parent, _) = crate::tree::path::split(path).unwrap();
+                let (parent, _) = datatree::tree::path::split(path).unwrap();
                 let parent = self.tree.get(parent);
                 let Some(parent) = parent.filter(|parent| parent.owner == 0) else {
                     return;
@@ -683,7 +685,7 @@ fn java_writer(tree: &Tree) -> impl FnMut(&Tree, &mut Vec<u8>) -> bool + use<> {
             ops::put(out, &0i32);
             ops::put(out, &(keys.len() as i32));
             for (key, list) in &keys {
-                let list = Some(list.iter().map(crate::tree::acl::to_wire).collect());
+                let list = Some(list.iter().map(datatree::tree::acl::to_wire).collect());
                 ops::put(out, &AclRecord { key: *key, list });
             }
         }

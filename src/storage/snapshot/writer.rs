@@ -3,20 +3,20 @@
 //! Uses one bit of memory per node, a few bytes per session and one reference per distinct ACL. The caller holds the
 //! tree lock for only one chunk at a time.
 
+use base::hashing::RandomState;
+use base::ids::Zxid;
+use datatree::auth::AclEntry;
+use datatree::ops::put;
+use datatree::tree::acl::{self, AclList};
+use datatree::tree::cursor::Cursor;
+use datatree::tree::{Node, Tree, digest};
 use hashbrown::HashMap;
+use jute::{Buffer, Text};
 
 use super::{
     AclRecord, Adler32, DB_ID, DigestRecord, END, FileHeader, MAGIC, NodeRecord, OPEN_KEY,
     SIGNATURE, Seal, SessionRecord, VERSION,
 };
-use crate::auth::AclEntry;
-use crate::hashing::RandomState;
-use crate::ids::Zxid;
-use crate::ops::put;
-use crate::tree::acl::{self, AclList};
-use crate::tree::cursor::Cursor;
-use crate::tree::{Node, Tree, digest};
-use jute::{Buffer, Text};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {

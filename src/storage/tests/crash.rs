@@ -1,9 +1,11 @@
 //! Kills a process repeatedly and checks that every acknowledged transaction survives.
 
-use super::*;
-use crate::child_process;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
+
+use base::child_process;
+
+use super::*;
 
 const ROUNDS: u64 = 15;
 

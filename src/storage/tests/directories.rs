@@ -1,10 +1,10 @@
 //! Tests for which data directories a server accepts and rejects.
 
 use super::*;
-use crate::storage::Importing;
-use crate::storage::java::ImportedFiles;
-use crate::storage::lock::DirectoryLock;
-use crate::storage::view::View;
+use crate::Importing;
+use crate::java::ImportedFiles;
+use crate::lock::DirectoryLock;
+use crate::view::View;
 
 fn tree(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();

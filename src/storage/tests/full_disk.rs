@@ -1,52 +1,12 @@
 //! On a full disk, every acknowledged transaction survives and the server can restart.
 
-use super::*;
-use crate::child_process::{self, in_mount_namespace};
-use crate::storage::view::View;
 use std::process::Command;
 
-/// A tmpfs. Only a test that runs [`in_mount_namespace`] can mount one.
-pub(crate) struct SmallDisk {
-    pub(crate) dir: tempfile::TempDir,
-}
+use base::child_process::{self, in_mount_namespace};
 
-impl SmallDisk {
-    pub(crate) fn mount(mib: u32) -> Self {
-        assert!(
-            child_process::directory().is_some(),
-            "not in a mount namespace"
-        );
-        let dir = tempfile::tempdir().unwrap();
-        let mount = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &format!("size={mib}m"), "tmpfs"])
-            .arg(dir.path())
-            .status();
-        assert!(mount.unwrap().success());
-        Self { dir }
-    }
-
-    /// Fills the disk with a file, and leaves `bytes` free.
-    pub(crate) fn leave(&self, bytes: u64) {
-        let free = disk_budget::free_bytes(self.dir.path()).unwrap();
-        let others = vec![0; (free - bytes) as usize];
-        fs::write(self.dir.path().join("others"), others).unwrap();
-    }
-
-    /// Deletes the filler file.
-    pub(crate) fn leave_all(&self) {
-        fs::remove_file(self.dir.path().join("others")).unwrap();
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // Unmount so that `dir` can be removed. The mount itself would go away with the namespace.
-        let _ = Command::new("umount")
-            .arg("-l")
-            .arg(self.dir.path())
-            .status();
-    }
-}
+use super::*;
+use crate::testing::SmallDisk;
+use crate::view::View;
 
 /// Appends until an append fails; returns the last acknowledged zxid and the error.
 fn fill(storage: &mut Storage) -> (i64, StorageError) {

@@ -1,9 +1,11 @@
 //! Tests for atomic snapshot installs, and for the log as an ensemble member uses it.
 
-use super::*;
-use crate::child_process;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
+
+use base::child_process;
+
+use super::*;
 
 const EPOCH: i64 = 3 << 32;
 

@@ -1,7 +1,8 @@
 //! Tests for appending to, reading, truncating and purging the log.
 
+use base::ids::Zxid;
+
 use super::*;
-use crate::ids::Zxid;
 
 fn read(log: &Log, from: i64) -> Vec<i64> {
     let handle = log.handle();

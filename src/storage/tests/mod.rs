@@ -5,7 +5,7 @@
 mod crash;
 mod damage;
 mod directories;
-pub(crate) mod full_disk;
+mod full_disk;
 mod install;
 mod log;
 mod state;

@@ -1,7 +1,8 @@
 //! Checkpoint tests. A checkpoint plus a replay of the log after it must reproduce the tree.
 
-use super::*;
 use proptest::prelude::*;
+
+use super::*;
 
 #[test]
 fn reserved_batch_does_not_reallocate() {

@@ -8,8 +8,9 @@ use std::io::{Read, Seek};
 use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
+use base::child_process;
+
 use super::*;
-use crate::child_process;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -166,7 +167,7 @@ fn changes_a_file(now: &libc::user_regs_struct) -> bool {
 /// slow down all other tests.
 fn directory_in_memory() -> tempfile::TempDir {
     let memory = Path::new("/dev/shm");
-    match crate::storage::disk_space(memory) {
+    match crate::disk_space(memory) {
         Some((left, _)) if left >= 4 << 30 => tempfile::tempdir_in(memory),
         _ => tempfile::tempdir(),
     }

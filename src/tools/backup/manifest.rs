@@ -13,10 +13,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use base::atomic_file;
+use base::injected_bug::{InjectedBug, is_enabled};
 use sha2::{Digest, Sha256};
-
-use crate::injected_bug::{InjectedBug, is_enabled};
-use crate::storage::atomic_file;
 
 pub const FILE: &str = "MANIFEST";
 /// Each run adds a line of about 200 bytes. This is enough for one run an hour for forty years.

@@ -14,23 +14,23 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use base::ids::Zxid;
+use client::four_letter;
+use config::Config;
+use datatree::tree::Tree;
 use manifest::{Base, Manifest, SealedFile, Segment};
+use pipeline::checkpoint::recovery::Restoring;
+use pipeline::checkpoint::stored_bytes;
+use proto::txn::TxnHeader;
+use server::ServerError;
+use storage::check_no_newer_java_data;
+use storage::java::{self, LogWriter};
+use storage::snapshot::Limits;
+use storage::view::View;
 
-use super::migrate::{refused, replay, replay_until_exact, storage_config};
-use super::progress::Progress;
-use super::staging::Staging;
-use crate::client::four_letter;
-use crate::config::Config;
-use crate::ids::Zxid;
-use crate::pipeline::checkpoint::recovery::Restoring;
-use crate::pipeline::checkpoint::stored_bytes;
-use crate::proto::txn::TxnHeader;
-use crate::server::ServerError;
-use crate::storage::check_no_newer_java_data;
-use crate::storage::java::{self, LogWriter};
-use crate::storage::snapshot::Limits;
-use crate::storage::view::View;
-use crate::tree::Tree;
+use crate::migrate::{refused, replay, replay_until_exact, storage_config};
+use crate::progress::Progress;
+use crate::staging::Staging;
 
 const FILES: &str = "version-2";
 /// Log bytes copied between two checks of free disk space.
@@ -427,15 +427,16 @@ pub(super) fn files(dir: &Path) -> PathBuf {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use base::child_process::in_mount_namespace;
+    use config::SystemProperties;
+    use pipeline::checkpoint::write_aside;
+    use storage::testing::SmallDisk;
+    use storage::testing::golden_txns;
+    use storage::{CheckpointBatch, NodeRecord, group};
+
     use super::restore::{Target, restore};
     use super::*;
-    use crate::child_process::in_mount_namespace;
-    use crate::config::SystemProperties;
-    use crate::pipeline::checkpoint::write_aside;
-    use crate::storage::java::golden_txns;
-    use crate::storage::tests::full_disk::SmallDisk;
-    use crate::storage::{self, CheckpointBatch, NodeRecord, group};
-    use crate::tools::staging::STAGING;
+    use crate::staging::STAGING;
 
     /// The data of a stopped server with these transactions.
     fn server(dir: &Path, txns: &[(i64, Vec<u8>)]) -> Config {
@@ -619,7 +620,7 @@ mod tests {
         let mut epochs = View::open(&storage_config(&config)).unwrap().epochs;
         for is_restored in [true, false] {
             epochs.set_restored(is_restored).unwrap();
-            let exported = crate::tools::migrate::export(&config, to.path(), to.path());
+            let exported = crate::migrate::export(&config, to.path(), to.path());
             assert_eq!(exported.is_err(), is_restored);
         }
     }
@@ -635,7 +636,7 @@ mod tests {
         let mut restoring = Restoring::new(true, false);
         storage::open(&storage_config(&config), &mut restoring).unwrap();
         let longest = restoring.finish().sessions().map(|(_, ms)| ms).max();
-        assert_eq!(longest, Some(crate::session::RESTORED_TIMEOUT_MS));
+        assert_eq!(longest, Some(datatree::session::RESTORED_TIMEOUT_MS));
     }
 
     /// Old clients have seen later zxids and data that no longer exists.
@@ -661,7 +662,7 @@ mod tests {
             let config = Config::load(&file, &SystemProperties::default()).unwrap().0;
             assert_eq!(restore(&config, to, target).unwrap().last, Zxid(last));
             let mut restoring = Restoring::new(true, false);
-            storage::open(&crate::server::storage_config(&config), &mut restoring).unwrap();
+            storage::open(&server::storage_config(&config), &mut restoring).unwrap();
             let tree = restoring.finish();
             assert_eq!(tree.session_count(), 0);
             assert!(tree.last_zxid().epoch() > Zxid(txns[8].0).epoch());
@@ -675,7 +676,7 @@ mod tests {
         let refused = take(&config, &dir.path().join("."), false).unwrap_err();
         assert!(refused.to_string().contains("own data"), "{refused}");
         take(&config, &dir.path().join("backup"), false).unwrap();
-        let config = crate::server::storage_config(&config);
+        let config = server::storage_config(&config);
         storage::open(&config, &mut Restoring::new(false, false)).unwrap();
     }
 

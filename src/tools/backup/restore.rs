@@ -4,19 +4,20 @@ use std::fs;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use base::ids::Zxid;
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::timestamp::iso_date;
+use config::Config;
+use proto::txn::TxnHeader;
+use server::ServerError;
+use storage::Importing;
+use storage::java::{self, JavaError};
+use storage::snapshot::Limits;
+
 use super::manifest::{Base, Manifest, Segment};
-use crate::config::Config;
-use crate::ids::Zxid;
-use crate::injected_bug::{InjectedBug, is_enabled};
-use crate::proto::txn::TxnHeader;
-use crate::server::ServerError;
-use crate::storage::Importing;
-use crate::storage::java::{self, JavaError};
-use crate::storage::snapshot::Limits;
-use crate::timestamp::iso_date;
-use crate::tools::migrate::{self, Migrated, refused};
-use crate::tools::progress::Progress;
-use crate::tools::staging::clear;
+use crate::migrate::{self, Migrated, refused};
+use crate::progress::Progress;
+use crate::staging::clear;
 
 /// The point to restore to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -224,11 +225,12 @@ pub fn verify(dir: &Path) -> Result<Vec<String>, ServerError> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use config::SystemProperties;
+    use proto::OpCode;
+    use storage::java::LogWriter;
+
     use super::super::manifest::SealedFile;
     use super::*;
-    use crate::config::SystemProperties;
-    use crate::proto::OpCode;
-    use crate::storage::java::LogWriter;
 
     fn manifest() -> Manifest {
         let file = SealedFile {

@@ -5,10 +5,11 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use config::SystemProperties;
+use storage::snapshot::Adler32;
+use storage::testing::golden_txns;
+
 use super::*;
-use crate::config::SystemProperties;
-use crate::storage::java::golden_txns;
-use crate::storage::snapshot::Adler32;
 
 const LIMITS: Limits = Limits {
     field_bytes_max: 1 << 20,

@@ -1,21 +1,17 @@
 //! The leader's broadcast phase: proposes, counts ACKs and commits. Corresponds to Java's `Leader.propose`,
 //! `processAck` and `tryToCommit`.
 
-use crate::ids::{LinkId, ServerId, Zxid};
-use crate::proto::quorum::PacketKind;
+use base::ids::{LinkId, ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::quorum::PacketKind;
 
-use super::super::learner_link::Phase as LinkPhase;
-use super::super::role::{Ctx, End, simple};
-use super::super::{Output, Txn};
 use super::{CloseReason, Leader, Phase, with_txn};
-use crate::injected_bug::{InjectedBug, is_enabled};
+use crate::learner_link::Phase as LinkPhase;
+use crate::role::{Ctx, End, simple};
+use crate::{Output, Txn};
 
 impl Leader {
-    pub(in crate::zab) fn propose(
-        &mut self,
-        mut txns: Vec<Txn>,
-        ctx: &mut Ctx<'_>,
-    ) -> Result<(), End> {
+    pub(crate) fn propose(&mut self, mut txns: Vec<Txn>, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let is_of_mine = |txn: &Txn| txn.zxid.epoch() == self.epoch;
         if self.phase != Phase::Serving
             || self.successor.is_some()
@@ -190,8 +186,9 @@ fn drop_unusable(txns: &mut Vec<Txn>, end: u32) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use base::ids::Epoch;
+
     use super::*;
-    use crate::ids::Epoch;
 
     #[test]
     fn zookeeper_1277_the_last_counter_of_an_epoch_is_not_used() {

@@ -1,16 +1,16 @@
 //! Takes a learner from FOLLOWERINFO or OBSERVERINFO to UPTODATE: identifies it, agrees on the epoch, and sends the
 //! missing transactions. Corresponds to Java's `LearnerHandler.run` up to UPTODATE, and `syncFollower`.
 
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
-use super::super::learner_link::{
+use super::{CloseReason, Leader, Phase, with_txn};
+use crate::learner_link::{
     IdConflict, LearnerLink, Phase as LinkPhase, decided_id_conflicts, may_sync, of_server,
 };
-use super::super::role::{Ctx, End, simple};
-use super::super::{HistoryForm, Output, Timestamp};
-use super::{CloseReason, Leader, Phase, with_txn};
-use crate::injected_bug::{InjectedBug, is_enabled};
+use crate::role::{Ctx, End, simple};
+use crate::{HistoryForm, Output, Timestamp};
 
 impl Leader {
     pub(super) fn greeted(
@@ -198,7 +198,7 @@ impl Leader {
 
     /// The snapshot was sent. It is fuzzy and contains parts of later transactions, so a learner serving from it could
     /// expose half of a multi. Those transactions therefore follow before NEWLEADER.
-    pub(in crate::zab) fn sent_snapshot(&mut self, link: LinkId, of: Zxid, ctx: &mut Ctx<'_>) {
+    pub(crate) fn sent_snapshot(&mut self, link: LinkId, of: Zxid, ctx: &mut Ctx<'_>) {
         let is_receiving = |learner: &&LearnerLink| learner.phase == LinkPhase::Receiving;
         if self.links.get(&link).filter(is_receiving).is_some() {
             self.sent(link, ctx.now);
@@ -246,7 +246,7 @@ impl Leader {
     }
 
     /// The transfer is complete. The learner's timeout applies from now on.
-    pub(in crate::zab) fn sent(&mut self, link: LinkId, now: Timestamp) {
+    pub(crate) fn sent(&mut self, link: LinkId, now: Timestamp) {
         if let Some(learner) = self.links.get_mut(&link) {
             learner.sent(now);
             // Extends the wait for a quorum, but only for a voter. Observers that come and go must not keep the leader

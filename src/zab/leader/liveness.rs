@@ -1,14 +1,14 @@
 //! Monitors the learners: which are alive, which lag, and whether there is still a quorum. Corresponds to the loop in
 //! Java's `Leader.lead`, and `LearnerHandler.SyncLimitCheck`.
 
-use crate::ids::{LinkId, ServerId, Zxid};
-use crate::injected_bug::{InjectedBug, is_enabled};
-use crate::proto::quorum::PacketKind;
+use base::ids::{LinkId, ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::quorum::PacketKind;
 
-use super::super::Timestamp;
-use super::super::learner_link::{LearnerLink, Phase as LinkPhase};
-use super::super::role::{Ctx, End, simple};
 use super::{Leader, Phase};
+use crate::Timestamp;
+use crate::learner_link::{LearnerLink, Phase as LinkPhase};
+use crate::role::{Ctx, End, simple};
 
 impl Leader {
     pub(super) fn ping(&mut self, whom: impl Fn(&LearnerLink) -> bool, ctx: &mut Ctx<'_>) {
@@ -97,7 +97,7 @@ impl Leader {
     }
 
     /// Whether the live followers are a quorum without this server.
-    pub(in crate::zab) fn has_quorum_without_self(&self, ctx: &Ctx<'_>) -> bool {
+    pub(crate) fn has_quorum_without_self(&self, ctx: &Ctx<'_>) -> bool {
         let follows = |id: ServerId| {
             let mut links = self.links.values();
             links.any(|learner| learner.is_follower(id) && learner.is_live())

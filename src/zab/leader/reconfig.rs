@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::ids::{ServerId, Zxid};
-use crate::injected_bug::{InjectedBug, is_enabled};
-use crate::membership::Membership;
-use crate::proto::quorum::{PacketKind, QuorumPacket};
+use base::ids::{ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::membership::Membership;
+use proto::quorum::{PacketKind, QuorumPacket};
 
-use super::super::configs::stays;
-use super::super::learner_link::LearnerLink;
-use super::super::quorum::Quorum;
-use super::super::role::{Ctx, End, reconfig_of};
-use super::super::{Output, Timestamp, Txn};
 use super::Leader;
+use crate::configs::stays;
+use crate::learner_link::LearnerLink;
+use crate::quorum::Quorum;
+use crate::role::{Ctx, End, reconfig_of};
+use crate::{Output, Timestamp, Txn};
 
 /// Proposals sent after a reconfiguration but before its commit. They still need a quorum of the old members: servers
 /// that have these proposals may not know of the commit, and would then elect an old member regardless of what its log
@@ -32,7 +32,7 @@ pub(super) struct Overlap {
 
 impl Leader {
     /// Reports the synced followers if they changed.
-    pub(in crate::zab) fn report_synced(&mut self, out: &mut Vec<Output>) {
+    pub(crate) fn report_synced(&mut self, out: &mut Vec<Output>) {
         if std::mem::take(&mut self.links_changed) {
             let synced = self.links.values();
             let synced = synced.filter(|learner| learner.is_synced() && !learner.is_observer);

@@ -7,13 +7,13 @@
 
 use std::collections::VecDeque;
 
-use crate::ids::{LinkId, ServerId, Zxid};
-use crate::proto::quorum::PacketKind;
+use base::ids::{LinkId, ServerId, Zxid};
+use proto::quorum::PacketKind;
 
-use super::super::Output;
-use super::super::learner_link::LearnerLink;
-use super::super::role::{Ctx, pop_if, simple};
 use super::{Leader, Phase};
+use crate::Output;
+use crate::learner_link::LearnerLink;
+use crate::role::{Ctx, pop_if, simple};
 
 /// A pending sync.
 #[derive(Clone, Copy, Debug)]
@@ -65,13 +65,13 @@ impl Syncs {
 }
 
 impl Leader {
-    pub(in crate::zab) fn sync(&mut self, link: LinkId, prepared: Zxid, ctx: &mut Ctx<'_>) {
+    pub(crate) fn sync(&mut self, link: LinkId, prepared: Zxid, ctx: &mut Ctx<'_>) {
         if self.links.get(&link).is_some_and(LearnerLink::is_live) {
             self.ask_for_sync(Some(link), prepared, ctx);
         }
     }
 
-    pub(in crate::zab) fn sync_here(&mut self, prepared: Zxid, ctx: &mut Ctx<'_>) {
+    pub(crate) fn sync_here(&mut self, prepared: Zxid, ctx: &mut Ctx<'_>) {
         // A client whose sync is from an earlier epoch is being disconnected.
         if self.phase == Phase::Serving && prepared.epoch() == self.epoch {
             self.ask_for_sync(None, prepared, ctx);

@@ -2,17 +2,17 @@
 //!
 //! Corresponds to Java's `Learner.registerWithLeader`.
 
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
-use super::super::role::{Ctx, End, packet_out_of_place};
-use super::super::{Output, Write};
 use super::syncing::Sync;
 use super::{Learner, Phase};
-use crate::injected_bug::{InjectedBug, is_enabled};
+use crate::role::{Ctx, End, packet_out_of_place};
+use crate::{Output, Write};
 
 impl Learner {
-    pub(in crate::zab) fn connected(&mut self, to: ServerId, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(crate) fn connected(&mut self, to: ServerId, link: LinkId, ctx: &mut Ctx<'_>) {
         if to != self.leader || self.link.is_some() {
             ctx.out.push(Output::Close(link));
             return;

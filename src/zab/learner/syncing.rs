@@ -5,18 +5,18 @@
 
 use std::collections::VecDeque;
 
-use crate::ids::{Epoch, LinkId, Zxid};
-use crate::membership::Membership;
-use crate::proto::quorum::{PacketKind, QuorumPacket};
+use base::ids::{Epoch, LinkId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::membership::Membership;
+use proto::quorum::{PacketKind, QuorumPacket};
 
-use super::super::configs::stays;
-use super::super::follower::Follower;
-use super::super::observer::Observer;
-use super::super::observer_master::ObserverMaster;
-use super::super::role::{Ctx, End, membership, packet_out_of_place, simple};
-use super::super::{Output, Txn, Write};
 use super::{Broadcast, Learner, Phase};
-use crate::injected_bug::{InjectedBug, is_enabled};
+use crate::configs::stays;
+use crate::follower::Follower;
+use crate::observer::Observer;
+use crate::observer_master::ObserverMaster;
+use crate::role::{Ctx, End, membership, packet_out_of_place, simple};
+use crate::{Output, Txn, Write};
 
 /// Limit on the bytes of transactions beyond the local log that a [`Comparison`] buffers in memory.
 const COMPARED_BYTES_MAX: usize = 16 << 20;
@@ -276,7 +276,7 @@ impl Sync {
     }
 }
 
-pub(in crate::zab) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
+pub(crate) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
     match &packet.data {
         Some(bytes) => Ok(Txn {
             zxid: Zxid(packet.zxid),
@@ -288,7 +288,7 @@ pub(in crate::zab) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
 
 /// Appends a transaction that continues the log. Duplicates are ignored: they may follow a fuzzy snapshot, or the
 /// leader may have lost track of what it sent to this learner.
-pub(in crate::zab) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), String> {
+pub(crate) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), String> {
     let log = ctx.disk.log();
     let (last, next) = (log.last(), txn.zxid);
     if next.epoch() > epoch {
@@ -309,7 +309,7 @@ pub(in crate::zab) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<
 }
 
 /// The new commit point, if this COMMIT advances it. There is one COMMIT per transaction, in order.
-pub(in crate::zab) fn next_committed(
+pub(crate) fn next_committed(
     committed: Zxid,
     zxid: Zxid,
     ctx: &Ctx<'_>,

@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use proto::quorum::PacketKind;
+
 use super::*;
-use crate::proto::quorum::PacketKind;
 
 /// The state that survives a crash, and the tree, modelled as the list of applied transactions.
 #[derive(Clone, Debug)]

@@ -1,8 +1,9 @@
 //! Rules for leaders, one per test. Learner N is on link N, and learner 4 is an observer.
 
+use proto::quorum::{NO_ZXID, PacketKind};
+
 use super::script::*;
 use super::*;
-use crate::proto::quorum::{NO_ZXID, PacketKind};
 
 pub(super) const NONE: [&str; 0] = [];
 
@@ -43,7 +44,7 @@ fn voter_with_later_epoch_forces_election_with_higher_epoch() {
     for id in [1, 2] {
         let vote = Notification {
             election_epoch: 2,
-            ..said(crate::proto::election::PeerState::Looking, 3, z(1, 3), 2)
+            ..said(proto::election::PeerState::Looking, 3, z(1, 3), 2)
         };
         script.step(Input::Notification(ServerId(id), vote));
     }
@@ -703,7 +704,7 @@ fn follower_too_far_behind_quorum_is_disconnected() {
 
 #[test]
 fn invalid_learner_info_is_rejected() {
-    use crate::proto::quorum::LearnerInfo;
+    use proto::quorum::LearnerInfo;
     let greeting = |serverid, protocol_version, config_version| {
         let info = LearnerInfo {
             serverid,
@@ -737,7 +738,7 @@ fn invalid_learner_info_is_rejected() {
 fn connect_again() -> (Script, Vec<String>) {
     let mut script = Script::leading_two(used(3, 3));
     script.step(Input::Accepted(LinkId(7)));
-    let info = crate::proto::quorum::LearnerInfo {
+    let info = proto::quorum::LearnerInfo {
         serverid: 1,
         protocol_version: 0x10000,
         config_version: 0,

@@ -1,9 +1,10 @@
 //! Rules for followers and observers, one per test.
 
+use proto::election::PeerState;
+use proto::quorum::PacketKind;
+
 use super::script::*;
 use super::*;
-use crate::proto::election::PeerState;
-use crate::proto::quorum::PacketKind;
 
 const NONE: [&str; 0] = [];
 const LOOKING: [&str; 2] = ["9 close", "became Looking"];

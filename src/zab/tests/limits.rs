@@ -1,9 +1,10 @@
 //! Operator-configured limits for leaders, and for followers that serve observers. Learner N is on link N. Learners
 //! above 3 are observers.
 
+use proto::quorum::PacketKind;
+
 use super::script::*;
 use super::*;
-use crate::proto::quorum::PacketKind;
 
 const NONE: [&str; 0] = [];
 /// Even a learner that is fully up to date.
@@ -120,7 +121,7 @@ fn voter_looks(by: &[i64], voter: i64, max: Option<u64>, after: u64) -> (Vec<Str
     config.epoch_wait_ms_max = max;
     let mut script = Script::elected_with(config, used(3, 3), by);
     script.pass(after);
-    let vote = said(crate::proto::election::PeerState::Looking, 3, z(1, 3), 1);
+    let vote = said(proto::election::PeerState::Looking, 3, z(1, 3), 1);
     let out = script.step(Input::Notification(ServerId(voter), vote));
     (out, script.peer.deserted())
 }
@@ -144,12 +145,7 @@ fn leads_on_ms(leader: i64, round: i64, is_joined: bool) -> u64 {
     let mut script = Script::elected_with(config(3, members(3, 0)), used(3, 3), &[1]);
     let vote = Notification {
         election_epoch: round,
-        ..said(
-            crate::proto::election::PeerState::Looking,
-            leader,
-            z(1, 3),
-            1,
-        )
+        ..said(proto::election::PeerState::Looking, leader, z(1, 3), 1)
     };
     script.step(Input::Notification(ServerId(1), vote));
     if is_joined {
@@ -180,7 +176,7 @@ fn a_leader_that_gave_up_early_waits_longer_the_next_time() {
     let (short, long) = (config.tick_ms / 2, config.tick_ms * config.init_limit);
     let mut script = Script::elected_with(config, used(3, 3), &[1]);
     let vote = |leader, round| {
-        let looking = crate::proto::election::PeerState::Looking;
+        let looking = proto::election::PeerState::Looking;
         let vote = Notification {
             election_epoch: round,
             ..said(looking, leader, z(1, 3), 1)
@@ -233,7 +229,7 @@ fn leader_with_fixed_epoch_ignores_looking_voters() {
     let mut script = Script::elected(config, used(3, 3));
     script.greet(1, 1);
     script.pass(100);
-    let vote = said(crate::proto::election::PeerState::Looking, 3, z(1, 3), 1);
+    let vote = said(proto::election::PeerState::Looking, 3, z(1, 3), 1);
     assert_eq!(script.step(Input::Notification(ServerId(2), vote)), NONE);
 }
 

@@ -69,13 +69,13 @@ pub(super) fn config(id: i64, committed: Membership) -> PeerConfig {
 
 /// A reconfiguration transaction in wire format.
 pub(super) fn reconfig_txn(zxid: Zxid, config: &Membership) -> Txn {
-    use crate::proto::txn::{SetDataTxn, TxnHeader};
+    use proto::txn::{SetDataTxn, TxnHeader};
     let header = TxnHeader {
         client_id: 1,
         cxid: 2,
         zxid: zxid.0,
         time: 3,
-        op: crate::proto::OpCode::RECONFIG,
+        op: proto::OpCode::RECONFIG,
     };
     let text = config.to_string();
     let record = SetDataTxn {

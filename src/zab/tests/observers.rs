@@ -1,8 +1,9 @@
 //! Rules for a follower that serves observers, one per test. The observer is server 4, on link 4.
 
+use proto::quorum::PacketKind;
+
 use super::script::*;
 use super::*;
-use crate::proto::quorum::PacketKind;
 
 const NONE: [&str; 0] = [];
 
@@ -220,9 +221,9 @@ fn duplicate_id_of_live_observer_is_rejected() {
     for is_alive in [true, false] {
         let mut script = with_observer();
         script.step(Input::Accepted(LinkId(7)));
-        let info = crate::proto::quorum::LearnerInfo {
+        let info = proto::quorum::LearnerInfo {
             serverid: 4,
-            protocol_version: crate::proto::quorum::PROTOCOL_VERSION,
+            protocol_version: proto::quorum::PROTOCOL_VERSION,
             config_version: 0,
         };
         let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, 0, info.encode());

@@ -1,16 +1,17 @@
 //! Rules for a leader during reconfiguration, one per test. Learner N is on link N.
 
+use proto::quorum::PacketKind;
+
 use super::leading::NONE;
 use super::script::*;
 use super::*;
-use crate::proto::quorum::PacketKind;
 
 /// A leader that has proposed adding voters 4 and 5 as 2.1, followed by 2.2.
 fn growing() -> Script {
     let mut script = Script::leading_two(used(3, 3));
     for id in [4, 5] {
         script.step(Input::Accepted(LinkId(id)));
-        let info = crate::proto::quorum::LearnerInfo {
+        let info = proto::quorum::LearnerInfo {
             serverid: id as i64,
             protocol_version: 0x10000,
             config_version: 0,
@@ -88,7 +89,7 @@ fn old_member_reconnecting_with_new_config_is_not_awaited() {
         let mut script = grown();
         script.step(Input::Down(LinkId(1)));
         script.step(Input::Accepted(LinkId(7)));
-        let info = crate::proto::quorum::LearnerInfo {
+        let info = proto::quorum::LearnerInfo {
             serverid,
             protocol_version: 0x10000,
             config_version,

@@ -1,8 +1,9 @@
 //! One peer. The test plays its disk, its network and all other servers. Outputs are compared as text.
 
+use proto::election::PeerState;
+use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
+
 use super::*;
-use crate::proto::election::PeerState;
-use crate::proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
 
 pub(super) const UP: LinkId = LinkId(9);
 

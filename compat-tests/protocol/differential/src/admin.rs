@@ -4,12 +4,14 @@
 //! deleted. A difference leaves the servers misaligned. Instead of restarting both, the lagging server is moved
 //! forward.
 
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+
 use crate::connection::{Connection, Incoming};
 use crate::reply::{Cursor, Header, View, header};
 use crate::request::{Field, Request, framed};
-use anyhow::{Context, Result, bail, ensure};
-use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 
 pub const RESERVED: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
 const SUPER: &[u8] = b"super:test";

@@ -1,7 +1,8 @@
 //! Finds the first difference between two transcripts of the same script.
 
-use crate::play::{Entry, Transcript};
 use std::collections::BTreeSet;
+
+use crate::play::{Entry, Transcript};
 
 #[derive(Clone, Debug)]
 pub struct Difference {

@@ -1,10 +1,11 @@
 //! Counts responses by operation and error code, and reports required combinations that never occurred.
 
+use std::collections::BTreeMap;
+
 use crate::keeper;
 use crate::play::Transcript;
 use crate::profile::Covers;
 use crate::request::{OPCODES, op_name};
-use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub struct Coverage {

@@ -1,13 +1,15 @@
 //! Requests that would stop or mislead a Java server, and so are not compared. The server must respond as the list of
 //! deliberate differences says, and must keep serving.
 
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+
 use crate::admin::{Admin, open_acl};
 use crate::profile::Profile;
 use crate::report::Report;
 use crate::request::{Field, Request};
 use crate::servers::Server;
-use anyhow::{Context, Result, ensure};
-use std::path::Path;
 
 struct Case {
     name: &'static str,

@@ -20,6 +20,10 @@ mod script;
 mod servers;
 mod shrink;
 
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use compare::{Difference, compare};
@@ -29,9 +33,6 @@ use profile::Profile;
 use report::Report;
 use script::Script;
 use servers::Server;
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 #[derive(Parser)]
 #[command(args_override_self = true)]

@@ -7,15 +7,17 @@
 //! In an ensemble each client stays on its own member, and a step ends when all members have applied the highest zxid
 //! that any member has reported.
 
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::Result;
+
 use crate::admin::Admin;
 use crate::connection::{Connection, Incoming};
 use crate::keeper::Model;
 use crate::reply::{Outcome, View, header, raw};
 use crate::request::{Request, framed, op_name};
 use crate::script::{Action, Hello, Password, Script, Step, request_text};
-use anyhow::Result;
-use std::net::SocketAddr;
-use std::time::Duration;
 
 /// One observation.
 #[derive(Clone, Debug)]

@@ -8,11 +8,12 @@
 //!
 //! A body that cannot be decoded completely is shown in hexadecimal, so no byte escapes the comparison.
 
+use std::collections::HashMap;
+use std::fmt::Write;
+
 use crate::deliberate::{body_is_ignored, sort_expanded_auth};
 use crate::request::{Field, Request, op_name};
 use crate::script::{escape, hex};
-use std::collections::HashMap;
-use std::fmt::Write;
 
 /// The sessions and timestamps that one server has reported so far in one script.
 pub struct View {

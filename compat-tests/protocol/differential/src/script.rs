@@ -1,8 +1,10 @@
 //! A script is a sequence of client actions. Scripts have a text form that can be replayed.
 
-use crate::request::{Field, Request, op_code, op_name};
-use anyhow::{Context, Result, bail, ensure};
 use std::fmt::Write;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::request::{Field, Request, op_code, op_name};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Script {

@@ -1,12 +1,14 @@
 //! One side of the comparison: a standalone server or an ensemble, which `harness/launch supervise` runs.
 
-use crate::admin::Admin;
-use crate::profile::{JVMFLAGS, Profile};
-use anyhow::{Context, Result, ensure};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::admin::Admin;
+use crate::profile::{JVMFLAGS, Profile};
 
 pub struct Server {
     pub kind: String,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-use ferrokeeper::proto::{self, ErrorCode, EventType, KeeperState, OpCode, client, quorum, txn};
+use proto::{ErrorCode, EventType, KeeperState, OpCode, client, quorum, txn};
 use serde::{Deserialize, Serialize};
 
 use crate::fill::{self, Source};

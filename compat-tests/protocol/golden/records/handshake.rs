@@ -1,7 +1,7 @@
 //! The handshake has a trailing read-only byte that older clients neither send nor expect.
 
-use ferrokeeper::proto::Trailing;
-use ferrokeeper::proto::client::{ConnectRequest, ConnectResponse};
+use proto::Trailing;
+use proto::client::{ConnectRequest, ConnectResponse};
 
 use crate::golden::golden;
 

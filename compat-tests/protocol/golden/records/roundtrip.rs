@@ -2,10 +2,10 @@
 
 use std::fmt::Debug;
 
-use ferrokeeper::proto::{self, client, quorum, txn};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
+use proto::{client, quorum, txn};
 use serde::Deserialize;
 
 use crate::fill::{self, Source};

@@ -1,9 +1,9 @@
 //! Messages between servers encode to the same bytes as in Java.
 
 use bytes::BytesMut;
-use ferrokeeper::proto::election::{Greeting, GreetingVersion, Notification, PeerState};
-use ferrokeeper::proto::quorum::{PacketKind, QuorumPacket};
-use ferrokeeper::proto::{Buffer, Id};
+use proto::election::{Greeting, GreetingVersion, Notification, PeerState};
+use proto::quorum::{PacketKind, QuorumPacket};
+use proto::{Buffer, Id};
 use serde::Deserialize;
 
 use crate::fill;

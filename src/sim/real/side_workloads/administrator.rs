@@ -3,18 +3,19 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use pipeline::checkpoint::recovery::Restoring;
+use pipeline::wall_ms;
+use proto::{ErrorCode, OpCode};
+use storage::StorageConfig;
+use tools::backup;
+use tools::backup::restore::{Target, restore};
+
 use super::{MS, Outcome, ScriptContext, Session, ensure, sockets, threads};
-use crate::pipeline::checkpoint::recovery::Restoring;
-use crate::pipeline::wall_ms;
-use crate::proto::{ErrorCode, OpCode};
-use crate::sim::real::hooks;
-use crate::sim::real::system::disks;
-use crate::sim::real::{ADMIN_PORT, QUORUM_PORT, SUPER, directories, operator, servers};
-use crate::sim::requests::{self, PERSISTENT};
-use crate::sim::workload::{LARGE_BYTES, Request};
-use crate::storage::{self, StorageConfig};
-use crate::tools::backup;
-use crate::tools::backup::restore::{Target, restore};
+use crate::real::hooks;
+use crate::real::system::disks;
+use crate::real::{ADMIN_PORT, QUORUM_PORT, SUPER, directories, operator, servers};
+use crate::requests::{self, PERSISTENT};
+use crate::workload::{LARGE_BYTES, Request};
 
 /// Increments a counter in a znode while taking backups. Then restores a random point in time for a new server.
 pub fn backs_up(mut context: ScriptContext) -> Outcome {

@@ -1,10 +1,11 @@
 //! Slow, greedy and hostile clients. None may harm other clients, and the honest ones must be served.
 
+use proto::{ErrorCode, OpCode};
+
 use super::{MS, Outcome, Script, ScriptContext, Session, ensure, threads};
-use crate::proto::{ErrorCode, OpCode};
-use crate::sim::real::system::disks;
-use crate::sim::requests::{self, EPHEMERAL};
-use crate::sim::workload::{LARGE_BYTES, Request};
+use crate::real::system::disks;
+use crate::requests::{self, EPHEMERAL};
+use crate::workload::{LARGE_BYTES, Request};
 
 pub const ALL: &[Script] = &[
     floods,

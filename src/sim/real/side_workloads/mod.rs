@@ -10,17 +10,18 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 
+use base::ids::{SessionId, Zxid};
+use base::rng::Rng;
+use proto::client::{ConnectResponse, ReplyHeader};
+use proto::{ErrorCode, OpCode};
+
 use super::clients::{Passwords, encode};
 use super::scenario::Plot;
 use super::system::sockets::{self, Stream};
 use super::system::threads::{self, Owner};
 use super::{CLIENT_PORT, ELECTION_PORT, MS, World};
-use crate::ids::{SessionId, Zxid};
-use crate::proto::client::{ConnectResponse, ReplyHeader};
-use crate::proto::{ErrorCode, OpCode};
-use crate::sim::checkers::{Verdict, violated};
-use crate::sim::rng::Rng;
-use crate::sim::workload::Request;
+use crate::checkers::{Verdict, violated};
+use crate::workload::Request;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 type Script = fn(ScriptContext) -> Outcome;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use libc::{clockid_t, timespec};
 
 use super::{SERVERS_MAX, threads};
-use crate::sim::workload::{MS, Time};
+use crate::workload::{MS, Time};
 
 const SECOND: Time = 1000 * MS;
 /// The wall-clock time (in 2020) and the machines' uptime at the start of the world.

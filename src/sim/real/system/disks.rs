@@ -11,8 +11,8 @@ use std::sync::LazyLock;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Inode, SERVERS_MAX, fail, inode_of, threads};
-use crate::sim::real::hooks::{self, End};
-use crate::sim::workload::{MS, Time};
+use crate::real::hooks::{self, End};
+use crate::workload::{MS, Time};
 
 const DISK_BYTES: u64 = 48 << 20;
 /// The maximum extra fsync latency of a slow disk.

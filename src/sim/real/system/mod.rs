@@ -25,7 +25,7 @@ macro_rules! replace {
             use super::*;
             $(
                 pub unsafe fn $name($($argument: $kind),*) -> $result {
-                    use $crate::sim::real::system::Original;
+                    use $crate::real::system::Original;
                     type Function = unsafe extern "C" fn($($kind),*) -> $result;
                     static ORIGINAL: Original = Original::named(concat!(stringify!($name), "\0"));
                     // SAFETY: the original has this signature.

@@ -9,14 +9,14 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddrV4};
 use std::os::fd::AsRawFd;
 
+use base::hooks::scaled;
 use libc::{sockaddr, sockaddr_in, socklen_t};
 use parking_lot::Mutex;
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::threads::{self, Owner};
 use super::{Inode, fail, inode_of};
-use crate::hooks::scaled;
-use crate::sim::workload::{MS, Time};
+use crate::workload::{MS, Time};
 
 /// The retry interval and the timeout of a side workload's blocking socket calls.
 const BLOCKING_RETRY_INTERVAL: Time = 5 * MS;

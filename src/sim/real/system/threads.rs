@@ -7,10 +7,11 @@ use std::ffi::{c_int, c_long};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{LazyLock, Mutex, MutexGuard};
 
+use base::rng::Rng;
+
 use super::SERVERS_MAX;
 use super::waits::real;
-use crate::sim::rng::Rng;
-use crate::sim::workload::{MS, Time};
+use crate::workload::{MS, Time};
 
 /// The component that a thread belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,12 +5,12 @@ use std::cell::Cell;
 use std::ffi::{c_int, c_long, c_uint, c_void};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use base::injected_bug::{self, InjectedBug};
 use libc::{clockid_t, pthread_cond_t, pthread_mutex_t, pthread_t, timespec};
 
 use super::threads::{self, Baton, Key, NEVER, Owner};
 use super::{clocks, fail};
-use crate::injected_bug::{self, InjectedBug};
-use crate::sim::workload::{MS, Time};
+use crate::workload::{MS, Time};
 
 /// The simulated duration of one iteration of a busy loop, which would otherwise stop the clock.
 const SPIN: Time = 20;

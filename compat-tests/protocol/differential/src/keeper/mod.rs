@@ -6,14 +6,15 @@ mod generate;
 mod reads;
 mod writes;
 
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
 pub use generate::steps;
 
 use crate::admin::Admin;
 use crate::connection::{Connection, Incoming};
 use crate::reply::{Cursor, header};
 use crate::request::{Field, Request, framed};
-use std::ops::RangeInclusive;
-use std::time::Duration;
 
 const FILTERED_LIST: i32 = 500;
 const CHECK_NOT_EXISTS: i32 = 501;

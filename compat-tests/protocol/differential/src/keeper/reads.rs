@@ -1,8 +1,9 @@
 //! Emulates extended reads znode by znode in the client's session, so that the server checks the ACLs and keeps the
 //! watches.
 
-use super::*;
 use std::collections::VecDeque;
+
+use super::*;
 
 impl Model<'_> {
     fn read(&mut self, op: i32, path: &str, watch: bool) -> Option<Answer> {

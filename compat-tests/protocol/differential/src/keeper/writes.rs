@@ -1,7 +1,8 @@
 //! Extended writes and conditions. Each request becomes exactly one ordinary multi, so both servers use the same zxids.
 
-use super::*;
 use std::collections::BTreeMap;
+
+use super::*;
 
 const READ: i32 = 1;
 const CREATE: i32 = 4;

@@ -1,0 +1,160 @@
+//! The AdminServer's `snapshot` and `restore` commands, in Java's snapshot format. Corresponds to Java's
+//! `ZooKeeperServer.takeSnapshot` and `restoreFromSnapshot`.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufWriter, Seek, SeekFrom};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use base::ids::Zxid;
+use datatree::tree::Tree;
+use net::http::Body;
+use pipeline::Pipeline;
+use pipeline::checkpoint::stored_bytes;
+use storage::snapshot::{Limits, SnapshotReader, StateWriter};
+use storage::view::View;
+use storage::{State, StorageConfig, StoreDirs};
+
+/// Bytes per write.
+const PIECE_BYTES: usize = 256 << 10;
+const CHECKPOINT_WAIT_MAX: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub struct Backup {
+    pub pipeline: Arc<Pipeline>,
+    pub state: Arc<State>,
+    pub storage: StorageConfig,
+    /// `None` on an ensemble member, which must not replace the tree.
+    pub places: Option<StoreDirs>,
+    /// Holds snapshots during download.
+    pub dir: PathBuf,
+    pub limits: Limits,
+    pub extended_types: bool,
+    pub has_digest: bool,
+    pub is_busy: AtomicBool,
+}
+
+pub(super) struct Taken {
+    pub zxid: Zxid,
+    pub bytes: u64,
+    /// Positioned at the start. The file is already unlinked, so closing frees the space.
+    pub file: Option<File>,
+}
+
+/// Guard that allows only one snapshot or restore at a time.
+struct BusyGuard<'a>(&'a AtomicBool);
+
+impl Drop for BusyGuard<'_> {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Release);
+    }
+}
+
+impl Backup {
+    fn begin(&self) -> io::Result<BusyGuard<'_>> {
+        if self.is_busy.swap(true, Ordering::AcqRel) {
+            return Err(io::Error::other(
+                "another snapshot or restore is in progress",
+            ));
+        }
+        Ok(BusyGuard(&self.is_busy))
+    }
+
+    /// Checkpoints the current tree. With `streaming`, also writes a snapshot in Java's format. Blocks.
+    pub(super) fn take(&self, streaming: bool) -> io::Result<Taken> {
+        let _busy = self.begin()?;
+        self.checkpoint()?;
+        if streaming {
+            return self.write_file();
+        }
+        Ok(Taken {
+            zxid: Zxid(self.state.durable_zxid()),
+            bytes: self.pipeline.tree().data_bytes(),
+            file: None,
+        })
+    }
+
+    /// Writes the snapshot from a point-in-time view of the on-disk stores, while the tree keeps changing.
+    fn write_file(&self) -> io::Result<Taken> {
+        let bytes = stored_bytes(&self.pipeline.tree());
+        if !self.state.has_spare_space(bytes) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let path = self
+            .dir
+            .join(format!("snapshot-{}.tmp", std::process::id()));
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .open(&path)?;
+        // Unlink the open file, so that the space is freed on close whatever happens next.
+        fs::remove_file(&path)?;
+        let mut writer = StateWriter::new(BufWriter::with_capacity(PIECE_BYTES, file));
+        let view = View::open(&self.storage).map_err(io::Error::other)?;
+        view.restore(&mut writer).map_err(io::Error::other)?;
+        let (zxid, file) = writer.finish()?;
+        let mut file = file.into_inner()?;
+        let bytes = file.stream_position()?;
+        file.seek(SeekFrom::Start(0))?;
+        Ok(Taken {
+            zxid,
+            bytes,
+            file: Some(file),
+        })
+    }
+
+    fn checkpoint(&self) -> io::Result<()> {
+        let wanted = self.pipeline.tree().applied_zxid();
+        self.pipeline.checkpoints.request_checkpoint();
+        let began = Instant::now();
+        // A new server has no checkpoint yet.
+        let has_any = || wanted > Zxid::ZERO || self.pipeline.checkpoints.last().is_some();
+        while self.state.durable_zxid() < wanted.0 || !has_any() {
+            if began.elapsed() > CHECKPOINT_WAIT_MAX {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// The reason why this server cannot restore a snapshot, if any.
+    pub fn refuses(&self) -> Option<&'static str> {
+        self.places.is_none().then_some(
+            "a snapshot cannot be restored on a single member of an ensemble: stop all members, import the snapshot \
+             on each, and start them",
+        )
+    }
+
+    /// Reads a snapshot and replaces the tree with it.
+    pub async fn restore(&self, body: &mut Body<'_>) -> io::Result<Zxid> {
+        let _busy = self.begin()?;
+        let tree = Tree::bare(self.extended_types);
+        let tree = if self.has_digest {
+            tree
+        } else {
+            tree.without_digest()
+        };
+        let mut reader = SnapshotReader::file(tree, self.limits);
+        while let Some(piece) = body.next().await? {
+            reader.push(&piece).map_err(io::Error::other)?;
+        }
+        let (pipeline, state) = (self.pipeline.clone(), self.state.clone());
+        let places = self.places.clone();
+        let put = move || {
+            let (snapshot, zxid) = reader.finish_file().map_err(io::Error::other)?;
+            let places = places.ok_or_else(|| io::Error::other("not alone"))?;
+            pipeline
+                .restore(snapshot.tree, zxid, places, state)
+                .map_err(io::Error::other)?;
+            Ok(zxid)
+        };
+        tokio::task::spawn_blocking(put)
+            .await
+            .map_err(io::Error::other)?
+    }
+}

@@ -1,0 +1,139 @@
+//! Metrics of the last ten minutes, so that the charts are full as soon as the page opens. Sampling is always on:
+//! reading a few counters and three histograms takes under a millisecond every few seconds. All samples together take
+//! under 100 KiB.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::json::{Json, Object};
+use base::metrics::Recent;
+use parking_lot::Mutex;
+use pipeline::wall_ms;
+
+use super::sessions::RecentRequests;
+use crate::status::Status;
+
+const EVERY: Duration = Duration::from_secs(3);
+const SAMPLES_MAX: usize = 200;
+/// The columns of a sample. Latencies are in microseconds: median, 99th percentile and maximum.
+const COLUMNS: [&str; 14] = [
+    "unix_ms",
+    "requests_per_s",
+    "txns_per_s",
+    "outstanding",
+    "connections",
+    "read_p50",
+    "read_p99",
+    "read_max",
+    "write_p50",
+    "write_p99",
+    "write_max",
+    "sync_p50",
+    "sync_p99",
+    "sync_max",
+];
+
+#[derive(Default)]
+pub(super) struct History(Mutex<Ring>);
+
+#[derive(Default)]
+struct Ring {
+    samples: VecDeque<[i64; COLUMNS.len()]>,
+    /// Samples taken since startup.
+    taken: usize,
+}
+
+impl History {
+    /// Takes samples until the server stops.
+    pub async fn record(self: Arc<Self>, status: Arc<Status>, lately: Arc<RecentRequests>) {
+        let stats = &status.pipeline.stats;
+        let (mut read, mut write, mut sync) = <(Recent, Recent, Recent)>::default();
+        let counters = || {
+            let received = stats.received.load(std::sync::atomic::Ordering::Relaxed);
+            (Instant::now(), received, status.metrics.commit_count.get())
+        };
+        let mut before = counters();
+        loop {
+            tokio::time::sleep(EVERY).await;
+            let now = counters();
+            let ms = now.0.duration_since(before.0).as_millis().max(1) as u64;
+            // Saturate, because counters can be reset.
+            let per_s = |now: u64, before: u64| (now.saturating_sub(before) * 1000 / ms) as i64;
+            let [requests, txns] = [per_s(now.1, before.1), per_s(now.2, before.2)];
+            status
+                .pipeline
+                .hot_paths
+                .beat(now.1.saturating_sub(before.1));
+            lately.beat(&status.pipeline);
+            before = now;
+            let [r50, r99, r100] = read.percentiles(&stats.stages.read, [0.5, 0.99, 1.0]);
+            let [w50, w99, w100] = write.percentiles(&stats.stages.write, [0.5, 0.99, 1.0]);
+            let [s50, s99, s100] = sync.percentiles(&stats.stages.sync, [0.5, 0.99, 1.0]);
+            let outstanding = status.pipeline.outstanding() as i64;
+            let connections = status.pipeline.connections.count() as i64;
+            self.0.lock().push([
+                wall_ms(),
+                requests,
+                txns,
+                outstanding,
+                connections,
+                r50,
+                r99,
+                r100,
+                w50,
+                w99,
+                w100,
+                s50,
+                s99,
+                s100,
+            ]);
+        }
+    }
+
+    /// All samples but the first `seen`.
+    pub fn show(&self, seen: usize) -> Object {
+        let ring = self.0.lock();
+        let new = ring.taken.saturating_sub(seen).min(ring.samples.len());
+        let samples = ring.samples.iter().skip(ring.samples.len() - new);
+        let samples = samples.map(|sample| Json::from(sample.to_vec()));
+        Object::default()
+            .with("every_ms", EVERY.as_millis() as i64)
+            .with("samples_max", SAMPLES_MAX)
+            .with("taken", ring.taken)
+            .with("columns", COLUMNS.to_vec())
+            .with("samples", samples.collect::<Vec<_>>())
+    }
+}
+
+impl Ring {
+    fn push(&mut self, sample: [i64; COLUMNS.len()]) {
+        if self.samples.len() >= SAMPLES_MAX {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(sample);
+        self.taken += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_the_latest_samples_and_skips_seen_ones() {
+        let history = History::default();
+        let told = |seen| match history.show(seen).get("samples") {
+            Some(Json::List(samples)) => samples.len(),
+            _ => 0,
+        };
+        for at in 0..SAMPLES_MAX + 5 {
+            history.0.lock().push([at as i64; COLUMNS.len()]);
+        }
+        let all = SAMPLES_MAX + 5;
+        assert_eq!(
+            (told(0), told(all - 2), told(all), told(all + 9)),
+            (SAMPLES_MAX, 2, 0, 0)
+        );
+    }
+}

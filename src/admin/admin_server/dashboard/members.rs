@@ -1,0 +1,364 @@
+//! Polls the state of each ensemble member. Ferrokeeper members are queried on the election port, which every member
+//! has. Java members are queried with `srvr` on the client port.
+//!
+//! Only members are polled, only while the dashboard is open, and at most once every few seconds. An unresponsive
+//! member delays the page only briefly.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::ids::{ServerId, Zxid};
+use base::json::{Json, Object};
+use base::version;
+use quorum::{MemberView, QuorumPeer};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::hex;
+use crate::four_letter::StatusSource;
+use crate::status::Status;
+
+const EVERY: Duration = Duration::from_secs(3);
+const WORD_LIMIT: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_BYTES_MAX: u64 = 4096;
+/// Back-off after a member did not understand the election-port query. A Java server logs an error each time.
+const QUESTION_AGAIN: Duration = Duration::from_secs(600);
+
+/// The status that a member reports.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct StatusReport {
+    state: String,
+    zxid: Option<i64>,
+    /// How many transactions the member was ahead of this server at response time. `None` if the epochs differ, because
+    /// then the distance is unknown.
+    ahead: Option<i64>,
+    version: Option<String>,
+    /// Free and total bytes of its disk.
+    disk: Option<(i64, i64)>,
+    /// The address of its dashboard, and whether it uses TLS.
+    dashboard: Option<(SocketAddr, bool)>,
+}
+
+/// How a member was queried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum QueryMethod {
+    ElectionPort,
+    Srvr,
+    /// The member is connected, but has given no usable response since this time.
+    Neither(Instant),
+}
+
+/// A member without an entry is down.
+pub(super) type Responses = HashMap<ServerId, (QueryMethod, StatusReport)>;
+
+#[derive(Default)]
+pub(super) struct Poller(Mutex<Option<(Instant, Responses)>>);
+
+impl Poller {
+    pub async fn look(&self, status: &Status) -> Responses {
+        let Some(own) = status.member() else {
+            return Responses::default();
+        };
+        let mut last = self.0.lock().await;
+        let before = match last.take() {
+            Some((at, answers)) if at.elapsed() < EVERY => {
+                *last = Some((at, answers.clone()));
+                return answers;
+            }
+            Some((_, answers)) => answers,
+            None => Responses::default(),
+        };
+        let mut asked = JoinSet::new();
+        for view in own.members().into_iter().filter(|view| !view.is_self) {
+            let way = before.get(&view.id).map(|(way, _)| *way);
+            let own = own.clone();
+            asked.spawn(async move { Some((view.id, ask(&own, &view, way).await?)) });
+        }
+        let mut answers = Responses::default();
+        while let Some(answered) = asked.join_next().await {
+            if let Ok(Some((id, (way, mut report)))) = answered {
+                let own = status.pipeline.tree().last_zxid();
+                let zxid = report
+                    .zxid
+                    .filter(|zxid| Zxid(*zxid).epoch() == own.epoch());
+                report.ahead = zxid.map(|zxid| zxid - own.0);
+                answers.insert(id, (way, report));
+            }
+        }
+        *last = Some((Instant::now(), answers.clone()));
+        answers
+    }
+}
+
+async fn ask(
+    own: &Arc<QuorumPeer>,
+    view: &MemberView,
+    before: Option<QueryMethod>,
+) -> Option<(QueryMethod, StatusReport)> {
+    if before != Some(QueryMethod::ElectionPort) {
+        let word = match &view.client {
+            Some((host, port)) => timeout(WORD_LIMIT, word(host, *port)).await.ok().flatten(),
+            None => None,
+        };
+        if let Some(report) = word
+            && (before.is_some() || report.is_of_java())
+        {
+            return Some((QueryMethod::Srvr, report));
+        }
+        if let Some(QueryMethod::Neither(since)) = before
+            && since.elapsed() < QUESTION_AGAIN
+            && own.is_connected(view.id)
+        {
+            return Some((QueryMethod::Neither(since), StatusReport::of_silent(view)));
+        }
+    }
+    let answer = timeout(RESPONSE_TIMEOUT, own.ask(view.id))
+        .await
+        .ok()?
+        .ok()?;
+    Some(match parse(&answer) {
+        Some(report) => (QueryMethod::ElectionPort, report),
+        None => (
+            QueryMethod::Neither(Instant::now()),
+            StatusReport::of_silent(view),
+        ),
+    })
+}
+
+async fn word(host: &str, port: u16) -> Option<StatusReport> {
+    let mut stream = TcpStream::connect((host, port)).await.ok()?;
+    stream.write_all(b"srvr").await.ok()?;
+    let mut text = Vec::new();
+    let mut stream = stream.take(RESPONSE_BYTES_MAX);
+    stream.read_to_end(&mut text).await.ok()?;
+    parse(&String::from_utf8_lossy(&text))
+}
+
+/// This server's response to a status query: some lines of `srvr`, and a few more.
+pub fn about(status: &Status) -> String {
+    let zxid = status.pipeline.tree().last_zxid().0;
+    let mut text = format!(
+        "Zookeeper version: {}\nZxid: 0x{zxid:x}\nMode: {}\n",
+        version::FULL,
+        state(status)
+    );
+    if let Some((free, total)) = status.disk_space() {
+        text += &format!("Disk: {free} {total}\n");
+    }
+    if let Some(address) = status.dashboard.get() {
+        text += &format!("Dashboard: {address}\n");
+    }
+    text
+}
+
+fn state(status: &Status) -> &'static str {
+    match (status.state(), status.peer_state()) {
+        (Some(state), _) => state.name(),
+        (None, Some(state)) if state != "looking" => "joining",
+        (None, _) => "looking",
+    }
+}
+
+/// Parses a response. The input is untrusted: the peer may only pretend to be a member.
+fn parse(text: &str) -> Option<StatusReport> {
+    if text.contains("not currently serving") {
+        return Some(StatusReport {
+            state: "not serving".to_owned(),
+            ..StatusReport::default()
+        });
+    }
+    let line = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
+    let known = [
+        "leader",
+        "follower",
+        "observer",
+        "read-only",
+        "looking",
+        "joining",
+    ];
+    let state = line("Mode: ")?.trim();
+    let state = known.into_iter().find(|known| *known == state)?;
+    let zxid = line("Zxid: 0x")?.trim();
+    let disk = line("Disk: ").and_then(|disk| disk.split_once(' '));
+    let dashboard = line("Dashboard: ").and_then(|url| {
+        let (scheme, rest) = url.split_once("://")?;
+        let at = rest.strip_suffix('/')?.parse().ok()?;
+        Some((at, scheme == "https"))
+    });
+    Some(StatusReport {
+        state: state.to_owned(),
+        zxid: Some(i64::from_str_radix(zxid, 16).ok()?),
+        ahead: None,
+        version: line("Zookeeper version: ").map(named_version),
+        disk: disk.and_then(|(free, total)| Some((free.parse().ok()?, total.parse().ok()?))),
+        dashboard,
+    })
+}
+
+/// Shortens `3.9.5-ferrokeeper-0.1.0, built on ...` to `Ferrokeeper 0.1.0`.
+fn named_version(report: &str) -> String {
+    let report = report.split(',').next().unwrap_or_default();
+    match report.split_once("-ferrokeeper-") {
+        Some((_, own)) => format!("Ferrokeeper {own}"),
+        None => format!("ZooKeeper {}", report.split('-').next().unwrap_or_default()),
+    }
+}
+
+impl StatusReport {
+    fn is_of_java(&self) -> bool {
+        let version = self.version.as_deref().unwrap_or_default();
+        version.starts_with("ZooKeeper")
+    }
+
+    fn of_silent(view: &MemberView) -> StatusReport {
+        StatusReport {
+            state: view.state.unwrap_or("up").to_owned(),
+            ..StatusReport::default()
+        }
+    }
+
+    fn of_self(status: &Status, zxid: i64) -> StatusReport {
+        StatusReport {
+            state: state(status).to_owned(),
+            zxid: Some(zxid),
+            ahead: Some(0),
+            version: Some(named_version(version::FULL)),
+            disk: status
+                .disk_space()
+                .map(|(free, total)| (free as i64, total as i64)),
+            dashboard: None,
+        }
+    }
+}
+
+/// Adds the ensemble's status to the overview.
+pub(super) fn show(status: &Status, own_zxid: i64, answers: &Responses, out: &mut Object) {
+    let Some(member) = status.member() else {
+        return;
+    };
+    let report = |view: &MemberView| {
+        if view.is_self {
+            Some(StatusReport::of_self(status, own_zxid))
+        } else {
+            answers.get(&view.id).map(|(_, report)| report.clone())
+        }
+    };
+    let members: Vec<_> = member
+        .members()
+        .into_iter()
+        .map(|v| (report(&v), v))
+        .collect();
+    let ahead = members
+        .iter()
+        .filter_map(|(report, _)| report.as_ref()?.ahead);
+    let first = ahead.max().unwrap_or(0);
+    let serves = |report: &Option<StatusReport>| {
+        let state = report.as_ref().map_or("", |report| &*report.state);
+        matches!(state, "leader" | "follower") || state == "up" && status.state().is_some()
+    };
+    let voters = members.iter().filter(|(_, view)| view.is_voter);
+    let serving = voters.clone().filter(|(report, _)| serves(report));
+    let serving: Vec<ServerId> = serving.map(|(_, view)| view.id).collect();
+    let leader = members.iter().find(|(report, _)| {
+        report
+            .as_ref()
+            .is_some_and(|report| report.state == "leader")
+    });
+    let up = voters
+        .clone()
+        .filter(|(report, _)| report.is_some())
+        .count();
+    let quorum = Object::default()
+        .with("serving", serving.len())
+        .with("voters", voters.count())
+        .with("up", up)
+        .with("holds", leader.is_some() && member.are_quorum(&serving))
+        .with("leader", leader.map(|(_, view)| view.id.0));
+    let shown = members.into_iter().map(|(report, view)| {
+        let mut one = Object::default()
+            .with("id", view.id.0)
+            .with("self", view.is_self)
+            .with("voter", view.is_voter)
+            .with("host", &*view.host);
+        let Some(report) = report else {
+            return one.with("state", "down");
+        };
+        one.put("state", report.state);
+        one.put("zxid", report.zxid.map(hex));
+        one.put("behind", report.ahead.map(|ahead| first - ahead));
+        one.put("version", report.version);
+        if let Some((free, total)) = report.disk {
+            one.put("disk_free", free);
+            one.put("disk_total", total);
+        }
+        if let Some((at, is_tls)) = report.dashboard {
+            one.put("dashboard", link(&view.host, at, is_tls));
+        }
+        one
+    });
+    out.put("quorum", quorum);
+    out.put("members", shown.collect::<Vec<_>>());
+}
+
+/// The link to a member's dashboard, or null if the dashboard listens only on another machine's loopback address.
+fn link(host: &str, at: SocketAddr, is_tls: bool) -> Json {
+    let is_here = host == "localhost"
+        || host
+            .parse()
+            .is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
+    if at.ip().is_loopback() && !is_here {
+        return Json::Null;
+    }
+    let scheme = if is_tls { "https" } else { "http" };
+    let host = match at.ip().is_unspecified() {
+        true if host.contains(':') => format!("[{host}]"),
+        true => host.to_owned(),
+        false => return format!("{scheme}://{at}/").into(),
+    };
+    format!("{scheme}://{host}:{}/", at.port()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_status_reports_and_rejects_garbage() {
+        let java = "Zookeeper version: 3.9.5-x, built on y\nLatency min/avg/max: 0/0.0/0\nZxid: 0x100000005\nMode: follower\nNode count: 5\n";
+        let report = parse(java).expect("it is an answer");
+        assert_eq!(
+            (&*report.state, report.zxid),
+            ("follower", Some(0x1_0000_0005))
+        );
+        assert_eq!(report.version.as_deref(), Some("ZooKeeper 3.9.5"));
+        assert!(report.is_of_java());
+        let own = "Zookeeper version: 3.9.5-ferrokeeper-0.1.0, built on y\nZxid: 0x1\nMode: looking\nDisk: 5 10\nDashboard: https://[::]:8080/\n";
+        let report = parse(own).expect("it is an answer");
+        assert_eq!((report.is_of_java(), report.disk), (false, Some((5, 10))));
+        let (at, is_tls) = report.dashboard.expect("it has one");
+        assert_eq!((at.port(), is_tls), (8080, true));
+        for text in [
+            "",
+            "Zxid: 0xnothing\nMode: leader\n",
+            "Zxid: 0x1\nMode: <b>\n",
+        ] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_dashboard_has_a_link_where_a_browser_can_reach_it() {
+        let of = |host: &str, at: &str| link(host, at.parse().expect("it is valid"), false);
+        assert_eq!(of("zk1", "0.0.0.0:8080"), "http://zk1:8080/".into());
+        assert_eq!(of("::1", "[::]:8080"), "http://[::1]:8080/".into());
+        assert_eq!(of("zk1", "10.0.0.1:8080"), "http://10.0.0.1:8080/".into());
+        assert_eq!(of("127.0.0.2", "127.0.0.1:1"), "http://127.0.0.1:1/".into());
+        assert_eq!(of("zk1", "127.0.0.1:8080"), Json::Null);
+    }
+}

@@ -1,0 +1,364 @@
+//! The AdminServer: routes, authorizes and executes the commands. Also serves the `/live` and `/ready` probes for
+//! orchestrators. Client requests do not pass through here.
+//!
+//! Corresponds to Java's `JettyAdminServer`.
+
+mod auth;
+mod backup;
+pub mod dashboard;
+mod host;
+mod limiter;
+mod lists;
+mod local_client;
+mod shed;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::Denied;
+pub use backup::Backup;
+use base::json::Object;
+use config::{Admin, Config};
+use dashboard::Dashboard;
+use host::Hosts;
+use limiter::Limiter;
+use lists::Lists;
+use net::http::head::Head;
+use net::http::{Body, Content, HttpPort, Request, Response, ResponseFuture, Site, Transport};
+use net::resolve::resolve;
+use net::slots::ConnectionSlots;
+use security::tls::context::Context;
+
+use crate::OpenError;
+use crate::commands::{self, Action, Command};
+use crate::four_letter::{ServerState, StatusSource};
+use crate::json;
+use crate::status::Status;
+
+const JSON: &str = "application/json";
+const HTML: &str = "text/html;charset=utf-8";
+const TEXT: &str = "text/plain;charset=utf-8";
+const OTHER_NAME: &str = "host name not allowed (possible DNS rebinding): use an IP address, or list the name in \
+                          admin.allowedHosts";
+/// Concurrent snapshot downloads, each from a separate file. A further download evicts the slowest.
+const SNAPSHOTS_SENT_MAX: usize = 2;
+
+pub struct AdminServer {
+    settings: Admin,
+    hosts: Hosts,
+    status: Arc<Status>,
+    backup: Arc<Backup>,
+    dashboard: Dashboard,
+    lists: Lists,
+    snapshots: Limiter,
+    sent: Arc<ConnectionSlots>,
+    restores: Limiter,
+}
+
+impl AdminServer {
+    /// Opens the port, if configured. As in Java, a failure is fatal only for a standalone server on which the
+    /// AdminServer was enabled explicitly.
+    pub fn open(
+        config: &Config,
+        context: Option<Arc<Context>>,
+        status: Arc<Status>,
+        backup: Backup,
+    ) -> Result<Option<HttpPort>, OpenError> {
+        let settings = config.admin.clone();
+        let is_without_its_certificates = settings.tls.is_some() && context.is_none();
+        if !settings.enabled || is_without_its_certificates {
+            return Ok(None);
+        }
+        let is_tls = context.is_some() && !settings.accepts_plaintext;
+        let transport = match context {
+            None => Transport::Plain,
+            Some(context) if settings.accepts_plaintext => Transport::Either(context),
+            Some(context) => Transport::Tls(context),
+        };
+        let idle = Duration::from_millis(settings.idle_ms.into());
+        let interval = Duration::from_millis(settings.rate_interval_ms.into());
+        let (asked, url) = (settings.address.clone(), settings.command_url.clone());
+        let must_start = settings.is_explicit && !config.is_distributed();
+        let told = status.clone();
+        let server = AdminServer {
+            dashboard: Dashboard::new(status.clone(), config),
+            hosts: Hosts::new(config),
+            settings,
+            status,
+            lists: Lists::default(),
+            backup: Arc::new(backup),
+            // Java interprets this setting as microseconds, and existing backup jobs rely on that.
+            snapshots: Limiter::new(interval / 1000),
+            sent: ConnectionSlots::new(SNAPSHOTS_SENT_MAX),
+            restores: Limiter::new(interval),
+        };
+        let opened = resolve(&asked)
+            .map_err(OpenError::from)
+            .and_then(|address| {
+                HttpPort::bind(address, transport, idle, Arc::new(server))
+                    .map_err(|error| OpenError::Admin { address, error })
+            });
+        let host = asked.host.as_deref().unwrap_or("0.0.0.0");
+        match opened {
+            Ok(port) => {
+                let number = port.local_addr().map_or(asked.port, |at| at.port());
+                if let Ok(at) = port.local_addr() {
+                    let scheme = if is_tls { "https" } else { "http" };
+                    let _ = told.dashboard.set(format!("{scheme}://{at}/"));
+                }
+                tracing::info!(
+                    "Started AdminServer on address {host}, port {number} and command URL {url}"
+                );
+                Ok(Some(port))
+            }
+            Err(error) if must_start => Err(error),
+            Err(error) => {
+                tracing::warn!(
+                    "Problem starting AdminServer on address {host}, port {} and command URL {url}: {error}",
+                    asked.port
+                );
+                Ok(None)
+            }
+        }
+    }
+
+    async fn route(&self, request: &Request, body: &mut Body<'_>) -> Response {
+        let head = &request.head;
+        let is_get = matches!(&*head.method, "GET" | "HEAD");
+        let probe = match &*head.path {
+            "/live" => Some((true, "live")),
+            "/ready" => Some(self.readiness()),
+            _ => None,
+        };
+        if let Some((good, word)) = probe {
+            return if is_get {
+                Response::new(if good { 200 } else { 503 }, TEXT, format!("{word}\n"))
+            } else {
+                not_allowed("GET, HEAD")
+            };
+        }
+        if !self.hosts.allow(request) {
+            let (remote, path) = (request.remote, &head.path);
+            tracing::warn!(%remote, "{path} is refused: {OTHER_NAME}");
+            return json(403, &Object::default().with("error", OTHER_NAME));
+        }
+        if let Some(answer) = self.dashboard.answer(request, body).await {
+            return answer;
+        }
+        let behind = match &*self.settings.command_url {
+            "/" => Some(&head.path[..]),
+            url => head.path.strip_prefix(url),
+        };
+        match behind {
+            Some("" | "/") if is_get || head.method == "POST" => {
+                Response::new(200, HTML, commands::links(&self.settings.command_url))
+            }
+            Some(rest) if rest.starts_with('/') => self.command(&rest[1..], request, body).await,
+            _ => Response::of_status(404),
+        }
+    }
+
+    /// Whether clients can currently read and write on this server.
+    fn readiness(&self) -> (bool, &'static str) {
+        match self.status.state() {
+            None => (false, "not serving"),
+            Some(_) if !self.status.serves_clients() => (false, "leads, and serves no clients"),
+            Some(ServerState::ReadOnly) => (false, "read-only"),
+            Some(_) => (true, "ready"),
+        }
+    }
+
+    async fn command(&self, name: &str, request: &Request, body: &mut Body<'_>) -> Response {
+        let is_post = match &*request.head.method {
+            "GET" | "HEAD" => false,
+            "POST" => true,
+            _ => return not_allowed("GET, HEAD, POST"),
+        };
+        let Some(command) = commands::find(name) else {
+            let error = format!("Unknown command: {name}");
+            return json(200, &commands::bare(name, Some(&error)));
+        };
+        if command.needs_server && self.status.state().is_none() {
+            return json(200, &commands::bare(name, Some(commands::NOT_SERVING)));
+        }
+        if command.needs_auth()
+            && let Err(denied) = self.authorize(request)
+        {
+            tracing::warn!(remote = %request.remote, "{name}: {}", denied.text());
+            return json(denied.status(), &commands::bare(name, Some(denied.text())));
+        }
+        if is_post != command.is_post() {
+            let method = if command.is_post() { "POST" } else { "GET" };
+            let error = format!("{} takes {method}", command.name());
+            let answer = json(405, &commands::bare(command.name(), Some(&error)));
+            return answer.with("Allow", method);
+        }
+        match command.action {
+            Action::Reply(reply) => {
+                let run = self.reply(command, reply, request);
+                let turns = if command.reads_directories() {
+                    &*self.status.at_directories
+                } else {
+                    &self.status.at_commands
+                };
+                match turns.run(request.remote.ip(), run).await {
+                    Ok(text) => Response::new(200, JSON, text),
+                    Err(_) => Response::of_status(500),
+                }
+            }
+            Action::List(reply) => {
+                let list = self.reply(command, reply, request);
+                match self.lists.make(request.remote.ip(), list).await {
+                    Ok(text) => Response::new(200, JSON, text),
+                    Err(why) => json(503, &commands::bare(command.name(), Some(&why.to_string()))),
+                }
+            }
+            Action::Snapshot => self.snapshot(command, request).await,
+            Action::Restore => self.restore(command, body).await,
+            Action::Shed => match shed::shed(&self.status.pipeline, body).await {
+                Ok(done) => json(200, &commands::finished(done, command.name(), None)),
+                Err(why) => json(400, &commands::bare(command.name(), Some(why))),
+            },
+            Action::Children => match self.dashboard.children(request).await {
+                Ok(list) => json(200, &commands::finished(list, command.name(), None)),
+                Err(denied) => json(
+                    denied.status(),
+                    &commands::bare(command.name(), Some(denied.text())),
+                ),
+            },
+        }
+    }
+
+    /// Returns a closure that builds the response. The closure blocks: some commands take locks, and some stat many
+    /// files.
+    fn reply(
+        &self,
+        command: &'static Command,
+        reply: Reply,
+        request: &Request,
+    ) -> impl FnOnce() -> String + Send + use<> {
+        let (status, arguments) = (self.status.clone(), request.head.arguments.clone());
+        move || json::print(&commands::run(command, reply, &arguments, &*status))
+    }
+
+    fn authorize(&self, request: &Request) -> Result<(), Denied> {
+        let pipeline = &self.status.pipeline;
+        let ids = auth::identities(
+            request,
+            &pipeline.rules().providers,
+            self.settings.trusts_forwarded_for,
+        )?;
+        if self.dashboard.serves(request, &ids) {
+            auth::authorize(pipeline, &ids)
+        } else {
+            Err(Denied::NotAuthorized)
+        }
+    }
+
+    async fn snapshot(&self, command: &Command, request: &Request) -> Response {
+        let metrics = &self.status.metrics;
+        let without_members = |status| json(status, &commands::bare(command.name(), None));
+        if !self.settings.snapshot_enabled {
+            tracing::warn!("Snapshot command is disabled");
+            return without_members(503);
+        }
+        if !self.snapshots.allow() {
+            metrics.snapshot_rate_limited_count.increment();
+            return without_members(429);
+        }
+        let streaming = request.head.arguments.get("streaming");
+        let streaming = streaming.is_none_or(|value| value.eq_ignore_ascii_case("true"));
+        // Take the slot before writing the file, which may need the disk space of the evicted snapshot.
+        let place = if streaming {
+            self.sent.enter(request.remote.ip())
+        } else {
+            None
+        };
+        if streaming && place.is_none() {
+            return without_members(503);
+        }
+        let backup = self.backup.clone();
+        let taken = tokio::task::spawn_blocking(move || backup.take(streaming)).await;
+        match taken.map_err(std::io::Error::other).flatten() {
+            Ok(taken) => {
+                let answer = match taken.file.zip(place) {
+                    Some((file, place)) => Response {
+                        status: 200,
+                        headers: vec![("Content-Type", "application/octet-stream".to_owned())],
+                        content: Content::File(file, taken.bytes, place),
+                    },
+                    None => without_members(200),
+                };
+                answer
+                    .with("last_zxid", format!("0x{:x}", taken.zxid.0))
+                    .with("snapshot_size", taken.bytes.to_string())
+            }
+            Err(e) => {
+                metrics.snapshot_error_count.increment();
+                tracing::error!("cannot take a snapshot for the AdminServer: {e}");
+                without_members(500)
+            }
+        }
+    }
+
+    async fn restore(&self, command: &Command, body: &mut Body<'_>) -> Response {
+        let metrics = &self.status.metrics;
+        let without_members = |status| json(status, &commands::bare(command.name(), None));
+        if !self.settings.restore_enabled {
+            tracing::warn!("Restore command is disabled");
+            return without_members(503);
+        }
+        if let Some(why) = self.backup.refuses() {
+            return json(503, &commands::bare(command.name(), Some(why)));
+        }
+        if !self.restores.allow() {
+            metrics.restore_rate_limited_count.increment();
+            return without_members(429);
+        }
+        let began = std::time::Instant::now();
+        match self.backup.restore(body).await {
+            Ok(zxid) => {
+                metrics
+                    .restore_time
+                    .record(began.elapsed().as_millis() as i64);
+                tracing::warn!("all data was replaced by a snapshot of zxid {zxid}");
+                let members = Object::default().with("last_zxid", zxid.0);
+                json(200, &commands::finished(members, command.name(), None))
+            }
+            Err(e) => {
+                metrics.restore_error_count.increment();
+                tracing::error!("cannot restore the snapshot uploaded to the AdminServer: {e}");
+                without_members(500)
+            }
+        }
+    }
+}
+
+type Reply = fn(&dyn commands::AdminSource, &commands::Arguments, &mut Object);
+
+fn json(status: u16, members: &Object) -> Response {
+    Response::new(status, JSON, json::print(members))
+}
+
+fn not_allowed(methods: &str) -> Response {
+    Response::of_status(405).with("Allow", methods)
+}
+
+impl Site for AdminServer {
+    fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a> {
+        Box::pin(async move {
+            let answer = self.route(request, body).await;
+            answer.with("Cache-Control", "no-store")
+        })
+    }
+
+    fn is_quick(&self, head: &Head) -> bool {
+        matches!(&*head.path, "/live" | "/ready")
+    }
+
+    fn on_plaintext(&self) {
+        self.status.metrics.insecure_admin_count.increment();
+    }
+}

@@ -1,0 +1,227 @@
+//! The Prometheus `/metrics` endpoint: all metrics under the names that ZooKeeper dashboards expect, plus some that
+//! only Ferrokeeper has. Without scrapes, metrics cost only their updates.
+//!
+//! Corresponds to Java's `PrometheusMetricsProvider`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::metrics::{Value, Windows};
+use base::prometheus::{CONTENT_TYPE, Exposition, Kind};
+use base::version;
+use config::{Config, MetricsProvider};
+use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};
+use net::resolve::resolve;
+use parking_lot::Mutex;
+use security::tls::context::Context;
+use storage::{LogHandle, State};
+
+use crate::OpenError;
+use crate::four_letter::{self, ServerState, StatusSource};
+use crate::runtime_metrics;
+use crate::status::Status;
+
+const IDLE: Duration = Duration::from_secs(30);
+
+const STATES: [ServerState; 5] = [
+    ServerState::Standalone,
+    ServerState::Leader,
+    ServerState::Follower,
+    ServerState::Observer,
+    ServerState::ReadOnly,
+];
+
+struct Exporter {
+    status: Arc<Status>,
+    log: LogHandle,
+    state: Arc<State>,
+    exports_process_metrics: bool,
+    has_totals: bool,
+    windows: Mutex<Windows>,
+}
+
+/// Opens the port, if configured. A failure is fatal, as in Java.
+pub fn open(
+    config: &Config,
+    context: Option<Arc<Context>>,
+    status: Arc<Status>,
+    log: LogHandle,
+    state: Arc<State>,
+) -> Result<Option<HttpPort>, OpenError> {
+    let settings = &config.metrics;
+    if settings.provider != MetricsProvider::Prometheus {
+        return Ok(None);
+    }
+    let address = resolve(&settings.address)?;
+    let exports_process_metrics = settings.exports_process_metrics;
+    let exporter = Exporter {
+        status,
+        log,
+        state,
+        exports_process_metrics,
+        has_totals: settings.has_totals,
+        windows: Mutex::new(Windows::new(Instant::now())),
+    };
+    let site = Scrapes {
+        text: Arc::new(move |wanted| exporter.text(wanted)),
+        turn: Default::default(),
+    };
+    let (transport, spoken) = match context {
+        None => (Transport::Plain, "HTTP"),
+        Some(context) if settings.accepts_plaintext => {
+            (Transport::Either(context), "HTTP and HTTPS")
+        }
+        Some(context) => (Transport::Tls(context), "HTTPS"),
+    };
+    let port = HttpPort::bind(address, transport, IDLE, Arc::new(site))
+        .map_err(|error| OpenError::Metrics { address, error })?;
+    tracing::info!(
+        "Starting /metrics {spoken} endpoint at host: {}, port: {}, exportJvmInfo: {exports_process_metrics}",
+        settings.address.host.as_deref().unwrap_or("0.0.0.0"),
+        port.local_addr().map_or(address.port(), |at| at.port()),
+    );
+    Ok(Some(port))
+}
+
+impl Exporter {
+    fn text(&self, wanted: Vec<String>) -> String {
+        let mut out = Exposition::new(wanted, self.has_totals);
+        let state = self.status.state();
+        if state.is_some() {
+            let mut sink = |name: &str, value: Value| match value {
+                Value::Int(value) => out.gauge(name, value as f64),
+                Value::Float(value) => out.gauge(name, value),
+            };
+            four_letter::gauges(&*self.status, &mut sink);
+        }
+        let mut windows = self.windows.lock();
+        windows.begin(Instant::now());
+        self.status.metrics().expose(&mut windows, &mut out);
+        drop(windows);
+        self.own(state, &mut out);
+        if self.exports_process_metrics {
+            runtime_metrics::expose(&mut out);
+        }
+        out.text()
+    }
+
+    /// Metrics that Java does not have.
+    fn own(&self, state: Option<ServerState>, out: &mut Exposition) {
+        out.family("server_state", Kind::Gauge);
+        for one in STATES {
+            let value = f64::from(u8::from(state == Some(one)));
+            out.sample("server_state", &[("state", one.name())], value);
+        }
+        let leads = matches!(state, Some(ServerState::Leader | ServerState::Standalone));
+        out.gauge("is_leader", f64::from(u8::from(leads)));
+        let build = "ferrokeeper_build_info";
+        out.family(build, Kind::Gauge);
+        let labels = [
+            ("version", env!("CARGO_PKG_VERSION")),
+            ("zookeeper_version", version::FULL),
+        ];
+        out.sample(build, &labels, 1.0);
+        let pipeline = &self.status.pipeline;
+        pipeline.stats.stages.expose(out);
+        let queued: usize = pipeline
+            .connections
+            .all()
+            .iter()
+            .map(|client| client.queued())
+            .sum();
+        for (name, value) in [
+            ("ferrokeeper_queued_requests", queued as u64),
+            (
+                "ferrokeeper_waiting_bytes",
+                pipeline.journal.waiting_bytes() as u64,
+            ),
+            (
+                "ferrokeeper_nodes_near_client_limit",
+                pipeline.long_nodes().count as u64,
+            ),
+            (
+                "ferrokeeper_log_bytes_behind",
+                self.state.log_bytes_behind(),
+            ),
+        ] {
+            out.gauge(name, value as f64);
+        }
+        out.counter("ferrokeeper_slow_syncs_total", self.log.slow_syncs());
+        let (log, state) = (self.log.metrics(), self.state.metrics());
+        for ((name, of_log), (_, of_state)) in log.named().into_iter().zip(state.named()) {
+            let name = format!("ferrokeeper_rocksdb_{name}");
+            out.family(&name, Kind::Gauge);
+            out.sample(&name, &[("db", "log")], of_log as f64);
+            out.sample(&name, &[("db", "state")], of_state as f64);
+        }
+    }
+}
+
+/// Runs one scrape at a time, on a blocking thread. This port shares its threads with the quorum links, and a scrape
+/// takes longer the more client connections there are.
+struct Scrapes {
+    text: Arc<dyn Fn(Vec<String>) -> String + Send + Sync>,
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl Scrapes {
+    async fn scrape(&self, wanted: Vec<String>) -> Response {
+        let _turn = self.turn.lock().await;
+        let text = self.text.clone();
+        match tokio::task::spawn_blocking(move || text(wanted)).await {
+            Ok(text) => Response::new(200, CONTENT_TYPE, text),
+            Err(_) => Response::of_status(500),
+        }
+    }
+}
+
+impl Site for Scrapes {
+    fn answer<'a>(&'a self, request: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
+        Box::pin(async move {
+            let head = &request.head;
+            if head.path != "/metrics" {
+                return Response::of_status(404);
+            }
+            if !matches!(&*head.method, "GET" | "HEAD") {
+                return Response::of_status(405).with("Allow", "GET, HEAD");
+            }
+            // Not streamed: even the full set of metrics is small.
+            self.scrape(wanted(&head.query)).await
+        })
+    }
+}
+
+/// The names in the `name[]=` parameters.
+fn wanted(query: &str) -> Vec<String> {
+    let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+    let named = pairs.filter_map(|(name, value)| {
+        let decode = |text| net::http::head::decode(text, true);
+        (decode(name)? == "name[]").then(|| decode(value)).flatten()
+    });
+    named.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_name_parameters() {
+        assert_eq!(wanted("name[]=a&x=b&name%5B%5D=c%20d&name[]"), ["a", "c d"]);
+        assert_eq!(wanted(""), Vec::<String>::new());
+    }
+
+    #[tokio::test]
+    async fn scrape_runs_on_a_blocking_thread() {
+        let port = std::thread::current().id();
+        let text = move |_| {
+            assert_ne!(std::thread::current().id(), port);
+            String::new()
+        };
+        let site = Scrapes {
+            text: Arc::new(text),
+            turn: Default::default(),
+        };
+        assert_eq!(site.scrape(Vec::new()).await.status, 200);
+    }
+}

@@ -1,0 +1,81 @@
+//! The few hooks through which the simulator observes a server. Without the feature `testing` they compile to nothing.
+
+use std::any::Any;
+use std::fmt::Display;
+
+use crate::ids::Zxid;
+
+/// The simulator's side of the functions in this module.
+pub trait Simulator: Sync {
+    fn started(&self, pipeline: &dyn Any);
+    fn applies(&self, after: Zxid, txn: &[u8]);
+    fn exits(&self, why: &dyn Display);
+    fn scaled(&self, size: usize) -> usize;
+    fn shares_process(&self) -> bool;
+    fn may_preempt(&self);
+}
+
+#[cfg(any(test, feature = "testing"))]
+static SIMULATOR: std::sync::OnceLock<&dyn Simulator> = std::sync::OnceLock::new();
+
+/// Connects the hooks of this process to a simulator.
+#[cfg(any(test, feature = "testing"))]
+pub fn register(simulator: &'static dyn Simulator) {
+    SIMULATOR.get_or_init(|| simulator);
+}
+
+#[cfg(any(test, feature = "testing"))]
+#[inline]
+fn simulator() -> Option<&'static dyn Simulator> {
+    SIMULATOR.get().copied()
+}
+
+#[cfg(not(any(test, feature = "testing")))]
+#[inline]
+fn simulator() -> Option<&'static dyn Simulator> {
+    None
+}
+
+/// The server has loaded its data and created this pipeline.
+#[inline]
+pub fn started(pipeline: &dyn Any) {
+    if let Some(simulator) = simulator() {
+        simulator.started(pipeline);
+    }
+}
+
+/// The server is about to apply a transaction to a tree that is at the zxid `after`.
+#[inline]
+pub fn applies(after: Zxid, txn: &[u8]) {
+    if let Some(simulator) = simulator() {
+        simulator.applies(after, txn);
+    }
+}
+
+/// The server is about to exit the process.
+#[inline]
+pub fn exits(why: &dyn Display) {
+    if let Some(simulator) = simulator() {
+        simulator.exits(why);
+    }
+}
+
+/// A size or count that some simulations scale down, so that a little data fills buffers, files and snapshots.
+#[inline]
+pub fn scaled(size: usize) -> usize {
+    simulator().map_or(size, |simulator| simulator.scaled(size))
+}
+
+/// Whether other servers run in this process. If so, the server must not change process-wide memory or priorities.
+#[inline]
+pub fn shares_process() -> bool {
+    simulator().is_some_and(Simulator::shares_process)
+}
+
+/// The calling thread is about to take a lock, and another thread may run first.
+#[inline]
+pub fn may_preempt() {
+    if let Some(simulator) = simulator() {
+        simulator.may_preempt();
+    }
+}

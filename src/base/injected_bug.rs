@@ -1,0 +1,192 @@
+//! Bugs that can be injected into a server, one at a time, to check that the simulators detect them. In all other
+//! builds [`is_enabled`] is constant false and the bugs are compiled out. Numbers refer to ZOOKEEPER tickets.
+
+macro_rules! injected_bugs {
+    ($($list:ident { $($(#[$doc:meta])+ $name:ident,)+ })+) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum InjectedBug {
+            $($($(#[$doc])+ $name,)+)+
+        }
+
+        impl InjectedBug {
+            $(pub const $list: &[InjectedBug] = &[$(InjectedBug::$name),+];)+
+        }
+    };
+}
+
+injected_bugs! {
+    OF_PROTOCOL {
+        /// A follower acknowledges a proposal that is not yet durable (4646, 4785).
+        AckBeforeDurable,
+        /// The current epoch is persisted before that epoch's history (4643).
+        EpochBeforeHistory,
+        /// NEWLEADER is acknowledged before the history is durable (3911, 3023).
+        JoinBeforeDurable,
+        /// ACKEPOCH is sent before the accepted epoch is durable.
+        PromiseBeforeDurable,
+        /// The same epoch is accepted twice.
+        PromiseTwice,
+        /// A leader derives the new epoch from the current epoch, ignoring accepted epochs.
+        EpochReused,
+        /// A DIFF omits the first transaction (2846, 4925).
+        DiffSkipsOne,
+        /// A transaction is committed as soon as it is durable on the leader.
+        CommitWithoutQuorum,
+        /// A transaction is delivered as soon as it is durable, committed or not (4882).
+        UncommittedDelivered,
+        /// A new leader offers only delivered transactions, and forgets the tail of the log (2845).
+        LeaderForgetsTail,
+        /// A vote carries the last applied zxid instead of the last logged one (2845, 4712).
+        VoteOfTheTree,
+        /// TRUNC is treated as DIFF.
+        TruncIgnored,
+        /// A snapshot is installed before its stream is complete (3642).
+        SnapshotInPart,
+        /// The leader serves as soon as the history is durable locally, without waiting for a quorum.
+        LeadsAlone,
+        /// The response to a sync overtakes earlier transactions.
+        SyncOvertakes,
+        /// A new configuration takes effect with a quorum of the old members only.
+        MembersByOldQuorum,
+        /// A new configuration takes effect with a quorum of the new members only.
+        MembersByNewQuorum,
+        /// A new configuration is acknowledged without writing its file, which records that two quorums are needed.
+        MembersForgotten,
+        /// A quorum of the new members alone commits proposals made while a reconfiguration is pending.
+        OverlapByNewQuorum,
+    }
+    // Only the whole-server simulator detects these.
+    OF_SERVERS {
+        /// A read does not wait for earlier writes of its session.
+        ReadOvertakesWrite,
+        /// The server accepts a client that has seen a later zxid.
+        WelcomeFromTheFuture,
+        /// Responses are sent before the watch events of the same transactions.
+        EventsLate,
+        /// The watches of a reconnecting client are not restored.
+        WatchesLeftBehind,
+        /// A new leader does not expire the sessions of clients that are gone.
+        SessionsForgotten,
+        /// A learner does not report session touches to the leader, so live sessions expire.
+        TouchesLost,
+        /// A server responds to its own clients' sync immediately.
+        SyncIsARead,
+        /// A session is closed as a local session while its upgrade is in flight (3471).
+        StaleUpgrade,
+        /// Transactions are reported as durable before they are written.
+        DurableTooSoon,
+        /// A learner matches transactions to forwarded writes by the client's xid, which can restart.
+        NumbersOfClients,
+        /// The `initialize` file is never removed, so a member that lost its disk votes.
+        InitializeStays,
+        /// A closeSession transaction can exceed the size that members accept.
+        SessionEndsTooLong,
+        /// A server that is not in the configuration refuses to start.
+        RemovedMemberRefused,
+        /// A former leader keeps deleting containers as a follower, mixing these writes into the groups from the new
+        /// leader.
+        ExLeaderWrites,
+        /// A standalone server keeps deleting containers while a restore replaces the tree.
+        WritesDuringRestore,
+        /// The log is purged during a learner's sync, and the learner gets only the remainder.
+        PurgedLogSkipped,
+        /// Deleting a znode that is missing from a snapshot does not update the parent.
+        ParentMissesDelete,
+        /// A follower writes the log on the link's task, and goes silent while the disk stalls.
+        LinkWaitsForDisk,
+        /// A follower sends later commits to an observer before relaying the response to a sync.
+        ObserverSyncLate,
+        /// A follower's ACK timeout starts before the proposal has reached the follower.
+        LateFromProposal,
+        /// A leader that stays leader does not check whether the quorum port changed.
+        LeaderKeepsOldPort,
+        /// Idle connections keep their slots on the election port.
+        SilenceKeepsPlaces,
+        /// The zxid after counter 0xffffffff is treated as a gap.
+        CounterMayNotWrap,
+        /// A transaction can exceed the size that members accept.
+        TxnTooLong,
+        /// A connection can have more identities than a leader accepts.
+        ManyIdentities,
+        /// Any number of reads can queue behind a write, and all are executed at once.
+        ReadsPileUp,
+        /// A client's pings are not read while responses are unsent.
+        SlowReaderUnheard,
+        /// After the session ends, a connection stays open until the client closes it.
+        UntakenAnswersStay,
+        /// Free space is checked only once a second, regardless of the write rate.
+        SpaceLookedAtRarely,
+        /// A new session is refused like a write when the disk is nearly full.
+        SessionsNeedSpace,
+        /// No disk space is reserved for a restart.
+        NoBallast,
+        /// A store whose creation was interrupted is treated as corrupt.
+        HalfMadeStoreRefused,
+        /// The log is purged before `autopurge.purgeInterval` has elapsed.
+        PurgedTooYoung,
+        /// Only the first 4 KiB of a backup's manifest are read.
+        ManifestReadInPart,
+        /// A restore does not check that the backup covers the requested time.
+        RestoreBeyondBackup,
+    }
+    // Only tests that control the interleaving of two threads detect these.
+    OF_THREADS {
+        /// Whether a session is closing is checked before its request takes the prep lock.
+        ClosingAskedEarly,
+    }
+}
+
+impl InjectedBug {
+    /// Whether only tests with reconfigurations detect this bug.
+    pub fn needs_reconfig(self) -> bool {
+        use InjectedBug::{
+            MembersByNewQuorum, MembersByOldQuorum, MembersForgotten, OverlapByNewQuorum,
+        };
+        matches!(
+            self,
+            MembersByOldQuorum | MembersByNewQuorum | MembersForgotten | OverlapByNewQuorum
+        )
+    }
+
+    /// Looks up a bug by name, among those that the simulators detect.
+    pub fn named(name: &str) -> Option<InjectedBug> {
+        let mut all = InjectedBug::OF_PROTOCOL
+            .iter()
+            .chain(InjectedBug::OF_SERVERS);
+        all.find(|mistake| format!("{mistake:?}") == name).copied()
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+mod switch {
+    use std::cell::Cell;
+
+    use super::InjectedBug;
+
+    thread_local! {
+        static ENABLED: Cell<Option<InjectedBug>> = const { Cell::new(None) };
+    }
+
+    /// Injects this bug, or none, into the servers on this thread.
+    pub fn inject(mistake: Option<InjectedBug>) {
+        ENABLED.set(mistake);
+    }
+
+    /// The bug that is injected on this thread.
+    pub fn injected() -> Option<InjectedBug> {
+        ENABLED.get()
+    }
+
+    pub fn is_enabled(mistake: InjectedBug) -> bool {
+        ENABLED.get() == Some(mistake)
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+pub use switch::{inject, injected, is_enabled};
+
+#[cfg(not(any(test, feature = "testing")))]
+#[inline]
+pub const fn is_enabled(_: InjectedBug) -> bool {
+    false
+}

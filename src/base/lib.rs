@@ -1,0 +1,24 @@
+//! What every other crate may use: identifiers, locks, logging, metrics, and the simulator's hooks. Knows nothing of
+//! requests or transactions.
+
+pub mod atomic_file;
+pub mod hashing;
+pub mod hooks;
+pub mod ids;
+pub mod injected_bug;
+pub mod java_text;
+pub mod json;
+pub mod locks;
+pub mod logging;
+pub mod metrics;
+pub mod process;
+pub mod prometheus;
+pub mod timestamp;
+pub mod version;
+
+#[cfg(any(test, feature = "testing"))]
+pub mod child_process;
+#[cfg(any(test, feature = "testing"))]
+pub mod interleave;
+#[cfg(any(test, feature = "testing"))]
+pub mod rng;

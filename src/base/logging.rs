@@ -1,0 +1,371 @@
+//! Formats log lines, either in ZooKeeper's format or as JSON with one object per line.
+//!
+//! ```text
+//! 2026-01-05 10:00:02,123 [myid:1] - INFO  [main:server@120] - binding to port 0.0.0.0/0.0.0.0:2181
+//! ```
+//! Corresponds to the pattern in Java's `logback.xml`.
+
+mod lossy_writer;
+mod rate_limit;
+
+use std::fmt::{self, Write as _};
+use std::sync::{Mutex, OnceLock};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use lossy_writer::LossyWriter;
+use rate_limit::CallSiteLimiter;
+use tracing::callsite::Identifier;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::registry::LookupSpan;
+
+use crate::json;
+use crate::timestamp;
+
+/// Set once the configuration is read.
+static MY_ID: OnceLock<i64> = OnceLock::new();
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogFormat {
+    Text,
+    Json,
+}
+
+impl LogFormat {
+    /// From `--log-format` or `FERROKEEPER_LOG_FORMAT`.
+    pub fn named(name: &str) -> Option<LogFormat> {
+        match name {
+            "text" => Some(LogFormat::Text),
+            "json" => Some(LogFormat::Json),
+            _ => None,
+        }
+    }
+}
+
+/// Starts logging to stderr. `RUST_LOG` has precedence over `level`.
+pub fn begin(level: &str, shape: LogFormat) {
+    let wanted = std::env::var("RUST_LOG").ok();
+    let wanted = wanted.and_then(|targets| targets.parse::<Targets>().ok());
+    let stderr = LossyWriter::new(std::io::stderr(), shape, lossy_writer::WRITE_TIMEOUT);
+    let lines = tracing_subscriber::fmt::layer()
+        // Otherwise a write error would be reported on stderr, which panics. The server must keep running if the log's
+        // reader exits or the log's disk is full.
+        .log_internal_errors(false)
+        .event_format(Lines::new(shape))
+        .with_writer(Mutex::new(stderr));
+    tracing_subscriber::registry()
+        .with(wanted.or_else(|| level.parse().ok()).unwrap_or_default())
+        .with(lines)
+        .init();
+}
+
+/// Sets the member id that appears in all later log lines.
+pub fn set_my_id(id: i64) {
+    // If called twice, the first id wins.
+    let _ = MY_ID.set(id);
+}
+
+/// Suppresses repeated log lines for an ongoing problem, which is logged on first occurrence, on change, and once a
+/// minute.
+#[derive(Default)]
+pub struct RepeatFilter {
+    told: Option<(String, Instant)>,
+}
+
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+
+impl RepeatFilter {
+    /// Whether the problem should be logged now.
+    pub fn should_log(&mut self, what: &str, now: Instant) -> bool {
+        if let Some((told, at)) = &self.told
+            && told == what
+            && now < *at + REPEAT_INTERVAL
+        {
+            return false;
+        }
+        self.told = Some((what.to_owned(), now));
+        true
+    }
+
+    /// Clears the problem. Returns true if the problem had been logged, in which case the caller should log the
+    /// recovery too.
+    pub fn ends(&mut self) -> bool {
+        self.told.take().is_some()
+    }
+}
+
+/// Target prefix of audit records, which use Java's logger name. They are never rate-limited or truncated.
+const AUDIT_TARGET_PREFIX: &str = "org.apache.";
+
+struct Lines {
+    shape: LogFormat,
+    flood: parking_lot::Mutex<CallSiteLimiter<Identifier>>,
+}
+
+impl Lines {
+    fn new(shape: LogFormat) -> Lines {
+        Lines {
+            shape,
+            flood: Default::default(),
+        }
+    }
+}
+
+impl<S, N> FormatEvent<S, N> for Lines
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        _: &FmtContext<'_, S, N>,
+        mut out: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
+        let about = event.metadata();
+        let mut said = EventText::default();
+        // DEBUG and TRACE are opt-in, so they are neither rate-limited nor truncated.
+        if *about.level() <= Level::INFO && !about.target().starts_with(AUDIT_TARGET_PREFIX) {
+            let admitted = self.flood.lock().admit(about.callsite(), Instant::now());
+            let Some(left_out) = admitted else {
+                return Ok(());
+            };
+            event.record(&mut said);
+            said.cut();
+            if left_out > 0 {
+                write!(
+                    said.message,
+                    " ({left_out} lines like this one were left out)"
+                )?;
+            }
+        } else {
+            event.record(&mut said);
+        }
+        let thread = std::thread::current();
+        let line = Line {
+            unix_ms: now_ms(),
+            my_id: MY_ID.get().copied(),
+            level: about.level().as_str(),
+            thread: thread.name().unwrap_or("thread"),
+            logger: about.target(),
+            number: about.line().unwrap_or(0),
+            said: &said,
+        };
+        match self.shape {
+            LogFormat::Text => line.text(&mut out),
+            LogFormat::Json => line.json(&mut out),
+        }
+    }
+}
+
+struct Line<'a> {
+    unix_ms: i64,
+    my_id: Option<i64>,
+    level: &'a str,
+    thread: &'a str,
+    logger: &'a str,
+    number: u32,
+    said: &'a EventText,
+}
+
+impl Line<'_> {
+    fn text(&self, out: &mut impl fmt::Write) -> fmt::Result {
+        let time = local_time(self.unix_ms);
+        let id = self.my_id.map_or(String::new(), |id| id.to_string());
+        let (level, thread, number) = (self.level, self.thread, self.number);
+        let logger = short(self.logger);
+        write!(
+            out,
+            "{time} [myid:{id}] - {level:<5} [{thread}:{logger}@{number}] - "
+        )?;
+        one_line(out, &self.said.message)?;
+        for (name, value) in &self.said.fields {
+            write!(out, " {name}=")?;
+            one_line(out, value)?;
+        }
+        out.write_char('\n')
+    }
+
+    fn json(&self, out: &mut impl fmt::Write) -> fmt::Result {
+        write!(out, "{{\"time\":\"{}\"", utc_time(self.unix_ms))?;
+        write!(out, ",\"level\":\"{}\"", self.level)?;
+        if let Some(id) = self.my_id {
+            write!(out, ",\"myid\":{id}")?;
+        }
+        for (name, value) in [("thread", self.thread), ("logger", self.logger)] {
+            write!(out, ",\"{name}\":")?;
+            json::quoted(out, value)?;
+        }
+        out.write_str(",\"message\":")?;
+        json::quoted(out, &self.said.message)?;
+        for (name, value) in &self.said.fields {
+            out.write_char(',')?;
+            json::quoted(out, name)?;
+            out.write_char(':')?;
+            json::quoted(out, value)?;
+        }
+        out.write_str("}\n")
+    }
+}
+
+/// Writes untrusted text. Escapes control characters, so that the text cannot forge a log line or control a terminal.
+/// Tabs are kept, because audit records contain them.
+pub fn one_line(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
+    let mut rest = text;
+    while let Some(at) = rest.find(|c: char| c.is_control() && c != '\t') {
+        let (before, behind) = rest.split_at(at);
+        let mut behind = behind.chars();
+        out.write_str(before)?;
+        for escaped in behind.next().into_iter().flat_map(char::escape_debug) {
+            out.write_char(escaped)?;
+        }
+        rest = behind.as_str();
+    }
+    out.write_str(rest)
+}
+
+/// A module path as it is, or the simple name of a Java class.
+fn short(logger: &str) -> &str {
+    logger.rsplit('.').next().unwrap_or(logger)
+}
+
+/// The message and the fields of an event.
+#[derive(Default)]
+struct EventText {
+    message: String,
+    fields: Vec<(&'static str, String)>,
+}
+
+impl EventText {
+    fn cut(&mut self) {
+        let fields = self.fields.iter_mut().map(|(_, value)| value);
+        fields.chain([&mut self.message]).for_each(rate_limit::cut);
+    }
+}
+
+impl Visit for EventText {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        if field.name() == "message" {
+            let _ = write!(self.message, "{value:?}");
+        } else {
+            self.fields.push((field.name(), format!("{value:?}")));
+        }
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if field.name() == "message" {
+            self.message.push_str(value);
+        } else {
+            self.fields.push((field.name(), value.to_owned()));
+        }
+    }
+}
+
+fn now_ms() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(0))
+}
+
+fn local_time(unix_ms: i64) -> String {
+    let clock = timestamp::local(unix_ms).map(|tm| timestamp::clock(&tm, ' '));
+    let ms = unix_ms.rem_euclid(1000);
+    format!("{},{ms:03}", clock.unwrap_or_default())
+}
+
+fn utc_time(unix_ms: i64) -> String {
+    let clock = timestamp::utc(unix_ms).map(|tm| timestamp::clock(&tm, 'T'));
+    let ms = unix_ms.rem_euclid(1000);
+    format!("{}.{ms:03}Z", clock.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::child_process;
+
+    fn line(said: &EventText) -> Line<'_> {
+        Line {
+            unix_ms: 1_795_235_426_042,
+            my_id: Some(3),
+            level: "INFO",
+            thread: "main",
+            logger: "server::mod",
+            number: 12,
+            said,
+        }
+    }
+
+    #[test]
+    fn text_and_json_formats() {
+        let said = EventText {
+            message: "binding to \"port\"".to_owned(),
+            fields: vec![("remote", "/10.0.0.1:7".to_owned())],
+        };
+        let mut text = String::new();
+        line(&said).text(&mut text).unwrap();
+        // The hour depends on the time zone of the test machine.
+        assert!(text.contains(":26,042 [myid:3] - INFO  [main:server::mod@12] - binding to \"port\" remote=/10.0.0.1:7\n"));
+        let mut text = String::new();
+        line(&said).json(&mut text).unwrap();
+        assert_eq!(
+            text,
+            "{\"time\":\"2026-11-21T04:30:26.042Z\",\"level\":\"INFO\",\"myid\":3,\"thread\":\"main\",\
+             \"logger\":\"server::mod\",\"message\":\"binding to \\\"port\\\"\",\
+             \"remote\":\"/10.0.0.1:7\"}\n"
+        );
+    }
+
+    #[test]
+    fn control_characters_cannot_forge_a_line() {
+        let said = EventText {
+            message: "a\tb\n2026-01-05 c\r".to_owned(),
+            fields: vec![("path", "/\u{1b}[2J\u{85}".to_owned())],
+        };
+        let mut text = String::new();
+        line(&said).text(&mut text).unwrap();
+        let expected = " - a\tb\\n2026-01-05 c\\r path=/\\u{1b}[2J\\u{85}\n";
+        assert!(text.ends_with(expected), "{text}");
+    }
+
+    #[test]
+    fn problem_is_logged_once_a_minute_or_when_it_changes() {
+        let (mut trouble, now) = (RepeatFilter::default(), Instant::now());
+        let soon = now + Duration::from_secs(1);
+        assert!(trouble.should_log("refused", now));
+        assert!(!trouble.should_log("refused", soon));
+        assert!(trouble.should_log("timed out", soon));
+        assert!(!trouble.should_log("timed out", soon + REPEAT_INTERVAL / 2));
+        assert!(trouble.should_log("timed out", soon + REPEAT_INTERVAL));
+        assert!(trouble.ends());
+        assert!(!trouble.ends(), "told already");
+        assert!(trouble.should_log("timed out", soon));
+    }
+
+    #[test]
+    fn unwritable_log_does_not_crash_the_process() {
+        if child_process::directory().is_some() {
+            begin("info", LogFormat::Text);
+            return tracing::info!("nobody reads this");
+        }
+        let full = std::fs::File::options().write(true).open("/dev/full");
+        let status = child_process::command("".as_ref())
+            .stdout(std::process::Stdio::null())
+            .stderr(full.unwrap())
+            .status();
+        assert!(status.unwrap().success());
+    }
+
+    #[test]
+    fn loggers_are_shortened() {
+        assert_eq!(short("server"), "server");
+        assert_eq!(
+            short("org.apache.zookeeper.audit.Slf4jAuditLogger"),
+            "Slf4jAuditLogger"
+        );
+    }
+}

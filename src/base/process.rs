@@ -1,0 +1,284 @@
+//! Operating system data about this process: file descriptors, memory, environment.
+//!
+//! Everything is read from /proc on demand, with defaults for unreadable values. Corresponds to Java's `OSMXBean` and
+//! `Environment`.
+
+use std::fs;
+use std::net::ToSocketAddrs;
+use std::path::Path;
+
+use crate::version;
+
+/// The number of open file descriptors, or -1 if unknown.
+pub fn open_file_descriptors() -> i64 {
+    // Exclude the descriptor used to read the directory.
+    fs::read_dir("/proc/self/fd").map_or(-1, |entries| entries.count() as i64 - 1)
+}
+
+/// The file descriptor limit, or -1 if unknown.
+pub fn max_file_descriptors() -> i64 {
+    fs::read_to_string("/proc/self/limits")
+        .ok()
+        .and_then(|limits| {
+            let line = limits
+                .lines()
+                .find(|line| line.starts_with("Max open files"))?;
+            line.split_whitespace().nth(3)?.parse().ok()
+        })
+        .unwrap_or(-1)
+}
+
+/// The lines of `envi`, in Java's order. Not cached, because they are seldom needed.
+pub fn environment() -> Vec<(&'static str, String)> {
+    const NOT_JAVA: &str = "<NA>";
+    let variable = |name| std::env::var(name).unwrap_or_else(|_| NOT_JAVA.to_owned());
+    let kernel = |name| {
+        fs::read_to_string(format!("/proc/sys/kernel/{name}"))
+            .map_or_else(|_| NOT_JAVA.to_owned(), |text| text.trim().to_owned())
+    };
+    // Java uses this name for the architecture.
+    let arch = match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        other => other,
+    };
+    let memory = Memory::read();
+    vec![
+        ("zookeeper.version", version::FULL.to_owned()),
+        ("host.name", host_name()),
+        ("java.version", NOT_JAVA.to_owned()),
+        ("java.vendor", NOT_JAVA.to_owned()),
+        ("java.home", NOT_JAVA.to_owned()),
+        ("java.class.path", NOT_JAVA.to_owned()),
+        ("java.library.path", NOT_JAVA.to_owned()),
+        ("java.io.tmpdir", std::env::temp_dir().display().to_string()),
+        ("java.compiler", NOT_JAVA.to_owned()),
+        ("os.name", kernel("ostype")),
+        ("os.arch", arch.to_owned()),
+        ("os.version", kernel("osrelease")),
+        ("user.name", variable("USER")),
+        ("user.home", variable("HOME")),
+        (
+            "user.dir",
+            std::env::current_dir()
+                .map_or_else(|_| NOT_JAVA.to_owned(), |dir| dir.display().to_string()),
+        ),
+        ("os.memory.free", memory.free()),
+        ("os.memory.max", memory.max()),
+        ("os.memory.total", memory.used()),
+        // The same values under their ZooKeeper 3.10 names.
+        ("jvm.memory.free", memory.free()),
+        ("jvm.memory.max", memory.max()),
+        ("jvm.memory.total", memory.used()),
+        ("server.implementation", "ferrokeeper".to_owned()),
+    ]
+}
+
+pub fn host_name() -> String {
+    fs::read_to_string("/proc/sys/kernel/hostname")
+        .map(|name| name.trim().to_owned())
+        .ok()
+        // A name that does not resolve is of no use to the operator.
+        .filter(|name| (name.as_str(), 0).to_socket_addrs().is_ok())
+        .unwrap_or_else(|| "localhost".to_owned())
+}
+
+/// In kilobytes.
+struct Memory {
+    available: u64,
+    total: u64,
+    resident: u64,
+}
+
+impl Memory {
+    fn read() -> Self {
+        Memory {
+            available: kilobytes("/proc/meminfo", "MemAvailable:"),
+            total: kilobytes("/proc/meminfo", "MemTotal:"),
+            resident: kilobytes("/proc/self/status", "VmRSS:"),
+        }
+    }
+
+    fn free(&self) -> String {
+        megabytes(self.available)
+    }
+
+    fn max(&self) -> String {
+        megabytes(self.total)
+    }
+
+    /// Corresponds to Java's "total" memory: what the process has allocated so far.
+    fn used(&self) -> String {
+        megabytes(self.resident)
+    }
+}
+
+fn megabytes(kilobytes: u64) -> String {
+    format!("{}MB", kilobytes / 1024)
+}
+
+fn kilobytes(file: &str, key: &str) -> u64 {
+    fs::read_to_string(file)
+        .ok()
+        .and_then(|text| {
+            let line = text.lines().find_map(|line| line.strip_prefix(key))?;
+            line.split_whitespace().next()?.parse().ok()
+        })
+        .unwrap_or(0)
+}
+
+/// Resource usage of this process, as reported by the kernel.
+pub struct Usage {
+    pub cpu_seconds: f64,
+    pub start_unix_s: f64,
+    pub virtual_bytes: u64,
+    pub resident_bytes: u64,
+    /// Resident anonymous (not file-backed) memory.
+    pub heap_bytes: u64,
+    /// The machine's memory, or the cgroup limit if that is lower.
+    pub memory_bytes_max: u64,
+    pub threads: u64,
+}
+
+impl Usage {
+    pub fn read() -> Usage {
+        let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
+        // The program name may contain any character, but ends at the last parenthesis. Field 3 comes next.
+        let behind = stat.rsplit_once(") ").map_or("", |(_, behind)| behind);
+        let fields: Vec<u64> = behind
+            .split(' ')
+            .map(|field| field.trim().parse().unwrap_or(0))
+            .collect();
+        let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0);
+        let ticks = ticks_per_second();
+        let booted = fs::read_to_string("/proc/stat").unwrap_or_default();
+        let booted = booted.lines().find_map(|line| line.strip_prefix("btime "));
+        let booted: f64 = booted.and_then(|at| at.parse().ok()).unwrap_or(0.0);
+        let machine = kilobytes("/proc/meminfo", "MemTotal:") * 1024;
+        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let limit = group_limit(Path::new("/sys/fs/cgroup"), &groups);
+        Usage {
+            cpu_seconds: (field(14) + field(15)) as f64 / ticks,
+            start_unix_s: booted + field(22) as f64 / ticks,
+            virtual_bytes: field(23),
+            resident_bytes: kilobytes("/proc/self/status", "VmRSS:") * 1024,
+            heap_bytes: kilobytes("/proc/self/status", "RssAnon:") * 1024,
+            memory_bytes_max: limit.map_or(machine, |limit| limit.min(machine)),
+            threads: field(20),
+        }
+    }
+}
+
+fn ticks_per_second() -> f64 {
+    // SAFETY: `sysconf` takes and returns plain integers.
+    let ticks = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
+    if ticks > 0 { ticks as f64 } else { 100.0 }
+}
+
+/// The lowest memory limit among the cgroups that contain this process, such as those of a service or container.
+fn group_limit(mounted: &Path, groups: &str) -> Option<u64> {
+    let limits = groups.lines().filter_map(|line| {
+        let mut parts = line.splitn(3, ':').skip(1);
+        let (controllers, group) = (parts.next()?, parts.next()?);
+        let (top, file) = match controllers {
+            "" => (mounted.to_owned(), "memory.max"),
+            _ if controllers.split(',').any(|one| one == "memory") => {
+                (mounted.join("memory"), "memory.limit_in_bytes")
+            }
+            _ => return None,
+        };
+        let own = top.join(group.trim_start_matches('/'));
+        let all = own.ancestors().take_while(|dir| dir.starts_with(&top));
+        let limit = |dir: &Path| -> Option<u64> {
+            let text = fs::read_to_string(dir.join(file)).ok()?;
+            text.trim().parse().ok()
+        };
+        all.filter_map(limit).min()
+    });
+    limits.min()
+}
+
+/// Logs `why` and ends the process at once.
+pub fn exit(code: i32, why: &dyn std::fmt::Display) -> ! {
+    tracing::error!("Severe unrecoverable error, exiting: {why}");
+    crate::hooks::exits(why);
+    end_process(code)
+}
+
+/// Exits without running exit handlers, because stores may be open. A normal exit would wait for RocksDB's compaction
+/// of the state while other threads keep serving, and would destroy objects that they use.
+pub fn end_process(code: i32) -> ! {
+    // SAFETY: no code runs after this.
+    unsafe { libc::_exit(code) }
+}
+
+/// Starts a named thread with a small stack.
+pub fn thread(
+    name: &str,
+    run: impl FnOnce() + Send + 'static,
+) -> std::io::Result<std::thread::JoinHandle<()>> {
+    std::thread::Builder::new()
+        .name(name.to_owned())
+        .stack_size(512 << 10)
+        .spawn(run)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn descriptors_are_counted() {
+        let before = open_file_descriptors();
+        assert!(before > 0);
+        assert!(max_file_descriptors() >= before);
+    }
+
+    #[test]
+    fn usage_is_plausible() {
+        let usage = Usage::read();
+        assert!(usage.start_unix_s > 1.5e9, "{}", usage.start_unix_s);
+        assert!(usage.threads >= 1);
+        assert!(usage.resident_bytes > 1 << 20);
+        assert!(usage.virtual_bytes >= usage.resident_bytes);
+        assert!(usage.memory_bytes_max >= usage.heap_bytes);
+    }
+
+    #[test]
+    fn lowest_cgroup_limit_applies() {
+        let dir = tempfile::tempdir().expect("there is room");
+        let put = |file: &str, text: &str| {
+            let path = dir.path().join(file);
+            fs::create_dir_all(path.parent().expect("it is below")).expect("there is room");
+            fs::write(path, text).expect("there is room");
+        };
+        let limit = |groups| group_limit(dir.path(), groups);
+        put("system.slice/a.service/memory.max", "max\n");
+        assert_eq!(limit("0::/system.slice/a.service\n"), None);
+        put("system.slice/memory.max", "3000\n");
+        assert_eq!(limit("0::/system.slice/a.service\n"), Some(3000));
+        put("system.slice/a.service/memory.max", "2000\n");
+        assert_eq!(limit("0::/system.slice/a.service\n"), Some(2000));
+        put("memory.max", "1000\n");
+        assert_eq!(limit("0::/\n"), Some(1000));
+        // cgroup v1: a container sees its own group as the root.
+        put("memory/memory.limit_in_bytes", "500\n");
+        assert_eq!(limit("5:cpu:/x\n4:memory:/docker/1\n"), Some(500));
+        assert_eq!(limit(""), None);
+    }
+
+    #[test]
+    fn the_environment_has_a_value_for_every_key() {
+        let environment = environment();
+        assert!(
+            environment
+                .iter()
+                .all(|(_, value)| !value.is_empty() && !value.contains('\n'))
+        );
+        assert_eq!(environment[0].0, "zookeeper.version");
+        assert!(
+            environment
+                .iter()
+                .any(|(key, value)| *key == "os.memory.total" && value != "0MB")
+        );
+    }
+}

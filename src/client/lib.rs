@@ -1,0 +1,246 @@
+//! A client for any ZooKeeper server: a session that survives reconnects, blocking calls, and events. Used by the shell
+//! (`crate::shell`) and the tools, not by the server.
+//!
+//! Must not depend on the terminal or on output formats. Corresponds to Java's `ZooKeeper` and `ClientCnxn`.
+
+mod calls;
+pub mod connect_string;
+mod connection;
+pub mod four_letter;
+pub mod path;
+pub mod sasl;
+mod session;
+pub mod shell;
+mod srv;
+mod subtree;
+#[cfg(test)]
+mod tests;
+pub mod tls;
+mod watches;
+
+use std::fmt;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+pub use calls::{Batch, CallError, CreateKind, Created, WatcherType};
+use connect_string::ConnectString;
+use parking_lot::Mutex;
+use proto::{ErrorCode, EventType, KeeperState, OpCode};
+use security::sasl::Login;
+use tokio::sync::{Notify, mpsc};
+pub use watches::WatchKind;
+use watches::{Registration, Watches};
+
+/// Capacity of the request queue to the session task. Callers block when the queue is full.
+const REQUESTS_WAITING_MAX: usize = 64;
+/// The time limit for closing a session.
+const CLOSE_LIMIT: Duration = Duration::from_secs(5);
+
+pub struct Options {
+    pub servers: ConnectString,
+    pub session_timeout: Duration,
+    /// Also accept a read-only server, which has no quorum.
+    pub read_only: bool,
+    pub tls: Option<Arc<tls::ClientTls>>,
+    /// SASL credentials, used on each connection before any other request.
+    pub login: Option<Login>,
+}
+
+/// A session state change or a watch notification.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    pub state: KeeperState,
+    pub kind: EventType,
+    pub path: Option<String>,
+    pub zxid: i64,
+}
+
+impl Event {
+    fn of_session(state: KeeperState) -> Event {
+        Event {
+            state,
+            kind: EventType::NONE,
+            path: None,
+            zxid: -1,
+        }
+    }
+}
+
+/// Displayed with Java's names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    Connecting,
+    Connected,
+    ConnectedReadOnly,
+    Closed,
+    AuthFailed,
+}
+
+impl State {
+    pub fn is_alive(self) -> bool {
+        !matches!(self, State::Closed | State::AuthFailed)
+    }
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            State::Connecting => "CONNECTING",
+            State::Connected => "CONNECTED",
+            State::ConnectedReadOnly => "CONNECTEDREADONLY",
+            State::Closed => "CLOSED",
+            State::AuthFailed => "AUTH_FAILED",
+        })
+    }
+}
+
+/// The error from a failed call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub code: ErrorCode,
+    /// The path as the caller passed it.
+    pub path: Option<String>,
+}
+
+/// Why the client is not connected.
+#[derive(Clone)]
+struct ConnectFailure {
+    why: String,
+    /// The server, if it accepted the connection but granted no session.
+    reached: Option<(String, u16)>,
+}
+
+type Listener = Arc<dyn Fn(Event) + Send + Sync>;
+
+/// State shared between the callers' threads and the session task.
+struct Shared {
+    state: Mutex<State>,
+    session_id: Mutex<i64>,
+    watches: Mutex<Watches>,
+    listener: Listener,
+    /// Why the last attempt to connect failed, for error messages.
+    last_failure: Mutex<Option<ConnectFailure>>,
+    closing: Notify,
+}
+
+struct Request {
+    op: OpCode,
+    body: Vec<u8>,
+    watch: Option<Registration>,
+    reply: std::sync::mpsc::Sender<Result<Vec<u8>, ErrorCode>>,
+}
+
+pub struct Client {
+    shared: Arc<Shared>,
+    requests: Option<mpsc::Sender<Request>>,
+    thread: Option<JoinHandle<()>>,
+    chroot: Option<String>,
+    by_tls: bool,
+}
+
+impl Client {
+    /// Starts connecting and returns immediately. Calls block until the session is established.
+    pub fn begin(options: Options, listener: Listener) -> std::io::Result<Client> {
+        let chroot = options.servers.chroot.clone();
+        let by_tls = options.tls.is_some();
+        let shared = Arc::new(Shared {
+            state: Mutex::new(State::Connecting),
+            session_id: Mutex::new(0),
+            watches: Mutex::new(Watches::new(chroot.clone())),
+            listener,
+            last_failure: Mutex::new(None),
+            closing: Notify::new(),
+        });
+        let (requests, incoming) = mpsc::channel(REQUESTS_WAITING_MAX);
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let session = session::Session::new(options, shared.clone(), incoming);
+        let thread = std::thread::Builder::new()
+            .name("client".to_owned())
+            .spawn(move || runtime.block_on(session.run()))?;
+        Ok(Client {
+            shared,
+            requests: Some(requests),
+            thread: Some(thread),
+            chroot,
+            by_tls,
+        })
+    }
+
+    pub fn state(&self) -> State {
+        *self.shared.state.lock()
+    }
+
+    pub fn session_id(&self) -> i64 {
+        *self.shared.session_id.lock()
+    }
+
+    /// Describes the last connection failure, if any. If that server was reachable, probes it for the cause.
+    pub fn last_failure(&self) -> Option<String> {
+        let ConnectFailure { why, reached } = self.shared.last_failure.lock().clone()?;
+        let Some((host, port)) = reached else {
+            return Some(why);
+        };
+        let told = four_letter::diagnose((&host, port), self.by_tls);
+        Some(told.map_or(why, |told| format!("{host}:{port}: {told}")))
+    }
+
+    /// Closes the session, which deletes its ephemeral znodes.
+    pub fn close(&mut self) {
+        self.requests = None;
+        self.shared.closing.notify_one();
+        if let Some(thread) = self.thread.take() {
+            // A panic in that thread would already have ended the process.
+            let _ = thread.join();
+        }
+    }
+
+    /// Sends a request without waiting for the response. Consecutive requests keep their order.
+    fn send(&self, op: OpCode, body: Vec<u8>, watch: Option<Registration>) -> Pending {
+        let (reply, answer) = std::sync::mpsc::channel();
+        let request = Request {
+            op,
+            body,
+            watch,
+            reply,
+        };
+        let sent = match &self.requests {
+            Some(requests) => requests.blocking_send(request).is_ok(),
+            None => false,
+        };
+        Pending {
+            answer: sent.then_some(answer),
+            shared: self.shared.clone(),
+        }
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+/// A handle to the response to an outstanding request.
+struct Pending {
+    /// `None` if the session is over.
+    answer: Option<std::sync::mpsc::Receiver<Result<Vec<u8>, ErrorCode>>>,
+    shared: Arc<Shared>,
+}
+
+impl Pending {
+    fn wait(self) -> Result<Vec<u8>, ErrorCode> {
+        let over = |code| match *self.shared.state.lock() {
+            State::AuthFailed => ErrorCode::AUTH_FAILED,
+            _ => code,
+        };
+        let answer = self
+            .answer
+            .ok_or_else(|| over(ErrorCode::SESSION_EXPIRED))?;
+        // A dropped sender means that the session has ended.
+        let answer = answer.recv();
+        answer.unwrap_or_else(|_| Err(over(ErrorCode::CONNECTION_LOSS)))
+    }
+}

@@ -1,0 +1,38 @@
+//! Commands that add persistent watches and remove watches.
+
+use base::json::Json;
+
+use super::Call;
+use crate::shell::Failed;
+use crate::{WatchKind, WatcherType};
+
+pub(super) const ADD_SYNTAX: &str = "[-m mode] path # optional mode is one of [PERSISTENT, PERSISTENT_RECURSIVE] - \
+                                     default is PERSISTENT_RECURSIVE";
+
+pub(super) fn add(call: &Call<'_>) -> Result<Json, Failed> {
+    if call.given.arguments.len() != 1 {
+        return Err(call.wrong());
+    }
+    let mode = call.given.value("m").map(str::to_ascii_uppercase);
+    let kind = match mode.as_deref() {
+        None | Some("PERSISTENT_RECURSIVE") => WatchKind::Recursive,
+        Some("PERSISTENT") => WatchKind::Persistent,
+        Some(_) => return Err(call.wrong()),
+    };
+    call.client.add_watch(call.path(), kind)?;
+    Ok(Json::Null)
+}
+
+pub(super) fn remove(call: &Call<'_>) -> Result<Json, Failed> {
+    let kinds = [
+        ("c", WatcherType::Children),
+        ("d", WatcherType::Data),
+        ("p", WatcherType::Persistent),
+        ("r", WatcherType::Recursive),
+    ];
+    let given = kinds.iter().find(|(option, _)| call.given.has(option));
+    let what = given.map_or(WatcherType::Any, |(_, what)| *what);
+    call.client
+        .remove_watches(call.path(), what, call.given.has("l"))?;
+    Ok(Json::Null)
+}

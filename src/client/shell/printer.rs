@@ -1,0 +1,286 @@
+//! The shell's output: results and events on stdout, errors on stderr, as text or as JSON. Events are printed by a
+//! separate thread, because the session thread must keep pinging even when nobody reads the output.
+
+use std::borrow::Cow;
+use std::io::{self, IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use base::json::Json;
+use base::logging;
+use parking_lot::{Condvar, Mutex};
+use proto::{EventType, KeeperState};
+
+use super::pager;
+use crate::Event;
+
+/// The exit code of a process killed by SIGPIPE.
+const PIPE_CLOSED: i32 = 141;
+
+/// Maximum number of queued events. At this limit the session thread prints them itself, and may block.
+const EVENTS_WAITING_MAX: usize = 100_000;
+
+const RED: &str = "31";
+const CYAN: &str = "36";
+
+/// A callback that prints text above the line being edited.
+pub type Above = Box<dyn FnMut(String) + Send>;
+
+pub struct Printer {
+    pub is_json: bool,
+    /// Prints only results.
+    pub is_quiet: bool,
+    pub shows_events: AtomicBool,
+    /// Locked while events are printed, to keep them in order.
+    above: Mutex<Option<Above>>,
+    events: Mutex<Vec<String>>,
+    event_came: Condvar,
+}
+
+impl Printer {
+    pub fn new(is_json: bool, is_quiet: bool) -> Printer {
+        Printer {
+            is_json,
+            is_quiet,
+            shows_events: AtomicBool::new(true),
+            above: Mutex::new(None),
+            events: Mutex::default(),
+            event_came: Condvar::new(),
+        }
+    }
+
+    /// From now on events are printed above the line that is being edited.
+    pub fn print_events_above(&self, above: Above) {
+        *self.above.lock() = Some(above);
+    }
+
+    /// Prints a line of a result. Does nothing if results are JSON.
+    pub fn line(&self, text: impl AsRef<str>) {
+        self.print_events();
+        if !self.is_json {
+            out(text.as_ref());
+        }
+    }
+
+    /// Prints a list of names, in columns if the list is wider than the terminal.
+    pub fn names(&self, names: &[String]) {
+        let list = format!("[{}]", names.join(", "));
+        if self.is_json || !io::stdout().is_terminal() {
+            return self.line(list);
+        }
+        let size = pager::size();
+        if list.chars().count() <= size.columns {
+            return self.line(list);
+        }
+        let shown = |name: &String| {
+            let mut shown = String::with_capacity(name.len());
+            let _ = logging::one_line(&mut shown, name);
+            shown
+        };
+        let names: Vec<String> = names.iter().map(shown).collect();
+        let text = pager::columns(&names, size.columns);
+        self.print_events();
+        let written = if text.lines().count() < size.rows {
+            io::stdout().write_all(text.as_bytes())
+        } else {
+            pager::show(&text)
+        };
+        if written.is_err() {
+            std::process::exit(PIPE_CLOSED);
+        }
+    }
+
+    /// Prints a message that zkCli.sh prints on stderr. Does nothing if results are JSON.
+    pub fn stderr_line(&self, text: impl AsRef<str>) {
+        self.print_events();
+        if !self.is_json {
+            let mut stderr = io::stderr();
+            let text = for_terminal(text.as_ref(), stderr.is_terminal());
+            let _ = writeln!(stderr, "{text}");
+        }
+    }
+
+    /// Whether a person reads the messages, rather than a script that expects zkCli.sh's.
+    pub fn is_for_human(&self) -> bool {
+        !self.is_json && io::stderr().is_terminal()
+    }
+
+    pub fn json(&self, value: &Json) {
+        if self.is_json && *value != Json::Null {
+            out(&value.to_string());
+        }
+    }
+
+    /// Prints a greeting or another message that is not a result.
+    pub fn remark(&self, text: &str) {
+        self.print_events();
+        if !self.is_json && !self.is_quiet {
+            out(text);
+        }
+    }
+
+    pub fn event(&self, event: &Event) {
+        let of_session = event.kind == EventType::NONE;
+        if !self.shows_events.load(Ordering::Relaxed) || (of_session && self.is_quiet) {
+            return;
+        }
+        let text = match (self.is_json, of_session) {
+            (true, true) => return,
+            (true, false) => event_json(event).to_string(),
+            (false, _) => format!("\nWATCHER::\n\n{}", event_text(event)),
+        };
+        let mut events = self.events.lock();
+        events.push(text);
+        let is_full = events.len() >= EVENTS_WAITING_MAX;
+        drop(events);
+        self.event_came.notify_one();
+        if is_full {
+            self.print_events();
+        }
+    }
+
+    /// Prints the queued events. Called before each result, so that results never overtake events.
+    pub fn print_events(&self) {
+        let mut above = self.above.lock();
+        let events = std::mem::take(&mut *self.events.lock());
+        for text in events {
+            match &mut *above {
+                Some(above) => above(painted(CYAN, &for_terminal(&text, true))),
+                None => out(&text),
+            }
+        }
+    }
+
+    /// Does not return.
+    pub fn run_event_loop(&self) {
+        loop {
+            let mut events = self.events.lock();
+            self.event_came
+                .wait_while(&mut events, |all| all.is_empty());
+            drop(events);
+            self.print_events();
+        }
+    }
+}
+
+pub fn complain(text: &str) {
+    let mut stderr = io::stderr();
+    let _ = if stderr.is_terminal() {
+        writeln!(stderr, "{}", painted(RED, &for_terminal(text, true)))
+    } else {
+        writeln!(stderr, "{text}")
+    };
+}
+
+/// Whether the user wants colours: <https://no-color.org>
+fn has_colours() -> bool {
+    let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    !is_set("NO_COLOR") && std::env::var_os("TERM").is_some_and(|term| term != "dumb")
+}
+
+pub fn painted(colour: &str, text: &str) -> String {
+    if has_colours() {
+        format!("\x1b[{colour}m{text}\x1b[0m")
+    } else {
+        text.to_owned()
+    }
+}
+
+fn out(text: &str) {
+    let mut stdout = io::stdout().lock();
+    let text = for_terminal(text, stdout.is_terminal());
+    let written = writeln!(stdout, "{text}").and_then(|()| stdout.flush());
+    if written.is_err() {
+        // The reader has closed the pipe.
+        std::process::exit(PIPE_CLOSED);
+    }
+}
+
+/// Escapes control characters in output to a terminal, because other clients may have written them. Output to a pipe is
+/// left unchanged.
+fn for_terminal(text: &str, is_terminal: bool) -> Cow<'_, str> {
+    let tells = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
+    if !is_terminal || !text.contains(tells) {
+        return Cow::Borrowed(text);
+    }
+    let shown = |line: &str| {
+        let mut shown = String::with_capacity(line.len());
+        let _ = logging::one_line(&mut shown, line.strip_suffix('\r').unwrap_or(line));
+        shown
+    };
+    let lines: Vec<String> = text.split('\n').map(shown).collect();
+    Cow::Owned(lines.join("\n"))
+}
+
+fn event_text(event: &Event) -> String {
+    format!(
+        "WatchedEvent state:{} type:{} path:{} zxid: {}",
+        state_name(event.state),
+        kind_name(event.kind),
+        event.path.as_deref().unwrap_or("null"),
+        event.zxid
+    )
+}
+
+fn event_json(event: &Event) -> Json {
+    Json::object(vec![
+        ("event", kind_name(event.kind).into()),
+        ("path", event.path.clone().into()),
+        ("zxid", format!("0x{:x}", event.zxid).into()),
+        ("state", state_name(event.state).into()),
+    ])
+}
+
+fn state_name(state: KeeperState) -> &'static str {
+    match state {
+        KeeperState::DISCONNECTED => "Disconnected",
+        KeeperState::SYNC_CONNECTED => "SyncConnected",
+        KeeperState::AUTH_FAILED => "AuthFailed",
+        KeeperState::CONNECTED_READ_ONLY => "ConnectedReadOnly",
+        KeeperState::SASL_AUTHENTICATED => "SaslAuthenticated",
+        KeeperState::CLOSED => "Closed",
+        KeeperState::EXPIRED => "Expired",
+        _ => "Unknown",
+    }
+}
+
+fn kind_name(kind: EventType) -> &'static str {
+    match kind {
+        EventType::NONE => "None",
+        EventType::NODE_CREATED => "NodeCreated",
+        EventType::NODE_DELETED => "NodeDeleted",
+        EventType::NODE_DATA_CHANGED => "NodeDataChanged",
+        EventType::NODE_CHILDREN_CHANGED => "NodeChildrenChanged",
+        EventType::DATA_WATCH_REMOVED => "DataWatchRemoved",
+        EventType::CHILD_WATCH_REMOVED => "ChildWatchRemoved",
+        EventType::PERSISTENT_WATCH_REMOVED => "PersistentWatchRemoved",
+        _ => "Unknown",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_are_escaped_for_terminals() {
+        let data = "a\tb\r\nc\rd\u{1b}[2J";
+        assert_eq!(for_terminal(data, true), "a\tb\nc\\rd\\u{1b}[2J");
+        assert_eq!(for_terminal(data, false), data);
+    }
+
+    #[test]
+    fn events_are_queued_and_printed_before_next_result() {
+        let printer = Printer::new(true, false);
+        let (print, printed) = std::sync::mpsc::channel();
+        printer.print_events_above(Box::new(move |text| drop(print.send(text))));
+        printer.event(&Event {
+            state: KeeperState::SYNC_CONNECTED,
+            kind: EventType::NODE_CREATED,
+            path: Some("/a".to_owned()),
+            zxid: 1,
+        });
+        assert_eq!(printed.try_iter().count(), 0);
+        printer.line("a later result");
+        assert_eq!(printed.try_iter().count(), 1);
+    }
+}

@@ -1,0 +1,476 @@
+//! Reads zoo.cfg and its companion files into a validated [`Config`]. This happens once; the `Config` is then passed
+//! down as an argument.
+//!
+//! Text becomes entries (`properties`), entries become settings with an origin (`settings`, using the table in `keys`),
+//! settings become a `Config` (`build`), and `release` warns about settings that this release does not support. Only
+//! `load` and `dynamic` touch files; nothing here logs, reads the environment or resolves host names. Corresponds to
+//! Java's `QuorumPeerConfig`, `ServerConfig` and the system properties that Java classes read directly.
+
+mod build;
+mod diagnostics;
+pub mod dynamic;
+pub mod keys;
+mod load;
+mod membership;
+pub mod properties;
+mod redact;
+mod release;
+pub mod report;
+mod sasl;
+mod settings;
+mod system_properties;
+mod tls;
+pub mod values;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use base::ids::ServerId;
+pub use diagnostics::{ConfigError, Invalid, Level, Notice, Origin};
+pub use load::{SourceFile, Sources};
+pub use proto::membership::{ListenAddress, Membership, PeerAddress, Role, ServerLine};
+pub use sasl::{Kerberos, QuorumSasl, Sasl};
+pub use system_properties::SystemProperties;
+pub use tls::{
+    CIPHER_SUITES, ClientAuth, ClientTls, QuorumTls, StoreFormat, Tls, TlsProtocols, TlsStore,
+};
+
+/// A configuration, and notices for the operator.
+pub type Loaded = (Config, Vec<Notice>);
+
+/// All settings, validated and typed. A limit of 0 means "no limit" wherever it does in Java; settings that Java
+/// disables with -1 are `None`.
+#[derive(Debug, Clone)]
+pub struct Config {
+    pub source: ConfigSource,
+
+    /// As configured, so possibly relative.
+    pub data_dir: PathBuf,
+    pub data_log_dir: PathBuf,
+    /// Create missing directories below the two above.
+    pub data_dir_autocreate: bool,
+    /// Treat a member with an empty data directory as new, not as having lost its data.
+    pub db_autocreate: bool,
+    /// A member checks ACLs locally before forwarding a request to the leader.
+    pub eager_acl_check: bool,
+    /// Enables the extensions of ClickHouse Keeper.
+    pub clickhouse_extensions: bool,
+
+    /// The plaintext port, if any.
+    pub client_address: Option<ListenAddress>,
+    pub secure_client_address: Option<ListenAddress>,
+    /// listen(2)'s argument; `None`: the platform's default (Java: 50, `conf` prints -1).
+    pub listen_backlog: Option<u32>,
+    pub client_tcp_keepalive: bool,
+
+    pub tick_ms: u32,
+    pub session_timeout_ms_min: u32,
+    pub session_timeout_ms_max: u32,
+    /// Per remote address; 0: no limit.
+    pub connections_per_ip_max: u32,
+    /// Per listener; 0: no limit.
+    pub connections_max: u32,
+    /// A connection that sends no connect request is closed after this long.
+    pub sessionless_timeout_ms: u32,
+    /// The minimum number of threads that serve clients.
+    pub client_threads_min: usize,
+    /// The number of in-flight requests at which the server stops reading from sockets.
+    pub global_outstanding_limit: u32,
+    /// `jute.maxbuffer`: the longest frame accepted from a client.
+    pub frame_bytes_max: u32,
+    /// Added to `frame_bytes_max` for data that the server itself adds: see [`Config::field_bytes_max`].
+    pub frame_bytes_extra: u32,
+
+    pub force_sync: bool,
+    /// How long a group commit waits for more transactions; 0: not at all.
+    pub flush_delay_ms: u64,
+    /// The wait also ends when no transaction has arrived for this long.
+    pub write_queue_poll_ms_max: u64,
+    /// The maximum number of transactions in one group commit.
+    pub batch_txns_max: u32,
+    pub fsync_warning_threshold_ms: u64,
+    pub autopurge: Autopurge,
+    /// The number of transactions that a log purge retains, for learners that lag only slightly.
+    pub retained_txns_min: u32,
+    /// Whether transactions and checkpoints have a digest of the tree.
+    pub tree_digest_enabled: bool,
+    /// Whether closeSession transactions list the session's ephemerals.
+    pub close_session_txn_enabled: bool,
+
+    pub four_letter_whitelist: FourLetterWhitelist,
+    pub skip_acl: bool,
+    pub auth: Auth,
+    pub enforce_auth: EnforceAuth,
+    pub sasl: Sasl,
+
+    pub enforce_quota: bool,
+    pub extended_types_enabled: bool,
+    pub container: Container,
+    pub request_throttle: RequestThrottle,
+    pub connection_throttle: ConnectionThrottle,
+    pub large_request: LargeRequest,
+    pub multi_read: MultiRead,
+    /// A request that has waited longer than this fails with THROTTLEDOP; `None`: disabled.
+    pub throttled_op_wait_time_ms: Option<u32>,
+
+    /// Adds `isro` to the whitelist, and lets a partitioned server serve read-only clients.
+    pub read_only_mode: bool,
+    pub reconfig_enabled: bool,
+    pub standalone_enabled: bool,
+    /// From `myid`.
+    pub server_id: Option<i64>,
+    pub membership: Membership,
+    /// If `membership` omits this server: its line from the last configuration that listed it.
+    pub unlisted: Option<ServerLine>,
+    /// The membership that was proposed when the server stopped. The proposal may have been committed since, so it
+    /// counts if its version is higher.
+    pub last_seen: Option<Membership>,
+    pub ensemble: Ensemble,
+
+    /// `None`: client connections are plaintext only.
+    pub client_tls: Option<ClientTls>,
+    /// `None`: quorum connections are plaintext only.
+    pub quorum_tls: Option<QuorumTls>,
+
+    pub admin: Admin,
+    pub metrics: Metrics,
+    pub audit_enabled: bool,
+}
+
+/// The source of a configuration.
+#[derive(Clone, Default)]
+pub struct ConfigSource {
+    /// `None`: started with positional arguments, or without arguments.
+    pub path: Option<PathBuf>,
+    /// The complete text of the file, for the admin command `initial_configuration`.
+    pub text: String,
+    /// The settings that would be system properties in Java, for the admin command `system_properties`. Passwords are
+    /// hidden.
+    pub properties: Vec<(String, String)>,
+}
+
+impl ConfigSource {
+    /// The file's text with passwords redacted.
+    pub fn redacted_text(&self) -> String {
+        redact::text(&self.text)
+    }
+}
+
+impl fmt::Debug for ConfigSource {
+    /// Omits the text, which contains passwords.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConfigSource")
+            .field("path", &self.path)
+            .finish_non_exhaustive()
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct Autopurge {
+    /// Log retention time, as long as there is disk space; `None`: forever.
+    pub interval_ms: Option<u64>,
+}
+
+/// `4lw.commands.whitelist`. `srvr` is always allowed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FourLetterWhitelist {
+    pub all: bool,
+    pub words: Vec<String>,
+}
+
+impl FourLetterWhitelist {
+    pub fn allows(&self, word: &str) -> bool {
+        self.all || self.words.iter().any(|allowed| allowed == word)
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct Auth {
+    /// Whether the scheme `digest` is available.
+    pub digest_enabled: bool,
+    /// The hash algorithm for digest ids, by its Java name.
+    pub digest_algorithm: String,
+    /// `super:<base64 of the hash>`
+    pub super_digest: Option<Secret>,
+    /// Values of `authProvider.*`: names of Java classes that this server has an equivalent for.
+    pub provider_classes: Vec<String>,
+    /// `ensembleAuthName`, as configured: comma-separated names.
+    pub ensemble_names: Option<String>,
+    /// ACL entries with this id match every SASL-authenticated user.
+    pub let_any_sasl_user_do: Option<String>,
+    pub x509_super_user: Option<String>,
+    /// `superUser` and `superUser.*`: SASL ids.
+    pub sasl_super_users: Vec<String>,
+    pub allow_sasl_failed_clients: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct EnforceAuth {
+    pub enabled: bool,
+    /// In lower case. Not empty if enforcement is enabled.
+    pub schemes: Vec<String>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Container {
+    pub check_interval_ms: u32,
+    /// 0: containers are never removed.
+    pub deletions_per_minute_max: u32,
+    /// 0: a container that never had a child is not deleted.
+    pub never_used_ms_max: u64,
+}
+
+#[derive(Debug, Clone)]
+pub struct RequestThrottle {
+    /// 0: off.
+    pub requests_max: u32,
+    pub stall_ms: u32,
+    pub drop_stale: bool,
+    /// Requests whose connection is closed count as stale.
+    pub stale_connection_check: bool,
+    /// Requests that waited longer than their session's timeout count as stale.
+    pub stale_latency_check: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct ConnectionThrottle {
+    /// The token bucket's capacity; 0: disabled. With weights, multiplied by the weight of a global session.
+    pub tokens_max: u32,
+    pub fill_interval_ms: u32,
+    pub fill_tokens: u32,
+    /// How long the drop probability stays the same; `None`: no connection is dropped early.
+    pub freeze_ms: Option<u32>,
+    pub drop_increase: f64,
+    pub drop_decrease: f64,
+    pub decrease_ratio: f64,
+    /// `None`: every connection costs one token.
+    pub weights: Option<ConnectionWeights>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ConnectionWeights {
+    pub global_session: u32,
+    pub local_session: u32,
+    pub renewed_session: u32,
+}
+
+#[derive(Debug, Clone)]
+pub struct LargeRequest {
+    /// Requests of at least this size count as large; `None`: off.
+    pub bytes_min: Option<u32>,
+    /// Limit on the total size of in-flight large requests. A request that exceeds the limit closes its connection.
+    pub in_flight_bytes_max: u64,
+}
+
+/// `multiRead.*`; 0: no limit.
+#[derive(Debug, Clone)]
+pub struct MultiRead {
+    pub ops_max: u32,
+    pub response_bytes_max: u64,
+}
+
+/// Settings that only members of an ensemble use.
+#[derive(Debug, Clone)]
+pub struct Ensemble {
+    pub init_limit_ticks: u32,
+    pub sync_limit_ticks: u32,
+    /// `None`: same as `init_limit_ticks`.
+    pub connect_to_leader_limit_ticks: Option<u32>,
+    pub role: Role,
+    pub listen_on_all_addresses: bool,
+    pub leader_serves: bool,
+    pub local_sessions_enabled: bool,
+    pub local_sessions_upgrading_enabled: bool,
+    /// The port on which followers serve observers; `None`: observers connect to the leader.
+    pub observer_master_port: Option<u16>,
+    pub dynamic_config_file: Option<PathBuf>,
+    /// Always sync learners with a snapshot, even if a diff would do.
+    pub always_snapshot: bool,
+    /// Limits on concurrent snapshot syncs and diff syncs. An observer over the limit has to reconnect later.
+    pub snapshot_syncs_max: u32,
+    pub diff_syncs_max: u32,
+    /// A leader that has waited longer than this for epochs gives up when one of its voters starts looking again;
+    /// `None`: the leader keeps waiting.
+    pub epoch_wait_ms_max: Option<u32>,
+    /// Observers wait for the log to reach the disk, as voters must.
+    pub observer_sync_enabled: bool,
+    /// Acknowledgement latency is sampled for one in this many proposals; zero or negative: never.
+    pub ack_logging_frequency: i32,
+    /// Whether a server may have several addresses. If so, all of them are sent to other servers.
+    pub multiple_addresses: bool,
+    /// How long to wait for the first of several addresses to respond; `None`: the addresses are tried in sequence.
+    pub reachability_check_ms: Option<u32>,
+    pub election: ElectionPort,
+    /// The delay between attempts to connect to a leader, which may not be listening yet.
+    pub leader_connect_retry_ms: u32,
+    /// Upper bounds on the random delays before an observer looks for a leader again.
+    pub observer_reconnect_ms_max: u32,
+    pub observer_election_ms_max: u32,
+}
+
+/// Settings for election connections.
+#[derive(Debug, Clone)]
+pub struct ElectionPort {
+    pub connect_timeout_ms: u32,
+    /// How long a new connection may take to send its server id.
+    pub handshake_timeout_ms: u64,
+    pub tcp_keepalive: bool,
+    /// The number of bind attempts, one per second; 0: no limit.
+    pub bind_attempts_max: u32,
+    /// An unanswered vote is resent after the minimum interval, then with backoff up to the maximum.
+    pub notification_ms_min: u32,
+    pub notification_ms_max: u32,
+}
+
+#[derive(Debug, Clone)]
+pub struct Admin {
+    pub enabled: bool,
+    /// Whether `admin.enableServer` is set.
+    pub is_explicit: bool,
+    pub address: ListenAddress,
+    pub is_address_explicit: bool,
+    /// Begins with a slash and ends without one.
+    pub command_url: String,
+    pub idle_ms: u32,
+    /// Whether plaintext is accepted, with or without TLS on the same port.
+    pub accepts_plaintext: bool,
+    /// `None`: plaintext only.
+    pub tls: Option<Tls>,
+    /// Decides whether a client certificate identifies a user. `None`: no certificate is requested.
+    pub users: Option<Tls>,
+    pub snapshot_enabled: bool,
+    pub restore_enabled: bool,
+    /// Dashboard users can modify znodes, subject to ACLs.
+    pub dashboard_edits: bool,
+    /// Host names that requests may use in addition to this server's known names.
+    pub allowed_hosts: Vec<String>,
+    /// At most one snapshot and one restore are allowed per interval.
+    pub rate_interval_ms: u32,
+    /// Take the client address from the `X-Forwarded-For` header.
+    pub trusts_forwarded_for: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct Metrics {
+    pub provider: MetricsProvider,
+    pub address: ListenAddress,
+    /// `None` without `metricsProvider.httpsPort`.
+    pub tls: Option<Tls>,
+    pub accepts_plaintext: bool,
+    /// `metricsProvider.exportJvmInfo`
+    pub exports_process_metrics: bool,
+    /// `metricsProvider.totalSuffix`
+    pub has_totals: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MetricsProvider {
+    Default,
+    Null,
+    Prometheus,
+}
+
+/// A password, which is never printed.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(String);
+
+impl Secret {
+    pub fn new(text: String) -> Self {
+        Secret(text)
+    }
+
+    pub fn reveal(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(..)")
+    }
+}
+
+/// Java's positional arguments.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Positional {
+    /// 0: any free port.
+    pub port: u16,
+    pub data_dir: String,
+    pub tick_ms: Option<u32>,
+    /// `None` or 0: no limit. The default of 60 applies only to configuration files.
+    pub connections_per_ip_max: Option<u32>,
+}
+
+impl Config {
+    /// The longest string or buffer that members read from each other and from their logs (Java:
+    /// `BinaryInputArchive.checkLength`).
+    pub fn field_bytes_max(&self) -> usize {
+        const EXTRA_MIN: u32 = 1024;
+        let extra = self.frame_bytes_extra.max(EXTRA_MIN);
+        let all = self.frame_bytes_max.saturating_add(extra);
+        all.min(i32::MAX as u32) as usize
+    }
+
+    /// Reads zoo.cfg and the files it names.
+    pub fn load(path: &Path, properties: &SystemProperties) -> Result<Loaded, Invalid> {
+        Config::from_sources(&load::read(path)?, properties)
+    }
+
+    /// Like `load`, from files that have already been read.
+    pub fn from_sources(
+        sources: &Sources,
+        properties: &SystemProperties,
+    ) -> Result<Loaded, Invalid> {
+        build::from_sources(sources, properties)
+    }
+
+    /// The configuration for the arguments `<port> <dataDir> [tickTime] [maxClientCnxns]`.
+    pub fn positional(
+        arguments: &Positional,
+        properties: &SystemProperties,
+    ) -> Result<Loaded, Invalid> {
+        build::positional(arguments, properties)
+    }
+
+    /// The configuration for no arguments: a standalone server on the loopback interface with its data in `./data`.
+    pub fn embedded(properties: &SystemProperties) -> Result<Loaded, Invalid> {
+        build::embedded(properties)
+    }
+
+    /// Whether this server is a member of an ensemble.
+    pub fn is_distributed(&self) -> bool {
+        self.membership.is_distributed(self.standalone_enabled) || self.unlisted.is_some()
+    }
+
+    /// This server's line, from the current membership or saved from an earlier one.
+    pub fn own_line(&self) -> Option<&ServerLine> {
+        let id = ServerId(self.server_id?);
+        let listed = self.membership.servers.get(&id);
+        listed.or(self.unlisted.as_ref())
+    }
+
+    /// All client listen addresses.
+    pub fn client_listeners(&self) -> Vec<ClientListener> {
+        let plain = self.client_address.iter().map(|address| ClientListener {
+            address: address.clone(),
+            is_secure: false,
+        });
+        let secure = self
+            .secure_client_address
+            .iter()
+            .map(|address| ClientListener {
+                address: address.clone(),
+                is_secure: true,
+            });
+        plain.chain(secure).collect()
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientListener {
+    pub address: ListenAddress,
+    pub is_secure: bool,
+}
+
+#[cfg(test)]
+mod tests;

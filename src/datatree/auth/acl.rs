@@ -1,0 +1,344 @@
+//! ACLs: validating and normalizing a requested ACL, checking permissions, and masking digest hashes.
+//!
+//! Corresponds to Java's `PrepRequestProcessor.fixupACL`, `ZooKeeperServer.checkACL` and the masking in
+//! `FinalRequestProcessor`.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::hash::BuildHasher;
+use std::ops::Deref;
+
+use base::hashing::RandomState;
+use hashbrown::HashTable;
+
+use super::{Acl, AclEntry, Id, Provider, Providers, digest, ip, perm, sasl, scheme, x509};
+
+/// An ACL entry from a request. Unlike a stored entry, it may contain nulls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct RequestedAcl<'a> {
+    pub perms: i32,
+    pub scheme: Option<&'a str>,
+    pub id: Option<&'a str>,
+}
+
+/// Why a requested ACL is rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum AclError {
+    /// The response is InvalidACL (-114).
+    #[error("the ACL is invalid")]
+    Invalid,
+    /// An id is null although its scheme needs one. Java fails on that and responds with MarshallingError (-5).
+    #[error("an ACL entry has no id")]
+    NullId,
+}
+
+/// Size limit for an ACL after expanding `auth` entries, which are repeated for each of the client's identities. A
+/// larger ACL could not be read back.
+const EXPANDED_BYTES_MAX: usize = 4 << 20;
+
+/// Limit on the entries of an ACL. The whole ACL is checked for every request and watch event on its znode, which
+/// blocks other clients.
+const ENTRIES_MAX: usize = 1024;
+
+/// While entries times identities is at most this, all pairs are compared instead of building an index.
+const PAIRWISE_COMPARISONS_MAX: usize = 256;
+
+/// A client's identities, indexed for repeated permission checks when there are many.
+pub struct IndexedIds<I> {
+    ids: I,
+    /// Indexes into `ids`, keyed by scheme and id.
+    named: HashTable<usize>,
+    seed: RandomState,
+    /// The identities that can match an entry without being equal to it.
+    others: Vec<Id>,
+    is_super: bool,
+}
+
+impl<I: Deref<Target = [Id]>> IndexedIds<I> {
+    pub fn ids(&self) -> &I {
+        &self.ids
+    }
+
+    fn has(&self, entry: &AclEntry) -> bool {
+        let is_it = |at: &usize| {
+            let id = &self.ids[*at];
+            id.id == entry.id && id.scheme == entry.scheme
+        };
+        let hash = self.seed.hash_one((&*entry.scheme, hashed(&entry.id)));
+        self.named.find(hash, is_it).is_some()
+    }
+}
+
+impl Providers {
+    /// Validates an ACL requested by a client with `ids`, and returns the ACL to store.
+    pub fn fix_up(
+        &self,
+        requested: Option<Vec<RequestedAcl<'_>>>,
+        ids: &[Id],
+    ) -> Result<Vec<AclEntry>, AclError> {
+        let requested = requested.unwrap_or_default();
+        check_nulls_like_java(&requested)?;
+        let requested = without_duplicates(requested);
+        if requested.is_empty() {
+            return Err(AclError::Invalid);
+        }
+        let mut fixed = Vec::with_capacity(requested.len());
+        let mut expanded_bytes = 0;
+        for entry in requested {
+            let scheme = entry.scheme.ok_or(AclError::Invalid)?;
+            if scheme == scheme::AUTH {
+                self.expand_auth(entry.perms, ids, &mut fixed, &mut expanded_bytes)?;
+                continue;
+            }
+            self.check_id(scheme, entry.id)?;
+            let id = entry.id.ok_or(AclError::NullId)?;
+            fixed.push(AclEntry::new(entry.perms, scheme, id));
+        }
+        if fixed.len() > ENTRIES_MAX {
+            return Err(AclError::Invalid);
+        }
+        Ok(fixed)
+    }
+
+    fn expand_auth(
+        &self,
+        perms: i32,
+        ids: &[Id],
+        fixed: &mut Vec<AclEntry>,
+        expanded_bytes: &mut usize,
+    ) -> Result<(), AclError> {
+        let before = fixed.len();
+        for id in ids {
+            if self
+                .provider(&id.scheme)
+                .is_some_and(Provider::authenticates)
+            {
+                *expanded_bytes += size_of::<AclEntry>() + id.scheme.len() + id.id.len();
+                if *expanded_bytes > EXPANDED_BYTES_MAX {
+                    return Err(AclError::Invalid);
+                }
+                fixed.push(AclEntry::new(perms, id.scheme.clone(), id.id.clone()));
+            }
+        }
+        if fixed.len() == before {
+            return Err(AclError::Invalid);
+        }
+        Ok(())
+    }
+
+    /// Checks that `id` is valid in an ACL entry of this scheme.
+    fn check_id(&self, scheme: &str, id: Option<&str>) -> Result<(), AclError> {
+        let provider = self.provider(scheme);
+        let valid = match provider {
+            None if scheme == scheme::WORLD => id.ok_or(AclError::NullId)? == super::ANYONE,
+            None | Some(Provider::Ensemble) => false,
+            Some(provider) => {
+                let id = id.ok_or(AclError::NullId)?;
+                match provider {
+                    Provider::Digest => digest::is_valid_id(id),
+                    Provider::Ip => ip::Pattern::parse(id).is_some(),
+                    Provider::X509 => x509::is_valid_name(id),
+                    Provider::Sasl => sasl::is_valid_name(id),
+                    Provider::Ensemble => false,
+                }
+            }
+        };
+        if valid {
+            Ok(())
+        } else {
+            Err(AclError::Invalid)
+        }
+    }
+
+    /// Whether `acl` grants any of the permissions in `perm` to a client with `ids`.
+    pub fn check(&self, acl: &Acl, perm: i32, ids: &[Id]) -> bool {
+        self.allows_everyone(acl, perm)
+            || ids.iter().any(|id| &*id.scheme == scheme::SUPER)
+            || self.any_entry_matches(acl, perm, ids)
+    }
+
+    /// Fast path: nearly every ACL is open to the world, and then the identities do not matter. The order of the checks
+    /// does not affect the result.
+    fn allows_everyone(&self, acl: &Acl, perm: i32) -> bool {
+        self.skip_acl
+            || acl.is_empty()
+            || acl
+                .iter()
+                .any(|entry| entry.perms & perm != 0 && entry.is_world())
+    }
+
+    fn any_entry_matches(&self, acl: &Acl, perm: i32, ids: &[Id]) -> bool {
+        if acl.len().saturating_mul(ids.len()) <= PAIRWISE_COMPARISONS_MAX {
+            let mut entries = acl.iter().filter(|entry| entry.perms & perm != 0);
+            return entries.any(|entry| self.entry_matches(entry, ids))
+                || address_matches(acl, perm, ids);
+        }
+        self.check_indexed(acl, perm, &self.indexed_ids(ids))
+    }
+
+    pub fn indexed_ids<I: Deref<Target = [Id]>>(&self, ids: I) -> IndexedIds<I> {
+        let seed = RandomState::default();
+        let hash = |id: &Id| seed.hash_one((&*id.scheme, hashed(&id.id)));
+        let mut named = HashTable::with_capacity(ids.len());
+        for (at, id) in ids.iter().enumerate() {
+            named.insert_unique(hash(id), at, |at| hash(&ids[*at]));
+        }
+        let others = ids.iter().filter(|id| self.can_match_inexactly(id));
+        IndexedIds {
+            others: others.cloned().collect(),
+            is_super: ids.iter().any(|id| &*id.scheme == scheme::SUPER),
+            ids,
+            named,
+            seed,
+        }
+    }
+
+    /// Like [`Providers::check`], but the cost does not depend on the number of identities.
+    pub fn check_indexed<I: Deref<Target = [Id]>>(
+        &self,
+        acl: &Acl,
+        perm: i32,
+        indexed_ids: &IndexedIds<I>,
+    ) -> bool {
+        let mut entries = acl.iter().filter(|entry| entry.perms & perm != 0);
+        self.allows_everyone(acl, perm)
+            || indexed_ids.is_super
+            || entries.any(|entry| match self.provider(&entry.scheme) {
+                Some(Provider::Digest | Provider::X509 | Provider::Sasl)
+                    if indexed_ids.has(entry) =>
+                {
+                    true
+                }
+                _ => self.entry_matches(entry, &indexed_ids.others),
+            })
+            || address_matches(acl, perm, &indexed_ids.others)
+    }
+
+    /// Whether an identity can match an entry without being equal to it.
+    fn can_match_inexactly(&self, id: &Id) -> bool {
+        match &*id.scheme {
+            scheme::IP => true,
+            scheme::X509 => self.x509_super_user.as_deref() == Some(&*id.id),
+            scheme::SASL => &*id.id == sasl::SUPER_USER || self.let_any_sasl_user_do.is_some(),
+            _ => false,
+        }
+    }
+
+    /// `ip` entries are handled by [`address_matches`].
+    fn entry_matches(&self, entry: &AclEntry, ids: &[Id]) -> bool {
+        let Some(provider) = self.provider(&entry.scheme) else {
+            return false;
+        };
+        let mut same_scheme = ids.iter().filter(|id| id.scheme == entry.scheme);
+        match provider {
+            Provider::Digest => same_scheme.any(|id| id.id == entry.id),
+            Provider::X509 => same_scheme
+                .any(|id| id.id == entry.id || self.x509_super_user.as_deref() == Some(&*id.id)),
+            Provider::Sasl => same_scheme.any(|id| {
+                &*id.id == sasl::SUPER_USER
+                    || id.id == entry.id
+                    || self.let_any_sasl_user_do.as_deref() == Some(&*entry.id)
+            }),
+            Provider::Ip | Provider::Ensemble => false,
+        }
+    }
+
+    /// The ACL that getACL returns to a client with `ids`, or `None` if the client may not see it.
+    pub fn visible_acl<'a>(&self, acl: &'a Acl, ids: &[Id]) -> Option<Cow<'a, Acl>> {
+        if self.check(acl, perm::ADMIN, ids) {
+            Some(Cow::Borrowed(acl))
+        } else if self.check(acl, perm::READ, ids) {
+            Some(self.mask(acl))
+        } else {
+            None
+        }
+    }
+
+    /// Masks the hashes of digest ids, for a client that has READ but not ADMIN permission.
+    pub fn mask<'a>(&self, acl: &'a Acl) -> Cow<'a, Acl> {
+        if acl.iter().all(|entry| &*entry.scheme != scheme::DIGEST) {
+            return Cow::Borrowed(acl);
+        }
+        let masked = acl.iter().map(|entry| {
+            if &*entry.scheme == scheme::DIGEST {
+                AclEntry::new(entry.perms, scheme::DIGEST, digest::mask(&entry.id))
+            } else {
+                entry.clone()
+            }
+        });
+        Cow::Owned(masked.collect())
+    }
+}
+
+/// Whether an `ip` entry grants any of the permissions. The client's address is parsed once for the whole ACL.
+fn address_matches(acl: &Acl, perm: i32, ids: &[Id]) -> bool {
+    let entries = acl.iter().filter(|entry| entry.perms & perm != 0);
+    let mut patterns = entries
+        .filter_map(|entry| entry.addresses.as_deref())
+        .peekable();
+    let own = ids.iter().filter(|id| &*id.scheme == scheme::IP);
+    let mut own = own.filter_map(|id| ip::parse(&id.id));
+    patterns.peek().is_some() && own.any(|ip| patterns.clone().any(|pattern| pattern.matches(ip)))
+}
+
+/// The part of an id that is hashed: only the tail, which holds a digest's hash, because an id in an ACL can be as long
+/// as a request.
+pub(super) fn hashed(id: &str) -> &[u8] {
+    const HASHED_BYTES_MAX: usize = 64;
+    &id.as_bytes()[id.len().saturating_sub(HASHED_BYTES_MAX)..]
+}
+
+/// Reproduces Java's duplicate removal, which compares each entry with the earlier distinct entries and fails if a
+/// comparison hits a null.
+fn check_nulls_like_java(list: &[RequestedAcl<'_>]) -> Result<(), AclError> {
+    if list.iter().all(|e| e.scheme.is_some() && e.id.is_some()) {
+        return Ok(());
+    }
+    let mut kept: Vec<&RequestedAcl<'_>> = Vec::new();
+    for (at, entry) in list.iter().enumerate() {
+        if at == NULL_CHECK_ENTRIES_MAX {
+            return Err(AclError::Invalid);
+        }
+        let mut known = false;
+        for earlier in kept.iter().filter(|e| e.perms == entry.perms) {
+            let scheme = entry.scheme.ok_or(AclError::NullId)?;
+            if earlier.scheme == Some(scheme) {
+                known = entry
+                    .id
+                    .ok_or(AclError::NullId)
+                    .map(|id| earlier.id == Some(id))?;
+                if known {
+                    break;
+                }
+            }
+        }
+        if !known {
+            kept.push(entry);
+        }
+    }
+    Ok(())
+}
+
+/// Limit on the entries, including duplicates, in that comparison. An ACL with nulls is always a mistake, so longer
+/// ones are rejected.
+const NULL_CHECK_ENTRIES_MAX: usize = 256;
+
+/// Removes exact duplicates, keeping the first occurrence. Nearly all ACLs are tiny; long ones use a set to keep the
+/// cost linear.
+fn without_duplicates(mut list: Vec<RequestedAcl<'_>>) -> Vec<RequestedAcl<'_>> {
+    const SMALL: usize = 8;
+    if list.len() <= SMALL {
+        let mut kept = 0;
+        for at in 0..list.len() {
+            if !list[..kept].contains(&list[at]) {
+                list[kept] = list[at];
+                kept += 1;
+            }
+        }
+        list.truncate(kept);
+    } else {
+        let mut seen = HashSet::with_capacity(list.len());
+        list.retain(|entry| seen.insert(*entry));
+    }
+    list
+}

@@ -1,0 +1,379 @@
+//! Connection identities, and the permissions that ACLs grant them.
+//!
+//! Identities (`Id`) belong to connections and ACLs (`AclEntry`) to znodes. `Providers` holds this server's
+//! authentication schemes and makes the decisions. This module knows nothing of connections, znodes or requests: the
+//! caller passes in the ACL and the identities, and stores the result.
+//!
+//! Corresponds to Java's `ProviderRegistry`, `AuthenticationProvider` and its implementations,
+//! `ZooKeeperServer.checkACL`, `PrepRequestProcessor.fixupACL` and `AuthenticationHelper`.
+
+#![deny(clippy::disallowed_methods)]
+
+pub mod digest;
+pub mod ip;
+pub mod sasl;
+pub mod x509;
+
+mod acl;
+
+use std::net::IpAddr;
+
+pub use acl::{AclError, IndexedIds, RequestedAcl};
+use digest::Algorithm;
+
+/// Permission bits. A request may contain any int: unknown bits are stored and never match.
+pub mod perm {
+    pub const READ: i32 = 1;
+    pub const WRITE: i32 = 2;
+    pub const CREATE: i32 = 4;
+    pub const DELETE: i32 = 8;
+    pub const ADMIN: i32 = 16;
+    pub const ALL: i32 = 31;
+}
+
+/// Schemes with a special meaning.
+pub mod scheme {
+    pub const WORLD: &str = "world";
+    pub const AUTH: &str = "auth";
+    pub const DIGEST: &str = "digest";
+    pub const IP: &str = "ip";
+    pub const X509: &str = "x509";
+    pub const SASL: &str = "sasl";
+    pub const SUPER: &str = "super";
+    pub const ENSEMBLE: &str = "ensemble";
+}
+
+/// The id of world entries.
+pub const ANYONE: &str = "anyone";
+
+/// An identity of a connection.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Id {
+    pub scheme: Box<str>,
+    pub id: Box<str>,
+}
+
+impl Id {
+    pub fn new(scheme: impl Into<Box<str>>, id: impl Into<Box<str>>) -> Self {
+        Id {
+            scheme: scheme.into(),
+            id: id.into(),
+        }
+    }
+
+    /// Converts an identity sent by a learner. Null is treated as empty.
+    pub fn from_wire(id: &proto::Id<'_>) -> Self {
+        Id::new(
+            id.scheme.as_str().unwrap_or_default(),
+            id.id.as_str().unwrap_or_default(),
+        )
+    }
+
+    pub fn to_wire(&self) -> proto::Id<'_> {
+        proto::Id {
+            scheme: (&*self.scheme).into(),
+            id: (&*self.id).into(),
+        }
+    }
+}
+
+/// An entry of a stored ACL. `fix_up` has validated the scheme and id.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct AclEntry {
+    pub perms: i32,
+    pub scheme: Box<str>,
+    pub id: Box<str>,
+    /// The pre-parsed id of an `ip` entry. An ACL is checked for every request and every watcher, which blocks other
+    /// clients.
+    addresses: Option<Box<ip::Pattern>>,
+}
+
+impl AclEntry {
+    pub fn new(perms: i32, scheme: impl Into<Box<str>>, id: impl Into<Box<str>>) -> Self {
+        let (scheme, id): (Box<str>, Box<str>) = (scheme.into(), id.into());
+        let addresses = match &*scheme {
+            scheme::IP => ip::Pattern::parse(&id).map(Box::new),
+            _ => None,
+        };
+        AclEntry {
+            perms,
+            scheme,
+            id,
+            addresses,
+        }
+    }
+
+    /// An entry for everyone.
+    pub fn world(perms: i32) -> Self {
+        AclEntry::new(perms, scheme::WORLD, ANYONE)
+    }
+
+    pub fn is_world(&self) -> bool {
+        &*self.scheme == scheme::WORLD && &*self.id == ANYONE
+    }
+}
+
+pub type Acl = [AclEntry];
+
+/// The cost of checking an ACL once, in entries. An entry with a long id counts as several.
+pub fn weight(acl: &Acl) -> usize {
+    const ENTRY_BYTES: usize = 128;
+    acl.iter()
+        .map(|entry| 1 + entry.id.len() / ENTRY_BYTES)
+        .sum()
+}
+
+/// The authentication settings. `Default` is Java's default.
+#[derive(Debug, Clone)]
+pub struct AuthSettings {
+    /// `zookeeper.skipACL` equals `yes`.
+    pub skip_acl: bool,
+    /// `zookeeper.DigestAuthenticationProvider.enabled`
+    pub digest_enabled: bool,
+    /// `zookeeper.DigestAuthenticationProvider.digestAlg`: a JVM algorithm name.
+    pub digest_algorithm: String,
+    /// `zookeeper.DigestAuthenticationProvider.superDigest`: `super:<base64>`.
+    pub super_digest: Option<String>,
+    /// The values of `zookeeper.authProvider.*`: Java class names.
+    pub provider_classes: Vec<String>,
+    /// `zookeeper.ensembleAuthName`: names, comma-separated.
+    pub ensemble_names: Option<String>,
+    /// `zookeeper.letAnySaslUserDoX`
+    pub let_any_sasl_user_do: Option<String>,
+    /// `zookeeper.X509AuthenticationProvider.superUser`
+    pub x509_super_user: Option<String>,
+}
+
+impl Default for AuthSettings {
+    fn default() -> Self {
+        AuthSettings {
+            skip_acl: false,
+            digest_enabled: true,
+            digest_algorithm: "SHA1".to_owned(),
+            super_digest: None,
+            provider_classes: Vec::new(),
+            ensemble_names: None,
+            let_any_sasl_user_do: None,
+            x509_super_user: None,
+        }
+    }
+}
+
+/// Unsupported settings. The server must refuse to start with them, or clients could be wrongly admitted or locked out.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AuthConfigError {
+    #[error(
+        "DigestAuthenticationProvider.digestAlg: '{0}' is not a known digest; use one of MD5, SHA1, SHA-224, SHA-256, SHA-384, SHA-512, SHA-512/224, SHA-512/256, SHA3-224, SHA3-256, SHA3-384, SHA3-512"
+    )]
+    UnknownDigestAlgorithm(String),
+    #[error(
+        "authProvider: the class '{0}' is not known; the SASL, X509, IP, Digest and Ensemble providers of org.apache.zookeeper.server.auth are available"
+    )]
+    UnknownProvider(String),
+    // Two spaces, as in Java's message.
+    #[error(
+        "zookeeper.enforce.auth.enabled is true zookeeper.enforce.auth.schemes must be  configured."
+    )]
+    NoEnforcedScheme,
+    #[error("Authentication scheme {0} is not available.")]
+    EnforcedSchemeUnavailable(String),
+}
+
+/// The result of an auth packet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AuthOutcome {
+    /// Respond OK and add these identities to the connection, skipping duplicates.
+    Added(Vec<Id>),
+    /// Respond OK without adding an identity.
+    Accepted,
+    /// Respond with AuthFailed and close.
+    Refused,
+    /// Close without a response, so that the client tries another server.
+    Close,
+}
+
+/// A scheme that can have a provider.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Provider {
+    Digest,
+    Ip,
+    X509,
+    Sasl,
+    Ensemble,
+}
+
+impl Provider {
+    /// Whether this scheme's ids are authenticated identities, which the `auth` scheme expands to.
+    pub(crate) fn authenticates(self) -> bool {
+        matches!(self, Provider::Digest | Provider::X509 | Provider::Sasl)
+    }
+}
+
+/// The authentication schemes of this server.
+#[derive(Debug, Clone)]
+pub struct Providers {
+    skip_acl: bool,
+    digest: bool,
+    digest_algorithm: Algorithm,
+    super_digest: Option<Box<str>>,
+    x509: bool,
+    x509_super_user: Option<Box<str>>,
+    sasl: bool,
+    let_any_sasl_user_do: Option<Box<str>>,
+    ensemble: bool,
+    ensemble_names: Option<Vec<Box<str>>>,
+}
+
+const CLASS_PREFIX: &str = "org.apache.zookeeper.server.auth.";
+
+impl Providers {
+    pub fn new(settings: AuthSettings) -> Result<Self, AuthConfigError> {
+        let digest_algorithm = Algorithm::from_name(&settings.digest_algorithm).ok_or(
+            AuthConfigError::UnknownDigestAlgorithm(settings.digest_algorithm),
+        )?;
+        let mut providers = Providers {
+            skip_acl: settings.skip_acl,
+            digest: settings.digest_enabled,
+            digest_algorithm,
+            super_digest: settings.super_digest.map(Into::into),
+            x509: false,
+            x509_super_user: settings.x509_super_user.map(Into::into),
+            sasl: false,
+            let_any_sasl_user_do: settings.let_any_sasl_user_do.map(Into::into),
+            ensemble: false,
+            ensemble_names: settings
+                .ensemble_names
+                .map(|csv| csv.split(',').map(|name| name.trim().into()).collect()),
+        };
+        for class in settings.provider_classes {
+            match class.trim().strip_prefix(CLASS_PREFIX) {
+                Some("SASLAuthenticationProvider") => providers.sasl = true,
+                Some("X509AuthenticationProvider") => providers.x509 = true,
+                Some("EnsembleAuthenticationProvider") => providers.ensemble = true,
+                Some("DigestAuthenticationProvider") => providers.digest = true,
+                // Always available.
+                Some("IPAuthenticationProvider") => {}
+                // Java's sample provider. Not implemented: ACL entries of its scheme are rejected and match nobody.
+                Some("KeyAuthenticationProvider") => {}
+                _ => return Err(AuthConfigError::UnknownProvider(class)),
+            }
+        }
+        Ok(providers)
+    }
+
+    /// The provider of the scheme `name`.
+    pub(crate) fn provider(&self, name: &str) -> Option<Provider> {
+        match name {
+            scheme::DIGEST if self.digest => Some(Provider::Digest),
+            scheme::IP => Some(Provider::Ip),
+            scheme::X509 if self.x509 => Some(Provider::X509),
+            scheme::SASL if self.sasl => Some(Provider::Sasl),
+            scheme::ENSEMBLE if self.ensemble => Some(Provider::Ensemble),
+            _ => None,
+        }
+    }
+
+    /// Whether `name` has a provider.
+    pub fn has_scheme(&self, name: &str) -> bool {
+        self.provider(name).is_some()
+    }
+
+    /// Handles an auth packet. A null scheme has no provider, and null data is refused if the provider needs data.
+    pub fn authenticate(
+        &self,
+        scheme: Option<&str>,
+        data: Option<&[u8]>,
+        remote: IpAddr,
+    ) -> AuthOutcome {
+        let Some(provider) = scheme.and_then(|name| self.provider(name)) else {
+            return AuthOutcome::Refused;
+        };
+        match (provider, data) {
+            (Provider::Digest, Some(data)) => AuthOutcome::Added(self.digest_ids(data)),
+            (Provider::Ip, _) => AuthOutcome::Added(vec![Self::initial_id(remote)]),
+            (Provider::Ensemble, data) => self.ensemble_outcome(data.unwrap_or_default()),
+            // SASL has its own packets, and X.509 uses the TLS handshake.
+            (Provider::Digest | Provider::X509 | Provider::Sasl, _) => AuthOutcome::Refused,
+        }
+    }
+
+    fn digest_ids(&self, data: &[u8]) -> Vec<Id> {
+        let credentials = String::from_utf8_lossy(data);
+        let id = digest::id_of(self.digest_algorithm, &credentials);
+        let mut ids = Vec::with_capacity(2);
+        if self.super_digest.as_deref() == Some(id.as_str()) {
+            ids.push(Id::new(scheme::SUPER, ""));
+        }
+        ids.push(Id::new(scheme::DIGEST, id));
+        ids
+    }
+
+    /// The identities of a connection whose certificate has this subject.
+    pub fn x509_ids(&self, subject: &str) -> Vec<Id> {
+        let mut ids = Vec::with_capacity(2);
+        if self.x509_super_user.as_deref() == Some(subject) {
+            ids.push(Id::new(scheme::SUPER, subject));
+        }
+        ids.push(Id::new(scheme::X509, subject));
+        ids
+    }
+
+    fn ensemble_outcome(&self, data: &[u8]) -> AuthOutcome {
+        match &self.ensemble_names {
+            Some(names) if !data.is_empty() => {
+                let name = String::from_utf8_lossy(data);
+                if names.iter().any(|known| **known == *name) {
+                    AuthOutcome::Accepted
+                } else {
+                    AuthOutcome::Close
+                }
+            }
+            _ => AuthOutcome::Accepted,
+        }
+    }
+
+    /// The identity that every connection starts with.
+    pub fn initial_id(remote: IpAddr) -> Id {
+        Id::new(scheme::IP, base::java_text::ip(remote))
+    }
+
+    /// The user name of an identity for whoAmI.
+    pub fn user_name<'a>(&self, id: &'a Id) -> &'a str {
+        match self.provider(&id.scheme) {
+            Some(Provider::Digest) => digest::user_of(&id.id),
+            Some(_) => &id.id,
+            None => "",
+        }
+    }
+
+    /// Whether a connection with `ids` may send requests when `schemes` are enforced. An empty `schemes` enforces
+    /// nothing.
+    pub fn satisfies_enforcement<S: AsRef<str>>(&self, schemes: &[S], ids: &[Id]) -> bool {
+        schemes.is_empty()
+            || ids
+                .iter()
+                .any(|id| schemes.iter().any(|scheme| scheme.as_ref() == &*id.scheme))
+    }
+
+    /// Checks that the enforced schemes are available on this server. Call at startup.
+    pub fn check_enforced_schemes<S: AsRef<str>>(
+        &self,
+        schemes: &[S],
+    ) -> Result<(), AuthConfigError> {
+        if schemes.is_empty() {
+            return Err(AuthConfigError::NoEnforcedScheme);
+        }
+        for scheme in schemes {
+            let scheme = scheme.as_ref();
+            if !self.has_scheme(scheme) {
+                return Err(AuthConfigError::EnforcedSchemeUnavailable(
+                    scheme.to_owned(),
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,158 @@
+//! The context for applying a transaction, and the change events reported to watchers.
+
+use base::ids::SessionId;
+use base::injected_bug::{InjectedBug, is_enabled};
+use jute::{Buffer, Text};
+use proto::{ErrorCode, OpCode, Stat};
+
+use super::quota;
+use crate::tree::acl::AclList;
+use crate::tree::{Kind, NodeId, Tree, path};
+
+/// A znode change to report to watchers. The ACLs determine which clients may be notified.
+#[derive(Clone, Copy)]
+pub enum Change<'a> {
+    Created {
+        path: &'a str,
+        acl: &'a AclList,
+        parent: &'a str,
+        parent_acl: &'a AclList,
+    },
+    Deleted {
+        path: &'a str,
+        acl: &'a AclList,
+        parent: &'a str,
+        parent_acl: &'a AclList,
+    },
+    Data {
+        path: &'a str,
+        acl: &'a AclList,
+    },
+}
+
+pub trait ChangeListener {
+    /// Returns false if there are no watches, in which case changes need not be reported.
+    fn is_watching(&self) -> bool;
+    fn changed(&mut self, zxid: i64, change: Change<'_>);
+    /// The two TTL callbacks are invoked even if there are no watches.
+    fn ttl_node_created(&mut self) {}
+    fn ttl_node_deleted(&mut self) {}
+}
+
+/// A no-op listener, for log replay.
+pub struct Unwatched;
+
+impl ChangeListener for Unwatched {
+    fn is_watching(&self) -> bool {
+        false
+    }
+
+    fn changed(&mut self, _zxid: i64, _change: Change<'_>) {}
+}
+
+/// The result of a transaction, for the client that requested it.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Applied<'a> {
+    Nothing,
+    Error(ErrorCode),
+    Path(Text<'a>),
+    PathStat(Text<'a>, Stat),
+    Stat(Stat),
+    Data(Buffer<'a>, Stat),
+    Multi(Vec<(OpCode, Applied<'a>)>),
+}
+
+impl Applied<'_> {
+    /// Whether the result, or any result of a multi, is this error.
+    pub fn says(&self, code: ErrorCode) -> bool {
+        match self {
+            Applied::Error(err) => *err == code,
+            Applied::Multi(results) => results.iter().any(|(_, result)| result.says(code)),
+            _ => false,
+        }
+    }
+}
+
+/// Applies a single transaction to the tree.
+pub(super) struct Apply<'t, O: ChangeListener> {
+    pub tree: &'t mut Tree,
+    pub listener: &'t mut O,
+    pub session: SessionId,
+    pub zxid: i64,
+    pub time: i64,
+}
+
+impl<O: ChangeListener> Apply<'_, O> {
+    pub(super) fn created(&mut self, id: NodeId, path: &str) {
+        if !self.listener.is_watching() {
+            return;
+        }
+        let parent = path::split(path).map_or("", |(parent, _)| parent);
+        let Some(parent_node) = self.tree.get(parent) else {
+            return;
+        };
+        let change = Change::Created {
+            path,
+            acl: self.tree.acl(self.tree.node(id)),
+            parent: path::shown(parent),
+            parent_acl: self.tree.acl(parent_node),
+        };
+        self.listener.changed(self.zxid, change);
+    }
+
+    pub(super) fn data_changed(&mut self, id: NodeId, path: &str) {
+        if self.listener.is_watching() {
+            let acl = self.tree.acl(self.tree.node(id));
+            self.listener.changed(self.zxid, Change::Data { path, acl });
+        }
+    }
+
+    /// Deletes a znode and its descendants. In a consistent tree there are no descendants, because prep rejects such a
+    /// delete. After a fuzzy snapshot the znode may already be gone, or have children from later transactions.
+    /// Replaying those transactions recreates the children.
+    pub(super) fn delete(&mut self, path: &str) -> Result<(), ErrorCode> {
+        let Some(id) = self.tree.find(path) else {
+            if !is_enabled(InjectedBug::ParentMissesDelete) {
+                self.tree.delete_missing_child(path, self.zxid);
+            }
+            return Err(ErrorCode::NO_NODE);
+        };
+        if path::is_reserved(path::shown(path)) {
+            // Only possible with a corrupt log.
+            return Err(ErrorCode::BAD_ARGUMENTS);
+        }
+        if self.tree.node(id).child_count() > 0 {
+            for below in self.tree.all_below(id) {
+                self.remove(below, &self.tree.path_of(below));
+            }
+        }
+        self.remove(id, path);
+        Ok(())
+    }
+
+    /// Removes a node without children.
+    fn remove(&mut self, id: NodeId, path: &str) {
+        let data_len = self.tree.node(id).data_len();
+        if let Kind::Ttl(_) = self.tree.kind(self.tree.node(id)) {
+            self.listener.ttl_node_deleted();
+        }
+        if !self.listener.is_watching() {
+            self.tree.delete(id, self.zxid);
+            quota::deleted(self.tree, path, data_len);
+            return;
+        }
+        let acl = self.tree.acl(self.tree.node(id)).clone();
+        self.tree.delete(id, self.zxid);
+        quota::deleted(self.tree, path, data_len);
+        let parent = path::split(path).map_or("", |(parent, _)| parent);
+        if let Some(parent_node) = self.tree.get(parent) {
+            let change = Change::Deleted {
+                path,
+                acl: &acl,
+                parent: path::shown(parent),
+                parent_acl: self.tree.acl(parent_node),
+            };
+            self.listener.changed(self.zxid, change);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Determines which requests need a global (ensemble-wide) session. Corresponds to the first half of Java's
+//! `QuorumZooKeeperServer.checkUpgradeSession`.
+
+use proto::OpCode;
+use proto::client::CreateRequest;
+
+use super::Write;
+use super::create::is_ephemeral;
+use super::keeper;
+use super::multi::{self, Request};
+
+/// Whether a request creates an ephemeral. False for a malformed request, which is rejected later.
+pub fn needs_global_session(op: Write, body: &[u8]) -> bool {
+    match op {
+        Write::Create | Write::Create2 | Write::CreateIfNotExists => {
+            jute::from_slice::<CreateRequest<'_>>(body)
+                .is_ok_and(|request| is_ephemeral(request.flags))
+        }
+        Write::Multi => {
+            multi::decode(body, true).is_ok_and(|requests| requests.iter().any(makes_ephemeral))
+        }
+        Write::CreateContainer
+        | Write::CreateTtl
+        | Write::Delete
+        | Write::DeleteContainer
+        | Write::SetData
+        | Write::SetAcl
+        | Write::Reconfig
+        | Write::CheckNotExists
+        | Write::RemoveRecursive
+        | Write::CheckStat
+        | Write::TryRemove
+        | Write::CreateSession
+        | Write::CloseSession
+        | Write::Unknown => false,
+    }
+}
+
+fn makes_ephemeral(request: &Request<'_>) -> bool {
+    let (op, flags) = match request {
+        Request::Create(op, create) => (*op, create.flags),
+        Request::CreateTtl(op, create) => (*op, create.flags),
+        Request::Extended(keeper::Request::CreateIfNotExists(create)) => {
+            (OpCode::CREATE, create.flags)
+        }
+        Request::Delete(_) | Request::SetData(_) | Request::Check(_) | Request::Extended(_) => {
+            return false;
+        }
+    };
+    matches!(op, OpCode::CREATE | OpCode::CREATE2) && is_ephemeral(flags)
+}

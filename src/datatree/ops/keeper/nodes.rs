@@ -1,0 +1,135 @@
+//! Virtual znodes that advertise the server's extensions. They are not in the tree, so `ls /` and the digest match
+//! Java's. A real `/keeper` znode hides them.
+
+use std::sync::atomic::Ordering;
+
+use proto::Stat;
+
+use super::super::Rules;
+use super::super::read_context::ReadContext;
+use super::super::write_context::WriteContext;
+
+const TOP: &str = "/keeper";
+const NAMES: [&str; 3] = ["api_version", "feature_flags", "max_request_size"];
+
+/// One extension. If the flag is set, clients rely on the whole feature.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flag {
+    FilteredList = 0,
+    /// A multiRead that accepts all reads.
+    MultiRead = 1,
+    CheckNotExists = 2,
+    CreateIfNotExists = 3,
+    RemoveRecursive = 4,
+    /// Watches for the reads in a multiRead.
+    MultiWatches = 5,
+    CheckStat = 6,
+    PersistentWatches = 7,
+    /// create2.
+    CreateWithStats = 8,
+    TryRemove = 9,
+    ListWithStatsAndData = 10,
+    ListRecursive = 11,
+    CreateTtl = 12,
+    CreateContainer = 13,
+    MaxRequestSize = 14,
+}
+
+/// The flags that depend on no other setting.
+const FLAGS: [Flag; 14] = [
+    Flag::FilteredList,
+    Flag::MultiRead,
+    Flag::CheckNotExists,
+    Flag::CreateIfNotExists,
+    Flag::RemoveRecursive,
+    Flag::MultiWatches,
+    Flag::CheckStat,
+    Flag::PersistentWatches,
+    Flag::CreateWithStats,
+    Flag::TryRemove,
+    Flag::ListWithStatsAndData,
+    Flag::ListRecursive,
+    Flag::CreateContainer,
+    Flag::MaxRequestSize,
+];
+
+impl Flag {
+    pub const PATH: &str = "/keeper/feature_flags";
+
+    /// The first flag is the highest bit of the first byte.
+    fn bit(self) -> (usize, u8) {
+        let number = self as usize;
+        (number / 8, 0x80 >> (number % 8))
+    }
+
+    pub fn is_in(self, flags: &[u8]) -> bool {
+        let (at, bit) = self.bit();
+        flags.get(at).is_some_and(|byte| byte & bit != 0)
+    }
+}
+
+/// For clients that do not know feature flags. This version implies the first three flags.
+const API_VERSION: &[u8] = b"3";
+
+/// Whether a check or removal of `path` targets a virtual znode or a path below one.
+pub fn is_reserved(ctx: &mut WriteContext<'_>, path: &str) -> bool {
+    let is_inside = path
+        .strip_prefix(TOP)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    is_inside && ctx.rules.extensions.are_advertised() && ctx.node(TOP).is_err()
+}
+
+/// The data of a virtual znode. Reading the feature flags marks the client as aware of the extensions.
+pub fn data(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
+    let data = content(ctx, path)?;
+    if path == Flag::PATH {
+        ctx.is_extended.store(true, Ordering::Relaxed);
+    }
+    Some(data)
+}
+
+fn content(ctx: &ReadContext<'_>, path: &str) -> Option<Vec<u8>> {
+    let name = path.strip_prefix(TOP)?;
+    let extensions = &ctx.rules.extensions;
+    if !extensions.are_advertised() || ctx.tree.find(TOP).is_some() {
+        return None;
+    }
+    match name {
+        "" => Some(Vec::new()),
+        "/api_version" => Some(API_VERSION.to_vec()),
+        "/feature_flags" => Some(feature_flags(ctx.rules)),
+        "/max_request_size" => Some(extensions.request_bytes_max.to_string().into_bytes()),
+        _ => None,
+    }
+}
+
+pub fn stat(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
+    let data_length = content(ctx, path)?.len() as i32;
+    let num_children = children(ctx, path)?.len() as i32;
+    Some(Stat {
+        data_length,
+        num_children,
+        ..Stat::default()
+    })
+}
+
+/// The response to `exists`, which hides `/keeper` itself. A client creates a znode only if it does not exist, and
+/// `/keeper` must really be created before it can have children.
+pub fn exists(ctx: &ReadContext<'_>, path: &str) -> Option<Stat> {
+    stat(ctx, path).filter(|_| path != TOP)
+}
+
+pub fn children(ctx: &ReadContext<'_>, path: &str) -> Option<&'static [&'static str]> {
+    content(ctx, path)?;
+    Some(if path == TOP { &NAMES } else { &[] })
+}
+
+fn feature_flags(rules: &Rules) -> Vec<u8> {
+    let mut bytes = vec![0; 2];
+    let ttl = rules.all_have_ttl().then_some(Flag::CreateTtl);
+    for flag in FLAGS.into_iter().chain(ttl) {
+        let (at, bit) = flag.bit();
+        bytes[at] |= bit;
+    }
+    bytes
+}

@@ -1,0 +1,193 @@
+//! Extended writes and checks, as single requests or in a multi.
+
+use jute::Text;
+use proto::client::{
+    CheckStatRequest, CheckVersionRequest, CreateRequest, DeleteRequest, RemoveRecursiveRequest,
+};
+use proto::txn::CheckVersionTxn;
+use proto::{ErrorCode, OpCode, Stat};
+
+use super::super::write_context::{WriteContext, next_version};
+use super::super::{create, delete, multi, put, valid_path};
+use super::nodes;
+use crate::auth::perm;
+use crate::tree::path;
+
+pub enum Request<'a> {
+    CheckNotExists(CheckVersionRequest<'a>),
+    CreateIfNotExists(CreateRequest<'a>),
+    RemoveRecursive(RemoveRecursiveRequest<'a>),
+    CheckStat(CheckStatRequest<'a>),
+    TryRemove(DeleteRequest<'a>),
+}
+
+impl<'a> Request<'a> {
+    /// `None` for other operations.
+    pub fn read(op: OpCode, rest: &mut &'a [u8]) -> Result<Option<Request<'a>>, jute::Error> {
+        Ok(Some(match op {
+            OpCode::CHECK_NOT_EXISTS => Request::CheckNotExists(jute::read(rest)?),
+            OpCode::CREATE_IF_NOT_EXISTS => Request::CreateIfNotExists(jute::read(rest)?),
+            OpCode::REMOVE_RECURSIVE => Request::RemoveRecursive(jute::read(rest)?),
+            OpCode::CHECK_STAT => Request::CheckStat(jute::read(rest)?),
+            OpCode::TRY_REMOVE => Request::TryRemove(jute::read(rest)?),
+            _ => return Ok(None),
+        }))
+    }
+
+    pub fn op(&self) -> OpCode {
+        match self {
+            Request::CheckNotExists(_) => OpCode::CHECK_NOT_EXISTS,
+            Request::CreateIfNotExists(_) => OpCode::CREATE_IF_NOT_EXISTS,
+            Request::RemoveRecursive(_) => OpCode::REMOVE_RECURSIVE,
+            Request::CheckStat(_) => OpCode::CHECK_STAT,
+            Request::TryRemove(_) => OpCode::TRY_REMOVE,
+        }
+    }
+
+    pub fn path(&self) -> &Text<'a> {
+        match self {
+            Request::CheckNotExists(r) => &r.path,
+            Request::CreateIfNotExists(r) => &r.path,
+            Request::RemoveRecursive(r) => &r.path,
+            Request::CheckStat(r) => &r.path,
+            Request::TryRemove(r) => &r.path,
+        }
+    }
+}
+
+/// Appends the request's sub-transactions and returns their count. Only the last one has the request's path, which lets
+/// `responses` map them back to the request. A no-op is encoded as a check. `bytes_before` is the size of the multi so
+/// far.
+pub fn check(
+    ctx: &mut WriteContext<'_>,
+    request: &Request<'_>,
+    bytes_before: usize,
+    out: &mut Vec<u8>,
+) -> Result<i32, ErrorCode> {
+    ctx.check_session()?;
+    let path = valid_path(request.path())?;
+    // A client may create a real znode at a virtual znode's path.
+    if !matches!(request, Request::CreateIfNotExists(_)) && nodes::is_reserved(ctx, path) {
+        return Err(ErrorCode::BAD_ARGUMENTS);
+    }
+    let done = match request {
+        Request::CheckNotExists(r) => {
+            if let Ok(node) = ctx.node(path) {
+                ctx.allow(&node, perm::READ)?;
+                if next_version(node.version, r.version).is_ok() {
+                    return Err(ErrorCode::NODE_EXISTS);
+                }
+            }
+            0
+        }
+        Request::CheckStat(r) => {
+            let node = ctx.node(path)?;
+            ctx.allow(&node, perm::READ)?;
+            next_version(node.version, r.version)?;
+            if !matches(&node.stat(), &r.stat) {
+                return Err(ErrorCode::BAD_VERSION);
+            }
+            0
+        }
+        Request::CreateIfNotExists(r) => {
+            const PERSISTENT: i32 = 0;
+            if r.flags != PERSISTENT && !(create::is_ephemeral(r.flags) && r.flags == 1) {
+                return Err(ErrorCode::BAD_ARGUMENTS);
+            }
+            let request = create::Request::from(r);
+            match multi::put_part(out, |out| create::check(ctx, OpCode::CREATE, &request, out)) {
+                Err(ErrorCode::NODE_EXISTS) => 0,
+                made => made.map(|()| 1)?,
+            }
+        }
+        Request::TryRemove(r) => match multi::put_part(out, |out| delete::check(ctx, r, out)) {
+            Err(ErrorCode::NO_NODE | ErrorCode::BAD_VERSION | ErrorCode::NOT_EMPTY) => 0,
+            removed => removed.map(|()| 1)?,
+        },
+        Request::RemoveRecursive(r) => remove(ctx, path, r.limit as u32, bytes_before, out)?,
+    };
+    if done > 0 {
+        return Ok(done);
+    }
+    let record = CheckVersionTxn {
+        path: Text::from(path),
+        version: -1,
+    };
+    multi::put_part(out, |out| {
+        put(out, &record);
+        Ok(OpCode::CHECK)
+    })?;
+    Ok(1)
+}
+
+/// Whether a stat has the expected values; -1 matches any value.
+fn matches(stat: &Stat, expected: &Stat) -> bool {
+    let is = |value: i64, expected: i64| expected == -1 || value == expected;
+    is(stat.czxid, expected.czxid)
+        && is(stat.mzxid, expected.mzxid)
+        && is(stat.ctime, expected.ctime)
+        && is(stat.mtime, expected.mtime)
+        && is(stat.version.into(), expected.version.into())
+        && is(stat.cversion.into(), expected.cversion.into())
+        && is(stat.aversion.into(), expected.aversion.into())
+        && is(stat.ephemeral_owner, expected.ephemeral_owner)
+        && is(stat.data_length.into(), expected.data_length.into())
+        && is(stat.num_children.into(), expected.num_children.into())
+        && is(stat.pzxid, expected.pzxid)
+}
+
+/// Transaction overhead: per deleted znode (excluding the path), and fixed.
+const PART_BYTES: usize = 12;
+const REST_BYTES: usize = 64;
+
+/// The most znodes that one recursive removal may delete. Validating them blocks other writes, even if the removal is
+/// then rejected.
+const REMOVED_MAX: usize = 10_000;
+
+/// Deletes a subtree, children first. Deletes nothing if the subtree has more than `limit` or [`REMOVED_MAX`] znodes,
+/// or does not fit in the transaction.
+fn remove(
+    ctx: &mut WriteContext<'_>,
+    top: &str,
+    limit: u32,
+    bytes_before: usize,
+    out: &mut Vec<u8>,
+) -> Result<i32, ErrorCode> {
+    let Ok(parent) = ctx.node(delete::deletable(top)?) else {
+        return Ok(0);
+    };
+    ctx.allow(&parent, perm::DELETE)?;
+    if ctx.node(top).is_err() {
+        return Ok(0);
+    }
+    let bytes_max = ctx
+        .rules
+        .txn_bytes_max
+        .saturating_sub(REST_BYTES + bytes_before);
+    let (pending, max) = (&ctx.pending, REMOVED_MAX.min(limit as usize));
+    let mut paths = pending.unchanged_subtree_paths(ctx.tree, top, max, bytes_max);
+    if paths.is_none() {
+        let mut work = 0;
+        paths = pending.subtree_paths(ctx.tree, top, max, bytes_max, &mut work);
+        ctx.work_meter.charge(work)?;
+    }
+    let paths = paths
+        .filter(|paths| {
+            let bytes = paths.iter().map(|path| PART_BYTES + path.len());
+            bytes.sum::<usize>() <= bytes_max
+        })
+        .ok_or(ErrorCode::NOT_EMPTY)?;
+    ctx.pending.reserve(2 * paths.len());
+    // A parent's path is a prefix of its children's, so in reverse order the children come first.
+    for path in paths.iter().rev() {
+        let node = ctx.node(path)?;
+        ctx.allow(&node, perm::DELETE)?;
+        let (parent, _) = path::split(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
+        multi::put_part(out, |out| {
+            delete::record_change(ctx, path, parent, node)?;
+            put(out, &Text::from(path.as_str()));
+            Ok(OpCode::DELETE)
+        })?;
+    }
+    Ok(paths.len() as i32)
+}

@@ -1,0 +1,73 @@
+//! The membership state that a leader needs to validate requests.
+//!
+//! Must not depend on how a change is propagated to members. Corresponds to the queries that Java's
+//! `PrepRequestProcessor` makes to `QuorumPeer` and `Leader`.
+
+use base::ids::ServerId;
+use proto::membership::Membership;
+use proto::membership::change::Limits;
+
+pub struct Members {
+    id: ServerId,
+    pub limits: Limits,
+    is_quorum: QuorumRule,
+    /// The version of the active configuration.
+    committed: i64,
+    /// The newest configuration, even if its transaction is not proposed yet.
+    last_seen: Membership,
+    /// Followers that are synced with the leader.
+    synced: Vec<ServerId>,
+}
+
+/// Whether the servers matching the predicate form a quorum of the given membership.
+pub type QuorumRule = fn(&Membership, &dyn Fn(ServerId) -> bool) -> bool;
+
+impl Members {
+    pub fn new(
+        id: ServerId,
+        limits: Limits,
+        is_quorum: QuorumRule,
+        committed: &Membership,
+    ) -> Self {
+        Members {
+            id,
+            limits,
+            is_quorum,
+            committed: committed.version,
+            last_seen: committed.clone(),
+            synced: Vec::new(),
+        }
+    }
+
+    pub fn last_seen(&self) -> &Membership {
+        &self.last_seen
+    }
+
+    /// Whether a reconfig is in progress. No other reconfig is allowed until the new configuration is active.
+    pub fn is_changing(&self) -> bool {
+        self.last_seen.version != self.committed
+    }
+
+    /// Whether a quorum of the given membership is synced with the leader, so that the ensemble can switch to it
+    /// without losing quorum.
+    pub fn are_synced(&self, of: &Membership) -> bool {
+        (self.is_quorum)(of, &|id| id == self.id || self.synced.contains(&id))
+    }
+
+    /// Call when a reconfig transaction is created.
+    pub fn propose(&mut self, next: Membership) {
+        self.last_seen = next;
+    }
+
+    /// Call when a configuration becomes active.
+    pub fn commit(&mut self, committed: &Membership) {
+        self.committed = self.committed.max(committed.version);
+        if committed.version > self.last_seen.version {
+            self.last_seen = committed.clone();
+        }
+    }
+
+    pub fn set_synced(&mut self, synced: Vec<ServerId>) {
+        self.synced = synced;
+    }
+}

@@ -1,0 +1,424 @@
+//! multi: several writes in one atomic transaction. (multiRead writes nothing, and is in `read`.)
+
+use jute::Text;
+use proto::client::{
+    CheckVersionRequest, CreateRequest, CreateTtlRequest, DeleteRequest, GetChildrenRequest,
+    GetDataRequest, MultiHeader, RemoveRecursiveRequest, SetDataRequest,
+};
+use proto::txn::{ErrorTxn, TxnHeader};
+use proto::{ErrorCode, OpCode};
+
+use super::apply::apply_one;
+use super::apply_context::{Applied, Apply};
+use super::write_context::{Refusal, WriteContext};
+use super::{
+    ChangeListener, LIMIT_EXCEEDED, check_version, create, delete, keeper, leading_path, put,
+    set_data, validate,
+};
+
+pub(super) enum Request<'a> {
+    Create(OpCode, CreateRequest<'a>),
+    CreateTtl(OpCode, CreateTtlRequest<'a>),
+    Delete(DeleteRequest<'a>),
+    SetData(SetDataRequest<'a>),
+    Check(CheckVersionRequest<'a>),
+    Extended(keeper::Request<'a>),
+}
+
+impl Request<'_> {
+    fn path(&self) -> &Text<'_> {
+        match self {
+            Request::Create(_, r) => &r.path,
+            Request::CreateTtl(_, r) => &r.path,
+            Request::Delete(r) => &r.path,
+            Request::SetData(r) => &r.path,
+            Request::Check(r) => &r.path,
+            Request::Extended(r) => r.path(),
+        }
+    }
+}
+
+/// One read of a multiRead.
+pub(super) enum ReadRequest<'a> {
+    Data(GetDataRequest<'a>),
+    Children(GetChildrenRequest<'a>),
+}
+
+/// Approximate size of one operation.
+const PART_BYTES: usize = 128;
+
+/// Decodes the operations up to the end marker. Anything that Java's decoder rejects fails the whole request, and the
+/// first such problem determines the error. `extended` also accepts ClickHouse Keeper's operations.
+pub(super) fn decode(body: &[u8], extended: bool) -> Result<Vec<Request<'_>>, Refusal> {
+    let mut rest = body;
+    let mut requests = Vec::with_capacity(body.len() / PART_BYTES);
+    let mut reads = false;
+    loop {
+        let header: MultiHeader = jute::read(&mut rest)?;
+        if header.done {
+            return if reads {
+                Err(Refusal::Undecodable)
+            } else {
+                Ok(requests)
+            };
+        }
+        // Reads are accepted until the first write, as in a multiRead.
+        if requests.is_empty() && read_request(header.op, &mut rest)?.is_some() {
+            reads = true;
+            continue;
+        }
+        let request = match header.op {
+            OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER => {
+                let request: CreateRequest<'_> = jute::read(&mut rest)?;
+                if !create::is_known_flag(request.flags) {
+                    return Err(Refusal::Undecodable);
+                }
+                if request.acl.is_none() {
+                    return Err(Refusal::UndecodableEarly);
+                }
+                if create::is_ttl_flag(request.flags) {
+                    return Err(Refusal::Undecodable);
+                }
+                let container = request.flags == create::FLAG_CONTAINER;
+                Request::Create(
+                    if container {
+                        OpCode::CREATE_CONTAINER
+                    } else {
+                        header.op
+                    },
+                    request,
+                )
+            }
+            OpCode::CREATE_TTL => {
+                let request: CreateTtlRequest<'_> = jute::read(&mut rest)?;
+                let op = match request.flags {
+                    create::FLAG_CONTAINER => OpCode::CREATE_CONTAINER,
+                    flags if create::is_ttl_flag(flags) => OpCode::CREATE_TTL,
+                    _ => OpCode::CREATE,
+                };
+                Request::CreateTtl(op, request)
+            }
+            OpCode::DELETE => Request::Delete(jute::read(&mut rest)?),
+            OpCode::SET_DATA => Request::SetData(jute::read(&mut rest)?),
+            OpCode::CHECK => Request::Check(jute::read(&mut rest)?),
+            op if extended => match keeper::Request::read(op, &mut rest)? {
+                Some(request) => Request::Extended(request),
+                None => return Err(Refusal::Undecodable),
+            },
+            _ => return Err(Refusal::Undecodable),
+        };
+        if reads {
+            return Err(Refusal::Undecodable);
+        }
+        requests.push(request);
+    }
+}
+
+pub(super) fn is_extended(requests: &[Request<'_>]) -> bool {
+    let is_extended = |request: &Request<'_>| matches!(request, Request::Extended(_));
+    requests.iter().any(is_extended)
+}
+
+/// Whether a multi can only free space: all its operations are deletes or checks.
+pub fn only_deletes(body: &[u8]) -> bool {
+    let mut rest = body;
+    loop {
+        let part = match jute::read::<MultiHeader>(&mut rest) {
+            Ok(header) if header.done => return true,
+            Ok(header) if matches!(header.op, OpCode::DELETE | OpCode::TRY_REMOVE) => {
+                jute::read::<DeleteRequest<'_>>(&mut rest).map(drop)
+            }
+            Ok(header) if header.op == OpCode::REMOVE_RECURSIVE => {
+                jute::read::<RemoveRecursiveRequest<'_>>(&mut rest).map(drop)
+            }
+            Ok(header) if header.op == OpCode::CHECK => {
+                jute::read::<CheckVersionRequest<'_>>(&mut rest).map(drop)
+            }
+            _ => return false,
+        };
+        if part.is_err() {
+            return false;
+        }
+    }
+}
+
+/// `None` if the operation is not a read.
+fn read_request<'a>(
+    op: OpCode,
+    rest: &mut &'a [u8],
+) -> Result<Option<ReadRequest<'a>>, jute::Error> {
+    Ok(Some(match op {
+        OpCode::GET_DATA => ReadRequest::Data(jute::read(rest)?),
+        OpCode::GET_CHILDREN => ReadRequest::Children(jute::read(rest)?),
+        _ => return Ok(None),
+    }))
+}
+
+/// Decodes the operations of a multiRead.
+pub(super) fn decode_reads(body: &[u8]) -> Result<Vec<ReadRequest<'_>>, ErrorCode> {
+    let undecodable = |_| ErrorCode::MARSHALLING_ERROR;
+    let mut rest = body;
+    let mut requests = Vec::new();
+    loop {
+        let header: MultiHeader = jute::read(&mut rest).map_err(undecodable)?;
+        if header.done {
+            return Ok(requests);
+        }
+        let request = read_request(header.op, &mut rest).map_err(undecodable)?;
+        let request = request.ok_or(ErrorCode::MARSHALLING_ERROR)?;
+        let path = match &request {
+            ReadRequest::Data(r) => &r.path,
+            ReadRequest::Children(r) => &r.path,
+        };
+        super::required(path)?;
+        requests.push(request);
+    }
+}
+
+/// Validation stops at the first failing operation, and rolls back the multi's outstanding changes.
+pub(super) fn check(
+    ctx: &mut WriteContext<'_>,
+    requests: &[Request<'_>],
+    out: &mut Vec<u8>,
+) -> Result<OpCode, ErrorCode> {
+    if requests.iter().any(|r| r.path().is_null()) {
+        return Err(ErrorCode::MARSHALLING_ERROR);
+    }
+    let began = out.len();
+    let mut failed = false;
+    let mut parts = 0i32;
+    put(out, &parts);
+    for request in requests {
+        let part_at = out.len();
+        let outcome = if failed {
+            Err(ErrorCode::RUNTIME_INCONSISTENCY)
+        } else {
+            check_one(ctx, request, part_at - began, out)
+        };
+        parts += match outcome {
+            Ok(parts) => parts,
+            Err(ErrorCode::MARSHALLING_ERROR) => return Err(ErrorCode::MARSHALLING_ERROR),
+            Err(err) => {
+                failed = true;
+                out.truncate(part_at);
+                put_part(out, |out| {
+                    put(out, &ErrorTxn { err });
+                    Ok(OpCode::ERROR)
+                })?;
+                1
+            }
+        };
+        // Checked after each operation, because a sub-transaction may be far larger than its request.
+        if out.len() - began > ctx.rules.txn_bytes_max {
+            return Err(LIMIT_EXCEEDED);
+        }
+    }
+    out[began..began + 4].copy_from_slice(&parts.to_be_bytes());
+    if failed {
+        ctx.pending.roll_back();
+    }
+    Ok(OpCode::MULTI)
+}
+
+/// Wraps a single operation that has no transaction type of its own in a multi.
+pub(super) fn check_as_multi(
+    ctx: &mut WriteContext<'_>,
+    request: &keeper::Request<'_>,
+    out: &mut Vec<u8>,
+) -> Result<OpCode, ErrorCode> {
+    let count_at = out.len();
+    put(out, &0i32);
+    let parts = keeper::check(ctx, request, 0, out)?;
+    out[count_at..count_at + 4].copy_from_slice(&parts.to_be_bytes());
+    Ok(OpCode::MULTI)
+}
+
+/// Appends a sub-transaction: type, length, and the record that `fill` writes. Appends nothing on error.
+pub(super) fn put_part(
+    out: &mut Vec<u8>,
+    fill: impl FnOnce(&mut Vec<u8>) -> Result<OpCode, ErrorCode>,
+) -> Result<(), ErrorCode> {
+    let type_at = out.len();
+    out.extend_from_slice(&[0; 8]);
+    let record_at = out.len();
+    let op = fill(out).inspect_err(|_| out.truncate(type_at))?;
+    let len = (out.len() - record_at) as i32;
+    out[type_at..type_at + 4].copy_from_slice(&op.0.to_be_bytes());
+    out[type_at + 4..record_at].copy_from_slice(&len.to_be_bytes());
+    Ok(())
+}
+
+/// Returns the number of sub-transactions appended.
+fn check_one(
+    ctx: &mut WriteContext<'_>,
+    request: &Request<'_>,
+    bytes_before: usize,
+    out: &mut Vec<u8>,
+) -> Result<i32, ErrorCode> {
+    if let Request::Extended(request) = request {
+        return keeper::check(ctx, request, bytes_before, out);
+    }
+    put_part(out, |out| match request {
+        Request::Create(op, r) => create::check(ctx, *op, &create::Request::from(r), out),
+        Request::CreateTtl(op, r) => {
+            let mut parts = create::Request::from(r);
+            if *op != OpCode::CREATE_TTL {
+                parts.ttl = -1;
+            }
+            create::check(ctx, *op, &parts, out)
+        }
+        Request::Delete(r) => delete::check(ctx, r, out),
+        Request::SetData(r) => set_data::check(ctx, r, out),
+        Request::Check(r) => check_version::check(ctx, r, out),
+        Request::Extended(_) => unreachable!("extended requests are handled above"),
+    })?;
+    Ok(1)
+}
+
+/// The opcode and path of each sub-transaction of a multi. An error sub-transaction has an empty path.
+pub fn parts(txn: &[u8]) -> impl Iterator<Item = (OpCode, &str)> {
+    let mut rest = txn.get(TxnHeader::LEN..).unwrap_or_default();
+    let count: i32 = jute::read(&mut rest).unwrap_or(0);
+    (0..count).map_while(move |_| {
+        let op: OpCode = jute::read(&mut rest).ok()?;
+        let record: Record<'_> = jute::read(&mut rest).ok()?;
+        Some((op, leading_path(record.0)))
+    })
+}
+
+/// A multi with a failed operation changes nothing. Every operation then returns an error result, with code 0 for those
+/// before the failure.
+pub(super) fn apply<'a>(
+    cx: &mut Apply<'_, impl ChangeListener>,
+    body: &mut &'a [u8],
+) -> Result<Applied<'a>, jute::Error> {
+    let failed = has_failed(body)?;
+    let count: i32 = jute::read(body)?;
+    // A sub-transaction is at least eight bytes.
+    let mut results = Vec::with_capacity((count.max(0) as usize).min(body.len() / 8));
+    let mut behind = false;
+    for _ in 0..count {
+        let op: OpCode = jute::read(body)?;
+        let record: Record<'a> = jute::read(body)?;
+        let record = &mut { record.0 };
+        refuse_nested(op)?;
+        if !failed {
+            results.push((op, apply_one(cx, op, record)?));
+        } else if op == OpCode::ERROR {
+            behind = true;
+            results.push((op, apply_one(cx, op, record)?));
+        } else {
+            let code = if behind {
+                ErrorCode::RUNTIME_INCONSISTENCY
+            } else {
+                ErrorCode::OK
+            };
+            results.push((OpCode::ERROR, Applied::Error(code)));
+        }
+    }
+    Ok(Applied::Multi(results))
+}
+
+/// Checks that applying the sub-transactions cannot fail.
+pub(super) fn validate_parts(body: &mut &[u8]) -> Result<(), jute::Error> {
+    let failed = has_failed(body)?;
+    let count: i32 = jute::read(body)?;
+    for _ in 0..count {
+        let op: OpCode = jute::read(body)?;
+        let record: Record<'_> = jute::read(body)?;
+        refuse_nested(op)?;
+        if !failed || op == OpCode::ERROR {
+            validate::record(op, &mut { record.0 })?;
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a nested multi, which could overflow the stack.
+fn refuse_nested(op: OpCode) -> Result<(), jute::Error> {
+    match op {
+        OpCode::MULTI => Err(serde::de::Error::custom("nested multi")),
+        _ => Ok(()),
+    }
+}
+
+fn has_failed(mut body: &[u8]) -> Result<bool, jute::Error> {
+    let count: i32 = jute::read(&mut body)?;
+    for _ in 0..count {
+        let op: OpCode = jute::read(&mut body)?;
+        if op == OpCode::ERROR {
+            return Ok(true);
+        }
+        let _: Record<'_> = jute::read(&mut body)?;
+    }
+    Ok(false)
+}
+
+/// The bytes of one sub-transaction, borrowed from the transaction.
+#[derive(serde::Deserialize)]
+struct Record<'a>(#[serde(borrow)] &'a [u8]);
+
+#[cfg(test)]
+mod tests {
+    use proto::Buffer;
+
+    use super::*;
+
+    fn create_without_acl(out: &mut Vec<u8>) {
+        put(out, &MultiHeader::request(OpCode::CREATE));
+        let request = CreateRequest {
+            path: Text::from("/a"),
+            data: Buffer::from(b""),
+            acl: None,
+            flags: 0,
+        };
+        put(out, &request);
+    }
+
+    fn get_children(out: &mut Vec<u8>) {
+        put(out, &MultiHeader::request(OpCode::GET_CHILDREN));
+        let request = GetChildrenRequest {
+            path: Text::from("/a"),
+            watch: false,
+        };
+        put(out, &request);
+    }
+
+    fn delete(out: &mut Vec<u8>) {
+        put(out, &MultiHeader::request(OpCode::DELETE));
+        let request = DeleteRequest {
+            path: Text::from("/a"),
+            version: -1,
+        };
+        put(out, &request);
+    }
+
+    /// Whether rejecting the multi consumes a zxid.
+    fn costs(parts: &[fn(&mut Vec<u8>)]) -> bool {
+        let mut body = Vec::new();
+        parts.iter().for_each(|part| part(&mut body));
+        put(&mut body, &MultiHeader::END);
+        match decode(&body, false) {
+            Err(Refusal::Undecodable) => true,
+            Err(Refusal::UndecodableEarly) => false,
+            _ => panic!("it is refused"),
+        }
+    }
+
+    #[test]
+    fn first_decoding_error_decides_whether_a_zxid_is_consumed() {
+        assert!(costs(&[get_children]));
+        assert!(costs(&[get_children, delete]));
+        assert!(costs(&[delete, get_children]));
+        assert!(costs(&[get_children, delete, create_without_acl]));
+        assert!(costs(&[delete, get_children, create_without_acl]));
+        assert!(!costs(&[create_without_acl]));
+        assert!(!costs(&[get_children, create_without_acl]));
+        assert!(!costs(&[
+            get_children,
+            get_children,
+            create_without_acl,
+            delete
+        ]));
+    }
+}

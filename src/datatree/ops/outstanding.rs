@@ -1,0 +1,531 @@
+//! Outstanding changes: accepted by prep, but not yet applied. Later requests are validated as if these changes were
+//! already in the tree. Corresponds to Java's `ChangeRecord` and the outstanding changes of `ZooKeeperServer`.
+
+use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::hash::BuildHasher;
+
+use base::hashing::RandomState;
+use base::ids::SessionId;
+use hashbrown::hash_table::Entry;
+use hashbrown::{HashMap, HashTable};
+use proto::Stat;
+
+use crate::tree::acl::AclList;
+use crate::tree::digest::{self, NodeDigest, StatFields};
+use crate::tree::{Kind, Tree, path};
+
+/// The state of a znode once all earlier transactions are applied.
+#[derive(Clone)]
+pub struct ChangeRecord {
+    pub exists: bool,
+    pub kind: Kind,
+    pub version: i32,
+    /// The number of children ever created, not the cversion that clients see.
+    pub cversion: i32,
+    pub aversion: i32,
+    pub children: u32,
+    pub data_len: usize,
+    pub acl: AclList,
+    czxid: i64,
+    pub mzxid: i64,
+    pub pzxid: i64,
+    ctime: i64,
+    pub mtime: i64,
+    digest: NodeDigest,
+}
+
+impl ChangeRecord {
+    pub fn new_node(
+        kind: Kind,
+        acl: AclList,
+        data_len: usize,
+        zxid: i64,
+        time: i64,
+    ) -> ChangeRecord {
+        ChangeRecord {
+            exists: true,
+            kind,
+            version: 0,
+            cversion: 0,
+            aversion: 0,
+            children: 0,
+            data_len,
+            acl,
+            czxid: zxid,
+            mzxid: zxid,
+            pzxid: zxid,
+            ctime: time,
+            mtime: time,
+            digest: NodeDigest::default(),
+        }
+    }
+
+    /// The owning session, if the znode exists and is ephemeral.
+    fn ephemeral_session(&self) -> Option<i64> {
+        match self.kind {
+            Kind::Ephemeral(owner) if self.exists => Some(owner),
+            _ => None,
+        }
+    }
+
+    pub fn stat(&self) -> Stat {
+        let children = self.children as i32;
+        Stat {
+            czxid: self.czxid,
+            mzxid: self.mzxid,
+            ctime: self.ctime,
+            mtime: self.mtime,
+            version: self.version,
+            cversion: self.cversion.wrapping_mul(2).wrapping_sub(children),
+            aversion: self.aversion,
+            ephemeral_owner: self.ephemeral_session().unwrap_or(0),
+            data_length: self.data_len as i32,
+            num_children: children,
+            pzxid: self.pzxid,
+        }
+    }
+
+    fn stat_fields(&self) -> StatFields {
+        StatFields {
+            czxid: self.czxid,
+            mzxid: self.mzxid,
+            pzxid: self.pzxid,
+            ctime: self.ctime,
+            mtime: self.mtime,
+            version: self.version,
+            cversion: self.cversion,
+            aversion: self.aversion,
+            owner: self.kind.owner(),
+        }
+    }
+}
+
+/// How a change affects the digest of the tree.
+#[derive(Clone, Copy)]
+pub enum Effect<'a> {
+    /// Path and data are new.
+    Data(Option<&'a [u8]>),
+    /// Path and data are unchanged.
+    StatFields,
+    Gone,
+}
+
+/// A FIFO queue of outstanding changes, with an index from each path to its latest change.
+///
+/// Every write accesses this twice under the prep lock, so paths are never hashed or compared twice, and path buffers
+/// are reused.
+#[derive(Default)]
+pub struct Pending {
+    changes: VecDeque<OutstandingChange>,
+    /// Sequence number of the oldest change. Numbering starts at process start.
+    first: u64,
+    /// The sequence number of each path's latest change.
+    newest: HashTable<u64>,
+    /// (session, sequence number) of each change to an ephemeral, so that closing a session scans only that session's
+    /// changes.
+    ephemerals: BTreeSet<(i64, u64)>,
+    /// Per session, the outstanding deltas to the ephemeral count and the total path length.
+    growth: HashMap<i64, (isize, isize), RandomState>,
+    seed: RandomState,
+    spare_paths: Vec<String>,
+    /// Set while a request is being validated.
+    undo: Option<Undo>,
+    /// The tree's digest once all changes are applied. Meaningless while the queue is empty.
+    digest: u64,
+}
+
+struct OutstandingChange {
+    zxid: i64,
+    hash: u64,
+    path: String,
+    node: ChangeRecord,
+    /// Sequence number of the previous change to the same path, if any.
+    before: Option<u64>,
+}
+
+struct Undo {
+    /// Sequence number of the first change to roll back.
+    from: u64,
+    digest: u64,
+}
+
+/// An empty queue with a larger capacity than this is deallocated.
+const SPARE_CAPACITY_MAX: usize = 1 << 14;
+/// Limits on the pool of reusable path buffers: their number, and the capacity of each.
+const SPARE_PATHS_MAX: usize = 4096;
+const SPARE_PATH_BYTES_MAX: usize = 256;
+
+/// Comparing this many path bytes is charged as one extra comparison.
+const COMPARED_BYTES: usize = 256;
+/// A tree lookup is charged as `LOOKUP_COST` comparisons, plus one per `LOOKUP_BYTES` bytes of the path.
+const LOOKUP_COST: usize = 16;
+const LOOKUP_BYTES: usize = 16;
+
+impl Pending {
+    fn hash(&self, path: &str) -> u64 {
+        self.seed.hash_one(path.as_bytes())
+    }
+
+    fn outstanding(&self, number: u64) -> &OutstandingChange {
+        &self.changes[(number - self.first) as usize]
+    }
+
+    fn latest_change(&self, hash: u64, path: &str) -> Option<&OutstandingChange> {
+        let is_match = |number: &u64| self.outstanding(*number).path == path;
+        let number = self.newest.find(hash, is_match)?;
+        Some(self.outstanding(*number))
+    }
+
+    /// The znode as later requests see it; `None` if it does not exist.
+    pub fn get(&self, tree: &Tree, path: &str) -> Option<ChangeRecord> {
+        let path = path::shown(path);
+        if !self.is_empty()
+            && let Some(outstanding) = self.latest_change(self.hash(path), path)
+        {
+            let node = &outstanding.node;
+            return node.exists.then(|| node.clone());
+        }
+        let node = tree.get(path)?;
+        Some(ChangeRecord {
+            exists: true,
+            kind: tree.kind(node),
+            version: node.version,
+            cversion: node.cversion(),
+            aversion: node.aversion,
+            children: node.child_count(),
+            data_len: node.data_len(),
+            acl: tree.acl(node).clone(),
+            czxid: node.czxid,
+            mzxid: node.mzxid,
+            pzxid: node.pzxid(),
+            ctime: node.ctime,
+            mtime: node.mtime,
+            digest: node.digest(),
+        })
+    }
+
+    /// The tree's digest once all changes are applied; `None` if digests are disabled.
+    pub fn digest(&self, tree: &Tree) -> Option<u64> {
+        let now = tree.digest_sum()?;
+        Some(if self.is_empty() { now } else { self.digest })
+    }
+
+    /// Records a change. The root has a single entry, whether the path is "" or "/".
+    pub fn put(
+        &mut self,
+        tree: &Tree,
+        zxid: i64,
+        path: &str,
+        mut change: ChangeRecord,
+        effect: Effect<'_>,
+    ) {
+        if let Some(before) = self.digest(tree)
+            && digest::counts(path)
+        {
+            let old = change.digest.value();
+            change.digest = match effect {
+                Effect::Data(data) => NodeDigest::of_body(path, data).with(&change.stat_fields()),
+                Effect::StatFields => change.digest.with(&change.stat_fields()),
+                Effect::Gone => NodeDigest::default(),
+            };
+            self.digest = before.wrapping_sub(old).wrapping_add(change.digest.value());
+        } else {
+            self.digest = self.digest(tree).unwrap_or(0);
+        }
+        change.exists = !matches!(effect, Effect::Gone);
+        let path = path::shown(path);
+        let hash = self.hash(path);
+        let number = self.first + self.changes.len() as u64;
+        let (changes, first) = (&self.changes, self.first);
+        let at = |number: u64| &changes[(number - first) as usize];
+        let is_match = |number: &u64| at(*number).path == path;
+        let before = match self.newest.entry(hash, is_match, |number| at(*number).hash) {
+            Entry::Occupied(mut entry) => Some(std::mem::replace(entry.get_mut(), number)),
+            Entry::Vacant(entry) => {
+                entry.insert(number);
+                None
+            }
+        };
+        if let Some(owner) = change.ephemeral_session() {
+            self.ephemerals.insert((owner, number));
+        }
+        self.count_ephemeral(zxid, path, &change, 1);
+        let mut kept = self.spare_paths.pop().unwrap_or_default();
+        kept.push_str(path);
+        self.changes.push_back(OutstandingChange {
+            zxid,
+            hash,
+            path: kept,
+            node: change,
+            before,
+        });
+    }
+
+    /// Reserves capacity up front, to avoid repeated reallocation.
+    pub fn reserve(&mut self, changes: usize) {
+        self.changes.reserve(changes);
+    }
+
+    pub fn begin(&mut self) {
+        self.undo = Some(Undo {
+            from: self.first + self.changes.len() as u64,
+            digest: self.digest,
+        });
+    }
+
+    pub fn keep(&mut self) {
+        self.undo = None;
+    }
+
+    /// Undoes all changes since [`Pending::begin`].
+    pub fn roll_back(&mut self) {
+        let Some(undo) = self.undo.take() else { return };
+        self.digest = undo.digest;
+        while self.first + self.changes.len() as u64 > undo.from {
+            let Some(outstanding) = self.changes.pop_back() else {
+                break;
+            };
+            let number = self.first + self.changes.len() as u64;
+            if let Ok(mut entry) = self.newest.find_entry(outstanding.hash, |n| *n == number) {
+                match outstanding.before {
+                    Some(before) if before >= self.first => *entry.get_mut() = before,
+                    _ => drop(entry.remove()),
+                }
+            }
+            self.forget(number, outstanding);
+        }
+    }
+
+    /// Drops the changes up to `zxid`. Call once the tree has applied them.
+    pub fn applied(&mut self, zxid: i64) {
+        while self
+            .changes
+            .front()
+            .is_some_and(|outstanding| outstanding.zxid <= zxid)
+        {
+            let Some(outstanding) = self.changes.pop_front() else {
+                break;
+            };
+            let number = self.first;
+            self.first += 1;
+            if let Ok(entry) = self.newest.find_entry(outstanding.hash, |n| *n == number) {
+                entry.remove();
+            }
+            self.forget(number, outstanding);
+        }
+        if self.changes.is_empty() && self.changes.capacity() > SPARE_CAPACITY_MAX {
+            self.changes = VecDeque::new();
+        }
+    }
+
+    /// Updates `growth` if the change creates or deletes an ephemeral. `sign` is -1 when the change leaves the queue.
+    fn count_ephemeral(&mut self, zxid: i64, path: &str, node: &ChangeRecord, sign: isize) {
+        let Kind::Ephemeral(owner) = node.kind else {
+            return;
+        };
+        let more = match node.exists {
+            true if node.czxid == zxid && node.version == 0 => sign,
+            true => return,
+            false => -sign,
+        };
+        let growth = self.growth.entry(owner).or_default();
+        *growth = (growth.0 + more, growth.1 + more * path.len() as isize);
+        if *growth == (0, 0) {
+            self.growth.remove(&owner);
+        }
+    }
+
+    /// The number of ephemerals that a session will have, and the total length of their paths.
+    pub fn ephemerals_size(&mut self, tree: &Tree, session: SessionId) -> (usize, usize) {
+        // Some of the changes may already have been applied.
+        self.applied(tree.applied_zxid().0);
+        let (count, bytes) = tree.ephemerals_size(session);
+        let (more, more_bytes) = self.growth.get(&session.0).copied().unwrap_or_default();
+        (
+            count.saturating_add_signed(more),
+            bytes.saturating_add_signed(more_bytes),
+        )
+    }
+
+    fn forget(&mut self, number: u64, outstanding: OutstandingChange) {
+        self.count_ephemeral(outstanding.zxid, &outstanding.path, &outstanding.node, -1);
+        if let Some(owner) = outstanding.node.ephemeral_session() {
+            self.ephemerals.remove(&(owner, number));
+        }
+        let mut path = outstanding.path;
+        if self.spare_paths.len() < SPARE_PATHS_MAX && path.capacity() <= SPARE_PATH_BYTES_MAX {
+            path.clear();
+            self.spare_paths.push(path);
+        }
+    }
+
+    /// The ephemerals that a session will have.
+    pub fn ephemerals(&self, tree: &Tree, session: SessionId) -> Vec<String> {
+        // Outstanding changes may have deleted the znode, and another session may have recreated it.
+        let is_still_owned = |path: &str| {
+            let outstanding = self.latest_change(self.hash(path), path);
+            outstanding
+                .is_none_or(|outstanding| outstanding.node.ephemeral_session() == Some(session.0))
+        };
+        let mut paths: Vec<String> = tree
+            .ephemerals_of(session)
+            .map(|id| tree.path_of(id))
+            .filter(|path| is_still_owned(path))
+            .collect();
+        let session_range = (session.0, 0)..=(session.0, u64::MAX);
+        for (_, number) in self.ephemerals.range(session_range) {
+            let OutstandingChange {
+                path, node, hash, ..
+            } = self.outstanding(*number);
+            let is_latest = self.newest.find(*hash, |last| last == number).is_some();
+            if is_latest && tree.get(path).is_none_or(|n| tree.kind(n) != node.kind) {
+                paths.push(path.clone());
+            }
+        }
+        paths
+    }
+
+    /// Fast path for [`Pending::subtree_paths`] that does not scan the queue. Also returns `None` if an outstanding change
+    /// touches the subtree. That includes creates, because each create also records a change to the parent.
+    pub fn unchanged_subtree_paths(
+        &self,
+        tree: &Tree,
+        top: &str,
+        max: usize,
+        bytes_max: usize,
+    ) -> Option<Vec<String>> {
+        let is_few = |id: &_| (tree.below(*id).nodes as usize) < max;
+        let (mut paths, mut bytes) = (Vec::new(), 0);
+        for id in tree.from(tree.find(top).filter(is_few)?) {
+            let path = tree.path_of(id);
+            bytes += path.len();
+            if bytes > bytes_max || self.latest_change(self.hash(&path), &path).is_some() {
+                return None;
+            }
+            paths.push(path);
+        }
+        paths.sort_unstable();
+        Some(paths)
+    }
+
+    /// The paths in a subtree with all outstanding changes applied, parents first. `None` if there are more than `max`
+    /// znodes, or their paths exceed `bytes_max`. Adds the cost, in comparisons, to `work`.
+    pub fn subtree_paths(
+        &self,
+        tree: &Tree,
+        top: &str,
+        max: usize,
+        bytes_max: usize,
+        work: &mut usize,
+    ) -> Option<Vec<String>> {
+        *work += self.len() * (1 + top.len() / COMPARED_BYTES);
+        let is_in = |path: &str| {
+            let rest = path.strip_prefix(top);
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        let is_latest = |number: u64, outstanding: &OutstandingChange| {
+            let newest = self.newest.find(outstanding.hash, |last| *last == number);
+            newest.is_some()
+        };
+        let (mut made, mut gone) = (Vec::new(), HashSet::new());
+        for (number, outstanding) in (self.first..).zip(&self.changes) {
+            let path = &*outstanding.path;
+            if !is_in(path) || !is_latest(number, outstanding) {
+                continue;
+            }
+            *work += LOOKUP_COST + path.len() / LOOKUP_BYTES;
+            match (outstanding.node.exists, tree.find(path)) {
+                (true, None) => made.push(path),
+                (false, Some(id)) => drop(gone.insert(id)),
+                _ => {}
+            }
+        }
+        let id = tree.find(top);
+        // The tree tracks subtree sizes, so an oversized subtree is rejected without a traversal.
+        let stored = id.map_or(0, |id| 1 + tree.below(id).nodes as usize);
+        if made.len() + stored > max + gone.len() {
+            return None;
+        }
+        let stored = id.into_iter().flat_map(|id| tree.from(id));
+        let stored = stored.filter(|id| !gone.contains(id));
+        let stored = stored.map(|id| tree.path_of(id));
+        let (mut paths, mut bytes) = (Vec::new(), 0);
+        for path in made.into_iter().map(str::to_owned).chain(stored) {
+            bytes += path.len();
+            if bytes > bytes_max {
+                return None;
+            }
+            paths.push(path);
+        }
+        paths.sort_unstable();
+        Some(paths)
+    }
+
+    pub fn len(&self) -> usize {
+        self.changes.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.changes.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATH: &str = "/zookeeper";
+
+    fn outstanding(pending: &mut Pending, tree: &Tree, zxid: i64, version: i32) {
+        let node = pending.get(tree, PATH).expect("it is always there");
+        let node = ChangeRecord { version, ..node };
+        pending.put(tree, zxid, PATH, node, Effect::StatFields);
+    }
+
+    fn version(pending: &Pending, tree: &Tree) -> i32 {
+        pending.get(tree, PATH).expect("it is always there").version
+    }
+
+    #[test]
+    fn rollback_restores_previous_outstanding_change() {
+        let (tree, mut pending) = (Tree::new(true), Pending::default());
+        outstanding(&mut pending, &tree, 1, 11);
+        let digest = pending.digest(&tree);
+        pending.begin();
+        outstanding(&mut pending, &tree, 2, 12);
+        outstanding(&mut pending, &tree, 2, 13);
+        assert_eq!(version(&pending, &tree), 13);
+        pending.roll_back();
+        assert_eq!((version(&pending, &tree), pending.len()), (11, 1));
+        assert_eq!(pending.digest(&tree), digest);
+        pending.applied(1);
+        assert_eq!(version(&pending, &tree), 0);
+    }
+
+    #[test]
+    fn latest_change_is_visible_until_applied() {
+        let (tree, mut pending) = (Tree::new(true), Pending::default());
+        for zxid in 1..=3 {
+            outstanding(&mut pending, &tree, zxid, 10 + zxid as i32);
+        }
+        pending.applied(2);
+        assert_eq!((version(&pending, &tree), pending.len()), (13, 1));
+        pending.begin();
+        outstanding(&mut pending, &tree, 4, 14);
+        pending.roll_back();
+        assert_eq!(version(&pending, &tree), 13);
+        pending.applied(3);
+        assert!(pending.is_empty());
+        assert_eq!(version(&pending, &tree), 0);
+    }
+
+    #[test]
+    fn rollback_without_earlier_change_falls_back_to_tree() {
+        let (tree, mut pending) = (Tree::new(true), Pending::default());
+        pending.begin();
+        outstanding(&mut pending, &tree, 1, 11);
+        pending.roll_back();
+        assert!(pending.is_empty());
+        assert_eq!(version(&pending, &tree), 0);
+    }
+}

@@ -1,0 +1,161 @@
+//! Tracks and enforces quotas. Limits and usage are stored in znodes that clients can read and write. Each server
+//! updates the usage deterministically when applying a change, without a separate transaction.
+
+use proto::ErrorCode;
+
+use super::write_context::WriteContext;
+use crate::tree::quota::{
+    QuotaLimits, QuotaUsage, exceeds, limited_path, limits_path, may_hold, stats_path, tracked_path,
+};
+use crate::tree::{NodeId, Tree};
+
+pub(super) fn check_create(
+    ctx: &WriteContext<'_>,
+    path: &str,
+    data: Option<&[u8]>,
+) -> Result<(), ErrorCode> {
+    check_text(path, data)?;
+    check(ctx, path, 1, data.map_or(0, <[u8]>::len) as i64)
+}
+
+pub(super) fn check_set(
+    ctx: &WriteContext<'_>,
+    path: &str,
+    old_len: usize,
+    data: Option<&[u8]>,
+) -> Result<(), ErrorCode> {
+    check_text(path, data)?;
+    let new_len = data.map_or(0, <[u8]>::len);
+    check(ctx, path, 0, new_len as i64 - old_len as i64)
+}
+
+/// Size limit for a quota znode's data, which is parsed and rewritten on every change under the quota's path; one multi
+/// may contain thousands of changes. The meaningful entries need a quarter of this limit.
+const TEXT_BYTES_MAX: usize = 512;
+/// Limit on the number of entries, which are sorted on every update. Only four are meaningful.
+const TEXT_ENTRIES_MAX: usize = 16;
+
+fn check_text(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCode> {
+    let is_quota = limited_path(path).or(tracked_path(path)).is_some();
+    let is_long = |data: &[u8]| {
+        let entries = data.split(|byte| matches!(byte, b',' | b';'));
+        data.len() > TEXT_BYTES_MAX || entries.count() > TEXT_ENTRIES_MAX
+    };
+    let is_too_long = is_quota && data.is_some_and(is_long);
+    if is_too_long || !may_hold(path, data) {
+        Err(ErrorCode::BAD_ARGUMENTS)
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks against the usage in the tree. Outstanding writes are not counted, so the limit may be slightly exceeded, as
+/// in Java.
+fn check(ctx: &WriteContext<'_>, path: &str, count: i64, bytes: i64) -> Result<(), ErrorCode> {
+    if !ctx.rules.enforce_quota {
+        return Ok(());
+    }
+    let Some(limited) = ctx.tree.quotas.deepest(path) else {
+        return Ok(());
+    };
+    let (Some(limits), Some(stats)) = (
+        ctx.tree.get(&limits_path(limited)),
+        ctx.tree.get(&stats_path(limited)),
+    ) else {
+        return Ok(());
+    };
+    let limits = QuotaLimits::parse(limits.data());
+    let usage = QuotaUsage::parse(stats.data());
+    for exceeded in exceeds(usage, limits, count, bytes) {
+        if exceeded.hard {
+            return Err(ErrorCode::QUOTA_EXCEEDED);
+        }
+        ctx.rules.soft_quota_exceeded(limited, &exceeded, ctx.time);
+    }
+    Ok(())
+}
+
+pub(super) fn created(tree: &mut Tree, path: &str, data: Option<&[u8]>) {
+    if let Some(limited) = limited_path(path) {
+        tree.quotas.mark(limited);
+    } else if let Some(tracked) = tracked_path(path) {
+        recount(tree, tracked);
+    }
+    if !tree.quotas.is_empty() {
+        charge(tree, path, 1, data.map_or(0, |d| d.len() as i64));
+    }
+}
+
+pub(super) fn deleted(tree: &mut Tree, path: &str, data_len: usize) {
+    if tree.quotas.is_empty() {
+        return;
+    }
+    if let Some(limited) = limited_path(path) {
+        tree.quotas.unmark(limited);
+    }
+    charge(tree, path, -1, -(data_len as i64));
+}
+
+pub(super) fn changed(tree: &mut Tree, path: &str, old_len: usize, new_len: usize) {
+    if !tree.quotas.is_empty() {
+        charge(tree, path, 0, new_len as i64 - old_len as i64);
+    }
+}
+
+fn charge(tree: &mut Tree, path: &str, count: i64, bytes: i64) {
+    let Some(limited) = tree.quotas.deepest(path) else {
+        return;
+    };
+    if let Some(id) = tree.find(&stats_path(limited)) {
+        let text = QuotaUsage::charge(tree.node(id).data(), count, bytes);
+        tree.replace_data(id, Some(&text));
+    }
+}
+
+/// Initializes a new stats znode with the actual usage, ignoring the data that the client sent.
+fn recount(tree: &mut Tree, tracked: &str) {
+    let usage = usage(tree, tracked);
+    put_usage(tree, tracked, &usage);
+}
+
+/// The stats znode data for a subtree, including its root.
+fn usage(tree: &Tree, tracked: &str) -> Vec<u8> {
+    let (count, bytes) = tree.find(tracked).map_or((0, 0), |top| {
+        let (below, own) = (tree.below(top), tree.node(top).data_len());
+        (i64::from(below.nodes) + 1, below.bytes as i64 + own as i64)
+    });
+    QuotaUsage { count, bytes }.to_string().into_bytes()
+}
+
+fn put_usage(tree: &mut Tree, tracked: &str, usage: &[u8]) {
+    if let Some(id) = tree.find(&stats_path(tracked)) {
+        tree.replace_data(id, Some(usage));
+    }
+}
+
+/// Computes all usages before writing any, because stats znodes count as data too.
+pub(super) fn recount_all(tree: &mut Tree) {
+    let tracked = tree.quotas.iter().map(str::to_owned);
+    let usages: Vec<_> = tracked.map(|path| (usage(tree, &path), path)).collect();
+    for (usage, path) in usages {
+        put_usage(tree, &path, &usage);
+    }
+}
+
+pub(super) fn restore_marks(tree: &mut Tree) {
+    let Some(root) = tree.find(crate::tree::quota::QUOTA_ROOT) else {
+        return;
+    };
+    let mut marks: Vec<NodeId> = Vec::new();
+    tree.walk(root, &mut |id, node| {
+        if node.name() == crate::tree::quota::LIMITS_NODE {
+            marks.push(id);
+        }
+    });
+    for id in marks {
+        let path = tree.path_of(id);
+        if let Some(limited) = limited_path(&path) {
+            tree.quotas.mark(limited);
+        }
+    }
+}

@@ -1,0 +1,459 @@
+//! Read-only requests. Responses are encoded directly into the connection's output buffer.
+
+use std::sync::atomic::Ordering;
+
+use jute::Text;
+use proto::client::{
+    AddWatchRequest, CheckWatchesRequest, ErrorResponse, ExistsRequest, GetAclRequest,
+    GetAllChildrenNumberRequest, GetChildren2Request, GetChildrenPageRequest,
+    GetChildrenPageResponse, GetChildrenRequest, GetDataRequest, GetEphemeralsRequest, MultiHeader,
+    RemoveWatchesRequest, SetWatches, SetWatches2, SyncRequest, WhoAmIResponse,
+};
+use proto::{Acl, ClientInfo, ErrorCode, OpCode, Stat};
+
+use super::read_context::ReadContext;
+use super::{
+    ENTRY_BYTES, LIMIT_EXCEEDED, Read, ephemerals, keeper, leading_bytes, multi, put, required,
+    watches,
+};
+use crate::auth::{self, AclEntry, Id, perm};
+use crate::tree::Tree;
+use crate::tree::acl;
+use crate::tree::first_names::FirstNames;
+use crate::tree::watch::Modes;
+
+/// Decodes a request body. On failure the client gets an error, and the connection stays open.
+fn decode<'a, T: serde::Deserialize<'a>>(body: &'a [u8]) -> Result<T, ErrorCode> {
+    jute::from_slice(body).map_err(|_| ErrorCode::MARSHALLING_ERROR)
+}
+
+/// Appends the response body to `out`. On error `out` may hold a partial response, which the caller removes. `events`
+/// receives the notification frames that must be sent before the response.
+pub fn read(
+    ctx: &mut ReadContext<'_>,
+    op: Read,
+    body: &[u8],
+    out: &mut Vec<u8>,
+    events: &mut Vec<u8>,
+) -> Result<(), ErrorCode> {
+    match op {
+        Read::GetData => {
+            let request: GetDataRequest<'_> = decode(body)?;
+            let stat = data(ctx, required(&request.path)?, out)?;
+            if request.watch {
+                ctx.watch(request.path.or_empty(), Modes::DATA)?;
+            }
+            put_stat(out, &stat);
+            Ok(())
+        }
+        Read::Exists => {
+            let request: ExistsRequest<'_> = decode(body)?;
+            exists(ctx, &request, out)
+        }
+        Read::GetChildren => {
+            let request: GetChildrenRequest<'_> = decode(body)?;
+            children(ctx, required(&request.path)?, request.watch, out)?;
+            Ok(())
+        }
+        Read::GetChildren2 => {
+            let request: GetChildren2Request<'_> = decode(body)?;
+            let stat = children(ctx, required(&request.path)?, request.watch, out)?;
+            put_stat(out, &stat);
+            Ok(())
+        }
+        Read::GetAcl => {
+            let request: GetAclRequest<'_> = decode(body)?;
+            get_acl(ctx, required(&request.path)?, out)
+        }
+        Read::Sync => {
+            let request: SyncRequest<'_> = decode(body)?;
+            put(out, &request.path);
+            Ok(())
+        }
+        Read::Ping => Ok(()),
+        Read::MultiRead => multi_read(ctx, body, out),
+        Read::GetEphemerals => {
+            let request: GetEphemeralsRequest<'_> = decode(body)?;
+            ephemerals::get(ctx, request.prefix_path.as_str(), out);
+            Ok(())
+        }
+        Read::GetAllChildrenNumber => {
+            let request: GetAllChildrenNumberRequest<'_> = decode(body)?;
+            if let Some(stat) = keeper::stat(ctx, request.path.or_empty()) {
+                put(out, &stat.num_children);
+                return Ok(());
+            }
+            let (id, node) = ctx.find(required(&request.path)?)?;
+            ctx.allow(node, perm::READ)?;
+            // For the path "", Java also counts the root itself.
+            let root = i32::from(request.path.or_empty().is_empty());
+            put(out, &(ctx.tree.below(id).nodes as i32 + root));
+            Ok(())
+        }
+        Read::GetChildrenPage => page(ctx, &decode(body)?, out),
+        Read::FilteredList => keeper::filtered(ctx, &decode(body)?, out),
+        Read::ListWithStatsAndData => keeper::with_stats_and_data(ctx, &decode(body)?, out),
+        Read::ListRecursive => keeper::recursive(ctx, &decode(body)?, out),
+        Read::WhoAmI => {
+            who_am_i(ctx, out);
+            Ok(())
+        }
+        Read::AddWatch => {
+            let request: AddWatchRequest<'_> = decode(body)?;
+            watches::add(ctx, request.path.or_empty(), request.mode)?;
+            put(out, &ErrorResponse { err: ErrorCode::OK });
+            Ok(())
+        }
+        Read::CheckWatches => {
+            let request: CheckWatchesRequest<'_> = decode(body)?;
+            watches::check(ctx, request.path.or_empty(), request.kind)
+        }
+        Read::RemoveWatches => {
+            let request: RemoveWatchesRequest<'_> = decode(body)?;
+            watches::remove(ctx, request.path.or_empty(), request.kind)
+        }
+        Read::SetWatches => {
+            let request: SetWatches<'_> = decode(body)?;
+            watches::set(ctx, &request.into(), events)
+        }
+        Read::SetWatches2 => {
+            let request: SetWatches2<'_> = decode(body)?;
+            watches::set(ctx, &request, events)
+        }
+    }
+}
+
+/// A read with an estimated cost of at least this runs only on its connection's task.
+pub const LONG_READ_BYTES: usize = 1 << 20;
+
+/// Estimates the size of a read's response without computing the response. Reads that may be large or slow are
+/// estimated at [`LONG_READ_BYTES`]. Includes the cost of checking the znode's ACL against `ids`.
+pub fn estimate_response_bytes(tree: &Tree, op: Read, body: &[u8], ids: &[Id]) -> usize {
+    /// Upper bound on the size of a connection's identities.
+    const IDENTITIES: usize = 16 << 10;
+    const HEADER_AND_STAT: usize = 96;
+    /// If no znode in the tree costs more than this, skip the lookup and use the upper bound.
+    const SMALL_NODE_BYTES: usize = 1 << 10;
+    let found = || {
+        let id = tree.guess(leading_bytes(body))?;
+        let node = tree.node(id);
+        let checked = auth::weight(tree.acl(node)) + ids.len();
+        Some((id, node, checked * ENTRY_BYTES))
+    };
+    let (data_max, acl_max) = tree.largest_node();
+    let at_most = data_max + (acl_max + ids.len()) * ENTRY_BYTES;
+    let long = match op {
+        Read::Exists | Read::GetData if at_most <= SMALL_NODE_BYTES => at_most,
+        Read::Exists => found().map_or(0, |(_, _, check)| check),
+        Read::GetData => found().map_or(0, |(_, node, check)| check + node.data_len()),
+        Read::FilteredList if keeper::looks_at_children(body) => LONG_READ_BYTES,
+        Read::GetChildren | Read::GetChildren2 | Read::FilteredList => {
+            found().map_or(0, |(id, _, check)| check + tree.listing_bytes(id))
+        }
+        Read::GetAcl => found().map_or(0, |(_, node, check)| {
+            let bytes = |entry: &AclEntry| 12 + entry.scheme.len() + entry.id.len();
+            check + tree.acl(node).iter().map(bytes).sum::<usize>()
+        }),
+        Read::WhoAmI => IDENTITIES,
+        Read::MultiRead => keeper::multi_read_bytes(tree, body, ids).unwrap_or(LONG_READ_BYTES),
+        Read::GetAllChildrenNumber
+        | Read::GetEphemerals
+        | Read::GetChildrenPage
+        | Read::ListWithStatsAndData
+        | Read::ListRecursive
+        | Read::SetWatches
+        | Read::SetWatches2 => LONG_READ_BYTES,
+        Read::Sync | Read::Ping | Read::CheckWatches | Read::RemoveWatches | Read::AddWatch => 0,
+    };
+    HEADER_AND_STAT + long
+}
+
+/// The size of the child list that this read has to build; 0 if the list is cached.
+pub fn new_list_bytes(tree: &Tree, op: Read, body: &[u8]) -> usize {
+    if !matches!(op, Read::GetChildren | Read::GetChildren2) {
+        return 0;
+    }
+    tree.guess(leading_bytes(body))
+        .filter(|id| tree.cached_listing_bytes(*id).is_none())
+        .map_or(0, |id| tree.listing_bytes(id))
+}
+
+pub fn put_stat(out: &mut Vec<u8>, stat: &Stat) {
+    out.extend_from_slice(&stat.to_bytes());
+}
+
+fn data(ctx: &ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<Stat, ErrorCode> {
+    let Some(node) = ctx.tree.get(path) else {
+        let data = keeper::data(ctx, path).ok_or(ErrorCode::NO_NODE)?;
+        put(out, &jute::Buffer::from(&data[..]));
+        return keeper::stat(ctx, path).ok_or(ErrorCode::NO_NODE);
+    };
+    ctx.allow(node, perm::READ)?;
+    match node.data() {
+        Some(data) => {
+            out.extend_from_slice(&(data.len() as i32).to_be_bytes());
+            out.extend_from_slice(data);
+        }
+        None => out.extend_from_slice(&(-1i32).to_be_bytes()),
+    }
+    Ok(ctx.tree.stat(node))
+}
+
+fn exists(
+    ctx: &mut ReadContext<'_>,
+    request: &ExistsRequest<'_>,
+    out: &mut Vec<u8>,
+) -> Result<(), ErrorCode> {
+    let path = required(&request.path)?;
+    if path.contains('\0') {
+        return Err(ErrorCode::BAD_ARGUMENTS);
+    }
+    let found = ctx.tree.get(path);
+    if let Some(node) = found {
+        ctx.allow(node, perm::READ)?;
+    }
+    if request.watch {
+        ctx.watch(path, Modes::DATA)?;
+    }
+    let stat = match found {
+        Some(node) => ctx.tree.stat(node),
+        None => keeper::exists(ctx, path).ok_or(ErrorCode::NO_NODE)?,
+    };
+    put_stat(out, &stat);
+    Ok(())
+}
+
+/// Size limit for the response to a single read. No client accepts more.
+pub(super) const RESPONSE_BYTES_MAX: usize = 1 << 30;
+
+/// The cost of visiting one child for a listing, in comparisons.
+pub(super) const LISTED_CHILD_COST: usize = 8;
+
+pub(super) fn children(
+    ctx: &mut ReadContext<'_>,
+    path: &str,
+    watch: bool,
+    out: &mut Vec<u8>,
+) -> Result<Stat, ErrorCode> {
+    let Ok((id, node)) = ctx.find(path) else {
+        let names = keeper::children(ctx, path).ok_or(ErrorCode::NO_NODE)?;
+        let names: Vec<Text<'_>> = names.iter().copied().map(Text::from).collect();
+        put(out, &names);
+        if watch {
+            ctx.watch(path, Modes::CHILD)?;
+        }
+        return keeper::stat(ctx, path).ok_or(ErrorCode::NO_NODE);
+    };
+    ctx.allow(node, perm::READ)?;
+    if ctx.tree.cached_listing_bytes(id).is_none() {
+        ctx.work_meter.charge(0)?;
+    }
+    let stat = ctx.tree.stat(node);
+    if watch {
+        ctx.watch(path, Modes::CHILD)?;
+    }
+    if !ctx.tree.listing(id, out, RESPONSE_BYTES_MAX) {
+        return Err(LIMIT_EXCEEDED);
+    }
+    if ctx.tree.cached_listing_bytes(id).is_none() {
+        // The list is too large to cache, and a multiRead may request it many times.
+        let times = node.child_count() as usize * LISTED_CHILD_COST;
+        ctx.work_meter.charge(times)?;
+    }
+    Ok(stat)
+}
+
+/// Page limits. All clients accept responses of this size.
+const PAGE_NAMES_MAX: usize = 10_000;
+const PAGE_BYTES_MAX: usize = 512 << 10;
+
+fn page(
+    ctx: &ReadContext<'_>,
+    request: &GetChildrenPageRequest<'_>,
+    out: &mut Vec<u8>,
+) -> Result<(), ErrorCode> {
+    let limit = usize::try_from(request.limit).map_err(|_| ErrorCode::BAD_ARGUMENTS)?;
+    let path = required(&request.path)?;
+    let after = request.after.or_empty();
+    let mut first = FirstNames::new(limit.min(PAGE_NAMES_MAX), PAGE_BYTES_MAX);
+    let mut see = |name: &str| {
+        if name > after {
+            first.see(name);
+        }
+    };
+    let stat = if let Some(names) = keeper::children(ctx, path) {
+        names.iter().for_each(|name| see(name));
+        keeper::stat(ctx, path).ok_or(ErrorCode::NO_NODE)?
+    } else {
+        let (id, node) = ctx.find(path)?;
+        ctx.allow(node, perm::READ)?;
+        ctx.tree
+            .children(id)
+            .for_each(|(_, child)| see(child.name()));
+        ctx.tree.stat(node)
+    };
+    let page = GetChildrenPageResponse {
+        children: first.names.iter().map(|name| Text::from(&**name)).collect(),
+        stat,
+        has_more: first.has_more,
+    };
+    put(out, &page);
+    Ok(())
+}
+
+fn get_acl(ctx: &ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<(), ErrorCode> {
+    if let Some(stat) = keeper::stat(ctx, path) {
+        put(out, &vec![(perm::READ, "world", "anyone")]);
+        put_stat(out, &stat);
+        return Ok(());
+    }
+    let (_, node) = ctx.find(path)?;
+    ctx.work_meter.count(ctx.tree.acl(node), ctx.ids)?;
+    let visible = ctx
+        .rules
+        .providers
+        .visible_acl(ctx.tree.acl(node), ctx.ids)
+        .ok_or(ErrorCode::NO_AUTH)?;
+    let list: Vec<Acl<'_>> = visible.iter().map(acl::to_wire).collect();
+    put(out, &list);
+    put_stat(out, &ctx.tree.stat(node));
+    Ok(())
+}
+
+/// Limits for a multiRead, which may read the same node many times. 0: no limit.
+pub struct MultiReadLimits {
+    pub ops_max: usize,
+    /// Counts znode data and child names.
+    pub bytes_max: usize,
+}
+
+impl Default for MultiReadLimits {
+    fn default() -> Self {
+        MultiReadLimits {
+            ops_max: 1000,
+            bytes_max: 64 << 20,
+        }
+    }
+}
+
+impl MultiReadLimits {
+    fn allow_ops(&self, ops: usize) -> bool {
+        self.ops_max == 0 || ops <= self.ops_max
+    }
+
+    /// ClickHouse reads a block of 65,409 rows at once.
+    pub(super) fn allow_extended_ops(&self, ops: usize) -> bool {
+        const TIMES: usize = 100;
+        self.allow_ops(ops.div_ceil(TIMES))
+    }
+
+    /// The limit grows with the tree's data size, so that a small tree cannot be amplified into a larger response.
+    pub(super) fn allow_extended_bytes(&self, bytes: usize, tree_bytes: usize) -> bool {
+        const TIMES: usize = 4;
+        let more = tree_bytes.min(self.bytes_max.saturating_mul(TIMES - 1));
+        bytes <= RESPONSE_BYTES_MAX && self.allow_bytes(bytes.saturating_sub(more))
+    }
+
+    fn allow_bytes(&self, bytes: usize) -> bool {
+        bytes <= RESPONSE_BYTES_MAX && (self.bytes_max == 0 || bytes <= self.bytes_max)
+    }
+}
+
+/// Once a multiRead response exceeds this size, the remaining size is computed up front. An oversized response is then
+/// rejected before memory is allocated, and any other needs only one allocation.
+const LONG_BYTES: usize = 1 << 20;
+
+/// The number of bytes that a read adds to the response, or 0 if not known in advance.
+fn known_bytes(ctx: &ReadContext<'_>, request: &multi::ReadRequest<'_>) -> usize {
+    let path = match request {
+        multi::ReadRequest::Data(r) => &r.path,
+        multi::ReadRequest::Children(r) => &r.path,
+    };
+    match ctx.find(path.or_empty()) {
+        Ok((id, node)) if ctx.allow(node, perm::READ).is_ok() => match request {
+            multi::ReadRequest::Data(_) => node.data_len(),
+            multi::ReadRequest::Children(_) => ctx
+                .tree
+                .cached_listing_bytes(id)
+                .map_or(0, |bytes| bytes - COUNT_BYTES),
+        },
+        _ => 0,
+    }
+}
+
+/// Logs which limit a multiRead exceeded, since ClickHouse shows its user only "Bad arguments". ZooKeeper has these
+/// limits only since 3.9.7, so a previously working client may hit them.
+#[cold]
+pub(super) fn refuse_multi_read(ctx: &ReadContext<'_>, key: &str) -> ErrorCode {
+    let session = ctx.session;
+    tracing::warn!("refusing a multiRead of session {session}: limit exceeded. Raise {key}");
+    ErrorCode::BAD_ARGUMENTS
+}
+
+/// Size of the length prefix of data and lists.
+const COUNT_BYTES: usize = 4;
+
+fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), ErrorCode> {
+    if ctx.is_extended.load(Ordering::Relaxed) {
+        return keeper::multi_read(ctx, body, out);
+    }
+    let requests = multi::decode_reads(body)?;
+    let rules = ctx.rules;
+    let limits = &rules.multi_read;
+    if !limits.allow_ops(requests.len()) {
+        return Err(refuse_multi_read(ctx, "multiRead.maxOps"));
+    }
+    let mut bytes = 0;
+    let mut is_long = false;
+    for (at, request) in requests.iter().enumerate() {
+        if bytes > LONG_BYTES && !is_long {
+            is_long = true;
+            let rest: usize = requests[at..].iter().map(|one| known_bytes(ctx, one)).sum();
+            if !limits.allow_bytes(bytes + rest) {
+                return Err(refuse_multi_read(ctx, "multiRead.maxResponseBytes"));
+            }
+            out.reserve(rest);
+        }
+        let start = out.len();
+        let op = match request {
+            multi::ReadRequest::Data(_) => OpCode::GET_DATA,
+            multi::ReadRequest::Children(_) => OpCode::GET_CHILDREN,
+        };
+        put(out, &MultiHeader::success(op));
+        let long_at = out.len() + COUNT_BYTES;
+        let outcome = match request {
+            multi::ReadRequest::Data(r) => data(ctx, r.path.or_empty(), out).map(Some),
+            multi::ReadRequest::Children(r) => {
+                children(ctx, r.path.or_empty(), false, out).map(|_| None)
+            }
+        };
+        let outcome = outcome.map(|stat| {
+            bytes += out.len() - long_at;
+            if let Some(stat) = stat {
+                put_stat(out, &stat);
+            }
+        });
+        if let Err(err) = outcome {
+            out.truncate(start);
+            put(out, &MultiHeader::failure(err));
+            put(out, &ErrorResponse { err });
+        }
+        if !limits.allow_bytes(bytes) {
+            return Err(refuse_multi_read(ctx, "multiRead.maxResponseBytes"));
+        }
+    }
+    put(out, &MultiHeader::END);
+    Ok(())
+}
+
+fn who_am_i(ctx: &ReadContext<'_>, out: &mut Vec<u8>) {
+    let client_info = ctx
+        .ids
+        .iter()
+        .map(|id| ClientInfo {
+            auth_scheme: Text::from(&*id.scheme),
+            user: Text::from(ctx.rules.providers.user_name(id)),
+        })
+        .collect();
+    put(out, &WhoAmIResponse { client_info });
+}

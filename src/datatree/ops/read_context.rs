@@ -1,0 +1,69 @@
+//! The context for serving a read.
+
+use std::sync::atomic::AtomicBool;
+
+use base::ids::{ConnId, SessionId};
+use proto::ErrorCode;
+
+use super::{Rules, WorkMeter};
+use crate::auth::{Id, perm};
+use crate::tree::watch::{Full, Modes, Watches};
+use crate::tree::{Node, NodeId, Tree};
+
+/// Access to the watch table. Some implementations take a lock.
+pub trait WatchTable {
+    fn with(&mut self, change: &mut dyn FnMut(&mut Watches));
+}
+
+impl WatchTable for Watches {
+    fn with(&mut self, change: &mut dyn FnMut(&mut Watches)) {
+        change(self);
+    }
+}
+
+pub struct ReadContext<'a> {
+    pub tree: &'a Tree,
+    /// Locked only by requests that need it.
+    pub watches: &'a mut dyn WatchTable,
+    pub rules: &'a Rules,
+    pub conn: ConnId,
+    pub session: SessionId,
+    pub ids: &'a [Id],
+    pub work_meter: WorkMeter,
+    /// The client knows ClickHouse Keeper's extensions.
+    pub is_extended: &'a AtomicBool,
+}
+
+impl<'t> ReadContext<'t> {
+    pub(super) fn watch(&mut self, path: &str, modes: Modes) -> Result<(), ErrorCode> {
+        let conn = self.conn;
+        let mut added = Ok(());
+        self.watches.with(&mut |w| added = w.add(conn, path, modes));
+        added.map_err(|Full| ErrorCode::QUOTA_EXCEEDED)
+    }
+
+    pub(super) fn allow(&self, node: &Node, perm: i32) -> Result<(), ErrorCode> {
+        if self.tree.acl_is_open(node) {
+            return Ok(());
+        }
+        let (providers, acl) = (&self.rules.providers, self.tree.acl(node));
+        if self.work_meter.check(providers, acl, perm, self.ids)? {
+            Ok(())
+        } else {
+            Err(ErrorCode::NO_AUTH)
+        }
+    }
+
+    pub(super) fn may_read(&self, node: &Node) -> Result<bool, ErrorCode> {
+        match self.allow(node, perm::READ) {
+            Ok(()) => Ok(true),
+            Err(ErrorCode::NO_AUTH) => Ok(false),
+            Err(other) => Err(other),
+        }
+    }
+
+    pub(super) fn find(&self, path: &str) -> Result<(NodeId, &'t Node), ErrorCode> {
+        let id = self.tree.find(path).ok_or(ErrorCode::NO_NODE)?;
+        Ok((id, self.tree.node(id)))
+    }
+}

@@ -1,0 +1,50 @@
+//! setACL.
+
+use proto::client::SetAclRequest;
+use proto::txn::SetAclTxn;
+use proto::{ErrorCode, OpCode};
+
+use super::apply_context::{Applied, Apply};
+use super::outstanding::Effect;
+use super::write_context::{WriteContext, next_version, put_acl};
+use super::{ChangeListener, put, valid_path};
+use crate::auth::perm;
+use crate::tree::acl::{self, AclList};
+
+pub(super) fn check(
+    ctx: &mut WriteContext<'_>,
+    request: &SetAclRequest<'_>,
+    out: &mut Vec<u8>,
+) -> Result<OpCode, ErrorCode> {
+    ctx.check_session()?;
+    let path = valid_path(&request.path)?;
+    let acl = ctx.fix_up(request.acl.as_ref())?;
+    let mut node = ctx.node(path)?;
+    ctx.allow(&node, perm::ADMIN)?;
+    node.aversion = next_version(node.aversion, request.version)?;
+    put(out, &request.path);
+    put_acl(out, &acl);
+    put(out, &node.aversion);
+    node.acl = acl;
+    ctx.record_change(path, node, Effect::StatFields);
+    Ok(OpCode::SET_ACL)
+}
+
+pub(super) fn apply<'a>(
+    cx: &mut Apply<'_, impl ChangeListener>,
+    body: &mut &'a [u8],
+) -> Result<Applied<'a>, jute::Error> {
+    let txn: SetAclTxn<'_> = jute::read(body)?;
+    let Some(id) = cx.tree.find(txn.path.or_empty()) else {
+        return Ok(Applied::Error(ErrorCode::NO_NODE));
+    };
+    let acl = AclList::from_iter(
+        txn.acl
+            .as_deref()
+            .unwrap_or_default()
+            .iter()
+            .map(acl::from_wire),
+    );
+    cx.tree.set_acl(id, acl, txn.version);
+    Ok(Applied::Stat(cx.tree.stat(cx.tree.node(id))))
+}

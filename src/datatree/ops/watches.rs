@@ -1,0 +1,150 @@
+//! addWatch, removeWatches, checkWatches, setWatches and setWatches2.
+
+use jute::Text;
+use proto::client::{ReplyHeader, SetWatches2, WatcherEvent};
+use proto::{ErrorCode, EventType, KeeperState};
+
+use super::put;
+use super::read_context::ReadContext;
+use crate::tree::Node;
+use crate::tree::watch::Modes;
+
+const MODE_PERSISTENT: i32 = 0;
+const MODE_RECURSIVE: i32 = 1;
+
+pub(super) fn add(ctx: &mut ReadContext<'_>, path: &str, mode: i32) -> Result<(), ErrorCode> {
+    let modes = match mode {
+        MODE_PERSISTENT => Modes::PERSISTENT,
+        MODE_RECURSIVE => Modes::RECURSIVE,
+        _ => return Err(ErrorCode::MARSHALLING_ERROR),
+    };
+    ctx.watch(path, modes)
+}
+
+pub(super) fn remove(ctx: &mut ReadContext<'_>, path: &str, kind: i32) -> Result<(), ErrorCode> {
+    let modes = match kind {
+        1 => Modes::CHILD,
+        2 => Modes::DATA,
+        3 => Modes::ANY,
+        4 => Modes::PERSISTENT,
+        5 => Modes::RECURSIVE,
+        _ => return Err(ErrorCode::MARSHALLING_ERROR),
+    };
+    let mut removed = false;
+    let conn = ctx.conn;
+    ctx.watches
+        .with(&mut |w| removed = w.remove(conn, path, modes));
+    if removed {
+        Ok(())
+    } else {
+        Err(ErrorCode::NO_WATCHER)
+    }
+}
+
+pub(super) fn check(ctx: &mut ReadContext<'_>, path: &str, kind: i32) -> Result<(), ErrorCode> {
+    let modes = match kind {
+        1 => Modes::CHILD,
+        2 => Modes::DATA,
+        3 => Modes::ANY,
+        4 => Modes::DATA_PERSISTENT,
+        5 => Modes::RECURSIVE,
+        _ => return Err(ErrorCode::MARSHALLING_ERROR),
+    };
+    let mut found = false;
+    let conn = ctx.conn;
+    ctx.watches.with(&mut |w| found = w.has(conn, path, modes));
+    if found {
+        Ok(())
+    } else {
+        Err(ErrorCode::NO_WATCHER)
+    }
+}
+
+/// Restores the watches from a client's previous connection. If a znode has changed since, the client is notified
+/// immediately, provided that it may read the znode. If the znode is unchanged, the watch is registered again.
+pub(super) fn set(
+    ctx: &mut ReadContext<'_>,
+    request: &SetWatches2<'_>,
+    events: &mut Vec<u8>,
+) -> Result<(), ErrorCode> {
+    let since = request.relative_zxid;
+    for path in paths(&request.data_watches)? {
+        let path = super::required(path)?;
+        match ctx.tree.get(path) {
+            None => catch_up(events, EventType::NODE_DELETED, path),
+            Some(node) if node.mzxid > since => {
+                if may_notify(ctx, node)? {
+                    catch_up(events, EventType::NODE_DATA_CHANGED, path);
+                }
+            }
+            Some(_) => ctx.watch(path, Modes::DATA)?,
+        }
+    }
+    for path in paths(&request.exist_watches)? {
+        let path = super::required(path)?;
+        match ctx.tree.get(path) {
+            None => ctx.watch(path, Modes::DATA)?,
+            Some(node) => {
+                if may_notify(ctx, node)? {
+                    catch_up(events, EventType::NODE_CREATED, path);
+                }
+            }
+        }
+    }
+    for path in paths(&request.child_watches)? {
+        let path = super::required(path)?;
+        match ctx.tree.get(path) {
+            None => catch_up(events, EventType::NODE_DELETED, path),
+            Some(node) if node.pzxid() > since => {
+                if may_notify(ctx, node)? {
+                    catch_up(events, EventType::NODE_CHILDREN_CHANGED, path);
+                }
+            }
+            Some(_) => ctx.watch(path, Modes::CHILD)?,
+        }
+    }
+    for path in paths(&request.persistent_watches)? {
+        ctx.watch(path.or_empty(), Modes::PERSISTENT)?;
+    }
+    for path in paths(&request.persistent_recursive_watches)? {
+        ctx.watch(path.or_empty(), Modes::RECURSIVE)?;
+    }
+    Ok(())
+}
+
+/// Exceeding the work limit gives the same error as too many watches, which closes the connection.
+fn may_notify(ctx: &ReadContext<'_>, node: &Node) -> Result<bool, ErrorCode> {
+    ctx.may_read(node).map_err(|_| ErrorCode::QUOTA_EXCEEDED)
+}
+
+fn paths<'a, 'b>(list: &'a Option<Vec<Text<'b>>>) -> Result<&'a [Text<'b>], ErrorCode> {
+    list.as_deref().ok_or(ErrorCode::MARSHALLING_ERROR)
+}
+
+fn catch_up(events: &mut Vec<u8>, kind: EventType, path: &str) {
+    put_event(events, -1, kind, path);
+}
+
+/// Appends a framed watch notification.
+pub fn put_event(out: &mut Vec<u8>, zxid: i64, kind: EventType, path: &str) {
+    let start = out.len();
+    put(out, &0i32);
+    put(
+        out,
+        &ReplyHeader {
+            xid: base::ids::Xid::NOTIFICATION.0,
+            zxid,
+            err: ErrorCode::OK,
+        },
+    );
+    put(
+        out,
+        &WatcherEvent {
+            kind,
+            state: KeeperState::SYNC_CONNECTED,
+            path: Text::from(path),
+        },
+    );
+    let len = (out.len() - start - 4) as u32;
+    out[start..start + 4].copy_from_slice(&len.to_be_bytes());
+}

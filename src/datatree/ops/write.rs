@@ -1,0 +1,157 @@
+//! Turns writes into transactions: the bytes that are logged, proposed and applied.
+
+use proto::client::{
+    CreateRequest, CreateTtlRequest, DeleteRequest, ReconfigRequest, SetAclRequest, SetDataRequest,
+};
+use proto::txn::{ErrorTxn, TxnDigest, TxnHeader};
+use proto::{ErrorCode, OpCode};
+
+use super::write_context::{DIGEST_BYTES, Refusal, WriteContext};
+use super::{
+    LIMIT_EXCEEDED, Write, close_session, create, create_session, delete, keeper, multi, put,
+    reconfig, set_acl, set_data,
+};
+use crate::tree::digest;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Written {
+    /// The buffer holds a transaction, possibly an error transaction.
+    Txn,
+    /// Like `Txn`, but building the response also needs the request.
+    Extended,
+    /// The request is malformed, and consumed no zxid.
+    Undecodable,
+}
+
+/// Offset of the type in a transaction header.
+const TYPE_AT: usize = 28;
+/// Validates a request and appends its transaction to `out`. A rejected request leaves no outstanding changes.
+pub fn write(
+    ctx: &mut WriteContext<'_>,
+    cxid: i32,
+    op: Write,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Written {
+    let start = out.len();
+    let header = TxnHeader {
+        client_id: ctx.session.0,
+        cxid,
+        zxid: ctx.zxid,
+        time: ctx.time,
+        op: op.code(),
+    };
+    put(out, &header);
+    let record_at = out.len();
+    ctx.pending.begin();
+    let mut is_extended = false;
+    let checked = check(ctx, op, body, out, &mut is_extended).and_then(|op| {
+        match out.len() - start + DIGEST_BYTES {
+            bytes if bytes > ctx.rules.txn_bytes_max => Err(LIMIT_EXCEEDED.into()),
+            _ => Ok(op),
+        }
+    });
+    match checked {
+        Ok(_) => ctx.pending.keep(),
+        Err(_) => ctx.pending.roll_back(),
+    }
+    let (op, failed) = match checked {
+        Ok(op) => (op, None),
+        Err(Refusal::Undecodable) if op != Write::Multi && !ctx.is_remote => {
+            out.truncate(start);
+            return Written::Undecodable;
+        }
+        Err(Refusal::UndecodableEarly) if !ctx.is_remote => {
+            out.truncate(start);
+            return Written::Undecodable;
+        }
+        Err(Refusal::Undecodable | Refusal::UndecodableEarly) => {
+            (OpCode::ERROR, Some(ErrorCode::MARSHALLING_ERROR))
+        }
+        Err(Refusal::Code(code)) => (OpCode::ERROR, Some(code)),
+    };
+    if let Some(err) = failed {
+        out.truncate(record_at);
+        put(out, &ErrorTxn { err });
+    }
+    out[start + TYPE_AT..start + TYPE_AT + 4].copy_from_slice(&op.0.to_be_bytes());
+    // A closeSession without a path list gets no digest, because readers would parse the digest as the list.
+    if let Some(sum) = ctx.pending.digest(ctx.tree)
+        && (op != OpCode::CLOSE_SESSION || ctx.rules.close_session_lists_paths)
+    {
+        let digest = TxnDigest {
+            version: digest::VERSION,
+            tree_digest: sum as i64,
+        };
+        put(out, &digest);
+    }
+    if is_extended {
+        Written::Extended
+    } else {
+        Written::Txn
+    }
+}
+
+fn check(
+    ctx: &mut WriteContext<'_>,
+    op: Write,
+    body: &[u8],
+    out: &mut Vec<u8>,
+    is_extended: &mut bool,
+) -> Result<OpCode, Refusal> {
+    match op {
+        Write::Create | Write::Create2 | Write::CreateContainer => {
+            let request: CreateRequest<'_> = jute::from_slice(body)?;
+            Ok(create::check(
+                ctx,
+                op.code(),
+                &create::Request::from(&request),
+                out,
+            )?)
+        }
+        Write::CreateTtl => {
+            let request: CreateTtlRequest<'_> = jute::from_slice(body)?;
+            Ok(create::check(
+                ctx,
+                op.code(),
+                &create::Request::from(&request),
+                out,
+            )?)
+        }
+        Write::Delete => {
+            let request: DeleteRequest<'_> = jute::from_slice(body)?;
+            Ok(delete::check(ctx, &request, out)?)
+        }
+        Write::DeleteContainer => Ok(delete::check_container(ctx, body, out)?),
+        Write::SetData => {
+            let request: SetDataRequest<'_> = jute::from_slice(body)?;
+            Ok(set_data::check(ctx, &request, out)?)
+        }
+        Write::SetAcl => {
+            let request: SetAclRequest<'_> = jute::from_slice(body)?;
+            Ok(set_acl::check(ctx, &request, out)?)
+        }
+        Write::Multi => {
+            let request = multi::decode(body, ctx.rules.extensions.are_served())?;
+            *is_extended = multi::is_extended(&request);
+            Ok(multi::check(ctx, &request, out)?)
+        }
+        Write::Reconfig => {
+            let request: ReconfigRequest<'_> = jute::from_slice(body)?;
+            Ok(reconfig::check(ctx, &request, out)?)
+        }
+        Write::CreateSession => Ok(create_session::check(body, out)?),
+        Write::CloseSession => Ok(close_session::check(ctx, out)?),
+        Write::CheckNotExists
+        | Write::CreateIfNotExists
+        | Write::RemoveRecursive
+        | Write::CheckStat
+        | Write::TryRemove => {
+            let request = keeper::Request::read(op.code(), &mut { body })?;
+            *is_extended = true;
+            let request = request.ok_or(Refusal::Undecodable)?;
+            Ok(multi::check_as_multi(ctx, &request, out)?)
+        }
+        Write::Unknown => Err(Refusal::Code(ErrorCode::UNIMPLEMENTED)),
+    }
+}

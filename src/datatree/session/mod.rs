@@ -1,0 +1,625 @@
+//! The sessions that this server tracks, and when they expire. Corresponds to Java's `SessionTrackerImpl`,
+//! `ExpiryQueue` and the trackers in `quorum`: `LocalSessionTracker`, `LeaderSessionTracker`, `LearnerSessionTracker`.
+//!
+//! Time is an argument, in milliseconds on one monotonic clock. A touch is a single store into the session, so a ping
+//! does not modify the shared table. A session moves to its new expiry bucket lazily, when the old bucket is due.
+
+#![deny(clippy::disallowed_methods)]
+
+pub mod password;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{
+    AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU32, AtomicU64, Ordering,
+};
+
+use base::hashing::RandomState;
+use base::ids::{ConnId, LinkId, SessionId};
+use base::locks::Mutex;
+use hashbrown::HashMap;
+
+/// The timeout that an ensemble restore assigns to the backup's sessions. Snapshots carry it to the other members, so
+/// whichever member leads expires these sessions.
+pub const RESTORED_TIMEOUT_MS: i32 = 0;
+
+#[derive(Debug)]
+pub struct Session {
+    pub id: SessionId,
+    timeout_ms: AtomicI32,
+    expires_at_ms: AtomicI64,
+    /// Extra time granted beyond the timeout since the client was last heard from.
+    given_ms: AtomicI64,
+    /// The bucket in which the session is checked next. Changed only under the table lock.
+    check_at_ms: AtomicI64,
+    /// The session is being closed, and later requests are rejected.
+    closing: AtomicBool,
+    /// The id of the session's connection, plus one. 0 means none.
+    conn: AtomicU32,
+    /// On a leader: where the session's writes come from, see [`Owner`].
+    owner: AtomicU64,
+    /// On a learner: the session is queued for the next report to the leader.
+    touched: AtomicBool,
+    /// One of the session's connections to this server closed with writes outstanding.
+    orphaned_writes: AtomicBool,
+    /// A [`Scope`].
+    scope: AtomicU8,
+}
+
+/// Which servers know a session. Changes at most once, and only from [`Scope::Local`]. The thread that makes the change
+/// decides what happens to the session, so a session cannot end locally while it is being upgraded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+enum Scope {
+    /// The whole ensemble knows the session, or the upgrade is in progress.
+    Global,
+    /// This server only. No transaction mentions the session.
+    Local,
+    /// The session was local until it ended.
+    Ended,
+}
+
+/// Where a session's requests come from. A write from elsewhere means that the session has moved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owner {
+    /// A client connection to this server.
+    Here,
+    /// A learner.
+    Link(LinkId),
+}
+
+impl Owner {
+    /// 0 means no owner yet.
+    fn code(self) -> u64 {
+        match self {
+            Owner::Here => 1,
+            Owner::Link(link) => link.0 + 2,
+        }
+    }
+}
+
+impl Session {
+    pub fn set_owner(&self, owner: Owner) {
+        self.owner.store(owner.code(), Ordering::Release);
+    }
+
+    pub fn has_other_owner(&self, owner: Owner) -> bool {
+        ![0, owner.code()].contains(&self.owner.load(Ordering::Acquire))
+    }
+
+    /// Takes ownership if there is no owner yet. Returns false if the session has another owner.
+    pub fn claim(&self, owner: Owner) -> bool {
+        let mine = owner.code();
+        let before = self.owner.load(Ordering::Acquire);
+        before == mine
+            || (before == 0
+                && match self
+                    .owner
+                    .compare_exchange(0, mine, Ordering::AcqRel, Ordering::Acquire)
+                {
+                    Ok(_) => true,
+                    Err(other) => other == mine,
+                })
+    }
+
+    /// Whether only this server knows the session.
+    pub fn is_local(&self) -> bool {
+        self.scope.load(Ordering::Acquire) == Scope::Local as u8
+    }
+
+    /// Makes a local session global. Returns true for the one caller that has to announce it to the ensemble.
+    pub fn upgrade(&self) -> bool {
+        self.leave_local(Scope::Global)
+    }
+
+    /// Ends the session if it is local. Returns true for the caller that ended it. No other server needs to be
+    /// notified.
+    pub fn end_local(&self) -> bool {
+        let ended = self.leave_local(Scope::Ended);
+        if ended {
+            self.begin_closing();
+        }
+        ended
+    }
+
+    pub fn has_ended_locally(&self) -> bool {
+        self.scope.load(Ordering::Acquire) == Scope::Ended as u8
+    }
+
+    fn leave_local(&self, to: Scope) -> bool {
+        self.scope
+            .compare_exchange(
+                Scope::Local as u8,
+                to as u8,
+                Ordering::AcqRel,
+                Ordering::Acquire,
+            )
+            .is_ok()
+    }
+
+    /// Returns true for the first touch since the last report to the leader.
+    pub fn mark_touched(&self) -> bool {
+        !self.touched.load(Ordering::Relaxed) && !self.touched.swap(true, Ordering::AcqRel)
+    }
+
+    pub fn clear_touched(&self) {
+        self.touched.store(false, Ordering::Release);
+    }
+
+    /// Call when the session's connection closes with writes outstanding.
+    pub fn mark_orphaned_writes(&self) {
+        self.orphaned_writes.store(true, Ordering::Release);
+    }
+
+    /// Returns and clears the flag set by [`Session::mark_orphaned_writes`].
+    pub fn take_orphaned_writes(&self) -> bool {
+        self.orphaned_writes.swap(false, Ordering::AcqRel)
+    }
+
+    pub fn timeout_ms(&self) -> i32 {
+        self.timeout_ms.load(Ordering::Relaxed)
+    }
+
+    pub fn is_closing(&self) -> bool {
+        self.closing.load(Ordering::Acquire)
+    }
+
+    /// Returns true for the first caller only.
+    pub fn begin_closing(&self) -> bool {
+        !self.closing.swap(true, Ordering::AcqRel)
+    }
+
+    /// Gives the session a new connection. Returns the previous one.
+    pub fn attach(&self, conn: ConnId) -> Option<ConnId> {
+        Self::decode(self.conn.swap(conn.0 + 1, Ordering::AcqRel))
+    }
+
+    /// Removes the connection, unless another one has replaced it.
+    pub fn detach(&self, conn: ConnId) {
+        let _ = self
+            .conn
+            .compare_exchange(conn.0 + 1, 0, Ordering::AcqRel, Ordering::Relaxed);
+    }
+
+    pub fn conn(&self) -> Option<ConnId> {
+        Self::decode(self.conn.load(Ordering::Acquire))
+    }
+
+    fn decode(raw: u32) -> Option<ConnId> {
+        raw.checked_sub(1).map(ConnId)
+    }
+
+    pub fn expires_at_ms(&self) -> i64 {
+        self.expires_at_ms.load(Ordering::Relaxed)
+    }
+
+    pub fn given_ms(&self) -> i64 {
+        self.given_ms.load(Ordering::Relaxed)
+    }
+
+    /// Roughly when the client was last heard from.
+    pub fn silent_since_ms(&self) -> i64 {
+        self.expires_at_ms() - i64::from(self.timeout_ms()) - self.given_ms()
+    }
+}
+
+#[derive(Default)]
+struct Table {
+    by_id: HashMap<SessionId, Arc<Session>, RandomState>,
+    /// Sessions by the time of their next check, which is never later than their expiry.
+    buckets: BTreeMap<i64, Vec<Arc<Session>>>,
+    next_id: i64,
+}
+
+impl Table {
+    /// Moves the session to a bucket. Any entry for it in another bucket becomes stale.
+    fn schedule_check(&mut self, at_ms: i64, session: Arc<Session>) {
+        session.check_at_ms.store(at_ms, Ordering::Relaxed);
+        self.buckets.entry(at_ms).or_default().push(session);
+    }
+}
+
+/// Sessions that time out within the same fraction of a tick expire together. Java rounds up to a whole tick.
+const BUCKETS_PER_TICK: i64 = 8;
+
+pub struct Sessions {
+    tick_ms: i64,
+    bucket_ms: i64,
+    server: u8,
+    table: Mutex<Table>,
+}
+
+impl Sessions {
+    /// `server` is the low byte of the server's id. `wall_ms` makes session ids differ after a restart.
+    pub fn new(tick_ms: i32, server: u8, wall_ms: i64) -> Sessions {
+        let first = (i64::from(server) << 56) | ((wall_ms << 16) & 0x00ff_ffff_ffff_0000);
+        // As an ephemeral owner this value marks containers, so no session may have it.
+        let next_id = if first == i64::MIN { first + 1 } else { first };
+        let table = Table {
+            next_id,
+            ..Table::default()
+        };
+        Sessions {
+            tick_ms: i64::from(tick_ms),
+            bucket_ms: (i64::from(tick_ms) / BUCKETS_PER_TICK).max(1),
+            server,
+            table: Mutex::new(table),
+        }
+    }
+
+    /// The end of the bucket that contains `at_ms`.
+    fn bucket(&self, at_ms: i64) -> i64 {
+        (at_ms.div_euclid(self.bucket_ms) + 1) * self.bucket_ms
+    }
+
+    pub fn new_id(&self) -> SessionId {
+        let mut table = self.table.lock();
+        loop {
+            let id = SessionId(table.next_id);
+            table.next_id += 1;
+            // If the clock was set back, the id may be in use already.
+            if !table.by_id.contains_key(&id) {
+                return id;
+            }
+        }
+    }
+
+    /// Tracks a global session. An already tracked session is touched, and a local one becomes global.
+    pub fn track(&self, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
+        let session = self.track_as(Scope::Global, id, timeout_ms, now_ms);
+        session.upgrade();
+        session
+    }
+
+    /// The same for a session whose createSession is being applied. If the session has been resumed in the meantime, it
+    /// keeps the renegotiated timeout.
+    pub fn track_created(&self, id: SessionId, timeout_ms: i32, now_ms: i64) {
+        let (session, _) = self.find_or_add(Scope::Global, id, timeout_ms, now_ms);
+        self.touch(&session, now_ms);
+        session.upgrade();
+    }
+
+    /// Tracks a session that only this server knows.
+    pub fn track_local(&self, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
+        self.track_as(Scope::Local, id, timeout_ms, now_ms)
+    }
+
+    fn track_as(&self, scope: Scope, id: SessionId, timeout_ms: i32, now_ms: i64) -> Arc<Session> {
+        let (session, is_new) = self.find_or_add(scope, id, timeout_ms, now_ms);
+        if !is_new {
+            self.touch_with(&session, timeout_ms, now_ms);
+        }
+        session
+    }
+
+    /// Returns the session, and whether it was added.
+    fn find_or_add(
+        &self,
+        scope: Scope,
+        id: SessionId,
+        timeout_ms: i32,
+        now_ms: i64,
+    ) -> (Arc<Session>, bool) {
+        let expires = self.bucket(now_ms + i64::from(timeout_ms));
+        let mut table = self.table.lock();
+        if let Some(session) = table.by_id.get(&id) {
+            return (session.clone(), false);
+        }
+        let session = Arc::new(Session {
+            id,
+            timeout_ms: AtomicI32::new(timeout_ms),
+            expires_at_ms: AtomicI64::new(expires),
+            given_ms: AtomicI64::new(0),
+            check_at_ms: AtomicI64::new(expires),
+            closing: AtomicBool::new(false),
+            conn: AtomicU32::new(0),
+            owner: AtomicU64::new(0),
+            touched: AtomicBool::new(false),
+            orphaned_writes: AtomicBool::new(false),
+            scope: AtomicU8::new(scope as u8),
+        });
+        table.by_id.insert(id, session.clone());
+        table.schedule_check(expires, session.clone());
+        (session, true)
+    }
+
+    pub fn get(&self, id: SessionId) -> Option<Arc<Session>> {
+        self.table.lock().by_id.get(&id).cloned()
+    }
+
+    /// Forgets all sessions: the next leader determines which are alive.
+    pub fn clear(&self) {
+        let mut table = self.table.lock();
+        table.by_id.clear();
+        table.buckets.clear();
+    }
+
+    pub fn remove(&self, id: SessionId) -> Option<Arc<Session>> {
+        self.table.lock().by_id.remove(&id)
+    }
+
+    pub fn touch(&self, session: &Session, now_ms: i64) {
+        let expires = self.bucket(now_ms + i64::from(session.timeout_ms()));
+        // Concurrent touches differ by less than a bucket. The time only moves forward.
+        if expires > session.expires_at_ms() {
+            session.expires_at_ms.store(expires, Ordering::Relaxed);
+        }
+        if session.given_ms() != 0 {
+            session.given_ms.store(0, Ordering::Relaxed);
+        }
+    }
+
+    /// Touches a session with a new timeout. A shorter timeout may bring the next check forward.
+    pub fn touch_with(&self, session: &Arc<Session>, timeout_ms: i32, now_ms: i64) {
+        let shorter = timeout_ms < session.timeout_ms();
+        session.timeout_ms.store(timeout_ms, Ordering::Relaxed);
+        let expires = self.bucket(now_ms + i64::from(timeout_ms));
+        session.expires_at_ms.store(expires, Ordering::Relaxed);
+        session.given_ms.store(0, Ordering::Relaxed);
+        if shorter {
+            let mut table = self.table.lock();
+            if expires < session.check_at_ms.load(Ordering::Relaxed) {
+                table.schedule_check(expires, session.clone());
+            }
+        }
+    }
+
+    /// When to call [`Sessions::expired`] next. New sessions live for at least a tick.
+    pub fn next_deadline_ms(&self, now_ms: i64) -> i64 {
+        let latest = now_ms + self.tick_ms;
+        let table = self.table.lock();
+        let first = table.buckets.first_key_value();
+        first.map_or(latest, |(at, _)| latest.min(*at))
+    }
+
+    /// Adds the sessions that have timed out to `out`, in no particular order. They stay tracked until they are
+    /// removed.
+    pub fn expired(&self, now_ms: i64, out: &mut Vec<Arc<Session>>) {
+        let mut table = self.table.lock();
+        while let Some(entry) = table.buckets.first_entry() {
+            if *entry.key() > now_ms {
+                break;
+            }
+            let (at_ms, sessions) = entry.remove_entry();
+            for session in sessions {
+                if session.check_at_ms.load(Ordering::Relaxed) != at_ms
+                    || session.is_closing()
+                    || table
+                        .by_id
+                        .get(&session.id)
+                        .is_none_or(|s| !Arc::ptr_eq(s, &session))
+                {
+                    continue;
+                }
+                let expires = session.expires_at_ms();
+                if expires > now_ms {
+                    table.schedule_check(expires, session);
+                } else {
+                    out.push(session);
+                }
+            }
+        }
+    }
+
+    /// Keeps a session that [`Sessions::expired`] returned, because another server decides when it expires. The session
+    /// is checked again later.
+    pub fn keep(&self, session: Arc<Session>, now_ms: i64) {
+        self.touch(&session, now_ms);
+        let expires = session.expires_at_ms();
+        self.table.lock().schedule_check(expires, session);
+    }
+
+    /// Extends a session that [`Sessions::expired`] returned, although its client has not been heard from.
+    pub fn prolong(&self, session: Arc<Session>, until_ms: i64) {
+        let (before, until) = (session.expires_at_ms(), self.bucket(until_ms));
+        let (at, order) = (&session.expires_at_ms, Ordering::Relaxed);
+        // Changes nothing if the session was touched in the meantime.
+        if before < until && at.compare_exchange(before, until, order, order).is_ok() {
+            session.given_ms.fetch_add(until - before, order);
+        }
+        let expires = session.expires_at_ms();
+        self.table.lock().schedule_check(expires, session);
+    }
+
+    pub fn len(&self) -> usize {
+        self.table.lock().by_id.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The first byte of all session ids that this server assigns.
+    pub fn server(&self) -> u8 {
+        self.server
+    }
+
+    pub fn local_len(&self) -> usize {
+        let table = self.table.lock();
+        table.by_id.values().filter(|s| s.is_local()).count()
+    }
+
+    /// All local or all other sessions, with their expiry times.
+    pub fn snapshot(&self, local: bool) -> Vec<(SessionId, i64)> {
+        self.table
+            .lock()
+            .by_id
+            .values()
+            .filter(|s| s.is_local() == local)
+            .map(|s| (s.id, s.expires_at_ms()))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn expired(sessions: &Sessions, now: i64) -> Vec<i64> {
+        let mut out = Vec::new();
+        sessions.expired(now, &mut out);
+        out.into_iter().map(|s| s.id.0).collect()
+    }
+
+    /// Even if the session is tracked at time zero, like all sessions after a restart.
+    #[test]
+    fn expires_soon_after_its_timeout() {
+        for began in [0, 1, 500, 999] {
+            let sessions = Sessions::new(1000, 1, 0);
+            sessions.track(SessionId(7), 3000, began);
+            assert_eq!(expired(&sessions, began + 3000), [0i64; 0]);
+            let due = sessions.next_deadline_ms(began + 2500);
+            assert!((began + 3001..=began + 3125).contains(&due), "{due}");
+            assert_eq!(expired(&sessions, due), [7]);
+        }
+    }
+
+    #[test]
+    fn ids_stay_unique_after_clock_is_set_back() {
+        let before = Sessions::new(1000, 1, 5);
+        let ids = [before.new_id(), before.new_id()];
+        let after = Sessions::new(1000, 1, 5);
+        for id in ids {
+            after.track(id, 3000, 0);
+        }
+        assert!(!ids.contains(&after.new_id()));
+    }
+
+    #[test]
+    fn next_deadline_is_first_bucket_or_one_tick() {
+        let sessions = Sessions::new(1000, 1, 0);
+        assert_eq!(sessions.next_deadline_ms(100), 1100);
+        sessions.track(SessionId(7), 3000, 100);
+        assert_eq!(sessions.next_deadline_ms(100), 1100);
+        assert!(sessions.next_deadline_ms(2900) < 3300);
+    }
+
+    #[test]
+    fn touch_postpones_expiry() {
+        let sessions = Sessions::new(1000, 1, 0);
+        let session = sessions.track(SessionId(7), 3000, 0);
+        sessions.touch(&session, 2500);
+        assert_eq!(expired(&sessions, 4000), [0i64; 0]);
+        assert_eq!(expired(&sessions, 6000), [7]);
+    }
+
+    #[test]
+    fn a_shorter_timeout_counts_at_once() {
+        let sessions = Sessions::new(1000, 1, 0);
+        let session = sessions.track(SessionId(7), 60_000, 0);
+        sessions.touch_with(&session, 2000, 0);
+        assert_eq!(expired(&sessions, 3000), [7]);
+    }
+
+    #[test]
+    fn frequent_timeout_changes_do_not_leak_bucket_entries() {
+        let sessions = Sessions::new(1000, 1, 0);
+        let session = sessions.track(SessionId(7), 60_000, 0);
+        for now in 0..10_000 {
+            sessions.touch_with(&session, 2000, now);
+            sessions.touch_with(&session, 60_000, now);
+            assert_eq!(expired(&sessions, now), [0i64; 0]);
+        }
+        let table = sessions.table.lock();
+        let entries: usize = table.buckets.values().map(Vec::len).sum();
+        assert!(entries < 10, "{entries}");
+    }
+
+    #[test]
+    fn extension_lasts_until_next_touch() {
+        let sessions = Sessions::new(1000, 1, 0);
+        let session = sessions.track(SessionId(7), 2000, 0);
+        let silent_since = session.silent_since_ms();
+        let mut out = Vec::new();
+        sessions.expired(2500, &mut out);
+        sessions.prolong(out.pop().expect("its time is up"), 4000);
+        assert_eq!(session.silent_since_ms(), silent_since);
+        assert_eq!(expired(&sessions, 3900), [0i64; 0]);
+        sessions.touch(&session, 3900);
+        assert_eq!(session.given_ms(), 0);
+        assert_eq!(expired(&sessions, 5900), [0i64; 0]);
+        assert_eq!(expired(&sessions, 6200), [7]);
+    }
+
+    #[test]
+    fn touch_before_extension_keeps_full_timeout() {
+        let sessions = Sessions::new(1000, 1, 0);
+        let session = sessions.track(SessionId(7), 30_000, 0);
+        let mut out = Vec::new();
+        sessions.expired(31_000, &mut out);
+        sessions.touch(&session, 31_000);
+        let expires = session.expires_at_ms();
+        sessions.prolong(out.pop().expect("its time was up"), 32_000);
+        assert_eq!((session.expires_at_ms(), session.given_ms()), (expires, 0));
+    }
+
+    #[test]
+    fn a_session_that_is_closing_is_not_expired_again() {
+        let sessions = Sessions::new(1000, 1, 0);
+        let session = sessions.track(SessionId(7), 2000, 0);
+        assert!(session.begin_closing());
+        assert!(!session.begin_closing());
+        assert_eq!(expired(&sessions, 10_000), [0i64; 0]);
+    }
+
+    #[test]
+    fn the_last_connection_holds_the_session() {
+        let sessions = Sessions::new(1000, 1, 0);
+        let session = sessions.track(SessionId(7), 2000, 0);
+        assert_eq!(session.attach(ConnId(0)), None);
+        assert_eq!(session.attach(ConnId(5)), Some(ConnId(0)));
+        session.detach(ConnId(0));
+        assert_eq!(session.conn(), Some(ConnId(5)));
+        session.detach(ConnId(5));
+        assert_eq!(session.conn(), None);
+    }
+
+    #[test]
+    fn kept_session_is_checked_again() {
+        let sessions = Sessions::new(1000, 1, 0);
+        sessions.track(SessionId(7), 2000, 0);
+        let mut out = Vec::new();
+        sessions.expired(3000, &mut out);
+        for session in out {
+            sessions.keep(session, 3000);
+        }
+        assert_eq!(expired(&sessions, 5000), [0i64; 0]);
+        assert_eq!(expired(&sessions, 6000), [7]);
+    }
+
+    #[test]
+    fn a_local_session_becomes_global_or_ends_and_never_both() {
+        let sessions = Sessions::new(1000, 1, 0);
+        let upgraded = sessions.track_local(SessionId(7), 2000, 0);
+        assert!(upgraded.is_local());
+        assert_eq!(sessions.local_len(), 1);
+        assert!(upgraded.upgrade());
+        assert!(!upgraded.upgrade() && !upgraded.end_local() && !upgraded.is_closing());
+
+        let ended = sessions.track_local(SessionId(8), 2000, 0);
+        assert!(ended.end_local());
+        assert!(ended.is_closing() && ended.has_ended_locally());
+        assert!(!ended.upgrade() && !ended.end_local());
+        assert_eq!(sessions.local_len(), 0);
+    }
+
+    #[test]
+    fn global_session_is_not_local() {
+        let sessions = Sessions::new(1000, 1, 0);
+        assert!(!sessions.track(SessionId(7), 2000, 0).is_local());
+        sessions.track_local(SessionId(8), 2000, 0);
+        let committed = sessions.track(SessionId(8), 2000, 0);
+        assert!(!committed.is_local());
+        assert_eq!(sessions.snapshot(false).len(), 2);
+        assert!(sessions.snapshot(true).is_empty());
+    }
+
+    #[test]
+    fn ids_carry_the_server_and_rise() {
+        let sessions = Sessions::new(1000, 0x72, 0x0102_0304_0506);
+        let first = sessions.new_id();
+        assert_eq!(first.0 as u64, 0x7202_0304_0506_0000);
+        assert_eq!(sessions.new_id().0, first.0 + 1);
+        assert_ne!(Sessions::new(1000, 0x80, 0).new_id().0, i64::MIN);
+    }
+}

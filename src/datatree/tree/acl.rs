@@ -1,0 +1,257 @@
+//! Interned ACLs: each distinct ACL is stored once, under an id that nodes refer to. Corresponds to Java's
+//! `ReferenceCountedACLCache`.
+
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+use base::hashing::RandomState;
+use hashbrown::HashTable;
+use jute::Text;
+use proto::{Acl, Id};
+
+use crate::auth::AclEntry;
+
+pub type AclList = Arc<[AclEntry]>;
+
+pub fn to_wire(entry: &AclEntry) -> Acl<'_> {
+    Acl {
+        perms: entry.perms,
+        id: Id {
+            scheme: Text::from(&*entry.scheme),
+            id: Text::from(&*entry.id),
+        },
+    }
+}
+
+pub fn from_wire(acl: &Acl<'_>) -> AclEntry {
+    AclEntry::new(acl.perms, acl.id.scheme.or_empty(), acl.id.id.or_empty())
+}
+
+/// An entry is encoded as its permissions and two length-prefixed strings.
+fn encoded_bytes(list: &AclList) -> u64 {
+    let bytes = |entry: &AclEntry| 3 * size_of::<i32>() + entry.scheme.len() + entry.id.len();
+    list.iter().map(bytes).sum::<usize>() as u64
+}
+
+struct Slot {
+    list: AclList,
+    nodes: u64,
+}
+
+/// An ACL id with the ACL's hash. Caching the hash keeps resizing cheap, which matters because requests are blocked
+/// meanwhile.
+struct HashedId {
+    hash: u64,
+    id: u32,
+}
+
+/// Id 0 is `world:anyone` with all permissions, which nearly every node has. It is never removed.
+pub struct AclTable {
+    slots: Vec<Option<Slot>>,
+    free: Vec<u32>,
+    by_list: HashTable<HashedId>,
+    seed: RandomState,
+    /// Total encoded size of all ACLs.
+    bytes: u64,
+    /// High-water mark of an ACL's weight.
+    pub(super) heaviest: usize,
+    /// Ids whose ACL changed since the last checkpoint.
+    pub(super) dirty: Vec<u32>,
+}
+
+pub const OPEN: u32 = 0;
+
+impl Default for AclTable {
+    fn default() -> Self {
+        let open: AclList = Arc::from([AclEntry::world(crate::auth::perm::ALL)]);
+        let mut table = AclTable {
+            slots: vec![None],
+            free: Vec::new(),
+            by_list: HashTable::new(),
+            seed: RandomState::default(),
+            bytes: 0,
+            heaviest: 0,
+            dirty: Vec::new(),
+        };
+        table.put(OPEN, open, 1);
+        table
+    }
+}
+
+impl AclTable {
+    pub fn get(&self, id: u32) -> &AclList {
+        match self.slots.get(id as usize) {
+            Some(Some(slot)) => &slot.list,
+            _ => panic!("a node names ACL {id}, which is not in the table"),
+        }
+    }
+
+    pub fn find(&self, id: u32) -> Option<&AclList> {
+        self.slots
+            .get(id as usize)
+            .and_then(|s| s.as_ref())
+            .map(|s| &s.list)
+    }
+
+    /// Interns the ACL, increments its reference count and returns its id.
+    pub(super) fn take(&mut self, list: AclList) -> u32 {
+        if let Some(id) = self.id_of(&list) {
+            if let Some(Some(slot)) = self.slots.get_mut(id as usize) {
+                slot.nodes += 1;
+            }
+            return id;
+        }
+        let id = self.free.pop().unwrap_or_else(|| {
+            self.slots.push(None);
+            (self.slots.len() - 1) as u32
+        });
+        self.put(id, list, 1);
+        self.dirty.push(id);
+        id
+    }
+
+    fn id_of(&self, list: &AclList) -> Option<u32> {
+        if self.find(OPEN).is_some_and(|open| Arc::ptr_eq(open, list)) {
+            return Some(OPEN);
+        }
+        let is_match = |known: &HashedId| self.find(known.id) == Some(list);
+        let known = self.by_list.find(self.seed.hash_one(list), is_match)?;
+        Some(known.id)
+    }
+
+    fn put(&mut self, id: u32, list: AclList, nodes: u64) {
+        let hash = self.seed.hash_one(&list);
+        let known = HashedId { hash, id };
+        self.by_list.insert_unique(hash, known, |known| known.hash);
+        self.bytes += encoded_bytes(&list);
+        self.heaviest = self.heaviest.max(crate::auth::weight(&list));
+        self.slots[id as usize] = Some(Slot { list, nodes });
+    }
+
+    /// Removes an ACL that is no longer referenced.
+    fn drop_list(&mut self, id: u32) {
+        if let Some(slot) = self.slots[id as usize].take() {
+            self.bytes -= encoded_bytes(&slot.list);
+            let hash = self.seed.hash_one(&slot.list);
+            if let Ok(known) = self.by_list.find_entry(hash, |known| known.id == id) {
+                known.remove();
+            }
+            self.dirty.push(id);
+        }
+    }
+
+    /// Increments the reference count of an existing id. Used when loading nodes from disk.
+    pub(super) fn take_id(&mut self, id: u32) -> Result<(), String> {
+        match self.slots.get_mut(id as usize) {
+            Some(Some(slot)) => {
+                slot.nodes += 1;
+                Ok(())
+            }
+            _ => Err(format!("ACL {id} is not stored")),
+        }
+    }
+
+    pub(super) fn release(&mut self, id: u32) {
+        if id == OPEN {
+            return;
+        }
+        let Some(Some(slot)) = self.slots.get_mut(id as usize) else {
+            return;
+        };
+        slot.nodes -= 1;
+        if slot.nodes == 0 {
+            self.drop_list(id);
+            self.free.push(id);
+        }
+    }
+
+    /// Adds an ACL loaded from disk. Call before loading the nodes that refer to it.
+    pub(super) fn restore(&mut self, id: u32, list: AclList) {
+        let index = id as usize;
+        if id == OPEN {
+            return;
+        }
+        while self.slots.len() <= index {
+            self.slots.push(None);
+        }
+        self.put(id, list, 0);
+    }
+
+    /// Call after all nodes are loaded. Frees unreferenced ids.
+    pub(super) fn restored(&mut self) {
+        for index in 1..self.slots.len() {
+            if self.slots[index].as_ref().is_some_and(|s| s.nodes == 0) {
+                self.drop_list(index as u32);
+            }
+            if self.slots[index].is_none() {
+                self.free.push(index as u32);
+            }
+        }
+    }
+
+    /// All ACLs except id 0.
+    pub(super) fn lists(&self) -> impl Iterator<Item = (u32, &AclList)> {
+        let slots = self.slots.iter().enumerate().skip(1);
+        slots.filter_map(|(id, slot)| slot.as_ref().map(|slot| (id as u32, &slot.list)))
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub fn len(&self) -> usize {
+        self.by_list.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(user: &str) -> AclList {
+        Arc::from([AclEntry::new(1, "digest", user)])
+    }
+
+    #[test]
+    fn acl_id_is_stable_while_referenced() {
+        let mut table = AclTable::default();
+        let (a, b) = (table.take(list("a")), table.take(list("b")));
+        assert_eq!((table.take(list("a")), table.len()), (a, 3));
+        table.release(a);
+        assert_eq!(table.take(list("a")), a);
+        table.release(a);
+        table.release(a);
+        assert_eq!((table.find(a), table.len()), (None, 2));
+        assert_eq!(table.take(list("c")), a);
+        assert_eq!(table.take(list("b")), b);
+    }
+
+    /// If id 0 were reused for another ACL, nodes with that ACL would be open to everyone.
+    #[test]
+    fn open_acl_keeps_its_id_when_unreferenced() {
+        let mut table = AclTable::default();
+        let open = table.get(OPEN).clone();
+        for _ in 0..3 {
+            table.release(OPEN);
+        }
+        assert_ne!(table.take(list("a")), OPEN);
+        assert_eq!(table.take(open), OPEN);
+    }
+
+    #[test]
+    fn acl_stored_under_two_ids_is_freed_under_both() {
+        let mut table = AclTable::default();
+        table.restore(1, list("a"));
+        table.restore(2, list("a"));
+        assert_eq!(table.take_id(2), Ok(()));
+        table.restored();
+        assert_eq!(table.take(list("a")), 2);
+        table.release(2);
+        table.release(2);
+        assert_eq!(table.len(), 1);
+    }
+}

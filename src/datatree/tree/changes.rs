@@ -1,0 +1,411 @@
+//! Tracks what changed since the last checkpoint, and provides a checkpoint with a consistent image of those changes.
+//!
+//! An image is exact at the zxid at which it began. The checkpoint reads the nodes incrementally under the read lock
+//! while the tree keeps changing. This is copy-on-write: a node that the checkpoint has not read yet is saved before it
+//! is modified. So beginning an image only swaps lists, however many nodes are dirty.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use base::ids::{SessionId, Zxid};
+use parking_lot::Mutex;
+
+use super::acl::AclList;
+use super::stored::StoredNode;
+use super::{NodeId, Set, Tree};
+
+#[derive(Default)]
+pub(super) struct Changes {
+    /// Dirty nodes. A slab slot may be listed twice: for a deleted node and for the node that reused the slot.
+    nodes: NodeList,
+    /// Paths of deleted nodes that an earlier checkpoint had written.
+    pub removed: Vec<Box<str>>,
+    pub sessions: Set<SessionId>,
+    /// Selects which of a node's two dirty bits means "changed since the last image began". The other bit means "not
+    /// yet read by that image".
+    generation: usize,
+    in_progress: AtomicBool,
+    saved: Mutex<Vec<Saved>>,
+}
+
+/// A copy of a node as of the start of the image.
+struct Saved {
+    path: Box<str>,
+    data: Option<Box<[u8]>>,
+    /// Every field except the data.
+    rest: StoredNode<'static>,
+}
+
+/// A list of ids in blocks, so that growing never copies the whole list. The list grows under the tree lock, where a
+/// large allocation would add latency.
+#[derive(Default)]
+struct NodeList {
+    blocks: Vec<Vec<NodeId>>,
+}
+
+const BLOCK_NODES: usize = 1 << 14;
+
+impl NodeList {
+    fn push(&mut self, id: NodeId) {
+        match self.blocks.last_mut() {
+            Some(block) if block.len() < BLOCK_NODES => block.push(id),
+            _ => self.blocks.push(vec![id]),
+        }
+    }
+
+    fn len(&self) -> usize {
+        let last = self.blocks.last().map_or(0, Vec::len);
+        self.blocks.len().saturating_sub(1) * BLOCK_NODES + last
+    }
+
+    /// Up to `count` consecutive ids starting at index `from`; empty at the end.
+    fn piece(&self, from: usize, count: usize) -> &[NodeId] {
+        let rest = self.blocks.get(from / BLOCK_NODES);
+        let rest = rest.map_or(&[][..], |block| &block[from % BLOCK_NODES..]);
+        &rest[..rest.len().min(count)]
+    }
+}
+
+/// All changes up to one zxid. Removals must be written first, because a new node may reuse the path of a deleted one.
+pub struct Image {
+    pub zxid: Zxid,
+    pub removed: Vec<Box<str>>,
+    pub acls: Vec<(u32, Option<AclList>)>,
+    pub sessions: Vec<(SessionId, Option<i32>)>,
+    nodes: NodeList,
+    taken: usize,
+    returned: usize,
+    generation: usize,
+}
+
+impl Image {
+    /// The number of nodes processed so far, and the total.
+    pub fn progress(&self) -> (usize, usize) {
+        (self.taken, self.nodes.len())
+    }
+}
+
+impl Tree {
+    /// The number of changes that a checkpoint starting now would write.
+    pub fn change_count(&self) -> usize {
+        self.changes.nodes.len() + self.changes.removed.len() + self.changes.sessions.len()
+    }
+
+    /// Begins an image of everything that changed since the previous image. Before the next one begins, the image must
+    /// be fully consumed by [`Tree::take_nodes`] or fully returned by [`Tree::give_up`].
+    pub fn begin_image(&mut self) -> Image {
+        let changes = &mut self.changes;
+        let was_under_way = std::mem::replace(changes.in_progress.get_mut(), true);
+        assert!(!was_under_way, "the previous image is still in progress");
+        let generation = changes.generation;
+        changes.generation = 1 - generation;
+        let acls = std::mem::take(&mut self.acls.dirty);
+        let sessions = std::mem::take(&mut changes.sessions);
+        Image {
+            zxid: self.last,
+            removed: std::mem::take(&mut changes.removed),
+            acls: acls
+                .into_iter()
+                .map(|id| (id, self.acls.find(id).cloned()))
+                .collect(),
+            sessions: sessions
+                .into_iter()
+                .map(|id| (id, self.sessions.get(&id).copied()))
+                .collect(),
+            nodes: std::mem::take(&mut changes.nodes),
+            taken: 0,
+            returned: 0,
+            generation,
+        }
+    }
+
+    /// Passes all saved copies and up to `count` more nodes of the image to `visit`. Returns `false` after the last
+    /// node.
+    pub fn take_nodes(
+        &self,
+        image: &mut Image,
+        count: usize,
+        mut visit: impl FnMut(&str, &StoredNode<'_>),
+    ) -> bool {
+        for saved in std::mem::take(&mut *self.changes.saved.lock()) {
+            let data = saved.data.as_deref();
+            visit(&saved.path, &StoredNode { data, ..saved.rest });
+        }
+        let mut path = String::new();
+        let end = image.nodes.len().min(image.taken.saturating_add(count));
+        while image.taken < end {
+            let next = image.nodes.piece(image.taken, end - image.taken);
+            if self.is_large() {
+                self.fetch_nodes(next);
+            }
+            for &id in next {
+                let node = self.slab.get(id);
+                if node.is_live() && node.has_changed(image.generation) {
+                    self.path_into(id, &mut path);
+                    visit(&path, &StoredNode::of(node));
+                    node.set_taken(image.generation);
+                }
+            }
+            image.taken += next.len();
+        }
+        let more = end < image.nodes.len();
+        self.changes.in_progress.store(more, Ordering::Release);
+        more
+    }
+
+    /// Aborts an image incrementally: marks up to `count` of its nodes dirty again, for the next image. After the last
+    /// node, also returns the image's removals, sessions and ACLs to the tree, and returns `false`.
+    pub fn give_up(&mut self, image: &mut Image, count: usize) -> bool {
+        let next = image.nodes.piece(image.returned, count);
+        for &id in next {
+            let node = self.slab.get(id);
+            if node.is_live() {
+                node.set_taken(image.generation);
+                self.mark(id);
+            }
+        }
+        image.returned += next.len();
+        if image.returned < image.nodes.len() {
+            return true;
+        }
+        let changes = &mut self.changes;
+        changes.saved.get_mut().clear();
+        changes.removed.append(&mut image.removed);
+        let sessions = image.sessions.drain(..).map(|(id, _)| id);
+        changes.sessions.extend(sessions);
+        let acls = image.acls.drain(..).map(|(id, _)| id);
+        self.acls.dirty.extend(acls);
+        *changes.in_progress.get_mut() = false;
+        false
+    }
+
+    /// Marks a node dirty. Call before modifying the node.
+    pub(super) fn mark(&mut self, id: NodeId) {
+        let generation = self.changes.generation;
+        if !self.slab.get(id).has_changed(generation) {
+            self.save(id);
+            self.slab.get_mut(id).set_changed(generation);
+            self.changes.nodes.push(id);
+        }
+    }
+
+    /// Copies the node if the current image has not read it yet. Call before deleting the node.
+    pub(super) fn save(&mut self, id: NodeId) {
+        let generation = 1 - self.changes.generation;
+        let node = self.slab.get(id);
+        if !node.has_changed(generation) {
+            return;
+        }
+        let stored = StoredNode::of(node);
+        let saved = Saved {
+            path: self.path_of(id).into_boxed_str(),
+            data: stored.data.map(Box::from),
+            rest: StoredNode {
+                data: None,
+                ..stored
+            },
+        };
+        node.set_taken(generation);
+        self.changes.saved.get_mut().push(saved);
+    }
+
+    /// Clears all dirty state. Call when the store matches the tree.
+    pub(super) fn forget_changes(&mut self) {
+        let changes = std::mem::take(&mut self.changes);
+        for id in changes.nodes.blocks.into_iter().flatten() {
+            self.slab.get(id).set_clean();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::super::{Kind, NewNode};
+    use super::*;
+
+    /// Data, version and cversion.
+    type Content = (Vec<u8>, i32, i32);
+    /// A model of the store's content.
+    type Store = BTreeMap<String, Content>;
+
+    fn live(tree: &Tree) -> Store {
+        let entry = |(id, node): (NodeId, &super::super::Node)| {
+            let data = node.data().unwrap_or_default().to_vec();
+            (tree.path_of(id), (data, node.version, node.cversion()))
+        };
+        tree.all().map(entry).collect()
+    }
+
+    /// An image in progress, and the content that the store must have afterwards.
+    struct ImageInProgress {
+        image: Image,
+        nodes: Vec<(String, Content)>,
+        expected: Store,
+        is_given_up: bool,
+    }
+
+    impl ImageInProgress {
+        fn begin(tree: &mut Tree) -> ImageInProgress {
+            ImageInProgress {
+                expected: live(tree),
+                image: tree.begin_image(),
+                nodes: Vec::new(),
+                is_given_up: false,
+            }
+        }
+
+        fn take(&mut self, tree: &Tree, count: usize) -> bool {
+            let nodes = &mut self.nodes;
+            tree.take_nodes(&mut self.image, count, |path, node| {
+                let data = node.data.unwrap_or_default().to_vec();
+                nodes.push((path.to_owned(), (data, node.version, node.cversion)));
+            })
+        }
+
+        fn end(mut self, tree: &mut Tree, store: &mut Store) {
+            if self.is_given_up {
+                while tree.give_up(&mut self.image, 3) {}
+                return;
+            }
+            while self.take(tree, 3) {}
+            for path in &self.image.removed {
+                store.remove(&**path);
+            }
+            let count = self.nodes.len();
+            let nodes: BTreeMap<_, _> = self.nodes.into_iter().collect();
+            assert_eq!(nodes.len(), count, "a node was taken twice");
+            store.extend(nodes);
+            assert_eq!(*store, self.expected);
+        }
+    }
+
+    fn create(tree: &mut Tree, path: &str, zxid: i64) {
+        let acl = tree.open_acl();
+        let _ = tree.create(NewNode {
+            path,
+            data: Some(b"new"),
+            acl,
+            kind: Kind::Persistent,
+            parent_cversion: -1,
+            zxid,
+            time: 0,
+        });
+        tree.set_last_zxid(Zxid(zxid));
+    }
+
+    #[test]
+    fn node_created_and_deleted_between_images_is_never_stored() {
+        let mut tree = Tree::new(true);
+        let mut store = Store::new();
+        ImageInProgress::begin(&mut tree).end(&mut tree, &mut store);
+        create(&mut tree, "/a", 1);
+        let id = tree.find("/a").unwrap();
+        tree.delete(id, 2);
+        let mut image = ImageInProgress::begin(&mut tree);
+        assert!(image.image.removed.is_empty());
+        image.take(&tree, usize::MAX);
+        let paths: Vec<_> = image.nodes.iter().map(|(path, _)| &**path).collect();
+        assert_eq!(paths, ["/"]);
+    }
+
+    #[test]
+    fn node_list_is_read_across_blocks() {
+        let mut list = NodeList::default();
+        let count = 2 * BLOCK_NODES + 10;
+        for id in 0..count as u32 {
+            assert_eq!(list.len(), id as usize);
+            list.push(NodeId(id));
+        }
+        let mut seen = Vec::new();
+        while let piece @ [_, ..] = list.piece(seen.len(), BLOCK_NODES - 1) {
+            seen.extend_from_slice(piece);
+        }
+        assert_eq!(seen, (0..count as u32).map(NodeId).collect::<Vec<_>>());
+        assert!(NodeList::default().piece(0, 1).is_empty());
+    }
+
+    #[test]
+    #[should_panic(expected = "still in progress")]
+    fn images_do_not_overlap() {
+        let mut tree = Tree::new(true);
+        let _first = tree.begin_image();
+        let _second = tree.begin_image();
+    }
+
+    #[derive(Clone, Debug)]
+    enum Step {
+        Create(u8),
+        Set(u8, u8),
+        Delete(u8),
+        Begin,
+        Take(usize),
+        GiveUp(usize),
+    }
+
+    fn step() -> impl Strategy<Value = Step> {
+        prop_oneof![
+            4 => (0..30u8).prop_map(Step::Create),
+            4 => (0..30u8, any::<u8>()).prop_map(|(n, v)| Step::Set(n, v)),
+            3 => (0..30u8).prop_map(Step::Delete),
+            1 => Just(Step::Begin),
+            2 => (0..5usize).prop_map(Step::Take),
+            1 => (1..5usize).prop_map(Step::GiveUp),
+        ]
+    }
+
+    /// The path of test node `n`: the root has ten children, each with two children.
+    fn path(n: u8) -> String {
+        match n {
+            0..10 => format!("/{n}"),
+            _ => format!("/{}/{n}", n % 10),
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn image_is_consistent_as_of_its_start(steps in proptest::collection::vec(step(), 1..200)) {
+            let mut tree = Tree::new(true);
+            let mut store = Store::new();
+            let mut in_progress: Option<ImageInProgress> = None;
+            for (zxid, step) in steps.into_iter().enumerate() {
+                let zxid = zxid as i64 + 1;
+                match step {
+                    Step::Create(n) => create(&mut tree, &path(n), zxid),
+                    Step::Set(n, v) => if let Some(id) = tree.find(&path(n)) {
+                        let version = tree.node(id).version + 1;
+                        tree.set_data(id, Some(&vec![v; v as usize]), version, zxid, 0);
+                    },
+                    Step::Delete(n) => match tree.find(&path(n)) {
+                        Some(id) if tree.node(id).child_count() == 0 => tree.delete(id, zxid),
+                        _ => {}
+                    },
+                    Step::Begin => {
+                        if let Some(last) = in_progress.take() {
+                            last.end(&mut tree, &mut store);
+                        }
+                        in_progress = Some(ImageInProgress::begin(&mut tree));
+                    }
+                    Step::Take(count) => if let Some(mut image) = in_progress.take() {
+                        if image.is_given_up || image.take(&tree, count) {
+                            in_progress = Some(image);
+                        } else {
+                            image.end(&mut tree, &mut store);
+                        }
+                    },
+                    Step::GiveUp(count) => if let Some(mut image) = in_progress.take() {
+                        image.is_given_up = true;
+                        in_progress = tree.give_up(&mut image.image, count).then_some(image);
+                    },
+                }
+            }
+            if let Some(last) = in_progress.take() {
+                last.end(&mut tree, &mut store);
+            }
+            ImageInProgress::begin(&mut tree).end(&mut tree, &mut store);
+        }
+    }
+}

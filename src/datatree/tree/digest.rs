@@ -1,0 +1,206 @@
+//! A checksum of the whole tree: the sum of one CRC-32 per node, updated incrementally. Servers that applied the same
+//! transactions have the same sum, and each transaction carries the sum expected after applying it.
+//!
+//! Corresponds to Java's `DigestCalculator`, `AdHash` and the digest log of `DataTree`. Nodes under "/zookeeper" are
+//! excluded, because each server updates quota usage there locally. ACLs are excluded too.
+
+use std::collections::VecDeque;
+
+use crc32fast::Hasher;
+use proto::txn::TxnDigest;
+
+/// The only digest version in use.
+pub const VERSION: i32 = 2;
+const UNCOUNTED: &str = "/zookeeper/";
+
+pub fn counts(path: &str) -> bool {
+    !path.starts_with(UNCOUNTED)
+}
+
+/// The fields that a node's digest covers besides path and data.
+#[derive(Clone, Copy, Debug)]
+pub struct StatFields {
+    pub czxid: i64,
+    pub mzxid: i64,
+    pub pzxid: i64,
+    pub ctime: i64,
+    pub mtime: i64,
+    pub version: i32,
+    /// The number of children ever created.
+    pub cversion: i32,
+    pub aversion: i32,
+    pub owner: i64,
+}
+
+/// A node's two CRCs: `body` covers path and data, and `whole` extends that with the stat fields. `body` is cached
+/// because data may be large, while the stat changes with every child. Both are zero for an excluded node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NodeDigest {
+    body: u32,
+    whole: u32,
+}
+
+impl NodeDigest {
+    /// The root's path may be "" or "/".
+    pub fn of_body(path: &str, data: Option<&[u8]>) -> NodeDigest {
+        let path = if path == "/" { "" } else { path };
+        Self::of_pieces([path.as_bytes(), data.unwrap_or_default(), b""])
+    }
+
+    /// Like `of_body`, with path and data given as three consecutive slices.
+    pub(super) fn of_pieces(pieces: [&[u8]; 3]) -> NodeDigest {
+        let mut hasher = Hasher::new();
+        for piece in pieces {
+            hasher.update(piece);
+        }
+        NodeDigest {
+            body: hasher.finalize(),
+            whole: 0,
+        }
+    }
+
+    /// Returns the digest for the same path and data with these stat fields.
+    pub fn with(self, stat_fields: &StatFields) -> NodeDigest {
+        let mut bytes = [0; 60];
+        let longs = [
+            stat_fields.czxid,
+            stat_fields.mzxid,
+            stat_fields.pzxid,
+            stat_fields.ctime,
+            stat_fields.mtime,
+        ];
+        for (at, long) in longs.iter().enumerate() {
+            bytes[at * 8..at * 8 + 8].copy_from_slice(&long.to_be_bytes());
+        }
+        bytes[40..44].copy_from_slice(&stat_fields.version.to_be_bytes());
+        bytes[44..48].copy_from_slice(&stat_fields.cversion.to_be_bytes());
+        bytes[48..52].copy_from_slice(&stat_fields.aversion.to_be_bytes());
+        bytes[52..].copy_from_slice(&stat_fields.owner.to_be_bytes());
+        let mut hasher = Hasher::new_with_initial(self.body);
+        hasher.update(&bytes);
+        NodeDigest {
+            body: self.body,
+            whole: hasher.finalize(),
+        }
+    }
+
+    /// The node's contribution to the tree's sum.
+    pub fn value(self) -> u64 {
+        u64::from(self.whole)
+    }
+}
+
+/// The digest is recorded when the zxid is a multiple of this.
+const RECORDED_EVERY: i64 = 128;
+const RECORDS_MAX: usize = 1024;
+
+/// The tree's sum, a history of past sums, and the mismatch count.
+#[derive(Debug, Default)]
+pub struct TreeDigest {
+    pub(super) sum: u64,
+    records: VecDeque<(i64, u64)>,
+    mismatches: u64,
+}
+
+impl TreeDigest {
+    /// Call after a transaction is fully applied.
+    pub(super) fn record(&mut self, zxid: i64) {
+        if zxid % RECORDED_EVERY == 0 {
+            self.records.push_back((zxid, self.sum));
+            if self.records.len() > RECORDS_MAX {
+                self.records.pop_front();
+            }
+        }
+    }
+
+    /// A digest of another version cannot be compared, and is treated as a match.
+    pub(super) fn agrees(&self, expected: TxnDigest) -> bool {
+        expected.version != VERSION || expected.tree_digest as u64 == self.sum
+    }
+
+    /// Compares the sum with a transaction's digest. A mismatch indicates a bug, on this server or on the one that
+    /// created the transaction. Remediation is left to the operator.
+    pub(super) fn compare(&mut self, zxid: i64, expected: TxnDigest) {
+        if self.agrees(expected) {
+            return;
+        }
+        if self.mismatches == 0 {
+            tracing::error!(
+                "the tree's digest after transaction 0x{zxid:x} is {}, the transaction says {}: this server's tree \
+                 differs from that of the server that made the transaction. Later differences are counted only.",
+                self.sum as i64,
+                expected.tree_digest
+            );
+        }
+        self.mismatches += 1;
+    }
+
+    /// Recorded values, oldest first.
+    pub fn records(&self) -> impl Iterator<Item = (i64, u64)> + '_ {
+        self.records.iter().copied()
+    }
+
+    pub fn mismatches(&self) -> u64 {
+        self.mismatches
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn crc_covers_path_and_data_then_stat_fields() {
+        let stat_fields = StatFields {
+            czxid: 1,
+            mzxid: 2,
+            pzxid: 3,
+            ctime: 4,
+            mtime: 5,
+            version: 6,
+            cversion: 7,
+            aversion: 8,
+            owner: 9,
+        };
+        let mut bytes = b"/ax".to_vec();
+        for long in [1i64, 2, 3, 4, 5] {
+            bytes.extend_from_slice(&long.to_be_bytes());
+        }
+        for int in [6i32, 7, 8] {
+            bytes.extend_from_slice(&int.to_be_bytes());
+        }
+        bytes.extend_from_slice(&9i64.to_be_bytes());
+        let digest = NodeDigest::of_body("/a", Some(b"x")).with(&stat_fields);
+        assert_eq!(digest.value(), u64::from(crc32fast::hash(&bytes)));
+        assert_eq!(
+            NodeDigest::of_body("/", None),
+            NodeDigest::of_body("", Some(b""))
+        );
+    }
+
+    #[test]
+    fn digest_history_is_bounded() {
+        let mut digest = TreeDigest::default();
+        for zxid in 1..=128 * 1030 {
+            digest.sum = zxid as u64 * 3;
+            digest.record(zxid);
+        }
+        assert_eq!(digest.records().count(), RECORDS_MAX);
+        assert_eq!(digest.records().next(), Some((128 * 7, 128 * 21)));
+    }
+
+    #[test]
+    fn only_the_known_version_is_compared() {
+        let mut digest = TreeDigest::default();
+        let expected = |version, tree_digest| TxnDigest {
+            version,
+            tree_digest,
+        };
+        digest.compare(1, expected(VERSION, 0));
+        digest.compare(2, expected(1, 5));
+        assert_eq!(digest.mismatches(), 0);
+        digest.compare(3, expected(VERSION, 5));
+        digest.compare(4, expected(VERSION, 5));
+        assert_eq!(digest.mismatches(), 2);
+    }
+}

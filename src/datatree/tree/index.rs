@@ -1,0 +1,267 @@
+//! The path index: sharded hash tables keyed by the hash of the full path. A lookup costs one hash and one probe at any
+//! depth, and resizing a single small shard is quick.
+//!
+//! Entries are eight bytes and probing is linear. So even in a tree far larger than the CPU caches, a lookup has only
+//! one cache miss here, which can be prefetched ([`PathIndex::preload`]).
+
+use std::hash::BuildHasher;
+
+use base::hashing::QualityState;
+
+use super::node::NodeId;
+
+const TABLES: usize = 1024;
+
+/// The hash of a path under this process's random seed.
+#[derive(Clone, Copy, Default)]
+pub(super) struct PathHash(u64);
+
+impl PathHash {
+    fn table(self) -> usize {
+        self.0 as usize % TABLES
+    }
+
+    /// The only part of the hash that an entry stores. The rest selects the table.
+    fn tag(self) -> u32 {
+        (self.0 >> 32) as u32
+    }
+}
+
+pub(super) struct PathIndex {
+    seed: QualityState,
+    tables: Box<[Table]>,
+}
+
+impl Default for PathIndex {
+    fn default() -> Self {
+        PathIndex {
+            seed: QualityState::default(),
+            tables: (0..TABLES).map(|_| Table::default()).collect(),
+        }
+    }
+}
+
+impl PathIndex {
+    pub(super) fn hash(&self, path: impl AsRef<[u8]>) -> PathHash {
+        PathHash(self.seed.hash_one(path.as_ref()))
+    }
+
+    /// `is_match` compares the exact path, because different paths may have the same hash.
+    pub(super) fn find(
+        &self,
+        hash: PathHash,
+        is_match: impl FnMut(NodeId) -> bool,
+    ) -> Option<NodeId> {
+        self.table(hash)
+            .find(hash.tag(), is_match)
+            .map(|(_, id)| id)
+    }
+
+    /// The node that [`PathIndex::find`] will most likely return. Does not read the node.
+    pub(super) fn propose(&self, hash: PathHash) -> Option<NodeId> {
+        self.find(hash, |_| true)
+    }
+
+    /// Prefetches the slot where probing starts.
+    pub(super) fn preload(&self, hash: PathHash) -> u64 {
+        let table = self.table(hash);
+        let entry = table.entries.get(table.home(hash.tag()));
+        entry.map_or(0, |entry| entry.0)
+    }
+
+    pub(super) fn insert(&mut self, hash: PathHash, id: NodeId) {
+        self.tables[hash.table()].insert(Entry::new(hash.tag(), id));
+    }
+
+    pub(super) fn remove(&mut self, hash: PathHash, id: NodeId) {
+        let table = &mut self.tables[hash.table()];
+        match table.find(hash.tag(), |found| found == id) {
+            Some((at, _)) => table.remove(at),
+            None => panic!("a node that is in the tree is not in its index"),
+        }
+    }
+
+    fn table(&self, hash: PathHash) -> &Table {
+        &self.tables[hash.table()]
+    }
+}
+
+/// The upper 32 bits are the tag, the lower 32 bits the node id.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Entry(u64);
+
+impl Entry {
+    const EMPTY: Entry = Entry::new(u32::MAX, NodeId::NONE);
+
+    const fn new(tag: u32, id: NodeId) -> Entry {
+        Entry(((tag as u64) << 32) | id.0 as u64)
+    }
+
+    fn tag(self) -> u32 {
+        (self.0 >> 32) as u32
+    }
+
+    fn id(self) -> NodeId {
+        NodeId(self.0 as u32)
+    }
+}
+
+/// An open-addressing hash table: an entry is in its home slot or after it, with no empty slot in between. Home slots
+/// are ordered by tag, so a table can have any length, and resizing reads and writes sequentially.
+#[derive(Default)]
+struct Table {
+    entries: Box<[Entry]>,
+    used: usize,
+}
+
+/// Maximum load factor: 3/4.
+const LOAD_FACTOR_MAX: (usize, usize) = (3, 4);
+/// A table grows by only 25% to save memory, because all tables grow at about the same time.
+const GROWTH: (usize, usize) = (5, 4);
+const LENGTH_MIN: usize = 4;
+
+impl Table {
+    fn home(&self, tag: u32) -> usize {
+        ((u64::from(tag) * self.entries.len() as u64) >> 32) as usize
+    }
+
+    fn next_slot(&self, at: usize) -> usize {
+        match at + 1 {
+            end if end == self.entries.len() => 0,
+            next => next,
+        }
+    }
+
+    /// The number of slots from `from` to `to`, wrapping around.
+    fn distance(&self, from: usize, to: usize) -> usize {
+        match to.checked_sub(from) {
+            Some(distance) => distance,
+            None => to + self.entries.len() - from,
+        }
+    }
+
+    fn find(&self, tag: u32, mut is_match: impl FnMut(NodeId) -> bool) -> Option<(usize, NodeId)> {
+        let mut at = self.home(tag);
+        loop {
+            // An empty table has no slots.
+            let entry = *self.entries.get(at)?;
+            if entry == Entry::EMPTY {
+                return None;
+            }
+            if entry.tag() == tag && is_match(entry.id()) {
+                return Some((at, entry.id()));
+            }
+            at = self.next_slot(at);
+        }
+    }
+
+    fn insert(&mut self, entry: Entry) {
+        if (self.used + 1) * LOAD_FACTOR_MAX.1 > self.entries.len() * LOAD_FACTOR_MAX.0 {
+            self.grow();
+        }
+        self.used += 1;
+        self.place(entry);
+    }
+
+    fn place(&mut self, entry: Entry) {
+        let mut at = self.home(entry.tag());
+        while self.entries[at] != Entry::EMPTY {
+            at = self.next_slot(at);
+        }
+        self.entries[at] = entry;
+    }
+
+    fn grow(&mut self) {
+        let length =
+            (self.entries.len() * GROWTH.0 / GROWTH.1).max(self.entries.len() + LENGTH_MIN);
+        let empty = vec![Entry::EMPTY; length].into_boxed_slice();
+        for entry in std::mem::replace(&mut self.entries, empty) {
+            if entry != Entry::EMPTY {
+                self.place(entry);
+            }
+        }
+    }
+
+    /// Removes an entry by backward shifting: later entries move up, but never before their home slot.
+    fn remove(&mut self, at: usize) {
+        self.used -= 1;
+        let (mut hole, mut next) = (at, self.next_slot(at));
+        while self.entries[next] != Entry::EMPTY {
+            let home = self.home(self.entries[next].tag());
+            if self.distance(home, next) >= self.distance(hole, next) {
+                self.entries[hole] = self.entries[next];
+                hole = next;
+            }
+            next = self.next_slot(next);
+        }
+        self.entries[hole] = Entry::EMPTY;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Few distinct tags, to force collisions, and some at the very end, so that probing wraps around.
+    fn tag() -> impl Strategy<Value = u32> {
+        prop_oneof![
+            (0..40u32).prop_map(|n| n << 26),
+            (0..8u32).prop_map(|n| u32::MAX - n),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn a_table_holds_what_was_inserted_and_not_removed(
+            steps in proptest::collection::vec((tag(), any::<bool>(), any::<prop::sample::Index>()), 1..300)
+        ) {
+            let mut table = Table::default();
+            let mut expected = BTreeMap::new();
+            for (n, (tag, inserts, which)) in steps.into_iter().enumerate() {
+                if inserts || expected.is_empty() {
+                    let id = NodeId(n as u32);
+                    table.insert(Entry::new(tag, id));
+                    expected.insert(id, tag);
+                } else {
+                    let (&id, &tag) = expected.iter().nth(which.index(expected.len())).expect("not empty");
+                    let (at, _) = table.find(tag, |found| found == id).expect("it was inserted");
+                    table.remove(at);
+                    expected.remove(&id);
+                }
+                prop_assert_eq!(table.used, expected.len());
+                let in_use = table.entries.iter().filter(|entry| **entry != Entry::EMPTY);
+                prop_assert_eq!(in_use.count(), expected.len());
+                for (&id, &tag) in &expected {
+                    prop_assert!(table.find(tag, |found| found == id).is_some(), "{tag} {id:?}");
+                }
+                let others = |id: NodeId| !expected.contains_key(&id);
+                for tag in [0, 1 << 26, u32::MAX] {
+                    prop_assert!(table.find(tag, others).is_none());
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn an_index_without_nodes_finds_nothing() {
+        let index = PathIndex::default();
+        let hash = index.hash("/a");
+        assert_eq!(index.preload(hash), 0);
+        assert!(index.propose(hash).is_none());
+    }
+
+    #[test]
+    fn load_factor_stays_within_bounds() {
+        let mut table = Table::default();
+        for n in 0..10_000u32 {
+            table.insert(Entry::new(n.wrapping_mul(0x9e37_79b9), NodeId(n)));
+            let length = table.entries.len();
+            assert!(table.used * LOAD_FACTOR_MAX.1 <= length * LOAD_FACTOR_MAX.0);
+            assert!(n < 100 || table.used * 2 > length);
+        }
+    }
+}

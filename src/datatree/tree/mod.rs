@@ -1,0 +1,808 @@
+//! The in-memory data tree at one zxid, and its primitive mutations: znodes, ACLs, ephemeral owners, sessions and
+//! quotas. Corresponds to Java's `DataTree`.
+//!
+//! Has no dependency on sockets, clocks, disks or watchers. An impossible mutation returns an error ([`Missing`] and
+//! others) and never stops the server, because such mutations occur when a log is replayed over a newer tree.
+
+#![deny(clippy::disallowed_methods)]
+
+pub mod acl;
+pub mod changes;
+pub mod cursor;
+pub mod digest;
+pub mod first_names;
+mod index;
+mod node;
+pub mod path;
+mod prefetch;
+mod prefix_index;
+pub mod quota;
+pub mod stored;
+pub mod watch;
+
+use std::sync::OnceLock;
+
+use acl::{AclList, AclTable};
+use base::hashing::RandomState;
+use base::ids::{SessionId, Zxid};
+use changes::Changes;
+use digest::{NodeDigest, TreeDigest};
+use hashbrown::{HashMap, HashSet};
+use index::PathIndex;
+pub use node::{Descendants, Kind, Node, NodeId, TTL_MS_MAX};
+use node::{Dir, Slab};
+use proto::Stat;
+use proto::txn::TxnDigest;
+use quota::QuotaIndex;
+
+type Set<T> = HashSet<T, RandomState>;
+type Map<K, V> = HashMap<K, V, RandomState>;
+
+/// The node does not exist.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Missing;
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum CreateError {
+    NoParent,
+    /// Hands back the ACL of the node that was not created.
+    Exists(AclList),
+}
+
+/// A node to create. The request has already been validated.
+pub struct NewNode<'a> {
+    pub path: &'a str,
+    pub data: Option<&'a [u8]>,
+    pub acl: AclList,
+    pub kind: Kind,
+    /// The parent's cversion after the create; -1 increments the current value.
+    pub parent_cversion: i32,
+    pub zxid: i64,
+    pub time: i64,
+}
+
+/// The ephemerals of a session.
+#[derive(Default)]
+struct SessionEphemerals {
+    nodes: Set<NodeId>,
+    path_bytes: usize,
+}
+
+pub struct Tree {
+    slab: Slab,
+    index: PathIndex,
+    acls: AclTable,
+    ephemerals: Map<SessionId, SessionEphemerals>,
+    containers: Set<NodeId>,
+    ttls: Set<NodeId>,
+    sessions: Map<SessionId, i32>,
+    pub(crate) quotas: QuotaIndex,
+    last: Zxid,
+    /// The zxid at which the current leader's epoch began.
+    epoch_began: Zxid,
+    /// `extendedTypesEnabled`.
+    extended_types: bool,
+    bytes: u64,
+    /// High-water mark of a node's data length.
+    longest_data: usize,
+    /// `None` if `digest.enabled` is off.
+    digest: Option<TreeDigest>,
+    /// A fuzzy snapshot may already reflect transactions up to this zxid, which are then replayed. The digest is
+    /// meaningless before this zxid.
+    exact_from: i64,
+    /// A fuzzy snapshot may also lack nodes that were deleted while it was taken, and leaves no trace of that. Before
+    /// this zxid, digest mismatches are ignored until one digest has matched.
+    digest_grace_until: i64,
+    changes: Changes,
+}
+
+impl Tree {
+    /// The initial tree: the root and the reserved nodes.
+    pub fn new(extended_types: bool) -> Tree {
+        let mut tree = Tree::bare(extended_types);
+        let config_acl: AclList =
+            std::sync::Arc::from([crate::auth::AclEntry::world(crate::auth::perm::READ)]);
+        for (path, acl) in [
+            ("/zookeeper", tree.open_acl()),
+            (quota::QUOTA_ROOT, tree.open_acl()),
+            (path::CONFIG, config_acl),
+        ] {
+            let node = NewNode {
+                path,
+                data: Some(b""),
+                acl,
+                kind: Kind::Persistent,
+                parent_cversion: -1,
+                zxid: 0,
+                time: 0,
+            };
+            match tree.create(node) {
+                Ok(id) if path == path::CONFIG => tree.slab.get_mut(id).aversion = -1,
+                Ok(_) => {}
+                Err(e) => panic!("a new tree has no room for {path}: {e:?}"),
+            }
+        }
+        // Java's constructor bumps no cversion for the reserved nodes.
+        tree.dir_mut(NodeId::ROOT).cversion = 0;
+        tree.rehash(NodeId::ROOT);
+        if let Some(id) = tree.find("/zookeeper") {
+            tree.dir_mut(id).cversion = 0;
+            tree.rehash(id);
+        }
+        tree
+    }
+
+    /// Disables the digest, for `digest.enabled=false`.
+    #[must_use]
+    pub fn without_digest(mut self) -> Tree {
+        self.digest = None;
+        self
+    }
+
+    /// A tree with only the root, for loading a stored tree into.
+    pub fn bare(extended_types: bool) -> Tree {
+        let mut root = Node::new("", Some(b""));
+        root.dir = Some(Box::new(Dir {
+            path: "".into(),
+            first: NodeId::NONE,
+            count: 0,
+            name_bytes: 0,
+            cversion: 0,
+            pzxid: 0,
+            below: Descendants::default(),
+            listing: OnceLock::new(),
+        }));
+        let mut tree = Tree {
+            slab: Slab::default(),
+            index: PathIndex::default(),
+            acls: AclTable::default(),
+            ephemerals: Map::default(),
+            containers: Set::default(),
+            ttls: Set::default(),
+            sessions: Map::default(),
+            quotas: QuotaIndex::default(),
+            last: Zxid::ZERO,
+            epoch_began: Zxid::ZERO,
+            extended_types,
+            bytes: 0,
+            digest: Some(TreeDigest::default()),
+            exact_from: 0,
+            digest_grace_until: 0,
+            longest_data: 0,
+            changes: Changes::default(),
+        };
+        root.set_counts();
+        root.digest = NodeDigest::of_body("", Some(b""));
+        let id = tree.slab.insert(root);
+        assert_eq!(id, NodeId::ROOT);
+        tree.rehash(id);
+        tree.mark(id);
+        tree
+    }
+
+    // --- reading -------------------------------------------------------------------------------------------
+
+    /// Looks up a node by path. "/" and "" both mean the root; no other normalization is done.
+    pub fn find(&self, path: &str) -> Option<NodeId> {
+        let path = path.as_bytes();
+        if matches!(path, b"" | b"/") {
+            return Some(NodeId::ROOT);
+        }
+        self.index.find(self.index.hash(path), |id| {
+            let node = self.slab.get(id);
+            let dir = self.dir(node.parent);
+            dir.is_some_and(|dir| path::is_joined(path, &dir.path, node.name()))
+        })
+    }
+
+    /// Like [`Tree::find`], but skips the path comparison, so a hash collision may return the wrong node. Faster, and
+    /// good enough for estimates.
+    pub fn guess(&self, path: &[u8]) -> Option<NodeId> {
+        match path {
+            b"" | b"/" => Some(NodeId::ROOT),
+            _ => self.index.propose(self.index.hash(path)),
+        }
+    }
+
+    /// Upper bounds on any node's data length and ACL [`crate::auth::weight`].
+    pub fn largest_node(&self) -> (usize, usize) {
+        let root = self.slab.get(NodeId::ROOT).data_len();
+        (self.longest_data.max(root), self.acls.heaviest)
+    }
+
+    pub fn get(&self, path: &str) -> Option<&Node> {
+        self.find(path).map(|id| self.slab.get(id))
+    }
+
+    pub fn node(&self, id: NodeId) -> &Node {
+        self.slab.get(id)
+    }
+
+    /// Returns `None` if the node was deleted.
+    pub fn live_node(&self, id: NodeId) -> Option<&Node> {
+        let is_known = id.0 < self.slab.slot_count();
+        is_known
+            .then(|| self.node(id))
+            .filter(|node| node.is_live())
+    }
+
+    pub fn path_of(&self, id: NodeId) -> String {
+        let mut path = String::new();
+        self.path_into(id, &mut path);
+        path
+    }
+
+    /// Like [`Tree::path_of`], but writes into a reusable buffer.
+    pub fn path_into(&self, id: NodeId, path: &mut String) {
+        if id == NodeId::ROOT {
+            "/".clone_into(path);
+            return;
+        }
+        let node = self.slab.get(id);
+        let parent = self.dir(node.parent).map_or("", |d| &*d.path);
+        path.clear();
+        path.reserve_exact(parent.len() + 1 + node.name().len());
+        path.push_str(parent);
+        path.push('/');
+        path.push_str(node.name());
+    }
+
+    pub fn kind(&self, node: &Node) -> Kind {
+        Kind::of(node.owner, self.extended_types)
+    }
+
+    pub fn stat(&self, node: &Node) -> Stat {
+        let children = node.child_count() as i32;
+        Stat {
+            czxid: node.czxid,
+            mzxid: node.mzxid,
+            ctime: node.ctime,
+            mtime: node.mtime,
+            version: node.version,
+            cversion: node.cversion().wrapping_mul(2).wrapping_sub(children),
+            aversion: node.aversion,
+            ephemeral_owner: match self.kind(node) {
+                Kind::Ephemeral(session) => session,
+                _ => 0,
+            },
+            data_length: node.data_len() as i32,
+            num_children: children,
+            pzxid: node.pzxid(),
+        }
+    }
+
+    pub fn acl(&self, node: &Node) -> &AclList {
+        self.acls.get(node.acl)
+    }
+
+    pub fn acl_is_open(&self, node: &Node) -> bool {
+        node.acl == acl::OPEN
+    }
+
+    pub fn open_acl(&self) -> AclList {
+        self.acls.get(acl::OPEN).clone()
+    }
+
+    pub fn children(&self, id: NodeId) -> Children<'_> {
+        let next = self.dir(id).map_or(NodeId::NONE, |d| d.first);
+        Children { tree: self, next }
+    }
+
+    /// The siblings that follow a child in the order of [`Tree::children`].
+    pub fn siblings_after(&self, child: NodeId) -> Children<'_> {
+        let next = self.slab.get(child).next;
+        Children { tree: self, next }
+    }
+
+    /// The encoded length of [`Tree::listing`].
+    pub fn listing_bytes(&self, id: NodeId) -> usize {
+        let Some(dir) = self.dir(id) else { return 4 };
+        4 + 4 * dir.count as usize + dir.name_bytes
+    }
+
+    /// The encoded length of the child list, if the list is cached.
+    pub fn cached_listing_bytes(&self, id: NodeId) -> Option<usize> {
+        Some(self.dir(id)?.listing.get()?.len())
+    }
+
+    /// Appends the jute-encoded names of a node's children. Returns false if an uncached list would exceed `bytes_max`.
+    /// Many clients list the same node repeatedly, so lists of moderate size are cached until they change.
+    pub fn listing(&self, id: NodeId, out: &mut Vec<u8>, bytes_max: usize) -> bool {
+        const CACHED_BYTES_MAX: usize = 2 << 20;
+        let Some(dir) = self.dir(id) else {
+            out.extend_from_slice(&0i32.to_be_bytes());
+            return true;
+        };
+        if let Some(cached) = dir.listing.get() {
+            out.extend_from_slice(cached);
+            return true;
+        }
+        if self.listing_bytes(id) > bytes_max {
+            return false;
+        }
+        let start = out.len();
+        out.extend_from_slice(&dir.count.to_be_bytes());
+        for (_, node) in self.children(id) {
+            let name = node.name().as_bytes();
+            out.extend_from_slice(&(name.len() as u32).to_be_bytes());
+            out.extend_from_slice(name);
+        }
+        let listing = &out[start..];
+        if dir.count > 0 && listing.len() <= CACHED_BYTES_MAX {
+            // Another thread may have set it already.
+            let _ = dir.listing.set(listing.into());
+        }
+        true
+    }
+
+    /// Count and total data size of the node's descendants.
+    pub fn below(&self, id: NodeId) -> Descendants {
+        self.dir(id).map_or(Descendants::default(), |dir| dir.below)
+    }
+
+    /// Iterates over a subtree in pre-order.
+    pub fn from(&self, top: NodeId) -> impl Iterator<Item = NodeId> {
+        let next_of = move |id: &NodeId| {
+            let (mut at, mut next) = (*id, self.children(*id).next);
+            while next == NodeId::NONE {
+                if at == top {
+                    return None;
+                }
+                let node = self.slab.get(at);
+                (at, next) = (node.parent, node.next);
+            }
+            Some(next)
+        };
+        std::iter::successors(Some(top), next_of)
+    }
+
+    /// Visits a subtree in pre-order, without recursion.
+    pub fn walk(&self, from: NodeId, visit: &mut impl FnMut(NodeId, &Node)) {
+        let mut stack = vec![from];
+        while let Some(id) = stack.pop() {
+            visit(id, self.slab.get(id));
+            stack.extend(self.children(id).map(|(child, _)| child));
+        }
+    }
+
+    /// All descendants of a node, children before their parents.
+    pub fn all_below(&self, id: NodeId) -> Vec<NodeId> {
+        let mut nodes = Vec::new();
+        self.walk(id, &mut |node, _| nodes.push(node));
+        nodes.reverse();
+        nodes.pop();
+        nodes
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = (NodeId, &Node)> {
+        self.slab.live()
+    }
+
+    /// Returns the nodes in the next `slot_count` slab slots, and the id to resume from (`None` at the end).
+    pub fn some(
+        &self,
+        from: NodeId,
+        slot_count: u32,
+    ) -> (impl Iterator<Item = (NodeId, &Node)>, Option<NodeId>) {
+        let end = from
+            .0
+            .saturating_add(slot_count)
+            .min(self.slab.slot_count());
+        let nodes = (from.0..end).map(|at| (NodeId(at), self.slab.get(NodeId(at))));
+        let next = (end < self.slab.slot_count()).then_some(NodeId(end));
+        (nodes.filter(|(_, node)| node.is_live()), next)
+    }
+
+    pub fn node_count(&self) -> usize {
+        self.slab.len()
+    }
+
+    /// Bytes of paths and data, as `approximate_data_size` counts them.
+    pub fn data_bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Total encoded size of all ACLs. An ACL shared by several nodes counts once.
+    pub fn acl_bytes(&self) -> u64 {
+        self.acls.bytes()
+    }
+
+    /// The highest zxid that a client may have seen: the last transaction's, or the start of the epoch if the epoch has
+    /// no transactions yet.
+    pub fn last_zxid(&self) -> Zxid {
+        self.last.max(self.epoch_began)
+    }
+
+    /// The zxid of the last applied transaction.
+    pub fn applied_zxid(&self) -> Zxid {
+        self.last
+    }
+
+    /// Call once the tree has caught up with the leader's history.
+    pub fn begin_epoch(&mut self, at: Zxid) {
+        self.epoch_began = at;
+        self.start_digest_grace();
+    }
+
+    pub fn set_last_zxid(&mut self, zxid: Zxid) {
+        self.last = zxid;
+    }
+
+    /// `None` if digests are disabled.
+    pub fn digest(&self) -> Option<&TreeDigest> {
+        self.digest.as_ref()
+    }
+
+    /// The sum of all node digests; `None` if digests are disabled.
+    pub fn digest_sum(&self) -> Option<u64> {
+        self.digest.as_ref().map(|d| d.sum)
+    }
+
+    /// Call after a transaction is fully applied. `expected` is the digest carried by the transaction, if any.
+    pub fn finish_txn(&mut self, zxid: Zxid, expected: Option<TxnDigest>) {
+        self.last = zxid;
+        if let Some(digest) = &mut self.digest
+            && zxid.0 >= self.exact_from
+        {
+            if zxid.0 < self.digest_grace_until {
+                if !expected.is_some_and(|expected| digest.agrees(expected)) {
+                    return;
+                }
+                self.digest_grace_until = 0;
+            }
+            digest.record(zxid.0);
+            if let Some(expected) = expected {
+                digest.compare(zxid.0, expected);
+            }
+        }
+    }
+
+    pub fn extended_types(&self) -> bool {
+        self.extended_types
+    }
+
+    pub fn ephemerals_of(&self, session: SessionId) -> impl Iterator<Item = NodeId> + '_ {
+        let owned = self.ephemerals.get(&session);
+        owned.into_iter().flat_map(|owned| &owned.nodes).copied()
+    }
+
+    /// The number of a session's ephemerals, and the total length of their paths.
+    pub fn ephemerals_size(&self, session: SessionId) -> (usize, usize) {
+        let owned = self.ephemerals.get(&session);
+        owned.map_or((0, 0), |owned| (owned.nodes.len(), owned.path_bytes))
+    }
+
+    pub fn ephemeral_owners(
+        &self,
+    ) -> impl Iterator<Item = (SessionId, impl Iterator<Item = NodeId> + '_)> {
+        self.ephemerals
+            .iter()
+            .map(|(s, owned)| (*s, owned.nodes.iter().copied()))
+    }
+
+    pub fn ephemeral_count(&self) -> usize {
+        self.ephemerals.values().map(|s| s.nodes.len()).sum()
+    }
+
+    pub fn containers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.containers.iter().copied()
+    }
+
+    pub fn ttls(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.ttls.iter().copied()
+    }
+
+    pub fn sessions(&self) -> impl Iterator<Item = (SessionId, i32)> + '_ {
+        self.sessions.iter().map(|(id, timeout)| (*id, *timeout))
+    }
+
+    pub fn session_count(&self) -> usize {
+        self.sessions.len()
+    }
+
+    pub fn session_timeout(&self, session: SessionId) -> Option<i32> {
+        self.sessions.get(&session).copied()
+    }
+
+    // --- writing -------------------------------------------------------------------------------------------
+
+    pub fn create(&mut self, new: NewNode<'_>) -> Result<NodeId, CreateError> {
+        let (parent_path, name) = path::split(new.path).ok_or(CreateError::NoParent)?;
+        let parent = if parent_path.is_empty() {
+            Some(NodeId::ROOT)
+        } else {
+            self.find(parent_path)
+        };
+        let parent = parent.ok_or(CreateError::NoParent)?;
+        if self.find(new.path).is_some() {
+            return Err(CreateError::Exists(new.acl));
+        }
+        let mut node = Node::new(name, new.data);
+        node.czxid = new.zxid;
+        node.mzxid = new.zxid;
+        node.ctime = new.time;
+        node.mtime = new.time;
+        node.owner = new.kind.owner();
+        node.acl = self.acls.take(new.acl);
+        let id = self.insert(parent, new.path, node);
+        self.rehash(id);
+        self.raise_cversion(parent, new.parent_cversion, new.zxid);
+        self.mark(id);
+        Ok(id)
+    }
+
+    pub fn delete(&mut self, id: NodeId, zxid: i64) {
+        let path = self.path_of(id);
+        let hash = self.index.hash(&path);
+        self.save(id);
+        self.mark(self.slab.get(id).parent);
+        self.index.remove(hash, id);
+        let node = self.slab.remove(id);
+        self.bytes -= (path.len() + node.data_len()) as u64;
+        if let Some(digest) = &mut self.digest {
+            digest.sum = digest.sum.wrapping_sub(node.digest.value());
+        }
+        if node.prev == NodeId::NONE {
+            self.dir_mut(node.parent).first = node.next;
+        } else {
+            self.slab.get_mut(node.prev).next = node.next;
+        }
+        if node.next != NodeId::NONE {
+            self.slab.get_mut(node.next).prev = node.prev;
+        }
+        let dir = self.dir_mut(node.parent);
+        dir.count -= 1;
+        dir.name_bytes -= node.name().len();
+        dir.pzxid = dir.pzxid.max(zxid);
+        dir.listing.take();
+        self.resize(node.parent, -1, -(node.data_len() as i64));
+        self.rehash(node.parent);
+        self.acls.release(node.acl);
+        match self.kind(&node) {
+            Kind::Ephemeral(session) => {
+                let session = SessionId(session);
+                if let Some(owned) = self.ephemerals.get_mut(&session) {
+                    owned.nodes.remove(&id);
+                    owned.path_bytes -= path.len();
+                    if owned.nodes.is_empty() {
+                        self.ephemerals.remove(&session);
+                    }
+                }
+            }
+            Kind::Container => {
+                self.containers.remove(&id);
+            }
+            Kind::Ttl(_) => {
+                self.ttls.remove(&id);
+            }
+            Kind::Persistent => {}
+        }
+        if node.is_stored() {
+            self.changes.removed.push(path.into_boxed_str());
+        }
+    }
+
+    /// Updates the parent's pzxid when a transaction deletes a child that does not exist. A fuzzy snapshot may contain
+    /// the parent from before the delete, but not the child.
+    pub fn delete_missing_child(&mut self, path: &str, zxid: i64) {
+        let parent = path::split(path).and_then(|(parent, _)| self.find(parent));
+        if let Some(parent) = parent.filter(|id| self.slab.get(*id).pzxid() < zxid) {
+            self.mark(parent);
+            self.ensure_dir(parent);
+            self.dir_mut(parent).pzxid = zxid;
+            self.rehash(parent);
+        }
+    }
+
+    pub fn set_data(
+        &mut self,
+        id: NodeId,
+        data: Option<&[u8]>,
+        version: i32,
+        zxid: i64,
+        time: i64,
+    ) {
+        self.put_data(id, data);
+        let node = self.slab.get_mut(id);
+        node.version = version;
+        node.mzxid = zxid;
+        node.mtime = time;
+        self.rehash(id);
+    }
+
+    /// Replaces the data without touching version, mzxid or mtime. Used for quota usage updates.
+    pub fn replace_data(&mut self, id: NodeId, data: Option<&[u8]>) {
+        self.put_data(id, data);
+        self.rehash(id);
+    }
+
+    fn put_data(&mut self, id: NodeId, data: Option<&[u8]>) {
+        self.mark(id);
+        let node = self.slab.get_mut(id);
+        let old = node.data_len();
+        node.set_data(data);
+        let (new, parent) = (node.data_len(), node.parent);
+        if new != old {
+            self.longest_data = self.longest_data.max(new);
+            self.bytes = self.bytes + new as u64 - old as u64;
+            self.resize(parent, 0, new as i64 - old as i64);
+        }
+        self.hash_body(id);
+    }
+
+    /// Adjusts the descendant totals of this node and all its ancestors.
+    fn resize(&mut self, mut id: NodeId, nodes: i32, bytes: i64) {
+        while id != NodeId::NONE {
+            let below = &mut self.dir_mut(id).below;
+            below.nodes = below.nodes.wrapping_add_signed(nodes);
+            below.bytes = below.bytes.wrapping_add_signed(bytes);
+            id = self.slab.get(id).parent;
+        }
+    }
+
+    pub fn set_acl(&mut self, id: NodeId, acl: AclList, aversion: i32) {
+        self.mark(id);
+        let new = self.acls.take(acl);
+        let node = self.slab.get_mut(id);
+        let old = std::mem::replace(&mut node.acl, new);
+        node.aversion = aversion;
+        self.acls.release(old);
+        self.rehash(id);
+    }
+
+    pub fn add_session(&mut self, session: SessionId, timeout_ms: i32) {
+        self.sessions.insert(session, timeout_ms);
+        self.changes.sessions.insert(session);
+    }
+
+    pub fn remove_session(&mut self, session: SessionId) {
+        self.sessions.remove(&session);
+        self.changes.sessions.insert(session);
+    }
+
+    /// The cversion only increases: replaying a create over a newer tree must not lower it.
+    fn raise_cversion(&mut self, parent: NodeId, cversion: i32, zxid: i64) {
+        self.mark(parent);
+        let dir = self.dir_mut(parent);
+        let wanted = if cversion == -1 {
+            dir.cversion.wrapping_add(1)
+        } else {
+            cversion
+        };
+        if wanted > dir.cversion {
+            dir.cversion = wanted;
+            dir.pzxid = zxid;
+            self.rehash(parent);
+        }
+    }
+
+    /// Recomputes the CRC of path and data. Call after either has changed.
+    fn hash_body(&mut self, id: NodeId) {
+        let node = self.slab.get(id);
+        if self.digest.is_none() || !node.counts() {
+            return;
+        }
+        let body = match (id != NodeId::ROOT)
+            .then(|| self.dir(node.parent))
+            .flatten()
+        {
+            Some(parent) => {
+                NodeDigest::of_pieces([parent.path.as_bytes(), b"/", node.name_and_data()])
+            }
+            None => NodeDigest::of_body("", node.data()),
+        };
+        let value = node.digest.value();
+        if let Some(digest) = &mut self.digest {
+            digest.sum = digest.sum.wrapping_sub(value);
+        }
+        self.slab.get_mut(id).digest = body;
+    }
+
+    /// Updates the node's digest and the tree's sum. Call after any field covered by the digest has changed.
+    fn rehash(&mut self, id: NodeId) {
+        let Some(digest) = &mut self.digest else {
+            return;
+        };
+        let node = self.slab.get_mut(id);
+        if !node.counts() {
+            return;
+        }
+        let new = node.digest.with(&node.stat_fields());
+        digest.sum = digest
+            .sum
+            .wrapping_sub(node.digest.value())
+            .wrapping_add(new.value());
+        node.digest = new;
+    }
+
+    /// Links a fully initialized node to its parent and adds the node to every index.
+    fn insert(&mut self, parent: NodeId, path: &str, mut node: Node) -> NodeId {
+        let (name_len, data_len) = (node.name().len(), node.data_len());
+        let kind = self.kind(&node);
+        self.ensure_dir(parent);
+        let first = self.dir_mut(parent).first;
+        node.parent = parent;
+        node.next = first;
+        if self.digest.is_some() && digest::counts(path) {
+            node.set_counts();
+            node.digest = NodeDigest::of_body(path, node.data());
+        }
+        let id = self.slab.insert(node);
+        if first != NodeId::NONE {
+            self.slab.get_mut(first).prev = id;
+        }
+        let dir = self.dir_mut(parent);
+        dir.first = id;
+        dir.count += 1;
+        dir.name_bytes += name_len;
+        dir.listing.take();
+        self.resize(parent, 1, data_len as i64);
+        let hash = self.index.hash(path);
+        self.index.insert(hash, id);
+        self.bytes += (path.len() + data_len) as u64;
+        self.longest_data = self.longest_data.max(data_len);
+        match kind {
+            Kind::Ephemeral(session) => {
+                let owned = self.ephemerals.entry(SessionId(session)).or_default();
+                owned.nodes.insert(id);
+                owned.path_bytes += path.len();
+            }
+            Kind::Container => {
+                self.containers.insert(id);
+            }
+            Kind::Ttl(_) => {
+                self.ttls.insert(id);
+            }
+            Kind::Persistent => {}
+        }
+        id
+    }
+
+    fn dir(&self, id: NodeId) -> Option<&Dir> {
+        self.slab.get(id).dir.as_deref()
+    }
+
+    fn ensure_dir(&mut self, id: NodeId) {
+        if self.slab.get(id).dir.is_some() {
+            return;
+        }
+        let path = self.path_of(id);
+        let node = self.slab.get_mut(id);
+        node.dir = Some(Box::new(Dir {
+            path: path.into_boxed_str(),
+            first: NodeId::NONE,
+            count: 0,
+            name_bytes: 0,
+            cversion: 0,
+            pzxid: node.czxid,
+            below: Descendants::default(),
+            listing: OnceLock::new(),
+        }));
+    }
+
+    fn dir_mut(&mut self, id: NodeId) -> &mut Dir {
+        match self.slab.get_mut(id).dir.as_deref_mut() {
+            Some(dir) => dir,
+            None => panic!("a node with children has no directory part"),
+        }
+    }
+}
+
+pub struct Children<'a> {
+    tree: &'a Tree,
+    next: NodeId,
+}
+
+impl<'a> Iterator for Children<'a> {
+    type Item = (NodeId, &'a Node);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.next == NodeId::NONE {
+            return None;
+        }
+        let id = self.next;
+        let node = self.tree.slab.get(id);
+        self.next = node.next;
+        Some((id, node))
+    }
+}

@@ -1,0 +1,200 @@
+//! The on-disk representation of nodes, and loading a tree from it.
+
+use base::ids::{SessionId, Zxid};
+
+use super::acl::AclList;
+use super::quota::QUOTA_ROOT;
+use super::{Node, NodeId, Tree, path};
+use crate::auth::{AclEntry, perm};
+
+/// Grace period, in transactions, during which the digest of a tree loaded from a snapshot may still mismatch after the
+/// tree should have converged.
+const DIGEST_GRACE_TXNS: i64 = 1 << 16;
+
+/// A node's persistent fields, including the child counters.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StoredNode<'a> {
+    pub czxid: i64,
+    pub mzxid: i64,
+    pub pzxid: i64,
+    pub ctime: i64,
+    pub mtime: i64,
+    pub owner: i64,
+    pub version: i32,
+    pub cversion: i32,
+    pub aversion: i32,
+    pub acl: u32,
+    pub data: Option<&'a [u8]>,
+}
+
+impl<'a> StoredNode<'a> {
+    pub fn of(node: &'a Node) -> StoredNode<'a> {
+        StoredNode {
+            data: node.data(),
+            ..StoredNode::without_data(node)
+        }
+    }
+}
+
+impl StoredNode<'static> {
+    /// Every field except the data, which would have to be borrowed.
+    pub fn without_data(node: &Node) -> StoredNode<'static> {
+        StoredNode {
+            czxid: node.czxid,
+            mzxid: node.mzxid,
+            pzxid: node.pzxid(),
+            ctime: node.ctime,
+            mtime: node.mtime,
+            owner: node.owner,
+            version: node.version,
+            cversion: node.cversion(),
+            aversion: node.aversion,
+            acl: node.acl,
+            data: None,
+        }
+    }
+}
+
+impl Tree {
+    /// All interned ACLs except id 0.
+    pub fn acl_lists(&self) -> impl Iterator<Item = (u32, &AclList)> {
+        self.acls.lists()
+    }
+
+    pub fn restore_acl(&mut self, id: u32, list: AclList) {
+        self.acls.restore(id, list);
+    }
+
+    pub fn restore_session(&mut self, session: SessionId, timeout_ms: i32) {
+        self.sessions.insert(session, timeout_ms);
+    }
+
+    /// Parents must be restored before their children. The error describes why the store cannot have been written by
+    /// this server.
+    pub fn restore_node(&mut self, path: &str, stored: StoredNode<'_>) -> Result<(), String> {
+        self.acls
+            .take_id(stored.acl)
+            .map_err(|e| format!("{path}: {e}"))?;
+        let id = if path == "/" {
+            self.slab.get_mut(NodeId::ROOT).set_data(stored.data);
+            self.hash_body(NodeId::ROOT);
+            NodeId::ROOT
+        } else {
+            let (parent_path, name) =
+                path::split(path).ok_or_else(|| format!("{path:?} is not a path"))?;
+            let parent = if parent_path.is_empty() {
+                Some(NodeId::ROOT)
+            } else {
+                self.find(parent_path)
+            };
+            let parent = parent.ok_or_else(|| format!("{path} has no parent"))?;
+            let mut node = Node::new(name, stored.data);
+            node.owner = stored.owner;
+            self.insert(parent, path, node)
+        };
+        let node = self.slab.get_mut(id);
+        node.czxid = stored.czxid;
+        node.mzxid = stored.mzxid;
+        node.ctime = stored.ctime;
+        node.mtime = stored.mtime;
+        node.version = stored.version;
+        node.aversion = stored.aversion;
+        node.acl = stored.acl;
+        if id == NodeId::ROOT || stored.cversion != 0 || stored.pzxid != stored.czxid {
+            self.ensure_dir(id);
+            let dir = self.dir_mut(id);
+            dir.cversion = stored.cversion;
+            dir.pzxid = stored.pzxid;
+        }
+        self.rehash(id);
+        // Later transactions reflected in a fuzzy snapshot leave their zxids behind: in the mzxid, or for deletes in
+        // the parent's pzxid. (ACL changes leave no zxid, so this is incomplete.)
+        self.extend_fuzzy_range(stored.mzxid.max(stored.pzxid));
+        self.slab.get(id).set_clean();
+        Ok(())
+    }
+
+    /// Records that the tree already reflects this transaction, because the snapshot was fuzzy.
+    pub fn extend_fuzzy_range(&mut self, zxid: i64) {
+        self.exact_from = self.exact_from.max(zxid);
+    }
+
+    /// Records that the tree was loaded from a snapshot, which may be fuzzy.
+    pub fn mark_from_snapshot(&mut self) {
+        self.digest_grace_until = i64::MAX;
+    }
+
+    /// Starts the digest grace period. Call once the tree has applied or reflects every transaction that ran during the
+    /// snapshot. That point cannot be derived from the nodes: all of them may be epochs older than the snapshot.
+    pub fn start_digest_grace(&mut self) {
+        let complete = self.exact_from.max(self.last_zxid().0);
+        let until = complete.saturating_add(DIGEST_GRACE_TXNS);
+        self.digest_grace_until = self.digest_grace_until.min(until);
+    }
+
+    /// Whether a transaction after the snapshot has confirmed the tree's digest.
+    pub fn is_digest_confirmed(&self) -> bool {
+        self.digest_grace_until == 0
+    }
+
+    /// The zxid up to which the log must be replayed before the tree is consistent.
+    pub fn exact_from(&self) -> Zxid {
+        Zxid(self.exact_from)
+    }
+
+    /// Call after restoring the last node, before replaying the log.
+    pub fn restored(&mut self, zxid: Zxid) {
+        self.acls.restored();
+        self.forget_changes();
+        self.set_last_zxid(zxid);
+    }
+
+    /// Adds any missing reserved nodes: servers before 3.5 had no config node.
+    pub fn add_reserved(&mut self) {
+        let config_acl = AclList::from([AclEntry::world(perm::READ)]);
+        for (path, acl) in [
+            ("/zookeeper", self.open_acl()),
+            (QUOTA_ROOT, self.open_acl()),
+            (path::CONFIG, config_acl),
+        ] {
+            let parent = path::split(path).and_then(|(parent, _)| self.find(parent));
+            if let (None, Some(parent)) = (self.find(path), parent) {
+                let mut node = Node::new(path::split(path).map_or("", |(_, name)| name), Some(b""));
+                node.acl = self.acls.take(acl);
+                node.aversion = if path == path::CONFIG { -1 } else { 0 };
+                let id = self.insert(parent, path, node);
+                self.rehash(id);
+            }
+        }
+    }
+
+    /// Ephemerals whose session does not exist. Nothing would ever delete them.
+    pub fn orphans(&self) -> Vec<NodeId> {
+        self.ephemerals
+            .iter()
+            .filter(|(session, _)| !self.sessions.contains_key(*session))
+            .flat_map(|(_, owned)| owned.nodes.iter().copied())
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn acl_used_only_by_root_is_restored() {
+        let mut tree = Tree::bare(false);
+        let list = AclList::from([AclEntry::world(perm::READ)]);
+        tree.restore_acl(1, list.clone());
+        let acl = 1;
+        let root = StoredNode {
+            acl,
+            ..StoredNode::default()
+        };
+        tree.restore_node("/", root).unwrap();
+        tree.restored(Zxid(1));
+        assert_eq!(*tree.acl(tree.get("/").unwrap()), list);
+    }
+}

@@ -1,0 +1,169 @@
+//! The runtime of an I/O thread: how many threads there are, how a task yields, and when an idle thread spins.
+
+use std::cell::Cell;
+use std::future::{Future, poll_fn};
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::park::{ParkPolicy, SPIN_TIME};
+
+/// Cap on the configured thread count.
+const ASKED_THREADS_MAX: usize = 64;
+
+/// Half of the cores. The rest are for the disk, for applying transactions, and for the kernel's network stack. The
+/// configuration may only raise the count: in Java that setting counts only selector threads.
+pub fn count(min: usize) -> usize {
+    let half = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
+    half.max(min.min(ASKED_THREADS_MAX))
+}
+
+/// Builds the single-threaded runtime of one I/O thread.
+pub fn runtime() -> io::Result<Runtime> {
+    let idle = Arc::new(SharedIdleState::new());
+    let (begin_idle, end_idle) = (idle.clone(), idle.clone());
+    let runtime = Builder::new_current_thread()
+        .enable_all()
+        .on_thread_park(move || begin_idle.begin_idle())
+        .on_thread_unpark(move || end_idle.end_idle())
+        .build()?;
+    runtime.spawn(spin(idle));
+    Ok(runtime)
+}
+
+/// Wakes this task after the runtime has polled the thread's sockets and handled their input. A task that simply wakes
+/// itself runs about sixty times before that poll.
+pub fn wake_after_others(cx: &mut Context<'_>) {
+    let turn = std::pin::pin!(tokio::task::yield_now());
+    let _ = turn.poll(cx);
+}
+
+thread_local! {
+    static WORK: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Counts a unit of work on this thread, for the spin-or-park policy.
+#[inline]
+pub fn worked() {
+    WORK.set(WORK.get() + 1);
+}
+
+/// This thread's spin-or-park state. Only the thread itself takes the lock.
+struct SharedIdleState(Mutex<IdleState>);
+
+struct IdleState {
+    policy: ParkPolicy,
+    /// Tells the `spin` task to spin.
+    wanted: bool,
+    waker: Option<Waker>,
+}
+
+impl SharedIdleState {
+    fn new() -> SharedIdleState {
+        SharedIdleState(Mutex::new(IdleState {
+            policy: ParkPolicy::new(Instant::now()),
+            wanted: false,
+            waker: None,
+        }))
+    }
+
+    fn begin_idle(&self) {
+        let mut state = self.0.lock();
+        let now = Instant::now();
+        if state.policy.begin_idle(now, WORK.get(), thread_cpu) {
+            state.wanted = true;
+            if let Some(waker) = &state.waker {
+                waker.wake_by_ref();
+            }
+        }
+    }
+
+    fn end_idle(&self) {
+        self.0.lock().policy.end_idle(Instant::now());
+    }
+
+    fn record_spin(&self, took: Duration, in_vain: bool) {
+        self.0.lock().policy.record_spin(took, WORK.get(), in_vain);
+    }
+
+    fn poll_wanted(&self, cx: &Context<'_>) -> Poll<()> {
+        let mut state = self.0.lock();
+        if std::mem::take(&mut state.wanted) {
+            return Poll::Ready(());
+        }
+        if state.waker.is_none() {
+            state.waker = Some(cx.waker().clone());
+        }
+        Poll::Pending
+    }
+}
+
+/// Spins instead of parking when [`ParkPolicy`] says so: until work arrives, but for at most [`SPIN_TIME`].
+async fn spin(idle: Arc<SharedIdleState>) {
+    loop {
+        poll_fn(|cx| idle.poll_wanted(cx)).await;
+        let (began, before) = (Instant::now(), WORK.get());
+        let in_vain = loop {
+            // Runs all ready tasks and polls the sockets.
+            tokio::task::yield_now().await;
+            if WORK.get() != before {
+                break false;
+            }
+            if began.elapsed() >= SPIN_TIME {
+                break true;
+            }
+            // Lets other threads use this core first.
+            std::thread::yield_now();
+        };
+        idle.record_spin(began.elapsed(), in_vain);
+    }
+}
+
+/// The CPU time that this thread has used.
+fn thread_cpu() -> Duration {
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: `clock_gettime` only writes the given struct. This clock always exists.
+    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn busy_task_does_not_starve_socket_polling() {
+        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let (near, far) = tokio::net::UnixStream::pair().unwrap();
+            let turns = Arc::new(AtomicUsize::new(0));
+            let taken = turns.clone();
+            let busy = tokio::spawn(poll_fn(move |cx| {
+                taken.fetch_add(1, Ordering::Relaxed);
+                wake_after_others(cx);
+                Poll::<()>::Pending
+            }));
+            let heard = tokio::spawn(async move { near.readable().await });
+            while turns.load(Ordering::Relaxed) < 3 {
+                tokio::task::yield_now().await;
+            }
+            let before = turns.load(Ordering::Relaxed);
+            far.try_write(b"I am here").unwrap();
+            heard.await.unwrap().unwrap();
+            let waited = turns.load(Ordering::Relaxed) - before;
+            assert!(waited < 5, "{waited}");
+            busy.abort();
+        });
+    }
+}

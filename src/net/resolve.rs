@@ -1,0 +1,63 @@
+//! Resolves the configured listen addresses. Corresponds to Java's `InetAddress.getByName`.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
+
+use proto::membership::{ListenAddress, with_zone};
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot resolve {host}: {why}")]
+pub struct Unresolved {
+    host: String,
+    why: String,
+}
+
+/// A wildcard means dual-stack if the machine has IPv6.
+pub fn resolve(address: &ListenAddress) -> Result<SocketAddr, Unresolved> {
+    let Some(host) = address.host.as_deref().filter(|_| !address.is_wildcard()) else {
+        let v6 = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port));
+        let v4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port));
+        return Ok(if std::path::Path::new("/proc/net/if_inet6").exists() {
+            v6
+        } else {
+            v4
+        });
+    };
+    let unresolved = |why: String| Unresolved {
+        host: host.to_owned(),
+        why,
+    };
+    // The system resolver accepts an interface name only on link-local addresses.
+    if let Some((ip, Some(zone))) = with_zone(host) {
+        let interface = zone.parse().ok().or_else(|| interface_number(zone));
+        let interface = interface.ok_or_else(|| unresolved(format!("no interface {zone}")))?;
+        return Ok(SocketAddrV6::new(ip, address.port, 0, interface).into());
+    }
+    (host, address.port)
+        .to_socket_addrs()
+        .map_err(|e| unresolved(e.to_string()))?
+        .next()
+        .ok_or_else(|| unresolved("no address found".to_owned()))
+}
+
+fn interface_number(name: &str) -> Option<u32> {
+    let name = std::ffi::CString::new(name).ok()?;
+    // SAFETY: the name is NUL-terminated.
+    let number = unsafe { libc::if_nametoindex(name.as_ptr()) };
+    (number > 0).then_some(number)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn addresses_may_name_their_interface() {
+        let resolved = |host| resolve(&ListenAddress::new(Some(host), 2181));
+        let loopback = resolved("::1%lo").unwrap();
+        assert_eq!(loopback.ip(), Ipv6Addr::LOCALHOST);
+        assert_eq!(resolved("::1%1").unwrap().port(), 2181);
+        let told = resolved("::1%nowhere").unwrap_err().to_string();
+        assert!(told.contains("no interface nowhere"), "{told}");
+    }
+}

@@ -1,0 +1,652 @@
+//! The table of all client connections, with their watches and memory budgets. Also dispatches watch events when a
+//! transaction is applied.
+
+use std::net::SocketAddr;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use base::hashing::RandomState;
+use base::ids::ConnId;
+use base::locks::{Mutex, MutexGuard};
+use base::metrics::Metrics;
+use datatree::auth::{self, Id, IndexedIds, Providers, perm};
+use datatree::ops::watches::put_event;
+use datatree::ops::{Change, ChangeListener, Rules, WatchTable};
+use datatree::tree::acl::AclList;
+use datatree::tree::watch::{Table, Watches};
+use hashbrown::HashMap;
+use proto::EventType;
+use tokio::sync::Semaphore;
+
+use super::client::{Client, Overrun, Sink, State};
+use super::outbox::Outbox;
+use crate::finalize::audit;
+use crate::finalize::events::{EventCollector, EventCursor};
+use crate::flow::memory_budget::MemoryBudget;
+use crate::wall_ms;
+
+pub struct Connections {
+    watchers: Mutex<Watchers>,
+    /// Budget for unsent responses.
+    unsent_memory: Arc<MemoryBudget>,
+    /// Budget for partial requests.
+    unread: Arc<MemoryBudget>,
+    /// Has [`HEAVY_READERS_MAX`] permits.
+    pub(crate) heavy_readers: Arc<Semaphore>,
+    /// The work charged against [`OVERRUNS_BYTES_MAX`].
+    overruns: Mutex<Overrun>,
+    /// The last charge exceeded that limit.
+    is_overrun: AtomicBool,
+}
+
+/// How many connections at a time may queue expensive reads behind their writes.
+const HEAVY_READERS_MAX: usize = 32;
+/// Limits the work beyond the estimate for all reads that are queued at the same time. That work blocks applying
+/// transactions.
+const OVERRUNS_BYTES_MAX: usize = 128 << 20;
+/// Watches that use at most this much memory are removed immediately when their connection closes.
+const FEW_WATCHES_BYTES: usize = 16 << 10;
+
+impl Connections {
+    pub(crate) fn new(memory_share_bytes: usize) -> Connections {
+        let kept = || Arc::new(MemoryBudget::new(memory_share_bytes));
+        Connections {
+            watchers: Mutex::new(Watchers::new(memory_share_bytes)),
+            unsent_memory: kept(),
+            unread: kept(),
+            heavy_readers: Arc::new(Semaphore::new(HEAVY_READERS_MAX)),
+            overruns: Mutex::default(),
+            is_overrun: AtomicBool::new(false),
+        }
+    }
+
+    /// `proved`: the identities established before the first frame.
+    pub fn add(
+        &self,
+        remote: SocketAddr,
+        proved: Vec<Id>,
+        sink: Box<dyn Sink>,
+        outbox: Arc<Outbox>,
+    ) -> Arc<Client> {
+        let ids = std::iter::once(Providers::initial_id(remote.ip())).chain(proved);
+        self.add_as(remote, ids.collect(), sink, outbox)
+    }
+
+    /// Adds a connection with exactly these identities.
+    pub fn add_as(
+        &self,
+        remote: SocketAddr,
+        ids: Arc<[Id]>,
+        sink: Box<dyn Sink>,
+        outbox: Arc<Outbox>,
+    ) -> Arc<Client> {
+        let mut watchers = self.watchers.lock();
+        let id = watchers.new_id();
+        let client = Arc::new(Client::new(
+            id,
+            remote,
+            wall_ms(),
+            ids,
+            sink,
+            outbox,
+            [&self.unsent_memory, &self.unread].map(Arc::clone),
+        ));
+        watchers.clients.insert(id, client.clone());
+        client
+    }
+
+    /// Removes some of a closed connection's watches. Call repeatedly until it returns false. Each call blocks applying
+    /// transactions.
+    pub fn forget_some(&self, client: &Client) -> bool {
+        let mut watchers = self.watchers.lock();
+        let more = watchers.watches.remove_some(client.id);
+        if !more {
+            watchers.clients.remove(&client.id);
+        }
+        MutexGuard::unlock_fair(watchers);
+        more
+    }
+
+    /// The memory used by the client's watches, if that is enough that cleaning up many such connections would delay
+    /// other clients.
+    pub fn watches_much(&self, client: &Client) -> Option<usize> {
+        let bytes = self.watchers.lock().watches.bytes_of(client.id);
+        (bytes > FEW_WATCHES_BYTES).then_some(bytes)
+    }
+
+    pub fn get(&self, id: ConnId) -> Option<Arc<Client>> {
+        self.watchers.lock().clients.get(&id).cloned()
+    }
+
+    pub fn all(&self) -> Vec<Arc<Client>> {
+        self.watchers.lock().clients.values().cloned().collect()
+    }
+
+    pub fn count(&self) -> usize {
+        self.watchers.lock().clients.len()
+    }
+
+    pub fn watch_count(&self) -> usize {
+        self.watchers.lock().watches.total()
+    }
+
+    pub fn watched_path_count(&self) -> usize {
+        self.watchers.lock().watches.path_count()
+    }
+
+    /// Number of paths that a client watches.
+    pub fn watch_count_of(&self, client: ConnId) -> usize {
+        self.watchers.lock().watches.count_of(client)
+    }
+
+    /// Calls `each` for every path with the connections that watch its data. Yields the lock between batches, so that
+    /// watch events are not held up.
+    pub fn each_data_watch(
+        &self,
+        mut each: impl FnMut(&str, &mut dyn Iterator<Item = ConnId>) -> ControlFlow<()>,
+    ) {
+        let mut watchers = self.watchers.lock();
+        let mut next = 0;
+        loop {
+            let Some(paths) = watchers.watches.data_watches(&mut next) else {
+                return;
+            };
+            for (path, mut conns) in paths {
+                if each(path, &mut conns).is_break() {
+                    return;
+                }
+            }
+            MutexGuard::bump(&mut watchers);
+        }
+    }
+
+    /// Hold this while applying transactions, so that every watcher sees all events in order.
+    pub(crate) fn watchers(&self) -> MutexGuard<'_, Watchers> {
+        self.watchers.lock()
+    }
+
+    /// Access to the watch table for a single request.
+    pub(crate) fn watches(&self) -> Locked<'_> {
+        Locked(&self.watchers)
+    }
+
+    /// Charges work beyond the estimate for a read that arrived at `came`. Returns false if the read's connection must
+    /// be closed.
+    #[cold]
+    pub(crate) fn may_overrun(&self, more: usize, came: Instant) -> bool {
+        let may = self.overruns.lock().add(more, came) <= OVERRUNS_BYTES_MAX;
+        self.is_overrun.store(!may, Ordering::Relaxed);
+        may
+    }
+
+    pub(crate) fn is_overrun(&self) -> bool {
+        self.is_overrun.load(Ordering::Relaxed)
+    }
+
+    /// Evicts slow clients while the response budget is exceeded. Call before producing more responses.
+    pub fn enforce_response_budget(&self) {
+        self.make_room(&self.unsent_memory, "client is not reading its responses");
+    }
+
+    /// Call when a client's input is buffered for later. Charges the buffer's capacity, not only its length.
+    pub fn charge_receive_buffer(&self, client: &Client, unread: &Vec<u8>) {
+        if client.charge_receive_buffer(unread.capacity()) {
+            self.make_room(
+                &self.unread,
+                "client has an incomplete or throttled request",
+            );
+        }
+    }
+
+    fn make_room(&self, kept: &MemoryBudget, why: &str) {
+        while let Some(conn) = kept.next_to_evict() {
+            if let Some(client) = self.get(conn) {
+                tracing::warn!(remote = %client.remote, "closing a connection: {why}, memory budget exhausted");
+                client.give_up();
+            }
+        }
+    }
+}
+
+/// The watch table, locked on each access.
+pub(crate) struct Locked<'a>(&'a Mutex<Watchers>);
+
+impl WatchTable for Locked<'_> {
+    fn with(&mut self, change: &mut dyn FnMut(&mut Watches)) {
+        change(&mut self.0.lock().watches);
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Watchers {
+    pub watches: Watches,
+    pub clients: HashMap<ConnId, Arc<Client>, RandomState>,
+    next: u32,
+    /// The recipients of the events batched in the dispatcher, sorted. Empty unless transactions are being applied.
+    told: Vec<ConnId>,
+}
+
+impl Watchers {
+    fn new(watched_bytes_max: usize) -> Watchers {
+        Watchers {
+            watches: Watches::new(watched_bytes_max),
+            ..Watchers::default()
+        }
+    }
+
+    /// Returns an id that no live connection has.
+    fn new_id(&mut self) -> ConnId {
+        loop {
+            let id = ConnId(self.next);
+            // Skip `u32::MAX`: sessions store the id plus one.
+            self.next = if self.next == u32::MAX - 1 {
+                0
+            } else {
+                self.next + 1
+            };
+            if !self.clients.contains_key(&id) {
+                return id;
+            }
+        }
+    }
+}
+
+/// Sends watch notifications while transactions are applied.
+pub(crate) struct WatchDispatcher<'a> {
+    pub watchers: &'a mut Watchers,
+    pub metrics: &'a Metrics,
+    /// Clients with new output, to be flushed after the batch.
+    pub to_flush: &'a mut Vec<Arc<Client>>,
+    pub sent: u64,
+    /// Bytes of events and read responses added to output buffers.
+    pub output_bytes: usize,
+    /// Audit records, written after the locks are released.
+    pub audit: Vec<audit::Record>,
+    readers: Readers<'a>,
+    here: Vec<ConnId>,
+    above: Vec<ConnId>,
+    children: Vec<ConnId>,
+    /// Encoded events that are not yet copied to their recipients, and their count.
+    frames: Vec<u8>,
+    events: u64,
+    /// Event copies made for this transaction, summed over all connections.
+    copies: usize,
+    /// This transaction's remaining events, once `copies` exceeds `COPIES_MAX`.
+    shared: EventCollector,
+    /// The work charged against [`SORTED_OUT_MAX`].
+    sorted_out: usize,
+}
+
+/// Checks which connections may read a znode, and therefore receive its events.
+struct Readers<'a> {
+    providers: &'a Providers,
+    /// Cached lookups for connections with many identities.
+    askers: HashMap<ConnId, IndexedIds<Arc<[Id]>>, RandomState>,
+    /// Caches whether a long ACL is world-readable, keyed by its address. Holding the ACL keeps the address from being
+    /// reused.
+    long_lists: HashMap<usize, (AclList, bool), RandomState>,
+    /// Work done so far, in watches and ACL entries.
+    looked_at: usize,
+}
+
+impl Readers<'_> {
+    /// Closing a session may repeat this check on the same parent for each ephemeral.
+    fn all_may_read(&mut self, acl: &AclList) -> bool {
+        let check = || self.providers.check(acl, perm::READ, &[]);
+        if acl.len() <= FEW_ENTRIES {
+            return check();
+        }
+        let known = self.long_lists.entry(acl.as_ptr().addr());
+        let (_, all_may) = known.or_insert_with(|| {
+            self.looked_at += acl.len();
+            (acl.clone(), check())
+        });
+        *all_may
+    }
+
+    fn may_read(&mut self, conn: ConnId, ids: &Arc<[Id]>, acl: &AclList) -> bool {
+        self.looked_at += auth::weight(acl);
+        if ids.len() <= FEW_IDS {
+            return self.providers.check(acl, perm::READ, ids);
+        }
+        let new = || self.providers.indexed_ids(ids.clone());
+        let indexed_ids = self.askers.entry(conn).or_insert_with(new);
+        if !Arc::ptr_eq(indexed_ids.ids(), ids) {
+            *indexed_ids = new();
+        }
+        self.providers.check_indexed(acl, perm::READ, indexed_ids)
+    }
+}
+
+/// Up to this many identities, caching the ACL check costs more than repeating it.
+const FEW_IDS: usize = 8;
+/// The same threshold for ACL entries.
+const FEW_ENTRIES: usize = 8;
+/// After this much work, the locks are released before the next transaction.
+const LOOKED_AT_MAX: usize = 1 << 18;
+/// Maximum event copies per transaction. Further events are stored once and shared by all connections.
+const COPIES_MAX: usize = 1 << 14;
+
+/// A copy counts once more for every this many bytes of path.
+const COPY_BYTES: usize = 256;
+/// A copy counts once more for every this many ACL entries, since the ACL is checked for each copy.
+const COPY_ENTRIES: usize = 32;
+/// Limits the work of grouping connections by the events that they receive from one transaction: connections times ACL
+/// entries, summed over the groups. There are almost always few groups. Beyond the limit, it is cheaper to disconnect
+/// the clients and let them re-read what they watch.
+const SORTED_OUT_MAX: usize = 1 << 23;
+/// Groups up to this size do not count towards [`SORTED_OUT_MAX`].
+const FEW_CONNS: usize = 16;
+
+impl<'a> WatchDispatcher<'a> {
+    pub fn new(
+        watchers: &'a mut Watchers,
+        rules: &'a Rules,
+        metrics: &'a Metrics,
+        to_flush: &'a mut Vec<Arc<Client>>,
+    ) -> Self {
+        WatchDispatcher {
+            watchers,
+            metrics,
+            to_flush,
+            sent: 0,
+            output_bytes: 0,
+            audit: Vec::new(),
+            readers: Readers {
+                providers: &rules.providers,
+                askers: HashMap::default(),
+                long_lists: HashMap::default(),
+                looked_at: 0,
+            },
+            here: Vec::new(),
+            above: Vec::new(),
+            children: Vec::new(),
+            frames: Vec::new(),
+            events: 0,
+            copies: 0,
+            shared: EventCollector::default(),
+            sorted_out: 0,
+        }
+    }
+
+    fn send(&mut self, zxid: i64, kind: EventType, path: &str, acl: &AclList, to: &[ConnId]) {
+        if to.is_empty() {
+            return;
+        }
+        self.readers.looked_at += to.len();
+        self.copies += to.len() * (1 + path.len() / COPY_BYTES + acl.len() / COPY_ENTRIES);
+        let is_for_all = self.readers.all_may_read(acl);
+        if self.copies > COPIES_MAX {
+            let acl = (!is_for_all).then_some(acl);
+            return self.share(to, acl, |out| put_event(out, zxid, kind, path));
+        }
+        if is_for_all {
+            // Consecutive events often have the same recipients. Batch them and copy them in one go.
+            if self.watchers.told != to {
+                self.hand_out();
+                self.watchers.told.extend_from_slice(to);
+            }
+            let before = self.frames.len();
+            put_event(&mut self.frames, zxid, kind, path);
+            self.events += 1;
+            self.output_bytes += to.len() * (self.frames.len() - before);
+            return;
+        }
+        self.hand_out();
+        put_event(&mut self.frames, zxid, kind, path);
+        for conn in to {
+            let Some(client) = self.watchers.clients.get(conn) else {
+                continue;
+            };
+            let mut state = client.state();
+            if !state.is_open() || !self.readers.may_read(*conn, &state.ids, acl) {
+                continue;
+            }
+            state.out().extend_from_slice(&self.frames);
+            self.sent += 1;
+            self.output_bytes += self.frames.len();
+            if !std::mem::replace(&mut state.is_to_flush, true) {
+                self.to_flush.push(client.clone());
+            }
+        }
+        self.frames.clear();
+    }
+
+    /// Stores one shared copy of an event for the connections in `to` that `acl` allows to read the znode.
+    #[cold]
+    fn share(&mut self, to: &[ConnId], acl: Option<&AclList>, put: impl FnOnce(&mut Vec<u8>)) {
+        self.hand_out();
+        let audience = match self.shared.find(to, acl) {
+            Some(known) => known,
+            None => {
+                if to.len() > FEW_CONNS {
+                    // The first group is never limited.
+                    if self.sorted_out > SORTED_OUT_MAX {
+                        return self.disconnect(to);
+                    }
+                    self.sorted_out += to.len() * (1 + acl.map_or(0, |acl| auth::weight(acl)));
+                }
+                let (clients, readers) = (&self.watchers.clients, &mut self.readers);
+                let mut may_read = |conn: &ConnId| match (acl, clients.get(conn)) {
+                    (Some(acl), Some(client)) => readers.may_read(*conn, &client.state().ids, acl),
+                    (None, Some(_)) => true,
+                    (_, None) => false,
+                };
+                let hearing = to.iter().copied().filter(|conn| may_read(conn));
+                let hearing = hearing.collect();
+                self.shared.add(to, acl, hearing)
+            }
+        };
+        self.shared.push(audience, put);
+    }
+
+    fn disconnect(&mut self, conns: &[ConnId]) {
+        for conn in conns {
+            let client = self.watchers.clients.get(conn);
+            if let Some(client) = client.filter(|client| client.state().is_open()) {
+                tracing::warn!(
+                    remote = %client.remote,
+                    "closing a connection: one transaction triggered too many watch events"
+                );
+                client.give_up();
+            }
+            // Without this, the next event would find the connection again.
+            self.watchers.watches.remove_some(*conn);
+        }
+    }
+
+    /// Call after each transaction.
+    pub fn end_txn(&mut self) {
+        self.copies = 0;
+        if !self.shared.is_empty() {
+            self.hand_out_shared();
+        }
+    }
+
+    /// Locks the state of a connection that is about to get a response, after copying out its batched events, which
+    /// must precede the response.
+    pub fn state_for_response<'c>(&mut self, client: &'c Client) -> MutexGuard<'c, State> {
+        if self.watchers.told.binary_search(&client.id).is_ok() {
+            self.hand_out();
+        }
+        client.state()
+    }
+
+    /// Call before unlocking the tree, so that no connection can read a change before its event is queued.
+    pub fn end(&mut self) {
+        self.hand_out();
+    }
+
+    #[cold]
+    fn hand_out_shared(&mut self) {
+        self.sorted_out = 0;
+        let shared = std::mem::take(&mut self.shared);
+        let heard = shared.heard();
+        let clients = &self.watchers.clients;
+        let Some(any) = heard.iter().find_map(|(conn, _)| clients.get(conn)) else {
+            return;
+        };
+        let events = shared.shared(|bytes| any.share(bytes));
+        for (conn, heard) in heard {
+            let Some(client) = clients.get(&conn) else {
+                continue;
+            };
+            let mut state = client.state();
+            if !state.is_open() {
+                continue;
+            }
+            self.sent += heard.events;
+            state.put_events(EventCursor {
+                events: events.clone(),
+                heard,
+            });
+            if !std::mem::replace(&mut state.is_to_flush, true) {
+                self.to_flush.push(client.clone());
+            }
+        }
+    }
+
+    fn hand_out(&mut self) {
+        if self.events == 0 {
+            return;
+        }
+        for conn in &self.watchers.told {
+            let Some(client) = self.watchers.clients.get(conn) else {
+                continue;
+            };
+            let mut state = client.state();
+            if !state.is_open() {
+                continue;
+            }
+            state.out().extend_from_slice(&self.frames);
+            self.sent += self.events;
+            if !std::mem::replace(&mut state.is_to_flush, true) {
+                self.to_flush.push(client.clone());
+            }
+        }
+        self.watchers.told.clear();
+        self.frames.clear();
+        self.events = 0;
+    }
+
+    pub fn took_long(&self) -> bool {
+        self.readers.looked_at > LOOKED_AT_MAX
+    }
+
+    /// Records how many watches a change fired, if any.
+    fn count(&self, kind: EventType, watches: usize) {
+        let fired = match kind {
+            _ if watches == 0 => return,
+            EventType::NODE_CREATED => &self.metrics.node_created_watch_count,
+            EventType::NODE_DELETED => &self.metrics.node_deleted_watch_count,
+            EventType::NODE_DATA_CHANGED => &self.metrics.node_changed_watch_count,
+            EventType::NODE_CHILDREN_CHANGED => &self.metrics.node_children_watch_count,
+            _ => return,
+        };
+        fired.record(watches as i64);
+    }
+
+    fn trigger(&mut self, zxid: i64, kind: EventType, path: &str, acl: &AclList, table: Table) {
+        let mut here = std::mem::take(&mut self.here);
+        let mut above = std::mem::take(&mut self.above);
+        let watches = &mut self.watchers.watches;
+        watches.trigger(path, table, &mut here, &mut above);
+        self.count(kind, here.len() + above.len());
+        self.send(zxid, kind, path, acl, &here);
+        self.send(zxid, kind, path, acl, &above);
+        self.here = here;
+        self.above = above;
+    }
+}
+
+impl ChangeListener for WatchDispatcher<'_> {
+    fn ttl_node_created(&mut self) {
+        self.metrics.ttl_node_created_count.increment();
+    }
+
+    fn ttl_node_deleted(&mut self) {
+        self.metrics.ttl_node_deleted_count.increment();
+    }
+
+    fn is_watching(&self) -> bool {
+        self.watchers.watches.total() > 0
+    }
+
+    fn changed(&mut self, zxid: i64, change: Change<'_>) {
+        match change {
+            Change::Created {
+                path,
+                acl,
+                parent,
+                parent_acl,
+            } => {
+                self.trigger(zxid, EventType::NODE_CREATED, path, acl, Table::Data);
+                self.trigger(
+                    zxid,
+                    EventType::NODE_CHILDREN_CHANGED,
+                    parent,
+                    parent_acl,
+                    Table::Child,
+                );
+            }
+            Change::Deleted {
+                path,
+                acl,
+                parent,
+                parent_acl,
+            } => {
+                self.trigger(zxid, EventType::NODE_DELETED, path, acl, Table::Data);
+                let mut to = std::mem::take(&mut self.children);
+                let watches = &mut self.watchers.watches;
+                watches.trigger(path, Table::Child, &mut to, &mut Vec::new());
+                self.count(EventType::NODE_DELETED, to.len());
+                let has_heard = |conn: &ConnId| {
+                    let told = [&self.here, &self.above];
+                    told.iter().any(|conns| conns.binary_search(conn).is_ok())
+                };
+                to.retain(|conn| !has_heard(conn));
+                self.send(zxid, EventType::NODE_DELETED, path, acl, &to);
+                self.children = to;
+                self.trigger(
+                    zxid,
+                    EventType::NODE_CHILDREN_CHANGED,
+                    parent,
+                    parent_acl,
+                    Table::Child,
+                );
+            }
+            Change::Data { path, acl } => {
+                self.trigger(zxid, EventType::NODE_DATA_CHANGED, path, acl, Table::Data);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use datatree::auth::AclEntry;
+
+    use super::*;
+    use crate::testing::Rig;
+
+    #[test]
+    fn long_acl_is_not_rechecked_for_each_event() {
+        let rig = Rig::new();
+        let (pipeline, to) = (&rig.pipeline, [rig.connected().client.id]);
+        let list = |perms| AclList::from(vec![AclEntry::world(perms); 1000]);
+        let lists = [list(perm::WRITE), list(perm::READ)];
+        let (mut watchers, mut to_flush) = (pipeline.connections.watchers(), Vec::new());
+        let metrics = &pipeline.stats.metrics;
+        let mut firing =
+            WatchDispatcher::new(&mut watchers, &pipeline.rules, metrics, &mut to_flush);
+        for acl in lists.iter().cycle().take(10_000) {
+            firing.send(1, EventType::NODE_CHILDREN_CHANGED, "/a", acl, &to);
+        }
+        firing.end_txn();
+        firing.end();
+        assert_eq!(firing.sent, 5000);
+        assert!(firing.readers.looked_at < 500_000);
+    }
+}

@@ -1,0 +1,556 @@
+//! The audit log: which client of this server changed what, as tab-separated `key=value` records. Records are built
+//! when a write completes, and written after all locks are released. Corresponds to Java's `AuditHelper`, `AuditEvent`
+//! and `Slf4jAuditLogger`.
+//!
+//! Unlike in Java, password hashes are omitted from ACLs.
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::fmt::Write as _;
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+
+use base::ids::SessionId;
+use base::locks::Mutex;
+use datatree::auth::Id;
+use datatree::ops::{self, Applied, Write};
+use jute::Text;
+use proto::client::{
+    CheckStatRequest, CreateRequest, CreateTtlRequest, DeleteRequest, MultiHeader,
+    RemoveRecursiveRequest, SetAclRequest, SetDataRequest,
+};
+use proto::{Acl, OpCode};
+
+use crate::connection::client::Client;
+
+/// The name of Java's logger, which log pipelines filter on.
+pub const TARGET: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Success,
+    Failure,
+    Invoked,
+}
+
+pub(crate) struct Record {
+    text: String,
+    outcome: Outcome,
+}
+
+/// Logs an operation of the server itself.
+pub fn of_server(operation: &str, outcome: Outcome) {
+    write(&record(
+        &[
+            ("user", Some(process_user())),
+            ("operation", Some(operation)),
+        ],
+        outcome,
+    ));
+}
+
+/// The user that runs this process. Cached, because records are built under the tree's lock.
+fn process_user() -> &'static str {
+    static USER: OnceLock<String> = OnceLock::new();
+    USER.get_or_init(look_up_user)
+}
+
+fn look_up_user() -> String {
+    // SAFETY: `getuid` takes no arguments and cannot fail.
+    let uid = unsafe { libc::getuid() };
+    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let name = users.lines().find_map(|line| {
+        let mut fields = line.split(':');
+        let name = fields.next()?;
+        (fields.nth(1)? == uid.to_string()).then(|| name.to_owned())
+    });
+    name.unwrap_or_else(|| uid.to_string())
+}
+
+/// Whether this operation is audited.
+fn covers(op: Write) -> bool {
+    match op {
+        Write::Create
+        | Write::Create2
+        | Write::CreateContainer
+        | Write::CreateTtl
+        | Write::CreateIfNotExists
+        | Write::Delete
+        | Write::DeleteContainer
+        | Write::TryRemove
+        | Write::RemoveRecursive
+        | Write::SetData
+        | Write::SetAcl
+        | Write::Multi
+        | Write::Reconfig => true,
+        Write::CheckNotExists
+        | Write::CheckStat
+        | Write::CreateSession
+        | Write::CloseSession
+        | Write::Unknown => false,
+    }
+}
+
+pub(crate) fn write(record: &Record) {
+    let text = &record.text;
+    match record.outcome {
+        Outcome::Failure => tracing::error!(target: TARGET, "{text}"),
+        _ => tracing::info!(target: TARGET, "{text}"),
+    }
+}
+
+/// Adds a record for each ephemeral that is deleted with the session.
+pub(crate) fn session_ended(session: i64, paths: &[String], records: &mut Vec<Record>) {
+    if paths.is_empty() {
+        return;
+    }
+    let (user, session) = (process_user(), format!("0x{session:x}"));
+    records.extend(paths.iter().map(|path| {
+        let operation = "ephemeralZNodeDeletionOnSessionCloseOrExpire";
+        record(
+            &[
+                ("session", Some(&session)),
+                ("user", Some(user)),
+                ("operation", Some(operation)),
+                ("znode", Some(path)),
+            ],
+            Outcome::Success,
+        )
+    }));
+}
+
+/// Audited requests whose transactions are not applied yet. They are not stored with the connection, because a write
+/// takes effect even if its client disconnects.
+#[derive(Default)]
+pub(crate) struct PendingAudits(Mutex<HashMap<Key, Request>>);
+
+/// The session, and the request number (on a learner) or the transaction's zxid (elsewhere).
+type Key = (SessionId, i64);
+
+struct Request {
+    address: IpAddr,
+    ids: Arc<[Id]>,
+    op: OpCode,
+    body: Box<[u8]>,
+}
+
+impl PendingAudits {
+    /// Call before releasing the tree lock under which the request was submitted.
+    pub(crate) fn add(&self, key: Key, client: &Client, ids: &Arc<[Id]>, op: Write, body: &[u8]) {
+        if covers(op) {
+            let request = Request {
+                address: client.remote.ip(),
+                ids: ids.clone(),
+                op: op.code(),
+                body: body.into(),
+            };
+            self.0.lock().entry(key).or_insert(request);
+        }
+    }
+
+    /// Builds the records for a transaction, if it came from a client of this server.
+    pub(crate) fn applied(&self, key: Key, done: (&[u8], &Applied<'_>), records: &mut Vec<Record>) {
+        let Some(asked) = self.0.lock().remove(&key) else {
+            return;
+        };
+        let (session, _) = key;
+        let asker = (session.0, &*asked.ids);
+        completed(asked.address, asker, (asked.op, &asked.body), done, records);
+    }
+
+    /// Call when the role ends.
+    pub(crate) fn forget(&self) {
+        self.0.lock().clear();
+    }
+}
+
+/// Builds the records for a completed request.
+fn completed(
+    address: IpAddr,
+    (session, ids): (i64, &[Id]),
+    (op, body): (OpCode, &[u8]),
+    (txn, applied): (&[u8], &Applied<'_>),
+    records: &mut Vec<Record>,
+) {
+    let common = Common {
+        session: format!("0x{session:x}"),
+        users: users(ids),
+        is_repeated: Cell::new(false),
+        ip: base::java_text::ip(address),
+    };
+    if let Applied::Multi(results) = applied {
+        if ops::keeper::is_extended(op, body) {
+            return extended(&common, (op, body), txn, results, records);
+        }
+        return multi(&common, body, results, records);
+    }
+    let outcome = match applied {
+        Applied::Error(_) => Outcome::Failure,
+        _ => Outcome::Success,
+    };
+    let made = match applied {
+        Applied::Path(path) | Applied::PathStat(path, _) => path.as_str(),
+        _ => None,
+    };
+    if op == OpCode::MULTI {
+        records.push(common.record("multiOperation", None, None, None, Outcome::Failure));
+        return;
+    }
+    if op == OpCode::RECONFIG {
+        records.push(common.record("reconfig", None, None, None, outcome));
+        return;
+    }
+    let mut rest = body;
+    if let Some(asked) = Asked::read(op, &mut rest) {
+        records.push(asked.record(&common, made, outcome));
+    }
+}
+
+/// One record per operation if the multi succeeded, otherwise a single failure record.
+fn multi(
+    common: &Common,
+    mut body: &[u8],
+    results: &[(OpCode, Applied<'_>)],
+    records: &mut Vec<Record>,
+) {
+    if results.iter().any(has_failed) {
+        records.push(common.record("multiOperation", None, None, None, Outcome::Failure));
+        return;
+    }
+    for (_, result) in results {
+        let Ok(MultiHeader {
+            op, done: false, ..
+        }) = jute::read::<MultiHeader>(&mut body)
+        else {
+            return;
+        };
+        let made = match result {
+            Applied::Path(path) | Applied::PathStat(path, _) => path.as_str(),
+            _ => None,
+        };
+        match Asked::read(op, &mut body) {
+            Some(Asked { operation: "", .. }) => {}
+            Some(asked) => records.push(asked.record(common, made, Outcome::Success)),
+            None => return,
+        }
+    }
+}
+
+/// For a request that uses ClickHouse Keeper's extensions. Only the transaction shows which znodes changed.
+fn extended(
+    common: &Common,
+    (op, mut body): (OpCode, &[u8]),
+    txn: &[u8],
+    results: &[(OpCode, Applied<'_>)],
+    records: &mut Vec<Record>,
+) {
+    if results.iter().any(has_failed) {
+        records.push(common.record("multiOperation", None, None, None, Outcome::Failure));
+        return;
+    }
+    let mut parts = ops::parts(txn);
+    let mut add = |op, body: &mut &[u8]| {
+        let asked = Asked::read(op, body)?;
+        loop {
+            let (done, path) = parts.next()?;
+            if done != OpCode::CHECK {
+                records.push(asked.record(common, Some(path), Outcome::Success));
+            }
+            // A recursive removal ends with the requested znode. All other operations have a single part.
+            if op != OpCode::REMOVE_RECURSIVE || path == asked.path {
+                return Some(());
+            }
+        }
+    };
+    if op != OpCode::MULTI {
+        add(op, &mut body);
+        return;
+    }
+    while let Ok(header) = jute::read::<MultiHeader>(&mut body) {
+        if header.done || add(header.op, &mut body).is_none() {
+            return;
+        }
+    }
+}
+
+fn has_failed((_, result): &(OpCode, Applied<'_>)) -> bool {
+    matches!(result, Applied::Error(_))
+}
+
+/// The fields of a request that appear in its record.
+struct Asked {
+    /// Empty if the operation is not audited.
+    operation: &'static str,
+    path: String,
+    kind: Option<&'static str>,
+    acl: Option<String>,
+}
+
+impl Asked {
+    /// Advances `body` past the request.
+    fn read(op: OpCode, body: &mut &[u8]) -> Option<Asked> {
+        let asked = |operation, path: &Text<'_>| Asked {
+            operation,
+            path: path.or_empty().to_owned(),
+            kind: None,
+            acl: None,
+        };
+        Some(match op {
+            OpCode::CREATE
+            | OpCode::CREATE2
+            | OpCode::CREATE_CONTAINER
+            | OpCode::CREATE_IF_NOT_EXISTS => {
+                let request: CreateRequest<'_> = jute::read(body).ok()?;
+                let kind = create_mode(request.flags);
+                Asked {
+                    kind,
+                    ..asked("create", &request.path)
+                }
+            }
+            OpCode::CREATE_TTL => {
+                let request: CreateTtlRequest<'_> = jute::read(body).ok()?;
+                let kind = create_mode(request.flags);
+                Asked {
+                    kind,
+                    ..asked("create", &request.path)
+                }
+            }
+            OpCode::DELETE | OpCode::DELETE_CONTAINER | OpCode::TRY_REMOVE => {
+                let request: DeleteRequest<'_> = jute::read(body).ok()?;
+                asked("delete", &request.path)
+            }
+            OpCode::REMOVE_RECURSIVE => {
+                let request: RemoveRecursiveRequest<'_> = jute::read(body).ok()?;
+                asked("delete", &request.path)
+            }
+            OpCode::SET_DATA => {
+                let request: SetDataRequest<'_> = jute::read(body).ok()?;
+                asked("setData", &request.path)
+            }
+            OpCode::SET_ACL => {
+                let request: SetAclRequest<'_> = jute::read(body).ok()?;
+                let acl = request.acl.as_deref().map(acl_text);
+                Asked {
+                    acl,
+                    ..asked("setAcl", &request.path)
+                }
+            }
+            OpCode::CHECK_STAT => {
+                let request: CheckStatRequest<'_> = jute::read(body).ok()?;
+                asked("", &request.path)
+            }
+            OpCode::CHECK | OpCode::CHECK_NOT_EXISTS => {
+                let request: proto::client::CheckVersionRequest<'_> = jute::read(body).ok()?;
+                asked("", &request.path)
+            }
+            _ => return None,
+        })
+    }
+
+    fn record(&self, common: &Common, made: Option<&str>, outcome: Outcome) -> Record {
+        let path = made.unwrap_or(&self.path);
+        let acl = self.acl.as_deref();
+        common.record(self.operation, Some(path), self.kind, acl, outcome)
+    }
+}
+
+/// The user list is truncated to this length in all but the first record of a request, since a multi can have thousands
+/// of records.
+const REPEATED_BYTES_MAX: usize = 512;
+
+struct Common {
+    session: String,
+    users: String,
+    /// The request's first record has been built.
+    is_repeated: Cell<bool>,
+    ip: String,
+}
+
+impl Common {
+    fn record(
+        &self,
+        operation: &str,
+        path: Option<&str>,
+        kind: Option<&str>,
+        acl: Option<&str>,
+        outcome: Outcome,
+    ) -> Record {
+        let is_cut = self.is_repeated.replace(true) && self.users.len() > REPEATED_BYTES_MAX;
+        let cut = is_cut.then(|| {
+            let end = self.users.floor_char_boundary(REPEATED_BYTES_MAX);
+            format!("{}...", &self.users[..end])
+        });
+        record(
+            &[
+                ("session", Some(&self.session)),
+                ("user", Some(cut.as_ref().unwrap_or(&self.users))),
+                ("ip", Some(&self.ip)),
+                ("operation", Some(operation)),
+                ("znode", path),
+                ("znode_type", kind),
+                ("acl", acl),
+            ],
+            outcome,
+        )
+    }
+}
+
+fn record(fields: &[(&str, Option<&str>)], outcome: Outcome) -> Record {
+    let mut text = String::new();
+    for (name, value) in fields {
+        let Some(value) = value else { continue };
+        let _ = write!(text, "{name}=");
+        // A path could contain a field or record separator.
+        text.extend(value.chars().map(|c| if c.is_control() { '?' } else { c }));
+        text.push('\t');
+    }
+    text.push_str(match outcome {
+        Outcome::Success => "result=success",
+        Outcome::Failure => "result=failure",
+        Outcome::Invoked => "result=invoked",
+    });
+    Record { text, outcome }
+}
+
+/// The names of all identities, without password hashes.
+fn users(ids: &[Id]) -> String {
+    fn name(id: &Id) -> &str {
+        match &*id.scheme {
+            "digest" => id.id.split(':').next().unwrap_or_default(),
+            _ => &id.id,
+        }
+    }
+    ids.iter().map(name).collect::<Vec<_>>().join(",")
+}
+
+fn create_mode(flags: i32) -> Option<&'static str> {
+    let modes = [
+        "persistent",
+        "ephemeral",
+        "persistent_sequential",
+        "ephemeral_sequential",
+        "container",
+        "persistent_with_ttl",
+        "persistent_sequential_with_ttl",
+    ];
+    modes.get(usize::try_from(flags).ok()?).copied()
+}
+
+fn acl_text(acl: &[Acl<'_>]) -> String {
+    let entry = |entry: &Acl<'_>| {
+        let (scheme, id) = (entry.id.scheme.or_empty(), entry.id.id.or_empty());
+        let id = match scheme {
+            "digest" => id.split(':').next().unwrap_or_default(),
+            _ => id,
+        };
+        let letters = [(4, 'c'), (8, 'd'), (1, 'r'), (2, 'w'), (16, 'a')];
+        let set = letters.iter().filter(|(bit, _)| entry.perms & bit != 0);
+        let letters: String = set.map(|(_, letter)| *letter).collect();
+        format!("{scheme}:{id}:{letters}")
+    };
+    acl.iter().map(entry).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use proto::ErrorCode;
+
+    use super::*;
+
+    fn common() -> Common {
+        let id = |scheme: &str, id: &str| Id {
+            scheme: scheme.into(),
+            id: id.into(),
+        };
+        Common {
+            session: "0x1".to_owned(),
+            users: users(&[id("ip", "10.0.0.7"), id("digest", "bob:hash")]),
+            is_repeated: Cell::new(false),
+            ip: "10.0.0.7".to_owned(),
+        }
+    }
+
+    fn text(op: OpCode, request: &impl serde::Serialize, made: Option<&str>) -> String {
+        let body = jute::to_vec(request).unwrap();
+        let asked = Asked::read(op, &mut &body[..]).unwrap();
+        asked.record(&common(), made, Outcome::Success).text
+    }
+
+    #[test]
+    fn long_user_list_is_truncated_after_first_record() {
+        let common = Common {
+            users: "€".repeat(5000),
+            ..common()
+        };
+        let next = || common.record("delete", None, None, None, Outcome::Success);
+        assert!(next().text.contains(&common.users));
+        assert!(next().text.len() < 2 * REPEATED_BYTES_MAX);
+    }
+
+    #[test]
+    fn records_match_java_format() {
+        let create = CreateRequest {
+            path: "/a-".into(),
+            data: jute::Buffer::NULL,
+            acl: None,
+            flags: 3,
+        };
+        let begin = "session=0x1\tuser=10.0.0.7,bob\tip=10.0.0.7\t";
+        assert_eq!(
+            text(OpCode::CREATE, &create, Some("/a-7")),
+            format!(
+                "{begin}operation=create\tznode=/a-7\tznode_type=ephemeral_sequential\tresult=success"
+            )
+        );
+        let acl = Acl {
+            perms: 31,
+            id: proto::Id {
+                scheme: "digest".into(),
+                id: "bob:hash".into(),
+            },
+        };
+        let set_acl = SetAclRequest {
+            path: "/a\tb".into(),
+            acl: Some(vec![acl]),
+            version: -1,
+        };
+        assert_eq!(
+            text(OpCode::SET_ACL, &set_acl, None),
+            format!("{begin}operation=setAcl\tznode=/a?b\tacl=digest:bob:cdrwa\tresult=success")
+        );
+    }
+
+    #[test]
+    fn multi_is_logged_per_operation_or_as_one_failure() {
+        let mut body = Vec::new();
+        for path in ["/a", "/b"] {
+            jute::write(&mut body, &MultiHeader::request(OpCode::DELETE)).unwrap();
+            let path = path.into();
+            jute::write(&mut body, &DeleteRequest { path, version: -1 }).unwrap();
+        }
+        jute::write(&mut body, &MultiHeader::END).unwrap();
+        let told = |results: &[(OpCode, Applied<'_>)]| {
+            let mut records = Vec::new();
+            multi(&common(), &body, results, &mut records);
+            let operations = records.iter().map(|record| {
+                let fields = record.text.split('\t').skip(3);
+                fields.collect::<Vec<_>>().join(" ")
+            });
+            operations.collect::<Vec<_>>()
+        };
+        let done = || (OpCode::DELETE, Applied::Nothing);
+        assert_eq!(
+            told(&[done(), done()]),
+            [
+                "operation=delete znode=/a result=success",
+                "operation=delete znode=/b result=success"
+            ]
+        );
+        let failed = (OpCode::ERROR, Applied::Error(ErrorCode::NO_NODE));
+        assert_eq!(
+            told(&[done(), failed]),
+            ["operation=multiOperation result=failure"]
+        );
+    }
+}

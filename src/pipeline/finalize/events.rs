@@ -1,0 +1,223 @@
+//! Shared watch events, for a transaction that fires thousands of events at thousands of connections. A copy per
+//! connection would take gigabytes, and reads would be blocked during the copying. So the events are stored once, and
+//! each connection copies out its own in chunks as its socket drains.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+use base::hashing::RandomState;
+use base::ids::ConnId;
+use datatree::tree::acl::AclList;
+use hashbrown::{HashMap, HashTable};
+
+use crate::flow::memory_budget::Share;
+
+/// A connection copies this many bytes at once, then yields to other connections.
+const BYTES_AT_ONCE: usize = 64 << 10;
+
+/// Collects the events of the transaction that is being applied.
+#[derive(Default)]
+pub struct EventCollector {
+    frames: Vec<u8>,
+    list: Vec<Event>,
+    audiences: Vec<Audience>,
+    /// Lookup table for audiences: the hash and the index in `audiences`.
+    numbers: HashTable<(u64, usize)>,
+    hasher: RandomState,
+}
+
+struct Event {
+    /// Offsets in `frames`.
+    start: u32,
+    end: u32,
+    /// Index of the next event with the same audience, or 0.
+    next: u32,
+}
+
+/// Connections that receive the same events.
+struct Audience {
+    /// Sorted.
+    watching: Vec<ConnId>,
+    /// The znode's ACL, unless the znode is world-readable.
+    acl: Option<AclList>,
+    /// The connections in `watching` that may read the znode.
+    hearing: Vec<ConnId>,
+    first: u32,
+    last: u32,
+    events: u64,
+    bytes: usize,
+}
+
+impl Audience {
+    fn is(&self, watching: &[ConnId], acl: Option<&AclList>) -> bool {
+        pointer(self.acl.as_ref()) == pointer(acl) && self.watching == watching
+    }
+}
+
+/// ACLs are interned, so pointer comparison is enough.
+fn pointer(acl: Option<&AclList>) -> Option<*const ()> {
+    acl.map(|acl| Arc::as_ptr(acl).cast())
+}
+
+/// One connection's subset of the events.
+#[derive(Default)]
+pub struct EventSelection {
+    /// The next event of each audience that the connection belongs to.
+    next: BinaryHeap<Reverse<u32>>,
+    pub events: u64,
+    pub bytes: usize,
+}
+
+impl EventCollector {
+    pub fn is_empty(&self) -> bool {
+        self.audiences.is_empty()
+    }
+
+    fn hash(&self, watching: &[ConnId], acl: Option<&AclList>) -> u64 {
+        self.hasher.hash_one((watching, pointer(acl)))
+    }
+
+    /// Finds an existing audience.
+    pub fn find(&self, watching: &[ConnId], acl: Option<&AclList>) -> Option<usize> {
+        let is_it = |(_, number): &(u64, usize)| self.audiences[*number].is(watching, acl);
+        let found = self.numbers.find(self.hash(watching, acl), is_it);
+        found.map(|(_, number)| *number)
+    }
+
+    /// Adds an audience. `hearing` are the connections that `acl` allows to read the znode.
+    pub fn add(
+        &mut self,
+        watching: &[ConnId],
+        acl: Option<&AclList>,
+        hearing: Vec<ConnId>,
+    ) -> usize {
+        let (hash, number) = (self.hash(watching, acl), self.audiences.len());
+        self.numbers
+            .insert_unique(hash, (hash, number), |(hash, _)| *hash);
+        self.audiences.push(Audience {
+            watching: watching.to_vec(),
+            acl: acl.cloned(),
+            hearing,
+            first: 0,
+            last: 0,
+            events: 0,
+            bytes: 0,
+        });
+        number
+    }
+
+    pub fn push(&mut self, audience: usize, put_event: impl FnOnce(&mut Vec<u8>)) {
+        let audience = &mut self.audiences[audience];
+        if audience.hearing.is_empty() {
+            return;
+        }
+        let (number, start) = (self.list.len() as u32, self.frames.len());
+        put_event(&mut self.frames);
+        self.list.push(Event {
+            start: start as u32,
+            end: self.frames.len() as u32,
+            next: 0,
+        });
+        match audience.events {
+            0 => audience.first = number,
+            _ => self.list[audience.last as usize].next = number,
+        }
+        audience.last = number;
+        audience.events += 1;
+        audience.bytes += self.frames.len() - start;
+    }
+
+    /// All connections that receive an event, sorted by id.
+    pub fn heard(&self) -> Vec<(ConnId, EventSelection)> {
+        let mut all = HashMap::<ConnId, EventSelection, RandomState>::default();
+        for audience in &self.audiences {
+            for conn in &audience.hearing {
+                let heard = all.entry(*conn).or_default();
+                heard.next.push(Reverse(audience.first));
+                heard.events += audience.events;
+                heard.bytes += audience.bytes;
+            }
+        }
+        let mut all: Vec<_> = all.into_iter().collect();
+        all.sort_unstable_by_key(|(conn, _)| *conn);
+        all
+    }
+
+    /// `share` charges the memory to the budget until the last connection has consumed its events.
+    pub fn shared(self, share: impl FnOnce(usize) -> Share) -> Arc<Events> {
+        let EventCollector { frames, list, .. } = self;
+        let bytes = frames.capacity() + list.capacity() * size_of::<Event>();
+        Arc::new(Events {
+            frames,
+            list,
+            _share: share(bytes),
+        })
+    }
+}
+
+/// The shared events of an applied transaction.
+pub struct Events {
+    frames: Vec<u8>,
+    list: Vec<Event>,
+    _share: Share,
+}
+
+/// The shared events that one connection has not consumed yet.
+pub struct EventCursor {
+    pub events: Arc<Events>,
+    pub heard: EventSelection,
+}
+
+impl EventCursor {
+    /// Appends the next events to `out`.
+    pub fn take(&mut self, out: &mut Vec<u8>) {
+        let (events, before) = (&*self.events, out.len());
+        while out.len() < BYTES_AT_ONCE
+            && let Some(mut next) = self.heard.next.peek_mut()
+        {
+            let event = &events.list[next.0 as usize];
+            out.extend_from_slice(&events.frames[event.start as usize..event.end as usize]);
+            match event.next {
+                0 => _ = PeekMut::pop(next),
+                later => next.0 = later,
+            }
+        }
+        self.heard.bytes -= out.len() - before;
+    }
+
+    /// Memory used by this connection only.
+    pub fn own_bytes(&self) -> usize {
+        self.heard.next.capacity() * size_of::<u32>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flow::memory_budget::MemoryBudget;
+
+    /// If each connection scanned all events, this would take hours.
+    #[test]
+    fn connection_does_not_scan_events_of_others() {
+        const CONNS: u32 = 300_000;
+        let mut gathered = EventCollector::default();
+        for conn in (0..CONNS).map(ConnId) {
+            assert_eq!(gathered.find(&[conn], None), None);
+            let audience = gathered.add(&[conn], None, vec![conn]);
+            gathered.push(audience, |out| out.extend(conn.0.to_be_bytes()));
+        }
+        let heard = gathered.heard();
+        assert_eq!(heard.len(), CONNS as usize);
+        let kept = Arc::new(MemoryBudget::new(0));
+        let events = gathered.shared(|bytes| kept.share(bytes));
+        for (conn, heard) in heard {
+            let events = events.clone();
+            let (mut cursor, mut out) = (EventCursor { events, heard }, Vec::new());
+            cursor.take(&mut out);
+            assert_eq!(out, conn.0.to_be_bytes());
+        }
+    }
+}

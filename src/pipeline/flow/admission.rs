@@ -1,0 +1,434 @@
+//! Admission control: the resources that an in-flight request holds, namely a throttle permit and, for a large request,
+//! its bytes. Both are released on drop, so no exit path can leak them. This module knows nothing about request
+//! contents. Corresponds to Java's `RequestThrottler` and the large-request accounting in `ZooKeeperServer`.
+//!
+//! Permits are granted in FIFO order. A granted permit is unavailable to others, so a connection that cannot use a
+//! permit right away must drop it or stop waiting for it.
+
+use std::collections::VecDeque;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use proto::OpCode;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+#[derive(Clone, Debug)]
+pub struct RequestThrottleSettings {
+    pub requests_max: usize,
+    /// How often a waiting request is rechecked.
+    pub stall: Duration,
+    pub drop_stale: bool,
+    /// A request is stale if its client has disconnected.
+    pub stale_connection_check: bool,
+    /// A request is stale if it has waited longer than the session timeout.
+    pub stale_latency_check: bool,
+    /// Requests that waited longer than this are rejected when they reach the front.
+    pub op_wait: Option<Duration>,
+}
+
+/// A permit for one in-flight request.
+pub struct ThrottlePermit(#[expect(dead_code)] OwnedSemaphorePermit);
+
+pub struct RequestThrottle {
+    pub settings: RequestThrottleSettings,
+    places: Arc<Semaphore>,
+}
+
+impl RequestThrottle {
+    pub fn new(settings: RequestThrottleSettings) -> RequestThrottle {
+        let places = settings.requests_max.min(Semaphore::MAX_PERMITS);
+        RequestThrottle {
+            places: Arc::new(Semaphore::new(places)),
+            settings,
+        }
+    }
+
+    pub fn try_enter(&self) -> Option<ThrottlePermit> {
+        self.places
+            .clone()
+            .try_acquire_owned()
+            .ok()
+            .map(ThrottlePermit)
+    }
+
+    /// Waits for a permit. Yields `None` if the semaphore is closed.
+    pub fn enter(&self) -> Pin<Box<dyn Future<Output = Option<ThrottlePermit>> + Send>> {
+        let places = self.places.clone();
+        Box::pin(async move { places.acquire_owned().await.ok().map(ThrottlePermit) })
+    }
+
+    /// A closeSession is never stale: it must take effect even if the client is gone.
+    pub fn is_stale(&self, op: OpCode, peer_gone: bool, age: Duration, timeout: Duration) -> bool {
+        let settings = &self.settings;
+        op != OpCode::CLOSE_SESSION
+            && (settings.stale_connection_check && peer_gone
+                || settings.stale_latency_check && age > timeout)
+    }
+
+    /// Exempts requests that open, keep alive or close a session, and setWatches, which clients assume to succeed.
+    pub fn is_too_late(&self, op: OpCode, waited: Duration) -> bool {
+        self.settings.op_wait.is_some_and(|max| waited > max)
+            && !matches!(
+                op,
+                OpCode::PING
+                    | OpCode::CREATE_SESSION
+                    | OpCode::CLOSE_SESSION
+                    | OpCode::SET_WATCHES
+                    | OpCode::SET_WATCHES2
+            )
+    }
+}
+
+/// The wait state of throttled requests, for when they are retried.
+pub struct Waited {
+    /// Length and arrival time of each chunk of input, oldest first.
+    arrivals: VecDeque<(usize, Instant)>,
+    pub peer_gone: bool,
+    pub place: Option<ThrottlePermit>,
+}
+
+/// Further chunks are merged into the last one, which underestimates their age.
+const ARRIVALS_MAX: usize = 64;
+
+impl Waited {
+    pub fn new(bytes: usize, now: Instant) -> Waited {
+        Waited {
+            arrivals: VecDeque::from([(bytes, now)]),
+            peer_gone: false,
+            place: None,
+        }
+    }
+
+    pub fn arrived(&mut self, bytes: usize, now: Instant) {
+        let is_full = self.arrivals.len() >= ARRIVALS_MAX;
+        match self.arrivals.back_mut() {
+            Some(last) if is_full => *last = (last.0 + bytes, now),
+            _ => self.arrivals.push_back((bytes, now)),
+        }
+    }
+
+    /// Removes the oldest `bytes`.
+    pub fn consumed(&mut self, mut bytes: usize) {
+        while let Some(first) = self.arrivals.front_mut() {
+            if first.0 > bytes {
+                first.0 -= bytes;
+                break;
+            }
+            bytes -= first.0;
+            self.arrivals.pop_front();
+        }
+    }
+
+    /// How long the frame that ends at offset `end` has waited.
+    pub fn age(&self, end: usize, now: Instant) -> Duration {
+        let mut bytes = 0;
+        let chunk = self.arrivals.iter().find(|(len, _)| {
+            bytes += len;
+            bytes >= end
+        });
+        chunk.map_or(Duration::ZERO, |(_, at)| now.saturating_duration_since(*at))
+    }
+}
+
+/// The byte budget for in-flight large requests.
+pub(crate) struct LargeRequests {
+    threshold: usize,
+    bytes_max: usize,
+    bytes: Arc<AtomicUsize>,
+}
+
+/// One large request's share of the budget.
+pub(crate) struct Large {
+    bytes: usize,
+    all: Arc<AtomicUsize>,
+}
+
+impl Drop for Large {
+    fn drop(&mut self) {
+        self.all.fetch_sub(self.bytes, Ordering::AcqRel);
+    }
+}
+
+impl LargeRequests {
+    pub(crate) fn new(threshold: usize, bytes_max: usize) -> LargeRequests {
+        LargeRequests {
+            threshold,
+            bytes_max,
+            bytes: Arc::default(),
+        }
+    }
+
+    /// Whether a request of this length would be admitted now.
+    #[inline]
+    pub(crate) fn has_space(&self, len: usize) -> bool {
+        len <= self.threshold
+            || self.bytes.load(Ordering::Acquire).saturating_add(len) <= self.bytes_max
+    }
+
+    /// Returns `Err` if the request does not fit in the budget.
+    #[inline]
+    pub(crate) fn enter(&self, len: usize) -> Result<Option<Large>, ()> {
+        if len <= self.threshold {
+            return Ok(None);
+        }
+        self.enter_large(len)
+    }
+
+    #[cold]
+    fn enter_large(&self, len: usize) -> Result<Option<Large>, ()> {
+        let large = Large {
+            bytes: len,
+            all: self.bytes.clone(),
+        };
+        let before = self.bytes.fetch_add(len, Ordering::AcqRel);
+        if before.saturating_add(len) > self.bytes_max {
+            return Err(());
+        }
+        Ok(Some(large))
+    }
+}
+
+/// The permit and budget shares that a request holds until its response.
+pub(crate) struct Ticket {
+    _place: Option<ThrottlePermit>,
+    _large: Option<Large>,
+    forwarded: Option<Forwarded>,
+}
+
+/// Counts the requests that are waiting for the leader.
+#[derive(Default)]
+pub(crate) struct AtLeader {
+    pub requests: AtomicUsize,
+    pub bytes: AtomicUsize,
+}
+
+/// Counts one forwarded request until dropped.
+pub(crate) struct Forwarded {
+    bytes: usize,
+    all: Arc<AtLeader>,
+}
+
+impl Forwarded {
+    pub fn new(all: &Arc<AtLeader>, bytes: usize) -> Forwarded {
+        all.requests.fetch_add(1, Ordering::Relaxed);
+        all.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let all = all.clone();
+        Forwarded { bytes, all }
+    }
+}
+
+impl Drop for Forwarded {
+    fn drop(&mut self) {
+        self.all.requests.fetch_sub(1, Ordering::Relaxed);
+        self.all.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+impl Ticket {
+    /// The bytes that this request counts as forwarded to the leader.
+    pub(crate) fn forwarded_bytes(&self) -> usize {
+        self.forwarded
+            .as_ref()
+            .map_or(0, |forwarded| forwarded.bytes)
+    }
+}
+
+/// `None` in the common case that nothing is held, which avoids an allocation.
+pub(crate) type Held = Option<Box<Ticket>>;
+
+#[inline]
+pub(crate) fn held(place: Option<ThrottlePermit>, large: Option<Large>) -> Held {
+    if place.is_none() && large.is_none() {
+        return None;
+    }
+    Some(Box::new(Ticket {
+        _place: place,
+        _large: large,
+        forwarded: None,
+    }))
+}
+
+/// For a write that a learner forwards to the leader.
+pub(crate) fn held_forwarded(
+    place: Option<ThrottlePermit>,
+    large: Option<Large>,
+    forwarded: Forwarded,
+) -> Held {
+    Some(Box::new(Ticket {
+        _place: place,
+        _large: large,
+        forwarded: Some(forwarded),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    fn settings() -> RequestThrottleSettings {
+        RequestThrottleSettings {
+            requests_max: 2,
+            stall: Duration::from_millis(100),
+            drop_stale: true,
+            stale_connection_check: true,
+            stale_latency_check: false,
+            op_wait: Some(Duration::from_millis(50)),
+        }
+    }
+
+    #[test]
+    fn permits_are_exhausted_and_released() {
+        let throttle = RequestThrottle::new(settings());
+        let first = throttle.try_enter().unwrap();
+        let second = held(throttle.try_enter(), None);
+        assert!(second.is_some());
+        assert!(throttle.try_enter().is_none());
+        drop(first);
+        assert!(throttle.try_enter().is_some());
+        drop(second);
+    }
+
+    #[test]
+    fn permits_are_fifo_and_cancelled_waiter_holds_none() {
+        let throttle = RequestThrottle::new(RequestThrottleSettings {
+            requests_max: 1,
+            ..settings()
+        });
+        let mut cx = Context::from_waker(Waker::noop());
+        let place = throttle.try_enter();
+        let mut patient = throttle.enter();
+        let mut second = throttle.enter();
+        assert!(patient.as_mut().poll(&mut cx).is_pending());
+        assert!(second.as_mut().poll(&mut cx).is_pending());
+        drop(place);
+        assert!(throttle.try_enter().is_none());
+        assert!(second.as_mut().poll(&mut cx).is_pending());
+        // This waiter was granted the permit but never took it.
+        drop(patient);
+        let Poll::Ready(Some(place)) = second.as_mut().poll(&mut cx) else {
+            panic!("the place was lost");
+        };
+        assert!(throttle.try_enter().is_none());
+        drop(place);
+        assert!(throttle.try_enter().is_some());
+    }
+
+    #[test]
+    fn requests_go_stale_on_disconnect_or_timeout() {
+        let timeout = Duration::from_secs(1);
+        let longer = Duration::from_millis(1001);
+        let throttle = RequestThrottle::new(settings());
+        assert!(!throttle.is_stale(OpCode::GET_DATA, false, longer, timeout));
+        assert!(throttle.is_stale(OpCode::GET_DATA, true, Duration::ZERO, timeout));
+        assert!(throttle.is_stale(OpCode::PING, true, Duration::ZERO, timeout));
+        assert!(!throttle.is_stale(OpCode::CLOSE_SESSION, true, longer, timeout));
+        let by_age = RequestThrottle::new(RequestThrottleSettings {
+            stale_connection_check: false,
+            stale_latency_check: true,
+            ..settings()
+        });
+        assert!(!by_age.is_stale(OpCode::CREATE, true, timeout, timeout));
+        assert!(by_age.is_stale(OpCode::CREATE, false, longer, timeout));
+        assert!(!by_age.is_stale(OpCode::CLOSE_SESSION, false, longer, timeout));
+    }
+
+    #[test]
+    fn a_frame_is_as_old_as_its_last_byte() {
+        let at = |ms| Duration::from_millis(ms);
+        let began = Instant::now();
+        let mut waited = Waited::new(10, began);
+        waited.arrived(5, began + at(100));
+        waited.arrived(5, began + at(200));
+        let now = began + at(1000);
+        for (end, age) in [
+            (1, 1000),
+            (10, 1000),
+            (11, 900),
+            (15, 900),
+            (16, 800),
+            (21, 0),
+        ] {
+            assert_eq!(waited.age(end, now), at(age), "{end}");
+        }
+        waited.consumed(12);
+        assert_eq!(waited.age(3, now), at(900));
+        assert_eq!(waited.age(4, now), at(800));
+        waited.consumed(3);
+        assert_eq!(waited.age(1, now), at(800));
+        waited.consumed(100);
+        assert_eq!(waited.age(1, now), at(0));
+    }
+
+    #[test]
+    fn arrival_list_is_bounded() {
+        let began = Instant::now();
+        let mut waited = Waited::new(1, began);
+        for ms in 0..1000 {
+            waited.arrived(1, began + Duration::from_millis(ms));
+        }
+        assert_eq!(waited.arrivals.len(), ARRIVALS_MAX);
+        let now = began + Duration::from_millis(999);
+        assert_eq!(waited.age(1001, now), Duration::ZERO);
+        assert_eq!(waited.age(1, now), Duration::from_millis(999));
+    }
+
+    #[test]
+    fn session_requests_are_exempt_from_wait_limit() {
+        let throttle = RequestThrottle::new(settings());
+        let (limit, long) = (Duration::from_millis(50), Duration::from_millis(51));
+        assert!(!throttle.is_too_late(OpCode::CREATE, limit));
+        for op in [
+            OpCode::CREATE,
+            OpCode::GET_DATA,
+            OpCode::SYNC,
+            OpCode::MULTI,
+        ] {
+            assert!(throttle.is_too_late(op, long), "{op:?}");
+        }
+        for op in [
+            OpCode::PING,
+            OpCode::CREATE_SESSION,
+            OpCode::CLOSE_SESSION,
+            OpCode::SET_WATCHES,
+            OpCode::SET_WATCHES2,
+        ] {
+            assert!(!throttle.is_too_late(op, long), "{op:?}");
+        }
+        let off = RequestThrottle::new(RequestThrottleSettings {
+            op_wait: None,
+            ..settings()
+        });
+        assert!(!off.is_too_late(OpCode::CREATE, Duration::from_secs(3600)));
+    }
+
+    #[test]
+    fn large_requests_hold_budget_until_dropped() {
+        let large = LargeRequests::new(100, 250);
+        assert!(large.enter(100).unwrap().is_none());
+        assert!(large.has_space(250) && !large.has_space(251) && large.has_space(100));
+        let first = large.enter(150).unwrap();
+        assert!(first.is_some());
+        assert!(!large.has_space(101));
+        assert!(large.enter(101).is_err());
+        // A rejected request holds no budget.
+        let second = held(None, large.enter(100).unwrap());
+        assert!(second.is_none());
+        drop(first);
+        assert!(held(None, large.enter(250).unwrap()).is_some());
+        assert!(large.has_space(250));
+    }
+
+    #[test]
+    fn huge_lengths_do_not_overflow() {
+        let large = LargeRequests::new(1, usize::MAX);
+        let _first = large.enter(2).unwrap();
+        assert!(large.has_space(usize::MAX));
+        assert!(LargeRequests::new(usize::MAX, 0).has_space(usize::MAX - 1));
+    }
+}

@@ -1,0 +1,184 @@
+//! The leader's handling of requests and sessions forwarded by learners. Corresponds to Java's `LearnerHandler.run` and
+//! the session owners in `SessionTrackerImpl`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::ids::{LinkId, SessionId};
+use datatree::auth::Id;
+use datatree::ops::{self, Route, Write};
+use datatree::session::{Owner, Session};
+use datatree::tree::Tree;
+use proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
+use proto::{ErrorCode, OpCode};
+
+use crate::connection::frames::LOOK_EVERY;
+use crate::journal::{GroupSource, Prep, Request};
+use crate::{Pipeline, wall_ms};
+
+/// Requests prepared per acquisition of the locks.
+const REQUESTS_MAX: usize = 256;
+
+/// The result of a session check: the error for any request, and the error for creating an ephemeral.
+struct Claim {
+    session_error: Option<ErrorCode>,
+    ephemeral_error: Option<ErrorCode>,
+}
+
+impl Claim {
+    fn of_all(error: Option<ErrorCode>) -> Claim {
+        Claim {
+            session_error: error,
+            ephemeral_error: error,
+        }
+    }
+}
+
+impl Pipeline {
+    /// Prepares a learner's forwarded requests. Each becomes exactly one transaction, possibly an error, because the
+    /// learner waits for one. If a packet cannot be decoded, the packets before it still take effect.
+    ///
+    /// Subtracts the time spent from `time_left`, and stops when none is left. Returns the number of packets consumed,
+    /// at least one.
+    pub fn remote_requests(
+        &self,
+        link: LinkId,
+        packets: &[QuorumPacket],
+        time_left: &mut Duration,
+    ) -> Result<usize, PacketError> {
+        let mut taken = 0;
+        for some in packets.chunks(REQUESTS_MAX) {
+            taken += self.some_remote_requests(link, some, time_left)?;
+            if time_left.is_zero() {
+                break;
+            }
+        }
+        Ok(taken)
+    }
+
+    fn some_remote_requests(
+        &self,
+        link: LinkId,
+        packets: &[QuorumPacket],
+        time_left: &mut Duration,
+    ) -> Result<usize, PacketError> {
+        let tree = self.tree.read();
+        let time = wall_ms();
+        let mut preparing = self.journal.prepare();
+        let Some(prep) = preparing.prep() else {
+            return Ok(packets.len());
+        };
+        // Time spent waiting for the locks is not charged, because others caused it.
+        let (began, allowed) = (Instant::now(), *time_left);
+        let (mut submitted, mut decoded) = (0, Ok(()));
+        // Consecutive requests from one client share their identities.
+        let (mut sent_ids, mut ids) = (&[][..], Vec::new());
+        for packet in packets {
+            let request = match ForwardedRequest::decode(packet) {
+                Ok(request) => request,
+                Err(e) => {
+                    decoded = Err(e);
+                    break;
+                }
+            };
+            if !std::ptr::eq(packet.ids(), sent_ids) {
+                sent_ids = packet.ids();
+                ids.clear();
+                ids.extend(sent_ids.iter().map(Id::from_wire));
+            }
+            self.remote_request(link, &request, &ids, &tree, prep, time);
+            submitted += 1;
+            if submitted % LOOK_EVERY == 0 || ops::route(request.op).may_take_long() {
+                *time_left = allowed.saturating_sub(began.elapsed());
+                if time_left.is_zero() {
+                    break;
+                }
+            }
+        }
+        // A learner that sends several requests at once will have more to read during the write, so do not write
+        // inline.
+        let by = match packets {
+            [_] => GroupSource::Link(link),
+            _ => GroupSource::Many,
+        };
+        let wake = preparing.submitted(submitted, by);
+        drop(tree);
+        self.schedule_flush_nonblocking(wake);
+        decoded.map(|()| submitted)
+    }
+
+    fn remote_request(
+        &self,
+        link: LinkId,
+        request: &ForwardedRequest,
+        ids: &[Id],
+        tree: &Tree,
+        prep: &mut Prep,
+        time: i64,
+    ) {
+        let id = SessionId(request.session_id);
+        let op = match (Write::of(request.op), ops::route(request.op)) {
+            (Some(op), Route::Write(_)) | (Some(op @ Write::CreateSession), _) => op,
+            _ => Write::Unknown,
+        };
+        let mut claim = self.claim(prep, id, Owner::Link(link), request);
+        let waiting = prep.waiting_bytes();
+        if op != Write::CreateSession && self.journal.refuses(op, &request.record, waiting) {
+            claim = Claim::of_all(Some(ErrorCode::SYSTEM_ERROR));
+        }
+        let request = Request {
+            session: id,
+            session_error: claim.session_error,
+            ephemeral_error: claim.ephemeral_error,
+            cxid: request.cxid,
+            op,
+            body: &request.record,
+            ids,
+            origin: None,
+            is_remote: true,
+            held: None,
+        };
+        prep.submit(tree, &self.rules, time, request);
+    }
+
+    /// Checks the session of a forwarded request.
+    fn claim(&self, prep: &Prep, id: SessionId, owner: Owner, request: &ForwardedRequest) -> Claim {
+        if request.op == OpCode::CREATE_SESSION {
+            self.track_requested(request).set_owner(owner);
+            return Claim::of_all(None);
+        }
+        let Some(session) = self.sessions.get(id) else {
+            return Claim {
+                session_error: (!self.may_be_local_elsewhere(id))
+                    .then_some(ErrorCode::SESSION_EXPIRED),
+                ephemeral_error: Some(ErrorCode::SESSION_EXPIRED),
+            };
+        };
+        if request.op == OpCode::CLOSE_SESSION {
+            session.begin_closing();
+            return Claim::of_all(None);
+        }
+        Claim::of_all(prep.refusal(&session, owner))
+    }
+
+    /// Tracks the session of a learner's createSession. A follower does this for its observers too: they may serve and
+    /// report the session long before the follower has logged the transaction.
+    pub fn track_requested(&self, request: &ForwardedRequest) -> Arc<Session> {
+        let record = request.record.first_chunk();
+        let timeout_ms = record.map_or(0, |bytes| i32::from_be_bytes(*bytes));
+        let id = SessionId(request.session_id);
+        self.sessions.track(id, timeout_ms, self.now_ms())
+    }
+
+    /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
+    pub fn revalidate_remote(&self, link: LinkId, id: SessionId, timeout_ms: i32) -> bool {
+        let known = self.sessions.get(id);
+        let Some(session) = known.filter(|s| !s.is_closing() && !s.is_local()) else {
+            return false;
+        };
+        self.sessions
+            .touch_with(&session, timeout_ms, self.now_ms());
+        session.set_owner(Owner::Link(link));
+        true
+    }
+}

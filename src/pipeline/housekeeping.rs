@@ -1,0 +1,175 @@
+//! Periodic work: expires sessions, and removes empty containers and expired TTL znodes. Corresponds to Java's
+//! `SessionTrackerImpl.run` and `ContainerManager`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use base::ids::SessionId;
+use datatree::ops::{Write, put};
+use datatree::session::Session;
+use datatree::tree::{NodeId, Tree};
+use jute::Text;
+use proto::client::MultiHeader;
+
+use crate::connection::client::Client;
+use crate::journal::Role;
+use crate::{Pipeline, wall_ms};
+
+/// Container and TTL znodes checked per acquisition of the tree's lock.
+const LOOKED_AT_MAX: usize = 4096;
+
+impl Pipeline {
+    /// Time until [`Pipeline::expire_sessions`] may have work.
+    pub fn until_expiry(&self) -> Duration {
+        let now = self.now_ms();
+        Duration::from_millis((self.sessions.next_deadline_ms(now) - now).max(1) as u64)
+    }
+
+    pub fn expire_sessions(&self) {
+        let now_ms = self.now_ms();
+        self.pauses.look(now_ms);
+        self.check_sessions(now_ms);
+    }
+
+    /// Stops expiring global sessions, because this server is shutting down and no longer receives heartbeats.
+    pub fn suspend_session_expiry(&self) {
+        self.is_expiry_suspended.store(true, Ordering::Relaxed);
+    }
+
+    /// Expires sessions that have timed out. Only the owner may do that: the leader, or this server for a local
+    /// session.
+    pub(crate) fn check_sessions(&self, now_ms: i64) {
+        let mut expired = Vec::new();
+        self.sessions.expired(now_ms, &mut expired);
+        for session in expired {
+            if let Some(until_ms) = self.may_speak_until(&session, now_ms) {
+                self.sessions.prolong(session, until_ms);
+            } else if session.end_local() {
+                self.expires(&session);
+                self.local_session_expired(&session);
+            } else if self.role() == Role::ReadOnly {
+                // Forget the session here. It may still be alive on servers that have a leader.
+                self.local_session_expired(&session);
+            } else if !self.owns_sessions() || self.is_expiry_suspended.load(Ordering::Relaxed) {
+                self.sessions.keep(session, now_ms);
+            } else if session.begin_closing() {
+                self.expires(&session);
+                self.submit_own(session.id, Write::CloseSession, &[]);
+            }
+        }
+    }
+
+    /// Closes the sessions whose timeout satisfies `is_over`, on a leader that is starting to serve. Returns their ids.
+    pub fn end_sessions(&self, is_over: impl Fn(i32) -> bool) -> Vec<SessionId> {
+        let ending = |(id, timeout_ms)| is_over(timeout_ms).then_some(id);
+        let all: Vec<SessionId> = self.tree().sessions().filter_map(ending).collect();
+        for id in &all {
+            if let Some(session) = self.sessions.get(*id)
+                && session.begin_closing()
+            {
+                self.submit_own(*id, Write::CloseSession, &[]);
+            }
+        }
+        all
+    }
+
+    /// Returns a later deadline if the server may have missed the client's heartbeats. The session is credited the lost
+    /// time, and at least one tick for the pending input to be read.
+    fn may_speak_until(&self, session: &Session, now_ms: i64) -> Option<i64> {
+        let soon_ms = now_ms + i64::from(self.settings.tick_ms);
+        let conn = session.conn();
+        // A connection under backpressure is not read until its responses are ready.
+        let client = conn.and_then(|conn| self.connections.get(conn));
+        let is_unheard = |client: &Arc<Client>| {
+            client.is_kept_waiting() || self.may_have_unread_ping(client, session, now_ms)
+        };
+        if client.as_ref().is_some_and(is_unheard) {
+            return Some(soon_ms);
+        }
+        let since_ms = session.silent_since_ms();
+        let mut lost_ms = self.pauses.since(since_ms, conn.is_some());
+        if conn.is_some() {
+            lost_ms += self.journal.keeps_from_clients_for().as_millis() as i64;
+        }
+        let owed_ms = lost_ms - session.given_ms();
+        (owed_ms > 0).then(|| soon_ms.max(session.expires_at_ms() + owed_ms))
+    }
+
+    fn expires(&self, session: &Session) {
+        tracing::info!(
+            "Expiring session {}, timeout of {}ms exceeded",
+            session.id,
+            session.timeout_ms()
+        );
+        self.stats.expired.fetch_add(1, Ordering::Relaxed);
+        self.stats.metrics.stale_sessions_expired.increment();
+    }
+
+    /// Call every second. Closes idle connections that no session timeout covers: those before their handshake or after
+    /// their last request. Also touches the sessions whose heartbeats are unread because of backpressure or a busy
+    /// thread, since a learner's leader would otherwise expire them.
+    pub fn check_connections(&self, patience: Duration) {
+        let (now, now_ms) = (Instant::now(), self.now_ms());
+        for client in self.connections.all() {
+            client.outbox().watermark.ask(now_ms);
+            if client.is_idle_too_long(now, patience) {
+                client.kill()
+            } else {
+                self.touch_if_unread(&client, now_ms)
+            }
+        }
+    }
+
+    pub(crate) fn touch_if_unread(&self, client: &Client, now_ms: i64) {
+        let session = client.session().filter(|session| !session.is_closing());
+        let is_unheard = |session: &Arc<Session>| {
+            client.waits_or_takes() || self.may_have_unread_ping(client, session, now_ms)
+        };
+        if let Some(session) = session.filter(is_unheard) {
+            self.heard_of(&session, now_ms);
+        }
+    }
+
+    /// Paths of the container and TTL znodes that are due for removal.
+    pub fn outdated_nodes(&self) -> Vec<String> {
+        if !self.owns_sessions() {
+            return Vec::new();
+        }
+        let now = wall_ms();
+        let candidates: Vec<NodeId> = {
+            let tree = self.tree.read();
+            tree.containers().chain(tree.ttls()).collect()
+        };
+        let look = |some: &[NodeId]| {
+            let tree = self.tree.read();
+            let outdated = some.iter().filter(|id| self.is_outdated(&tree, **id, now));
+            outdated.map(|id| tree.path_of(*id)).collect::<Vec<_>>()
+        };
+        candidates.chunks(LOOKED_AT_MAX).flat_map(look).collect()
+    }
+
+    /// Prep checks again before the removal, because the znode may have changed by then.
+    fn is_outdated(&self, tree: &Tree, id: NodeId, now: i64) -> bool {
+        tree.live_node(id).is_some_and(|node| {
+            node.child_count() == 0
+                && self
+                    .rules
+                    .is_outdated(tree.kind(node), node.cversion(), now - node.mtime)
+        })
+    }
+
+    /// Returns false if this server is no longer responsible for removals.
+    pub fn remove_outdated(&self, path: &str) -> bool {
+        let mut body = Vec::new();
+        put(&mut body, &Text::from(path));
+        self.submit_own(SessionId::NONE, Write::DeleteContainer, &body)
+    }
+
+    /// Submits an empty multi, for a leader that needs a proposal.
+    pub fn submit_empty(&self) {
+        let mut body = Vec::new();
+        put(&mut body, &MultiHeader::END);
+        self.submit_own(SessionId::NONE, Write::Multi, &body);
+    }
+}

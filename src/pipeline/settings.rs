@@ -1,0 +1,198 @@
+//! The pipeline's settings, derived from the configuration.
+
+use std::time::Duration;
+
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::process::Usage;
+use config::Config;
+use datatree::auth::{AuthSettings, Providers};
+use datatree::ops::Rules;
+use datatree::ops::keeper::Extensions;
+use datatree::ops::read::MultiReadLimits;
+
+use crate::connection::sasl::SaslSettings;
+use crate::flow::admission::RequestThrottleSettings;
+use crate::flow::connection_throttle::ConnectionThrottleSettings;
+use crate::journal::GroupCommitSettings;
+
+/// The settings that affect request processing.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Top byte of the session ids that this server generates. Unique within an ensemble.
+    pub session_id_byte: u8,
+    pub tick_ms: i32,
+    pub session_timeout_ms_min: i32,
+    pub session_timeout_ms_max: i32,
+    /// `jute.maxbuffer`.
+    pub frame_bytes_max: usize,
+    /// `globalOutstandingLimit`.
+    pub outstanding_max: usize,
+    /// A connection must authenticate with one of these schemes. Empty: no authentication is required.
+    pub enforced_schemes: Vec<String>,
+    /// `None`: SASL is disabled.
+    pub sasl: Option<SaslSettings>,
+    pub gathering: GroupCommitSettings,
+    pub container_check_ms: u64,
+    pub container_per_minute: u64,
+    pub large_request_threshold: usize,
+    pub large_request_bytes_max: usize,
+    /// `None`: disabled.
+    pub request_throttle: Option<RequestThrottleSettings>,
+    /// `None`: disabled.
+    pub connection_throttle: Option<ConnectionThrottleSettings>,
+    /// New sessions are local sessions, known only to this server.
+    pub local_sessions: bool,
+    /// A local session that creates an ephemeral is upgraded to a global session.
+    pub local_session_upgrades: bool,
+    /// `audit.enable`.
+    pub audit: bool,
+    /// `leaderServes`.
+    pub leader_serves: bool,
+    /// `enableEagerACLCheck`.
+    pub eager_acl_check: bool,
+    /// Size of each of three server-wide memory budgets: unsent responses, partial requests, and watches.
+    pub memory_share_bytes: usize,
+}
+
+/// The rules by which operations are validated. Fails if the authentication settings are invalid.
+pub fn rules(config: &Config) -> Result<Rules, String> {
+    let auth = &config.auth;
+    let settings = AuthSettings {
+        skip_acl: config.skip_acl,
+        digest_enabled: auth.digest_enabled,
+        digest_algorithm: auth.digest_algorithm.clone(),
+        super_digest: auth.super_digest.as_ref().map(|s| s.reveal().to_owned()),
+        provider_classes: auth.provider_classes.clone(),
+        ensemble_names: auth.ensemble_names.clone(),
+        let_any_sasl_user_do: auth.let_any_sasl_user_do.clone(),
+        x509_super_user: auth.x509_super_user.clone(),
+    };
+    let providers = Providers::new(settings).map_err(|e| e.to_string())?;
+    if config.enforce_auth.enabled {
+        providers
+            .check_enforced_schemes(&config.enforce_auth.schemes)
+            .map_err(|e| e.to_string())?;
+    }
+    Ok(Rules {
+        providers,
+        extended_types: config.extended_types_enabled,
+        enforce_quota: config.enforce_quota,
+        close_session_lists_paths: config.close_session_txn_enabled,
+        txn_bytes_max: if is_enabled(InjectedBug::TxnTooLong) {
+            usize::MAX
+        } else {
+            config.field_bytes_max()
+        },
+        reconfig_enabled: config.reconfig_enabled,
+        container_never_used_ms: config.container.never_used_ms_max as i64,
+        quota_warnings: Default::default(),
+        multi_read: MultiReadLimits {
+            ops_max: config.multi_read.ops_max as usize,
+            bytes_max: config.multi_read.response_bytes_max as usize,
+        },
+        extensions: Extensions::new(
+            config.clickhouse_extensions,
+            config.frame_bytes_max as usize,
+        ),
+    })
+}
+
+pub fn settings(config: &Config) -> Settings {
+    Settings {
+        session_id_byte: session_id_byte(config.server_id.filter(|_| config.is_distributed())),
+        tick_ms: config.tick_ms as i32,
+        session_timeout_ms_min: config.session_timeout_ms_min as i32,
+        session_timeout_ms_max: config.session_timeout_ms_max as i32,
+        frame_bytes_max: config.frame_bytes_max as usize,
+        outstanding_max: config.global_outstanding_limit as usize,
+        enforced_schemes: if config.enforce_auth.enabled {
+            config.enforce_auth.schemes.clone()
+        } else {
+            Vec::new()
+        },
+        sasl: None,
+        gathering: GroupCommitSettings {
+            flush_delay_ms: config.flush_delay_ms,
+            write_queue_poll_ms: config.write_queue_poll_ms_max,
+            batch_max: config.batch_txns_max as usize,
+        },
+        container_check_ms: u64::from(config.container.check_interval_ms),
+        container_per_minute: u64::from(config.container.deletions_per_minute_max),
+        large_request_threshold: config
+            .large_request
+            .bytes_min
+            .map_or(usize::MAX, |b| b as usize),
+        large_request_bytes_max: config.large_request.in_flight_bytes_max as usize,
+        request_throttle: request_throttle(config),
+        connection_throttle: connection_throttle(config),
+        local_sessions: has_local_sessions(config),
+        local_session_upgrades: config.ensemble.local_sessions_upgrading_enabled,
+        audit: config.audit_enabled,
+        leader_serves: config.ensemble.leader_serves,
+        eager_acl_check: config.eager_acl_check,
+        memory_share_bytes: memory_share_bytes(),
+    }
+}
+
+/// A quarter of the memory, but at least 128 MiB.
+fn memory_share_bytes() -> usize {
+    const BYTES_MIN: u64 = 128 << 20;
+    (Usage::read().memory_bytes_max / 4).max(BYTES_MIN) as usize
+}
+
+/// The top byte of session ids: the low byte of the server id, as in Java. A standalone server ignores its id.
+fn session_id_byte(member: Option<i64>) -> u8 {
+    member.map_or(1, |id| id as u8)
+}
+
+/// Whether sessions start as local sessions. Never on a standalone server, which does not replicate sessions anyway.
+fn has_local_sessions(config: &Config) -> bool {
+    config.is_distributed() && config.ensemble.local_sessions_enabled
+}
+
+fn request_throttle(config: &Config) -> Option<RequestThrottleSettings> {
+    let throttle = &config.request_throttle;
+    let millis = |ms: u32| Duration::from_millis(u64::from(ms));
+    (throttle.requests_max > 0).then(|| RequestThrottleSettings {
+        requests_max: throttle.requests_max as usize,
+        stall: millis(throttle.stall_ms),
+        drop_stale: throttle.drop_stale,
+        stale_connection_check: throttle.stale_connection_check,
+        stale_latency_check: throttle.stale_latency_check,
+        op_wait: config.throttled_op_wait_time_ms.map(millis),
+    })
+}
+
+/// The settings count new sessions rather than tokens, so capacity and refill are multiplied by the weight of a new
+/// session.
+fn connection_throttle(config: &Config) -> Option<ConnectionThrottleSettings> {
+    let throttle = &config.connection_throttle;
+    let weights = &throttle.weights;
+    let new_session = weights.map_or(1, |w| i64::from(w.global_session));
+    (throttle.tokens_max > 0).then(|| ConnectionThrottleSettings {
+        tokens_max: i64::from(throttle.tokens_max) * new_session,
+        fill_interval_ms: i64::from(throttle.fill_interval_ms),
+        fill_tokens: i64::from(throttle.fill_tokens) * new_session,
+        freeze_ms: throttle.freeze_ms.map(i64::from),
+        drop_increase: throttle.drop_increase,
+        drop_decrease: throttle.drop_decrease,
+        decrease_ratio: throttle.decrease_ratio,
+        new_session_tokens: match weights {
+            Some(weights) if has_local_sessions(config) => i64::from(weights.local_session),
+            _ => new_session,
+        },
+        renewed_session_tokens: weights.map_or(1, |w| i64::from(w.renewed_session)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn session_id_byte_of_members_and_standalone() {
+        for (member, byte) in [(None, 1), (Some(1), 1), (Some(2), 2), (Some(0x1fe), 0xfe)] {
+            assert_eq!(session_id_byte(member), byte, "{member:?}");
+        }
+    }
+}

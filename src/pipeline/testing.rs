@@ -1,0 +1,293 @@
+//! Helpers for the tests of this crate and of the crates above.
+
+#![allow(clippy::unwrap_used, clippy::new_without_default)]
+
+use std::io;
+use std::sync::Arc;
+
+use base::ids::SessionId;
+use base::locks::Mutex;
+use datatree::auth::{AuthSettings, Providers};
+use datatree::ops::{Rules, put};
+use datatree::tree::Tree;
+use proto::client::{
+    ConnectRequest, CreateRequest, DeleteRequest, GetDataRequest, ReplyHeader, RequestHeader,
+    SetAclRequest,
+};
+use proto::{Acl, Buffer, ErrorCode, Id, OpCode, Text, Trailing};
+
+use crate::checkpoint::Pending;
+use crate::connection::client::{Client, Phase, Sink};
+use crate::journal::{Final, GroupCommitSettings};
+use crate::{Pipeline, Settings};
+
+/// A sink that records its output.
+#[derive(Clone, Default)]
+pub struct Wire(pub Arc<Mutex<Vec<u8>>>);
+
+impl Sink for Wire {
+    fn try_send(&self, bytes: &[u8], _last: bool) -> io::Result<usize> {
+        self.0.lock().extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn end(&self) {}
+}
+
+/// A group with one dummy transaction, which can be logged but not applied.
+pub fn group_of(zxid: i64, data_bytes: usize) -> Vec<u8> {
+    let mut txn = vec![0; 32 + data_bytes];
+    txn[12..20].copy_from_slice(&zxid.to_be_bytes());
+    let mut group = (txn.len() as u32).to_be_bytes().to_vec();
+    group.extend(txn);
+    group
+}
+
+/// A pipeline without sockets or a disk.
+pub struct Rig {
+    pub pipeline: Arc<Pipeline>,
+}
+
+pub struct Peer {
+    pub client: Arc<Client>,
+    pub wire: Wire,
+}
+
+pub fn pipeline_of(tree: Tree) -> (Arc<Pipeline>, Pending) {
+    pipeline_with(tree, settings())
+}
+
+pub fn pipeline_with(tree: Tree, settings: Settings) -> (Arc<Pipeline>, Pending) {
+    let rules = Rules {
+        providers: Providers::new(AuthSettings::default()).unwrap(),
+        extended_types: true,
+        enforce_quota: false,
+        close_session_lists_paths: true,
+        txn_bytes_max: 2 << 20,
+        reconfig_enabled: false,
+        container_never_used_ms: 0,
+        quota_warnings: Default::default(),
+        multi_read: Default::default(),
+        extensions: datatree::ops::keeper::Extensions::new(true, 1 << 20),
+    };
+    Pipeline::new(tree, rules, settings)
+}
+
+pub fn settings() -> Settings {
+    Settings {
+        session_id_byte: 0x5e,
+        tick_ms: 1000,
+        session_timeout_ms_min: 2000,
+        session_timeout_ms_max: 20_000,
+        frame_bytes_max: 1 << 20,
+        outstanding_max: 1000,
+        enforced_schemes: Vec::new(),
+        sasl: None,
+        gathering: GroupCommitSettings {
+            flush_delay_ms: 0,
+            write_queue_poll_ms: 0,
+            batch_max: 1000,
+        },
+        container_check_ms: 60_000,
+        container_per_minute: 10_000,
+        large_request_threshold: usize::MAX,
+        large_request_bytes_max: usize::MAX,
+        request_throttle: None,
+        connection_throttle: None,
+        local_sessions: false,
+        local_session_upgrades: false,
+        audit: false,
+        leader_serves: true,
+        eager_acl_check: false,
+        memory_share_bytes: usize::MAX,
+    }
+}
+
+impl Rig {
+    pub fn new() -> Rig {
+        Rig::of(settings())
+    }
+
+    pub fn throttled(requests_max: usize) -> Rig {
+        let throttle = crate::flow::admission::RequestThrottleSettings {
+            requests_max,
+            stall: std::time::Duration::from_millis(100),
+            drop_stale: false,
+            stale_connection_check: false,
+            stale_latency_check: false,
+            op_wait: None,
+        };
+        Rig::of(Settings {
+            request_throttle: Some(throttle),
+            ..settings()
+        })
+    }
+
+    pub fn of(settings: Settings) -> Rig {
+        let (pipeline, _checkpoints) = pipeline_with(Tree::new(true), settings);
+        Rig { pipeline }
+    }
+
+    pub fn peer(&self) -> Peer {
+        let wire = Wire::default();
+        let remote = "127.0.0.1:1000".parse().unwrap();
+        let client = self.pipeline.connections.add(
+            remote,
+            Vec::new(),
+            Box::new(wire.clone()),
+            Arc::default(),
+        );
+        Peer { client, wire }
+    }
+
+    pub fn connected(&self) -> Peer {
+        let peer = self.peer();
+        self.send(&peer, &connect());
+        self.disk();
+        assert_eq!(peer.client.phase(), Phase::Established);
+        peer.client.flush();
+        peer.wire.0.lock().clear();
+        peer
+    }
+
+    pub fn send(&self, peer: &Peer, mut frames: &[u8]) {
+        // `receive` may yield before it has consumed everything.
+        while !frames.is_empty() {
+            let received = self.pipeline.receive(&peer.client, frames, None);
+            assert_ne!(received.consumed, 0);
+            frames = &frames[received.consumed..];
+        }
+    }
+
+    /// Does the sync thread's work, without a disk. Returns the number of transactions.
+    pub fn disk(&self) -> usize {
+        let mut group = self.pipeline.journal.take_prepared();
+        self.pipeline.finalize(&mut group);
+        let mismatches = self.pipeline.tree().digest().map(|d| d.mismatches());
+        assert_eq!(mismatches, Some(0));
+        group.txns.len()
+    }
+
+    /// Discards the connect response.
+    pub fn connect_responses(&self, peer: &Peer) {
+        peer.client.flush();
+        peer.wire.0.lock().clear();
+    }
+
+    /// The xids and error codes of the responses so far.
+    pub fn answers(&self, peer: &Peer) -> Vec<(i32, i32)> {
+        peer.client.flush();
+        let sent = std::mem::take(&mut *peer.wire.0.lock());
+        let mut rest = &sent[..];
+        let mut answers = Vec::new();
+        while let Some((frame, after)) = jute::frame::split(rest, usize::MAX).unwrap() {
+            let header: ReplyHeader = jute::from_slice(frame).unwrap();
+            answers.push((header.xid, header.err.0));
+            rest = after;
+        }
+        assert!(rest.is_empty());
+        answers
+    }
+}
+
+pub fn framed(fill: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut body = Vec::new();
+    fill(&mut body);
+    let mut out = (body.len() as u32).to_be_bytes().to_vec();
+    out.extend(body);
+    out
+}
+
+pub fn connect() -> Vec<u8> {
+    greeting(SessionId::NONE, 4000, false)
+}
+
+/// A handshake with the right password.
+pub fn greeting(session: SessionId, time_out: i32, read_only: bool) -> Vec<u8> {
+    framed(|out| {
+        put(
+            out,
+            &ConnectRequest {
+                protocol_version: 0,
+                last_zxid_seen: 0,
+                time_out,
+                session_id: session.0,
+                passwd: Buffer::from(&datatree::session::password::password(session)),
+                read_only: Trailing(Some(read_only)),
+            },
+        );
+    })
+}
+
+pub fn request(xid: i32, op: OpCode, record: &impl serde::Serialize) -> Vec<u8> {
+    framed(|out| {
+        put(out, &RequestHeader { xid, op });
+        put(out, record);
+    })
+}
+
+pub fn create(xid: i32, path: &'static str, flags: i32) -> Vec<u8> {
+    let open = Acl {
+        perms: 31,
+        id: Id {
+            scheme: Text::from("world"),
+            id: Text::from("anyone"),
+        },
+    };
+    let record = CreateRequest {
+        path: Text::from(path),
+        data: Buffer::from(b"x"),
+        acl: Some(vec![open]),
+        flags,
+    };
+    request(xid, OpCode::CREATE, &record)
+}
+
+/// A setACL that revokes all permissions.
+pub fn closed_to_all(xid: i32, path: &'static str) -> Vec<u8> {
+    let none = Acl {
+        perms: 0,
+        id: Id {
+            scheme: Text::from("world"),
+            id: Text::from("anyone"),
+        },
+    };
+    let record = SetAclRequest {
+        path: Text::from(path),
+        acl: Some(vec![none]),
+        version: -1,
+    };
+    request(xid, OpCode::SET_ACL, &record)
+}
+
+pub fn get(xid: i32, path: &'static str) -> Vec<u8> {
+    let record = GetDataRequest {
+        path: Text::from(path),
+        watch: false,
+    };
+    request(xid, OpCode::GET_DATA, &record)
+}
+
+pub fn delete(xid: i32, path: &'static str) -> Vec<u8> {
+    let record = DeleteRequest {
+        path: Text::from(path),
+        version: -1,
+    };
+    request(xid, OpCode::DELETE, &record)
+}
+
+pub fn close(xid: i32) -> Vec<u8> {
+    bare(xid, OpCode::CLOSE_SESSION)
+}
+
+pub fn ping() -> Vec<u8> {
+    bare(-2, OpCode::PING)
+}
+
+/// A request with only a header.
+pub fn bare(xid: i32, op: OpCode) -> Vec<u8> {
+    framed(|out| put(out, &RequestHeader { xid, op }))
+}
+
+pub const OK: i32 = 0;
+pub const NO_NODE: i32 = ErrorCode::NO_NODE.0;

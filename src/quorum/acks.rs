@@ -1,0 +1,221 @@
+//! Measures each member's ACK latency. One proposal in `leader.ackLoggingFrequency` is sampled, from creation until the
+//! member's ACK.
+//!
+//! Must not know how ACKs are transported or used. Corresponds to the metric in Java's `Leader.processAck`, but also
+//! counts ACKs that arrive after the quorum, because the slow members are the interesting ones.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use base::ids::{LinkId, ServerId, Zxid};
+use base::metrics::{DetailedSummary, Metrics};
+use proto::txn::TxnHeader;
+use zab::Txn;
+
+/// Sampled proposals that are retained. A member that lags further behind misses some samples.
+const SAMPLES_MAX: usize = 1024;
+
+pub(super) struct Acks {
+    /// The sampling interval in zxids. `None`: sampling is off.
+    every: Option<i64>,
+    /// The zxid and creation time of each sample, by the leader's clock.
+    proposed: VecDeque<(Zxid, i64)>,
+    learners: HashMap<LinkId, Acknowledger>,
+    /// `None` unless this server is the leader.
+    own: Option<Acknowledger>,
+}
+
+struct Acknowledger {
+    /// The member's last acknowledged zxid. `None` until the member has caught up with everything proposed before
+    /// joining; nothing is measured until then.
+    acked: Option<Zxid>,
+    latency_ms: Arc<DetailedSummary>,
+}
+
+impl Acks {
+    pub fn new(frequency: i32) -> Acks {
+        Acks {
+            every: Some(i64::from(frequency)).filter(|every| *every > 0),
+            proposed: VecDeque::new(),
+            learners: HashMap::new(),
+            own: None,
+        }
+    }
+
+    /// Resets for a new role. `leads` is this server's id when leading.
+    pub fn began(&mut self, leads: Option<ServerId>, metrics: &Metrics) {
+        self.proposed.clear();
+        self.learners.clear();
+        self.own = leads.map(|id| Acknowledger {
+            acked: Some(Zxid::ZERO),
+            ..Acknowledger::new(id, metrics)
+        });
+    }
+
+    pub fn proposed(&mut self, txns: &[Txn]) {
+        let (Some(every), Some(first)) = (self.every, txns.first()) else {
+            return;
+        };
+        // Zxids are consecutive, so the indexes to sample follow from the first zxid.
+        let before = first.zxid.0.rem_euclid(every);
+        let mut at = match before {
+            0 => 0,
+            _ => every - before,
+        };
+        while let Some(txn) = usize::try_from(at).ok().and_then(|at| txns.get(at)) {
+            if let Some(time) = TxnHeader::time_of(&txn.bytes) {
+                self.proposed.push_back((txn.zxid, time));
+            }
+            at += every;
+        }
+        let surplus = self.proposed.len().saturating_sub(SAMPLES_MAX);
+        self.proposed.drain(..surplus);
+    }
+
+    pub fn greeted(&mut self, link: LinkId, server: ServerId, metrics: &Metrics) {
+        let learner = Acknowledger::new(server, metrics);
+        self.learners.insert(link, learner);
+    }
+
+    pub fn left(&mut self, link: LinkId) {
+        self.learners.remove(&link);
+    }
+
+    /// A learner acknowledged everything up to `zxid`. `now` reads the wall clock, and is called only if a sample is
+    /// recorded.
+    pub fn acked(&mut self, link: LinkId, zxid: Zxid, now: impl FnOnce() -> i64) {
+        let Some(learner) = self.learners.get_mut(&link) else {
+            return;
+        };
+        match zxid.counter() {
+            // The ACK of NEWLEADER: the learner has caught up.
+            0 => {
+                let last = self.proposed.back().map(|(zxid, _)| *zxid);
+                learner.acked.get_or_insert(last.unwrap_or(Zxid::ZERO));
+            }
+            _ => learner.acknowledges(zxid, &self.proposed, now),
+        }
+    }
+
+    /// Everything up to `zxid` is durable on this server.
+    pub fn durable(&mut self, zxid: Zxid, now: impl FnOnce() -> i64) {
+        if let Some(own) = &mut self.own {
+            own.acknowledges(zxid, &self.proposed, now);
+        }
+    }
+}
+
+impl Acknowledger {
+    fn new(server: ServerId, metrics: &Metrics) -> Acknowledger {
+        Acknowledger {
+            acked: None,
+            latency_ms: metrics.ack_latency.of(&server.0.to_string()),
+        }
+    }
+
+    fn acknowledges(
+        &mut self,
+        zxid: Zxid,
+        proposed: &VecDeque<(Zxid, i64)>,
+        now: impl FnOnce() -> i64,
+    ) {
+        let Some(acked) = self.acked.filter(|acked| *acked < zxid) else {
+            return;
+        };
+        self.acked = Some(zxid);
+        if proposed.back().is_none_or(|(last, _)| *last <= acked) {
+            return;
+        }
+        let behind = |of: Zxid| proposed.partition_point(|(zxid, _)| *zxid <= of);
+        let reached = proposed.range(behind(acked)..behind(zxid));
+        if reached.len() > 0 {
+            let now = now();
+            // Skip negative latencies, which mean that the clock was set back.
+            let latencies = reached.map(|(_, made)| now - made).filter(|ms| *ms >= 0);
+            latencies.for_each(|ms| self.latency_ms.record(ms));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base::ids::Epoch;
+
+    use super::*;
+    use crate::links::tests::txn;
+
+    fn z(counter: u32) -> Zxid {
+        Zxid::new(Epoch(1), counter)
+    }
+
+    /// Proposals with these counters, all created at time 3 (see `txn`).
+    fn proposals(counters: std::ops::RangeInclusive<u32>) -> Vec<Txn> {
+        let made = |counter| Txn {
+            zxid: z(counter),
+            bytes: txn(z(counter).0).into(),
+        };
+        counters.map(made).collect()
+    }
+
+    fn rig(frequency: i32) -> (Metrics, Acks) {
+        let metrics = Metrics::default();
+        let mut acks = Acks::new(frequency);
+        acks.began(Some(ServerId(1)), &metrics);
+        acks.greeted(LinkId(7), ServerId(2), &metrics);
+        (metrics, acks)
+    }
+
+    /// The count and sum of the recorded latencies.
+    fn measured(metrics: &Metrics, id: &str) -> (u64, i64) {
+        let totals = metrics.ack_latency.of(id).totals();
+        (totals.count, totals.sum)
+    }
+
+    #[test]
+    fn every_nth_proposal_is_sampled_for_each_member() {
+        let (metrics, mut acks) = rig(10);
+        acks.acked(LinkId(7), z(0), || 0);
+        // 0x1_0000_0000 is 4294967296. As in Java, the sampled zxids are those that end in a zero in decimal.
+        acks.proposed(&proposals(1..=12));
+        acks.proposed(&proposals(13..=30));
+        acks.durable(z(3), || panic!("nothing that is measured"));
+        acks.durable(z(4), || 5);
+        assert_eq!(measured(&metrics, "1"), (1, 2));
+        acks.durable(z(30), || 13);
+        assert_eq!(measured(&metrics, "1"), (3, 22));
+        acks.acked(LinkId(7), z(24), || 103);
+        assert_eq!(measured(&metrics, "2"), (3, 300));
+        acks.acked(LinkId(7), z(24), || panic!("not once more"));
+    }
+
+    #[test]
+    fn proposals_before_a_learner_joined_are_not_measured() {
+        let (metrics, mut acks) = rig(1);
+        acks.proposed(&proposals(1..=5));
+        acks.acked(LinkId(7), z(4), || panic!("it has not come so far"));
+        acks.acked(LinkId(7), z(0), || 0);
+        acks.acked(LinkId(7), z(5), || panic!("that was before"));
+        acks.proposed(&proposals(6..=6));
+        acks.acked(LinkId(7), z(6), || 4);
+        assert_eq!(measured(&metrics, "2"), (1, 1));
+        acks.left(LinkId(7));
+        acks.proposed(&proposals(7..=7));
+        acks.acked(LinkId(7), z(7), || panic!("it is gone"));
+    }
+
+    #[test]
+    fn samples_are_bounded_and_can_be_disabled() {
+        let (_, mut acks) = rig(1);
+        for first in (0..5).map(|hundreds| hundreds * 1000 + 1) {
+            acks.proposed(&proposals(first..=first + 999));
+        }
+        assert_eq!(acks.proposed.len(), SAMPLES_MAX);
+        let (_, mut off) = rig(0);
+        off.proposed(&proposals(1..=100));
+        assert!(off.proposed.is_empty());
+        let (metrics, mut back) = rig(1);
+        back.proposed(&proposals(1..=1));
+        back.durable(z(1), || 0);
+        assert_eq!(measured(&metrics, "1"), (0, 0), "a clock that was set back");
+    }
+}

@@ -1,0 +1,240 @@
+//! Queues learners' requests while this server is overloaded: a leader with too many unapplied transactions, or a
+//! follower with too many requests not yet sent to the leader. Requests are also queued if the leader spent too long
+//! validating the previous ones.
+//!
+//! The link is still read, because ACKs and pings arrive behind the requests. Each learner has a separate in-flight
+//! budget, so none waits for another's backlog. All of this runs as [`DeferredAction`] work, one action at a time.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::hooks;
+use base::ids::{LinkId, SessionId};
+use net::quorum::Link;
+use proto::client::DeleteRequest;
+use proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
+use proto::{OpCode, Text};
+use tokio::task::AbortHandle;
+
+use crate::{DeferredAction, QuorumPeer};
+
+/// Below this many bytes in flight, requests bypass the backlog.
+const LOADED_BYTES: usize = 32 << 20;
+/// A learner's in-flight budget on the leader. This is more than a Ferrokeeper learner sends for local clients.
+const PREPARED_BYTES_MAX: usize = 48 << 20;
+/// An observer's budget in a follower's send queue to the leader.
+const PASSED_ON_BYTES_MAX: usize = 1 << 20;
+/// Bytes dequeued at a time before yielding to other work.
+const SLICE_BYTES: usize = 4 << 20;
+/// After the leader has validated one learner's writes for this long, the rest wait for [`POLL_INTERVAL`]. Meanwhile the
+/// leader applies committed transactions and validates other writes.
+pub(super) const TIME_SLICE: Duration = Duration::from_millis(20);
+/// Backlogs are polled at this interval, so freeing budget needs no wakeup.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+pub(super) struct Backlog {
+    waiting: VecDeque<QuorumPacket>,
+    waiting_bytes: usize,
+    /// For each batch in flight: the completion position and the size. See [`QuorumPeer::positions`].
+    in_flight: VecDeque<(i64, usize)>,
+    in_flight_bytes: usize,
+    /// When this learner last exhausted a time slice.
+    stopped_at: Option<Instant>,
+    looking: AbortHandle,
+}
+
+impl Backlog {
+    fn is_paused(&self) -> bool {
+        self.stopped_at
+            .is_some_and(|at| at.elapsed() < POLL_INTERVAL)
+    }
+
+    /// Dequeues the oldest requests, as far as the budget `share` allows.
+    fn take(&mut self, done: i64, share: usize) -> Vec<QuorumPacket> {
+        while let Some(&(position, bytes)) = self.in_flight.front()
+            && position <= done
+        {
+            self.in_flight.pop_front();
+            self.in_flight_bytes -= bytes;
+        }
+        let limit = share.min(self.in_flight_bytes + SLICE_BYTES);
+        let mut taken = Vec::new();
+        if self.is_paused() {
+            return taken;
+        }
+        while self.in_flight_bytes < limit
+            && let Some(packet) = self.waiting.pop_front()
+        {
+            let bytes = bytes_of(&packet);
+            self.waiting_bytes -= bytes;
+            self.in_flight_bytes += bytes;
+            taken.push(packet);
+        }
+        taken
+    }
+
+    /// Requeues requests that were dequeued but not handled before the time slice ended.
+    fn stop(&mut self, left: Vec<QuorumPacket>) {
+        self.stopped_at = Some(Instant::now());
+        for packet in left.into_iter().rev() {
+            let bytes = bytes_of(&packet);
+            self.waiting_bytes += bytes;
+            self.in_flight_bytes -= bytes;
+            self.waiting.push_front(packet);
+        }
+    }
+}
+
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        self.looking.abort();
+    }
+}
+
+fn bytes_of(packet: &QuorumPacket) -> usize {
+    let ids = packet.ids().iter();
+    let len = |text: &Text<'_>| text.as_str().map_or(0, str::len);
+    let ids = ids.map(|id| size_of_val(id) + len(&id.scheme) + len(&id.id));
+    size_of_val(packet) + packet.data_or_empty().len() + ids.sum::<usize>()
+}
+
+/// Replaces a write of this session with one that every leader rejects: deleting the root. The write cannot simply be
+/// dropped, because a learner expects one transaction per write.
+fn cancel(packet: &mut QuorumPacket, session: SessionId) {
+    const KEPT: [OpCode; 3] = [OpCode::SYNC, OpCode::CREATE_SESSION, OpCode::CLOSE_SESSION];
+    if packet.kind == PacketKind::REQUEST
+        && let Ok(mut request) = ForwardedRequest::decode(packet)
+        && request.session_id == session.0
+        && !KEPT.contains(&request.op)
+    {
+        let root = DeleteRequest {
+            path: Text::from("/"),
+            version: -1,
+        };
+        request.op = OpCode::DELETE;
+        request.record = jute::to_vec(&root)
+            .expect("a short record always encodes")
+            .into();
+        packet.data = Some(request.encode());
+    }
+}
+
+impl QuorumPeer {
+    /// Called when a session has moved to this follower, or to its observer `to`. The session's writes that are still
+    /// queued from other observers must not take effect after its newer writes. The leader cannot reject them, because
+    /// they all arrive on the same link.
+    pub(super) fn cancel_writes_left_behind(&self, session: SessionId, to: Option<LinkId>) {
+        let mut backlogs = self.backlogs.lock();
+        for (_, backlog) in backlogs.iter_mut().filter(|(id, _)| Some(**id) != to) {
+            for packet in &mut backlog.waiting {
+                cancel(packet, session);
+            }
+            backlog.waiting_bytes = backlog.waiting.iter().map(bytes_of).sum();
+        }
+    }
+
+    /// Handles or queues packets that are not part of ZAB.
+    pub(super) fn handle_forwarded(self: &Arc<Self>, id: LinkId, mut packets: Vec<QuorumPacket>) {
+        let backlog = self.backlogs.lock().remove(&id);
+        let Some(link) = self.link(id) else { return };
+        let upstream = self.upstream.read().clone();
+        let upstream = upstream.as_deref();
+        let (load, share) = match upstream {
+            None => (self.pipeline.outstanding_bytes(), PREPARED_BYTES_MAX),
+            Some(leader) if leader.id == id => {
+                self.handle_forwarded_now(&link, &packets, upstream);
+                return;
+            }
+            Some(leader) => (leader.unsent_bytes(), PASSED_ON_BYTES_MAX),
+        };
+        let new: usize = packets.iter().map(|p| p.data_or_empty().len()).sum();
+        let is_loaded = load + new > hooks::scaled(LOADED_BYTES);
+        let mut backlog = match backlog {
+            Some(backlog) => backlog,
+            None if is_loaded => self.new_backlog(id),
+            None => {
+                let Some(handled) = self.handle_forwarded_now(&link, &packets, upstream) else {
+                    return;
+                };
+                packets.drain(..handled);
+                let mut backlog = self.new_backlog(id);
+                backlog.stopped_at = Some(Instant::now());
+                backlog
+            }
+        };
+        let is_ping = |packet: &QuorumPacket| packet.kind == PacketKind::PING;
+        let (pings, requests): (Vec<_>, Vec<_>) = packets.into_iter().partition(is_ping);
+        self.handle_forwarded_now(&link, &pings, upstream);
+        backlog.waiting_bytes += requests.iter().map(bytes_of).sum::<usize>();
+        backlog.waiting.extend(requests);
+
+        let (done, _) = self.positions(upstream);
+        let mut taken = backlog.take(done, hooks::scaled(share));
+        if !taken.is_empty() {
+            if let Some(handled) = self.handle_forwarded_now(&link, &taken, upstream) {
+                backlog.stop(taken.split_off(handled));
+            }
+            let (_, last) = self.positions(upstream);
+            let bytes = taken.iter().map(bytes_of).sum();
+            backlog.in_flight.push_back((last, bytes));
+        }
+        if is_loaded || backlog.is_paused() || !backlog.waiting.is_empty() {
+            self.backlogs.lock().insert(id, backlog);
+            self.limit_backlogs();
+        }
+    }
+
+    /// The positions of the last completed request and the last dequeued one. On a leader these are zxids.
+    fn positions(&self, upstream: Option<&Link>) -> (i64, i64) {
+        if let Some(leader) = upstream {
+            return leader.request_positions();
+        }
+        let applied = self.pipeline.tree().last_zxid();
+        let prepared = self.pipeline.journal.prepared().unwrap_or(applied);
+        (applied.0, prepared.0)
+    }
+
+    fn new_backlog(self: &Arc<Self>, id: LinkId) -> Backlog {
+        let member = self.clone();
+        let is_look = move |later: &DeferredAction| matches!(later, DeferredAction::Forwarded(of, _) if *of == id);
+        let looking = self.runtime.spawn(async move {
+            loop {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                let mut core = member.core.lock();
+                if !core.later.iter().any(is_look) {
+                    core.later
+                        .push_back(DeferredAction::Forwarded(id, Vec::new()));
+                }
+                member.finish(core);
+            }
+        });
+        Backlog {
+            waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
+            stopped_at: None,
+            looking: looking.abort_handle(),
+        }
+    }
+
+    /// Closes the link with the largest backlog if the total exceeds the limit. The backlog is kept until the link is
+    /// gone, so that no later request overtakes the queued ones.
+    fn limit_backlogs(&self) {
+        let backlogs = self.backlogs.lock();
+        let lengths = backlogs.iter().map(|(id, one)| (one.waiting_bytes, *id));
+        let all: usize = lengths.clone().map(|(bytes, _)| bytes).sum();
+        let longest = lengths.max();
+        drop(backlogs);
+        if all > self.pipeline.settings().memory_share_bytes
+            && let Some((bytes, id)) = longest
+            && let Some(link) = self.link(id)
+        {
+            tracing::warn!(
+                "closing the connection to {link}: {bytes} bytes of its requests queued, memory budget exhausted"
+            );
+            link.close();
+        }
+    }
+}

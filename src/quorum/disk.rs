@@ -1,0 +1,130 @@
+//! Executes the writes that the ZAB state machine requests. All of them go through the log thread, in order.
+
+use std::sync::Arc;
+
+use base::ids::Zxid;
+use pipeline::checkpoint::write_aside;
+use pipeline::journal::Wake;
+use storage::snapshot::SnapshotReader;
+use storage::{Log, StorageError};
+use zab::{Input, Write};
+
+use crate::config_files::ConfigFiles;
+use crate::{Core, QuorumPeer};
+
+impl QuorumPeer {
+    /// Submits this step's transactions as one batch, so that the log thread is woken only once.
+    pub(super) fn append(&self, core: &mut Core) {
+        if !core.appended.is_empty() {
+            core.wake = match (core.wake, self.pipeline.journal.append(&core.appended)) {
+                (Wake::Nobody, wake) => wake,
+                _ => Wake::Disk,
+            };
+            core.appended.clear();
+        }
+    }
+
+    /// Sets whether appends wait for the disk, from the next append on. Earlier appends are durable after
+    /// [`QuorumPeer::disk_is_ready`].
+    pub(super) fn wait_for_the_disk(&self, core: &mut Core, sync_on_append: bool) {
+        if self.settings.observes_lazily {
+            self.append(core);
+            core.has_log_jobs = true;
+            self.pipeline
+                .journal
+                .log_job(Box::new(move |log| log.set_sync_on_append(sync_on_append)));
+        }
+    }
+
+    /// Waits until the log is as durable as the current role requires. Await this before reporting the log's contents
+    /// to other servers: an observer that becomes a voter acknowledges earlier log entries.
+    pub(super) async fn disk_is_ready(&self) {
+        if self.settings.observes_lazily {
+            let (done, ready) = tokio::sync::oneshot::channel();
+            let job = move |_: &mut Log| {
+                let _ = done.send(());
+                Ok(())
+            };
+            self.pipeline.journal.log_job(Box::new(job));
+            // An error means that the disk thread has exited, and the process is about to.
+            let _ = ready.await;
+        }
+    }
+
+    /// Executes any write other than an append.
+    pub(super) fn persist(self: &Arc<Self>, write: Write) {
+        let snapshot = match &write {
+            // Take the snapshot now: the link may be gone by the time the write runs.
+            Write::Snapshot { link, .. } => self.snapshots.remove(*link),
+            _ => None,
+        };
+        let member = self.clone();
+        self.pipeline.journal.log_job(Box::new(move |log| {
+            let mark = write.mark();
+            member.write(log, write, snapshot)?;
+            member.input(Input::Persisted(mark));
+            Ok(())
+        }));
+    }
+
+    fn write(
+        &self,
+        log: &mut Log,
+        write: Write,
+        snapshot: Option<SnapshotReader>,
+    ) -> Result<(), StorageError> {
+        match write {
+            Write::Append(_) => unreachable!("appends are batched and go to the sync thread"),
+            Write::AcceptedEpoch(epoch) => self.epochs.lock().set_accepted(epoch.0),
+            Write::CurrentEpoch(epoch) => self.epochs.lock().set_current(epoch.0),
+            Write::Truncate(zxid) => {
+                log.truncate(zxid.0)?;
+                self.pipeline.journal.forget_logged_after(zxid);
+                Ok(())
+            }
+            Write::Snapshot { zxid, .. } => {
+                let snapshot =
+                    snapshot.expect("a snapshot is installed only after its stream is complete");
+                self.install(log, snapshot, zxid)
+            }
+            Write::SeenConfig(members) => self.keep(|files| files.see(&members)),
+            Write::CommittedConfig(members) => self.keep(|files| files.commit(&members)),
+        }
+    }
+
+    /// A no-op if reconfiguration is disabled, because then only the operator's file exists.
+    fn keep(
+        &self,
+        write: impl FnOnce(&mut ConfigFiles) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        match &self.config_files {
+            Some(files) => write(&mut files.lock()),
+            None => Ok(()),
+        }
+    }
+
+    /// Replaces tree, state and log with a leader's snapshot.
+    fn install(
+        &self,
+        log: &mut Log,
+        snapshot: SnapshotReader,
+        zxid: Zxid,
+    ) -> Result<(), StorageError> {
+        self.epochs.lock().set_fuzzy(true)?;
+        let snapshot = snapshot.finish(zxid).map_err(|e| StorageError::Restore {
+            place: "the snapshot that the leader sent".into(),
+            why: e.to_string(),
+        })?;
+        let install = write_aside(&snapshot.tree, zxid, &self.places)?;
+        let handle = log.handle();
+        let checkpointer = self.pipeline.checkpointer(&self.state, &handle);
+        let is_newer = zxid.0 > log.last_zxid();
+        checkpointer.install(snapshot.tree, install, log)?;
+        if is_newer {
+            // The sessions now come from the leader, not from a backup. They must survive even if this server leads
+            // next.
+            self.forget_restore();
+        }
+        Ok(())
+    }
+}

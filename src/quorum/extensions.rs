@@ -1,0 +1,236 @@
+//! Determines whether the whole ensemble supports ClickHouse Keeper's extensions. Members announce support in trailing
+//! bytes of packets, which Java members ignore: a learner announces its own in its greeting (FOLLOWERINFO or
+//! OBSERVERINFO), and the leader announces the ensemble's in UPTODATE and PING. A second byte does the same for TTL
+//! znodes (`extendedTypesEnabled`).
+//!
+//! The leader cannot see observers that a follower serves. The follower lists them in the `authinfo` of each ping
+//! response, which is otherwise unused there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use base::ids::{LinkId, ServerId};
+use bytes::BytesMut;
+use datatree::ops::keeper::Reach;
+use proto::quorum::{LearnerInfo, PacketKind, QuorumPacket};
+use proto::{Id, Text};
+use zab::Status;
+
+use crate::{Core, DeferredAction, QuorumPeer};
+
+/// The trailing byte in the greeting of a learner that supports the extensions.
+const SUPPORTS_EXTENSIONS: u8 = 1;
+
+/// What a learner supports. The discriminants appear on the wire, in a follower's list of observers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Support {
+    Plain = 0,
+    Extensions = 1,
+    ExtensionsAndTtl = 2,
+}
+
+type Learner = (ServerId, Support);
+
+fn to_wire((server, support): Learner) -> Id<'static> {
+    Id {
+        scheme: Text::from((support as u8).to_string()),
+        id: Text::from(server.0.to_string()),
+    }
+}
+
+fn from_wire(entry: &Id<'_>) -> Option<Learner> {
+    let support = match entry.scheme.or_empty() {
+        "1" => Support::Extensions,
+        "2" => Support::ExtensionsAndTtl,
+        _ => Support::Plain,
+    };
+    Some((ServerId(entry.id.or_empty().parse().ok()?), support))
+}
+
+/// What the ensemble supports.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Served {
+    reach: Reach,
+    others_have_ttl: bool,
+    /// Only a leader knows this.
+    has_unknown_members: bool,
+}
+
+/// What this server knows about the members' support.
+#[derive(Default)]
+pub(super) struct ExtensionState {
+    /// Announced to other members immediately. Clients see the change later, ordered with role changes.
+    served: Served,
+    /// Learners of the current role that support the extensions, and whether they support TTL znodes.
+    links: BTreeMap<LinkId, bool>,
+    /// The observers that the follower on each link serves.
+    observers: BTreeMap<LinkId, Vec<Learner>>,
+    /// Each member's last known support.
+    last_heard: BTreeMap<ServerId, Support>,
+    /// Members seen during the current role. Any other member may have been rolled back to Java.
+    known: BTreeSet<ServerId>,
+}
+
+/// The learners that are connected to this server.
+fn learners(core: &Core) -> impl Iterator<Item = Learner> {
+    core.peer.learners().into_iter().filter_map(|learner| {
+        let support = match core.extended.links.get(&learner.link) {
+            None => Support::Plain,
+            Some(false) => Support::Extensions,
+            Some(true) => Support::ExtensionsAndTtl,
+        };
+        Some((learner.server?, support))
+    })
+}
+
+fn set_served(core: &mut Core, served: Served) {
+    if std::mem::replace(&mut core.extended.served, served) != served {
+        core.later.push_back(DeferredAction::Extensions(served));
+    }
+}
+
+/// Reads the second byte.
+fn has_ttl(told: &[u8]) -> bool {
+    told.get(1) == Some(&1)
+}
+
+impl QuorumPeer {
+    fn has_extensions(&self) -> bool {
+        self.pipeline.rules().extensions.is_enabled()
+    }
+
+    pub(super) fn serve_extensions(&self, served: Served) {
+        let extensions = &self.pipeline.rules().extensions;
+        extensions.set_others_have_ttl(served.others_have_ttl);
+        extensions.set_has_unknown_members(served.has_unknown_members);
+        extensions.set_reach(served.reach);
+    }
+
+    /// Called when a role ends. That role's clients keep the extensions until they are disconnected.
+    pub(super) fn forget_extensions(&self, core: &mut Core) {
+        core.extended.links.clear();
+        core.extended.observers.clear();
+        core.extended.known.clear();
+        core.extended.served = Served::default();
+    }
+
+    /// Records the support announced in a learner's greeting.
+    pub(super) fn greeted(&self, core: &mut Core, link: LinkId, greeting: &QuorumPacket) {
+        match greeting.data_or_empty().get(LearnerInfo::LEN..) {
+            Some(told @ [SUPPORTS_EXTENSIONS, ..]) => {
+                core.extended.links.insert(link, has_ttl(told))
+            }
+            _ => core.extended.links.remove(&link),
+        };
+    }
+
+    pub(super) fn left(&self, core: &mut Core, link: LinkId) {
+        core.extended.links.remove(&link);
+        core.extended.observers.remove(&link);
+    }
+
+    /// Adds this follower's observers to the ping response.
+    pub(super) fn report_observers(&self, core: &Core, answer: &mut QuorumPacket) {
+        let serves_them = self.settings.observer_master_port.is_some() && !core.peer.is_observer();
+        if serves_them && self.has_extensions() && core.extended.served.reach != Reach::Nowhere {
+            answer.authinfo = Some(learners(core).map(to_wire).collect());
+        }
+    }
+
+    /// Reads the list of observers from a follower's ping response.
+    pub(super) fn read_observer_report(
+        &self,
+        core: &mut Core,
+        link: LinkId,
+        answer: &QuorumPacket,
+    ) {
+        if let Some(listed) = &answer.authinfo
+            && core.extended.links.contains_key(&link)
+        {
+            let observers = listed.iter().filter_map(from_wire).collect();
+            core.extended.observers.insert(link, observers);
+            self.update_extensions(core);
+        }
+    }
+
+    /// Recomputes the ensemble's support on the leader. Called when serving starts, and when members join, leave or
+    /// change.
+    pub(super) fn update_extensions(&self, core: &mut Core) {
+        if core.peer.status() != Status::Leading {
+            return;
+        }
+        let behind_followers = core.extended.observers.values().flatten().copied();
+        let connected: Vec<Learner> = behind_followers.chain(learners(core)).collect();
+        let members = &core.peer.committed_config().servers;
+        let last_heard = &mut core.extended.last_heard;
+        last_heard.retain(|server, _| members.contains_key(server));
+        last_heard.extend(connected.iter().copied());
+        // Check `connected` too: observers that are not members may share an id.
+        let all = connected
+            .iter()
+            .map(|(_, support)| support)
+            .chain(last_heard.values());
+        let (reach, others_have_ttl) = match all.min() {
+            Some(Support::Plain) => (Reach::Here, false),
+            Some(Support::Extensions) => (Reach::Everywhere, false),
+            Some(Support::ExtensionsAndTtl) | None => (Reach::Everywhere, true),
+        };
+        let known = &mut core.extended.known;
+        known.retain(|server| members.contains_key(server));
+        known.extend(connected.iter().map(|(server, _)| server));
+        let is_known = |id: &ServerId| *id == self.settings.id || known.contains(id);
+        let served = Served {
+            reach,
+            others_have_ttl,
+            has_unknown_members: !members.keys().all(is_known),
+        };
+        set_served(core, served);
+    }
+
+    /// Appends the extension bytes to a packet for another member.
+    pub(super) fn announce_extensions(&self, core: &Core, link: LinkId, packet: &mut QuorumPacket) {
+        let rules = self.pipeline.rules();
+        let told = match packet.kind {
+            PacketKind::FOLLOWERINFO | PacketKind::OBSERVERINFO => {
+                [SUPPORTS_EXTENSIONS, rules.extended_types.into()]
+            }
+            PacketKind::UPTODATE | PacketKind::PING if core.extended.links.contains_key(&link) => {
+                let served = core.extended.served;
+                let all_have_ttl = rules.extended_types && served.others_have_ttl;
+                [served.reach as u8, all_have_ttl.into()]
+            }
+            _ => return,
+        };
+        if self.has_extensions() {
+            let mut data = BytesMut::from(packet.data_or_empty());
+            data.extend_from_slice(&told);
+            packet.data = Some(data.freeze());
+        }
+    }
+
+    /// Reads the extension bytes in packets from the leader.
+    pub(super) fn read_leader_extensions(self: &Arc<Self>, packets: &[QuorumPacket]) {
+        let told = packets
+            .iter()
+            .rev()
+            .find(|packet| matches!(packet.kind, PacketKind::UPTODATE | PacketKind::PING));
+        let Some(told) = told else { return };
+        let mut core = self.core.lock();
+        let served = Served {
+            reach: Reach::of(told.data_or_empty().first().copied()),
+            others_have_ttl: has_ttl(told.data_or_empty()),
+            has_unknown_members: false,
+        };
+        match core.peer.status() {
+            Status::Following(leader) => {
+                if served.reach == Reach::Nowhere {
+                    core.extended.last_heard.insert(leader, Support::Plain);
+                }
+                set_served(&mut core, served);
+            }
+            Status::Observing(_) => set_served(&mut core, served),
+            Status::Looking | Status::Leading => {}
+        }
+        self.finish(core);
+    }
+}

@@ -1,0 +1,800 @@
+//! The member's side of quorum connections: accepted as a leader, opened as a learner. Also handles their non-ZAB
+//! traffic: requests, sessions and syncs.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::ids::{LinkId, ServerId, SessionId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use bytes::BytesMut;
+use datatree::auth::Id;
+use datatree::ops;
+use net::peer_stream::{PeerStream, is_probe};
+use net::quorum::{self, Events, Link};
+use net::slots::ConnectionSlot;
+use parking_lot::Mutex;
+use pipeline::forward::upstream::Forward;
+use pipeline::journal::Role;
+use pipeline::wall_ms;
+use proto::OpCode;
+use proto::quorum::{
+    ForwardedRequest, NO_ZXID, PacketError, PacketKind, QuorumPacket, Revalidated, Touch,
+};
+use smallvec::SmallVec;
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpListener, TcpStream};
+use zab::{Input, Status};
+
+use crate::backlog::TIME_SLICE;
+use crate::metrics::Heard;
+use crate::{Core, DeferredAction, QuorumPeer, start};
+
+/// Retry delay for binding the port.
+const LISTEN_PAUSE: Duration = Duration::from_millis(100);
+
+/// A learner gets a snapshot when missing more log bytes than both this limit and the size of the tree.
+pub(super) const HISTORY_BYTES_MAX: u64 = 64 << 20;
+
+/// Backpressure for a syncing learner: the link is not read while more bytes than this wait for the disk.
+pub(super) const JOINING_BYTES_MAX: u64 = 16 << 20;
+
+/// The task that accepts learners, and its addresses.
+pub(super) struct Accepting {
+    addresses: Vec<(String, u16)>,
+    task: tokio::task::AbortHandle,
+}
+
+impl QuorumPeer {
+    /// Opens the quorum port before a new leader does anything else, and closes the port when this server stops
+    /// leading.
+    pub(super) fn change_role(self: &Arc<Self>, core: &mut Core) {
+        let accepting = core.accepting.take().map(|accepting| accepting.task);
+        for task in [accepting, core.dialing.take()].into_iter().flatten() {
+            task.abort();
+        }
+        self.listen(core);
+    }
+
+    /// Listens on the addresses of the committed configuration. A leader listens for all learners. A serving follower
+    /// listens for observers, on a port that is the same across the ensemble. Call this when the role or configuration
+    /// changes.
+    pub(super) fn listen(self: &Arc<Self>, core: &mut Core) {
+        let port = match core.peer.status() {
+            Status::Leading => None,
+            Status::Following(_) if core.peer.serving().is_some() => {
+                match self.settings.observer_master_port {
+                    None => return,
+                    port => port,
+                }
+            }
+            _ => return,
+        };
+        let Some(own) = core.peer.committed_config().servers.get(&self.settings.id) else {
+            return;
+        };
+        let own = own.addresses.iter();
+        let mut addresses: Vec<(String, u16)> = own
+            .map(|a| (a.host.clone(), port.unwrap_or(a.quorum_port)))
+            .collect();
+        addresses.dedup();
+        let before = core
+            .accepting
+            .take_if(|before| before.addresses != addresses);
+        if core.accepting.is_some() {
+            return;
+        }
+        if let Some(before) = before {
+            before.task.abort();
+        }
+        let (member, all) = (self.clone(), addresses.clone());
+        let task = self.runtime.spawn(async move {
+            let mut accepting = tokio::task::JoinSet::new();
+            for (host, port) in all {
+                let member = member.clone();
+                accepting.spawn(async move {
+                    let listener = member.listener(&host, port).await;
+                    member.accept(listener).await;
+                });
+            }
+            while accepting.join_next().await.is_some() {}
+        });
+        core.accepting = Some(Accepting {
+            addresses,
+            task: task.abort_handle(),
+        });
+    }
+
+    /// Retries until successful or aborted, because an unreachable leader is useless.
+    async fn listener(&self, host: &str, port: u16) -> TcpListener {
+        let on_all = self.settings.listen_on_all_addresses;
+        for attempt in 1_u64.. {
+            match quorum::listen(host, port, on_all).await {
+                Ok(listener) => return listener,
+                // Ignore the first failure: the previous role's listener may still be closing.
+                Err(e) if attempt == 2 => {
+                    tracing::error!("cannot listen for learners on {host}:{port}, retrying: {e}");
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep(LISTEN_PAUSE).await;
+        }
+        unreachable!("the loop retries forever")
+    }
+
+    async fn accept(self: Arc<Self>, listener: TcpListener) {
+        quorum::accept(listener, &self.inbound, |stream, remote, place| {
+            let member = self.clone();
+            self.runtime.spawn(async move {
+                if let Err(e) = member.serve(stream, remote, place).await {
+                    tracing::warn!("closing the connection of a learner at {remote}: {e}");
+                }
+            });
+        })
+        .await;
+    }
+
+    /// Runs a learner's link, once the TLS handshake and authentication are done and the first bytes have arrived.
+    async fn serve(
+        self: &Arc<Self>,
+        stream: TcpStream,
+        remote: SocketAddr,
+        place: ConnectionSlot,
+    ) -> io::Result<()> {
+        let settings = &self.settings;
+        let hear = async {
+            if is_probe(&stream).await {
+                Ok(None)
+            } else {
+                self.hear(stream, remote).await.map(Some)
+            }
+        };
+        let Some((stream, received)) = place.wait(settings.handshake_limit, hear).await? else {
+            tracing::debug!(
+                "{remote} connected to the quorum port and disconnected without sending data"
+            );
+            return Ok(());
+        };
+        let learner = self.inbound.enter(remote)?;
+        drop(place);
+        let events = Arc::new(Inbound(self.clone()));
+        let limits = settings.link_limits;
+        self.numbers
+            .run(stream, received, remote, events, limits, Some(learner))
+            .await;
+        Ok(())
+    }
+
+    /// Performs the TLS handshake and authentication, then waits for the start of the learner's first packet.
+    async fn hear(
+        &self,
+        stream: TcpStream,
+        remote: SocketAddr,
+    ) -> io::Result<(PeerStream, BytesMut)> {
+        let mut stream = self.settings.security.accepted(stream).await?;
+        let mut received = BytesMut::new();
+        if let Some(auth) = &self.settings.auth {
+            received = auth.ask(&mut stream, received, remote).await?;
+        }
+        if received.is_empty() && stream.read_buf(&mut received).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok((stream, received))
+    }
+
+    async fn connect(&self, hosts: &[(String, u16)]) -> io::Result<(PeerStream, SocketAddr)> {
+        let settings = &self.settings;
+        let dialled = quorum::dial(hosts, &settings.dialling, &settings.security);
+        let (mut stream, remote) = dialled.await?;
+        self.prove(&mut stream, remote).await?;
+        Ok((stream, remote))
+    }
+
+    /// Authenticates this member, if required.
+    pub(super) async fn prove(
+        &self,
+        stream: &mut PeerStream,
+        remote: SocketAddr,
+    ) -> io::Result<()> {
+        match &self.settings.auth {
+            Some(auth) => within(self.settings.handshake_limit, auth.prove(stream, remote)).await,
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn dial(self: &Arc<Self>, core: &mut Core, leader: ServerId) {
+        if let Some(task) = core.dialing.take() {
+            task.abort();
+        }
+        let Some(line) = core.peer.committed_config().servers.get(&leader) else {
+            tracing::warn!("server {leader} leads, but is not in the configuration");
+            let member = self.clone();
+            self.runtime
+                .spawn(async move { member.input(Input::Unreachable(leader)) });
+            return;
+        };
+        let of_leader: Vec<(String, u16)> = line
+            .addresses
+            .iter()
+            .map(|a| (a.host.clone(), a.quorum_port))
+            .collect();
+        let masters = self.masters(core);
+        let member = self.clone();
+        let is_observer = core.peer.is_observer();
+        // The previous role may still have much to apply. A snapshot must not overtake that work: the old clients would
+        // see the new tree, and their watches would miss the changes in between.
+        let (done, last_role_ends) = tokio::sync::oneshot::channel();
+        core.later.push_back(DeferredAction::Report(done));
+        let task = self.runtime.spawn(async move {
+            let settings = &member.settings;
+            // Add jitter: many observers may have lost the same leader at once.
+            let pause = if is_observer {
+                start::random_below(settings.observer_reconnect_ms_max)
+            } else {
+                0
+            };
+            let pause = Duration::from_millis(pause);
+            tokio::time::sleep(pause).await;
+            let _ = last_role_ends.await;
+            member.disk_is_ready().await;
+            // A follower that serves this observer is known only by its address.
+            let server = masters.is_none().then_some(leader);
+            let connected = match masters {
+                Some(masters) => member.connect_to_one(masters).await,
+                None => member.connect(&of_leader).await,
+            };
+            match connected {
+                Ok((stream, remote)) => {
+                    // A separate task, because the link outlives the connection attempt.
+                    let runtime = member.runtime.clone();
+                    runtime.spawn(async move {
+                        let events = Arc::new(Outbound {
+                            member: member.clone(),
+                            leader,
+                            server,
+                            heard: Mutex::default(),
+                        });
+                        let limits = member.settings.link_limits;
+                        let received = BytesMut::new();
+                        member
+                            .numbers
+                            .run(stream, received, remote, events, limits, None)
+                            .await;
+                    });
+                }
+                Err(e) => {
+                    tracing::warn!("cannot reach the leader, server {leader}: {e}");
+                    member.input(Input::Unreachable(leader));
+                }
+            }
+        });
+        core.dialing = Some(task.abort_handle());
+    }
+
+    fn up(self: &Arc<Self>, link: &Arc<Link>, input: Input) {
+        // In-flight writes are bounded elsewhere, and do not indicate that the other server is slow.
+        let pipeline = self.pipeline.clone();
+        link.allow(move || pipeline.outstanding_bytes());
+        self.links.lock().insert(link.id, link.clone());
+        self.close_if_leaving(link);
+        self.input(input);
+    }
+
+    fn packets(self: &Arc<Self>, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) {
+        let packets = packets.drain(..);
+        self.inputs(packets.map(|packet| Input::Packet(link.id, packet)));
+    }
+
+    /// Reports a learner at `zxid` as far behind if the DIFF would be too large. A Java learner holds the whole DIFF in
+    /// memory.
+    #[cold]
+    fn check_diff_size(self: &Arc<Self>, zxid: Zxid) {
+        if self.log.bytes_from(zxid.0) > HISTORY_BYTES_MAX.max(self.state.tree_bytes()) {
+            self.input(Input::FarBehind(zxid));
+        }
+    }
+
+    fn down(self: &Arc<Self>, link: &Arc<Link>, closing: Duration) {
+        let closing = closing.as_millis() as i64;
+        self.pipeline
+            .stats
+            .metrics
+            .socket_closing_time
+            .record(closing);
+        self.links.lock().remove(&link.id);
+        self.input(Input::Down(link.id));
+        self.snapshots.remove(link.id);
+    }
+}
+
+pub(super) async fn within<T>(
+    time: Duration,
+    work: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    match tokio::time::timeout(time, work).await {
+        Ok(done) => done,
+        Err(_) => Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            "the handshake timed out",
+        )),
+    }
+}
+
+/// Event handler for a connection from a learner.
+struct Inbound(Arc<QuorumPeer>);
+
+impl Events for Inbound {
+    fn up(&self, link: &Arc<Link>) {
+        self.0.up(link, Input::Accepted(link.id));
+    }
+
+    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String> {
+        let has_many = |packet: &QuorumPacket| packet.ids().len() > 1024;
+        if is_enabled(InjectedBug::ManyIdentities) && packets.iter().any(has_many) {
+            return Err("too many identities".to_owned());
+        }
+        // A learner waits for the response to ACKEPOCH, so that packet is always the last.
+        if let Some(last) = packets.last()
+            && last.kind == PacketKind::ACKEPOCH
+        {
+            self.0.check_diff_size(Zxid(last.zxid));
+        }
+        keep_last_acks(packets);
+        self.0.packets(link, packets);
+        Ok(())
+    }
+
+    fn part(&self, link: &Arc<Link>) {
+        self.0.input(Input::Heard(link.id));
+    }
+
+    fn snapshot(&self, _: &Arc<Link>, _: &mut BytesMut) -> Result<bool, String> {
+        Err("a learner sent a snapshot".to_owned())
+    }
+
+    fn down(&self, link: &Arc<Link>, closing: Duration) {
+        self.0.down(link, closing);
+    }
+}
+
+/// Event handler for the connection to the leader.
+struct Outbound {
+    member: Arc<QuorumPeer>,
+    leader: ServerId,
+    /// The id of the server at the other end. `None` if that is a follower that serves observers.
+    server: Option<ServerId>,
+    /// For latency metrics and the clock skew warning.
+    heard: Mutex<Heard>,
+}
+
+impl Outbound {
+    #[cold]
+    fn warn_of_clock_skew(&self, ms: i64) {
+        let leader = self.leader;
+        let (seconds, how) = (
+            ms.unsigned_abs() / 1000,
+            if ms < 0 { "behind" } else { "ahead of" },
+        );
+        tracing::warn!(
+            "this server's clock is {seconds} s {how} that of server {leader}, the leader: synchronise them, as by NTP"
+        );
+    }
+}
+
+impl Events for Outbound {
+    fn up(&self, link: &Arc<Link>) {
+        if let Some(server) = self.server {
+            link.belongs_to(server);
+        }
+        self.member.up(link, Input::Connected(self.leader, link.id));
+    }
+
+    fn packets(&self, link: &Arc<Link>, packets: &mut Vec<QuorumPacket>) -> Result<(), String> {
+        for packet in &*packets {
+            check(packet).map_err(|wrong| {
+                let zxid = Zxid(packet.zxid);
+                format!(
+                    "server {} sent {} {zxid}: {wrong}",
+                    self.leader, packet.kind
+                )
+            })?;
+        }
+        let upstream = self
+            .member
+            .upstream
+            .read()
+            .as_ref()
+            .map(|upstream| upstream.id);
+        if upstream == Some(link.id) {
+            let metrics = &self.member.pipeline.stats.metrics;
+            let skew = self.heard.lock().packets(packets, wall_ms(), metrics);
+            if let Some(ms) = skew {
+                self.warn_of_clock_skew(ms);
+            }
+        }
+        self.member.read_leader_extensions(packets);
+        self.member.packets(link, packets);
+        Ok(())
+    }
+
+    fn part(&self, link: &Arc<Link>) {
+        self.member.input(Input::Heard(link.id));
+    }
+
+    fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> Result<bool, String> {
+        self.member.snapshots.take(link.id, bytes)
+    }
+
+    fn has_space(&self) -> bool {
+        let journal = &self.member.pipeline.journal;
+        let bytes_max = match journal.role() {
+            // Sessions depend on this learner's ping responses, so keep reading up to the maximum follower lag.
+            Role::Learner => start::BYTES_IN_FLIGHT_MAX,
+            _ => JOINING_BYTES_MAX,
+        };
+        journal.received_bytes() as u64 <= bytes_max
+    }
+
+    fn down(&self, link: &Arc<Link>, closing: Duration) {
+        self.member.down(link, closing);
+    }
+}
+
+/// Keeps only the last of consecutive ACKs. Zxids increase, so the last one covers the others.
+fn keep_last_acks(packets: &mut Vec<QuorumPacket>) {
+    let is_ack =
+        |packet: &QuorumPacket| packet.kind == PacketKind::ACK && Zxid(packet.zxid).counter() > 0;
+    packets.dedup_by(|next, kept| {
+        let are_both = is_ack(next) && is_ack(kept);
+        if are_both {
+            std::mem::swap(next, kept);
+        }
+        are_both
+    });
+}
+
+/// Validates the transaction in a leader's packet, because the transaction is later logged and applied unchecked.
+fn check(packet: &QuorumPacket) -> Result<(), String> {
+    let activated;
+    let txn = match packet.kind {
+        PacketKind::PROPOSAL | PacketKind::INFORM => packet.data_or_empty(),
+        PacketKind::INFORMANDACTIVATE => {
+            let parts = packet.designated_leader();
+            activated = parts.map_err(|e| e.to_string())?.1;
+            &activated[..]
+        }
+        _ => return Ok(()),
+    };
+    ops::validate(Zxid(packet.zxid), txn).map_err(|e| e.to_string())
+}
+
+/// The response to a leader's ping, listing the sessions touched since the previous one.
+pub(super) fn ping_response(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
+    let touches: Vec<Touch> = touched
+        .iter()
+        .map(|(session, timeout_ms)| Touch {
+            session_id: session.0,
+            timeout_ms: *timeout_ms,
+        })
+        .collect();
+    QuorumPacket::with_data(PacketKind::PING, zxid.0, Touch::encode_all(&touches))
+}
+
+/// Non-ZAB traffic in both directions: requests, sessions and syncs.
+impl QuorumPeer {
+    /// Returns the number of packets handled if the learner's writes exhausted [`TIME_SLICE`], or `None` if all were
+    /// handled.
+    pub(super) fn handle_forwarded_now(
+        self: &Arc<Self>,
+        link: &Arc<Link>,
+        packets: &[QuorumPacket],
+        upstream: Option<&Link>,
+    ) -> Option<usize> {
+        let taken = match upstream {
+            Some(upstream) if upstream.id != link.id => {
+                self.pass_all_on(link, packets, upstream).map(|()| None)
+            }
+            _ => self.process_all_forwarded(link, packets, upstream.is_some()),
+        };
+        taken.unwrap_or_else(|e| {
+            tracing::warn!("closing the connection to {link}: {e}");
+            link.close();
+            None
+        })
+    }
+
+    fn process_all_forwarded(
+        self: &Arc<Self>,
+        link: &Arc<Link>,
+        packets: &[QuorumPacket],
+        is_learning: bool,
+    ) -> Result<Option<usize>, PacketError> {
+        let (mut taken, mut time_left) = (0, TIME_SLICE);
+        while let rest @ [first, ..] = &packets[taken..] {
+            // Consecutive writes go through prep as one batch.
+            let writes = &rest[..rest.iter().take_while(|packet| is_write(packet)).count()];
+            if writes.is_empty() {
+                self.process_forwarded(link, first, is_learning)?;
+                taken += 1;
+                continue;
+            }
+            taken += self
+                .pipeline
+                .remote_requests(link.id, writes, &mut time_left)?;
+            if time_left.is_zero() {
+                return Ok(Some(taken));
+            }
+        }
+        Ok(None)
+    }
+
+    fn process_forwarded(
+        self: &Arc<Self>,
+        link: &Arc<Link>,
+        packet: &QuorumPacket,
+        is_learning: bool,
+    ) -> Result<(), PacketError> {
+        match packet.kind {
+            PacketKind::PING => {
+                for touch in Touch::decode_all(packet)? {
+                    let session = SessionId(touch.session_id);
+                    self.pipeline
+                        .touch_remote(link.id, session, touch.timeout_ms);
+                }
+            }
+            PacketKind::REVALIDATE if !is_learning => {
+                self.pipeline.stats.metrics.revalidate_count.increment();
+                let touch = Touch::decode_one(packet)?;
+                let session = SessionId(touch.session_id);
+                let is_valid = self
+                    .pipeline
+                    .revalidate_remote(link.id, session, touch.timeout_ms);
+                let answer = Revalidated {
+                    session_id: touch.session_id,
+                    is_valid,
+                };
+                link.send(&QuorumPacket::with_data(
+                    PacketKind::REVALIDATE,
+                    packet.zxid,
+                    answer.encode(),
+                ));
+                link.flush();
+            }
+            PacketKind::REVALIDATE => {
+                let answer = Revalidated::decode(packet)?;
+                let session = SessionId(answer.session_id);
+                let observer = self.pipeline.revalidated(session, answer.is_valid);
+                if answer.is_valid {
+                    self.cancel_writes_left_behind(session, observer);
+                }
+                if let Some(observer) = observer {
+                    self.send_down(observer, packet);
+                }
+            }
+            PacketKind::REQUEST => {
+                let request = ForwardedRequest::decode(packet)?;
+                // The sync must not overtake this learner's earlier writes, or writes that are still waiting for the
+                // log.
+                if request.op == OpCode::SYNC
+                    && let Some(last) = self.pipeline.journal.prepared()
+                {
+                    self.input(Input::Sync(link.id, last));
+                }
+            }
+            PacketKind::SYNC => self.pipeline.synced(),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Called periodically. If no ping has arrived for a tick, sends an unsolicited ping response to keep this server
+    /// and its sessions alive. The leader's pings may be stuck behind other traffic.
+    pub fn send_heartbeat_if_due(&self) {
+        let tick = Duration::from_millis(self.pipeline.settings().tick_ms as u64);
+        let pinged_at = self.core.lock().pinged_at;
+        if pinged_at.is_some_and(|at| at.elapsed() < tick)
+            || is_enabled(InjectedBug::LinkWaitsForDisk)
+        {
+            return;
+        }
+        let touched = self.pipeline.upstream.take_touched();
+        self.with_upstream(|link| {
+            link.send(&ping_response(Zxid(NO_ZXID), &touched));
+            link.flush();
+        });
+    }
+
+    /// Relays an observer's packets to the leader.
+    fn pass_all_on(
+        &self,
+        observer: &Link,
+        packets: &[QuorumPacket],
+        upstream: &Link,
+    ) -> Result<(), PacketError> {
+        let passed = packets
+            .iter()
+            .try_for_each(|packet| self.pass_on(observer, packet, upstream));
+        upstream.flush();
+        passed
+    }
+
+    fn pass_on(
+        &self,
+        observer: &Link,
+        packet: &QuorumPacket,
+        upstream: &Link,
+    ) -> Result<(), PacketError> {
+        let up = || upstream.ask(|out| packet.encode(out));
+        match packet.kind {
+            PacketKind::PING => {
+                for touch in Touch::decode_all(packet)? {
+                    let session = SessionId(touch.session_id);
+                    self.pipeline.touched_at_observer(session);
+                }
+            }
+            PacketKind::REVALIDATE => {
+                self.pipeline.stats.metrics.revalidate_count.increment();
+                let touch = Touch::decode_one(packet)?;
+                let session = SessionId(touch.session_id);
+                self.pipeline.upstream.revalidate_for_observer(
+                    observer.id,
+                    session,
+                    touch.timeout_ms,
+                    up,
+                );
+            }
+            PacketKind::REQUEST => {
+                let request = ForwardedRequest::decode(packet)?;
+                if request.op == OpCode::CREATE_SESSION {
+                    self.pipeline.track_requested(&request);
+                }
+                match request.op {
+                    OpCode::SYNC => self.pipeline.upstream.sync_for_observer(observer.id, up),
+                    _ => up(),
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The leader responds to syncs in order. If a response belongs to an observer that this follower serves, replaces
+    /// the input with one for that observer.
+    pub(super) fn addressed(&self, input: Input) -> Input {
+        let is_response = match &input {
+            Input::Packet(link, packet) if packet.kind == PacketKind::SYNC => {
+                let upstream = self.upstream.read();
+                upstream.as_ref().is_some_and(|leader| leader.id == *link)
+            }
+            _ => false,
+        };
+        let observer = is_response
+            .then(|| self.pipeline.upstream.sync_answered())
+            .flatten();
+        observer.map_or(input, Input::Synced)
+    }
+
+    /// Relays the leader's response to an observer, if still connected.
+    fn send_down(&self, observer: LinkId, packet: &QuorumPacket) {
+        if let Some(link) = self.link(observer) {
+            link.send(packet);
+            link.flush();
+        }
+    }
+
+    fn with_upstream(&self, send: impl FnOnce(&Link)) {
+        // Without a leader, drop the packet: the requesting clients are being disconnected.
+        if let Some(link) = &*self.upstream.read() {
+            send(link);
+        }
+    }
+}
+
+/// Whether the packet is a request that becomes a transaction.
+fn is_write(packet: &QuorumPacket) -> bool {
+    packet.kind == PacketKind::REQUEST && ForwardedRequest::op_of(packet) != Some(OpCode::SYNC)
+}
+
+/// Forwards the requests of a learner's clients to the leader.
+impl Forward for QuorumPeer {
+    fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]) {
+        let ids: SmallVec<[proto::Id<'_>; 4]> = ids.iter().map(|id| id.to_wire()).collect();
+        self.with_upstream(|link| {
+            link.ask(|out| ForwardedRequest::put(out, session.0, cxid, op, body, &ids));
+        });
+    }
+
+    fn revalidate(&self, session: SessionId, timeout_ms: i32) {
+        let touch = Touch {
+            session_id: session.0,
+            timeout_ms,
+        };
+        let data = Touch::encode_all(&[touch]);
+        let packet = QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
+        self.with_upstream(|link| link.ask(|out| packet.encode(out)));
+    }
+
+    fn flush(&self) {
+        let link = self.upstream.read().clone();
+        // As in Java, the size excludes the packet being dequeued.
+        if let Some(link) = link
+            && let Some(waiting) = link.flush().checked_sub(1)
+        {
+            let metrics = &self.pipeline.stats.metrics;
+            metrics
+                .learner_request_processor_queue_size
+                .record(waiting as i64);
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use proto::ErrorCode;
+    use proto::txn::{ErrorTxn, TxnHeader};
+
+    use super::*;
+
+    const ZXID: i64 = 0x2_0000_0001;
+
+    /// A transaction that changes nothing.
+    pub(in super::super) fn txn(zxid: i64) -> Vec<u8> {
+        let header = TxnHeader {
+            client_id: 1,
+            cxid: 2,
+            zxid,
+            time: 3,
+            op: OpCode::ERROR,
+        };
+        let mut bytes = jute::to_vec(&header).expect("it fits");
+        let err = ErrorCode::NO_NODE;
+        bytes.extend(jute::to_vec(&ErrorTxn { err }).expect("it fits"));
+        bytes
+    }
+
+    #[test]
+    fn consecutive_acks_are_coalesced() {
+        let new_leader = Zxid::new(base::ids::Epoch(2), 0).0;
+        let packet = |(kind, zxid)| QuorumPacket::new(kind, zxid);
+        let came = [
+            (PacketKind::ACK, new_leader),
+            (PacketKind::ACK, ZXID),
+            (PacketKind::ACK, ZXID + 1),
+            (PacketKind::PING, ZXID),
+            (PacketKind::ACK, ZXID + 2),
+        ];
+        let mut packets: Vec<QuorumPacket> = came.into_iter().map(packet).collect();
+        keep_last_acks(&mut packets);
+        let kept = [came[0], came[2], came[3], came[4]];
+        assert_eq!(packets, kept.map(packet));
+    }
+
+    #[test]
+    fn proposal_must_hold_a_valid_transaction_with_its_zxid() {
+        let good = txn(ZXID);
+        let cases = [
+            (&good[..], ""),
+            (&[], "header cannot be read"),
+            (&good[..31], "header cannot be read"),
+            (&good[..33], "cannot be read: the input ends"),
+            (&txn(ZXID + 1), "header has zxid 0x200000002"),
+        ];
+        for (bytes, wrong) in cases {
+            for kind in [PacketKind::PROPOSAL, PacketKind::INFORM] {
+                let packet = QuorumPacket::with_data(kind, ZXID, bytes.to_vec());
+                let said = check(&packet).err().unwrap_or_default();
+                assert!(
+                    said.contains(wrong) && said.is_empty() == wrong.is_empty(),
+                    "{said}"
+                );
+            }
+            let kind = PacketKind::INFORMANDACTIVATE;
+            let packet = QuorumPacket::with_designated_leader(kind, ZXID, 1, bytes);
+            assert_eq!(check(&packet).is_ok(), wrong.is_empty());
+        }
+        let without_leader = QuorumPacket::with_data(PacketKind::INFORMANDACTIVATE, ZXID, vec![1]);
+        assert!(check(&without_leader).is_err());
+        assert_eq!(check(&QuorumPacket::new(PacketKind::COMMIT, ZXID)), Ok(()));
+    }
+}

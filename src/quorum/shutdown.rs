@@ -1,0 +1,73 @@
+//! Graceful departure from the ensemble at shutdown.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use base::ids::{ServerId, Zxid};
+use net::quorum::Link;
+use proto::quorum::PacketKind;
+use zab::Input;
+
+use crate::{Core, QuorumPeer};
+
+/// How often a stopping leader checks whether the followers have caught up.
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// A leaving member processes only log completions, local or from followers. New work is refused: if others sent faster
+/// than the disk writes, the log would never drain.
+pub(super) fn still_counts(input: &Input) -> bool {
+    match input {
+        Input::Persisted(_) => true,
+        Input::Packet(_, packet) => {
+            packet.kind == PacketKind::ACK && Zxid(packet.zxid).counter() != 0
+        }
+        _ => false,
+    }
+}
+
+impl QuorumPeer {
+    /// Closes all links, so that the other members start an election immediately.
+    ///
+    /// A leader first waits until the followers have logged all committed transactions. A Java 3.8 follower that loses
+    /// its leader can drop transactions that are applied but not yet logged (ZOOKEEPER-4409). They are never resent, so
+    /// that follower lacks those writes after the next restart.
+    pub fn leave(&self) {
+        self.pipeline.suspend_session_expiry();
+        self.leaving.store(true, Ordering::Relaxed);
+        let began = Instant::now();
+        let mut core = self.core.lock();
+        let mut behind = self.followers_behind(&core);
+        for server in &behind {
+            tracing::info!("waiting for server {server} to log what is committed");
+        }
+        while !behind.is_empty() && began.elapsed() < self.settings.leaving_limit {
+            parking_lot::MutexGuard::unlocked(&mut core, || std::thread::sleep(LOOK_EVERY));
+            behind = self.followers_behind(&core);
+        }
+        for server in &behind {
+            tracing::warn!("server {server} has not logged all that is committed; stopping anyway");
+        }
+        // The core is still locked, so nothing more has been committed.
+        let links: Vec<_> = self.links.lock().values().cloned().collect();
+        for link in links {
+            link.close();
+        }
+    }
+
+    /// Closes a new link if this member is leaving, because nothing would respond. An observer may reconnect to its old
+    /// leader during the election, and would otherwise hang until the final checkpoint is written.
+    pub(super) fn close_if_leaving(&self, link: &Link) {
+        if self.leaving.load(Ordering::Relaxed) {
+            link.close();
+        }
+    }
+
+    /// Skips closed links, because the state machine is not notified of them while this member is leaving.
+    fn followers_behind(&self, core: &Core) -> Vec<ServerId> {
+        let learners = core.peer.learners().into_iter();
+        learners
+            .filter(|learner| learner.is_behind && self.link(learner.link).is_some())
+            .filter_map(|learner| learner.server)
+            .collect()
+    }
+}

@@ -1,0 +1,837 @@
+//! Tests of a single member. The test plays the leader.
+
+#![allow(clippy::unwrap_used)]
+
+mod backlog;
+mod extensions;
+mod observers;
+
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::thread::JoinHandle;
+
+use base::ids::{ServerId, SessionId};
+use bytes::BytesMut;
+use config::{Config, SystemProperties};
+use net::peer_stream::PeerSecurity;
+use pipeline::checkpoint::recovery::Restoring;
+use pipeline::journal::Role;
+use pipeline::settings::{rules, settings};
+use proto::election::{Notification, PeerState};
+use proto::quorum::{LearnerInfo, NO_ZXID, PROTOCOL_VERSION, PacketKind, Touch};
+use proto::txn::{SetDataTxn, TxnHeader};
+use proto::{Buffer, OpCode, Text};
+use storage::{Log, Replay, Storage, StorageConfig, StorageError};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::*;
+use crate::links::tests::txn;
+
+struct NoListeners;
+
+impl Listeners for NoListeners {
+    fn numbers(&self) -> [Option<u16>; 2] {
+        [None; 2]
+    }
+
+    fn follow(&self, _: &proto::membership::ServerLine) {}
+}
+
+impl std::fmt::Display for NoListeners {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("no port for clients")
+    }
+}
+
+const LEADER: ServerId = ServerId(2);
+const EPOCH: Epoch = Epoch(2);
+/// Only a failing test waits this long.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Server 1 of three, which follows server 2.
+struct Follower {
+    member: Arc<QuorumPeer>,
+    log: LogHandle,
+    disk: JoinHandle<Result<Log, StorageError>>,
+    listener: TcpListener,
+    leader: TcpStream,
+    received: BytesMut,
+    _dir: tempfile::TempDir,
+}
+
+/// A unique loopback address for each member, so that the ports are free. The ports are below 10,000, because other
+/// suites use the higher ones, some on the wildcard address.
+fn own_host() -> String {
+    static GIVEN: AtomicU8 = AtomicU8::new(1);
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let number = GIVEN.fetch_add(1, Ordering::Relaxed);
+    format!("127.{high}.{low}.{number}")
+}
+
+/// Server 1 before the election. `role` and `lines` go into its configuration.
+async fn member(
+    dir: &std::path::Path,
+    quorum_port: u16,
+    (role, lines): (&str, &str),
+) -> (
+    Arc<QuorumPeer>,
+    net::election::ElectionInbox,
+    JoinHandle<Result<Log, StorageError>>,
+) {
+    let text = format!(
+        "dataDir={}\nclientPort=2181\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\n\
+         server.1={}:9888:9889:{role}\nserver.2=127.0.0.1:{quorum_port}:9\nserver.3=127.0.0.1:10:11\n\
+         server.4=127.0.0.1:12:13\n{lines}",
+        dir.display(),
+        own_host(),
+    );
+    member_of(dir, &text).await
+}
+
+/// Server 1 with this configuration.
+async fn member_of(
+    dir: &std::path::Path,
+    zoo_cfg: &str,
+) -> (
+    Arc<QuorumPeer>,
+    net::election::ElectionInbox,
+    JoinHandle<Result<Log, StorageError>>,
+) {
+    std::fs::write(dir.join("zoo.cfg"), zoo_cfg).unwrap();
+    std::fs::write(dir.join("myid"), "1").unwrap();
+    let loaded = Config::load(&dir.join("zoo.cfg"), &SystemProperties::default());
+    let (config, _) = loaded.unwrap();
+    let store = StorageConfig {
+        warm_log: false,
+        log_file_bytes: 1 << 20,
+        replay: Replay::None,
+        ..StorageConfig::new(dir)
+    };
+    let mut restoring = Restoring::new(true, false);
+    let Storage {
+        log,
+        state,
+        epochs,
+        places,
+        opened,
+    } = storage::open(&store, &mut restoring).unwrap();
+    let (pipeline, _) = Pipeline::new(
+        restoring.finish(),
+        rules(&config).unwrap(),
+        pipeline::Settings {
+            memory_share_bytes: 128 << 20,
+            ..settings(&config)
+        },
+    );
+    let stores = Stores {
+        log: log.handle(),
+        state: Arc::new(state),
+        places,
+        epochs,
+        ran_out_of_space: opened.ran_out_of_space,
+    };
+    let security = PeerSecurity::default();
+    let id = ServerId(1);
+    let (member, inbox) = QuorumPeer::new(&config, id, pipeline.clone(), stores, security, None)
+        .await
+        .unwrap();
+    let disk = std::thread::spawn(move || pipeline.run_disk(log));
+    (member, inbox, disk)
+}
+
+fn said(state: PeerState) -> Notification {
+    Notification {
+        state,
+        leader: LEADER.0,
+        zxid: 0,
+        election_epoch: 1,
+        peer_epoch: 0,
+        version: Notification::VERSION,
+        config: None,
+    }
+}
+
+/// The notifications that the other members send to a looking member.
+fn notifications() -> [Input; 3] {
+    let (leads, follows) = (PeerState::Leading, PeerState::Following);
+    [
+        (LEADER, leads),
+        (ServerId(3), follows),
+        (ServerId(4), follows),
+    ]
+    .map(|(from, state)| Input::Notification(from, said(state)))
+}
+
+/// Sends notifications whenever the member is looking, until it connects to the leader.
+async fn accept(listener: &TcpListener, member: &Arc<QuorumPeer>) -> TcpStream {
+    let tell = async {
+        let began = Instant::now();
+        while began.elapsed() < PATIENCE {
+            if member.core.lock().peer.status() == Status::Looking {
+                member.inputs(notifications());
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        accepted = listener.accept() => accepted.unwrap().0,
+        () = tell => panic!("the member does not connect to its leader"),
+    }
+}
+
+fn proposal(counter: u32) -> QuorumPacket {
+    let zxid = Zxid::new(EPOCH, counter).0;
+    QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, txn(zxid))
+}
+
+impl Follower {
+    /// A follower that has connected to the leader but received no response yet.
+    async fn connected(role: &str, lines: &str) -> Follower {
+        let dir = tempfile::tempdir().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let quorum_port = listener.local_addr().unwrap().port();
+        let (member, inbox, disk) = member(dir.path(), quorum_port, (role, lines)).await;
+        member.begin(inbox, NoListeners);
+        let leader = accept(&listener, &member).await;
+        Follower {
+            log: member.log.clone(),
+            member,
+            disk,
+            listener,
+            leader,
+            received: BytesMut::new(),
+            _dir: dir,
+        }
+    }
+
+    /// A follower that serves clients, with an empty log.
+    async fn serving() -> Follower {
+        Follower::serving_with("").await
+    }
+
+    async fn serving_with(lines: &str) -> Follower {
+        let mut follower = Follower::connected("participant", lines).await;
+        assert_eq!(follower.hears().await.kind, PacketKind::FOLLOWERINFO);
+        follower.synchronise().await;
+        follower.acknowledges(0).await;
+        follower
+    }
+
+    /// Plays the leader from the greeting up to UPTODATE.
+    async fn synchronise(&mut self) {
+        self.give_history().await;
+        let up_to_date = QuorumPacket::new(PacketKind::UPTODATE, -1);
+        self.say(&[up_to_date]).await;
+    }
+
+    /// Plays the leader from the greeting until it waits for a quorum.
+    async fn give_history(&mut self) {
+        let begin = Zxid::new(EPOCH, 0).0;
+        let number = PROTOCOL_VERSION;
+        let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, number);
+        self.say(&[info]).await;
+        assert_eq!(self.hears().await.kind, PacketKind::ACKEPOCH);
+        let diff = QuorumPacket::new(PacketKind::DIFF, 0);
+        let new_leader = QuorumPacket::new(PacketKind::NEWLEADER, begin);
+        self.say(&[diff, new_leader]).await;
+        self.acknowledges(0).await;
+    }
+
+    async fn say(&mut self, packets: &[QuorumPacket]) {
+        let mut bytes = BytesMut::new();
+        packets.iter().for_each(|packet| packet.encode(&mut bytes));
+        self.leader.write_all(&bytes).await.unwrap();
+    }
+
+    /// The next packet that the leader receives.
+    async fn hears(&mut self) -> QuorumPacket {
+        loop {
+            let decoded = QuorumPacket::decode(&mut self.received, 1 << 20);
+            if let Some(packet) = decoded.unwrap() {
+                return packet;
+            }
+            let read = self.leader.read_buf(&mut self.received).await.unwrap();
+            assert_ne!(read, 0, "the follower left");
+        }
+    }
+
+    async fn acknowledges(&mut self, counter: u32) {
+        let ack = self.hears().await;
+        let zxid = Zxid::new(EPOCH, counter).0;
+        assert_eq!((ack.kind, ack.zxid), (PacketKind::ACK, zxid));
+    }
+}
+
+/// The last zxid on disk. Must not race with a write.
+fn last(log: &LogHandle) -> Zxid {
+    let runs = log.runs().unwrap().runs;
+    runs.last().map_or(Zxid::ZERO, |(_, last)| Zxid(*last))
+}
+
+/// If the leader sent faster than the disk writes, the member would never finish stopping. So the member first stops
+/// accepting packets.
+#[tokio::test]
+async fn stopping_member_accepts_no_new_proposals() {
+    let mut follower = Follower::serving().await;
+    follower.say(&[proposal(1)]).await;
+    follower.acknowledges(1).await;
+    let links: Vec<LinkId> = follower.member.links.lock().keys().copied().collect();
+    assert_eq!(links.len(), 1);
+
+    follower.member.leave();
+    // A packet that was read just before. With no await in between, the member has not yet noticed that the link is
+    // closed.
+    let late = links.iter().map(|link| Input::Packet(*link, proposal(2)));
+    follower.member.inputs(late);
+    let mut rest = Vec::new();
+    let ended = tokio::time::timeout(PATIENCE, follower.leader.read_to_end(&mut rest));
+    ended.await.expect("the leader is left").unwrap();
+    assert_eq!(rest, [], "an answer to what came too late");
+
+    follower.member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+    assert_eq!(last(&follower.log), Zxid::new(EPOCH, 1));
+}
+
+#[tokio::test]
+async fn follower_records_metrics_for_leader_packets() {
+    let mut follower = Follower::serving().await;
+    while follower.member.pipeline.role() != Role::Learner {
+        tokio::task::yield_now().await;
+    }
+    let metrics = follower.member.pipeline.stats.metrics.clone();
+    follower.say(&[proposal(1), proposal(2)]).await;
+    let mut acked = Zxid::ZERO;
+    while acked < Zxid::new(EPOCH, 2) {
+        acked = Zxid(follower.hears().await.zxid);
+    }
+    let commit = |counter| QuorumPacket::new(PacketKind::COMMIT, Zxid::new(EPOCH, counter).0);
+    follower.say(&[commit(1), commit(2)]).await;
+    // The ping response shows that all earlier packets were handled.
+    follower
+        .say(&[QuorumPacket::new(PacketKind::PING, 0)])
+        .await;
+    assert_eq!(follower.hears().await.kind, PacketKind::PING);
+    assert_eq!(metrics.learner_proposal_received_count.get(), 2);
+    assert_eq!(metrics.learner_commit_received_count.get(), 2);
+    assert_eq!(metrics.follower_sync_time.totals().count, 1);
+    for measured in [
+        &metrics.proposal_latency,
+        &metrics.proposal_ack_creation_latency,
+        &metrics.commit_propagation_latency,
+    ] {
+        assert_eq!(measured.totals().count, 2);
+    }
+    follower.member.leave();
+    follower.member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+/// Pings can be late because they queue behind everything else that the leader sends.
+#[tokio::test]
+async fn follower_sends_touches_when_pings_are_late() {
+    let mut follower = Follower::serving().await;
+    let pipeline = follower.member.pipeline.clone();
+    while pipeline.role() != Role::Learner {
+        tokio::task::yield_now().await;
+    }
+    let session = SessionId(7);
+    pipeline.sessions().track(session, 4000, 0);
+    let tells = |follower: &Follower| {
+        pipeline.touched_at_observer(session);
+        follower.member.send_heartbeat_if_due();
+    };
+    tells(&follower);
+    let told = follower.hears().await;
+    assert_eq!((told.kind, told.zxid), (PacketKind::PING, NO_ZXID));
+    assert_eq!(Touch::decode_all(&told).unwrap().len(), 1);
+
+    let ping = QuorumPacket::new(PacketKind::PING, 0);
+    follower.say(std::slice::from_ref(&ping)).await;
+    assert_eq!(follower.hears().await.zxid, 0);
+    tells(&follower);
+    follower.say(&[ping]).await;
+    let told = follower.hears().await;
+    assert_eq!(told.zxid, 0, "it asks in time");
+    assert_eq!(Touch::decode_all(&told).unwrap().len(), 1);
+    follower.member.leave();
+    pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+/// Every proposal that the member accepted is on disk at exit.
+#[tokio::test]
+async fn stopping_member_logs_accepted_proposals() {
+    let follower = Follower::serving().await;
+    let links: Vec<LinkId> = follower.member.links.lock().keys().copied().collect();
+    let taken = links.iter().map(|link| Input::Packet(*link, proposal(1)));
+    follower.member.inputs(taken);
+    follower.member.leave();
+    follower.member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+    assert_eq!(last(&follower.log), Zxid::new(EPOCH, 1));
+}
+
+/// The leader is the only voter, and so stays leader through any other change.
+#[tokio::test]
+async fn leader_moves_its_quorum_port_on_reconfig() {
+    let dir = tempfile::tempdir().unwrap();
+    let host = own_host();
+    let line = |quorum_port: u16| format!("server.1={host}:{quorum_port}:9889:participant;2181");
+    let zoo_cfg = format!(
+        "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nreconfigEnabled=true\n\
+         standaloneEnabled=false\n{}\n",
+        dir.path().display(),
+        line(9888),
+    );
+    let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
+    member.begin(inbox, NoListeners);
+    let listens = async |port: u16, expected: bool| {
+        while TcpStream::connect((host.as_str(), port)).await.is_ok() != expected {
+            tokio::task::yield_now().await;
+        }
+    };
+    let moved = async {
+        while member.pipeline.role() != Role::Leading {
+            tokio::task::yield_now().await;
+        }
+        listens(9888, true).await;
+        let epoch = member.core.lock().peer.serving().unwrap();
+        let zxid = Zxid::new(epoch, 1);
+        let text = format!("{}\nversion={:x}", line(9890), zxid.0);
+        member.input(Input::Propose(vec![reconfiguration(zxid, &text)]));
+        listens(9890, true).await;
+        listens(9888, false).await;
+    };
+    let moved = tokio::time::timeout(PATIENCE, moved).await;
+    moved.expect("it listens on its new port and not on the old one");
+    member.leave();
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}
+
+/// Server 1, leading a single-member ensemble.
+async fn only_voter(
+    dir: &std::path::Path,
+) -> (Arc<QuorumPeer>, JoinHandle<Result<Log, StorageError>>) {
+    let zoo_cfg = format!(
+        "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nstandaloneEnabled=false\n\
+         server.1={}:9888:9889:participant;2181\n",
+        dir.display(),
+        own_host(),
+    );
+    let (member, inbox, disk) = member_of(dir, &zoo_cfg).await;
+    member.begin(inbox, NoListeners);
+    let leads = async {
+        while member.pipeline.role() != Role::Leading {
+            tokio::task::yield_now().await;
+        }
+    };
+    let leads = tokio::time::timeout(PATIENCE, leads).await;
+    leads.expect("it leads");
+    (member, disk)
+}
+
+#[tokio::test]
+async fn a_leader_proposes_an_empty_transaction_when_its_peer_asks() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, disk) = only_voter(dir.path()).await;
+    let applied = async {
+        {
+            let mut core = member.core.lock();
+            member.execute(&mut core, Output::ProposeEmpty);
+            member.finish(core);
+        }
+        while member.pipeline.tree().last_zxid().counter() == 0 {
+            tokio::task::yield_now().await;
+        }
+    };
+    let applied = tokio::time::timeout(PATIENCE, applied).await;
+    applied.expect("a transaction is applied");
+    member.leave();
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}
+
+/// A stopping leader no longer receives session touches, but the followers would still commit the expirations.
+#[tokio::test]
+async fn stopping_leader_expires_no_sessions() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, disk) = only_voter(dir.path()).await;
+    let pipeline = &member.pipeline;
+    let overdue = |id| pipeline.sessions().track(SessionId(id), 4000, -3_600_000);
+    let before = overdue(7);
+    pipeline.expire_sessions();
+    assert!(before.is_closing());
+    member.leave();
+    let after = overdue(8);
+    pipeline.expire_sessions();
+    assert!(!after.is_closing());
+    pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn stopping_leader_closes_new_links() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, disk) = only_voter(dir.path()).await;
+    let config = member.core.lock().peer.committed_config().clone();
+    let own = config.servers[&ServerId(1)].addresses[0].clone();
+    member.leave();
+    let ended = async {
+        let mut learner = loop {
+            match TcpStream::connect((own.host.as_str(), own.quorum_port)).await {
+                Ok(learner) => break learner,
+                Err(_) => tokio::task::yield_now().await,
+            }
+        };
+        let mut greeting = BytesMut::new();
+        QuorumPacket::new(PacketKind::OBSERVERINFO, 0).encode(&mut greeting);
+        learner.write_all(&greeting).await.unwrap();
+        // A reset also counts as closed.
+        learner.read(&mut [0]).await.unwrap_or(0)
+    };
+    let read = tokio::time::timeout(PATIENCE, ended).await;
+    assert_eq!(read.expect("the link ends"), 0);
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}
+
+/// Writes a log of `txns` no-op transactions of 1 MiB each.
+fn write_long_log(dir: &std::path::Path, txns: i64) {
+    let store = StorageConfig {
+        warm_log: false,
+        force_sync: false,
+        ..StorageConfig::new(dir)
+    };
+    let mut store = storage::open(&store, &mut Restoring::new(true, false)).unwrap();
+    for zxid in 1..=txns {
+        let mut group = Vec::new();
+        storage::group::push(&mut group, &[txn(zxid), vec![0; 1 << 20]].concat());
+        store.log.append(zxid, &group).unwrap();
+    }
+    store.log.handle().flush();
+}
+
+/// Joins as an observer whose log ends at `last`. Returns the kind of sync that the leader chooses.
+async fn way_to_join(mut leader: TcpStream, last: i64) -> PacketKind {
+    let mut kind = PacketKind::LEADERINFO;
+    for packet in [
+        QuorumPacket::new(PacketKind::OBSERVERINFO, 0),
+        QuorumPacket::with_number(PacketKind::ACKEPOCH, last, 0),
+    ] {
+        let mut bytes = BytesMut::new();
+        packet.encode(&mut bytes);
+        leader.write_all_buf(&mut bytes).await.unwrap();
+        kind = loop {
+            assert_ne!(leader.read_buf(&mut bytes).await.unwrap(), 0);
+            if let Some(answer) = QuorumPacket::decode(&mut bytes, 1 << 20).unwrap() {
+                break answer.kind;
+            }
+        };
+    }
+    kind
+}
+
+#[tokio::test]
+async fn a_learner_that_lacks_few_but_long_transactions_gets_a_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let txns = (links::HISTORY_BYTES_MAX >> 20) as i64 + 8;
+    write_long_log(dir.path(), txns);
+    let host = own_host();
+    let zoo_cfg = format!(
+        "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nstandaloneEnabled=false\n\
+         server.1={host}:9888:9889:participant;2181\n",
+        dir.path().display(),
+    );
+    let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
+    member.begin(inbox, NoListeners);
+    for (last, expected) in [(1, PacketKind::SNAP), (txns - 1, PacketKind::DIFF)] {
+        let leader = loop {
+            if member.pipeline.role() == Role::Leading
+                && let Ok(leader) = TcpStream::connect((host.as_str(), 9888)).await
+            {
+                break leader;
+            }
+            tokio::task::yield_now().await;
+        };
+        assert_eq!(way_to_join(leader, last).await, expected);
+    }
+    member.leave();
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}
+
+fn reconfiguration(zxid: Zxid, members: &str) -> Txn {
+    let header = TxnHeader {
+        client_id: 0,
+        cxid: 0,
+        zxid: zxid.0,
+        time: 0,
+        op: OpCode::RECONFIG,
+    };
+    let record = SetDataTxn {
+        path: Text::from(datatree::tree::path::CONFIG),
+        data: Buffer::from(members.as_bytes()),
+        version: -1,
+    };
+    let mut bytes = jute::to_vec(&header).unwrap();
+    bytes.extend(jute::to_vec(&record).unwrap());
+    Txn {
+        zxid,
+        bytes: bytes.into(),
+    }
+}
+
+/// Otherwise the state machine would offer learners a purged part of the log, or truncate applied transactions.
+#[tokio::test]
+async fn the_peer_knows_what_a_read_only_server_has_applied() {
+    let mut follower = Follower::serving().await;
+    for counter in [1, 2] {
+        follower.say(&[proposal(counter)]).await;
+        follower.acknowledges(counter).await;
+    }
+    let member = follower.member;
+    let link = *member.links.lock().keys().next().unwrap();
+    member.input(Input::Down(link));
+    let [no_txn, first] = [0, 1].map(|counter| Zxid::new(EPOCH, counter));
+    for (noted, delivered) in [(no_txn, Zxid::ZERO), (first, first)] {
+        member.epochs.lock().note_committed(noted.0);
+        member.begin_read_only();
+        assert_eq!(member.core.lock().peer.delivered(), delivered);
+    }
+    member.leave();
+    member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+/// Otherwise the member's snapshot would be as old as the last checkpoint, and a follower with a full disk would have
+/// to log everything since.
+#[tokio::test]
+async fn a_member_applies_what_was_committed_before_it_looks_for_a_leader() {
+    let zxids = [1, 2].map(|counter| Zxid::new(EPOCH, counter));
+    for (is_outgrown, applied) in [(false, zxids[0]), (true, Zxid::ZERO)] {
+        let dir = tempfile::tempdir().unwrap();
+        {
+            let config = StorageConfig {
+                warm_log: false,
+                ..StorageConfig::new(dir.path())
+            };
+            let mut store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
+            for Zxid(zxid) in zxids {
+                let mut group = Vec::new();
+                storage::group::push(&mut group, &txn(zxid));
+                store.log.append(zxid, &group).unwrap();
+            }
+            store.epochs.note_committed(zxids[0].0);
+            if is_outgrown {
+                store.log.handle().check_space(usize::MAX / 4).unwrap_err();
+            }
+        }
+        let (member, inbox, disk) = member(dir.path(), 8, ("participant", "")).await;
+        member.begin(inbox, NoListeners);
+        assert_eq!(member.pipeline.tree().applied_zxid(), applied);
+        assert_eq!(member.core.lock().peer.delivered(), applied);
+        member.leave();
+        member.pipeline.journal.stop();
+        disk.join().unwrap().unwrap();
+    }
+}
+
+/// The restored member may lose leadership after sending a snapshot.
+#[tokio::test]
+async fn any_leader_ends_the_sessions_of_a_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let (restored, live) = (SessionId(1), SessionId(2));
+    let mut tree = Restoring::new(true, false).finish();
+    tree.add_session(restored, datatree::session::RESTORED_TIMEOUT_MS);
+    tree.add_session(live, 4000);
+    {
+        let config = StorageConfig {
+            warm_log: false,
+            ..StorageConfig::new(dir.path())
+        };
+        let mut store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
+        let install = pipeline::checkpoint::write_aside(&tree, Zxid(2), &store.places).unwrap();
+        install.switch(&mut store.log, &store.state).unwrap();
+    }
+    let (member, _inbox, disk) = member(dir.path(), 8, ("participant", "")).await;
+    let sessions = [restored, live].map(|id| member.pipeline.sessions().track(id, 4000, 0));
+    member.end_restored_sessions();
+    assert_eq!(sessions.map(|session| session.is_closing()), [true, false]);
+    member.leave();
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}
+
+/// A role ends only after all transactions are applied, and a snapshot could overtake that. A client that read from the
+/// new tree would see the new zxid, and never get events for the watched changes.
+#[tokio::test]
+async fn member_joins_a_leader_only_after_its_previous_role_ends() {
+    let follower = Follower::serving().await;
+    let member = follower.member;
+    let (begin, began) = std::sync::mpsc::channel();
+    let (end, ended) = std::sync::mpsc::channel::<()>();
+    let same = member.clone();
+    let applying = std::thread::spawn(move || {
+        let take_long = |_: &mut _| {
+            begin.send(()).unwrap();
+            ended.recv().unwrap_err();
+        };
+        same.later.run(take_long, || false, drop);
+        same.run_deferred();
+    });
+    began.recv().unwrap();
+    let link = *member.links.lock().keys().next().unwrap();
+    member.input(Input::Down(link));
+    // Each sleep lets all other tasks run, however slow the machine is, because they share this thread.
+    let turn = || tokio::time::sleep(Duration::from_millis(1));
+    while member.core.lock().dialing.is_none() {
+        member.inputs(notifications());
+        turn().await;
+    }
+    // The member's connection attempt starts in one round, and the delay ends in the next. If nothing else held it
+    // back, that attempt would arrive before ours, which takes the same code path.
+    turn().await;
+    turn().await;
+    let port = follower.listener.local_addr().unwrap().port();
+    let (leader, settings) = ([("127.0.0.1".to_owned(), port)], &member.settings);
+    let dialled = quorum::dial(&leader, &settings.dialling, &settings.security);
+    let (mut own, _) = dialled.await.unwrap();
+    own.write_all(b"test").await.unwrap();
+    let (mut first, _) = follower.listener.accept().await.unwrap();
+    let mut said = [0; 4];
+    first.read_exact(&mut said).await.unwrap();
+    assert_eq!(&said, b"test", "it joins while it has its old clients");
+    drop(end);
+    accept(&follower.listener, &member).await;
+    assert_eq!(member.pipeline.role(), Role::Looking);
+    applying.join().unwrap();
+    member.leave();
+    member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+/// A fuzzy snapshot may contain half of a multi until the following transactions are applied.
+#[tokio::test]
+async fn fuzzy_snapshot_is_not_served_read_only() {
+    for (is_completed, role) in [(false, Role::Looking), (true, Role::ReadOnly)] {
+        let mut follower = Follower::connected("participant", "").await;
+        let member = follower.member.clone();
+        let begin = Zxid::new(EPOCH, 0).0;
+        follower.hears().await;
+        let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
+        follower.say(&[info]).await;
+        follower.hears().await;
+        let mut snapshot = sync_stream::snapshot(member.pipeline.clone());
+        let mut bytes = BytesMut::new();
+        while snapshot.next(&mut bytes).unwrap() {}
+        QuorumPacket::new(PacketKind::NEWLEADER, begin).encode(&mut bytes);
+        follower.leader.write_all(&bytes).await.unwrap();
+        follower.acknowledges(0).await;
+        if is_completed {
+            follower
+                .say(&[QuorumPacket::new(PacketKind::UPTODATE, -1)])
+                .await;
+            while member.pipeline.role() != Role::Learner {
+                tokio::task::yield_now().await;
+            }
+        }
+        let link = *member.links.lock().keys().next().unwrap();
+        member.input(Input::Down(link));
+        while member.pipeline.role() != Role::Looking {
+            tokio::task::yield_now().await;
+        }
+        member.serve_read_only();
+        assert_eq!(member.pipeline.role(), role);
+        member.leave();
+        member.pipeline.journal.stop();
+        follower.disk.join().unwrap().unwrap();
+    }
+}
+
+/// The data is older than the dynamic configuration files, for example after restoring a volume snapshot.
+#[tokio::test]
+async fn accepted_epoch_from_config_version_is_persisted() {
+    let dir = tempfile::tempdir().unwrap();
+    let members = dir.path().join("zoo.cfg.dynamic.200000005");
+    let line = format!("server.1={}:9888:9889:participant;2181", own_host());
+    std::fs::write(&members, line).unwrap();
+    let zoo_cfg = format!(
+        "dataDir={}\ninitLimit=10\nsyncLimit=5\nreconfigEnabled=true\nstandaloneEnabled=false\n\
+         dynamicConfigFile={}\n",
+        dir.path().display(),
+        members.display(),
+    );
+    let (member, _inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
+    assert_eq!(member.core.lock().peer.accepted_epoch(), Epoch(2));
+    assert_eq!(member.epochs.lock().accepted(), Some(2));
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}
+
+/// The leader may be lost before UPTODATE. As the next leader, this member would then close live sessions.
+#[tokio::test]
+async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
+    let mut follower = Follower::connected("participant", "").await;
+    follower.member.epochs.lock().set_restored(true).unwrap();
+    let begin = Zxid::new(EPOCH, 0).0;
+    follower.hears().await;
+    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
+    follower.say(&[info]).await;
+    follower.hears().await;
+    let (tree, mut bytes) = (datatree::tree::Tree::new(true), Vec::new());
+    let mut writer = storage::snapshot::SnapshotWriter::packet(&tree);
+    while writer.fill(&tree, 1 << 20, &mut bytes) {}
+    let [snap, new_leader] =
+        [PacketKind::SNAP, PacketKind::NEWLEADER].map(|kind| QuorumPacket::new(kind, begin));
+    follower.say(&[snap]).await;
+    follower.leader.write_all(&bytes).await.unwrap();
+    follower.say(&[new_leader]).await;
+    follower.acknowledges(0).await;
+    assert!(!follower.member.epochs.lock().is_restored());
+    follower.member.leave();
+    follower.member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
+    let mut follower = Follower::connected("participant", "").await;
+    let member = follower.member.clone();
+    let journal = &member.pipeline.journal;
+    let begin = Zxid::new(EPOCH, 0).0;
+    follower.hears().await;
+    let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
+    follower.say(&[info]).await;
+    follower.hears().await;
+    let (release, hang) = std::sync::mpsc::channel::<()>();
+    journal.log_job(Box::new(move |_| {
+        let _ = hang.recv();
+        Ok(())
+    }));
+    let bytes_max = links::JOINING_BYTES_MAX as usize;
+    let (mut packets, txns) = (vec![QuorumPacket::new(PacketKind::DIFF, 0)], 48);
+    for zxid in begin + 1..=begin + txns {
+        let long = [txn(zxid), vec![0; bytes_max / 32]].concat();
+        packets.push(QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, long));
+    }
+    packets.push(QuorumPacket::new(PacketKind::NEWLEADER, begin));
+    let watch = async {
+        while journal.received_bytes() <= bytes_max {
+            tokio::task::yield_now().await;
+        }
+        // The link's task runs on this thread. Without backpressure, these yields would let the task read the rest.
+        for _ in 0..2000 {
+            tokio::task::yield_now().await;
+        }
+        assert!(journal.received_bytes() < bytes_max + bytes_max / 2);
+        drop(release);
+    };
+    tokio::join!(follower.say(&packets), watch);
+    follower.acknowledges(0).await;
+    assert_eq!(follower.log.last_zxid(), begin + txns);
+    member.leave();
+    journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}

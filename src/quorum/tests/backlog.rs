@@ -1,0 +1,329 @@
+//! Tests with learners that overload a member.
+
+use datatree::auth::perm;
+use datatree::ops;
+use proto::client::{CreateRequest, MultiHeader, RemoveRecursiveRequest, SetDataRequest};
+use proto::quorum::{ForwardedRequest, Revalidated};
+use proto::{Acl, Id};
+
+use super::*;
+
+const SESSION: SessionId = SessionId(7);
+
+async fn until(done: impl Fn() -> bool) {
+    while !done() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+/// A learner that the test plays.
+struct Learner {
+    stream: TcpStream,
+    received: BytesMut,
+}
+
+impl Learner {
+    async fn join(member: &QuorumPeer, port: u16, kind: PacketKind, serverid: i64) -> Learner {
+        let members = member.core.lock().peer.committed_config().clone();
+        let host = &members.servers[&ServerId(1)].addresses[0].host;
+        let stream = loop {
+            match TcpStream::connect((host.as_str(), port)).await {
+                Ok(stream) => break stream,
+                Err(_) => tokio::time::sleep(Duration::from_millis(1)).await,
+            }
+        };
+        let received = BytesMut::new();
+        let mut learner = Learner { stream, received };
+        let info = LearnerInfo {
+            serverid,
+            protocol_version: PROTOCOL_VERSION,
+            config_version: 0,
+        };
+        learner
+            .say(QuorumPacket::with_data(kind, 0, info.encode()))
+            .await;
+        learner.hears(PacketKind::LEADERINFO).await;
+        learner
+            .say(QuorumPacket::with_number(PacketKind::ACKEPOCH, 0, 0))
+            .await;
+        let begin = learner.hears(PacketKind::NEWLEADER).await.zxid;
+        learner.say(QuorumPacket::new(PacketKind::ACK, begin)).await;
+        learner.hears(PacketKind::UPTODATE).await;
+        until(|| member.pipeline.role() != Role::Looking).await;
+        learner
+    }
+
+    /// False if the connection is closed.
+    async fn say(&mut self, packet: QuorumPacket) -> bool {
+        let mut bytes = BytesMut::new();
+        packet.encode(&mut bytes);
+        self.stream.write_all(&bytes).await.is_ok()
+    }
+
+    /// Skips packets of other kinds.
+    async fn hears(&mut self, kind: PacketKind) -> QuorumPacket {
+        loop {
+            match QuorumPacket::decode(&mut self.received, 2 << 20).unwrap() {
+                Some(packet) if packet.kind == kind => return packet,
+                Some(_) => {}
+                None => assert_ne!(self.stream.read_buf(&mut self.received).await.unwrap(), 0),
+            }
+        }
+    }
+
+    /// Sends large writes and a ping, and waits until the member has handled the ping.
+    async fn flood(&mut self, member: &QuorumPeer, writes: i32, is_heard: impl Fn() -> bool) {
+        member.pipeline.sessions().track(SESSION, 4000, 0);
+        for cxid in 0..writes {
+            assert!(self.say(long_write(cxid)).await);
+        }
+        self.say(links::ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]))
+            .await;
+        until(is_heard).await;
+    }
+}
+
+fn long_write(cxid: i32) -> QuorumPacket {
+    let record = SetDataRequest {
+        path: Text::from("/"),
+        data: Buffer::from(vec![0; 1_000_000]),
+        version: -1,
+    };
+    write(cxid, OpCode::SET_DATA, jute::to_vec(&record).unwrap())
+}
+
+fn write(cxid: i32, op: OpCode, record: Vec<u8>) -> QuorumPacket {
+    let request = ForwardedRequest {
+        session_id: SESSION.0,
+        cxid,
+        op,
+        record: record.into(),
+    };
+    QuorumPacket::with_data(PacketKind::REQUEST, NO_ZXID, request.encode())
+}
+
+#[tokio::test]
+async fn follower_keeps_its_leader_when_an_observer_floods_it() {
+    let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
+    let member = follower.member.clone();
+    let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
+    let is_heard = || !member.pipeline.upstream.take_touched().is_empty();
+    observer.flood(&member, 60, is_heard).await;
+    let leader = member.upstream.read().clone().unwrap();
+    assert!(leader.unsent_bytes() < 40 << 20);
+    for cxid in 0..60 {
+        let request = ForwardedRequest::decode(&follower.hears().await);
+        assert_eq!(request.unwrap().cxid, cxid);
+    }
+    while observer.say(long_write(0)).await {}
+    until(|| member.backlogs.lock().is_empty()).await;
+    assert_eq!(member.pipeline.role(), Role::Learner);
+    member.leave();
+    member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
+    let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
+    let member = follower.member.clone();
+    let mut old = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 8).await;
+    let mut new = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
+    let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
+    let session_id = SESSION.0;
+    let question = Touch {
+        session_id,
+        timeout_ms: 4000,
+    };
+    new.say(revalidate(Touch::encode_all(&[question]))).await;
+    assert_eq!(follower.hears().await.kind, PacketKind::REVALIDATE);
+    let is_heard = || !member.pipeline.upstream.take_touched().is_empty();
+    old.flood(&member, 80, is_heard).await;
+    let answer = Revalidated {
+        session_id,
+        is_valid: true,
+    };
+    follower.say(&[revalidate(answer.encode())]).await;
+    new.hears(PacketKind::REVALIDATE).await;
+    let mut ops = Vec::new();
+    for cxid in 0..80 {
+        let request = ForwardedRequest::decode(&follower.hears().await).unwrap();
+        assert_eq!(request.cxid, cxid);
+        ops.push(request.op);
+    }
+    ops.dedup();
+    assert_eq!(ops, [OpCode::SET_DATA, OpCode::DELETE]);
+    member.leave();
+    member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_follower_reports_the_timeout_that_its_observer_granted() {
+    let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
+    let member = follower.member.clone();
+    let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
+    member.pipeline.sessions().track(SESSION, 4000, 0);
+    let revalidate = |data| QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
+    let (not_applied_yet, expired) = (SessionId(8), SessionId(9));
+    for session in [SESSION, not_applied_yet, expired] {
+        let session_id = session.0;
+        let question = Touch {
+            session_id,
+            timeout_ms: 30_000,
+        };
+        let question = revalidate(Touch::encode_all(&[question]));
+        observer.say(question).await;
+        assert_eq!(follower.hears().await.kind, PacketKind::REVALIDATE);
+        let answer = Revalidated {
+            session_id,
+            is_valid: session != expired,
+        };
+        follower.say(&[revalidate(answer.encode())]).await;
+        observer.hears(PacketKind::REVALIDATE).await;
+        member.pipeline.touched_at_observer(session);
+    }
+    let reported = member.pipeline.upstream.take_touched();
+    member.leave();
+    member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+    assert_eq!(reported, [(SESSION, 30_000), (not_applied_yet, 30_000)]);
+}
+
+/// The observer gets the transaction, and serves the client, before the follower's log write completes.
+#[tokio::test]
+async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied() {
+    let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
+    let member = follower.member.clone();
+    let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
+    let request = ForwardedRequest {
+        session_id: SESSION.0,
+        cxid: 0,
+        op: OpCode::CREATE_SESSION,
+        record: 30_000i32.to_be_bytes().to_vec().into(),
+    };
+    let request = QuorumPacket::with_data(PacketKind::REQUEST, NO_ZXID, request.encode());
+    observer.say(request).await;
+    assert_eq!(follower.hears().await.kind, PacketKind::REQUEST);
+    member.pipeline.touched_at_observer(SESSION);
+    let reported = member.pipeline.upstream.take_touched();
+    member.leave();
+    member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+    assert_eq!(reported, [(SESSION, 30_000)]);
+}
+
+/// Server 1 leads, and the test plays its only follower.
+async fn leader(
+    dir: &std::path::Path,
+) -> (
+    Arc<QuorumPeer>,
+    Learner,
+    JoinHandle<Result<Log, StorageError>>,
+) {
+    let zoo_cfg = format!(
+        "dataDir={}\nclientPort=2181\ninitLimit=1000\nsyncLimit=1000\n\
+         server.1={}:9888:9889\nserver.2=127.0.0.1:10:11\n",
+        dir.display(),
+        own_host(),
+    );
+    let (member, inbox, disk) = member_of(dir, &zoo_cfg).await;
+    member.begin(inbox, NoListeners);
+    let vote = Notification {
+        leader: 1,
+        ..said(PeerState::Looking)
+    };
+    member.input(Input::Notification(ServerId(2), vote));
+    let follower = Learner::join(&member, 9888, PacketKind::FOLLOWERINFO, 2).await;
+    (member, follower, disk)
+}
+
+#[tokio::test]
+async fn leader_handles_pings_while_requests_are_backlogged() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, mut follower, disk) = leader(dir.path()).await;
+    let is_heard = || {
+        member
+            .pipeline
+            .sessions()
+            .get(SESSION)
+            .unwrap()
+            .timeout_ms()
+            == 5000
+    };
+    follower.flood(&member, 100, is_heard).await;
+    assert!(member.pipeline.outstanding() < 90);
+    for cxid in 0..100 {
+        let proposal = follower.hears(PacketKind::PROPOSAL).await;
+        let header: TxnHeader = jute::from_slice(proposal.data_or_empty()).unwrap();
+        assert_eq!((header.cxid, header.op), (cxid, OpCode::SET_DATA));
+        follower
+            .say(QuorumPacket::new(PacketKind::ACK, proposal.zxid))
+            .await;
+    }
+    until(|| member.backlogs.lock().is_empty()).await;
+    member.leave();
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}
+
+/// Deliveries wait in the same queue as the ping.
+#[tokio::test]
+async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
+    const REMOVALS: i32 = 40;
+    let dir = tempfile::tempdir().unwrap();
+    let (member, mut follower, disk) = leader(dir.path()).await;
+    let session = member.pipeline.sessions().track(SESSION, 4000, 0);
+    let anyone = Acl {
+        perms: perm::ALL,
+        id: Id {
+            scheme: Text::from("world"),
+            id: Text::from("anyone"),
+        },
+    };
+    let create = |path: String| CreateRequest {
+        path: Text::from(path),
+        data: Buffer::from(b""),
+        acl: Some(vec![anyone.clone()]),
+        flags: 0,
+    };
+    let mut multi = Vec::new();
+    for path in (0..9000)
+        .map(|i| format!("/t/{i}"))
+        .chain(["/t".into()])
+        .rev()
+    {
+        ops::put(
+            &mut multi,
+            &(MultiHeader::success(OpCode::CREATE), create(path)),
+        );
+    }
+    ops::put(&mut multi, &MultiHeader::END);
+    follower.say(write(0, OpCode::MULTI, multi)).await;
+    follower.hears(PacketKind::PROPOSAL).await;
+
+    // The leader visits all znodes but one before rejecting the request.
+    let removal = RemoveRecursiveRequest {
+        path: Text::from("/t"),
+        limit: 9000,
+    };
+    let mut bytes = BytesMut::new();
+    for cxid in 1..=REMOVALS {
+        let record = jute::to_vec(&removal).unwrap();
+        write(cxid, OpCode::REMOVE_RECURSIVE, record).encode(&mut bytes);
+    }
+    links::ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]).encode(&mut bytes);
+    follower.stream.write_all(&bytes).await.unwrap();
+    until(|| session.timeout_ms() == 5000).await;
+    let prepared = member.pipeline.journal.prepared().unwrap();
+    assert!(prepared.counter() < REMOVALS as u32);
+    for cxid in 1..=REMOVALS {
+        let proposal = follower.hears(PacketKind::PROPOSAL).await;
+        let header: TxnHeader = jute::from_slice(proposal.data_or_empty()).unwrap();
+        assert_eq!((header.cxid, header.op), (cxid, OpCode::ERROR));
+    }
+    until(|| member.backlogs.lock().is_empty()).await;
+    member.leave();
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}

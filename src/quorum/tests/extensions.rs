@@ -1,0 +1,118 @@
+//! Tests of when members enable ClickHouse Keeper's extensions.
+
+use datatree::ops::keeper::Reach;
+
+use super::*;
+
+/// The leader announces whether the ensemble supports the extensions. A Java leader announces nothing.
+#[tokio::test]
+async fn a_follower_has_the_extensions_that_its_leader_has() {
+    let mut follower = Follower::serving().await;
+    let reach = |follower: &Follower| follower.member.pipeline.rules().extensions.reach();
+    assert_eq!(reach(&follower), Reach::Nowhere);
+    for (said, expected) in [
+        (&[2][..], Reach::Everywhere),
+        (&[1], Reach::Here),
+        (&[], Reach::Nowhere),
+    ] {
+        let ping = QuorumPacket::with_data(PacketKind::PING, 0, said.to_vec());
+        follower.say(&[ping]).await;
+        assert_eq!(follower.hears().await.kind, PacketKind::PING);
+        assert_eq!(reach(&follower), expected);
+    }
+    follower.member.leave();
+    follower.member.pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+/// A client that was offered the extensions must be disconnected first, because clients do not retry after
+/// UNIMPLEMENTED.
+#[tokio::test]
+async fn the_extensions_last_as_long_as_the_clients_of_a_role() {
+    let mut follower = Follower::serving().await;
+    let ping = QuorumPacket::with_data(PacketKind::PING, 0, vec![Reach::Everywhere as u8]);
+    follower.say(&[ping]).await;
+    assert_eq!(follower.hears().await.kind, PacketKind::PING);
+    let member = follower.member;
+    let pipeline = &member.pipeline;
+    let serves = || (pipeline.role(), pipeline.rules().extensions.reach());
+    let link = *member.links.lock().keys().next().unwrap();
+    let mut core = member.core.lock();
+    member.step(&mut core, Input::Down(link));
+    assert_eq!(serves(), (Role::Learner, Reach::Everywhere));
+    member.finish(core);
+    assert_eq!(serves(), (Role::Looking, Reach::Nowhere));
+    member.leave();
+    pipeline.journal.stop();
+    follower.disk.join().unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn leader_advertises_extensions_only_while_all_members_support_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let host = own_host();
+    let zoo_cfg = format!(
+        "dataDir={}\ntickTime=2000\ninitLimit=1000\nsyncLimit=1000\nstandaloneEnabled=false\n\
+         server.1={host}:9888:9889:participant;2181\nserver.5=127.0.0.1:10:11:observer\n",
+        dir.path().display(),
+    );
+    let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
+    member.begin(inbox, NoListeners);
+    let reaches = async |reach| {
+        while member.pipeline.rules().extensions.reach() != reach {
+            tokio::task::yield_now().await;
+        }
+    };
+    let come_and_go = async {
+        while member.pipeline.role() != Role::Leading {
+            tokio::task::yield_now().await;
+        }
+        reaches(Reach::Everywhere).await;
+        let extensions = &member.pipeline.rules().extensions;
+        assert!(extensions.may_have_java_members(), "server 5 is unknown");
+        let join = async |serverid, has_them: &[u8]| {
+            let info = LearnerInfo {
+                serverid,
+                protocol_version: PROTOCOL_VERSION,
+                config_version: 0,
+            };
+            let data = [&info.encode()[..], has_them].concat();
+            let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, 0, data);
+            let mut bytes = BytesMut::new();
+            greeting.encode(&mut bytes);
+            let mut observer = TcpStream::connect((host.as_str(), 9888)).await.unwrap();
+            observer.write_all(&bytes).await.unwrap();
+            observer
+        };
+        let plain = join(5, &[]).await;
+        reaches(Reach::Here).await;
+        drop(plain);
+        let replaced = join(5, &[1]).await;
+        reaches(Reach::Everywhere).await;
+        assert!(!extensions.may_have_java_members());
+        // A learner that is not a member counts only while connected.
+        let stranger = join(6, &[]).await;
+        reaches(Reach::Here).await;
+        drop(stranger);
+        reaches(Reach::Everywhere).await;
+        // Between two terms of this leader, a member may have been rolled back to Java.
+        drop(replaced);
+        while !member.core.lock().peer.learners().is_empty() {
+            tokio::task::yield_now().await;
+        }
+        {
+            let mut core = member.core.lock();
+            member.forget_extensions(&mut core);
+            member.update_extensions(&mut core);
+            member.finish(core);
+        }
+        while !extensions.may_have_java_members() {
+            tokio::task::yield_now().await;
+        }
+    };
+    let heard = tokio::time::timeout(PATIENCE, come_and_go).await;
+    heard.expect("it goes by what each learner says");
+    member.leave();
+    member.pipeline.journal.stop();
+    disk.join().unwrap().unwrap();
+}

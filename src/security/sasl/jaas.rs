@@ -1,0 +1,523 @@
+//! JAAS configuration files: sections of login modules with options.
+//!
+//! ```text
+//! Server {
+//!     org.apache.zookeeper.server.auth.DigestLoginModule required
+//!     user_bob="secret";
+//! };
+//! ```
+//!
+//! Corresponds to the JDK's `ConfigFile`. Supports ZooKeeper's own login module, Kafka's `PlainLoginModule`, and those
+//! options of the JDK's `Krb5LoginModule` that a service needs for a keytab. `${...}` is not expanded: a section that
+//! contains it is unusable.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use nom::branch::alt;
+use nom::bytes::complete::{is_not, tag, take_until, take_while1};
+use nom::character::complete::{anychar, char, multispace1, not_line_ending, satisfy};
+use nom::combinator::{cut, map, value, verify};
+use nom::error::ErrorKind;
+use nom::multi::{fold_many_m_n, fold_many0, many0, many0_count};
+use nom::sequence::{delimited, preceded, separated_pair, terminated};
+use nom::{IResult, Parser};
+
+use super::{Accounts, Login, Password};
+
+const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
+/// Kafka's guides use this module instead of ZooKeeper's. The two are equivalent: the mechanism is still DIGEST-MD5.
+const KAFKA_PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule";
+const ACCOUNT: &str = "user_";
+
+/// The sections of a file, by name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Jaas {
+    sections: BTreeMap<String, Section>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub struct Section {
+    modules: Vec<Module>,
+}
+
+impl fmt::Debug for Section {
+    /// Leaves out the options, because they contain passwords.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.modules.iter().map(|module| &module.name))
+            .finish()
+    }
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct Module {
+    name: String,
+    options: BTreeMap<String, String>,
+}
+
+impl Module {
+    fn is_for_passwords(&self) -> bool {
+        self.name == DIGEST || self.name == KAFKA_PLAIN
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JaasError {
+    #[error("line {line}: {what}")]
+    Syntax { line: usize, what: &'static str },
+    #[error("the section {0} is defined twice")]
+    Repeated(String),
+}
+
+/// Why a section cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SectionError {
+    #[error(
+        "Kerberos between members is not available in this release; use {DIGEST} in place of {KERBEROS}"
+    )]
+    QuorumKerberos,
+    #[error("the login module {0} is not known; use {DIGEST} or {KERBEROS}")]
+    UnknownModule(String),
+    #[error(
+        "{KERBEROS} needs useKeyTab=true and keyTab=\"<file>\": clients are authenticated with a keytab, and \
+         neither a ticket cache nor a password is used"
+    )]
+    NoKeytab,
+    #[error(
+        "{KERBEROS} needs the server's service principal: principal=\"zookeeper/<host>@<REALM>\""
+    )]
+    NoPrincipal,
+    #[error("no username and password are set")]
+    NoLogin,
+    #[error("{0}: ${{...}} is not expanded by this server; write the value itself")]
+    Expansion(String),
+}
+
+impl Jaas {
+    /// Bytes that are not UTF-8 are replaced, as in the JDK.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Jaas, JaasError> {
+        Jaas::parse(&String::from_utf8_lossy(bytes))
+    }
+
+    pub fn parse(text: &str) -> Result<Jaas, JaasError> {
+        let line_at = |rest: &str| 1 + text[..text.len() - rest.len()].matches('\n').count();
+        let sections = match terminated(many0(section), filler).parse(text) {
+            Ok(("", sections)) => sections,
+            Ok((rest, _)) => {
+                let line = line_at(rest);
+                return Err(JaasError::Syntax {
+                    line,
+                    what: "a section should begin here: Name { ... };",
+                });
+            }
+            Err(nom::Err::Error(e) | nom::Err::Failure(e)) => {
+                let line = line_at(e.input);
+                return Err(JaasError::Syntax {
+                    line,
+                    what: "not of the form Name { module.Class required option=\"value\"; };",
+                });
+            }
+            Err(nom::Err::Incomplete(_)) => {
+                unreachable!("complete parsers never return Incomplete")
+            }
+        };
+        let mut jaas = Jaas {
+            sections: BTreeMap::new(),
+        };
+        for (name, section) in sections {
+            if jaas.sections.insert(name.clone(), section).is_some() {
+                return Err(JaasError::Repeated(name));
+            }
+        }
+        Ok(jaas)
+    }
+
+    /// An empty section is treated as missing, as in the JDK.
+    pub fn section(&self, name: &str) -> Option<&Section> {
+        let section = self.sections.get(name);
+        section.filter(|section| !section.modules.is_empty())
+    }
+}
+
+/// The mechanism by which clients authenticate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Offer {
+    DigestMd5(Accounts),
+    Gssapi(KeytabLogin),
+}
+
+/// The keytab and the principal, as they are written in the section.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeytabLogin {
+    pub keytab: String,
+    pub principal: String,
+    /// Whether the section also defines password accounts. These are ignored, as on the JVM, because clients do not
+    /// announce their mechanism.
+    pub has_ignored_accounts: bool,
+}
+
+impl Section {
+    /// Fails if an option value contains `${`, which the JDK would expand as a property.
+    pub fn check_values(&self) -> Result<(), SectionError> {
+        let mut options = self.modules.iter().flat_map(|module| &module.options);
+        match options.find(|(_, value)| value.contains("${")) {
+            Some((name, _)) => Err(SectionError::Expansion(name.clone())),
+            None => Ok(()),
+        }
+    }
+
+    /// The mechanism offered to clients: Kerberos if the section has the Kerberos login module.
+    pub fn offer(&self) -> Result<Offer, SectionError> {
+        let Some(kerberos) = self.modules.iter().find(|module| module.name == KERBEROS) else {
+            return self.accounts().map(Offer::DigestMd5);
+        };
+        let is_unknown = |module: &&Module| module.name != KERBEROS && !module.is_for_passwords();
+        if let Some(other) = self.modules.iter().find(is_unknown) {
+            return Err(SectionError::UnknownModule(other.name.clone()));
+        }
+        self.check_values()?;
+        let option = |name: &str| kerberos.options.get(name).map(String::as_str);
+        let uses_keytab = option("useKeyTab").is_some_and(|word| word.eq_ignore_ascii_case("true"));
+        let keytab = option("keyTab").filter(|file| uses_keytab && !file.is_empty());
+        // In the JDK, `*` means any principal in the keytab, but with `*` ZooKeeper expects DIGEST-MD5 in the section.
+        let principal = option("principal").filter(|name| !name.is_empty() && *name != "*");
+        Ok(Offer::Gssapi(KeytabLogin {
+            keytab: keytab.ok_or(SectionError::NoKeytab)?.to_owned(),
+            principal: principal.ok_or(SectionError::NoPrincipal)?.to_owned(),
+            has_ignored_accounts: self.modules.iter().any(Module::is_for_passwords),
+        }))
+    }
+
+    /// The users and their passwords, from the options `user_<name>`.
+    pub fn accounts(&self) -> Result<Accounts, SectionError> {
+        let accounts = self.options()?.filter_map(|(name, password)| {
+            let user = name.strip_prefix(ACCOUNT)?;
+            Some((user.to_owned(), Password::new(password.clone())))
+        });
+        Ok(accounts.collect())
+    }
+
+    /// The options `username` and `password`.
+    pub fn login(&self) -> Result<Login, SectionError> {
+        let find = |wanted: &str| {
+            let mut options = self.options()?;
+            let found = options.find(|(name, _)| *name == wanted);
+            found
+                .map(|(_, value)| value.clone())
+                .ok_or(SectionError::NoLogin)
+        };
+        Ok(Login {
+            user: find("username")?,
+            password: Password::new(find("password")?),
+        })
+    }
+
+    fn options(&self) -> Result<impl Iterator<Item = (&String, &String)>, SectionError> {
+        match self
+            .modules
+            .iter()
+            .find(|module| !module.is_for_passwords())
+        {
+            Some(other) if other.name == KERBEROS => Err(SectionError::QuorumKerberos),
+            Some(other) => Err(SectionError::UnknownModule(other.name.clone())),
+            None => {
+                self.check_values()?;
+                Ok(self.modules.iter().flat_map(|module| &module.options))
+            }
+        }
+    }
+}
+
+fn section(text: &str) -> IResult<&str, (String, Section)> {
+    let body = delimited(sign('{'), many0(module), cut((sign('}'), sign(';'))));
+    map((text_value, body), |(name, modules)| {
+        (name, Section { modules })
+    })
+    .parse(text)
+}
+
+fn module(text: &str) -> IResult<&str, Module> {
+    let options = fold_many0(option, BTreeMap::new, |mut options, (name, value)| {
+        options.insert(name, value);
+        options
+    });
+    map(
+        (text_value, cut(flag), options, cut(sign(';'))),
+        |(name, (), options, _)| Module { name, options },
+    )
+    .parse(text)
+}
+
+fn flag(text: &str) -> IResult<&str, ()> {
+    let flags = ["required", "requisite", "sufficient", "optional"];
+    let is_flag = |word: &String| flags.iter().any(|flag| word.eq_ignore_ascii_case(flag));
+    let (rest, word) = text_value(text)?;
+    if is_flag(&word) {
+        Ok((rest, ()))
+    } else {
+        Err(nom::Err::Error(nom::error::Error::new(
+            text,
+            ErrorKind::Tag,
+        )))
+    }
+}
+
+fn option(text: &str) -> IResult<&str, (String, String)> {
+    separated_pair(text_value, sign('='), cut(text_value)).parse(text)
+}
+
+/// A word or a quoted string, after spaces and comments.
+fn text_value(text: &str) -> IResult<&str, String> {
+    preceded(filler, alt((string, map(word, str::to_owned)))).parse(text)
+}
+
+fn word(text: &str) -> IResult<&str, &str> {
+    take_while1(|c: char| !c.is_whitespace() && !c.is_control() && !"{};=\"'/".contains(c))
+        .parse(text)
+}
+
+/// A quoted string with the escapes of Java's `StreamTokenizer`. The string must end on the same line.
+fn string(text: &str) -> IResult<&str, String> {
+    let plain = map(is_not("\"\\\r\n"), str::to_owned);
+    let escape = preceded(
+        char('\\'),
+        alt((octal, named, verify(anychar, |c| !matches!(c, '\r' | '\n')))),
+    );
+    let inside = fold_many0(
+        alt((plain, map(escape, String::from))),
+        String::new,
+        |all, part| all + &part,
+    );
+    delimited(char('"'), inside, char('"')).parse(text)
+}
+
+fn named(text: &str) -> IResult<&str, char> {
+    alt((
+        value('\u{7}', char('a')),
+        value('\u{8}', char('b')),
+        value('\u{c}', char('f')),
+        value('\n', char('n')),
+        value('\r', char('r')),
+        value('\t', char('t')),
+        value('\u{b}', char('v')),
+    ))
+    .parse(text)
+}
+
+/// Up to three digits if the first one is at most 3, otherwise two, so that the value fits into a byte.
+fn octal(text: &str) -> IResult<&str, char> {
+    let digits = if text.starts_with(['0', '1', '2', '3']) {
+        3
+    } else {
+        2
+    };
+    let digit = satisfy(|c| c.is_digit(8));
+    let number = fold_many_m_n(
+        1,
+        digits,
+        digit,
+        || 0_u8,
+        |all, c| {
+            all.wrapping_mul(8)
+                .wrapping_add(c.to_digit(8).unwrap_or(0) as u8)
+        },
+    );
+    map(number, char::from).parse(text)
+}
+
+fn sign<'a>(
+    wanted: char,
+) -> impl Parser<&'a str, Output = char, Error = nom::error::Error<&'a str>> {
+    preceded(filler, char(wanted))
+}
+
+fn filler(text: &str) -> IResult<&str, usize> {
+    let line = (tag("//"), not_line_ending);
+    let block = (tag("/*"), take_until("*/"), tag("*/"));
+    many0_count(alt((
+        value((), multispace1),
+        value((), line),
+        value((), block),
+    )))
+    .parse(text)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const FILE: &str = r#"
+/* of the
+   ensemble */
+Server { // for clients
+    org.apache.zookeeper.server.auth.DigestLoginModule required
+    user_super="admin \"secret\"\\" user_bob=bobsecret
+    user_tab="a\tb\101\0";
+};
+QuorumServer{org.apache.zookeeper.server.auth.DigestLoginModule REQUIRED user_test="test";};
+"QuorumLearner" {
+    org.apache.zookeeper.server.auth.DigestLoginModule required
+    username = "test"
+    password = "te//st;}";
+};
+Client {
+    com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true principal="zookeeper/a@B";
+};
+Other { a.B optional; };
+"#;
+
+    #[test]
+    fn sections() {
+        let jaas = Jaas::parse(FILE).unwrap();
+        let server = jaas.section("Server").unwrap().accounts().unwrap();
+        let password = |user| server.password_of(user).map(Password::reveal);
+        assert_eq!(password("super"), Some("admin \"secret\"\\"));
+        assert_eq!(password("bob"), Some("bobsecret"));
+        assert_eq!(password("tab"), Some("a\tbA\0"));
+        assert_eq!(password("user_bob"), None);
+        let learner = jaas.section("QuorumLearner").unwrap().login().unwrap();
+        assert_eq!(
+            (&*learner.user, learner.password.reveal()),
+            ("test", "te//st;}")
+        );
+        assert_eq!(
+            jaas.section("QuorumServer").unwrap().login(),
+            Err(SectionError::NoLogin)
+        );
+        assert!(matches!(
+            jaas.section("Client").unwrap().accounts(),
+            Err(SectionError::QuorumKerberos)
+        ));
+        assert_eq!(
+            jaas.section("Other").unwrap().login(),
+            Err(SectionError::UnknownModule("a.B".to_owned()))
+        );
+        assert_eq!(jaas.section("server"), None);
+    }
+
+    #[test]
+    fn section_selects_client_mechanism() {
+        let offer = |modules: &str| {
+            let jaas = Jaas::parse(&format!("A {{ {modules} }};")).unwrap();
+            jaas.section("A").unwrap().offer()
+        };
+        let keytab = "useKeyTab=True keyTab=\"/k\" storeKey=true principal=\"zookeeper/h@R\";";
+        let expected = |has_ignored_accounts| KeytabLogin {
+            keytab: "/k".to_owned(),
+            principal: "zookeeper/h@R".to_owned(),
+            has_ignored_accounts,
+        };
+        let digest = format!("{DIGEST} required user_a=b;");
+        let kerberos = format!("{KERBEROS} required {keytab}");
+        assert_eq!(offer(&kerberos), Ok(Offer::Gssapi(expected(false))));
+        for both in [
+            format!("{digest} {kerberos}"),
+            format!("{kerberos} {digest}"),
+        ] {
+            assert_eq!(offer(&both), Ok(Offer::Gssapi(expected(true))));
+        }
+        assert!(matches!(offer(&digest), Ok(Offer::DigestMd5(_))));
+        for (options, error) in [
+            (
+                "useTicketCache=true principal=\"a@R\"",
+                SectionError::NoKeytab,
+            ),
+            ("useKeyTab=true principal=\"a@R\"", SectionError::NoKeytab),
+            (
+                "useKeyTab=false keyTab=\"/k\" principal=\"a@R\"",
+                SectionError::NoKeytab,
+            ),
+            ("useKeyTab=true keyTab=\"/k\"", SectionError::NoPrincipal),
+            (
+                "useKeyTab=true keyTab=\"/k\" principal=\"*\"",
+                SectionError::NoPrincipal,
+            ),
+        ] {
+            assert_eq!(
+                offer(&format!("{KERBEROS} required {options};")),
+                Err(error),
+                "{options}"
+            );
+        }
+        assert_eq!(
+            offer(&format!("{kerberos} a.B required;")),
+            Err(SectionError::UnknownModule("a.B".to_owned()))
+        );
+        let ibm = "com.ibm.security.auth.module.Krb5LoginModule";
+        assert_eq!(
+            offer(&format!("{ibm} required;")),
+            Err(SectionError::UnknownModule(ibm.to_owned()))
+        );
+    }
+
+    #[test]
+    fn kafka_module_defines_accounts() {
+        let text = "A { org.apache.kafka.common.security.plain.PlainLoginModule required \
+                    username=a password=b user_c=d; };";
+        let jaas = Jaas::parse(text).unwrap();
+        let section = jaas.section("A").unwrap();
+        let Offer::DigestMd5(accounts) = section.offer().unwrap() else {
+            panic!("no accounts");
+        };
+        assert_eq!(accounts.password_of("c").unwrap().reveal(), "d");
+        assert!(accounts.password_of("a").is_none());
+        assert_eq!(section.login().unwrap().user, "a");
+    }
+
+    #[test]
+    fn syntax_errors_report_their_line() {
+        let line = |text| match Jaas::parse(text).unwrap_err() {
+            JaasError::Syntax { line, .. } => line,
+            other => panic!("{other}"),
+        };
+        assert_eq!(line("a"), 1);
+        assert_eq!(line("A {\n= };"), 2);
+        assert_eq!(line("A {\n b.C required\n x=1\n}"), 4);
+        assert_eq!(line("A {\n b.C needed;\n};"), 2);
+        assert_eq!(line("A {\n b.C required\n x=\"1\n;\n};"), 3);
+        assert_eq!(line("A { b.C required; }\n;\n}"), 3);
+        assert_eq!(line("A { b.C required; }"), 1);
+        assert_eq!(line("/* A"), 1);
+    }
+
+    #[test]
+    fn expansions_and_duplicate_sections_are_rejected() {
+        for module in [DIGEST, KERBEROS] {
+            let text = format!("A {{ {module} required x=\"${{user.home}}/y\"; }};");
+            let offer = Jaas::parse(&text).unwrap().section("A").unwrap().offer();
+            assert_eq!(offer, Err(SectionError::Expansion("x".to_owned())));
+        }
+        assert_eq!(
+            Jaas::parse("A { b.C required; };\nA { b.C required; };"),
+            Err(JaasError::Repeated("A".to_owned()))
+        );
+        assert!(Jaas::parse("").unwrap().section("A").is_none());
+    }
+
+    #[test]
+    fn options_are_not_printed() {
+        let printed = format!("{:?}", Jaas::parse(FILE).unwrap());
+        assert!(!printed.contains("secret"), "{printed}");
+    }
+
+    proptest! {
+        #[test]
+        fn quoted_options_survive(password in "[^\u{0}-\u{1f}]*") {
+            prop_assume!(!password.contains("${"));
+            let escaped = password.replace('\\', "\\\\").replace('"', "\\\"");
+            let text = format!("A {{ {DIGEST} required username=\"a\" password=\"{escaped}\"; }};");
+            let login = Jaas::parse(&text).unwrap().section("A").unwrap().login().unwrap();
+            prop_assert_eq!(login.password.reveal(), password);
+        }
+
+        #[test]
+        fn any_text_is_parsed_or_refused(text in "[ -~\n]*") {
+            let _ = Jaas::parse(&text);
+        }
+    }
+}

@@ -1,0 +1,437 @@
+//! Builds the rustls configurations from the settings, and rebuilds them when a store changes. Open connections keep
+//! their old configuration. Corresponds to Java's `SSLContextAndOptions` and `FileChangeWatcher`.
+
+use std::net::{IpAddr, ToSocketAddrs};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use config::{ClientAuth, Tls, TlsProtocols, TlsStore};
+use parking_lot::{Mutex, RwLock};
+use rustls::client::Resumption;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::{ClientHello, NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, ServerConfig, SignatureScheme, SupportedProtocolVersion, version};
+
+use super::chain::Purpose;
+use super::revocation::CrlCache;
+use super::session::Session;
+use super::session_cache::Resumable;
+use super::store::{self, KeyEntry, StoreError};
+use super::trust::{ClientVerifier, ServerVerifier, Trust};
+use super::x509::Certificate;
+use super::{ciphers, names, p521};
+
+pub struct Context {
+    settings: Tls,
+    current: RwLock<Arc<Current>>,
+    /// Stamps of the files at the last load, even if that load failed.
+    stamps: Mutex<Vec<Stamp>>,
+    lists: Arc<CrlCache>,
+}
+
+pub struct Current {
+    /// For inbound connections.
+    pub server: Arc<ServerConfig>,
+    /// For outbound connections. `None` without a trust store.
+    pub client: Option<Arc<ClientConfig>>,
+    /// Verifies client certificates.
+    trust: Option<Arc<Trust>>,
+    trust_in_servers: Option<Arc<Trust>>,
+    resumable: Arc<Resumable>,
+}
+
+impl Current {
+    /// Rechecks the certificate of a client that resumes a TLS session. Only the session's first handshake checked the
+    /// certificate, which may have expired since.
+    pub fn check_resumed(&self, session: &Session, now: UnixTime) -> Result<(), String> {
+        let (true, Some(trust)) = (session.is_resumed(), &self.trust) else {
+            return Ok(());
+        };
+        let chain = session.peer_certificates().unwrap_or_default();
+        let Some((own, others)) = chain.split_first() else {
+            return Ok(());
+        };
+        let checked = trust.check(own, others, Purpose::Client, now);
+        checked.map_err(|why| {
+            // Otherwise the client would resume again. A full handshake reports the reason to the client, or gets a new
+            // certificate.
+            self.resumable.forget_all();
+            why.to_string()
+        })
+    }
+}
+
+#[cfg(test)]
+impl Current {
+    pub(super) fn trust_for_tests(&self) -> &Trust {
+        self.trust.as_ref().expect("the test has a trust store")
+    }
+}
+
+/// Identifies a file and its content, after following symlinks. The stamp changes when the file is replaced, and also
+/// when its owner or mode changes, which may make the file readable.
+type Stamp = Option<(u64, u64, u64, i64, i64)>;
+
+impl Context {
+    pub fn new(settings: Tls) -> Result<Context, StoreError> {
+        let stamps = stamps(&settings);
+        let current = load(&settings)?;
+        Ok(Context {
+            current: RwLock::new(Arc::new(current)),
+            stamps: Mutex::new(stamps),
+            lists: Arc::default(),
+            settings,
+        })
+    }
+
+    pub fn settings(&self) -> &Tls {
+        &self.settings
+    }
+
+    pub fn current(&self) -> Arc<Current> {
+        self.current.read().clone()
+    }
+
+    /// Reloads the stores if one of them changed. On failure the old ones stay in use. Returns `None` if nothing
+    /// changed.
+    pub fn reload(&self) -> Option<Result<(), StoreError>> {
+        let now = stamps(&self.settings);
+        let mut stamps = self.stamps.lock();
+        if *stamps == now {
+            return None;
+        }
+        *stamps = now;
+        Some(load(&self.settings).map(|loaded| *self.current.write() = Arc::new(loaded)))
+    }
+
+    /// The post-handshake checks: revocation and host name verification. Blocks. `host` is the host that this server
+    /// dialled, or `None` for an inbound connection.
+    pub fn check_peer(
+        &self,
+        chain: &[CertificateDer<'static>],
+        address: IpAddr,
+        host: Option<&str>,
+        trust: &Current,
+    ) -> Result<(), String> {
+        let trust = match host {
+            Some(_) => &trust.trust_in_servers,
+            None => &trust.trust,
+        };
+        // The handshake has already decided whether a peer without a certificate is allowed.
+        if self.settings.crl
+            && !chain.is_empty()
+            && let Some(trust) = trust
+        {
+            self.lists.check(chain, trust)?;
+        }
+        let verifies = match host {
+            Some(_) => self.settings.verify_server_host,
+            None => self.settings.verify_client_host,
+        };
+        match chain.first().filter(|_| verifies) {
+            Some(own) => self.check_host(own, address, host),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks a client certificate that was accepted in a handshake with other settings. Blocks.
+    pub fn check_client(&self, chain: &[CertificateDer<'static>]) -> Result<(), String> {
+        let current = self.current();
+        let trust = current.trust.as_ref().ok_or("there is no trust store")?;
+        let (own, others) = chain.split_first().ok_or("there is no certificate")?;
+        let checked = trust.check(own, others, Purpose::Client, UnixTime::now());
+        checked.map_err(|why| why.to_string())?;
+        if self.settings.crl {
+            self.lists.check(chain, trust)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether [`Context::check_peer`] checks anything.
+    pub fn checks_peers(&self) -> bool {
+        let settings = &self.settings;
+        settings.crl || settings.verify_server_host || settings.verify_client_host
+    }
+
+    /// Checks the IP address first, then the name: the host that was dialled, or else the reverse DNS name of the
+    /// address.
+    fn check_host(&self, own: &[u8], address: IpAddr, host: Option<&str>) -> Result<(), String> {
+        let by_address = names::check_host(own, &address.to_string());
+        let name = host.filter(|host| host.parse::<IpAddr>().is_err());
+        match (by_address, name) {
+            (Ok(()), _) => Ok(()),
+            (Err(_), Some(name)) => names::check_host(own, name),
+            (Err(why), None) if !self.settings.reverse_lookup => Err(why),
+            (Err(why), None) => match reverse_lookup(address) {
+                Some(name) => names::check_host(own, &name).map_err(|e| format!("{why}; {e}")),
+                None => Err(format!("{why}, which has no verified reverse DNS name")),
+            },
+        }
+    }
+}
+
+fn stamps(settings: &Tls) -> Vec<Stamp> {
+    let of_store = |store: &TlsStore| [Some(store.path.clone()), store.password_path.clone()];
+    settings
+        .stores()
+        .flat_map(of_store)
+        .flatten()
+        .map(|path| stamp(&path))
+        .collect()
+}
+
+fn stamp(path: &Path) -> Stamp {
+    let about = std::fs::metadata(path).ok()?;
+    Some((
+        about.dev(),
+        about.ino(),
+        about.len(),
+        about.ctime(),
+        about.ctime_nsec(),
+    ))
+}
+
+fn load(settings: &Tls) -> Result<Current, StoreError> {
+    let provider = provider(&settings.cipher_suites);
+    let keys_of =
+        |store: &TlsStore| Keys::new(store, store::read_keys(store)?, &provider).map(Arc::new);
+    let trust_of = |store: &TlsStore| {
+        let known = provider.signature_verification_algorithms;
+        let trust = Trust::new(store::read_trusted(store)?, known);
+        trust
+            .map(Arc::new)
+            .map_err(|reason| store_error(store, reason))
+    };
+    let keys = keys_of(&settings.key_store)?;
+    let client_keys = match &settings.client_key_store {
+        Some(store) => keys_of(store)?,
+        None => keys.clone(),
+    };
+    let trust_in_servers = settings.trust_store.as_ref().map(trust_of).transpose()?;
+    let trust = match &settings.server_trust_store {
+        Some(store) => Some(trust_of(store)?),
+        None => trust_in_servers.clone(),
+    };
+    let versions = versions(settings.protocols);
+    let unusable = |e: rustls::Error| store_error(&settings.key_store, e.to_string());
+
+    let server = ServerConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&versions)
+        .map_err(unusable)?;
+    let server = match (&trust, settings.client_auth) {
+        (Some(trust), wanted @ (ClientAuth::Want | ClientAuth::Need)) => server
+            .with_client_cert_verifier(Arc::new(ClientVerifier {
+                trust: trust.clone(),
+                wanted,
+            })),
+        _ => server.with_client_cert_verifier(Arc::new(NoClientAuth)),
+    };
+    let mut server = server.with_cert_resolver(keys);
+    let resumable = Arc::<Resumable>::default();
+    if settings.resumes {
+        server.session_storage = resumable.clone();
+    } else {
+        server.send_tls13_tickets = 0;
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+    }
+
+    let client = match &trust_in_servers {
+        None => None,
+        Some(trust) => {
+            let client = ClientConfig::builder_with_provider(provider)
+                .with_protocol_versions(&versions)
+                .map_err(unusable)?
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(ServerVerifier {
+                    trust: trust.clone(),
+                }));
+            let mut client = client.with_client_cert_resolver(client_keys);
+            client.resumption = Resumption::disabled();
+            Some(Arc::new(client))
+        }
+    };
+    Ok(Current {
+        server: Arc::new(server),
+        client,
+        trust,
+        trust_in_servers,
+        resumable,
+    })
+}
+
+/// Builds a client configuration. The key store is optional, but the trust store is not.
+pub fn for_client(
+    key_store: Option<&TlsStore>,
+    trust_store: &TlsStore,
+    protocols: TlsProtocols,
+    cipher_suites: &[String],
+) -> Result<Arc<ClientConfig>, StoreError> {
+    let trusted = store::read_trusted(trust_store)?;
+    client_of(key_store, (trust_store, trusted), protocols, cipher_suites)
+}
+
+/// Builds a client configuration for connecting to the server that has these settings. Trusts only the key store's
+/// certificate, and presents that same certificate unless there is a client key store.
+pub fn for_own_server(settings: &Tls) -> Result<Arc<ClientConfig>, StoreError> {
+    let store = &settings.key_store;
+    let own = store::read_keys(store)?
+        .into_iter()
+        .filter_map(|key| key.chain.into_iter().next());
+    let (protocols, suites) = (settings.protocols, &settings.cipher_suites);
+    let shown = settings.client_key_store.as_ref().unwrap_or(store);
+    client_of(Some(shown), (store, own.collect()), protocols, suites)
+}
+
+fn client_of(
+    key_store: Option<&TlsStore>,
+    (trust_store, trusted): (&TlsStore, Vec<CertificateDer<'static>>),
+    protocols: TlsProtocols,
+    cipher_suites: &[String],
+) -> Result<Arc<ClientConfig>, StoreError> {
+    let provider = provider(cipher_suites);
+    let known = provider.signature_verification_algorithms;
+    let trust = Trust::new(trusted, known).map_err(|reason| store_error(trust_store, reason))?;
+    let client = ClientConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&versions(protocols))
+        .map_err(|e| store_error(trust_store, e.to_string()))?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier {
+            trust: Arc::new(trust),
+        }));
+    let mut client = match key_store {
+        None => client.with_no_client_auth(),
+        Some(store) => {
+            let keys = Keys::new(store, store::read_keys(store)?, &provider)?;
+            client.with_client_cert_resolver(Arc::new(keys))
+        }
+    };
+    client.resumption = Resumption::disabled();
+    Ok(Arc::new(client))
+}
+
+fn provider(cipher_suites: &[String]) -> Arc<CryptoProvider> {
+    Arc::new(CryptoProvider {
+        cipher_suites: ciphers::by_name(cipher_suites),
+        signature_verification_algorithms: *p521::ALGORITHMS,
+        ..ring::default_provider()
+    })
+}
+
+fn versions(protocols: TlsProtocols) -> Vec<&'static SupportedProtocolVersion> {
+    [
+        (protocols.v1_3, &version::TLS13),
+        (protocols.v1_2, &version::TLS12),
+    ]
+    .into_iter()
+    .filter_map(|(is_on, version)| is_on.then_some(version))
+    .collect()
+}
+
+fn store_error(store: &TlsStore, reason: String) -> StoreError {
+    StoreError {
+        key: format!("{}.location", store.key),
+        file: store.path.clone(),
+        reason,
+    }
+}
+
+/// The keys of a store. Which one is used depends on the signature schemes that the peer supports.
+#[derive(Debug)]
+struct Keys(Vec<Arc<CertifiedKey>>);
+
+impl Keys {
+    fn new(
+        store: &TlsStore,
+        entries: Vec<KeyEntry>,
+        provider: &CryptoProvider,
+    ) -> Result<Keys, StoreError> {
+        let mut keys = Vec::new();
+        let mut why = Vec::new();
+        for KeyEntry { name, key, chain } in entries {
+            match certified(key, chain, provider) {
+                Ok(key) => keys.push(Arc::new(key)),
+                Err(e) => why.push(format!("the key '{name}' cannot be used: {e}")),
+            }
+        }
+        if keys.is_empty() {
+            Err(store_error(store, why.join("; ")))
+        } else {
+            Ok(Keys(keys))
+        }
+    }
+
+    fn choose(&self, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let mut keys = self.0.iter();
+        keys.find(|key| key.key.choose_scheme(schemes).is_some())
+            .cloned()
+    }
+}
+
+/// Like `CertifiedKey::from_der`, except that certificates below version 3 are accepted.
+fn certified(
+    key: PrivateKeyDer<'static>,
+    chain: Vec<CertificateDer<'static>>,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, String> {
+    let key = match p521::signing_key(&key) {
+        Some(key) => key,
+        None => provider
+            .key_provider
+            .load_private_key(key)
+            .map_err(|e| e.to_string())?,
+    };
+    let own = chain.first().ok_or("it has no certificate")?;
+    let own = Certificate::parse(own).ok_or("its certificate cannot be read")?;
+    match key.public_key() {
+        Some(public) if *public != *own.key => Err("it does not match its certificate".to_owned()),
+        _ => Ok(CertifiedKey::new(chain, key)),
+    }
+}
+
+impl ResolvesServerCert for Keys {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.choose(hello.signature_schemes())
+    }
+}
+
+impl rustls::client::ResolvesClientCert for Keys {
+    fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        self.choose(schemes)
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}
+
+/// Forward-confirmed reverse DNS lookup. Blocks.
+fn reverse_lookup(address: IpAddr) -> Option<String> {
+    let raw = socket2::SockAddr::from(std::net::SocketAddr::new(address, 0));
+    let mut name = [0u8; 1025];
+    // SAFETY: both pointers are valid for the lengths passed with them.
+    let failed = unsafe {
+        libc::getnameinfo(
+            raw.as_ptr().cast(),
+            raw.len(),
+            name.as_mut_ptr().cast(),
+            name.len() as libc::socklen_t,
+            std::ptr::null_mut(),
+            0,
+            libc::NI_NAMEREQD,
+        )
+    };
+    let end = name.iter().position(|b| *b == 0)?;
+    let name = std::str::from_utf8(&name[..end]).ok()?;
+    (failed == 0 && resolves_to(name, address)).then(|| name.to_owned())
+}
+
+/// The owner of an address can give it any reverse DNS name, so the name must resolve back to the address, as in
+/// `InetAddress.getHostName`. Blocks.
+pub(super) fn resolves_to(name: &str, address: IpAddr) -> bool {
+    let found = (name, 0).to_socket_addrs();
+    found.is_ok_and(|mut all| all.any(|one| one.ip().to_canonical() == address.to_canonical()))
+}

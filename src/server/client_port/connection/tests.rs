@@ -1,0 +1,505 @@
+//! Tests of the connection task, with real sockets.
+
+#![allow(clippy::unwrap_used)]
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
+
+use net::fair_semaphore::FairSemaphore;
+use pipeline::Settings;
+use pipeline::testing::{Rig, connect, get, ping, request, settings};
+use proto::client::{ExistsRequest, MultiHeader, SetDataRequest};
+use proto::{Buffer, OpCode, Text};
+
+use super::*;
+
+/// Four-letter commands that respond with the id of the thread that runs them.
+struct ThreadWords;
+
+impl FourLetterHandler for ThreadWords {
+    fn detect(&self, first: &[u8]) -> Detection {
+        match first {
+            b"here" | b"long" | b"much" => Detection::Word,
+            _ => Detection::NoWord,
+        }
+    }
+
+    fn takes_long(&self, first: &[u8]) -> bool {
+        first == b"long"
+    }
+
+    fn turns(&self, first: &[u8]) -> Option<Arc<FairSemaphore>> {
+        (first == b"much").then(|| Arc::new(FairSemaphore::new(1, 0)))
+    }
+
+    fn answer(&self, _: &[u8], _: SocketAddr) -> (String, Held) {
+        (this_thread(), None)
+    }
+}
+
+fn this_thread() -> String {
+    format!("{:?}", std::thread::current().id())
+}
+
+/// Returns the client end of a connection and the future that serves it. The server's send buffer is small.
+fn served(rig: &Rig, outbox: Arc<Outbox>) -> (TcpStream, impl Future<Output = ()> + Send + use<>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let other = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let (accepted, remote) = listener.accept().unwrap();
+    let raw = socket2::Socket::from(accepted);
+    raw.set_nonblocking(true).unwrap();
+    raw.set_send_buffer_size(4096).unwrap();
+    let pipeline = rig.pipeline.clone();
+    let serve = async move {
+        let socket = Socket::new(raw).unwrap();
+        let words = Arc::new(ThreadWords);
+        serve(socket, remote, Vec::new(), outbox, pipeline, words).await;
+    };
+    (other, serve)
+}
+
+/// Returns a socket with `input` ready to read, and the remote end.
+fn socket_with(input: &[u8]) -> (Socket, UnixStream) {
+    let (near, mut far) = UnixStream::pair().unwrap();
+    near.set_nonblocking(true).unwrap();
+    far.write_all(input).unwrap();
+    (Socket::new(near.into()).unwrap(), far)
+}
+
+/// Serves a new connection that sends a four-letter command. Returns the client end.
+fn says(
+    rig: &Rig,
+    remote: SocketAddr,
+    word: &[u8],
+    words: Arc<dyn FourLetterHandler>,
+) -> UnixStream {
+    let (socket, far) = socket_with(word);
+    let (outbox, pipeline) = (Arc::default(), rig.pipeline.clone());
+    tokio::spawn(serve(socket, remote, Vec::new(), outbox, pipeline, words));
+    far
+}
+
+async fn until(done: impl Fn() -> bool) {
+    while !done() {
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Serves a new connection and establishes a session.
+async fn established(rig: &Rig) -> (TcpStream, Arc<Client>, tokio::task::JoinHandle<()>) {
+    established_at(rig, Arc::default()).await
+}
+
+/// Connections that share an outbox count as being on the same thread.
+async fn established_at(
+    rig: &Rig,
+    outbox: Arc<Outbox>,
+) -> (TcpStream, Arc<Client>, tokio::task::JoinHandle<()>) {
+    let (mut other, serve) = served(rig, outbox);
+    let own = other.local_addr().unwrap();
+    let serving = tokio::spawn(serve);
+    other.write_all(&connect()).unwrap();
+    until(|| rig.disk() > 0).await;
+    let mut clients = rig.pipeline.connections.all().into_iter();
+    let client = clients.find(|client| client.remote == own).unwrap();
+    until(|| client.phase() == Phase::Established).await;
+    (other, client, serving)
+}
+
+/// Sends two pieces of input, and after each waits until the session is touched.
+async fn is_heard(rig: &Rig, client: &Client, other: &mut TcpStream, says: [&[u8]; 2]) {
+    let session = client.session().unwrap();
+    let (sessions, now) = (rig.pipeline.sessions(), rig.pipeline.now_ms());
+    for some in says {
+        sessions.touch_with(&session, 4000, now - 100_000);
+        let before = session.expires_at_ms();
+        other.write_all(some).unwrap();
+        until(|| session.expires_at_ms() > before).await;
+    }
+}
+
+#[tokio::test]
+async fn pipelining_client_yields_to_other_connections() {
+    let rig = Rig::new();
+    let (mut other, client, serving) = established(&rig).await;
+    // Large requests with small responses, which this client does not read.
+    let long = ExistsRequest {
+        path: Text::from(format!("/{}", "x".repeat(4000))),
+        watch: false,
+    };
+    let long = request(1, OpCode::EXISTS, &long);
+    let (length, requests) = (long.len(), 1000);
+    let asking = std::thread::spawn(move || {
+        other.write_all(&long.repeat(requests)).unwrap();
+        other
+    });
+    let handled = || client.stats.received.load(Ordering::Relaxed) as usize;
+    let first = handled();
+    while handled() < first + requests {
+        let before = handled();
+        tokio::task::yield_now().await;
+        let at_once = (handled() - before) * length;
+        assert!(at_once < 2 * TURN_BYTES, "{at_once} bytes at once");
+    }
+    asking.join().unwrap();
+    serving.abort();
+}
+
+#[tokio::test]
+async fn fast_reader_of_large_responses_yields_to_other_connections() {
+    let rig = Rig::new();
+    // This client's responses bypass the socket, so there is no backpressure.
+    let peer = rig.connected();
+    let long = ("/", Buffer::from(vec![7; 600_000]), -1);
+    rig.send(&peer, &request(1, OpCode::SET_DATA, &long));
+    rig.disk();
+    let (socket, _far) = socket_with(b"");
+    let (client, pipeline) = (peer.client.clone(), rig.pipeline.clone());
+    let mut connection = Connection::new(socket, client, pipeline, Arc::new(ThreadWords));
+    connection.unread = get(2, "/").repeat(20);
+    let polled = poll_fn(|cx| Poll::Ready(connection.poll(cx))).await;
+    assert!(polled.is_pending());
+    assert_eq!(connection.unread, get(2, "/").repeat(18));
+}
+
+#[tokio::test]
+async fn sockets_are_read_between_the_long_requests_of_many_connections() {
+    let (rig, outbox) = (Rig::new(), Arc::<Outbox>::default());
+    let maker = rig.connected();
+    for node in 0..1000 {
+        let anyone = vec![(31, "world", "anyone")];
+        let record = (format!("/{node}"), "", anyone, 0);
+        rig.send(&maker, &request(1, OpCode::CREATE, &record));
+        rig.disk();
+    }
+    // On any machine, this request takes far longer than a connection may hold the tree lock.
+    let mut long = request(1, OpCode::MULTI_READ, &());
+    for _ in 0..500 {
+        let part = (MultiHeader::request(OpCode::LIST_RECURSIVE), "/", -1);
+        datatree::ops::put(&mut long, &part);
+    }
+    datatree::ops::put(&mut long, &MultiHeader::END);
+    let length = long.len() as u32 - 4;
+    long[..4].copy_from_slice(&length.to_be_bytes());
+    let mut all = Vec::new();
+    for _ in 0..5 {
+        all.push(established_at(&rig, outbox.clone()).await);
+    }
+    let mut clients = Vec::new();
+    for (other, client, _) in &mut all {
+        client.is_extended.store(true, Ordering::Relaxed);
+        other.write_all(&long).unwrap();
+        clients.push(client.clone());
+    }
+    let received = |client: &Arc<Client>| client.stats.received.load(Ordering::Relaxed);
+    let handled = || clients.iter().map(received).sum::<u64>();
+    let first = handled();
+    while handled() < first + 5 {
+        let before = handled();
+        tokio::task::yield_now().await;
+        let at_once = handled() - before;
+        assert!(at_once <= 2, "{at_once} at once");
+    }
+}
+
+/// Closes twenty connections with one watch each. Returns the most watches removed between two socket polls.
+async fn most_forgotten_at_once(path_bytes: usize) -> usize {
+    let (rig, outbox) = (Rig::new(), Arc::<Outbox>::default());
+    let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(path_bytes), 1));
+    let mut all = Vec::new();
+    for _ in 0..20 {
+        all.push(established_at(&rig, outbox.clone()).await);
+    }
+    for (_, client, _) in &all {
+        rig.pipeline.receive(client, &watch, None);
+        client.kill();
+    }
+    let watches = || rig.pipeline.connections.watch_count();
+    assert_eq!(watches(), 20);
+    let mut most = 0;
+    while watches() > 0 {
+        let before = watches();
+        tokio::task::yield_now().await;
+        most = most.max(before - watches());
+    }
+    most
+}
+
+#[tokio::test]
+async fn sockets_are_polled_between_large_watch_removals() {
+    let most = most_forgotten_at_once(900_000).await;
+    assert!(most <= 2, "{most} at once");
+}
+
+#[tokio::test]
+async fn small_watch_removals_are_batched() {
+    let most = most_forgotten_at_once(20_000).await;
+    assert!(most >= 10, "{most} at once");
+}
+
+#[tokio::test]
+async fn closed_connection_holds_no_permit_during_watch_removal() {
+    let rig = Rig::new();
+    let (mut other, client, _) = established(&rig).await;
+    let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(100_000), 1));
+    rig.pipeline.receive(&client, &watch, None);
+    let Outbox { line, leaving, .. } = &**client.outbox();
+    let (turn, _others_leave) = (line.join().await, leaving.join(usize::MAX).await);
+    let multi = request(2, OpCode::MULTI, &MultiHeader::END);
+    other.write_all(&multi).unwrap();
+    until(|| client.is_kept_waiting()).await;
+    client.kill();
+    settle().await;
+    drop(turn);
+    assert_eq!(rig.pipeline.connections.watch_count(), 1);
+    assert!(!line.is_taken());
+    let patience = std::time::Duration::from_secs(10);
+    other.set_read_timeout(Some(patience)).unwrap();
+    other.read_to_end(&mut Vec::new()).unwrap();
+}
+
+/// Runs all tasks until they block on a socket or a timer.
+async fn settle() {
+    for _ in 0..100 {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[tokio::test]
+async fn write_queue_does_not_wait_for_thread_queue() {
+    let rig = Rig::new();
+    let (mut other, client, _) = established(&rig).await;
+    let _of_thread = client.outbox().line.join().await;
+    let of_writes = rig.pipeline.clone().join_write_queue().await;
+    let long = ("/", Buffer::from(vec![7; 17_000]), -1);
+    let long = request(1, OpCode::SET_DATA, &long);
+    other.write_all(&long).unwrap();
+    until(|| client.is_kept_waiting()).await;
+    drop(of_writes);
+    settle().await;
+    assert_eq!(rig.disk(), 1);
+}
+
+#[tokio::test]
+async fn throttled_request_does_not_block_thread_queue() {
+    let rig = Rig::throttled(1);
+    let (mut other, client, _) = established(&rig).await;
+    let line = &client.outbox().line;
+    let place = rig.pipeline.request_throttle().unwrap().enter().await;
+    let turn = line.join().await;
+    let multi = request(1, OpCode::MULTI, &MultiHeader::END);
+    other.write_all(&multi).unwrap();
+    until(|| client.is_kept_waiting()).await;
+    drop(turn);
+    settle().await;
+    let _next = line.try_join().unwrap();
+    // The request has passed the queue, and is not queued again.
+    let before = client.stats.received.load(Ordering::Relaxed);
+    drop(place);
+    settle().await;
+    assert_eq!(client.stats.received.load(Ordering::Relaxed), before + 1);
+}
+
+/// This happens when a session has moved. The client may take seconds to close.
+#[tokio::test]
+async fn closing_connection_releases_throttle_permit() {
+    let rig = Rig::throttled(1);
+    let (mut other, client, _) = established(&rig).await;
+    let throttle = rig.pipeline.request_throttle().unwrap();
+    let place = throttle.enter().await;
+    other.write_all(&get(1, "/")).unwrap();
+    let waits = &rig.pipeline.stats.metrics.request_throttle_wait_count;
+    until(|| waits.get() > 0).await;
+    client.finish_with(Vec::new());
+    client.wake();
+    settle().await;
+    drop(place);
+    assert!(throttle.try_enter().is_some());
+}
+
+/// The socket is briefly full, as during a burst of watch events.
+#[tokio::test]
+async fn backpressured_connection_stays_queued_without_blocking_the_queue() {
+    let rig = Rig::new();
+    let (mut other, client, _) = established(&rig).await;
+    let line = &client.outbox().line;
+    let long = ("/", Buffer::from(vec![7; 900_000]), -1);
+    rig.send(&rig.connected(), &request(1, OpCode::SET_DATA, &long));
+    rig.disk();
+    let turn = line.join().await;
+    let multi = request(2, OpCode::MULTI, &MultiHeader::END);
+    other.write_all(&multi).unwrap();
+    until(|| client.is_kept_waiting()).await;
+    rig.pipeline.receive(&client, &get(1, "/"), None);
+    client.set_queue_position(QueuePosition::Waits);
+    client.wake();
+    settle().await;
+    assert!(client.is_kept_waiting());
+    drop(turn);
+    settle().await;
+    assert!(!line.is_taken() && !client.is_kept_waiting());
+}
+
+#[tokio::test]
+async fn slow_four_letter_command_runs_off_the_io_thread() {
+    for (word, is_answered_here) in [(b"here", true), (b"long", false), (b"much", false)] {
+        let (mut other, serve) = served(&Rig::new(), Arc::default());
+        other.write_all(word).unwrap();
+        let reader = tokio::task::spawn_blocking(move || {
+            let mut answer = String::new();
+            other.read_to_string(&mut answer).unwrap();
+            answer
+        });
+        serve.await;
+        let answer = reader.await.unwrap();
+        assert!(answer.starts_with("ThreadId"), "{answer}");
+        assert_eq!(answer == this_thread(), is_answered_here);
+    }
+}
+
+/// Four-letter commands with responses larger than the socket buffer.
+struct LongWords;
+
+impl FourLetterHandler for LongWords {
+    fn detect(&self, _: &[u8]) -> Detection {
+        Detection::Word
+    }
+
+    fn takes_long(&self, _: &[u8]) -> bool {
+        false
+    }
+
+    fn answer(&self, _: &[u8], _: SocketAddr) -> (String, Held) {
+        ("x".repeat(10 << 20), None)
+    }
+}
+
+#[tokio::test]
+async fn unsent_four_letter_responses_are_bounded_without_sessions() {
+    let rig = Rig::of(Settings {
+        memory_share_bytes: 25 << 20,
+        ..settings()
+    });
+    let mut others = Vec::new();
+    for asked in 1..=10 {
+        let remote = SocketAddr::from(([10, 0, 0, 1], asked));
+        others.push(says(&rig, remote, b"long", Arc::new(LongWords)));
+        let sent = || rig.pipeline.stats.sent.load(Ordering::Relaxed);
+        until(|| sent() == u64::from(asked)).await;
+        settle().await;
+    }
+    assert_eq!(rig.pipeline.connections.count(), 3);
+}
+
+/// Four-letter commands that record each requester's address.
+struct NotedWords(Arc<FairSemaphore>, parking_lot::Mutex<Vec<SocketAddr>>);
+
+impl FourLetterHandler for NotedWords {
+    fn detect(&self, _: &[u8]) -> Detection {
+        Detection::Word
+    }
+
+    fn takes_long(&self, _: &[u8]) -> bool {
+        false
+    }
+
+    fn turns(&self, _: &[u8]) -> Option<Arc<FairSemaphore>> {
+        Some(self.0.clone())
+    }
+
+    fn answer(&self, _: &[u8], asker: SocketAddr) -> (String, Held) {
+        self.1.lock().push(asker);
+        (String::new(), None)
+    }
+}
+
+#[tokio::test]
+async fn queued_four_letter_commands_alternate_between_addresses() {
+    let rig = Rig::new();
+    let words = Arc::new(NotedWords(
+        Arc::new(FairSemaphore::new(1, 0)),
+        Default::default(),
+    ));
+    let [many, one] = [1, 2].map(|n| SocketAddr::from(([10, 0, 0, n], 1)));
+    let taken = words.0.take(many.ip());
+    let mut others = Vec::new();
+    for remote in [many, many, many, one] {
+        others.push(says(&rig, remote, b"much", words.clone()));
+        settle().await;
+    }
+    drop(taken);
+    until(|| words.1.lock().len() == others.len()).await;
+    assert_eq!(*words.1.lock(), [many, one, many, many]);
+}
+
+#[tokio::test]
+async fn partial_request_touches_the_session() {
+    let rig = Rig::new();
+    let (mut other, client, serving) = established(&rig).await;
+    let long = vec![0; 10_000];
+    let (begin, rest) = ((1_000_000_u32).to_be_bytes(), &long[..]);
+    is_heard(&rig, &client, &mut other, [&begin, rest]).await;
+    serving.abort();
+}
+
+#[tokio::test]
+async fn pings_touch_the_session_during_a_large_response() {
+    let rig = Rig::new();
+    let long = SetDataRequest {
+        path: Text::from("/"),
+        data: Buffer::from(vec![7; 1_000_000]),
+        version: -1,
+    };
+    rig.send(&rig.connected(), &request(1, OpCode::SET_DATA, &long));
+    rig.disk();
+    let (mut other, client, serving) = established(&rig).await;
+    // More than the socket buffers of both ends hold.
+    let reads: Vec<u8> = (2..22).flat_map(|xid| get(xid, "/")).collect();
+    other.write_all(&reads).unwrap();
+    is_heard(&rig, &client, &mut other, [&ping(), &ping()]).await;
+    let reader = tokio::task::spawn_blocking(move || {
+        let mut answers = vec![0; 20 * 1_000_000];
+        other.read_exact(&mut answers).unwrap();
+    });
+    reader.await.unwrap();
+    serving.abort();
+}
+
+#[tokio::test]
+async fn small_writes_bypass_queued_large_writes() {
+    let write = |bytes| {
+        let record = SetDataRequest {
+            path: Text::from("/"),
+            data: Buffer::from(vec![7; bytes]),
+            version: -1,
+        };
+        request(1, OpCode::SET_DATA, &record)
+    };
+    let rig = Rig::new();
+    let flooding = rig.connected();
+    let mut writers = Vec::new();
+    for _ in 0..3 {
+        writers.push(established(&rig).await);
+    }
+    let (mut short, ..) = established(&rig).await;
+    while !rig.pipeline.is_busy() {
+        rig.send(&flooding, &write(1_000_000));
+    }
+    let before = rig.pipeline.outstanding();
+    for (other, client, _) in &mut writers {
+        other.write_all(&write(17_000)).unwrap();
+        // Being queued keeps the session alive.
+        until(|| client.is_kept_waiting()).await;
+        assert_eq!(rig.pipeline.outstanding(), before);
+    }
+    short.write_all(&write(100)).unwrap();
+    until(|| rig.pipeline.outstanding() > before).await;
+    // The head of the queue disconnects.
+    writers[0].1.kill();
+    assert_eq!(rig.disk(), before + 1);
+    let late = rig.pipeline.receive(&flooding.client, &write(17_000), None);
+    assert!(late.needs_turn, "it overtakes the line");
+    until(|| rig.pipeline.outstanding() == 2).await;
+    assert!(!writers[2].1.is_kept_waiting());
+}

@@ -1,0 +1,464 @@
+//! A connected socket, with or without TLS. Its I/O thread reads, and any thread may write. Tracks readiness to save
+//! system calls. Knows nothing about the data.
+
+use std::io::{self, Read, Write};
+use std::mem::MaybeUninit;
+use std::net::Shutdown;
+use std::os::fd::AsRawFd;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use net::{descriptors, handshakes};
+use pipeline::connection::client::Sink;
+use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
+use security::tls::session::{Handshake, Session};
+use socket2::Socket as Raw;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::time::Sleep;
+
+/// How a TLS connection begins: the type of its first record, and the first byte of the version.
+const HANDSHAKE_RECORD: u8 = 0x16;
+const TLS_MAJOR: u8 = 3;
+/// How often a write to a full socket is retried if no descriptor is left to watch for writability.
+const SEND_RETRY: Duration = Duration::from_millis(100);
+
+/// The half that a connection's task holds.
+pub struct Socket {
+    fd: AsyncFd<Arc<Raw>>,
+    /// Set only while the send buffer is full. Most connections never need this.
+    room: Option<Writable>,
+    tls: Option<Arc<Session>>,
+}
+
+/// How a connection waits for its socket to become writable.
+enum Writable {
+    /// By watching a duplicate of the socket's descriptor.
+    Watched(AsyncFd<Arc<Raw>>),
+    /// By a retry timer, because no descriptor was left. If the connection were closed instead, the client could not
+    /// reconnect.
+    Tried(Pin<Box<Sleep>>),
+}
+
+impl Writable {
+    fn new(raw: &Raw) -> Writable {
+        descriptors::dup_for_client(raw)
+            .and_then(|again| watch(again, Interest::WRITABLE))
+            .map_or_else(
+                |_| Writable::Tried(Box::pin(tokio::time::sleep(SEND_RETRY))),
+                Writable::Watched,
+            )
+    }
+}
+
+/// The half that any thread may send through.
+struct Output(Arc<Raw>);
+
+/// Like `Output`, with TLS.
+struct TlsOutput {
+    raw: Arc<Raw>,
+    tls: Arc<Session>,
+}
+
+/// Registers the socket with this thread's reactor.
+pub fn watch(raw: Raw, interest: Interest) -> io::Result<AsyncFd<Arc<Raw>>> {
+    // SAFETY: a socket owns its descriptor until dropped, and this one is not taken out of the `AsyncFd` earlier.
+    Ok(unsafe { AsyncFd::register_with_interest(Arc::new(raw), interest) }?)
+}
+
+impl Socket {
+    /// `raw` must be non-blocking. Call this on the thread that will serve the socket.
+    pub fn new(raw: Raw) -> io::Result<Socket> {
+        Ok(Socket {
+            fd: watch(raw, Interest::READABLE)?,
+            room: None,
+            tls: None,
+        })
+    }
+
+    pub fn output(&self) -> Box<dyn Sink> {
+        let raw = self.fd.get_ref().clone();
+        match &self.tls {
+            None => Box::new(Output(raw)),
+            Some(tls) => Box::new(TlsOutput {
+                raw,
+                tls: tls.clone(),
+            }),
+        }
+    }
+
+    /// Whether the peer closed without sending anything, as port probes do.
+    pub async fn is_probe(&self) -> bool {
+        loop {
+            let Ok(mut ready) = self.fd.readable().await else {
+                return true;
+            };
+            let first = &mut [MaybeUninit::uninit()];
+            match ready.get_inner().recv_with_flags(first, libc::MSG_PEEK) {
+                Ok(n) => return n == 0,
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => ready.clear_ready(),
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(_) => return true,
+            }
+        }
+    }
+
+    /// Peeks at the first bytes to detect a TLS handshake.
+    pub async fn begins_with_tls(&self) -> io::Result<bool> {
+        loop {
+            let mut ready = self.fd.readable().await?;
+            let is_closed = ready.ready().is_read_closed();
+            let mut first = [MaybeUninit::new(0); 2];
+            let flags = libc::MSG_PEEK;
+            match ready.get_inner().recv_with_flags(&mut first, flags) {
+                Ok(n) => {
+                    // SAFETY: both bytes were initialized above.
+                    let first = first.map(|byte| unsafe { byte.assume_init() });
+                    match (n, first) {
+                        // If the peer has closed, the socket stays ready and no second byte will arrive.
+                        (1, [HANDSHAKE_RECORD, _]) if !is_closed => ready.clear_ready(),
+                        (0 | 1, _) => return Ok(false),
+                        (_, [kind, major]) => {
+                            return Ok(kind == HANDSHAKE_RECORD && major == TLS_MAJOR);
+                        }
+                    }
+                }
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => ready.clear_ready(),
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(e) => return Err(e),
+            }
+        }
+    }
+
+    /// Does the handshake. Afterwards everything is encrypted.
+    pub async fn secure(mut self, config: Arc<ServerConfig>) -> io::Result<Socket> {
+        let session = Arc::new(Session::server(config)?);
+        let raw = self.fd.get_ref().clone();
+        let remote = raw.peer_addr()?.as_socket();
+        let remote = remote.ok_or(io::ErrorKind::InvalidInput)?.ip();
+        let step = || {
+            let (session, raw) = (session.clone(), raw.clone());
+            handshakes::OF_CLIENTS.step(remote, move || session.handshake(&mut &*raw))
+        };
+        let mut waits_for = step().await?;
+        loop {
+            match waits_for {
+                Handshake::Done => break,
+                Handshake::Readable => {
+                    let mut ready = self.fd.readable().await?;
+                    waits_for = step().await?;
+                    if waits_for == Handshake::Readable {
+                        ready.clear_ready();
+                    }
+                }
+                Handshake::Writable => {
+                    let room = watch(descriptors::dup_for_client(&raw)?, Interest::WRITABLE)?;
+                    let mut ready = room.writable().await?;
+                    waits_for = step().await?;
+                    if waits_for == Handshake::Writable {
+                        ready.clear_ready();
+                    }
+                }
+            }
+        }
+        self.tls = Some(session);
+        Ok(self)
+    }
+
+    pub fn tls(&self) -> Option<&Session> {
+        self.tls.as_deref()
+    }
+
+    /// The peer's certificates, if any.
+    pub fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
+        self.tls.as_ref()?.peer_certificates()
+    }
+
+    /// Returns 0 at EOF.
+    pub fn poll_read(&self, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
+        if let Some(tls) = &self.tls {
+            return self.poll_read_tls(tls, cx, buf);
+        }
+        loop {
+            let mut ready = ready!(self.fd.poll_read_ready(cx))?;
+            match (&**self.fd.get_ref()).read(buf) {
+                Ok(n) => {
+                    // A short read means that the socket is drained.
+                    if 0 < n && n < buf.len() {
+                        ready.clear_ready();
+                    }
+                    return Poll::Ready(Ok(n));
+                }
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => ready.clear_ready(),
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+                Err(e) => return Poll::Ready(Err(e)),
+            }
+        }
+    }
+
+    fn poll_read_tls(
+        &self,
+        tls: &Session,
+        cx: &mut Context<'_>,
+        buf: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        let mut raw = Metered {
+            raw: self.fd.get_ref(),
+            is_empty: false,
+        };
+        loop {
+            let Poll::Ready(ready) = self.fd.poll_read_ready(cx) else {
+                // Decrypted bytes may be buffered, and those do not make the socket readable.
+                return match tls.read_ahead(&mut raw, buf).transpose() {
+                    Some(done) => Poll::Ready(done),
+                    None => Poll::Pending,
+                };
+            };
+            let mut ready = ready?;
+            let read = tls.read(&mut raw, buf);
+            if raw.is_empty {
+                ready.clear_ready();
+                raw.is_empty = false;
+            }
+            match read {
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
+                Err(e) if e.kind() == io::ErrorKind::Interrupted => {
+                    net::io_thread::wake_after_others(cx);
+                    return Poll::Pending;
+                }
+                done => return Poll::Ready(done),
+            }
+        }
+    }
+
+    /// Shuts down the write side. The socket itself stays open as long as its `Output` exists.
+    pub fn end(&self) {
+        let _ = self.fd.get_ref().shutdown(Shutdown::Write);
+    }
+
+    /// Whether the peer has closed. Data sent earlier may still be unread.
+    pub fn is_peer_gone(&self, cx: &mut Context<'_>) -> bool {
+        match self.fd.poll_read_ready(cx) {
+            Poll::Ready(Ok(guard)) => guard.ready().is_read_closed(),
+            Poll::Ready(Err(_)) => true,
+            Poll::Pending => false,
+        }
+    }
+
+    /// Waits until the bytes that [`Output::try_send`] left over are sent. `send` retries them, and returns whether all
+    /// were sent.
+    pub fn poll_send(
+        &mut self,
+        cx: &mut Context<'_>,
+        send: impl Fn() -> bool,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            let is_sent = match self
+                .room
+                .get_or_insert_with(|| Writable::new(self.fd.get_ref()))
+            {
+                Writable::Watched(again) => {
+                    let mut ready = ready!(again.poll_write_ready(cx))?;
+                    let is_sent = send();
+                    ready.clear_ready();
+                    is_sent
+                }
+                Writable::Tried(pause) => {
+                    ready!(pause.as_mut().poll(cx));
+                    self.room = None;
+                    send()
+                }
+            };
+            if is_sent {
+                self.room = None;
+                return Poll::Ready(Ok(()));
+            }
+        }
+    }
+}
+
+/// Records whether the last read drained the socket.
+struct Metered<'a> {
+    raw: &'a Raw,
+    is_empty: bool,
+}
+
+impl Read for Metered<'_> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        let read = self.raw.read(buf);
+        self.is_empty = match &read {
+            Ok(n) => 0 < *n && *n < buf.len(),
+            Err(e) => e.kind() == io::ErrorKind::WouldBlock,
+        };
+        read
+    }
+}
+
+impl Write for Metered<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.raw.send_with_flags(bytes, libc::MSG_NOSIGNAL)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Bytes in the kernel's send queue that the peer has not acknowledged yet.
+fn under_way(raw: &Raw) -> usize {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: the ioctl only writes the given integer.
+    match unsafe { libc::ioctl(raw.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) } {
+        0 => bytes as usize,
+        _ => 0,
+    }
+}
+
+impl Sink for TlsOutput {
+    fn try_send(&self, bytes: &[u8], _: bool) -> io::Result<usize> {
+        self.tls.try_write(&mut &*self.raw, bytes)
+    }
+
+    fn end(&self) {
+        self.tls.end(&mut &*self.raw);
+        // Fails if the peer has already closed.
+        let _ = self.raw.shutdown(Shutdown::Write);
+    }
+
+    fn under_way(&self) -> usize {
+        under_way(&self.raw)
+    }
+
+    fn is_secure(&self) -> bool {
+        true
+    }
+}
+
+impl Sink for Output {
+    fn try_send(&self, bytes: &[u8], last: bool) -> io::Result<usize> {
+        // `MSG_MORE` puts the FIN into the same segment as the last bytes.
+        let flags = if last { libc::MSG_MORE } else { 0 };
+        self.0.send_with_flags(bytes, libc::MSG_NOSIGNAL | flags)
+    }
+
+    fn end(&self) {
+        // Fails if the peer has already closed.
+        let _ = self.0.shutdown(Shutdown::Write);
+    }
+
+    fn under_way(&self) -> usize {
+        under_way(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use std::cell::Cell;
+    use std::future::poll_fn;
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    fn pair() -> (Raw, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let other = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let raw = Raw::from(listener.accept().unwrap().0);
+        raw.set_nonblocking(true).unwrap();
+        (raw, other)
+    }
+
+    fn run<T>(task: impl Future<Output = T>) -> T {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_all().build().unwrap().block_on(task)
+    }
+
+    #[test]
+    fn blocked_write_resumes_when_writable() {
+        send_more_than_there_is_room_for();
+    }
+
+    #[test]
+    fn a_client_gets_a_long_answer_when_no_descriptor_is_left() {
+        base::child_process::with_low_limit(|| {
+            let _others = base::child_process::use_up_to(192);
+            send_more_than_there_is_room_for();
+        });
+    }
+
+    fn send_more_than_there_is_room_for() {
+        let (raw, mut other) = pair();
+        let bytes = vec![7; 16 << 20];
+        let sent = Cell::new(0);
+        let received = run(async {
+            let mut socket = Socket::new(raw).unwrap();
+            let output = socket.output();
+            let send = || {
+                while let Ok(n @ 1..) = output.try_send(&bytes[sent.get()..], false) {
+                    sent.set(sent.get() + n);
+                }
+                sent.get() == bytes.len()
+            };
+            assert!(!send(), "more than any buffer takes");
+            let reader = std::thread::spawn(move || {
+                let mut received = Vec::new();
+                other.read_to_end(&mut received).unwrap();
+                received
+            });
+            poll_fn(|cx| socket.poll_send(cx, send)).await.unwrap();
+            assert!(socket.room.is_none());
+            output.end();
+            reader.join().unwrap()
+        });
+        assert_eq!(received.len(), bytes.len());
+    }
+
+    /// Regression test: this input used to spin the I/O thread forever, which stalled all its connections.
+    #[test]
+    fn tls_detection_ends_at_eof_after_one_byte() {
+        let (raw, mut other) = pair();
+        other.write_all(&[HANDSHAKE_RECORD]).unwrap();
+        other.shutdown(Shutdown::Write).unwrap();
+        run(async {
+            let socket = Socket::new(raw).unwrap();
+            assert!(!socket.begins_with_tls().await.unwrap());
+        });
+    }
+
+    #[test]
+    fn tls_detection_waits_for_the_second_byte() {
+        let (raw, mut other) = pair();
+        run(async {
+            let socket = Socket::new(raw).unwrap();
+            let mut found = std::pin::pin!(socket.begins_with_tls());
+            other.write_all(&[HANDSHAKE_RECORD]).unwrap();
+            socket.fd.readable().await.unwrap().retain_ready();
+            assert!(poll_fn(|cx| Poll::Ready(found.as_mut().poll(cx).is_pending())).await);
+            other.write_all(&[TLS_MAJOR]).unwrap();
+            assert!(found.await.unwrap());
+        });
+    }
+
+    #[test]
+    fn the_last_bytes_arrive_with_the_end() {
+        let (raw, mut other) = pair();
+        run(async {
+            let socket = Socket::new(raw).unwrap();
+            let output = socket.output();
+            assert_eq!(output.try_send(b"bye", true).unwrap(), 3);
+            output.end();
+            let mut received = Vec::new();
+            other.read_to_end(&mut received).unwrap();
+            assert_eq!(received, b"bye");
+            drop(other);
+            let mut buf = [0; 8];
+            let read = poll_fn(|cx| socket.poll_read(cx, &mut buf)).await;
+            assert_eq!(read.unwrap(), 0);
+            assert!(poll_fn(|cx| Poll::Ready(socket.is_peer_gone(cx))).await);
+        });
+    }
+}

@@ -1,0 +1,182 @@
+//! Client connection setup: TLS detection, the handshake, and the identities from the client's certificate. Corresponds
+//! to the handlers of Java's `NettyServerCnxnFactory`, and to the connection-related part of
+//! `X509AuthenticationProvider`.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use datatree::auth::Id;
+use net::fair_semaphore::FairSemaphore;
+use net::slots::ConnectionSlots;
+use pipeline::Pipeline;
+use rustls::pki_types::UnixTime;
+use security::tls::context::Context;
+use security::tls::names;
+
+use super::socket::Socket;
+
+/// Timeout for TLS detection, the handshake and the certificate checks together. The value is Netty's.
+const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+/// Limit on concurrent certificate checks. The same number of sources get one spare permit each. Together they leave
+/// some of tokio's 512 blocking threads free.
+pub const CHECKS_MAX: usize = 192;
+
+/// What a listener accepts.
+#[derive(Clone)]
+pub enum Security {
+    Plain,
+    /// TLS or plaintext, detected from the first bytes.
+    Either(Arc<ClientSecurity>),
+    Tls(Arc<ClientSecurity>),
+}
+
+pub struct ClientSecurity {
+    pub context: Arc<Context>,
+    /// Slots for handshakes in progress. `None` means no limit. Java rejects new handshakes at the limit, so there a
+    /// few that never finish lock out all other clients.
+    pub handshakes: Option<Arc<ConnectionSlots>>,
+    /// Limits concurrent certificate checks, which keep running after their connection closes.
+    pub checks: FairSemaphore,
+    /// Close connections before their handshake while the server is not serving clients.
+    pub early_drop: bool,
+}
+
+/// Counts a handshake as in progress until dropped.
+struct UnderWay<'a>(&'a AtomicU64);
+
+impl Drop for UnderWay<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Why a connection is closed before it is served.
+enum Refused {
+    Quietly,
+    Io(io::Error),
+    Untrusted(String),
+}
+
+impl From<io::Error> for Refused {
+    fn from(e: io::Error) -> Refused {
+        Refused::Io(e)
+    }
+}
+
+impl Security {
+    /// Returns the socket and the identities from the client's certificate, or `None` if the connection must be closed.
+    pub async fn begin(
+        &self,
+        socket: Socket,
+        remote: SocketAddr,
+        pipeline: &Pipeline,
+    ) -> Option<(Socket, Vec<Id>)> {
+        let (security, is_either) = match self {
+            Security::Plain => return Some((socket, Vec::new())),
+            Security::Either(security) => (security, true),
+            Security::Tls(security) => (security, false),
+        };
+        // Boxed, so that the connection's task does not retain the handshake's memory.
+        let began = Box::pin(security.begin(socket, remote, is_either, pipeline));
+        let refused = match tokio::time::timeout(HANDSHAKE_LIMIT, began).await {
+            Ok(Ok(begun)) => return Some(begun),
+            Ok(Err(refused)) => refused,
+            Err(_) => Refused::Io(io::ErrorKind::TimedOut.into()),
+        };
+        let metrics = &pipeline.stats.metrics;
+        match refused {
+            Refused::Quietly => {}
+            Refused::Io(e) => {
+                metrics.unsuccessful_handshake.add(1);
+                pipeline.stats.auth_failed.fetch_add(1, Ordering::Relaxed);
+                tracing::error!(%remote, "Unsuccessful handshake with session 0x0: {e}");
+            }
+            Refused::Untrusted(why) => {
+                pipeline.stats.auth_failed.fetch_add(1, Ordering::Relaxed);
+                tracing::error!(%remote, "Authentication failed for session 0x0: {why}");
+            }
+        }
+        None
+    }
+}
+
+impl ClientSecurity {
+    async fn begin(
+        &self,
+        socket: Socket,
+        remote: SocketAddr,
+        is_either: bool,
+        pipeline: &Pipeline,
+    ) -> Result<(Socket, Vec<Id>), Refused> {
+        let speaks_tls = async {
+            if !is_either {
+                return Ok(true);
+            }
+            let found = tokio::time::timeout(HANDSHAKE_LIMIT, socket.begins_with_tls()).await;
+            // A client that sends nothing at all is not reported as a failure.
+            found.map_err(|_| Refused::Quietly)?.map_err(Refused::Io)
+        };
+        if !speaks_tls.await? {
+            let counter = if remote.ip().is_loopback() {
+                &pipeline.stats.non_mtls_local
+            } else {
+                &pipeline.stats.non_mtls_remote
+            };
+            counter.fetch_add(1, Ordering::Relaxed);
+            return Ok((socket, Vec::new()));
+        }
+        let metrics = &pipeline.stats.metrics;
+        if self.early_drop && !pipeline.serves_clients() {
+            metrics.cnxn_closed_without_zk_server_running.add(1);
+            return Err(Refused::Quietly);
+        }
+        let handshakes = &pipeline.stats.handshakes;
+        handshakes.fetch_add(1, Ordering::Relaxed);
+        let under_way = UnderWay(handshakes);
+        let current = self.context.current();
+        let securing = async {
+            if socket.is_probe().await {
+                Ok(None)
+            } else {
+                socket.secure(current.server.clone()).await.map(Some)
+            }
+        };
+        let places = self.handshakes.as_ref();
+        let secured = match places.and_then(|places| places.enter(remote.ip())) {
+            None => securing.await,
+            Some(slot) => slot.wait(HANDSHAKE_LIMIT, securing).await,
+        };
+        let secured = secured.inspect_err(|e| {
+            if e.kind() == io::ErrorKind::ConnectionAborted {
+                metrics.tls_handshake_exceeded.add(1);
+            }
+        })?;
+        let socket = secured.ok_or(Refused::Quietly)?;
+        drop(under_way);
+        let Some(chain) = socket.peer_certificates().filter(|chain| !chain.is_empty()) else {
+            // The client was not asked for a certificate, or needs none.
+            return Ok((socket, Vec::new()));
+        };
+        if let Some(session) = socket.tls() {
+            let checked = current.check_resumed(session, UnixTime::now());
+            checked.map_err(Refused::Untrusted)?;
+        }
+        if self.context.checks_peers() {
+            let (context, shown) = (self.context.clone(), chain.clone());
+            let check = move || context.check_peer(&shown, remote.ip(), None, &current);
+            let checked = self.checks.run(remote.ip(), check).await;
+            checked
+                .map_err(|e| Refused::Untrusted(e.to_string()))?
+                .map_err(Refused::Untrusted)?;
+        }
+        let subject = names::subject_of(&chain[0]).map_err(Refused::Untrusted)?;
+        let ids = pipeline.rules().providers.x509_ids(&subject);
+        for id in &ids {
+            tracing::info!("Authenticated Id '{}' for scheme '{}'", id.id, id.scheme);
+        }
+        Ok((socket, ids))
+    }
+}

@@ -1,0 +1,77 @@
+//! Two deterministic simulators, each of which runs a whole ensemble from a seed. One run is called a world. The
+//! simulator in this module runs only the protocol: the `zab` peers, the trees and the operations are real; network,
+//! disks, clocks and the driver are simulated. It runs thousands of worlds a minute. [`real`] runs the rest of the
+//! server as well, including client connections. A failing seed is printed and can be replayed.
+//!
+//! Outside of [`real`], nothing here may depend on a clock, a thread, a source of randomness or the order of a hash
+//! table.
+
+#![cfg(any(test, feature = "testing"))]
+#![deny(clippy::disallowed_methods)]
+
+pub mod checkers;
+mod disk;
+mod drive;
+mod faults;
+mod image;
+mod network;
+mod operator;
+mod oracle;
+pub mod real;
+mod requests;
+mod scenario;
+mod server;
+#[cfg(test)]
+mod tests;
+mod truth;
+mod work;
+mod workload;
+mod world;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use base::injected_bug::{self, InjectedBug};
+pub use checkers::Violation;
+pub use world::Outcome;
+
+/// The options of a run besides the seed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// The number of voters. If `None`, the seed decides.
+    pub servers: Option<usize>,
+    /// Allows reconfigurations, which then happen in some worlds.
+    pub operator: bool,
+    /// Prints every step.
+    pub trace: bool,
+    /// The bug to inject into the core.
+    pub mistake: Option<InjectedBug>,
+}
+
+/// Runs one world to completion.
+pub fn run(seed: u64, options: Options) -> Outcome {
+    let (mut scenario, rng) = scenario::Scenario::of(seed, options.servers);
+    scenario.reconfigures &= options.operator;
+    if options.trace {
+        println!("seed {seed}: {scenario:?}");
+    }
+    injected_bug::inject(options.mistake);
+    let mut world = world::World::new(scenario, rng, options.trace);
+    let done = catch_unwind(AssertUnwindSafe(|| world.run()));
+    injected_bug::inject(None);
+    done.unwrap_or_else(|panic| {
+        let what = panic
+            .downcast_ref::<String>()
+            .cloned()
+            .or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()))
+            .unwrap_or_default();
+        Outcome {
+            violation: Some(Violation {
+                checker: "panic",
+                what,
+            }),
+            events: 0,
+            committed: 0,
+            epochs: 0,
+        }
+    })
+}

@@ -1,0 +1,310 @@
+//! ZAB: election, discovery, synchronisation and broadcast, as state machines without sockets, clock, tasks, disk or
+//! randomness. Transactions are opaque bytes with a zxid.
+//!
+//! [`Peer::step`] takes an input and the time, and returns the actions to perform. The driver performs them, preserving
+//! their order for each destination and for the disk. **An acknowledgement is sent only after what it acknowledges is
+//! durable**: the peer emits it only after the [`Input::Persisted`] of that write. The simulator drives the same code.
+//! Corresponds to Java's `QuorumPeer`, `Leader`, `LearnerHandler`, `Learner`, `Follower`, `Observer` and
+//! `FastLeaderElection`.
+//!
+//! Deliberately absent: the oracle for two-server ensembles.
+
+#![deny(clippy::disallowed_methods)]
+
+mod configs;
+mod disk;
+pub mod election;
+mod follower;
+mod leader;
+mod learner;
+mod learner_link;
+pub mod log_shape;
+mod observer;
+mod observer_master;
+pub mod peer;
+mod proposals;
+pub mod quorum;
+mod role;
+pub mod sync_plan;
+pub mod vote;
+
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
+pub use log_shape::LogShape;
+pub use peer::Peer;
+pub use proto::Txn;
+use proto::election::Notification;
+use proto::membership::Membership;
+use proto::quorum::QuorumPacket;
+
+/// Milliseconds on a monotonic clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Timestamp(pub u64);
+
+impl Timestamp {
+    #[must_use]
+    pub fn after(self, ms: u64) -> Timestamp {
+        Timestamp(self.0.saturating_add(ms))
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct PeerConfig {
+    pub id: ServerId,
+    pub tick_ms: u64,
+    /// In ticks, like the next two.
+    pub init_limit: u64,
+    pub sync_limit: u64,
+    /// `connectToLearnerMasterLimit`. If 0, `init_limit` applies.
+    pub connect_limit: u64,
+    pub min_notification_ms: u64,
+    pub max_notification_ms: u64,
+    /// How long an election waits for better votes after it has a quorum.
+    pub finalize_wait_ms: u64,
+    /// How long an observer that lost its leader waits before looking for another. The driver chooses the value,
+    /// because this module has no randomness.
+    pub observer_election_delay_ms: u64,
+    /// The longest that an observer's driver may delay an [`Output::Dial`].
+    pub observer_dial_delay_ms_max: u64,
+    /// The counter at which an epoch ends. No transaction gets this value (ZOOKEEPER-1277). `u32::MAX`, except in
+    /// rollover tests.
+    pub counter_end: u32,
+    pub reconfig_enabled: bool,
+    /// Whether a follower accepts observers (`observerMasterPort`).
+    pub serves_observers: bool,
+    pub committed: Membership,
+    /// The configuration in `.dynamic.next`. Ignored unless its version is above the committed one's.
+    pub last_seen: Option<Membership>,
+    /// A learner that lacks more transactions than this gets a snapshot.
+    pub history_sent_max: u64,
+    /// Every learner gets a snapshot (`forceSnapshotSync`).
+    pub always_snapshot: bool,
+    /// Limits on concurrent snapshot syncs and on concurrent DIFF or TRUNC syncs. An observer over the limit has to
+    /// reconnect later.
+    pub snapshot_syncs_max: u64,
+    pub diff_syncs_max: u64,
+    /// A leader that has waited longer than this for epochs gives up when one of its voters is LOOKING again. With
+    /// `None` the leader waits until `init_limit`.
+    pub epoch_wait_ms_max: Option<u64>,
+    /// A follower is disconnected when more bytes than this are committed without its acknowledgement.
+    pub bytes_in_flight_max: u64,
+}
+
+/// The on-disk state at startup.
+#[derive(Clone, Debug)]
+pub struct Durable {
+    /// Not below `current_epoch`. If its file is missing, the epoch of the last zxid is used.
+    pub accepted_epoch: Epoch,
+    pub current_epoch: Epoch,
+    pub log: LogShape,
+    /// The zxid of the tree: that of the on-disk state, or the last one delivered during startup.
+    pub delivered: Zxid,
+    /// The log may lack transactions that this server has acknowledged. Until it gets a snapshot, the server neither
+    /// votes nor counts towards a quorum.
+    pub may_have_lost_data: bool,
+    /// The data was restored from a backup and has not been served since. Other servers may have used the same zxids
+    /// for different transactions.
+    pub is_restored: bool,
+}
+
+/// An event for the peer, which handles every input immediately. The driver must not hold an input back because earlier
+/// outputs are still being carried out.
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// Time passed. Needed at [`Peer::deadline`], allowed at any time.
+    Tick,
+    /// A notification arrived on the election port.
+    Notification(ServerId, Notification),
+    /// Leader: a learner connected. Serving follower: an observer connected. Nothing has been read from the link yet.
+    Accepted(LinkId),
+    /// An [`Output::Dial`] succeeded. Nothing has been sent or read yet.
+    Connected(ServerId, LinkId),
+    /// An [`Output::Dial`] failed on every attempt.
+    Unreachable(ServerId),
+    /// A packet, in arrival order. A SNAP is passed in when it arrives, and the next packet once the snapshot stream is
+    /// complete. Of consecutive ACKs with counters above 0, the last one is enough.
+    Packet(LinkId, QuorumPacket),
+    /// Serving follower: passed instead of the leader's SYNC if that responds to a sync from this observer. The
+    /// observer gets its response after everything committed so far, and before any later commit.
+    Synced(LinkId),
+    /// Part of a packet arrived. A large packet may take longer to arrive than the timeout for a silent server.
+    Heard(LinkId),
+    /// The connection ended. Also allowed after [`Output::Close`].
+    Down(LinkId),
+    /// Serving leader: one or more new transactions from prep, contiguous with the earlier ones. Ignored if this server
+    /// is no longer the serving leader. One of them may carry a new configuration, whose version is its zxid. Prep
+    /// makes no other reconfiguration until that one is active.
+    Propose(Vec<Txn>),
+    /// Leader: a learner's sync. Responds with SYNC on that link once everything proposed so far is committed, as well
+    /// as this zxid, the last that prep has assigned. So earlier requests from the link get their COMMIT before the
+    /// response.
+    Sync(LinkId, Zxid),
+    /// The same for one of this server's own clients. The response is [`Output::SyncedHere`].
+    SyncHere(Zxid),
+    /// An [`Output::SendHistory`] was sent completely. The learner's timeout applies from now on. Until then, and while
+    /// a snapshot is being received, the driver monitors the transfer's progress.
+    Sent(LinkId),
+    /// An [`Output::SendSnapshot`] was sent completely. The tree was at this zxid when the snapshot started. The
+    /// snapshot is fuzzy, so everything delivered so far has to follow before the learner can serve.
+    SentSnapshot(LinkId, Zxid),
+    /// An [`Output::Persist`] has completed. Writes complete in order. Of consecutive appends, the last one's mark is
+    /// enough.
+    Persisted(Mark),
+    /// Leader: this server rejects writes because its disk is full. It steps down if the others form a quorum.
+    OutOfSpace,
+    /// Looking: this zxid was known to be committed before a restart, and should be delivered. Ignored if it is not in
+    /// the log.
+    WasCommitted(Zxid),
+    /// The log will drop all entries up to this zxid, and continue from the state at this zxid. Must be passed in
+    /// before the entries are deleted. Unless the disk is full, only allowed while [`Peer::needs_log`] is false.
+    Purged(Zxid),
+    /// The log after this zxid is too large for a DIFF. Must be passed in before the ACKEPOCH of a learner at this
+    /// zxid.
+    FarBehind(Zxid),
+}
+
+/// An action for the driver. Order must be preserved for each link, each server and the disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Output {
+    /// Send this to the server's election port, connecting first if necessary. Replaces an older message that is still
+    /// queued.
+    Notify(ServerId, Notification),
+    /// Connect to that server's quorum port, retrying for as long as [`PeerConfig::connect_limit`] allows. A new `Dial`
+    /// replaces the current one, and [`Output::Became`] cancels it.
+    Dial(ServerId),
+    Send(LinkId, QuorumPacket),
+    /// Read (after, up_to] from the local log, as far as it is durable, and send it. On failure, close the link and
+    /// pass in [`Input::Down`].
+    SendHistory {
+        link: LinkId,
+        after: Zxid,
+        up_to: Zxid,
+        form: HistoryForm,
+    },
+    /// Send SNAP with the tree's current zxid, the snapshot, and `BenWasHere`. Nothing else is sent on the link until
+    /// [`Input::SentSnapshot`].
+    SendSnapshot(LinkId),
+    /// Write this, in order, and report completion with [`Input::Persisted`].
+    Persist(Write),
+    /// Apply the local log up to this zxid, which is committed and locally durable.
+    Deliver(Zxid),
+    /// A packet for the driver to handle.
+    ///
+    /// - Leader: a learner's REQUEST, REVALIDATE or PING (with its live sessions).
+    /// - Follower: the same from an observer, to be forwarded to the leader.
+    /// - Learner, only after [`Output::Serve`]: the leader's SYNC or REVALIDATE response. A SYNC comes after the
+    ///   Deliver that it waits for, and before any later one.
+    Forwarded(LinkId, QuorumPacket),
+    /// Learner: respond with a PING that carries this zxid and the live sessions.
+    AnswerPing(LinkId, Zxid),
+    /// The role changed. This is the first output of the new role. A former leader closes its quorum port, and a new
+    /// leader opens the port before anything else. Clients are not served until [`Output::Serve`]. Each link of the
+    /// previous role gets its own [`Output::Close`].
+    Became(Status),
+    /// Clients may be served. A leader's prep starts at (epoch, 0). A learner may send REQUEST and REVALIDATE on
+    /// `upstream` until the role ends.
+    Serve {
+        epoch: Epoch,
+        upstream: Option<LinkId>,
+    },
+    /// Leader: the response to the oldest [`Input::SyncHere`]. Comes after the Deliver that it waits for, and before
+    /// any later one.
+    SyncedHere,
+    /// These configurations now apply to election addresses, client ports and the quorum port. The znode
+    /// `/zookeeper/config` holds the text of the committed configuration, with its version as the mzxid.
+    Configure {
+        committed: Membership,
+        last_seen: Option<Membership>,
+    },
+    /// Leader: the followers that have this leader's initial history. A new configuration may only be proposed if they
+    /// and this server form a quorum of it.
+    Synced(Vec<ServerId>),
+    /// Leader: have prep make a no-op transaction, and pass it in with [`Input::Propose`] like any other.
+    ProposeEmpty,
+    /// Discard the snapshot that arrived on this link without installing it.
+    DropSnapshot(LinkId),
+    Close(LinkId),
+    /// Stop the server, because continuing is unsafe.
+    Stop(String),
+}
+
+/// The form in which a leader sends committed transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HistoryForm {
+    /// PROPOSAL and COMMIT in pairs: to followers, and to all learners before NEWLEADER.
+    Committed,
+    /// INFORM: to observers after UPTODATE.
+    Inform,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Write {
+    AcceptedEpoch(Epoch),
+    CurrentEpoch(Epoch),
+    /// Append to the log.
+    Append(Vec<Txn>),
+    /// Truncate the log after this zxid, which is an entry or the base.
+    Truncate(Zxid),
+    /// Replace the tree and the on-disk state with the snapshot from that link, and start a new log after it.
+    Snapshot {
+        link: LinkId,
+        zxid: Zxid,
+    },
+    /// Write `.dynamic.next`.
+    SeenConfig(Membership),
+    /// Write the dynamic configuration file, and the reference to it in the static file. Delete `.dynamic.next` unless
+    /// its version is above this one's.
+    CommittedConfig(Membership),
+}
+
+/// Identifies a write that has become durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mark {
+    AcceptedEpoch(Epoch),
+    CurrentEpoch(Epoch),
+    /// All appends up to here.
+    Log(Zxid),
+    Truncate(Zxid),
+    Snapshot(Zxid),
+    SeenConfig(i64),
+    CommittedConfig(i64),
+}
+
+impl Write {
+    /// The mark to report in [`Input::Persisted`] when this write completes.
+    pub fn mark(&self) -> Mark {
+        match self {
+            Write::AcceptedEpoch(epoch) => Mark::AcceptedEpoch(*epoch),
+            Write::CurrentEpoch(epoch) => Mark::CurrentEpoch(*epoch),
+            Write::Append(txns) => Mark::Log(txns.last().map_or(Zxid::ZERO, |txn| txn.zxid)),
+            Write::Truncate(zxid) => Mark::Truncate(*zxid),
+            Write::Snapshot { zxid, .. } => Mark::Snapshot(*zxid),
+            Write::SeenConfig(config) => Mark::SeenConfig(config.version),
+            Write::CommittedConfig(config) => Mark::CommittedConfig(config.version),
+        }
+    }
+}
+
+/// The role of a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    Looking,
+    Following(ServerId),
+    Observing(ServerId),
+    Leading,
+}
+
+/// A learner as `mntr` and `/leader` show it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LearnerStatus {
+    pub link: LinkId,
+    /// `None` until its FOLLOWERINFO or OBSERVERINFO arrives.
+    pub server: Option<ServerId>,
+    pub is_observer: bool,
+    /// The learner has acknowledged NEWLEADER.
+    pub is_synced: bool,
+    /// The learner is a follower, and was sent a COMMIT for a proposal that it has not acknowledged yet.
+    pub is_behind: bool,
+}
+
+#[cfg(test)]
+mod tests;
