@@ -33,8 +33,11 @@ def succeeds(what, command, *packages):
 
 # Runs a command in new network, mount and process namespaces, as root there.
 UNSHARE = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
+# Runs a command in a new mount namespace, with the same process id.
+UNSHARE_MOUNTS = ["unshare", "--mount"]
 if os.getuid() != 0:
     UNSHARE.append("--map-root-user")
+    UNSHARE_MOUNTS.append("--map-root-user")
 
 ROOT = Requirement("root", lambda: os.getuid() == 0)
 
@@ -60,6 +63,7 @@ NEEDS = {
         ),
     ],
     "root": [ROOT],
+    "mounts": [succeeds("the right to create a mount namespace", " ".join([*UNSHARE_MOUNTS, "true"]))],
     "namespaces": [
         program("ip", "iproute2"),
         program("iptables-restore", "iptables"),

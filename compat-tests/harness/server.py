@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness import java, wire
+from harness.needs import UNSHARE_MOUNTS
 from harness.ports import free_port
 from harness.project import FERROKEEPER, KIND, TESTS, cached
 from harness.session import Session
@@ -81,6 +82,7 @@ class Server:
     flags       -D options
     env         additional environment variables
     admin       switches the AdminServer on, at `admin_port`
+    memory_mib  the size of the machine that the server sees; nothing enforces it; needs the marker `mounts`
     jvm         options of the JVM, and `classpath`, for a Java server
     """
 
@@ -94,6 +96,7 @@ class Server:
         env=None,
         admin=False,
         port=None,
+        memory_mib=None,
         jvm=java.TEST_JVM,
         classpath=None,
     ):
@@ -103,7 +106,7 @@ class Server:
         self.config = self.directory / "zoo.cfg"
         self.disk_faults = self.directory / "disk-faults"
         self.kind, self.settings, self.flags, self.env = kind, dict(settings or {}), list(flags), dict(env or {})
-        self.jvm, self.classpath = jvm, classpath
+        self.memory_mib, self.jvm, self.classpath = memory_mib, jvm, classpath
         self.port = port or free_port()
         self.admin_port = free_port() if admin else None
         self.process = None
@@ -179,7 +182,11 @@ class Server:
             classpath = java.classpath(self.kind, admin=self.admin_port is not None)
         command = server_command(self.kind, self.config, self.flags, self.jvm, classpath)
         if self.disk_faults.exists():
-            return ["env", f"LD_PRELOAD={disk_library()}", f"FAULT_DISK={self.disk_faults}", *command]
+            command = ["env", f"LD_PRELOAD={disk_library()}", f"FAULT_DISK={self.disk_faults}", *command]
+        if self.memory_mib:
+            lines = (f"{key}: {self.memory_mib << 10} kB\n" for key in ("MemTotal", "MemFree", "MemAvailable"))
+            meminfo = self.write("meminfo", "".join(lines))
+            command = [*UNSHARE_MOUNTS, "sh", "-c", 'mount --bind "$0" /proc/meminfo && exec "$@"', meminfo, *command]
         return command
 
     def spawn(self):
@@ -256,9 +263,9 @@ class Server:
                 states.add((task / "stat").read_text().rpartition(")")[2].split()[0])
         return states
 
-    def memory_kib(self):
+    def memory_kib(self, peak=False):
         status = Path(f"/proc/{self.process.pid}/status").read_text()
-        return int(status.partition("VmRSS:")[2].split()[0])
+        return int(status.partition("VmHWM:" if peak else "VmRSS:")[2].split()[0])
 
     # -- queries --
 
