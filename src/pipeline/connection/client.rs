@@ -7,14 +7,12 @@
 //! See [`super`] for the lock order.
 
 use std::collections::VecDeque;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use base::hooks;
 use base::ids::{ConnId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard};
@@ -30,29 +28,11 @@ use super::client_stats::ClientStats;
 use super::outbox::Outbox;
 use super::oversized::TooLong;
 use super::sasl::Exchange;
-use crate::finalize::events::EventCursor;
+pub use super::send_buffer::Sink;
+use super::send_buffer::{OUT_BYTES_HIGH, SendBuffer, SendStatus};
 use crate::flow::admission::Held;
-use crate::flow::memory_budget::{MemoryBudget, Share};
+use crate::flow::memory_budget::{BufferCharge, MemoryBudget, Share};
 use crate::flow::wait_queue::QueuePosition;
-
-/// A non-blocking output that any thread may write to.
-pub trait Sink: Send + Sync {
-    /// `last`: these are the final bytes, and [`Sink::end`] follows.
-    fn try_send(&self, bytes: &[u8], last: bool) -> io::Result<usize>;
-
-    /// Shuts down the sending side.
-    fn end(&self);
-
-    /// Bytes that were sent but that the peer has not received yet.
-    fn under_way(&self) -> usize {
-        0
-    }
-
-    /// Whether the transport is protected against eavesdropping.
-    fn is_secure(&self) -> bool {
-        false
-    }
-}
 
 /// A request whose response is pending.
 pub(crate) enum Waiting {
@@ -149,12 +129,6 @@ impl Overrun {
     }
 }
 
-/// A chunk of output that is sent before `out`.
-enum Piece {
-    Bytes(Vec<u8>),
-    Events(EventCursor),
-}
-
 /// The connection's handshake phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
@@ -194,45 +168,16 @@ pub(crate) struct State {
     /// Total length of the queued writes, and an upper bound on the length of each.
     writes_bytes: usize,
     longest_write_bytes: usize,
-    /// Output that the socket did not accept, starting at `left_at`. Sent before `out`.
-    left: Vec<u8>,
-    left_at: usize,
-    /// Output between `left` and `out`. Used only when a large transaction has watch events for this connection.
-    between: VecDeque<Piece>,
-    between_bytes: usize,
-    out: Vec<u8>,
-    /// Size of the last read response. No further request is handled while a large one is unsent.
-    response_bytes: usize,
-    sent_bytes: u64,
-    /// A thread is writing to the socket, outside the lock.
-    sending: bool,
-    /// The last flush left output for the connection's task.
-    has_more: bool,
-    /// The unsent bytes currently charged to [`MemoryBudget`].
-    unsent_memory: usize,
-    /// The socket's send buffer is full. The connection's task waits for writability; no other thread tries to send.
-    is_full: bool,
-    /// Bytes sent and bytes in flight when the full socket was last checked.
-    seen: (u64, usize),
+    pub output: SendBuffer,
     /// The connection closes once the output is sent.
     finishing: bool,
-    /// The sending side has been shut down.
-    ended: bool,
-    /// When the connection was first seen idle. Reset whenever bytes are sent.
-    still_since: Option<Instant>,
     /// The connection is closed: no more output and no more responses.
     dead: bool,
-    /// Already on the list of connections to flush after the current batch.
-    pub is_to_flush: bool,
     /// The task is waiting for something other than its socket, and needs an explicit wake-up.
     paused: bool,
     waker: Option<Waker>,
 }
 
-/// A client is disconnected when its unsent output exceeds this, not counting one response of any size.
-const OUT_BYTES_MAX: usize = 64 << 20;
-/// Backpressure limit: no further requests are handled while unsent output plus queued reads exceed this.
-const OUT_BYTES_HIGH: usize = 1 << 20;
 /// Receive buffers up to this size are not charged to the budget. Most requests are shorter.
 const UNREAD_BYTES_HIGH: usize = 64 << 10;
 /// Maximum length of a connection's request queue.
@@ -241,10 +186,6 @@ const QUEUE_MAX: usize = 4096;
 const WAITING_BYTES_LOW: usize = 128 << 10;
 /// Queued reads may cost this many times their allowance. Work beyond that is charged to a server-wide limit.
 const OVERRUN_TIMES: usize = 8;
-/// A buffer that has grown beyond this is freed instead of reused.
-const SPARE_BYTES_MAX: usize = 256 << 10;
-/// Maximum sends per flush. The connection's task may add responses as fast as another thread sends them.
-const SENDS_MAX: usize = 4;
 /// How long to wait for the peer to close after the last response.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -317,23 +258,9 @@ impl Client {
             waiting_bytes: 0,
             writes_bytes: 0,
             longest_write_bytes: 0,
-            left: Vec::new(),
-            left_at: 0,
-            between: VecDeque::new(),
-            between_bytes: 0,
-            out: Vec::new(),
-            response_bytes: 0,
-            sent_bytes: 0,
-            sending: false,
-            has_more: false,
-            unsent_memory: 0,
-            is_full: false,
-            seen: (0, 0),
+            output: SendBuffer::new(BufferCharge::new(unsent_memory.clone(), id)),
             finishing: false,
-            ended: false,
-            still_since: None,
             dead: false,
-            is_to_flush: false,
             paused: false,
             waker: None,
         };
@@ -398,7 +325,6 @@ impl Client {
     pub(crate) fn give_up(&self) {
         let mut state = self.state.lock();
         state.kill();
-        self.charge_unsent(&mut state);
         wake(state);
         self.charge_receive_buffer(0);
     }
@@ -421,11 +347,7 @@ impl Client {
     /// Sends raw text and then closes, for four-letter commands.
     pub fn finish_with(&self, text: Vec<u8>) {
         let mut state = self.state.lock();
-        if state.out.is_empty() {
-            state.out = text
-        } else {
-            state.out.extend_from_slice(&text)
-        }
+        state.output.push_bytes(text);
         state.finishing = true;
     }
 
@@ -440,11 +362,10 @@ impl Client {
         if state.dead {
             return Next::Close;
         }
-        if state.is_full {
-            return Next::AwaitWritable;
-        }
-        if state.has_more || !state.between.is_empty() {
-            return Next::SendOn;
+        match state.output.status() {
+            SendStatus::Full => return Next::AwaitWritable,
+            SendStatus::Yielded => return Next::SendOn,
+            SendStatus::Idle | SendStatus::Sending | SendStatus::Ended => {}
         }
         if state.finishing {
             return Next::AwaitEnd;
@@ -462,9 +383,9 @@ impl Client {
 
     /// Call when the socket becomes writable. Returns false if the socket filled up again.
     pub fn flush_rest(&self) -> bool {
-        self.state.lock().is_full = false;
+        self.state.lock().output.set_writable();
         self.flush();
-        !self.state.lock().is_full
+        self.state.lock().output.status() != SendStatus::Full
     }
 
     /// Whether the connection has been idle for too long. Called periodically. An established connection is covered by
@@ -472,13 +393,13 @@ impl Client {
     /// remaining responses.
     pub fn is_idle_too_long(&self, now: Instant, patience: Duration) -> bool {
         let mut state = self.state.lock();
-        let patience = match state.ended {
+        let patience = match state.output.status() == SendStatus::Ended {
             _ if state.finishing && is_enabled(InjectedBug::UntakenAnswersStay) => return false,
             true => LINGER,
             false if state.finishing || state.phase == Phase::New => patience,
             false => return false,
         };
-        now - *state.still_since.get_or_insert(now) >= patience
+        state.output.idle_for(now) >= patience
     }
 
     /// Pauses reading until the next response, if a request is pending. Returns whether the connection is paused.
@@ -502,11 +423,10 @@ impl Client {
     /// counts as alive anyway while it is waiting for responses or making progress reading them.
     pub fn waits_or_takes(&self) -> bool {
         let mut state = self.state.lock();
-        if !state.is_full {
+        if state.output.status() != SendStatus::Full {
             return state.keeps_waiting();
         }
-        let seen = (state.sent_bytes, self.sink.under_way());
-        std::mem::replace(&mut state.seen, seen) != seen
+        state.output.made_progress(&*self.sink)
     }
 
     pub fn phase(&self) -> Phase {
@@ -515,116 +435,47 @@ impl Client {
 
     /// Sends pending output, unless another thread is sending. Wakes the connection's task if output remains.
     pub fn flush(&self) {
-        let mut spare = SPARE.take();
         let mut state = self.state.lock();
-        state.is_to_flush = false;
-        state.has_more = false;
-        let mut sends = 0;
-        if state.is_full {
-            self.charge_unsent(&mut state);
+        if !state.output.begin_flush() && !state.dead {
+            let unsent_bytes = state.output.len();
+            state.kill();
+            wake(state);
+            tracing::warn!(remote = %self.remote, unsent_bytes, "closing a connection: client is not reading its responses");
+            return;
         }
-        while !state.sending && !state.is_full && !state.dead {
-            let mut at = 0;
-            if !state.left.is_empty() {
-                spare = std::mem::take(&mut state.left);
-                at = std::mem::take(&mut state.left_at);
-            } else if !state.between.is_empty() {
-                state.take_between(&mut spare);
-            } else if !state.out.is_empty() {
-                std::mem::swap(&mut state.out, &mut spare);
-            } else {
-                if state.finishing && !state.ended {
-                    state.ended = true;
+        let mut sends = 0;
+        while !state.dead {
+            let last = state.finishing;
+            let Some(mut segments) = state.output.start_send() else {
+                if last && state.output.try_end() {
                     drop(state);
                     self.sink.end();
                 }
-                break;
-            }
-            state.sending = true;
-            let last = state.finishing && state.between.is_empty() && state.out.is_empty();
+                return;
+            };
             drop(state);
-
-            let sent = self.send(&spare[at..], last);
-
+            let sent = segments.send(&*self.sink, last);
             state = self.state.lock();
-            state.sending = false;
+            sends += 1;
             match sent {
-                Ok(n) => {
-                    if n > 0 {
-                        state.still_since = None;
-                    }
-                    at += n;
-                    state.sent_bytes += n as u64;
-                }
-                Err(_) => {
-                    state.kill();
-                    return wake(state);
-                }
+                Ok(progress) if !state.dead => state.output.finish_send(segments, progress, sends),
+                _ => state.kill(),
             }
-            if at < spare.len() {
-                state.left = spare;
-                state.left_at = at;
-                state.is_full = true;
-                self.charge_unsent(&mut state);
+            let is_drained = state.output.is_empty() && !state.finishing;
+            if state.output.status() != SendStatus::Idle || state.paused && is_drained {
                 return wake(state);
             }
-            spare.clear();
-            if state.unsent_memory > 0 {
-                self.charge_unsent(&mut state);
-            }
-            sends += 1;
-            state.has_more = sends >= SENDS_MAX && !state.out.is_empty();
-            if state.has_more || !state.between.is_empty() {
-                wake(state);
-                break;
-            }
-            if state.paused && state.out.is_empty() && !state.finishing {
-                wake(state);
-                break;
-            }
         }
-        if spare.capacity() <= SPARE_BYTES_MAX {
-            SPARE.set(spare);
-        }
-    }
-
-    fn charge_unsent(&self, state: &mut State) {
-        let bytes = state.own_bytes();
-        let now = if bytes > hooks::scaled(OUT_BYTES_HIGH) {
-            bytes
-        } else {
-            // Shared events are charged only once. Charge one byte, so that this connection is a candidate for
-            // eviction.
-            usize::from(!state.between.is_empty())
-        };
-        let before = std::mem::replace(&mut state.unsent_memory, now);
-        self.unsent_memory.change(self.id, before, now);
     }
 
     /// Charges memory that this connection shares with others.
     pub(crate) fn share(&self, bytes: usize) -> Share {
         self.unsent_memory.share(bytes)
     }
-
-    fn send(&self, bytes: &[u8], last: bool) -> io::Result<usize> {
-        let mut at = 0;
-        while at < bytes.len() {
-            match self.sink.try_send(&bytes[at..], last) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(n) => at += n,
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
-                Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(e),
-            }
-        }
-        Ok(at)
-    }
 }
 
 impl Drop for Client {
     fn drop(&mut self) {
-        let before = self.state.get_mut().unsent_memory;
-        self.unsent_memory.change(self.id, before, 0);
         self.charge_receive_buffer(0);
     }
 }
@@ -636,11 +487,6 @@ fn wake(mut state: MutexGuard<'_, State>) {
     if let Some(waker) = waker {
         waker.wake();
     }
-}
-
-thread_local! {
-    /// An output buffer per thread, so that idle connections hold none.
-    static SPARE: std::cell::Cell<Vec<u8>> = const { std::cell::Cell::new(Vec::new()) };
 }
 
 impl State {
@@ -678,27 +524,9 @@ impl State {
 
     /// Backpressure: whether to accept no more requests until some have completed or some output has been sent.
     pub(crate) fn is_backpressured(&self) -> bool {
-        self.unsent() + self.waiting_bytes > hooks::scaled(OUT_BYTES_HIGH)
+        self.output.is_backpressured(self.waiting_bytes)
             || self.queue.len() >= QUEUE_MAX
             || self.has_long_read && !self.queue.is_empty()
-    }
-
-    fn unsent(&self) -> usize {
-        self.left.len() - self.left_at + self.between_bytes + self.out.len()
-    }
-
-    /// Capacity of the response buffer. A response that ends up as an error still leaves the buffer grown.
-    pub(crate) fn buffer_bytes(&self) -> usize {
-        self.out.capacity()
-    }
-
-    /// Memory used by the output, excluding events shared with other connections.
-    pub(crate) fn own_bytes(&self) -> usize {
-        let between = self.between.iter().map(|piece| match piece {
-            Piece::Bytes(bytes) => bytes.capacity(),
-            Piece::Events(events) => events.own_bytes(),
-        });
-        self.left.capacity() + between.sum::<usize>() + self.out.capacity()
     }
 
     /// Queues a request and accounts for its size. The reads behind a write are all served at once, before any later
@@ -761,47 +589,7 @@ impl State {
 
     /// The output buffer, for appending whole frames.
     pub(crate) fn out(&mut self) -> &mut Vec<u8> {
-        if self.unsent() > hooks::scaled(OUT_BYTES_MAX) + self.response_bytes {
-            self.kill();
-            // The task may be waiting for a socket that will never become writable.
-            self.wake();
-        }
-        if self.out.capacity() == 0 {
-            self.out = SPARE.take();
-        }
-        &mut self.out
-    }
-
-    /// Queues the shared events of a large transaction. Later output is sent after them.
-    pub(crate) fn put_events(&mut self, events: EventCursor) {
-        let before = std::mem::take(self.out());
-        if self.dead {
-            return;
-        }
-        self.between_bytes += before.len() + events.heard.bytes;
-        if !before.is_empty() {
-            self.between.push_back(Piece::Bytes(before));
-        }
-        self.between.push_back(Piece::Events(events));
-    }
-
-    /// Moves the next chunk of `between` into the empty buffer `to`.
-    fn take_between(&mut self, to: &mut Vec<u8>) {
-        let is_all = match self.between.front_mut() {
-            Some(Piece::Bytes(bytes)) => {
-                std::mem::swap(bytes, to);
-                true
-            }
-            Some(Piece::Events(events)) => {
-                events.take(to);
-                events.heard.bytes == 0
-            }
-            None => false,
-        };
-        if is_all {
-            self.between.pop_front();
-        }
-        self.between_bytes -= to.len();
+        self.output.tail()
     }
 
     /// Wakes the connection's task in cases where no flush would.
@@ -809,10 +597,6 @@ impl State {
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
-    }
-
-    pub(crate) fn answered(&mut self, bytes: usize) {
-        self.response_bytes = bytes;
     }
 
     /// The dropped writes still take effect, and the session's next connection waits for them.
@@ -851,11 +635,7 @@ impl State {
     pub(crate) fn kill(&mut self) {
         self.dead = true;
         self.drop_queue();
-        self.left = Vec::new();
-        self.left_at = 0;
-        self.between = VecDeque::new();
-        self.between_bytes = 0;
-        self.out = Vec::new();
+        self.output.clear();
     }
 
     /// Sends `bytes` in request order: now, or after the queued requests.

@@ -407,7 +407,7 @@ impl<'a> WatchDispatcher<'a> {
             state.out().extend_from_slice(&self.frames);
             self.sent += 1;
             self.output_bytes += self.frames.len();
-            if !std::mem::replace(&mut state.is_to_flush, true) {
+            if state.output.schedule_flush() {
                 self.to_flush.push(client.clone());
             }
         }
@@ -498,11 +498,11 @@ impl<'a> WatchDispatcher<'a> {
                 continue;
             }
             self.sent += heard.events;
-            state.put_events(EventCursor {
+            state.output.push_events(EventCursor {
                 events: events.clone(),
                 heard,
             });
-            if !std::mem::replace(&mut state.is_to_flush, true) {
+            if state.output.schedule_flush() {
                 self.to_flush.push(client.clone());
             }
         }
@@ -522,7 +522,7 @@ impl<'a> WatchDispatcher<'a> {
             }
             state.out().extend_from_slice(&self.frames);
             self.sent += self.events;
-            if !std::mem::replace(&mut state.is_to_flush, true) {
+            if state.output.schedule_flush() {
                 self.to_flush.push(client.clone());
             }
         }

@@ -17,3 +17,5 @@ pub mod oversized;
 pub mod reply;
 pub mod routing;
 pub mod sasl;
+mod segments;
+pub mod send_buffer;

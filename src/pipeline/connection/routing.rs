@@ -387,8 +387,6 @@ impl Pipeline {
         if !events.is_empty() {
             out.splice(start..start, events);
         }
-        let bytes = out.len() - start;
-        state.answered(bytes);
-        bytes + ctx.work_meter.acl_bytes()
+        state.output.end_response(start) + ctx.work_meter.acl_bytes()
     }
 }

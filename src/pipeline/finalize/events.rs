@@ -15,8 +15,8 @@ use hashbrown::{HashMap, HashTable};
 
 use crate::flow::memory_budget::Share;
 
-/// A connection copies this many bytes at once, then yields to other connections.
-const BYTES_AT_ONCE: usize = 64 << 10;
+/// A connection copies about this many bytes at once. If its socket is full, the connection keeps the copy.
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// Collects the events of the transaction that is being applied.
 #[derive(Default)]
@@ -172,20 +172,29 @@ pub struct EventCursor {
 }
 
 impl EventCursor {
-    /// Appends the next events to `out`.
-    pub fn take(&mut self, out: &mut Vec<u8>) {
-        let (events, before) = (&*self.events, out.len());
-        while out.len() < BYTES_AT_ONCE
+    /// The length of the remaining events.
+    pub(crate) fn len(&self) -> usize {
+        self.heard.bytes
+    }
+
+    /// Copies out the next events.
+    pub fn next_chunk(&mut self) -> Vec<u8> {
+        let events = &*self.events;
+        let mut out = Vec::with_capacity(self.len().min(CHUNK_BYTES));
+        while out.len() < CHUNK_BYTES
             && let Some(mut next) = self.heard.next.peek_mut()
         {
             let event = &events.list[next.0 as usize];
-            out.extend_from_slice(&events.frames[event.start as usize..event.end as usize]);
+            let frame = &events.frames[event.start as usize..event.end as usize];
+            out.reserve_exact(frame.len());
+            out.extend_from_slice(frame);
             match event.next {
                 0 => _ = PeekMut::pop(next),
                 later => next.0 = later,
             }
         }
-        self.heard.bytes -= out.len() - before;
+        self.heard.bytes -= out.len();
+        out
     }
 
     /// Memory used by this connection only.
@@ -215,9 +224,8 @@ mod tests {
         let events = gathered.shared(|bytes| kept.share(bytes));
         for (conn, heard) in heard {
             let events = events.clone();
-            let (mut cursor, mut out) = (EventCursor { events, heard }, Vec::new());
-            cursor.take(&mut out);
-            assert_eq!(out, conn.0.to_be_bytes());
+            let mut cursor = EventCursor { events, heard };
+            assert_eq!(cursor.next_chunk(), conn.0.to_be_bytes());
         }
     }
 }

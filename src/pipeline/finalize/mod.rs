@@ -204,7 +204,7 @@ impl Pipeline {
         if !state.is_open() {
             return None;
         }
-        if !std::mem::replace(&mut state.is_to_flush, true) {
+        if state.output.schedule_flush() {
             firing.to_flush.push(client.clone());
         }
         let mut answered = 0;
@@ -252,9 +252,9 @@ impl Pipeline {
             _ => panic!("a transaction without its request at the head of the connection's queue"),
         }
         let watches = &mut firing.watchers.watches;
-        let before = state.buffer_bytes();
+        let before = state.output.own_bytes();
         answered += self.respond_to_waiting(client, &mut state, tree, watches, &mut slowest);
-        firing.output_bytes += state.buffer_bytes().saturating_sub(before);
+        firing.output_bytes += state.output.own_bytes().saturating_sub(before);
         Some((answered, slowest))
     }
 

@@ -69,3 +69,38 @@ impl Drop for Share {
         self.kept.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
+
+/// The charge for one buffer of one connection. Released when dropped.
+pub struct BufferCharge {
+    budget: Arc<MemoryBudget>,
+    conn: ConnId,
+    bytes: AtomicUsize,
+}
+
+impl BufferCharge {
+    pub fn new(budget: Arc<MemoryBudget>, conn: ConnId) -> BufferCharge {
+        let bytes = AtomicUsize::new(0);
+        BufferCharge {
+            budget,
+            conn,
+            bytes,
+        }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn set(&self, bytes: usize) {
+        if bytes != self.bytes() {
+            let before = self.bytes.swap(bytes, Ordering::Relaxed);
+            self.budget.change(self.conn, before, bytes);
+        }
+    }
+}
+
+impl Drop for BufferCharge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

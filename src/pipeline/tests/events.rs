@@ -102,7 +102,7 @@ fn many_events_are_shared_between_connections() {
     rig.send(&writer, &sets(2, &["/a", "/b", "/c"], 3000));
     rig.disk();
     rig.send(&all[0], &get(2, "/a"));
-    let copied = |peer: &Peer| peer.client.state().own_bytes();
+    let copied = |peer: &Peer| peer.client.state().output.own_bytes();
     let copied: usize = all.iter().map(copied).sum();
 
     let mut sent = 0;
@@ -232,7 +232,9 @@ fn events_with_long_paths_are_shared_between_connections() {
     let all: Vec<Peer> = (0..100).map(|_| watching(&rig, "/", RECURSIVE)).collect();
     rig.send(&writer, &sets(2, &[path], 4));
     rig.disk();
-    let copied = all.iter().map(|peer| peer.client.state().own_bytes());
+    let copied = all
+        .iter()
+        .map(|peer| peer.client.state().output.own_bytes());
     assert!(copied.sum::<usize>() < 1 << 20);
     assert_eq!(told(&all[0]).1, [path; 4]);
 }

@@ -138,7 +138,9 @@ fn longest_stalled_client_is_evicted_first() {
 }
 
 fn kept_bytes(clients: &[(Arc<Client>, Narrow)]) -> usize {
-    let bytes = clients.iter().map(|(client, _)| client.state().own_bytes());
+    let bytes = clients
+        .iter()
+        .map(|(client, _)| client.state().output.own_bytes());
     bytes.sum()
 }
 

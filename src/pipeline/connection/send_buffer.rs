@@ -1,0 +1,237 @@
+//! The output of one connection: the unsent responses and watch events, and the state of the socket's sending side.
+//!
+//! Any thread may append and flush. The buffer lives under the connection's lock, but the system call does not: a flush
+//! takes the output with [`SendBuffer::start_send`], sends without the lock, and returns the remainder with
+//! [`SendBuffer::finish_send`].
+//!
+//! Output is charged to the memory budget only once a socket has refused some of it, so a client that keeps up costs no
+//! atomic operation. Corresponds to `outgoingBuffers` of Java's `NIOServerCnxn`.
+
+use std::io::{self, IoSlice};
+use std::time::{Duration, Instant};
+
+use base::hooks;
+
+use super::segments::{Progress, Segments};
+use crate::finalize::events::EventCursor;
+use crate::flow::memory_budget::BufferCharge;
+
+/// Backpressure limit: no further requests are handled while unsent output plus queued reads exceed this.
+pub const OUT_BYTES_HIGH: usize = 1 << 20;
+/// A client is disconnected when its unsent output exceeds this, not counting one response of any size. Backpressure
+/// does not stop watch events.
+const OUT_BYTES_MAX: usize = 64 << 20;
+/// Maximum sends per flush. The connection's task may add responses as fast as another thread sends them.
+const SENDS_MAX: usize = 4;
+
+/// A non-blocking output that any thread may write to. After `WouldBlock` the same bytes are offered again.
+pub trait Sink: Send + Sync {
+    /// `last`: these are the final bytes, and [`Sink::end`] follows.
+    fn try_send(&self, bytes: &[u8], last: bool) -> io::Result<usize>;
+
+    /// Like [`Sink::try_send`], for the concatenation of `slices`. No slice is empty.
+    fn try_send_vectored(&self, slices: &[IoSlice<'_>], last: bool) -> io::Result<usize> {
+        self.try_send(&slices[0], last && slices.len() == 1)
+    }
+
+    /// Shuts down the sending side.
+    fn end(&self);
+
+    /// Bytes that were sent but that the peer has not received yet.
+    fn under_way(&self) -> usize {
+        0
+    }
+
+    /// Whether the transport is protected against eavesdropping.
+    fn is_secure(&self) -> bool {
+        false
+    }
+}
+
+/// The state of the socket's sending side.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SendStatus {
+    /// The next flush sends.
+    Idle,
+    /// A thread is sending without the lock, and will also send what is appended meanwhile.
+    Sending,
+    /// The socket is full. The connection's task waits for writability, and no other thread tries to send.
+    Full,
+    /// The last flush left output for the connection's task, so that other connections are not delayed.
+    Yielded,
+    /// All output is sent, and the sending side is shut down.
+    Ended,
+}
+
+pub struct SendBuffer {
+    unsent: Segments,
+    status: SendStatus,
+    charge: BufferCharge,
+    /// The connection is on a list of connections to flush.
+    is_scheduled: bool,
+    /// Length of the last read response. No further request is handled while a large response is unsent.
+    response_bytes: usize,
+    sent_bytes: u64,
+    /// `sent_bytes` and [`Sink::under_way`] at the last call of [`SendBuffer::made_progress`].
+    last_progress: (u64, usize),
+    /// The first call of [`SendBuffer::idle_for`] since bytes were last sent.
+    idle_since: Option<Instant>,
+}
+
+impl SendBuffer {
+    pub fn new(charge: BufferCharge) -> SendBuffer {
+        SendBuffer {
+            unsent: Segments::default(),
+            status: SendStatus::Idle,
+            charge,
+            is_scheduled: false,
+            response_bytes: 0,
+            sent_bytes: 0,
+            last_progress: (0, 0),
+            idle_since: None,
+        }
+    }
+
+    pub fn status(&self) -> SendStatus {
+        self.status
+    }
+
+    /// The unsent bytes, except those that a thread is sending right now.
+    pub fn len(&self) -> usize {
+        self.unsent.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Whether to accept no more requests, given the estimated size of the responses to the queued requests.
+    pub fn is_backpressured(&self, queued_bytes: usize) -> bool {
+        self.len() + queued_bytes > hooks::scaled(OUT_BYTES_HIGH)
+    }
+
+    /// The memory that only this connection uses. A response that ends as an error still leaves its buffer grown.
+    pub fn own_bytes(&self) -> usize {
+        self.unsent.own_bytes()
+    }
+
+    /// The end of the output, for appending whole frames.
+    pub fn tail(&mut self) -> &mut Vec<u8> {
+        // A stalled connection would keep the thread's buffer, which may be large, for a few bytes.
+        if self.status != SendStatus::Full {
+            self.unsent.adopt_spare();
+        }
+        self.unsent.tail()
+    }
+
+    /// Completes the read response that begins at offset `start` of the tail. Returns the length of the response.
+    pub fn end_response(&mut self, start: usize) -> usize {
+        self.response_bytes = self.unsent.tail().len() - start;
+        self.response_bytes
+    }
+
+    /// Appends `bytes`, without a copy if the tail is empty.
+    pub fn push_bytes(&mut self, bytes: Vec<u8>) {
+        self.response_bytes = bytes.len();
+        match self.unsent.tail() {
+            tail if tail.is_empty() => *tail = bytes,
+            tail => tail.extend_from_slice(&bytes),
+        }
+    }
+
+    /// Appends this connection's part of the shared events of a large transaction.
+    pub fn push_events(&mut self, cursor: EventCursor) {
+        self.unsent.push_events(cursor);
+    }
+
+    /// Drops the unsent output, and releases its charge.
+    pub fn clear(&mut self) {
+        self.unsent = Segments::default();
+        self.charge.set(0);
+    }
+
+    /// Returns true if the caller must add the connection to its list of connections to flush.
+    pub fn schedule_flush(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_scheduled, true)
+    }
+
+    /// Call when the full socket has become writable.
+    pub fn set_writable(&mut self) {
+        if self.status == SendStatus::Full {
+            self.status = SendStatus::Idle;
+        }
+    }
+
+    /// Call at the start of each flush. Returns false if the client has too much unsent output and must be
+    /// disconnected.
+    #[must_use]
+    pub fn begin_flush(&mut self) -> bool {
+        self.is_scheduled = false;
+        match self.status {
+            SendStatus::Full => {
+                self.update_charge();
+                return self.len() <= hooks::scaled(OUT_BYTES_MAX) + self.response_bytes;
+            }
+            SendStatus::Yielded => self.status = SendStatus::Idle,
+            SendStatus::Idle | SendStatus::Sending | SendStatus::Ended => {}
+        }
+        true
+    }
+
+    /// Takes the unsent output, if there is any and the caller may send it.
+    pub fn start_send(&mut self) -> Option<Segments> {
+        if self.status != SendStatus::Idle || self.is_empty() {
+            return None;
+        }
+        self.status = SendStatus::Sending;
+        Some(self.unsent.take())
+    }
+
+    /// Takes back what the socket did not accept. `sends` counts the sends of the current flush, including this one.
+    pub fn finish_send(&mut self, remainder: Segments, progress: Progress, sends: usize) {
+        assert_eq!(self.status, SendStatus::Sending);
+        if progress.bytes > 0 {
+            self.sent_bytes += progress.bytes as u64;
+            self.idle_since = None;
+        }
+        let has_remainder = remainder.len() > 0;
+        if has_remainder {
+            self.unsent.prepend(remainder);
+        }
+        self.status = if progress.is_full {
+            SendStatus::Full
+        } else if has_remainder || sends >= SENDS_MAX && !self.is_empty() {
+            SendStatus::Yielded
+        } else {
+            SendStatus::Idle
+        };
+        if has_remainder || self.charge.bytes() > 0 {
+            self.update_charge();
+        }
+    }
+
+    /// Returns true, once, if all output is sent. The caller must then call [`Sink::end`].
+    pub fn try_end(&mut self) -> bool {
+        let is_done = self.status == SendStatus::Idle && self.is_empty();
+        if is_done {
+            self.status = SendStatus::Ended;
+        }
+        is_done
+    }
+
+    /// Whether the client has received anything since the last call.
+    pub fn made_progress(&mut self, sink: &dyn Sink) -> bool {
+        let now = (self.sent_bytes, sink.under_way());
+        std::mem::replace(&mut self.last_progress, now) != now
+    }
+
+    /// For how long no bytes were sent. Call periodically: sending does not read the clock.
+    pub fn idle_for(&mut self, now: Instant) -> Duration {
+        now - *self.idle_since.get_or_insert(now)
+    }
+
+    fn update_charge(&self) {
+        let bytes = if self.is_empty() { 0 } else { self.own_bytes() };
+        self.charge.set(bytes);
+    }
+}
