@@ -13,6 +13,7 @@ pub mod logging;
 pub mod metrics;
 pub mod process;
 pub mod prometheus;
+pub mod time_slice;
 pub mod timestamp;
 pub mod version;
 
