@@ -10,6 +10,7 @@ pub mod java_text;
 pub mod json;
 pub mod locks;
 pub mod logging;
+pub mod memory;
 pub mod metrics;
 pub mod process;
 pub mod prometheus;

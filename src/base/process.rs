@@ -5,9 +5,8 @@
 
 use std::fs;
 use std::net::ToSocketAddrs;
-use std::path::Path;
 
-use crate::version;
+use crate::{memory, version};
 
 /// The number of open file descriptors, or -1 if unknown.
 pub fn open_file_descriptors() -> i64 {
@@ -153,16 +152,13 @@ impl Usage {
         let booted = fs::read_to_string("/proc/stat").unwrap_or_default();
         let booted = booted.lines().find_map(|line| line.strip_prefix("btime "));
         let booted: f64 = booted.and_then(|at| at.parse().ok()).unwrap_or(0.0);
-        let machine = kilobytes("/proc/meminfo", "MemTotal:") * 1024;
-        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let limit = group_limit(Path::new("/sys/fs/cgroup"), &groups);
         Usage {
             cpu_seconds: (field(14) + field(15)) as f64 / ticks,
             start_unix_s: booted + field(22) as f64 / ticks,
             virtual_bytes: field(23),
             resident_bytes: kilobytes("/proc/self/status", "VmRSS:") * 1024,
             heap_bytes: kilobytes("/proc/self/status", "RssAnon:") * 1024,
-            memory_bytes_max: limit.map_or(machine, |limit| limit.min(machine)),
+            memory_bytes_max: memory::available_bytes().unwrap_or(0),
             threads: field(20),
         }
     }
@@ -172,29 +168,6 @@ fn ticks_per_second() -> f64 {
     // SAFETY: `sysconf` takes and returns plain integers.
     let ticks = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
     if ticks > 0 { ticks as f64 } else { 100.0 }
-}
-
-/// The lowest memory limit among the cgroups that contain this process, such as those of a service or container.
-fn group_limit(mounted: &Path, groups: &str) -> Option<u64> {
-    let limits = groups.lines().filter_map(|line| {
-        let mut parts = line.splitn(3, ':').skip(1);
-        let (controllers, group) = (parts.next()?, parts.next()?);
-        let (top, file) = match controllers {
-            "" => (mounted.to_owned(), "memory.max"),
-            _ if controllers.split(',').any(|one| one == "memory") => {
-                (mounted.join("memory"), "memory.limit_in_bytes")
-            }
-            _ => return None,
-        };
-        let own = top.join(group.trim_start_matches('/'));
-        let all = own.ancestors().take_while(|dir| dir.starts_with(&top));
-        let limit = |dir: &Path| -> Option<u64> {
-            let text = fs::read_to_string(dir.join(file)).ok()?;
-            text.trim().parse().ok()
-        };
-        all.filter_map(limit).min()
-    });
-    limits.min()
 }
 
 /// Logs `why` and ends the process at once.
@@ -241,29 +214,6 @@ mod tests {
         assert!(usage.resident_bytes > 1 << 20);
         assert!(usage.virtual_bytes >= usage.resident_bytes);
         assert!(usage.memory_bytes_max >= usage.heap_bytes);
-    }
-
-    #[test]
-    fn lowest_cgroup_limit_applies() {
-        let dir = tempfile::tempdir().expect("there is room");
-        let put = |file: &str, text: &str| {
-            let path = dir.path().join(file);
-            fs::create_dir_all(path.parent().expect("it is below")).expect("there is room");
-            fs::write(path, text).expect("there is room");
-        };
-        let limit = |groups| group_limit(dir.path(), groups);
-        put("system.slice/a.service/memory.max", "max\n");
-        assert_eq!(limit("0::/system.slice/a.service\n"), None);
-        put("system.slice/memory.max", "3000\n");
-        assert_eq!(limit("0::/system.slice/a.service\n"), Some(3000));
-        put("system.slice/a.service/memory.max", "2000\n");
-        assert_eq!(limit("0::/system.slice/a.service\n"), Some(2000));
-        put("memory.max", "1000\n");
-        assert_eq!(limit("0::/\n"), Some(1000));
-        // cgroup v1: a container sees its own group as the root.
-        put("memory/memory.limit_in_bytes", "500\n");
-        assert_eq!(limit("5:cpu:/x\n4:memory:/docker/1\n"), Some(500));
-        assert_eq!(limit(""), None);
     }
 
     #[test]

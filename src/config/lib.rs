@@ -55,6 +55,8 @@ pub struct Config {
     pub eager_acl_check: bool,
     /// Enables the extensions of ClickHouse Keeper.
     pub clickhouse_extensions: bool,
+    /// The total of the memory budget. `None`: the cgroup's limit, or the machine's memory.
+    pub memory_limit_bytes: Option<u64>,
 
     /// The plaintext port, if any.
     pub client_address: Option<ListenAddress>,

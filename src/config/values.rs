@@ -21,6 +21,18 @@ pub fn hours_or_duration_ms(text: &str) -> Option<i64> {
     complete(duration, text)
 }
 
+/// Parses a number of bytes with an optional binary unit: `k m g` as in Java's `-Xmx`, or `Ki Mi Gi` as in Kubernetes.
+pub fn size_bytes(text: &str) -> Option<u64> {
+    let shift = alt((
+        value(10, tag_no_case("k")),
+        value(20, tag_no_case("m")),
+        value(30, tag_no_case("g")),
+    ));
+    let (number, unit) = complete((signed, opt((shift, opt(char('i'))))), text)?;
+    let shift = unit.map_or(0, |(shift, _)| shift);
+    u64::try_from(number.checked_mul(1i64 << shift)?).ok()
+}
+
 pub fn decimal(text: &str) -> Option<f64> {
     let number: f64 = text.parse().ok()?;
     number.is_finite().then_some(number)
@@ -126,6 +138,15 @@ mod tests {
         }
         for text in ["", "h", "1w", "1h30m", "9223372036854775807d"] {
             assert_eq!(hours_or_duration_ms(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn sizes_have_binary_units() {
+        let sizes = ["7", "2k", "512M", "4g", "1Gi"].map(size_bytes);
+        assert_eq!(sizes, [7, 2 << 10, 512 << 20, 4 << 30, 1 << 30].map(Some));
+        for text in ["", "m", "-1g", "1.5g", "1i", "9223372036854775807g"] {
+            assert_eq!(size_bytes(text), None, "{text}");
         }
     }
 

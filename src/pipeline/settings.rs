@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::memory::{self, MemoryBudget};
 use base::process::Usage;
 use config::Config;
 use datatree::auth::{AuthSettings, Providers};
@@ -50,6 +51,8 @@ pub struct Settings {
     pub leader_serves: bool,
     /// `enableEagerACLCheck`.
     pub eager_acl_check: bool,
+    /// Shared by all parts of this server.
+    pub memory: MemoryBudget,
     /// Size of each of three server-wide memory budgets: unsent responses, partial requests, and watches.
     pub memory_share_bytes: usize,
 }
@@ -130,8 +133,16 @@ pub fn settings(config: &Config) -> Settings {
         audit: config.audit_enabled,
         leader_serves: config.ensemble.leader_serves,
         eager_acl_check: config.eager_acl_check,
+        memory: memory_budget(config),
         memory_share_bytes: memory_share_bytes(),
     }
+}
+
+fn memory_budget(config: &Config) -> MemoryBudget {
+    let total = config.memory_limit_bytes.or_else(memory::available_bytes);
+    total.map_or_else(MemoryBudget::unlimited, |bytes| {
+        MemoryBudget::new(bytes as usize)
+    })
 }
 
 /// A quarter of the memory, but at least 128 MiB.

@@ -99,6 +99,7 @@ pub fn settings() -> Settings {
         audit: false,
         leader_serves: true,
         eager_acl_check: false,
+        memory: base::memory::MemoryBudget::unlimited(),
         memory_share_bytes: usize::MAX,
     }
 }

@@ -1,4 +1,4 @@
-//! Throttles, container znodes, and settings for Java's file formats.
+//! Throttles, memory, container znodes, and settings for Java's file formats.
 //!
 //! Corresponds to the property handling in Java's `RequestThrottler`, `BlueThrottle`, `ContainerManager` and
 //! `FileTxnLog`.
@@ -6,6 +6,7 @@
 use super::{BYTES, COUNT, INT, LONG, MILLISECONDS, POSITIVE, count};
 use crate::diagnostics::Level;
 use crate::settings::Reader;
+use crate::values;
 use crate::{
     ConnectionThrottle, ConnectionWeights, Container, LargeRequest, MultiRead, RequestThrottle,
 };
@@ -97,6 +98,14 @@ pub(super) fn large_request(r: &mut Reader<'_>) -> LargeRequest {
         bytes_min: u32::try_from(bytes_min).ok(),
         in_flight_bytes_max: r.int("largeRequestMaxBytes", 104_857_600, POSITIVE, BYTES) as u64,
     }
+}
+
+pub(super) fn memory_limit_bytes(r: &mut Reader<'_>) -> Option<u64> {
+    // A lower value is probably a number of megabytes that lacks its unit.
+    const BYTES_MIN: u64 = 64 << 20;
+    let parse = |text: &str| values::size_bytes(text).filter(|bytes| *bytes >= BYTES_MIN);
+    let expected = "a size such as 512m or 4g, at least 64m";
+    Some(r.parsed("memory.limit", 0, expected, parse)).filter(|bytes| *bytes > 0)
 }
 
 pub(super) fn multi_read(r: &mut Reader<'_>) -> MultiRead {

@@ -442,6 +442,7 @@ fn read(source: ConfigSource, identity: Identity, version: i64, r: &mut Reader<'
         db_autocreate: r.boolean("db.autocreate", true),
         eager_acl_check: r.boolean("enableEagerACLCheck", false),
         clickhouse_extensions: r.boolean("clickhouse.extensions", true),
+        memory_limit_bytes: limits::memory_limit_bytes(r),
         client_address,
         secure_client_address,
         listen_backlog: u32::try_from(backlog).ok().filter(|backlog| *backlog > 0),

@@ -250,6 +250,7 @@ fn contract_covers_the_key_table() {
             "admin.dashboard.edit",
             "admin.allowedHosts",
             "clickhouse.extensions",
+            "memory.limit",
         ]
     );
 }

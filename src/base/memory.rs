@@ -1,0 +1,356 @@
+//! The memory budget of one server: one total, divided into accounts for everything that can be large.
+//!
+//! Each account has a guaranteed share of the total. Most trees are far smaller than their share, so the accounts for
+//! buffers also divide the share that the tree does not use, and their limits shrink as the tree grows. At every size of
+//! the tree the limits add up to 90 % of the total. The rest is for code, stacks, small objects and allocator slack.
+//!
+//! An account only counts. Its owner reacts when the account is exhausted, and records that with
+//! [`Account::count_refusal`]: writes and watches are refused, connections and links are closed, requests wait.
+//!
+//! Decisions rest on counted bytes, never on the resident set, which depends on the allocator and shrinks late. Java has
+//! no such budget: its heap overflows.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+/// The granularity of [`Reservation::resize_in_steps`].
+pub const STEP_BYTES: usize = 64 << 10;
+
+/// An account's guaranteed percentage of the total, and its percentage of the share that the tree does not use.
+#[derive(Clone, Copy)]
+struct Share(usize, usize);
+
+const TREE: Share = Share(66, 0);
+const WATCHES: Share = Share(3, 20);
+const INPUT: Share = Share(3, 15);
+const OUTPUT: Share = Share(4, 25);
+const OUTSTANDING: Share = Share(3, 10);
+const BACKLOGS: Share = Share(2, 10);
+const LINKS: Share = Share(4, 20);
+const ROCKSDB: Share = Share(5, 0);
+
+const _: () = {
+    let all = [
+        TREE,
+        WATCHES,
+        INPUT,
+        OUTPUT,
+        OUTSTANDING,
+        BACKLOGS,
+        LINKS,
+        ROCKSDB,
+    ];
+    let (mut guaranteed, mut borrowed, mut index) = (0, 0, 0);
+    while index < all.len() {
+        guaranteed += all[index].0;
+        borrowed += all[index].1;
+        index += 1;
+    }
+    assert!(guaranteed <= 90 && borrowed <= 100);
+};
+
+/// All accounts of one server. Clones share the accounts.
+#[derive(Clone, Debug)]
+pub struct MemoryBudget {
+    pub total_bytes: usize,
+    /// Znodes, ACLs, sessions, and the copies that a checkpoint holds.
+    pub tree: Account,
+    pub watches: Account,
+    /// Requests that were received from clients but not yet handled.
+    pub input: Account,
+    /// Responses and watch events that were not yet sent.
+    pub output: Account,
+    /// Transactions that were prepared or received, but not yet applied.
+    pub outstanding: Account,
+    /// Requests of learners that wait for an overloaded leader.
+    pub backlogs: Account,
+    /// Packets for other members that were not yet sent.
+    pub links: Account,
+    /// Memtables, block caches and table buffers.
+    pub rocksdb: Account,
+}
+
+impl MemoryBudget {
+    pub fn new(total_bytes: usize) -> MemoryBudget {
+        let percent = total_bytes / 100;
+        let tree = Account::with_limit(percent * TREE.0);
+        let account = |Share(guaranteed, borrowed)| {
+            Account(Arc::new(Counters {
+                guaranteed: percent * guaranteed,
+                lender: Some((tree.clone(), borrowed)),
+                ..Counters::default()
+            }))
+        };
+        MemoryBudget {
+            total_bytes,
+            watches: account(WATCHES),
+            input: account(INPUT),
+            output: account(OUTPUT),
+            outstanding: account(OUTSTANDING),
+            backlogs: account(BACKLOGS),
+            links: account(LINKS),
+            rocksdb: account(ROCKSDB),
+            tree,
+        }
+    }
+
+    /// A budget that is never exhausted. A test can replace single accounts with [`Account::with_limit`].
+    pub fn unlimited() -> MemoryBudget {
+        MemoryBudget::new(usize::MAX / 4)
+    }
+
+    /// The accounts, with their names in metrics.
+    pub fn accounts(&self) -> [(&'static str, &Account); 8] {
+        [
+            ("tree", &self.tree),
+            ("watches", &self.watches),
+            ("input", &self.input),
+            ("output", &self.output),
+            ("outstanding", &self.outstanding),
+            ("backlogs", &self.backlogs),
+            ("links", &self.links),
+            ("rocksdb", &self.rocksdb),
+        ]
+    }
+}
+
+/// A handle to one account. Clones share the counters.
+#[derive(Clone, Debug)]
+pub struct Account(Arc<Counters>);
+
+/// Aligned to a cache line, so that a busy account does not slow down the readers of another.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Counters {
+    used: AtomicUsize,
+    refusals: AtomicU64,
+    guaranteed: usize,
+    /// The account whose unused bytes this account may borrow, and the percentage of those bytes.
+    lender: Option<(Account, usize)>,
+}
+
+impl Account {
+    /// An account with a fixed limit, outside any budget.
+    pub fn with_limit(bytes: usize) -> Account {
+        Account(Arc::new(Counters {
+            guaranteed: bytes,
+            ..Counters::default()
+        }))
+    }
+
+    #[inline]
+    pub fn used(&self) -> usize {
+        self.0.used.load(Ordering::Relaxed)
+    }
+
+    /// The current limit. It shrinks as the tree grows, so do not cache it.
+    #[inline]
+    pub fn limit(&self) -> usize {
+        let borrowed = self.0.lender.as_ref().map_or(0, |(lender, percent)| {
+            lender.guaranteed().saturating_sub(lender.used()) / 100 * percent
+        });
+        self.guaranteed() + borrowed
+    }
+
+    /// The lower bound of [`Account::limit`], for sizes that are chosen once.
+    #[inline]
+    pub fn guaranteed(&self) -> usize {
+        self.0.guaranteed
+    }
+
+    #[inline]
+    pub fn is_exceeded(&self) -> bool {
+        let used = self.used();
+        used > self.guaranteed() && used > self.limit()
+    }
+
+    /// Charges memory that is already allocated or cannot be refused. The owner checks [`Account::is_exceeded`].
+    pub fn reserve(&self, bytes: usize) -> Reservation {
+        let mut reservation = Reservation {
+            account: self.clone(),
+            bytes: 0,
+        };
+        reservation.resize(bytes);
+        reservation
+    }
+
+    /// Records a refusal or an eviction for the metrics.
+    pub fn count_refusal(&self) {
+        self.0.refusals.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn refusals(&self) -> u64 {
+        self.0.refusals.load(Ordering::Relaxed)
+    }
+}
+
+/// Bytes that are charged to an account until the reservation is dropped.
+///
+/// Creating a reservation costs atomic operations. On the request path, keep one with the buffer and resize it in steps.
+#[derive(Debug)]
+#[must_use = "the bytes are returned when the reservation is dropped"]
+pub struct Reservation {
+    account: Account,
+    bytes: usize,
+}
+
+impl Reservation {
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    #[inline]
+    pub fn account(&self) -> &Account {
+        &self.account
+    }
+
+    /// Changes the charge to `bytes`, even beyond the limit. Touches no shared memory if the charge is unchanged.
+    #[inline]
+    pub fn resize(&mut self, bytes: usize) {
+        if bytes != self.bytes {
+            self.settle(bytes);
+        }
+    }
+
+    /// Like [`Reservation::resize`], rounded down to a multiple of [`STEP_BYTES`], so that most calls change nothing.
+    #[inline]
+    pub fn resize_in_steps(&mut self, bytes: usize) {
+        self.resize(bytes - bytes % STEP_BYTES);
+    }
+
+    fn settle(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        let used = &self.account.0.used;
+        if bytes > before {
+            used.fetch_add(bytes - before, Ordering::Relaxed);
+        } else {
+            let balance = used.fetch_sub(before - bytes, Ordering::Relaxed);
+            assert!(
+                balance >= before,
+                "an account holds less than a reservation"
+            );
+        }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+/// The memory that this process may use: the machine's, or the cgroup limit if that is lower. `None` if both are unknown.
+pub fn available_bytes() -> Option<u64> {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let machine = machine_bytes(&read("/proc/meminfo"));
+    let cgroup = cgroup_limit(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"));
+    machine.into_iter().chain(cgroup).min()
+}
+
+fn machine_bytes(meminfo: &str) -> Option<u64> {
+    let mut lines = meminfo.lines();
+    let total = lines.find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kilobytes: u64 = total.split_ascii_whitespace().next()?.parse().ok()?;
+    kilobytes.checked_mul(1024)
+}
+
+/// The lowest memory limit among the cgroups that contain this process, such as those of a service or container.
+fn cgroup_limit(mounted: &Path, groups: &str) -> Option<u64> {
+    let limits = groups.lines().filter_map(|line| {
+        let mut parts = line.splitn(3, ':').skip(1);
+        let (controllers, group) = (parts.next()?, parts.next()?);
+        let (top, file) = match controllers {
+            "" => (mounted.to_owned(), "memory.max"),
+            _ if controllers.split(',').any(|one| one == "memory") => {
+                (mounted.join("memory"), "memory.limit_in_bytes")
+            }
+            _ => return None,
+        };
+        let own = top.join(group.trim_start_matches('/'));
+        let all = own.ancestors().take_while(|dir| dir.starts_with(&top));
+        let limit = |dir: &Path| -> Option<u64> {
+            let text = fs::read_to_string(dir.join(file)).ok()?;
+            text.trim().parse().ok()
+        };
+        all.filter_map(limit).min()
+    });
+    limits.min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_add_up_at_every_size_of_the_tree() {
+        let total = 1 << 30;
+        let budget = MemoryBudget::new(total);
+        assert!(budget.tree.limit() > total / 10 * 6);
+        for tenths in 0..=10 {
+            let tree = budget.tree.reserve(budget.tree.limit() / 10 * tenths);
+            let others = budget.accounts().into_iter().skip(1);
+            let sum = tree.bytes() + others.map(|(_, one)| one.limit()).sum::<usize>();
+            assert!((total / 100 * 89..=total / 10 * 9).contains(&sum), "{sum}");
+        }
+    }
+
+    #[test]
+    fn growing_tree_takes_back_what_buffers_borrowed() {
+        let budget = MemoryBudget::new(1 << 30);
+        let _unsent = budget.output.reserve(budget.output.limit());
+        assert!(!budget.output.is_exceeded());
+        let tree = budget.tree.reserve(2 * budget.tree.limit());
+        assert!(budget.output.is_exceeded());
+        assert_eq!(budget.output.limit(), budget.output.guaranteed());
+        drop(tree);
+        assert!(!budget.output.is_exceeded());
+    }
+
+    #[test]
+    fn reservations_are_returned_when_dropped() {
+        let account = Account::with_limit(100);
+        let (mut first, second) = (account.reserve(60), account.reserve(50));
+        assert!(account.used() == 110 && account.is_exceeded());
+        first.resize(10);
+        drop(second);
+        assert_eq!(account.used(), 10);
+        first.resize_in_steps(2 * STEP_BYTES - 1);
+        assert_eq!(account.used(), STEP_BYTES);
+        drop(first);
+        assert_eq!(account.used(), 0);
+    }
+
+    #[test]
+    fn machine_memory_is_parsed() {
+        let meminfo = "MemTotal:     2048 kB\nMemFree: 1 kB\n";
+        assert_eq!(machine_bytes(meminfo), Some(2 << 20));
+        assert_eq!(machine_bytes(""), None);
+    }
+
+    #[test]
+    fn lowest_cgroup_limit_applies() {
+        let dir = tempfile::tempdir().expect("the disk has space");
+        let put = |file: &str, text: &str| {
+            let path = dir.path().join(file);
+            fs::create_dir_all(path.parent().expect("the file is in a directory"))
+                .expect("the disk has space");
+            fs::write(path, text).expect("the disk has space");
+        };
+        let limit = |groups| cgroup_limit(dir.path(), groups);
+        put("system.slice/a.service/memory.max", "max\n");
+        assert_eq!(limit("0::/system.slice/a.service\n"), None);
+        put("system.slice/memory.max", "3000\n");
+        assert_eq!(limit("0::/system.slice/a.service\n"), Some(3000));
+        put("system.slice/a.service/memory.max", "2000\n");
+        assert_eq!(limit("0::/system.slice/a.service\n"), Some(2000));
+        put("memory.max", "1000\n");
+        assert_eq!(limit("0::/\n"), Some(1000));
+        // cgroup v1: a container sees its own group as the root.
+        put("memory/memory.limit_in_bytes", "500\n");
+        assert_eq!(limit("5:cpu:/x\n4:memory:/docker/1\n"), Some(500));
+        assert_eq!(limit(""), None);
+    }
+}
