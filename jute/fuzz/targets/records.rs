@@ -1,15 +1,9 @@
 //! Decodes arbitrary bytes as every protocol record. Decoding must not panic, and a decoded record must round-trip.
-//!
-//! The records are included by path, because depending on the server crate would pull in the storage engine.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 use proto::{client, quorum, txn};
-
-#[allow(dead_code, unused_imports)]
-#[path = "../../../src/proto/lib.rs"]
-mod proto;
 
 #[path = "../../../compat-tests/protocol/golden/records/list.rs"]
 mod list;
