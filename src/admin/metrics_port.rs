@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::locks::Mutex;
 use base::metrics::{Value, Windows};
 use base::prometheus::{CONTENT_TYPE, Exposition, Kind};
 use base::version;
 use config::{Config, MetricsProvider};
 use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};
 use net::resolve::resolve;
-use parking_lot::Mutex;
 use security::tls::context::Context;
 use storage::{LogHandle, State};
 

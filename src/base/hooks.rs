@@ -2,8 +2,12 @@
 
 use std::any::Any;
 use std::fmt::Display;
+use std::time::Duration;
 
 use crate::ids::Zxid;
+
+/// Whether this build has the hooks. Guards computations whose only purpose is to feed a hook.
+pub const SIMULATED: bool = cfg!(any(test, feature = "testing"));
 
 /// The simulator's side of the functions in this module.
 pub trait Simulator: Sync {
@@ -13,6 +17,8 @@ pub trait Simulator: Sync {
     fn scaled(&self, size: usize) -> usize;
     fn shares_process(&self) -> bool;
     fn may_preempt(&self);
+    fn charge(&self, time: Duration);
+    fn reached(&self, name: &'static str);
 }
 
 #[cfg(any(test, feature = "testing"))]
@@ -77,5 +83,22 @@ pub fn shares_process() -> bool {
 pub fn may_preempt() {
     if let Some(simulator) = simulator() {
         simulator.may_preempt();
+    }
+}
+
+/// The calling thread has done work with this estimated duration. Computation takes no simulated time by itself, so
+/// without these calls no time slice would ever end. Locks may be held.
+#[inline]
+pub fn charge(time: Duration) {
+    if let Some(simulator) = simulator() {
+        simulator.charge(time);
+    }
+}
+
+/// The server has taken a rare branch. The simulator counts these by name, to show what its seeds cover.
+#[inline]
+pub fn reached(name: &'static str) {
+    if let Some(simulator) = simulator() {
+        simulator.reached(name);
     }
 }

@@ -153,7 +153,7 @@ impl InjectedBug {
         let mut all = InjectedBug::OF_PROTOCOL
             .iter()
             .chain(InjectedBug::OF_SERVERS);
-        all.find(|mistake| format!("{mistake:?}") == name).copied()
+        all.find(|bug| format!("{bug:?}") == name).copied()
     }
 }
 
@@ -168,8 +168,8 @@ mod switch {
     }
 
     /// Injects this bug, or none, into the servers on this thread.
-    pub fn inject(mistake: Option<InjectedBug>) {
-        ENABLED.set(mistake);
+    pub fn inject(bug: Option<InjectedBug>) {
+        ENABLED.set(bug);
     }
 
     /// The bug that is injected on this thread.
@@ -177,13 +177,19 @@ mod switch {
         ENABLED.get()
     }
 
-    pub fn is_enabled(mistake: InjectedBug) -> bool {
-        ENABLED.get() == Some(mistake)
+    pub fn is_enabled(bug: InjectedBug) -> bool {
+        ENABLED.get() == Some(bug)
     }
 }
 
 #[cfg(any(test, feature = "testing"))]
 pub use switch::{inject, injected, is_enabled};
+
+#[cfg(not(any(test, feature = "testing")))]
+#[inline]
+pub const fn injected() -> Option<InjectedBug> {
+    None
+}
 
 #[cfg(not(any(test, feature = "testing")))]
 #[inline]

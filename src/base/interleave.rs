@@ -9,11 +9,11 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use crate::injected_bug;
 use crate::rng::Rng;
 
-/// One end of the two channels by which a thread and [`interleave`] take turns.
+/// One end of the two channels by which a thread and [`interleave`] alternate.
 struct Handover(Sender<()>, Receiver<()>);
 
 impl Handover {
-    /// Lets the other end run, and waits for the next turn. Returns false if the other end is gone.
+    /// Lets the other end run, and waits to be scheduled again. Returns false if the other end is gone.
     fn pass(&self) -> bool {
         self.0.send(()).is_ok() && self.1.recv().is_ok()
     }
@@ -23,8 +23,8 @@ thread_local! {
     static OWN: OnceCell<Handover> = const { OnceCell::new() };
 }
 
-/// Tries the lock once per turn. Returns `None` on a thread that is not run by [`interleave`] and so locks normally.
-pub fn lock_in_turn<G>(mut try_lock: impl FnMut() -> Option<G>) -> Option<G> {
+/// Tries the lock each time the thread is scheduled. Returns `None` on a thread that is not run by [`interleave`] and so locks normally.
+pub fn lock_interleaved<G>(mut try_lock: impl FnMut() -> Option<G>) -> Option<G> {
     crate::hooks::may_preempt();
     while OWN.try_with(|own| own.get().is_some_and(Handover::pass)) == Ok(true) {
         if let Some(guard) = try_lock() {
@@ -36,13 +36,13 @@ pub fn lock_in_turn<G>(mut try_lock: impl FnMut() -> Option<G>) -> Option<G> {
 
 /// Runs the closures concurrently. Whenever one reaches a lock, the seed chooses which one continues.
 pub fn interleave(seed: u64, all: Vec<Box<dyn FnOnce() + Send>>) {
-    let mistake = injected_bug::injected();
+    let bug = injected_bug::injected();
     let start = |run: Box<dyn FnOnce() + Send>| {
         let ((go, goes), (stand, stands)) = (channel(), channel());
         let thread = std::thread::spawn(move || {
             let _ = goes.recv();
             let _ = OWN.with(|own| own.set(Handover(stand, goes)));
-            injected_bug::inject(mistake);
+            injected_bug::inject(bug);
             run();
         });
         (Handover(go, stands), thread)

@@ -23,9 +23,9 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use base::locks::Mutex;
 pub use calls::{Batch, CallError, CreateKind, Created, WatcherType};
 use connect_string::ConnectString;
-use parking_lot::Mutex;
 use proto::{ErrorCode, EventType, KeeperState, OpCode};
 use security::sasl::Login;
 use tokio::sync::{Notify, mpsc};

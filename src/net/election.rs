@@ -21,10 +21,10 @@ use std::time::Duration;
 
 pub use ask::About;
 use base::ids::ServerId;
+use base::locks::Mutex;
 use base::logging::RepeatFilter;
 use bytes::{BufMut, Bytes, BytesMut};
 pub use inbox::ElectionInbox;
-use parking_lot::Mutex;
 use peers::Peers;
 use proto::election::Notification;
 use proto::membership::{Membership, PeerAddress, ServerLine};

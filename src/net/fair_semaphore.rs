@@ -9,8 +9,8 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use base::hashing::RandomState;
+use base::locks::Mutex;
 use hashbrown::HashMap;
-use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 pub struct FairSemaphore {

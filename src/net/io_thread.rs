@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use base::locks::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::park::{ParkPolicy, SPIN_TIME};

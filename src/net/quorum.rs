@@ -14,9 +14,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, ServerId};
+use base::locks::Mutex;
 use base::logging::RepeatFilter;
 use bytes::{Buf, BytesMut};
-use parking_lot::Mutex;
 use proto::quorum::{PacketKind, Progress, QuorumPacket};
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use base::hashing::RandomState;
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::Mutex;
 use hashbrown::HashMap;
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::fair_semaphore::network;

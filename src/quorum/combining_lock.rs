@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use base::locks::Mutex;
 
 /// How long a thread runs other threads' work. Meanwhile the thread reads no links or clients.
 const FOR_OTHERS_MAX: Duration = Duration::from_millis(5);

@@ -33,6 +33,7 @@ use std::time::{Duration, Instant};
 use acks::Acks;
 use base::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::{Mutex, RwLock};
 use base::metrics::DetailedSummary;
 use combining_lock::CombiningLock;
 use config_files::ConfigFiles;
@@ -46,7 +47,6 @@ use net::election::ElectionNet;
 use net::peer_auth::PeerAuth;
 use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Chunks, Dialling, Link, LinkLimits, Links};
-use parking_lot::{Mutex, RwLock};
 use pipeline::journal::{LogJob, Quorum, Role, Wake};
 use pipeline::{Pipeline, wall_ms};
 use proto::membership::change::Limits;
@@ -302,7 +302,7 @@ impl QuorumPeer {
     }
 
     /// Releases the core lock, flushes the links, and runs the deferred actions.
-    fn finish(self: &Arc<Self>, mut core: parking_lot::MutexGuard<'_, Core>) {
+    fn finish(self: &Arc<Self>, mut core: base::locks::MutexGuard<'_, Core>) {
         self.append(&mut core);
         let wake = std::mem::take(&mut core.wake);
         let unflushed = std::mem::take(&mut core.unflushed);

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use base::ids::{LinkId, ServerId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::Mutex;
 use bytes::BytesMut;
 use datatree::auth::Id;
 use datatree::ops;
 use net::peer_stream::{PeerStream, is_probe};
 use net::quorum::{self, Events, Link};
 use net::slots::ConnectionSlot;
-use parking_lot::Mutex;
 use pipeline::forward::upstream::Forward;
 use pipeline::journal::Role;
 use pipeline::wall_ms;

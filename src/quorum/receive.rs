@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use base::ids::LinkId;
+use base::locks::Mutex;
 use bytes::{Buf, BytesMut};
 use datatree::tree::Tree;
-use parking_lot::Mutex;
 use storage::snapshot::{Limits, SnapshotReader};
 
 pub(super) struct Snapshots {

@@ -41,7 +41,7 @@ impl QuorumPeer {
             tracing::info!("waiting for server {server} to log what is committed");
         }
         while !behind.is_empty() && began.elapsed() < self.settings.leaving_limit {
-            parking_lot::MutexGuard::unlocked(&mut core, || std::thread::sleep(LOOK_EVERY));
+            base::locks::MutexGuard::unlocked(&mut core, || std::thread::sleep(LOOK_EVERY));
             behind = self.followers_behind(&core);
         }
         for server in &behind {

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use base::locks::Mutex;
 use security::kerberos::accept::Keys;
 use security::kerberos::keytab::{KEYTAB_BYTES_MAX, Keytab, KeytabError};
 

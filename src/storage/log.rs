@@ -16,8 +16,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use base::ids::Zxid;
+use base::locks::{Mutex, RwLock};
 use base::logging::RepeatFilter;
-use parking_lot::{Mutex, RwLock};
 use rocksdb::{DB, DBRawIterator, ErrorKind, ReadOptions, ReadTier, WriteBatch, WriteOptions};
 
 use crate::StorageConfig;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use base::locks::Mutex;
 
 pub(super) struct Limiter {
     interval: Duration,

@@ -8,9 +8,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use base::ids::SessionId;
+use base::locks::Mutex;
 use datatree::auth::Id;
 use datatree::ops::put;
-use parking_lot::Mutex;
 use pipeline::Pipeline;
 use pipeline::connection::client::{Client, Next, Sink};
 use pipeline::connection::outbox::Outbox;

@@ -5,8 +5,8 @@
 
 use std::net::IpAddr;
 
+use base::locks::Mutex;
 use net::fair_semaphore::{FairSemaphore, Permit};
-use parking_lot::Mutex;
 
 use super::{Response, StatusSource, Whitelist, Word, answer};
 

@@ -4,8 +4,8 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::locks::RwLock;
 use hashbrown::HashMap;
-use parking_lot::RwLock;
 
 use super::cells::Summary;
 use super::histogram::DetailedSummary;

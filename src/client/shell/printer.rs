@@ -6,8 +6,8 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::json::Json;
+use base::locks::{Condvar, Mutex};
 use base::logging;
-use parking_lot::{Condvar, Mutex};
 use proto::{EventType, KeeperState};
 
 use super::pager;

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use base::ids::{SessionId, Zxid};
-use parking_lot::Mutex;
+use base::locks::Mutex;
 
 use super::acl::AclList;
 use super::stored::StoredNode;

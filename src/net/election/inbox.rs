@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::ids::ServerId;
-use parking_lot::Mutex;
+use base::locks::Mutex;
 use proto::election::Notification;
 use tokio::sync::Notify;
 

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use base::locks::Mutex;
 
 use super::crypto::{CONFOUNDER_BYTES, Enctype, EnctypeName, Key};
 use super::der::{self, Reader};

@@ -8,8 +8,8 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use base::locks::Mutex;
 use hashbrown::HashMap;
-use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::crl::Crl;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use parking_lot::RwLock;
+use base::locks::RwLock;
 use rustls::server::{ServerSessionMemoryCache, StoresServerSessions};
 
 /// At the limit, the oldest session is evicted.

@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use base::hashing::RandomState;
+use base::locks::Mutex;
 use base::logging::RepeatFilter;
 use hashbrown::HashMap;
 use net::listener::ListenSettings;
 use net::{FourLetterHandler, descriptors};
-use parking_lot::Mutex;
 use pipeline::Pipeline;
 use socket2::Socket as Raw;
 use tokio::io::Interest;

@@ -15,10 +15,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::locks::Mutex;
 use base::logging::RepeatFilter;
 use net::FourLetterHandler;
 use net::listener::{self, ListenSettings};
-use parking_lot::Mutex;
 use pipeline::Pipeline;
 use proto::membership::{ListenAddress, ServerLine};
 use socket2::Socket;

@@ -92,4 +92,8 @@ impl base::hooks::Simulator for Hooks {
     fn may_preempt(&self) {
         threads::may_preempt();
     }
+
+    fn charge(&self, _time: std::time::Duration) {}
+
+    fn reached(&self, _name: &'static str) {}
 }

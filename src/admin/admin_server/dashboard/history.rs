@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::json::{Json, Object};
+use base::locks::Mutex;
 use base::metrics::Recent;
-use parking_lot::Mutex;
 use pipeline::wall_ms;
 
 use super::sessions::RecentRequests;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use base::ids::ConnId;
 use base::json::Object;
+use base::locks::Mutex;
 use datatree::auth::{Id, scheme};
-use parking_lot::Mutex;
 use pipeline::Pipeline;
 
 use super::{ViewRequest, hex};

@@ -393,7 +393,7 @@ async fn unsent_four_letter_responses_are_bounded_without_sessions() {
 }
 
 /// Four-letter commands that record each requester's address.
-struct NotedWords(Arc<FairSemaphore>, parking_lot::Mutex<Vec<SocketAddr>>);
+struct NotedWords(Arc<FairSemaphore>, base::locks::Mutex<Vec<SocketAddr>>);
 
 impl FourLetterHandler for NotedWords {
     fn detect(&self, _: &[u8]) -> Detection {
