@@ -133,7 +133,7 @@ impl Exporter {
             ("ferrokeeper_queued_requests", queued as u64),
             (
                 "ferrokeeper_waiting_bytes",
-                pipeline.journal.waiting_bytes() as u64,
+                pipeline.prep.waiting_bytes() as u64,
             ),
             (
                 "ferrokeeper_nodes_near_client_limit",

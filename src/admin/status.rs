@@ -17,7 +17,7 @@ use net::fair_semaphore::FairSemaphore;
 use net::{Detection, FourLetterHandler, Held};
 use pipeline::Pipeline;
 use pipeline::connection::client::Client;
-use pipeline::journal::Role;
+use pipeline::role::Role;
 use proto::OpCode;
 use quorum::QuorumPeer;
 use storage::{LogHandle, disk_space};

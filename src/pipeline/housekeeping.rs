@@ -1,23 +1,16 @@
-//! Periodic work: expires sessions, and removes empty containers and expired TTL znodes. Corresponds to Java's
-//! `SessionTrackerImpl.run` and `ContainerManager`.
+//! Periodic work: expires sessions, and closes idle connections. Corresponds to Java's `SessionTrackerImpl.run`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use base::ids::SessionId;
-use datatree::ops::{Write, put};
-use datatree::session::Session;
-use datatree::tree::{NodeId, Tree};
-use jute::Text;
-use proto::client::MultiHeader;
+use base::ids::{LinkId, SessionId};
+use datatree::ops::Write;
+use datatree::session::{Owner, Session};
 
+use crate::Pipeline;
 use crate::connection::client::Client;
-use crate::journal::Role;
-use crate::{Pipeline, wall_ms};
-
-/// Container and TTL znodes checked per acquisition of the tree's lock.
-const LOOKED_AT_MAX: usize = 4096;
+use crate::role::Role;
 
 impl Pipeline {
     /// Time until [`Pipeline::expire_sessions`] may have work.
@@ -55,7 +48,8 @@ impl Pipeline {
                 self.sessions.keep(session, now_ms);
             } else if session.begin_closing() {
                 self.expires(&session);
-                self.submit_own(session.id, Write::CloseSession, &[]);
+                self.stages()
+                    .submit_own(session.id, Write::CloseSession, &[]);
             }
         }
     }
@@ -68,7 +62,7 @@ impl Pipeline {
             if let Some(session) = self.sessions.get(*id)
                 && session.begin_closing()
             {
-                self.submit_own(*id, Write::CloseSession, &[]);
+                self.stages().submit_own(*id, Write::CloseSession, &[]);
             }
         }
         all
@@ -90,7 +84,7 @@ impl Pipeline {
         let since_ms = session.silent_since_ms();
         let mut lost_ms = self.pauses.since(since_ms, conn.is_some());
         if conn.is_some() {
-            lost_ms += self.journal.keeps_from_clients_for().as_millis() as i64;
+            lost_ms += self.sync.keeps_from_clients_for().as_millis() as i64;
         }
         let owed_ms = lost_ms - session.given_ms();
         (owed_ms > 0).then(|| soon_ms.max(session.expires_at_ms() + owed_ms))
@@ -121,6 +115,24 @@ impl Pipeline {
         }
     }
 
+    /// A learner reported a session as alive. If the client has moved since, the timeout of its new connection is kept.
+    pub fn touch_remote(&self, link: LinkId, id: SessionId, timeout_ms: i32) {
+        if let Some(session) = self.sessions.get(id) {
+            if session.has_other_owner(Owner::Link(link)) {
+                return self.sessions.touch(&session, self.now_ms());
+            }
+            self.sessions
+                .touch_with(&session, timeout_ms, self.now_ms());
+        }
+    }
+
+    /// An observer reported this session as alive.
+    pub fn touched_at_observer(&self, id: SessionId) {
+        if let Some(session) = self.sessions.get(id) {
+            self.forwarder.touched(&session);
+        }
+    }
+
     pub(crate) fn touch_if_unread(&self, client: &Client, now_ms: i64) {
         let session = client.session().filter(|session| !session.is_closing());
         let is_unheard = |session: &Arc<Session>| {
@@ -129,47 +141,5 @@ impl Pipeline {
         if let Some(session) = session.filter(is_unheard) {
             self.heard_of(&session, now_ms);
         }
-    }
-
-    /// Paths of the container and TTL znodes that are due for removal.
-    pub fn outdated_nodes(&self) -> Vec<String> {
-        if !self.owns_sessions() {
-            return Vec::new();
-        }
-        let now = wall_ms();
-        let candidates: Vec<NodeId> = {
-            let tree = self.tree.read();
-            tree.containers().chain(tree.ttls()).collect()
-        };
-        let look = |some: &[NodeId]| {
-            let tree = self.tree.read();
-            let outdated = some.iter().filter(|id| self.is_outdated(&tree, **id, now));
-            outdated.map(|id| tree.path_of(*id)).collect::<Vec<_>>()
-        };
-        candidates.chunks(LOOKED_AT_MAX).flat_map(look).collect()
-    }
-
-    /// Prep checks again before the removal, because the znode may have changed by then.
-    fn is_outdated(&self, tree: &Tree, id: NodeId, now: i64) -> bool {
-        tree.live_node(id).is_some_and(|node| {
-            node.child_count() == 0
-                && self
-                    .rules
-                    .is_outdated(tree.kind(node), node.cversion(), now - node.mtime)
-        })
-    }
-
-    /// Returns false if this server is no longer responsible for removals.
-    pub fn remove_outdated(&self, path: &str) -> bool {
-        let mut body = Vec::new();
-        put(&mut body, &Text::from(path));
-        self.submit_own(SessionId::NONE, Write::DeleteContainer, &body)
-    }
-
-    /// Submits an empty multi, for a leader that needs a proposal.
-    pub fn submit_empty(&self) {
-        let mut body = Vec::new();
-        put(&mut body, &MultiHeader::END);
-        self.submit_own(SessionId::NONE, Write::Multi, &body);
     }
 }

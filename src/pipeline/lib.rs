@@ -1,27 +1,48 @@
 //! The request pipeline. Corresponds to Java's `ZooKeeperServer` and its chain of request processors.
 //!
-//! Each of the three parts owns its data and is accessed only through its methods:
-//! - [`serving`]: client connections, requests and responses. Reads never leave their connection's task: they are
-//!   served from the tree, under one read lock for all the frames of a wake-up.
-//! - [`journal`]: turns requests into transactions, logs them, gets them committed in an ensemble, and hands them back
-//!   to be applied.
-//! - [`checkpoint`]: keeps the on-disk tree up to date with the in-memory tree.
+//! ```text
+//! standalone, leader   connection -> prep -> sync -> commit -> finalize -> connection
+//! learner              connection -> forward -> (the leader) -> sync -> commit -> finalize -> connection
+//! a read               connection -> read -> connection
+//! ```
+//!
+//! Each stage is a folder with one type that owns the stage's state. [`Pipeline::new`] wires the stages, and
+//! `Pipeline::set_role` sets them up for each role. Stages use each other one way: sync takes groups from prep's queue
+//! and passes them to commit, commit calls finalize, and finalize reports to prep and forward what has been applied.
+//! [`checkpoint`] keeps the tree on disk up to date.
+//!
+//! # Lock order
+//!
+//! 1. Sync's log, then `proposing`.
+//! 2. Commit's `applying`, on a member.
+//! 3. The tree.
+//! 4. Under the tree's read lock: a connection's state, then the watchers (the table of connections and watches).
+//!    Under the write lock, finalize takes these two in the opposite order; the tree's lock keeps the two cases apart.
+//!    No thread holds the states of two connections at once.
+//! 5. The prep lock, or the forwarder's lock. A batch of requests keeps the prep lock while it takes the watchers, which
+//!    is safe because no thread takes the prep lock while holding the watchers.
 
 pub mod checkpoint;
+pub mod client_log;
+mod clock;
 pub mod commit;
+mod completion;
 pub mod connection;
+mod containers;
+mod context;
 pub mod finalize;
 pub mod flow;
 pub mod forward;
+mod group;
 pub mod hot_paths;
 mod housekeeping;
-pub mod journal;
 pub mod long_nodes;
 pub mod prep;
+mod read;
 pub mod restore;
-mod role;
-mod role_change;
+pub mod role;
 pub mod settings;
+mod stages;
 pub mod stats;
 pub mod sync;
 #[cfg(any(test, feature = "testing"))]
@@ -29,182 +50,337 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use base::ids::{SessionId, Zxid};
-use base::locks::{Mutex, RwLock, RwLockReadGuard};
+use base::ids::{Epoch, LinkId, SessionId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::Mutex;
+use datatree::ops::keeper::Reach;
+use datatree::ops::{Rules, Write, put};
+use datatree::session::Session;
+use datatree::tree::{Tree, path};
+use proto::client::MultiHeader;
+use proto::membership::Membership;
+use proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
+use storage::{LogHandle, State};
+
 use checkpoint::recovery::remove_orphans;
 use checkpoint::{Checkpointer, Checkpoints, Pending};
-use datatree::ops::{Rules, Write};
-use datatree::session::Sessions;
-use datatree::tree::Tree;
-use journal::{
-    GROUP_BYTES_MAX, GroupSource, Journal, OUTSTANDING_BYTES_MAX, Quorum, Request, Wake,
-};
+pub use clock::wall_ms;
+use commit::{CommitProcessor, Quorum};
+use connection::client::Client;
+use connection::connections::Connections;
+pub use connection::frames::Received;
+pub use context::Context;
+use finalize::FinalProcessor;
+use flow::admission::{LargeRequests, RequestThrottle};
+use flow::connection_throttle::ConnectionThrottle;
+use flow::pauses::PauseDetector;
+use forward::{Forward, Forwarder, LearnerRequests};
+use hot_paths::HotPaths;
+use prep::{GROUP_BYTES_MAX, OUTSTANDING_BYTES_MAX, PrepProcessor};
+pub use role::Role;
 pub use settings::Settings;
-use stats::Stats;
-use storage::{Log, LogHandle, State, StorageError};
+use stages::Stages;
+use sync::SyncProcessor;
 
-use crate::connection::client::Client;
-use crate::connection::client_log::ClientLog;
-use crate::connection::connections::Connections;
-pub use crate::connection::frames::Received;
-use crate::flow::admission::{LargeRequests, RequestThrottle};
-use crate::flow::connection_throttle::ConnectionThrottle;
-use crate::flow::pauses::PauseDetector;
-use crate::forward::upstream::Forward;
-use crate::forward::upstream::Upstream;
-use crate::hot_paths::HotPaths;
+/// The data version of `/zookeeper/config`, which never changes.
+const CONFIG_VERSION: i32 = -1;
 
+/// Owns the stages. Dereferences to the [`Context`] that they share.
 pub struct Pipeline {
-    tree: RwLock<Tree>,
-    pub connections: Connections,
-    pub journal: Journal,
-    sessions: Sessions,
+    context: Arc<Context>,
+    pub connections: Arc<Connections>,
+    pub prep: Arc<PrepProcessor>,
+    pub sync: SyncProcessor,
+    pub commit: Arc<CommitProcessor>,
+    pub forwarder: Arc<Forwarder>,
+    finalize: Arc<FinalProcessor>,
+    pub checkpoints: Checkpoints,
+    pub hot_paths: HotPaths,
     /// See [`Pipeline::suspend_session_expiry`].
     is_expiry_suspended: AtomicBool,
-    rules: Rules,
-    settings: Settings,
+    pauses: Arc<PauseDetector>,
+    long_nodes: Mutex<long_nodes::LargeNodeScan>,
     large: LargeRequests,
     line: flow::wait_queue::WaitQueue,
     throttle: Option<Arc<RequestThrottle>>,
     connection_throttle: Option<Mutex<ConnectionThrottle>>,
-    pub checkpoints: Checkpoints,
-    pub stats: Arc<Stats>,
-    pub hot_paths: HotPaths,
-    long_nodes: Mutex<long_nodes::LargeNodeScan>,
-    epoch: Instant,
-    pub upstream: Upstream,
-    pauses: Arc<PauseDetector>,
-    pub client_log: ClientLog,
-    unrecorded: finalize::audit::PendingAudits,
 }
 
-/// Journal operations that end in [`Final::finalize`](journal::Final).
+impl Deref for Pipeline {
+    type Target = Context;
+
+    #[inline]
+    fn deref(&self) -> &Context {
+        &self.context
+    }
+}
+
+/// A role, with what the stages need to take it up.
+#[derive(Clone, Copy)]
+enum NewRole {
+    Standalone,
+    Leading(Epoch),
+    Learner(Epoch),
+    ReadOnly,
+    Looking,
+}
+
+/// Wiring and roles. Corresponds to `setupRequestProcessors` in the subclasses of Java's `ZooKeeperServer`.
 impl Pipeline {
-    /// Switches to ensemble mode. Call before anything runs.
+    /// Wires the stages of a standalone server. A member calls [`Pipeline::join`] next.
+    pub fn new(mut tree: Tree, rules: Rules, settings: Settings) -> (Arc<Pipeline>, Pending) {
+        remove_orphans(&mut tree);
+        let prep = Arc::new(PrepProcessor::new(tree.last_zxid()));
+        let context = Arc::new(Context::new(tree, rules, settings));
+        let settings = &context.settings;
+        let connections = Arc::new(Connections::new(settings.memory_share_bytes));
+        let forwarder = Arc::new(Forwarder::new(context.clone()));
+        let finalize = Arc::new(FinalProcessor::new(
+            &context,
+            &connections,
+            &prep,
+            &forwarder,
+        ));
+        let commit = Arc::new(CommitProcessor::new(context.clone(), finalize.clone()));
+        let pauses = Arc::<PauseDetector>::default();
+        let detector = pauses.clone();
+        let on_pause =
+            Box::new(move |until_ms, length_ms| detector.own_clients(until_ms, length_ms));
+        let sync = SyncProcessor::new(context.clone(), prep.clone(), commit.clone(), on_pause);
+
+        let (checkpoints, pending) = checkpoint::channel(context.stats.clone());
+        let throttle = settings.request_throttle.clone();
+        let connection_throttle = settings.connection_throttle.clone();
+        let pipeline = Pipeline {
+            connections,
+            prep,
+            sync,
+            commit,
+            forwarder,
+            finalize,
+            checkpoints,
+            hot_paths: HotPaths::default(),
+            is_expiry_suspended: AtomicBool::new(false),
+            pauses,
+            long_nodes: Mutex::default(),
+            large: LargeRequests::new(
+                settings.large_request_threshold,
+                settings.large_request_bytes_max,
+            ),
+            line: Default::default(),
+            throttle: throttle.map(|settings| Arc::new(RequestThrottle::new(settings))),
+            connection_throttle: connection_throttle
+                .map(|settings| Mutex::new(ConnectionThrottle::new(settings, 0))),
+            context,
+        };
+        (Arc::new(pipeline), pending)
+    }
+
+    /// Connects commit to the quorum and forward to the leader. Call before anything runs.
     pub fn join(&self, quorum: Arc<dyn Quorum>, forward: Arc<dyn Forward>, log: LogHandle) {
-        self.journal.join(quorum, log);
-        self.upstream.join(forward);
-        self.rest();
+        self.commit.join(quorum, log);
+        self.forwarder.join(forward);
+        self.stop_serving();
     }
 
-    /// See [`Journal::run`].
-    pub fn run_disk(&self, log: Log) -> Result<Log, StorageError> {
-        self.journal.run(log, self)
+    /// Sets the stages up for a role. Sync, commit and finalize run in every role, because a member logs and applies a
+    /// leader's history before it serves.
+    fn set_role(&self, new: NewRole) {
+        let mut tree = self.tree.write();
+        let role = match new {
+            // prep -> sync -> commit, once durable -> finalize
+            NewRole::Standalone => {
+                let applied = tree.applied_zxid();
+                self.begin_term(&mut tree, applied);
+                self.prep.start_after(applied);
+                Role::Standalone
+            }
+            // prep -> sync, which proposes -> commit, once a quorum has acknowledged -> finalize
+            NewRole::Leading(epoch) => {
+                self.begin_term(&mut tree, Zxid::new(epoch, 0));
+                self.stats.proposal_bytes.reset();
+                self.prep.start_epoch(epoch);
+                Role::Leading
+            }
+            // forward -> the leader -> sync -> commit, once the leader has committed -> finalize
+            NewRole::Learner(epoch) => {
+                self.begin_term(&mut tree, Zxid::new(epoch, 0));
+                Role::Learner
+            }
+            // Only reads, in local sessions.
+            NewRole::ReadOnly => {
+                self.sessions.clear();
+                self.rules.extensions.set_reach(Reach::Nowhere);
+                Role::ReadOnly
+            }
+            // No requests.
+            NewRole::Looking => {
+                let ended = self.role();
+                // First, because some readers of the role do not hold the tree's lock.
+                self.role.set(Role::Looking, &mut tree);
+                self.prep.stop(ended);
+                self.forwarder.forget();
+                self.finalize.audits.forget();
+                return;
+            }
+        };
+        self.role.set(role, &mut tree);
     }
 
-    /// See [`Journal::schedule_flush`].
-    pub fn schedule_flush(&self, wake: Wake) {
-        self.journal.schedule_flush(wake, self);
+    /// It is unknown which clients are alive when a term begins, so each session gets its whole timeout.
+    fn begin_term(&self, tree: &mut Tree, at: Zxid) {
+        tree.begin_epoch(at);
+        let now_ms = self.now_ms();
+        self.sessions.clear();
+        if is_enabled(InjectedBug::SessionsForgotten) {
+            return;
+        }
+        for (id, timeout_ms) in tree.sessions() {
+            self.sessions.track(id, timeout_ms, now_ms);
+        }
     }
 
-    /// See [`Journal::schedule_flush_nonblocking`].
-    pub fn schedule_flush_nonblocking(&self, wake: Wake) {
-        self.journal.schedule_flush_nonblocking(wake, self);
+    /// Starts leading this epoch. Call after the election, once the history is committed and applied.
+    pub fn lead(&self, epoch: Epoch) {
+        self.set_role(NewRole::Leading(epoch));
     }
 
+    /// Starts serving as a learner. Call once the leader's history has been received.
+    pub fn learn(&self, epoch: Epoch) {
+        self.set_role(NewRole::Learner(epoch));
+    }
+
+    /// Starts serving read-only clients while there is no leader. Neither the tree nor the disk is written.
+    pub fn serve_read_only(&self) {
+        self.set_role(NewRole::ReadOnly);
+    }
+
+    /// Stops serving, as when the leader is lost. All clients are disconnected and look for another server.
+    pub fn stop_serving(&self) {
+        self.set_role(NewRole::Looking);
+        for client in self.connections.all() {
+            client.kill();
+        }
+    }
+
+    #[inline]
+    pub(crate) fn stages(&self) -> Stages<'_> {
+        Stages {
+            context: &self.context,
+            connections: &self.connections,
+            prep: &self.prep,
+            sync: &self.sync,
+            commit: &self.commit,
+            forwarder: &self.forwarder,
+            finalize: &self.finalize,
+        }
+    }
+}
+
+/// Entry points for the ensemble's driver.
+impl Pipeline {
+    /// On a leader: prepares a learner's forwarded requests, and schedules their flush. Subtracts the time spent from
+    /// `time_left`, and stops when none is left. Returns the number of packets consumed, at least one.
+    pub fn remote_requests(
+        &self,
+        link: LinkId,
+        packets: &[QuorumPacket],
+        time_left: &mut Duration,
+    ) -> Result<usize, PacketError> {
+        let flush = |wake| self.sync.schedule_flush_nonblocking(wake);
+        self.learner_requests()
+            .prepare(link, packets, time_left, flush)
+    }
+
+    /// Tracks the session of a createSession that a learner has forwarded.
+    pub fn track_requested(&self, request: &ForwardedRequest) -> Arc<Session> {
+        self.learner_requests().track_requested(request)
+    }
+
+    /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
+    pub fn revalidate_remote(&self, link: LinkId, id: SessionId, timeout_ms: i32) -> bool {
+        self.learner_requests().revalidate(link, id, timeout_ms)
+    }
+
+    fn learner_requests(&self) -> LearnerRequests<'_> {
+        LearnerRequests {
+            context: &self.context,
+            prep: &self.prep,
+        }
+    }
+
+    /// On a leader: everything that the oldest local sync waited for has been delivered.
+    pub fn synced_here(&self) {
+        if self.forwarder.sync_answered().is_none() {
+            self.synced();
+        }
+    }
+
+    /// Everything that the oldest acknowledged sync waited for has been delivered.
+    pub fn synced(&self) {
+        if let Some(client) = self.forwarder.next_synced() {
+            self.finalize.complete_sync(&client);
+        }
+    }
+
+    /// Submits an empty multi, for a leader that needs a proposal.
+    pub fn submit_empty(&self) {
+        let mut body = Vec::new();
+        put(&mut body, &MultiHeader::END);
+        self.stages()
+            .submit_own(SessionId::NONE, Write::Multi, &body);
+    }
+
+    /// Updates `/zookeeper/config`. Apart from reconfig transactions, the znode changes only here, locally on each
+    /// server before clients are served: for the initial configuration, and for one learned in an election.
+    pub fn set_configuration(&self, membership: &Membership) {
+        let mut tree = self.tree.write();
+        if let Some(node) = tree.find(path::CONFIG) {
+            let text = membership.to_string();
+            let data = Some(text.as_bytes());
+            tree.set_data(node, data, CONFIG_VERSION, membership.version, wall_ms());
+        }
+    }
+}
+
+/// Entry points for the server's background threads and its client port.
+impl Pipeline {
     /// Returns a checkpointer that writes this tree to `state`.
     pub fn checkpointer<'a>(&'a self, state: &'a State, log: &'a LogHandle) -> Checkpointer<'a> {
         Checkpointer {
             checkpoints: &self.checkpoints,
-            tree: &self.tree,
-            journal: &self.journal,
+            tree: &self.context.tree,
+            commit: &self.commit,
+            disk_space: &self.prep.disk_space,
             state,
             log,
         }
     }
 
-    /// Applies all transactions up to the committed zxid `up_to`.
-    pub fn deliver(&self, up_to: Zxid) -> Result<(), StorageError> {
-        self.journal.deliver(up_to, self)
-    }
-}
-
-impl Pipeline {
-    pub fn new(mut tree: Tree, rules: Rules, settings: Settings) -> (Arc<Pipeline>, Pending) {
-        let sessions = Sessions::new(settings.tick_ms, settings.session_id_byte, wall_ms());
-        for (id, timeout_ms) in tree.sessions() {
-            sessions.track(id, timeout_ms, 0);
-        }
-        remove_orphans(&mut tree);
-        let large = LargeRequests::new(
-            settings.large_request_threshold,
-            settings.large_request_bytes_max,
-        );
-        let throttle = settings.request_throttle.clone();
-        let connection_throttle = settings.connection_throttle.clone();
-        let upstream = Upstream::new(settings.session_id_byte, wall_ms());
-        let epoch = Instant::now();
-        let (stats, pauses) = (Arc::<Stats>::default(), Arc::<PauseDetector>::default());
-        let (checkpoints, pending) = checkpoint::channel(stats.clone());
-        let journal = Journal::new(
-            tree.last_zxid(),
-            settings.gathering,
-            stats.clone(),
-            pauses.clone(),
-            epoch,
-        );
-        let pipeline = Pipeline {
-            large,
-            line: Default::default(),
-            throttle: throttle.map(|settings| Arc::new(RequestThrottle::new(settings))),
-            connection_throttle: connection_throttle
-                .map(|settings| Mutex::new(ConnectionThrottle::new(settings, 0))),
-            journal,
-            tree: RwLock::new(tree),
-            connections: Connections::new(settings.memory_share_bytes),
-            sessions,
-            is_expiry_suspended: AtomicBool::new(false),
-            rules,
-            settings,
-            checkpoints,
-            stats,
-            hot_paths: Default::default(),
-            long_nodes: Default::default(),
-            epoch,
-            upstream,
-            pauses,
-            client_log: Default::default(),
-            unrecorded: Default::default(),
-        };
-        (Arc::new(pipeline), pending)
+    /// Paths of the container and TTL znodes that are due for removal.
+    pub fn outdated_nodes(&self) -> Vec<String> {
+        containers::outdated(&self.context)
     }
 
-    pub fn settings(&self) -> &Settings {
-        &self.settings
+    /// Removes one of those znodes. Returns false if this server is no longer responsible for removals.
+    pub fn remove_outdated(&self, path: &str) -> bool {
+        containers::remove(self.stages(), path)
     }
 
-    pub fn rules(&self) -> &Rules {
-        &self.rules
-    }
-
-    pub fn sessions(&self) -> &Sessions {
-        &self.sessions
-    }
-
-    pub fn tree(&self) -> RwLockReadGuard<'_, Tree> {
-        self.tree.read()
-    }
-
-    /// For the simulator, which must not block on a server that it has frozen.
-    pub fn try_tree(&self) -> Option<RwLockReadGuard<'_, Tree>> {
-        self.tree.try_read()
-    }
-
-    /// The session clock, in milliseconds.
-    pub fn now_ms(&self) -> i64 {
-        self.ms_at(Instant::now())
-    }
-
-    fn ms_at(&self, instant: Instant) -> i64 {
-        (instant - self.epoch).as_millis() as i64
-    }
-
+    /// Accepted writes that are not applied yet: prepared transactions plus requests forwarded to the leader.
+    #[inline]
     pub fn outstanding(&self) -> usize {
-        self.journal.outstanding() + self.upstream.outstanding()
+        self.stages().outstanding()
+    }
+
+    /// The total size of those writes.
+    pub fn outstanding_bytes(&self) -> usize {
+        self.stages().outstanding_bytes()
     }
 
     /// Cleans up a closed connection. The session stays alive.
@@ -216,7 +392,7 @@ impl Pipeline {
     /// Closes the connection and detaches it from its session. [`Connections::forget_some`] does the remaining cleanup.
     pub fn leave(&self, client: &Client) {
         client.give_up();
-        self.count_abandoned(client);
+        self.forwarder.count_abandoned(client);
         if let Some(session) = client.session() {
             session.detach(client.id);
             if session.has_ended_locally() {
@@ -240,6 +416,7 @@ impl Pipeline {
     }
 
     /// Whether backpressure applies: connections that already have an outstanding request are not read.
+    #[inline]
     pub fn is_busy(&self) -> bool {
         self.outstanding() > self.settings.outstanding_max
             || self.has_txn_backlog()
@@ -248,49 +425,12 @@ impl Pipeline {
 
     /// Whether too many bytes of transactions prepared here are waiting for the disk or the quorum.
     fn has_txn_backlog(&self) -> bool {
-        self.journal.waiting_bytes() > GROUP_BYTES_MAX
-            || self.journal.outstanding_bytes() > OUTSTANDING_BYTES_MAX
-    }
-
-    /// Bytes of accepted writes that are not applied yet: prepared transactions plus requests forwarded to the leader.
-    pub fn outstanding_bytes(&self) -> usize {
-        self.journal.outstanding_bytes() + self.upstream.outstanding_bytes()
+        self.prep.waiting_bytes() > GROUP_BYTES_MAX
+            || self.prep.outstanding_bytes() > OUTSTANDING_BYTES_MAX
     }
 
     /// Whether too many bytes of forwarded requests are waiting for the leader.
     fn has_forward_backlog(&self) -> bool {
-        self.upstream.outstanding_bytes() > GROUP_BYTES_MAX
+        self.forwarder.outstanding_bytes() > GROUP_BYTES_MAX
     }
-
-    /// Submits a server-generated request. Returns false if this server is neither leader nor standalone.
-    fn submit_own(&self, session: SessionId, op: Write, body: &[u8]) -> bool {
-        let tree = self.tree.read();
-        let mut preparing = self.journal.prepare();
-        let Some(prep) = preparing.prep() else {
-            return false;
-        };
-        let request = Request {
-            session,
-            session_error: None,
-            ephemeral_error: None,
-            cxid: 0,
-            op,
-            body,
-            ids: &[],
-            origin: None,
-            is_remote: false,
-            held: None,
-        };
-        prep.submit(&tree, &self.rules, wall_ms(), request);
-        preparing.submitted(1, GroupSource::Many);
-        drop(tree);
-        self.schedule_flush(Wake::Disk);
-        true
-    }
-}
-
-pub fn wall_ms() -> i64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |d| d.as_millis() as i64)
 }

@@ -13,8 +13,8 @@ use storage::{Install, Log, State, StorageError, StoreDirs, group};
 
 use crate::checkpoint::recovery::{check_types, remove_orphans};
 use crate::checkpoint::write_aside;
-use crate::journal::Role;
-use crate::{Pipeline, wall_ms};
+use crate::role::Role;
+use crate::{NewRole, Pipeline, wall_ms};
 
 /// Target size of a group in a log that is being staged for installation.
 pub const GROUP_BYTES: usize = 1 << 20;
@@ -41,10 +41,10 @@ impl Pipeline {
         }
         // Stage the new tree while still serving clients. Nothing changes until the switch.
         let mut install = write_aside(&new, zxid, &places).map_err(|e| e.to_string())?;
-        self.rest();
+        self.stop_serving();
         let (done, installed) = sync_channel(1);
         let pipeline = self.clone();
-        self.journal.log_job(Box::new(move |log| {
+        self.sync.log_job(Box::new(move |log| {
             let seen = pipeline.settled(log);
             if let Err(e) = pipeline.go_beyond(seen, &mut new, &mut install) {
                 let _ = done.send(Err(e.to_string()));
@@ -58,7 +58,7 @@ impl Pipeline {
         }));
         let result = installed.recv().map_err(|_| "the server is stopping")?;
         // After an error, this resumes with the old tree.
-        self.resume_standalone();
+        self.set_role(NewRole::Standalone);
         result
     }
 

@@ -14,7 +14,16 @@ use datatree::ops::read::MultiReadLimits;
 use crate::connection::sasl::SaslSettings;
 use crate::flow::admission::RequestThrottleSettings;
 use crate::flow::connection_throttle::ConnectionThrottleSettings;
-use crate::journal::GroupCommitSettings;
+
+/// Group commit settings: how long a group may wait for more transactions.
+#[derive(Clone, Copy, Debug)]
+pub struct GroupCommitSettings {
+    /// 0 disables the wait.
+    pub flush_delay_ms: u64,
+    /// The wait ends early if no transaction arrives for this long.
+    pub write_queue_poll_ms: u64,
+    pub batch_max: usize,
+}
 
 /// The settings that affect request processing.
 #[derive(Clone, Debug)]
@@ -32,7 +41,7 @@ pub struct Settings {
     pub enforced_schemes: Vec<String>,
     /// `None`: SASL is disabled.
     pub sasl: Option<SaslSettings>,
-    pub gathering: GroupCommitSettings,
+    pub group_commit: GroupCommitSettings,
     pub container_check_ms: u64,
     pub container_per_minute: u64,
     pub large_request_threshold: usize,
@@ -114,7 +123,7 @@ pub fn settings(config: &Config) -> Settings {
             Vec::new()
         },
         sasl: None,
-        gathering: GroupCommitSettings {
+        group_commit: GroupCommitSettings {
             flush_delay_ms: config.flush_delay_ms,
             write_queue_poll_ms: config.write_queue_poll_ms_max,
             batch_max: config.batch_txns_max as usize,

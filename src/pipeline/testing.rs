@@ -17,8 +17,9 @@ use proto::client::{
 use proto::{Acl, Buffer, ErrorCode, Id, OpCode, Text, Trailing};
 
 use crate::checkpoint::Pending;
+use crate::commit::Final;
 use crate::connection::client::{Client, Phase, Sink};
-use crate::journal::{Final, GroupCommitSettings};
+use crate::settings::GroupCommitSettings;
 use crate::{Pipeline, Settings};
 
 /// A sink that records its output.
@@ -83,7 +84,7 @@ pub fn settings() -> Settings {
         outstanding_max: 1000,
         enforced_schemes: Vec::new(),
         sasl: None,
-        gathering: GroupCommitSettings {
+        group_commit: GroupCommitSettings {
             flush_delay_ms: 0,
             write_queue_poll_ms: 0,
             batch_max: 1000,
@@ -162,8 +163,8 @@ impl Rig {
 
     /// Does the sync thread's work, without a disk. Returns the number of transactions.
     pub fn disk(&self) -> usize {
-        let mut group = self.pipeline.journal.take_prepared();
-        self.pipeline.finalize(&mut group);
+        let mut group = self.pipeline.prep.take_prepared();
+        self.pipeline.finalize.finalize(&mut group);
         let mismatches = self.pipeline.tree().digest().map(|d| d.mismatches());
         assert_eq!(mismatches, Some(0));
         group.txns.len()

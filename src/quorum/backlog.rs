@@ -191,7 +191,7 @@ impl QuorumPeer {
             return leader.request_positions();
         }
         let applied = self.pipeline.tree().last_zxid();
-        let prepared = self.pipeline.journal.prepared().unwrap_or(applied);
+        let prepared = self.pipeline.prep.prepared().unwrap_or(applied);
         (applied.0, prepared.0)
     }
 

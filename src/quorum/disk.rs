@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use base::ids::Zxid;
 use pipeline::checkpoint::write_aside;
-use pipeline::journal::Wake;
+use pipeline::prep::Wake;
 use storage::snapshot::SnapshotReader;
 use storage::{Log, StorageError};
 use zab::{Input, Write};
@@ -16,7 +16,7 @@ impl QuorumPeer {
     /// Submits this step's transactions as one batch, so that the log thread is woken only once.
     pub(super) fn append(&self, core: &mut Core) {
         if !core.appended.is_empty() {
-            core.wake = match (core.wake, self.pipeline.journal.append(&core.appended)) {
+            core.wake = match (core.wake, self.pipeline.sync.append(&core.appended)) {
                 (Wake::Nobody, wake) => wake,
                 _ => Wake::Disk,
             };
@@ -31,7 +31,7 @@ impl QuorumPeer {
             self.append(core);
             core.has_log_jobs = true;
             self.pipeline
-                .journal
+                .sync
                 .log_job(Box::new(move |log| log.set_sync_on_append(sync_on_append)));
         }
     }
@@ -45,7 +45,7 @@ impl QuorumPeer {
                 let _ = done.send(());
                 Ok(())
             };
-            self.pipeline.journal.log_job(Box::new(job));
+            self.pipeline.sync.log_job(Box::new(job));
             // An error means that the disk thread has exited, and the process is about to.
             let _ = ready.await;
         }
@@ -59,7 +59,7 @@ impl QuorumPeer {
             _ => None,
         };
         let member = self.clone();
-        self.pipeline.journal.log_job(Box::new(move |log| {
+        self.pipeline.sync.log_job(Box::new(move |log| {
             let mark = write.mark();
             member.write(log, write, snapshot)?;
             member.input(Input::Persisted(mark));
@@ -79,7 +79,7 @@ impl QuorumPeer {
             Write::CurrentEpoch(epoch) => self.epochs.lock().set_current(epoch.0),
             Write::Truncate(zxid) => {
                 log.truncate(zxid.0)?;
-                self.pipeline.journal.forget_logged_after(zxid);
+                self.pipeline.commit.forget_logged_after(zxid);
                 Ok(())
             }
             Write::Snapshot { zxid, .. } => {

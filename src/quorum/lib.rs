@@ -47,7 +47,9 @@ use net::election::ElectionNet;
 use net::peer_auth::PeerAuth;
 use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Chunks, Dialling, Link, LinkLimits, Links};
-use pipeline::journal::{LogJob, Quorum, Role, Wake};
+use pipeline::commit::Quorum;
+use pipeline::prep::{LogJob, Wake};
+use pipeline::role::Role;
 use pipeline::{Pipeline, wall_ms};
 use proto::membership::change::Limits;
 use proto::quorum::{PacketKind, QuorumPacket};
@@ -237,7 +239,7 @@ impl QuorumPeer {
 
     /// Feeds the sync requests of the leader's own clients to the state machine.
     fn ask_for_syncs(self: &Arc<Self>, core: &mut Core) {
-        for last in self.pipeline.upstream.take_syncs() {
+        for last in self.pipeline.forwarder.take_syncs() {
             self.step(core, Input::SyncHere(last));
         }
     }
@@ -314,7 +316,7 @@ impl QuorumPeer {
         let has_later = !core.later.is_empty();
         drop(core);
         if wake == Wake::Disk {
-            self.pipeline.schedule_flush(wake);
+            self.pipeline.sync.schedule_flush(wake);
         }
         for link in &unflushed {
             link.flush();
@@ -326,7 +328,7 @@ impl QuorumPeer {
             self.run_deferred();
         }
         if wake == Wake::WriteHere {
-            self.pipeline.schedule_flush_nonblocking(wake);
+            self.pipeline.sync.schedule_flush_nonblocking(wake);
         }
     }
 
@@ -343,7 +345,7 @@ impl QuorumPeer {
     fn do_one(self: &Arc<Self>, later: DeferredAction) {
         match later {
             DeferredAction::Deliver(zxid) => {
-                if let Err(e) = self.pipeline.deliver(zxid) {
+                if let Err(e) = self.pipeline.commit.deliver(zxid) {
                     storage::fatal(&e);
                 }
             }
@@ -354,7 +356,7 @@ impl QuorumPeer {
                 tracing::info!("{}", describe(status));
                 *self.upstream.write() = None;
                 self.backlogs.lock().clear();
-                self.pipeline.rest();
+                self.pipeline.stop_serving();
                 self.serve_extensions(Served::default());
             }
             DeferredAction::Extensions(served) => self.serve_extensions(served),
@@ -444,7 +446,7 @@ impl QuorumPeer {
         let learners = core.peer.learners().into_iter();
         let synced = learners.filter(|learner| learner.is_synced && !learner.is_observer);
         members.set_synced(synced.filter_map(|learner| learner.server).collect());
-        self.pipeline.journal.set_members(members);
+        self.pipeline.prep.set_members(members);
     }
 
     /// Logs one line with the new role and the addresses.
@@ -523,7 +525,7 @@ impl QuorumPeer {
             Output::ProposeEmpty => core.later.push_back(DeferredAction::ProposeEmpty),
             Output::AnswerPing(link, zxid) => {
                 core.pinged_at = Some(Instant::now());
-                let touched = self.pipeline.upstream.take_touched();
+                let touched = self.pipeline.forwarder.take_touched();
                 let mut answer = links::ping_response(zxid, &touched);
                 self.report_observers(core, &mut answer);
                 self.send(core, link, &answer);
@@ -571,7 +573,7 @@ impl QuorumPeer {
             } => {
                 self.election.reconfigure(&committed, last_seen.as_ref());
                 self.pipeline
-                    .journal
+                    .prep
                     .change_members(|members| members.commit(&committed));
                 if !is_enabled(InjectedBug::LeaderKeepsOldPort) {
                     self.listen(core);
@@ -581,7 +583,7 @@ impl QuorumPeer {
             }
             Output::Synced(servers) => {
                 self.pipeline
-                    .journal
+                    .prep
                     .change_members(|members| members.set_synced(servers));
             }
             Output::DropSnapshot(link) => drop(self.snapshots.remove(link)),
@@ -663,7 +665,7 @@ impl Quorum for QuorumAdapter {
         // written, so they must run first.
         let before = core.accepted.then(|| {
             if core.has_log_jobs {
-                self.0.pipeline.journal.take_log_jobs()
+                self.0.pipeline.sync.take_log_jobs()
             } else {
                 Vec::new()
             }
@@ -701,7 +703,7 @@ impl Quorum for QuorumAdapter {
 
     fn write_soon(&self) {
         let member = self.0.clone();
-        let write = async move { member.pipeline.schedule_flush(Wake::WriteHere) };
+        let write = async move { member.pipeline.sync.schedule_flush(Wake::WriteHere) };
         self.0.runtime.spawn(write);
     }
 

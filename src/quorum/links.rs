@@ -15,8 +15,8 @@ use datatree::ops;
 use net::peer_stream::{PeerStream, is_probe};
 use net::quorum::{self, Events, Link};
 use net::slots::ConnectionSlot;
-use pipeline::forward::upstream::Forward;
-use pipeline::journal::Role;
+use pipeline::forward::Forward;
+use pipeline::role::Role;
 use pipeline::wall_ms;
 use proto::OpCode;
 use proto::quorum::{
@@ -427,13 +427,13 @@ impl Events for Outbound {
     }
 
     fn has_space(&self) -> bool {
-        let journal = &self.member.pipeline.journal;
-        let bytes_max = match journal.role() {
+        let pipeline = &self.member.pipeline;
+        let bytes_max = match pipeline.role() {
             // Sessions depend on this learner's ping responses, so keep reading up to the maximum follower lag.
             Role::Learner => start::BYTES_IN_FLIGHT_MAX,
             _ => JOINING_BYTES_MAX,
         };
-        journal.received_bytes() as u64 <= bytes_max
+        pipeline.sync.received_bytes() as u64 <= bytes_max
     }
 
     fn down(&self, link: &Arc<Link>, closing: Duration) {
@@ -577,7 +577,7 @@ impl QuorumPeer {
                 // The sync must not overtake this learner's earlier writes, or writes that are still waiting for the
                 // log.
                 if request.op == OpCode::SYNC
-                    && let Some(last) = self.pipeline.journal.prepared()
+                    && let Some(last) = self.pipeline.prep.prepared()
                 {
                     self.input(Input::Sync(link.id, last));
                 }
@@ -598,7 +598,7 @@ impl QuorumPeer {
         {
             return;
         }
-        let touched = self.pipeline.upstream.take_touched();
+        let touched = self.pipeline.forwarder.take_touched();
         self.with_upstream(|link| {
             link.send(&ping_response(Zxid(NO_ZXID), &touched));
             link.flush();
@@ -637,7 +637,7 @@ impl QuorumPeer {
                 self.pipeline.stats.metrics.revalidate_count.increment();
                 let touch = Touch::decode_one(packet)?;
                 let session = SessionId(touch.session_id);
-                self.pipeline.upstream.revalidate_for_observer(
+                self.pipeline.forwarder.revalidate_for_observer(
                     observer.id,
                     session,
                     touch.timeout_ms,
@@ -650,7 +650,7 @@ impl QuorumPeer {
                     self.pipeline.track_requested(&request);
                 }
                 match request.op {
-                    OpCode::SYNC => self.pipeline.upstream.sync_for_observer(observer.id, up),
+                    OpCode::SYNC => self.pipeline.forwarder.sync_for_observer(observer.id, up),
                     _ => up(),
                 }
             }
@@ -670,7 +670,7 @@ impl QuorumPeer {
             _ => false,
         };
         let observer = is_response
-            .then(|| self.pipeline.upstream.sync_answered())
+            .then(|| self.pipeline.forwarder.sync_answered())
             .flatten();
         observer.map_or(input, Input::Synced)
     }

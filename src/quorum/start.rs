@@ -17,7 +17,7 @@ use net::peer_auth::PeerAuth;
 use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Dialling, LinkLimits, Links};
 use pipeline::Pipeline;
-use pipeline::journal::Wake;
+use pipeline::prep::Wake;
 use proto::membership::change;
 use storage::snapshot::Limits;
 use storage::{Epochs, LogHandle};

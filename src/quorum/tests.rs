@@ -14,7 +14,7 @@ use bytes::BytesMut;
 use config::{Config, SystemProperties};
 use net::peer_stream::PeerSecurity;
 use pipeline::checkpoint::recovery::Restoring;
-use pipeline::journal::Role;
+use pipeline::role::Role;
 use pipeline::settings::{rules, settings};
 use proto::election::{Notification, PeerState};
 use proto::quorum::{LearnerInfo, NO_ZXID, PROTOCOL_VERSION, PacketKind, Touch};
@@ -135,7 +135,7 @@ async fn member_of(
     let (member, inbox) = QuorumPeer::new(&config, id, pipeline.clone(), stores, security, None)
         .await
         .unwrap();
-    let disk = std::thread::spawn(move || pipeline.run_disk(log));
+    let disk = std::thread::spawn(move || pipeline.sync.run(log));
     (member, inbox, disk)
 }
 
@@ -288,7 +288,7 @@ async fn stopping_member_accepts_no_new_proposals() {
     ended.await.expect("the leader is left").unwrap();
     assert_eq!(rest, [], "an answer to what came too late");
 
-    follower.member.pipeline.journal.stop();
+    follower.member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
     assert_eq!(last(&follower.log), Zxid::new(EPOCH, 1));
 }
@@ -323,7 +323,7 @@ async fn follower_records_metrics_for_leader_packets() {
         assert_eq!(measured.totals().count, 2);
     }
     follower.member.leave();
-    follower.member.pipeline.journal.stop();
+    follower.member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
 }
 
@@ -355,7 +355,7 @@ async fn follower_sends_touches_when_pings_are_late() {
     assert_eq!(told.zxid, 0, "it asks in time");
     assert_eq!(Touch::decode_all(&told).unwrap().len(), 1);
     follower.member.leave();
-    pipeline.journal.stop();
+    pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
 }
 
@@ -367,7 +367,7 @@ async fn stopping_member_logs_accepted_proposals() {
     let taken = links.iter().map(|link| Input::Packet(*link, proposal(1)));
     follower.member.inputs(taken);
     follower.member.leave();
-    follower.member.pipeline.journal.stop();
+    follower.member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
     assert_eq!(last(&follower.log), Zxid::new(EPOCH, 1));
 }
@@ -406,7 +406,7 @@ async fn leader_moves_its_quorum_port_on_reconfig() {
     let moved = tokio::time::timeout(PATIENCE, moved).await;
     moved.expect("it listens on its new port and not on the old one");
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }
 
@@ -449,7 +449,7 @@ async fn a_leader_proposes_an_empty_transaction_when_its_peer_asks() {
     let applied = tokio::time::timeout(PATIENCE, applied).await;
     applied.expect("a transaction is applied");
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }
 
@@ -467,7 +467,7 @@ async fn stopping_leader_expires_no_sessions() {
     let after = overdue(8);
     pipeline.expire_sessions();
     assert!(!after.is_closing());
-    pipeline.journal.stop();
+    pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }
 
@@ -493,7 +493,7 @@ async fn stopping_leader_closes_new_links() {
     };
     let read = tokio::time::timeout(PATIENCE, ended).await;
     assert_eq!(read.expect("the link ends"), 0);
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }
 
@@ -558,7 +558,7 @@ async fn a_learner_that_lacks_few_but_long_transactions_gets_a_snapshot() {
         assert_eq!(way_to_join(leader, last).await, expected);
     }
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }
 
@@ -601,7 +601,7 @@ async fn the_peer_knows_what_a_read_only_server_has_applied() {
         assert_eq!(member.core.lock().peer.delivered(), delivered);
     }
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
 }
 
@@ -633,7 +633,7 @@ async fn a_member_applies_what_was_committed_before_it_looks_for_a_leader() {
         assert_eq!(member.pipeline.tree().applied_zxid(), applied);
         assert_eq!(member.core.lock().peer.delivered(), applied);
         member.leave();
-        member.pipeline.journal.stop();
+        member.pipeline.sync.stop();
         disk.join().unwrap().unwrap();
     }
 }
@@ -660,7 +660,7 @@ async fn any_leader_ends_the_sessions_of_a_backup() {
     member.end_restored_sessions();
     assert_eq!(sessions.map(|session| session.is_closing()), [true, false]);
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }
 
@@ -708,7 +708,7 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
     assert_eq!(member.pipeline.role(), Role::Looking);
     applying.join().unwrap();
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
 }
 
@@ -745,7 +745,7 @@ async fn fuzzy_snapshot_is_not_served_read_only() {
         member.serve_read_only();
         assert_eq!(member.pipeline.role(), role);
         member.leave();
-        member.pipeline.journal.stop();
+        member.pipeline.sync.stop();
         follower.disk.join().unwrap().unwrap();
     }
 }
@@ -766,7 +766,7 @@ async fn accepted_epoch_from_config_version_is_persisted() {
     let (member, _inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
     assert_eq!(member.core.lock().peer.accepted_epoch(), Epoch(2));
     assert_eq!(member.epochs.lock().accepted(), Some(2));
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }
 
@@ -791,7 +791,7 @@ async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
     follower.acknowledges(0).await;
     assert!(!follower.member.epochs.lock().is_restored());
     follower.member.leave();
-    follower.member.pipeline.journal.stop();
+    follower.member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
 }
 
@@ -799,14 +799,14 @@ async fn a_restore_is_over_when_a_newer_snapshot_is_installed() {
 async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
     let mut follower = Follower::connected("participant", "").await;
     let member = follower.member.clone();
-    let journal = &member.pipeline.journal;
+    let sync = &member.pipeline.sync;
     let begin = Zxid::new(EPOCH, 0).0;
     follower.hears().await;
     let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
     follower.say(&[info]).await;
     follower.hears().await;
     let (release, hang) = std::sync::mpsc::channel::<()>();
-    journal.log_job(Box::new(move |_| {
+    sync.log_job(Box::new(move |_| {
         let _ = hang.recv();
         Ok(())
     }));
@@ -818,20 +818,20 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
     }
     packets.push(QuorumPacket::new(PacketKind::NEWLEADER, begin));
     let watch = async {
-        while journal.received_bytes() <= bytes_max {
+        while sync.received_bytes() <= bytes_max {
             tokio::task::yield_now().await;
         }
         // The link's task runs on this thread. Without backpressure, these yields would let the task read the rest.
         for _ in 0..2000 {
             tokio::task::yield_now().await;
         }
-        assert!(journal.received_bytes() < bytes_max + bytes_max / 2);
+        assert!(sync.received_bytes() < bytes_max + bytes_max / 2);
         drop(release);
     };
     tokio::join!(follower.say(&packets), watch);
     follower.acknowledges(0).await;
     assert_eq!(follower.log.last_zxid(), begin + txns);
     member.leave();
-    journal.stop();
+    sync.stop();
     follower.disk.join().unwrap().unwrap();
 }

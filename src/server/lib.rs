@@ -34,7 +34,7 @@ use pipeline::checkpoint::Retained;
 use pipeline::checkpoint::recovery::{Restoring, check_types};
 use pipeline::connection::sasl::{Mechanism, SaslSettings};
 use pipeline::finalize::audit::{self, Outcome};
-use pipeline::journal::Role;
+use pipeline::role::Role;
 use pipeline::settings::{rules, settings};
 use pipeline::{Pipeline, Settings};
 use quorum::{JoinError, Listeners, QuorumPeer, Stores};
@@ -194,7 +194,7 @@ pub fn run_until<Stop: Future<Output = ()>>(
     } = store;
     let state = Arc::new(state);
     let log_handle = log.handle();
-    pipeline.journal.poll_free_space(&log);
+    pipeline.sync.poll_free_space(&log);
     let mut runtime = if config.is_distributed() {
         // Multi-threaded, because one worker may block on the disk.
         tokio::runtime::Builder::new_multi_thread()
@@ -271,7 +271,7 @@ pub fn run_until<Stop: Future<Output = ()>>(
     let stop = Arc::new(AtomicBool::new(false));
     let disk = {
         let pipeline = pipeline.clone();
-        thread("disk", move || match pipeline.run_disk(log) {
+        thread("disk", move || match pipeline.sync.run(log) {
             Ok(log) => drop(log),
             Err(e) => fatal(&e),
         })?
@@ -348,7 +348,7 @@ pub fn run_until<Stop: Future<Output = ()>>(
     if let Some(member) = leaving {
         member.leave();
     }
-    pipeline.journal.stop();
+    pipeline.sync.stop();
     let _ = disk.join();
     pipeline.checkpoints.make_last();
     let _ = checkpointer.join();
@@ -492,9 +492,9 @@ impl Housekeeper {
             member.send_heartbeat_if_due();
             member.check_restored_sessions();
         }
-        pipeline.journal.poll_free_space_if_idle();
+        pipeline.sync.poll_free_space_if_idle();
         pipeline.look_for_long_nodes();
-        if !pipeline.journal.is_out_of_space() {
+        if !pipeline.prep.disk_space.is_low() {
             self.last_had_space = now;
         }
         let full_for = now - self.last_had_space;

@@ -26,13 +26,14 @@ pub use full_tree::write_aside;
 use log_age::Ages;
 use proto::Acl;
 use storage::{
-    Checkpoint, CheckpointBatch, Install, Log, LogHandle, NodeRecord, State, StorageError,
+    Checkpoint, CheckpointBatch, Install, Log, LogHandle, NodeRecord, Purge, State, StorageError,
     lower_background_priority, release_memory,
 };
 
-use crate::journal::Journal;
+use crate::clock::wall_ms;
+use crate::commit::CommitProcessor;
+use crate::prep::DiskSpace;
 use crate::stats::Stats;
-use crate::wall_ms;
 
 /// Bounds on the log growth that triggers a checkpoint. Within these, the threshold is the size of the tree, since a
 /// large tree is slow to load anyway.
@@ -79,7 +80,8 @@ pub struct Checkpoints {
 pub struct Checkpointer<'a> {
     pub(super) checkpoints: &'a Checkpoints,
     pub(super) tree: &'a RwLock<Tree>,
-    pub(super) journal: &'a Journal,
+    pub(super) commit: &'a CommitProcessor,
+    pub(super) disk_space: &'a DiskSpace,
     pub(super) state: &'a State,
     pub(super) log: &'a LogHandle,
 }
@@ -150,11 +152,11 @@ impl Checkpointer<'_> {
     /// before it lost its leader. After an error the process must stop.
     pub fn install(&self, new: Tree, install: Install, log: &mut Log) -> Result<(), StorageError> {
         let old = {
-            let _no_delivery = self.journal.no_delivery();
+            let _no_delivery = self.commit.no_delivery();
             let mut tree = self.tree.write();
             install.switch(log, self.state)?;
             self.checkpoints.installs.fetch_add(1, Ordering::Relaxed);
-            self.journal.forget_logged_after(Zxid::ZERO);
+            self.commit.forget_logged_after(Zxid::ZERO);
             std::mem::replace(&mut *tree, new)
         };
         // Freeing a large tree is slow, so do it outside the lock.
@@ -215,13 +217,19 @@ impl Checkpointer<'_> {
         self.purge_up_to(self.state.durable_zxid().min(old), kept.txns_min)
     }
 
+    /// Removes the part of the log that is needed neither for a restart nor by another member.
     fn purge_up_to(&self, zxid: i64, retained_txns: u64) -> Result<(), StorageError> {
-        self.journal.purge_log(self.log, zxid, retained_txns)
+        let may_purge = |mut purge: Purge| {
+            // A learner that needs this part will have to rejoin. The alternative is to reject all writes.
+            purge.is_pressing |= self.disk_space.is_log_disk_low();
+            self.commit.may_purge(purge)
+        };
+        self.log.purge(zxid, retained_txns, may_purge).map(drop)
     }
 
     /// If the log's disk is nearly full, purges all of the log that a restart does not need.
     pub(super) fn free_space(&self) -> Result<(), StorageError> {
-        if self.journal.is_log_out_of_space() {
+        if self.disk_space.is_log_disk_low() {
             self.purge_up_to(self.state.durable_zxid(), 0)
         } else {
             Ok(())
@@ -236,7 +244,7 @@ impl Checkpointer<'_> {
         };
         let is_new = last.0 > self.state.durable_zxid() || changes > 0;
         // On a small disk, checkpoint and purge before the log uses up the remaining space.
-        let space = (self.journal.space_left().max(0) as u64).max(LOG_BYTES_NEARLY_FULL);
+        let space = (self.disk_space.left_above_reserve().max(0) as u64).max(LOG_BYTES_NEARLY_FULL);
         let log_bytes = data_bytes.clamp(LOG_BYTES.0, LOG_BYTES.1).min(space);
         let asked = self.checkpoints.asked.swap(false, Ordering::AcqRel);
         if asked {
@@ -502,7 +510,7 @@ impl Writer<'_> {
             let deleted = self
                 .tree_bytes
                 .saturating_sub(self.checkpointer.tree_bytes());
-            let is_in_the_way = self.is_begun && self.checkpointer.journal.refuses_deletes();
+            let is_in_the_way = self.is_begun && self.checkpointer.disk_space.is_exhausted();
             if failures > 1 && (is_in_the_way || deleted > self.tree_bytes / SHRUNK_PART) {
                 return Err(Unwritten::GivenUp);
             }
@@ -608,7 +616,7 @@ mod tests {
                 Write::Delete
             }
         };
-        pipeline.submit_own(SessionId::NONE, op, &body);
+        pipeline.stages().submit_own(SessionId::NONE, op, &body);
     }
 
     #[test]
@@ -634,7 +642,7 @@ mod tests {
             let (pipeline, pending) = pipeline_of(tree);
             let disk = {
                 let pipeline = Arc::clone(&pipeline);
-                std::thread::spawn(move || pipeline.run_disk(log).map(drop))
+                std::thread::spawn(move || pipeline.sync.run(log).map(drop))
             };
             let checkpointed = AtomicBool::new(false);
             std::thread::scope(|scope| {
@@ -648,7 +656,7 @@ mod tests {
                             std::thread::yield_now();
                         }
                     }
-                    pipeline.journal.stop();
+                    pipeline.sync.stop();
                 });
                 while pipeline.tree().node_count() < 100 {
                     std::thread::yield_now();
@@ -683,7 +691,9 @@ mod tests {
         };
         let mut body = Vec::new();
         put(&mut body, &record);
-        pipeline.submit_own(SessionId::NONE, Write::Create, &body);
+        pipeline
+            .stages()
+            .submit_own(SessionId::NONE, Write::Create, &body);
     }
 
     #[test]
@@ -701,7 +711,7 @@ mod tests {
             let long = ["/a", "/b", "/c", "/d"];
             long.iter().for_each(|path| create(&pipeline, path, MIB));
             create(&pipeline, "/kept", 10);
-            pipeline.journal.write_all(&mut log, &*pipeline);
+            pipeline.sync.write_all(&mut log);
             handle.flush();
             handle.settle();
             disk.leave(4 * MIB as u64);
@@ -717,9 +727,11 @@ mod tests {
                     for path in long.map(Text::from) {
                         let mut body = Vec::new();
                         put(&mut body, &DeleteRequest { path, version: -1 });
-                        pipeline.submit_own(SessionId::NONE, Write::Delete, &body);
+                        pipeline
+                            .stages()
+                            .submit_own(SessionId::NONE, Write::Delete, &body);
                     }
-                    pipeline.journal.write_all(log, &**pipeline);
+                    pipeline.sync.write_all(log);
                 });
                 let goes_on = checkpointer.checkpoint(&mut batch, Pace::beside(&pending));
                 assert!(goes_on.unwrap());
@@ -749,18 +761,22 @@ mod tests {
             let (pipeline, pending) = pipeline_of(Tree::new(true));
             for n in 0..2 * NODES_AT_ONCE {
                 create(&pipeline, &format!("/{n}"), 10 * MIB / NODES_AT_ONCE);
-                pipeline.journal.write_all(&mut log, &*pipeline);
+                pipeline.sync.write_all(&mut log);
             }
             handle.flush();
             handle.settle();
             disk.leave(16 * MIB as u64);
             let before = handle.left();
             let (bytes, reserved) = (-1, 1);
-            pipeline.journal.has_space(Headroom {
-                bytes,
-                reserved,
-                ..Headroom::default()
-            });
+            pipeline.prep.disk_space.note(
+                0,
+                Headroom {
+                    bytes,
+                    reserved,
+                    ..Headroom::default()
+                },
+                None,
+            );
 
             let checkpointer = pipeline.checkpointer(&state, &handle);
             let goes_on =
@@ -816,14 +832,18 @@ mod tests {
             for path in ["/a", "/b"] {
                 create(&pipeline, path, MIB + MIB / 2);
             }
-            pipeline.journal.write_all(&mut Some(log), &*pipeline);
+            pipeline.sync.write_all(&mut Some(log));
             disk.leave(5 * MIB as u64 / 2);
             let (bytes, reserved) = (0, 1);
-            pipeline.journal.has_space(Headroom {
-                bytes,
-                reserved,
-                ..Headroom::default()
-            });
+            pipeline.prep.disk_space.note(
+                0,
+                Headroom {
+                    bytes,
+                    reserved,
+                    ..Headroom::default()
+                },
+                None,
+            );
             let mut batch = CheckpointBatch::new(0);
             let checkpointer = pipeline.checkpointer(&state, &handle);
             let written = checkpointer.checkpoint(&mut batch, Pace::Quick);

@@ -4,7 +4,7 @@
 //! read behind a write is queued, and is served by the thread that applies that write, before any later transaction is
 //! applied.
 //!
-//! See [`super`] for the lock order.
+//! The crate's documentation gives the lock order.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

@@ -18,7 +18,8 @@ use crate::Pipeline;
 use crate::flow::admission::{ThrottlePermit, Waited};
 use crate::flow::entry::Entry;
 use crate::flow::wait_queue::{QueuePosition, are_slow, may_take_long};
-use crate::journal::{GroupSource, Prep, Preparing};
+use crate::group::GroupSource;
+use crate::prep::{Prep, Preparing};
 
 /// The result of processing a connection's input.
 #[derive(Debug, PartialEq, Eq)]
@@ -104,9 +105,7 @@ impl Pipeline {
         &'a self,
         preparing: &'b mut Option<Preparing<'a>>,
     ) -> Option<&'b mut Prep> {
-        preparing
-            .get_or_insert_with(|| self.journal.prepare())
-            .prep()
+        preparing.get_or_insert_with(|| self.prep.lock()).prep()
     }
 
     /// Consumes the complete frames at the front of `input`, responds where possible, and queues the other requests.
@@ -116,7 +115,7 @@ impl Pipeline {
         input: &[u8],
         waited: Option<&mut Waited>,
     ) -> Received {
-        self.connections.enforce_response_budget();
+        self.stages().connections.enforce_response_budget();
         let mut resumed = None;
         let received = {
             let mut batch = Batch::new(self.tree.read(), Instant::now(), waited);
@@ -151,12 +150,12 @@ impl Pipeline {
         let last = tree.last_zxid();
         drop(tree);
         if forwarded {
-            self.upstream.flush();
+            self.forwarder.flush();
         }
         let by = GroupSource::One(client.id);
         let wake = preparing.map(|preparing| preparing.submitted(submitted, by));
         if syncs_here {
-            self.journal.asks_for_syncs();
+            self.stages().commit.request_syncs();
         }
         if answered > 0 {
             let took = took.unwrap_or_else(|| now.elapsed());
@@ -175,7 +174,7 @@ impl Pipeline {
                 .answered(answered, latency_ms, last.0, self.ms_at(now + took));
         }
         if let Some(wake) = wake {
-            self.schedule_flush(wake);
+            self.sync.schedule_flush(wake);
         }
     }
 
@@ -374,7 +373,7 @@ impl Pipeline {
 
     pub(crate) fn heard_of(&self, session: &Arc<Session>, now_ms: i64) {
         self.sessions.touch(session, now_ms);
-        self.touched(session);
+        self.forwarder.touched(session);
     }
 
     /// Whether the incomplete frame's announced length exceeds the remaining large-request budget.

@@ -4,20 +4,23 @@
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use base::ids::{ConnId, SessionId, Zxid};
+use base::ids::{ConnId, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::{Write, put};
 use datatree::session::{Owner, Session, password};
-use proto::client::{ConnectRequest, ConnectResponse, MultiHeader};
-use proto::{OpCode, Trailing};
+use proto::OpCode;
+use proto::client::{ConnectRequest, MultiHeader};
 
 use super::client::{Client, Phase, State, Waiting};
 use super::frames::Batch;
+use super::welcome::{refuse_session, welcome};
+use crate::completion::Completion;
 use crate::flow::admission::held;
-use crate::journal::{Request, Role};
+use crate::forward::Requester;
+use crate::prep::Request;
+use crate::role::Role;
 use crate::{Pipeline, wall_ms};
 
 /// A session was resumed on a new connection, which is not served until [`Pipeline::take_over`].
@@ -77,8 +80,8 @@ impl Pipeline {
         } else if id == SessionId::NONE
             && (self.role() == Role::ReadOnly
                 || self
-                    .journal
-                    .refuses(Write::CreateSession, &[], self.journal.waiting_bytes()))
+                    .prep
+                    .refuses(Write::CreateSession, &[], self.prep.waiting_bytes()))
         {
             state.finish();
         } else if id == SessionId::NONE {
@@ -98,7 +101,7 @@ impl Pipeline {
             }
         } else {
             tracing::warn!(remote = %client.remote, "wrong password for session {id}");
-            self.refuse_session(state, legacy);
+            refuse_session(self, state, legacy);
         }
     }
 
@@ -117,19 +120,12 @@ impl Pipeline {
             .push_back(Waiting::Connect { timeout_ms, legacy });
         if self.role() == Role::Learner {
             batch.forwarded = true;
-            return self.upstream.open_session(client, session, timeout_ms);
+            return self.forwarder.open_session(client, session, timeout_ms);
         }
+        let body = timeout_ms.to_be_bytes();
         let request = Request {
-            session,
-            session_error: None,
-            ephemeral_error: None,
-            cxid: 0,
-            op: Write::CreateSession,
-            body: &timeout_ms.to_be_bytes(),
-            ids: &[],
-            origin: Some(client.clone()),
-            is_remote: false,
-            held: held(batch.place.take(), None),
+            completion: Completion::new(client.clone(), held(batch.place.take(), None)),
+            ..Request::internal(session, Write::CreateSession, &body)
         };
         if let Some(prep) = self.prep(&mut batch.preparing) {
             prep.submit(&batch.tree, &self.rules, wall_ms(), request);
@@ -160,8 +156,64 @@ impl Pipeline {
                 let session = self.sessions.track(id, timeout_ms, self.now_ms());
                 *resumed = Some(self.session_resumed(client, state, &session, timeout_ms, legacy));
             }
-            None => self.refuse_session(state, legacy),
+            None => refuse_session(self, state, legacy),
         }
+    }
+
+    pub(crate) fn resume_session_at_leader(
+        &self,
+        client: &Arc<Client>,
+        state: &mut State,
+        session: SessionId,
+        timeout_ms: i32,
+        legacy: bool,
+    ) {
+        state.phase = Phase::Connecting;
+        state
+            .queue
+            .push_back(Waiting::Connect { timeout_ms, legacy });
+        self.forwarder.resume_session(client, session, timeout_ms);
+    }
+
+    /// Handles the leader's response to a session revalidation. Returns the observer's link if an observer asked. Must
+    /// not run concurrently with applying transactions, or a closeSession could miss the session's new connection.
+    pub fn revalidated(&self, id: SessionId, is_valid: bool) -> Option<LinkId> {
+        let question = self.forwarder.revalidated(id)?;
+        let is_alive = is_valid && !question.has_ended;
+        // The session's createSession may not be applied here yet.
+        let session = is_alive.then(|| self.sessions.track(id, question.timeout_ms, self.now_ms()));
+        if let Some(session) = &session {
+            // A ping response with the old timeout may have been sent after the revalidation request.
+            self.forwarder.touched(session);
+        }
+        match question.asker {
+            Requester::Client(client) => self.resumed(&client, session.as_ref()),
+            Requester::Observer(link) => return Some(link),
+        }
+        None
+    }
+
+    fn resumed(&self, client: &Arc<Client>, session: Option<&Arc<Session>>) {
+        let mut resumed = None;
+        {
+            let mut state = client.state();
+            let head = state.queue.pop_front();
+            if let Some(Waiting::Connect { timeout_ms, legacy }) = head
+                && state.is_open()
+            {
+                if let Some(session) = session {
+                    resumed =
+                        Some(self.session_resumed(client, &mut state, session, timeout_ms, legacy));
+                } else {
+                    refuse_session(self, &mut state, legacy);
+                }
+            }
+        }
+        if let Some(resumed) = resumed {
+            self.take_over(client, resumed);
+        }
+        client.flush();
+        client.wake();
     }
 
     /// Attaches a live session to this connection.
@@ -178,7 +230,7 @@ impl Pipeline {
         state.replaces = before;
         state.session = Some(session.clone());
         state.phase = Phase::Connecting;
-        self.welcome(client, state, session.id, timeout_ms, legacy);
+        welcome(self, client, state, session.id, timeout_ms, legacy);
         self.stats.metrics.connection_revalidate_count.add(1);
         Resumed { before }
     }
@@ -220,68 +272,19 @@ impl Pipeline {
         put(&mut body, &MultiHeader::END);
         if self.role() == Role::Learner {
             batch.forwarded = true;
-            return Some(self.upstream.write(session, 0, OpCode::MULTI, &body, &[]));
+            return Some(self.forwarder.write(session, 0, OpCode::MULTI, &body, &[]));
         }
         let prep = self.prep(&mut batch.preparing)?;
         if prep.last() <= batch.tree.last_zxid() {
             return None;
         }
         let request = Request {
-            session,
-            session_error: None,
-            ephemeral_error: None,
-            cxid: 0,
-            op: Write::Multi,
-            body: &body,
-            ids: &[],
-            origin: Some(client.clone()),
-            is_remote: false,
-            held: None,
+            completion: Completion::new(client.clone(), None),
+            ..Request::internal(session, Write::Multi, &body)
         };
         prep.submit(&batch.tree, &self.rules, wall_ms(), request);
         batch.submitted += 1;
         Some(0)
-    }
-
-    /// Completes the handshake once the createSession transaction is applied.
-    pub(crate) fn session_opened(
-        &self,
-        client: &Client,
-        state: &mut State,
-        id: SessionId,
-        timeout_ms: i32,
-        legacy: bool,
-    ) {
-        let session = self.sessions.track(id, timeout_ms, self.now_ms());
-        session.attach(client.id);
-        session.set_owner(Owner::Here);
-        state.session = Some(session);
-        state.phase = Phase::Established;
-        self.stats.count_requests(OpCode::CREATE_SESSION, 1);
-        self.welcome(client, state, id, timeout_ms, legacy);
-    }
-
-    /// Sends a successful connect response.
-    pub(crate) fn welcome(
-        &self,
-        client: &Client,
-        state: &mut State,
-        id: SessionId,
-        timeout_ms: i32,
-        legacy: bool,
-    ) {
-        let read_only = (!legacy).then_some(self.role() == Role::ReadOnly);
-        let password = password::password(id);
-        put_response(state.out(), id.0, timeout_ms, &password, read_only);
-        client.is_heard(self.now_ms());
-        self.client_log.note(id, client.remote, &state.ids);
-        self.greeted(client);
-    }
-
-    pub(crate) fn refuse_session(&self, state: &mut State, legacy: bool) {
-        let read_only = (!legacy).then_some(self.role() == Role::ReadOnly);
-        put_response(state.out(), 0, 0, &[0; 16], read_only);
-        state.finish();
     }
 }
 
@@ -300,44 +303,10 @@ impl Pipeline {
         }
         admitted
     }
-
-    /// The connect response counts as a packet like any other.
-    fn greeted(&self, client: &Client) {
-        self.stats.sent(1);
-        client.stats.sent.fetch_add(1, Ordering::Relaxed);
-        client
-            .stats
-            .last_op
-            .store(OpCode::CREATE_SESSION.0, Ordering::Relaxed);
-    }
 }
 
 /// A number in `0.0..1.0` that clients cannot predict.
 fn random() -> f64 {
     let bits = std::hash::RandomState::new().hash_one(0);
     (bits >> 11) as f64 / (1u64 << 53) as f64
-}
-
-/// `read_only` is omitted for old clients, which do not know the field.
-fn put_response(
-    out: &mut Vec<u8>,
-    session_id: i64,
-    time_out: i32,
-    passwd: &[u8; 16],
-    read_only: Option<bool>,
-) {
-    let start = out.len();
-    put(out, &0i32);
-    put(
-        out,
-        &ConnectResponse {
-            protocol_version: 0,
-            time_out,
-            session_id,
-            passwd: passwd.into(),
-            read_only: Trailing(read_only),
-        },
-    );
-    let len = (out.len() - start - 4) as u32;
-    out[start..start + 4].copy_from_slice(&len.to_be_bytes());
 }

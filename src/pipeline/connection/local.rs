@@ -16,7 +16,8 @@ use proto::{ErrorCode, OpCode};
 
 use super::client::{Client, Phase, State, Waiting};
 use super::frames::Batch;
-use crate::journal::{Request, Role};
+use crate::prep::Request;
+use crate::role::Role;
 use crate::{Pipeline, wall_ms};
 
 /// Why a session was not upgraded although a request required it.
@@ -46,7 +47,7 @@ impl Pipeline {
         session.attach(client.id);
         state.session = Some(session);
         self.stats.count_requests(OpCode::CREATE_SESSION, 1);
-        self.welcome(client, state, id, timeout_ms, legacy);
+        super::welcome::welcome(self, client, state, id, timeout_ms, legacy);
         state.phase = Phase::Established;
     }
 
@@ -55,12 +56,6 @@ impl Pipeline {
         self.sessions
             .get(id)
             .is_some_and(|session| session.is_local())
-    }
-
-    /// On a leader: whether an unknown session may be a local session of another server.
-    pub(crate) fn may_be_local_elsewhere(&self, id: SessionId) -> bool {
-        let from = id.0.to_be_bytes()[0];
-        self.settings.local_sessions && from != self.sessions.server()
     }
 
     /// Upgrades a local session, ahead of the request, if the request needs a global session.
@@ -88,23 +83,12 @@ impl Pipeline {
         tracing::info!("Upgrading session {}", session.id);
         let timeout_ms = session.timeout_ms().to_be_bytes();
         if self.role() == Role::Learner {
-            self.upstream
+            self.forwarder
                 .request(session.id, 0, OpCode::CREATE_SESSION, &timeout_ms, &[]);
             batch.forwarded = true;
             return Ok(());
         }
-        let request = Request {
-            session: session.id,
-            session_error: None,
-            ephemeral_error: None,
-            cxid: 0,
-            op: Write::CreateSession,
-            body: &timeout_ms,
-            ids: &[],
-            origin: None,
-            is_remote: false,
-            held: None,
-        };
+        let request = Request::internal(session.id, Write::CreateSession, &timeout_ms);
         let time = *batch.wall_ms.get_or_insert_with(wall_ms);
         if let Some(prep) = self.prep(&mut batch.preparing) {
             prep.submit(&batch.tree, &self.rules, time, request);
@@ -135,8 +119,13 @@ impl Pipeline {
         });
         if !waits {
             let mut watches = self.connections.watches();
-            batch.answered +=
-                self.respond_to_waiting(client, state, &batch.tree, &mut watches, &mut None);
+            batch.answered += self.finalize.respond_to_waiting(
+                client,
+                state,
+                &batch.tree,
+                &mut watches,
+                &mut None,
+            );
         }
     }
 

@@ -1,13 +1,12 @@
 //! A client's connection: framing, handshake, authentication, the request queue and the send buffer.
 //! Corresponds to Java's `NIOServerCnxn`, without the socket.
 //!
-//! Lock order: the tree, then one connection's state, then the connection table or prep's queue. No thread holds the
-//! states of two connections at once.
+//! The crate's documentation gives the lock order.
 
 pub mod client;
-pub mod client_log;
 pub mod client_stats;
 pub mod connections;
+pub(crate) mod events;
 pub mod frames;
 pub mod handshake;
 pub mod identity;
@@ -19,3 +18,4 @@ pub mod routing;
 pub mod sasl;
 mod segments;
 pub mod send_buffer;
+pub(crate) mod welcome;

@@ -3,21 +3,20 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use base::ids::{SessionId, Xid};
 use base::injected_bug::{InjectedBug, is_enabled};
-use datatree::auth::Id;
-use datatree::ops::{self, Read, ReadContext, Route, WatchTable, Write, Written};
+use datatree::ops::{self, Read, Route, Write, Written};
 use datatree::session::Owner;
-use datatree::tree::Tree;
 use proto::client::RequestHeader;
 use proto::{ErrorCode, OpCode};
 
 use super::client::{Client, State, Waiting};
 use super::frames::Batch;
 use super::local::NoUpgrade;
-use super::reply::{error_of, header_frame, put_reply};
-use crate::flow::admission::{Large, held, held_forwarded};
-use crate::journal::{Preparing, Request, Role};
+use super::reply::header_frame;
+use crate::completion::Completion;
+use crate::flow::admission::{Held, Large, held, held_forwarded};
+use crate::prep::{Preparing, Request};
+use crate::role::Role;
 use crate::{Pipeline, wall_ms};
 
 /// Requests that a read-only server rejects. Such a server can still close its own local sessions.
@@ -149,7 +148,8 @@ impl Pipeline {
     ) {
         let ids = state.ids.clone();
         let mut watches = self.connections.watches();
-        let cost = self.answer(
+        let cost = crate::read::execute(
+            self,
             client,
             state,
             &batch.tree,
@@ -161,6 +161,45 @@ impl Pipeline {
         );
         batch.takes_long |= cost >= ops::LONG_READ_BYTES;
         batch.answered += 1;
+    }
+
+    pub(crate) fn sync_at_leader(
+        &self,
+        client: &Arc<Client>,
+        state: &mut State,
+        batch: &mut Batch<'_>,
+        xid: i32,
+        body: &[u8],
+        large: Option<Large>,
+    ) {
+        let Some(session) = &state.session else {
+            return;
+        };
+        let held = held(batch.place.take(), large);
+        self.forwarder.sync(client, session.id, xid, body);
+        batch.forwarded = true;
+        wait_for_sync(state, batch, xid, body, held);
+    }
+
+    /// A sync waits on the leader too: other servers may have applied more than this one, and another server may have
+    /// become leader.
+    pub(crate) fn sync_here<'a>(
+        &'a self,
+        client: &Arc<Client>,
+        state: &mut State,
+        batch: &mut Batch<'a>,
+        xid: i32,
+        body: &[u8],
+        large: Option<Large>,
+    ) {
+        let Some(prep) = self.prep(&mut batch.preparing) else {
+            // The role has ended, and the connection is about to be closed.
+            return state.kill();
+        };
+        self.forwarder.sync_here(client, prep.last());
+        batch.syncs_here = true;
+        let held = held(batch.place.take(), large);
+        wait_for_sync(state, batch, xid, body, held);
     }
 
     #[cold]
@@ -233,9 +272,8 @@ impl Pipeline {
             return self.close_local(client, state, batch, xid);
         }
         let preparing = batch.preparing.as_ref();
-        let waiting =
-            preparing.map_or_else(|| self.journal.waiting_bytes(), Preparing::waiting_bytes);
-        if self.journal.refuses(op, body, waiting) {
+        let waiting = preparing.map_or_else(|| self.prep.waiting_bytes(), Preparing::waiting_bytes);
+        if self.prep.refuses(op, body, waiting) {
             return self.refuse(state, batch, xid, ErrorCode::SYSTEM_ERROR);
         }
         if self.role() == Role::ReadOnly {
@@ -261,20 +299,23 @@ impl Pipeline {
         };
         if self.role() == Role::Learner {
             let number = self
-                .upstream
+                .forwarder
                 .write(session.id, xid, op.code(), body, &state.ids);
             batch.forwarded = true;
             if self.settings.audit {
                 let key = (session.id, number.into());
-                self.unrecorded.add(key, client, &state.ids, op, body);
+                self.stages()
+                    .finalize
+                    .audits
+                    .add(key, client, &state.ids, op, body);
             }
             let forwarding = ops::Forwarding::of(op, body, &state.ids);
-            self.upstream.weighs(number, forwarding.weight);
+            self.forwarder.weighs(number, forwarding.weight);
             let is_extended = forwarding.is_extended && self.rules.extensions.are_served();
             // The identities are forwarded with each request.
             let ids = state.ids.iter().map(|id| id.scheme.len() + id.id.len());
             let bytes = body.len() + ids.sum::<usize>();
-            let forwarded = self.upstream.is_under_way(bytes);
+            let forwarded = self.forwarder.is_under_way(bytes);
             state.wait_with(Waiting::Write {
                 xid,
                 op,
@@ -308,16 +349,18 @@ impl Pipeline {
             op,
             body,
             ids: &state.ids,
-            origin: Some(client.clone()),
             is_remote: false,
-            held: held(batch.place.take(), large),
+            completion: Completion::new(client.clone(), held(batch.place.take(), large)),
         };
         match prep.submit(&batch.tree, &self.rules, time, request) {
             written @ (Written::Txn | Written::Extended) => {
                 batch.submitted += 1;
                 if self.settings.audit {
                     let key = (session.id, prep.last().0);
-                    self.unrecorded.add(key, client, &state.ids, op, body);
+                    self.stages()
+                        .finalize
+                        .audits
+                        .add(key, client, &state.ids, op, body);
                 }
                 state.wait_with(Waiting::Write {
                     xid,
@@ -335,58 +378,14 @@ impl Pipeline {
             }
         }
     }
+}
 
-    /// Serves one read from the current tree. Returns the cost, in the units of [`ops::estimate_response_bytes`].
-    #[expect(clippy::too_many_arguments)]
-    pub(crate) fn answer(
-        &self,
-        client: &Client,
-        state: &mut State,
-        tree: &Tree,
-        watches: &mut dyn WatchTable,
-        xid: i32,
-        op: Read,
-        body: &[u8],
-        ids: &[Id],
-    ) -> usize {
-        let session = state.session.as_ref().map_or(SessionId::NONE, |s| s.id);
-        let mut ctx = ReadContext {
-            tree,
-            watches,
-            rules: &self.rules,
-            conn: client.id,
-            session,
-            ids,
-            work_meter: Default::default(),
-            is_extended: &client.is_extended,
-        };
-        let zxid = state.zxid_to_tell(tree);
-        let out = state.out();
-        let start = out.len();
-        let mut events = Vec::new();
-        let forgets = is_enabled(InjectedBug::WatchesLeftBehind) && op == Read::SetWatches;
-        let xid = if op == Read::Ping { Xid::PING.0 } else { xid };
-        put_reply(out, xid, zxid, |out| {
-            if forgets {
-                return Ok(());
-            }
-            ops::read(&mut ctx, op, body, out, &mut events)
-        });
-        if matches!(op, Read::SetWatches | Read::SetWatches2)
-            && error_of(&out[start..]) == Some(ErrorCode::QUOTA_EXCEEDED)
-        {
-            // Clients ignore this response and would silently miss events. Another server may have room for the
-            // watches.
-            tracing::warn!(remote = %client.remote, "closing a connection: too many watches to re-register");
-            out.truncate(start);
-            // Still send the events that fired: the client will not register these watches again.
-            out.extend_from_slice(&events);
-            state.finish();
-            return 0;
-        }
-        if !events.is_empty() {
-            out.splice(start..start, events);
-        }
-        state.output.end_response(start) + ctx.work_meter.acl_bytes()
-    }
+fn wait_for_sync(state: &mut State, batch: &Batch<'_>, xid: i32, body: &[u8], held: Held) {
+    state.wait_with(Waiting::Sync {
+        xid,
+        body: body.into(),
+        since: batch.now,
+        held,
+        synced: false,
+    });
 }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 
 use super::send_buffer::Sink;
-use crate::finalize::events::EventCursor;
+use crate::connection::events::EventCursor;
 
 /// A buffer that has grown beyond this is freed instead of reused.
 const SPARE_BYTES_MAX: usize = 256 << 10;

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use base::hooks;
 
 use super::segments::{Progress, Segments};
-use crate::finalize::events::EventCursor;
+use crate::connection::events::EventCursor;
 use crate::flow::memory_budget::BufferCharge;
 
 /// Backpressure limit: no further requests are handled while unsent output plus queued reads exceed this.

@@ -22,6 +22,8 @@ use proto::client::{
 use proto::{Acl, OpCode};
 
 use crate::connection::client::Client;
+use datatree::tree::Tree;
+use proto::txn::TxnHeader;
 
 /// The name of Java's logger, which log pipelines filter on.
 pub const TARGET: &str = "org.apache.zookeeper.audit.Slf4jAuditLogger";
@@ -99,8 +101,21 @@ pub(crate) fn write(record: &Record) {
     }
 }
 
+/// Audits the ephemerals that a closeSession is about to delete, while they still exist.
+#[cold]
+pub(super) fn before_txn(txn: &[u8], tree: &Tree, records: &mut Vec<Record>) {
+    let Ok(header) = jute::from_slice::<TxnHeader>(txn) else {
+        return;
+    };
+    if header.op == OpCode::CLOSE_SESSION {
+        let session = SessionId(header.client_id);
+        let paths = tree.ephemerals_of(session).map(|id| tree.path_of(id));
+        session_ended(session.0, &paths.collect::<Vec<_>>(), records);
+    }
+}
+
 /// Adds a record for each ephemeral that is deleted with the session.
-pub(crate) fn session_ended(session: i64, paths: &[String], records: &mut Vec<Record>) {
+fn session_ended(session: i64, paths: &[String], records: &mut Vec<Record>) {
     if paths.is_empty() {
         return;
     }

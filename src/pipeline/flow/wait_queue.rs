@@ -28,7 +28,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::Pipeline;
 use crate::connection::client::{Phase, State};
 use crate::connection::frames::HELD_MAX;
-use crate::journal::{GROUP_BYTES_MAX, Role};
+use crate::prep::GROUP_BYTES_MAX;
+use crate::role::Role;
 
 /// A write that weighs at most this never waits in the queue.
 const SHORT_BYTES_MAX: usize = 16 << 10;
@@ -151,10 +152,10 @@ impl Pipeline {
 
     fn lacks_space(&self) -> bool {
         // Small writes bypass the queue, so they must not use up a learner's capacity for large ones.
-        let short = || self.upstream.outstanding() * SHORT_BYTES_MAX;
+        let short = || self.forwarder.outstanding() * SHORT_BYTES_MAX;
         self.has_txn_backlog()
             || self.has_forward_backlog()
-                && self.upstream.outstanding_bytes() > GROUP_BYTES_MAX + short()
+                && self.forwarder.outstanding_bytes() > GROUP_BYTES_MAX + short()
     }
 
     /// Whether this request must wait in the large-write queue.
@@ -184,7 +185,7 @@ impl Pipeline {
             let turn = self.line.join().await;
             // Learners and small writes could use up the capacity indefinitely. In that case, admit one large write at
             // a time.
-            let before = self.journal.prepared();
+            let before = self.prep.prepared();
             while self.lacks_space() && before.is_none_or(|last| self.tree().last_zxid() < last) {
                 tokio::time::sleep(LOOK_PAUSE).await;
             }

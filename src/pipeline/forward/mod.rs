@@ -1,5 +1,426 @@
-//! Forwards a learner's writes to the leader, and receives them there. Corresponds to Java's `FollowerRequestProcessor`.
+//! The forward stage: sends a learner's writes, syncs and session revalidations to the leader, and matches the results to
+//! their connections. Corresponds to Java's `FollowerRequestProcessor`, `LearnerSessionTracker` and the sync and
+//! revalidation queues of `Follower`. Syncs from a leader's own clients wait here too. All of this state is cleared when
+//! the role ends.
+//!
+//! The leader commits a learner's requests in the order sent, one transaction each. So a transaction for a connection
+//! always belongs to the request at the head of that connection's queue, identified by the request number.
 
-pub mod learner;
-pub mod remote;
-pub mod upstream;
+mod leader;
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicI32, AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use base::hashing::RandomState;
+use base::ids::{LinkId, SessionId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::Mutex;
+use datatree::auth::Id;
+use datatree::session::Session;
+use hashbrown::HashMap;
+use proto::OpCode;
+
+use crate::clock::wall_ms;
+use crate::connection::client::{Client, Waiting};
+use crate::connection::connections::Watchers;
+use crate::context::Context;
+use crate::flow::admission::{AtLeader, Forwarded};
+use crate::role::Role;
+pub(crate) use leader::LearnerRequests;
+use proto::txn::TxnHeader;
+
+/// The channel to the leader.
+pub trait Forward: Send + Sync {
+    // Called under the tree's read lock and a client's lock, so it must only enqueue.
+    fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]);
+    fn revalidate(&self, session: SessionId, timeout_ms: i32);
+
+    /// Sends the queued requests. Called with no lock held.
+    fn flush(&self);
+}
+
+pub struct Forwarder {
+    context: Arc<Context>,
+    /// Unset on a standalone server.
+    forward: OnceLock<Arc<dyn Forward>>,
+    numbers: RequestNumbers,
+    /// Writes that are waiting for the leader.
+    writes: Arc<AtLeader>,
+    /// The sum of [`Waiters::weights`], updated under that lock.
+    weight: AtomicUsize,
+    waiting: Mutex<Waiters>,
+}
+
+/// Numbers for forwarded requests. A transaction carries the number, which matches it to its request.
+///
+/// Client xids cannot be used: they may restart on a new connection while requests from the previous connection are
+/// still in flight, through this server or another. No two servers assign the same number, and none collides with a
+/// client's xid.
+struct RequestNumbers {
+    server: u32,
+    next: AtomicU32,
+    /// The leader has processed all numbers up to this one. Updated under the tree's write lock.
+    done: AtomicI32,
+}
+
+#[derive(Default)]
+struct Waiters {
+    /// Handshakes waiting for the leader to create their session.
+    opening: HashMap<SessionId, Arc<Client>, RandomState>,
+    /// Handshakes waiting for the leader to revalidate their session, in request order.
+    resuming: HashMap<SessionId, VecDeque<Revalidation>, RandomState>,
+    /// Syncs that the leader has not acknowledged, oldest first. Those from a learner's clients count as outstanding
+    /// even if their connection closes.
+    syncing: VecDeque<(Requester, Option<Forwarded>)>,
+    /// Clients whose sync the leader has acknowledged, waiting for this server to apply all earlier transactions.
+    synced: VecDeque<Arc<Client>>,
+    /// On a leader: for each sync not yet passed to the quorum, the last zxid prepared before the sync.
+    asking: Vec<Zxid>,
+    /// Sessions touched since the last report to the leader.
+    touched: Vec<Arc<Session>>,
+    /// Number and extra weight of each write that may cost the leader more than its length, or whose connection has
+    /// closed.
+    weights: VecDeque<(i32, usize)>,
+}
+
+/// The origin of a request to the leader.
+pub(crate) enum Requester {
+    Client(Arc<Client>),
+    /// An observer served by this follower, on behalf of one of the observer's clients.
+    Observer(LinkId),
+}
+
+/// A pending session revalidation.
+pub(crate) struct Revalidation {
+    pub asker: Requester,
+    pub timeout_ms: i32,
+    /// The session's close was applied here in the meantime, which overrides the leader's response.
+    pub has_ended: bool,
+}
+
+impl RequestNumbers {
+    /// Client xids count up from 0, so server-assigned numbers have the top bit set.
+    const OF_SERVERS: u32 = 1 << 31;
+    const COUNTER_BITS: u32 = 23;
+
+    fn next(&self) -> i32 {
+        let counter = self.next.fetch_add(1, Ordering::Relaxed) % (1 << Self::COUNTER_BITS);
+        (Self::OF_SERVERS | self.server | counter) as i32
+    }
+
+    fn is_ours(&self, number: i32) -> bool {
+        (number as u32 ^ (Self::OF_SERVERS | self.server)) >> Self::COUNTER_BITS == 0
+    }
+
+    /// The counter value of the last assigned number.
+    fn last(&self) -> i32 {
+        self.next.load(Ordering::Relaxed).wrapping_sub(1) as i32
+    }
+
+    /// Whether this server assigned the number and the leader has not processed it yet.
+    fn is_under_way(&self, number: i32) -> bool {
+        self.is_ours(number)
+            && Self::is_up_to(number, self.last())
+            && !Self::is_up_to(number, self.done.load(Ordering::Relaxed))
+    }
+
+    /// Whether `number` was assigned no later than `other`, allowing for wraparound.
+    fn is_up_to(number: i32, other: i32) -> bool {
+        other.wrapping_sub(number) & (1 << (Self::COUNTER_BITS - 1)) == 0
+    }
+}
+
+impl Forwarder {
+    /// Seeding the request numbers from the clock makes them differ across restarts.
+    pub(crate) fn new(context: Arc<Context>) -> Forwarder {
+        let (server, wall_ms) = (context.settings.session_id_byte, wall_ms());
+        Forwarder {
+            context,
+            forward: OnceLock::new(),
+            numbers: RequestNumbers {
+                server: u32::from(server) << RequestNumbers::COUNTER_BITS,
+                next: AtomicU32::new(wall_ms as u32),
+                done: AtomicI32::new((wall_ms - 1) as i32),
+            },
+            writes: Arc::default(),
+            weight: AtomicUsize::new(0),
+            waiting: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn join(&self, forward: Arc<dyn Forward>) {
+        let is_first = self.forward.set(forward).is_ok();
+        assert!(is_first, "a server joins its ensemble once");
+    }
+
+    /// Call when the role ends.
+    pub(crate) fn forget(&self) {
+        let mut waiting = self.waiting.lock();
+        *waiting = Waiters::default();
+        self.weight.store(0, Ordering::Relaxed);
+        let last = self.numbers.last();
+        self.numbers.done.store(last, Ordering::Relaxed);
+    }
+
+    /// Forwards a request to the leader. The caller tracks the pending response in the connection's queue.
+    pub(crate) fn request(
+        &self,
+        session: SessionId,
+        cxid: i32,
+        op: OpCode,
+        body: &[u8],
+        ids: &[Id],
+    ) {
+        if let Some(forward) = self.forward.get() {
+            forward.request(session, cxid, op, body, ids);
+        }
+    }
+
+    /// Forwards a write. Returns the number that its transaction will carry.
+    pub(crate) fn write(
+        &self,
+        session: SessionId,
+        xid: i32,
+        op: OpCode,
+        body: &[u8],
+        ids: &[Id],
+    ) -> i32 {
+        let number = if is_enabled(InjectedBug::NumbersOfClients) {
+            xid
+        } else {
+            self.numbers.next()
+        };
+        self.request(session, number, op, body, ids);
+        number
+    }
+
+    /// Charges `weight` extra bytes for this write until it is delivered, even if its connection closes first.
+    pub(crate) fn weighs(&self, number: i32, weight: usize) {
+        if weight > 0 && self.numbers.is_under_way(number) {
+            let mut waiting = self.waiting.lock();
+            waiting.weights.push_back((number, weight));
+            self.weight.fetch_add(weight, Ordering::Relaxed);
+        }
+    }
+
+    /// Called by finalize for a transaction that was not prepared here. Returns the local connection that waits for the
+    /// transaction, if any.
+    pub(crate) fn delivered(&self, header: &TxnHeader, watchers: &Watchers) -> Option<Arc<Client>> {
+        if self.context.role() != Role::Learner {
+            return None;
+        }
+        self.release(header.cxid);
+        let id = SessionId(header.client_id);
+        if header.op == OpCode::CREATE_SESSION {
+            return self.opened(id);
+        }
+        if !self.may_have_asked(header.cxid) {
+            return None;
+        }
+        let conn = self.context.sessions.get(id)?.conn()?;
+        let client = watchers.clients.get(&conn)?;
+        let is_head = matches!(
+            client.state().queue.front(),
+            Some(Waiting::Write { number, .. } | Waiting::EarlierWrites { number })
+                if *number == header.cxid
+        );
+        is_head.then(|| client.clone())
+    }
+
+    /// A closed connection's forwarded writes are still in flight, and stay charged until they are delivered.
+    pub(crate) fn count_abandoned(&self, client: &Client) {
+        let Some((number, bytes)) = client.state().abandoned.take() else {
+            return;
+        };
+        // The role cannot change while the tree is locked.
+        let _tree = self.context.tree.read();
+        if self.context.role() == Role::Learner {
+            self.weighs(number, bytes);
+        }
+    }
+
+    /// Whether a transaction with this number may belong to a local client's write.
+    fn may_have_asked(&self, number: i32) -> bool {
+        self.numbers.is_ours(number) || is_enabled(InjectedBug::NumbersOfClients)
+    }
+
+    /// Call when the transaction with this number is applied. That implies that all earlier writes are done too.
+    fn release(&self, number: i32) {
+        if !self.numbers.is_under_way(number) {
+            return;
+        }
+        self.numbers.done.store(number, Ordering::Relaxed);
+        if self.weight.load(Ordering::Relaxed) == 0 {
+            return;
+        }
+        let weights = &mut self.waiting.lock().weights;
+        while let Some(&(oldest, weight)) = weights.front()
+            && RequestNumbers::is_up_to(oldest, number)
+        {
+            weights.pop_front();
+            self.weight.fetch_sub(weight, Ordering::Relaxed);
+        }
+    }
+
+    /// Sends all queued requests.
+    pub(crate) fn flush(&self) {
+        if let Some(forward) = self.forward.get() {
+            forward.flush();
+        }
+    }
+
+    /// Counts a request of this size as waiting for the leader until the guard is dropped.
+    pub(crate) fn is_under_way(&self, bytes: usize) -> Forwarded {
+        Forwarded::new(&self.writes, bytes)
+    }
+
+    #[inline]
+    pub(crate) fn outstanding(&self) -> usize {
+        self.writes.requests.load(Ordering::Relaxed)
+    }
+
+    #[inline]
+    pub(crate) fn outstanding_bytes(&self) -> usize {
+        self.writes.bytes.load(Ordering::Relaxed) + self.weight.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn open_session(&self, client: &Arc<Client>, session: SessionId, timeout_ms: i32) {
+        let mut waiting = self.waiting.lock();
+        waiting.opening.insert(session, client.clone());
+        drop(waiting);
+        let body = timeout_ms.to_be_bytes();
+        self.request(session, 0, OpCode::CREATE_SESSION, &body, &[]);
+    }
+
+    /// Takes the client whose handshake created this session. `None` for the upgrade of a local session.
+    fn opened(&self, session: SessionId) -> Option<Arc<Client>> {
+        self.waiting.lock().opening.remove(&session)
+    }
+
+    pub(crate) fn resume_session(&self, client: &Arc<Client>, session: SessionId, timeout_ms: i32) {
+        self.revalidate(
+            Requester::Client(client.clone()),
+            session,
+            timeout_ms,
+            || {
+                if let Some(forward) = self.forward.get() {
+                    forward.revalidate(session, timeout_ms);
+                }
+            },
+        );
+    }
+
+    /// Revalidates a session with the leader on behalf of an observer.
+    pub fn revalidate_for_observer(
+        &self,
+        link: LinkId,
+        id: SessionId,
+        timeout_ms: i32,
+        pass_on: impl FnOnce(),
+    ) {
+        self.revalidate(Requester::Observer(link), id, timeout_ms, pass_on);
+    }
+
+    /// Sends under the lock, so that the queue order matches the order on the wire.
+    fn revalidate(&self, asker: Requester, id: SessionId, timeout_ms: i32, ask: impl FnOnce()) {
+        let question = Revalidation {
+            asker,
+            timeout_ms,
+            has_ended: false,
+        };
+        let mut waiting = self.waiting.lock();
+        waiting.resuming.entry(id).or_default().push_back(question);
+        ask();
+    }
+
+    /// Call when a closeSession is applied. The close may overtake the leader's response that the session is valid.
+    pub(crate) fn session_ended(&self, id: SessionId) {
+        let mut waiting = self.waiting.lock();
+        for question in waiting.resuming.get_mut(&id).into_iter().flatten() {
+            question.has_ended = true;
+        }
+    }
+
+    /// Takes the oldest pending revalidation for this session.
+    pub(crate) fn revalidated(&self, id: SessionId) -> Option<Revalidation> {
+        let mut waiting = self.waiting.lock();
+        let asked = waiting.resuming.get_mut(&id)?;
+        let question = asked.pop_front();
+        if asked.is_empty() {
+            waiting.resuming.remove(&id);
+        }
+        question
+    }
+
+    pub(crate) fn sync(&self, client: &Arc<Client>, session: SessionId, xid: i32, body: &[u8]) {
+        let under_way = self.is_under_way(body.len());
+        self.sync_for(Requester::Client(client.clone()), Some(under_way), || {
+            self.request(session, xid, OpCode::SYNC, body, &[]);
+        });
+    }
+
+    /// Forwards an observer's sync.
+    pub fn sync_for_observer(&self, link: LinkId, pass_on: impl FnOnce()) {
+        self.sync_for(Requester::Observer(link), None, pass_on);
+    }
+
+    /// Sends under the lock, so that the queue order matches the order on the wire.
+    fn sync_for(&self, asker: Requester, under_way: Option<Forwarded>, ask: impl FnOnce()) {
+        let mut waiting = self.waiting.lock();
+        waiting.syncing.push_back((asker, under_way));
+        ask();
+    }
+
+    /// Registers a sync on a leader, which must confirm it with the quorum. `last` is the last zxid prepared before the
+    /// sync.
+    pub(crate) fn sync_here(&self, client: &Arc<Client>, last: Zxid) {
+        let mut waiting = self.waiting.lock();
+        waiting
+            .syncing
+            .push_back((Requester::Client(client.clone()), None));
+        waiting.asking.push(last);
+    }
+
+    /// Takes, for each new sync from a leader's own clients, the last zxid prepared before that sync. The quorum must
+    /// learn of a sync before any later transaction is proposed.
+    pub fn take_syncs(&self) -> Vec<Zxid> {
+        std::mem::take(&mut self.waiting.lock().asking)
+    }
+
+    /// Handles the leader's response to the oldest sync. Returns the observer's link if an observer asked. For a
+    /// client, [`Pipeline::synced`](crate::Pipeline::synced) follows.
+    pub fn sync_answered(&self) -> Option<LinkId> {
+        let mut waiting = self.waiting.lock();
+        match waiting.syncing.pop_front()?.0 {
+            Requester::Client(client) => waiting.synced.push_back(client),
+            Requester::Observer(link) => return Some(link),
+        }
+        None
+    }
+
+    /// Takes the client with the oldest acknowledged sync.
+    pub(crate) fn next_synced(&self) -> Option<Arc<Client>> {
+        self.waiting.lock().synced.pop_front()
+    }
+
+    /// On a learner: queues a global session for the next ping response to the leader.
+    pub(crate) fn touched(&self, session: &Arc<Session>) {
+        if self.context.role() == Role::Learner && !session.is_local() && session.mark_touched() {
+            self.waiting.lock().touched.push(session.clone());
+        }
+    }
+
+    /// Takes the sessions to list in the response to the leader's ping.
+    pub fn take_touched(&self) -> Vec<(SessionId, i32)> {
+        let touched = std::mem::take(&mut self.waiting.lock().touched);
+        touched
+            .iter()
+            .filter(|_| !is_enabled(InjectedBug::TouchesLost))
+            .map(|session| {
+                session.clear_touched();
+                (session.id, session.timeout_ms())
+            })
+            .collect()
+    }
+}

@@ -1,166 +1,231 @@
-//! The prep stage: turns requests into transactions, in a total order, and collects them in a group for the log.
+//! The prep stage: validates writes, turns them into transactions in a total order, and queues them for the log.
 //! Corresponds to Java's `PrepRequestProcessor`.
 //!
-//! This stage has no thread. A connection's task takes the lock and validates its own writes: a hop to another thread
-//! would cost more than the validation, and at queue depth one it would add latency ahead of the fsync.
+//! This stage has no thread. A connection's task takes the prep lock and validates its own writes: a hop to another
+//! thread would cost more than the validation, and at queue depth one it would add latency before the fsync. The same
+//! lock guards the queue from which sync takes its work, so the order of zxids is the order of the log.
+//!
+//! Only a leader or a standalone server has a [`Prep`], and only a `Prep` creates transactions. So no write is possible
+//! in another role, neither for a client nor for the server itself (session expiry, container removal).
+//!
+//! Prep calls no other stage.
 
-pub mod queue;
+mod disk_space;
+mod queue;
+mod validation;
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use base::ids::{Epoch, SessionId, Zxid};
-use datatree::auth::Id;
+use base::ids::{Epoch, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::{Mutex, MutexGuard};
+use datatree::ops::Write;
 use datatree::ops::members::Members;
-use datatree::ops::outstanding::Pending;
-use datatree::ops::{self, Rules, Write, WriteContext, Written};
-use datatree::session::{Owner, Session};
-use datatree::tree::Tree;
-use proto::ErrorCode;
 
-use crate::connection::client::Client;
-use crate::flow::admission::Held;
-use crate::sync::group::{Group, Queued};
+use crate::group::{Group, GroupSource, Totals};
+use crate::role::Role;
+pub use disk_space::DiskSpace;
+pub use queue::LogJob;
+pub(crate) use queue::{Proposed, Queue, Sealed};
+pub(crate) use validation::{Prep, Request};
 
-/// Turns requests into transactions. Exists only on a leader or a standalone server.
-pub struct Prep {
-    pub(crate) pending: Pending,
-    last: Zxid,
-    /// The open group: transactions that are neither proposed nor written yet.
-    pub(crate) group: Group,
-    /// Leader only.
-    pub(crate) members: Option<Members>,
-    /// Leader only: the last zxid of the epoch, which is never assigned to a transaction (ZOOKEEPER-1277).
-    pub(crate) end: Option<Zxid>,
-    /// A request arrived after the epoch's zxids ran out.
-    is_used_up: bool,
-}
+pub(crate) use crate::group::GROUP_BYTES_MAX;
 
-/// A write request to be prepared.
-pub struct Request<'a> {
-    pub session: SessionId,
-    pub session_error: Option<ErrorCode>,
-    pub ephemeral_error: Option<ErrorCode>,
-    pub cxid: i32,
-    pub op: Write,
-    pub body: &'a [u8],
-    pub ids: &'a [Id],
-    pub origin: Option<Arc<Client>>,
-    /// Forwarded by a learner, which expects a transaction even if the request cannot be decoded.
-    pub is_remote: bool,
-    pub(crate) held: Held,
-}
-
-/// Backpressure limit: above this size of the open group, clients are not read until the log writer takes the group.
-/// Also limits the bytes of writes forwarded to a leader.
-pub const GROUP_BYTES_MAX: usize = 32 << 20;
 /// Backpressure limit on all unapplied transactions: a leader's disk may be faster than its quorum.
-pub const OUTSTANDING_BYTES_MAX: usize = 4 * GROUP_BYTES_MAX;
+pub(crate) const OUTSTANDING_BYTES_MAX: usize = 4 * GROUP_BYTES_MAX;
 
-impl Prep {
-    /// For a standalone server whose last zxid is `last`.
-    pub(crate) fn new(last: Zxid) -> Prep {
-        Prep {
-            pending: Pending::default(),
-            last,
-            group: Group::default(),
-            members: None,
-            end: None,
-            is_used_up: false,
+pub struct PrepProcessor {
+    queue: Mutex<Queue>,
+    pub disk_space: DiskSpace,
+    // Copies of what the current `Prep` counts, for readers that do not hold the lock. Written under the lock.
+    outstanding: AtomicUsize,
+    outstanding_bytes: AtomicUsize,
+    waiting_bytes: AtomicUsize,
+}
+
+/// Which thread should flush the queued transactions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Wake {
+    #[default]
+    Nobody,
+    /// The sync thread.
+    Disk,
+    /// The calling thread, if the disk is fast and idle.
+    WriteHere,
+}
+
+impl PrepProcessor {
+    /// Starts in the standalone role, for a tree whose last zxid is `last`.
+    pub(crate) fn new(last: Zxid) -> PrepProcessor {
+        PrepProcessor {
+            queue: Mutex::new(Queue::new(Prep::standalone(last))),
+            disk_space: DiskSpace::default(),
+            outstanding: AtomicUsize::new(0),
+            outstanding_bytes: AtomicUsize::new(0),
+            waiting_bytes: AtomicUsize::new(0),
         }
     }
 
-    /// For a leader at the start of its epoch.
-    pub(crate) fn of_epoch(epoch: Epoch, members: Option<Members>) -> Prep {
-        Prep {
-            members,
-            end: Some(Zxid::new(epoch, u32::MAX)),
-            ..Prep::new(Zxid::new(epoch, 0))
+    /// Starts preparing the transactions that follow `last`, on a standalone server.
+    pub(crate) fn start_after(&self, last: Zxid) {
+        self.queue.lock().prep = Some(Prep::standalone(last));
+    }
+
+    /// Starts preparing the transactions of this epoch, on a leader.
+    pub(crate) fn start_epoch(&self, epoch: Epoch) {
+        let mut queue = self.queue.lock();
+        let members = queue.take_members();
+        queue.prep = Some(Prep::of_epoch(epoch, members));
+    }
+
+    /// Drops the transactions that were prepared in the role that has `ended` and are not proposed yet. Transactions
+    /// from a leader are still written.
+    pub(crate) fn stop(&self, ended: Role) {
+        let mut queue = self.queue.lock();
+        if !survives_by_injected_bug(ended) {
+            queue.prep = None;
+        }
+        self.publish(Totals::default());
+        self.waiting_bytes.store(0, Ordering::Relaxed);
+    }
+
+    /// Takes the prep lock. Acquired after the tree's lock.
+    pub(crate) fn lock(&self) -> Preparing<'_> {
+        Preparing {
+            processor: self,
+            queue: self.queue.lock(),
         }
     }
 
-    /// The zxid of the last prepared transaction, proposed or not.
-    pub fn last(&self) -> Zxid {
-        self.last
+    /// Whether to reject this write for lack of disk space. `waiting_bytes` is the size of the open group.
+    pub(crate) fn refuses(&self, op: Write, body: &[u8], waiting_bytes: usize) -> bool {
+        self.disk_space.refuses(op, body, waiting_bytes)
     }
 
-    /// Bytes waiting to be logged.
+    /// Takes the prep lock, for the sync stage.
+    pub(crate) fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock()
+    }
+
+    /// Call, still under the prep lock, after removing the open group from the queue.
+    pub(crate) fn group_taken(&self, queue: &mut Queue, group: &Group) {
+        queue.single_writer.note(group.source);
+        self.waiting_bytes.store(0, Ordering::Relaxed);
+        self.disk_space.take(group.bytes.len());
+    }
+
+    /// Called by finalize: the tree now contains everything up to `last`. `prepared` counts the newly applied
+    /// transactions that were prepared on this server.
+    pub(crate) fn applied(&self, last: Zxid, prepared: Totals) {
+        if let Some(prep) = &mut self.queue.lock().prep {
+            prep.applied(last, prepared);
+            self.publish(prep.outstanding());
+        }
+    }
+
+    fn publish(&self, Totals { txns, bytes }: Totals) {
+        self.outstanding.store(txns, Ordering::Relaxed);
+        self.outstanding_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Number of transactions that were prepared here and are not applied yet.
+    #[inline]
+    pub fn outstanding(&self) -> usize {
+        self.outstanding.load(Ordering::Relaxed)
+    }
+
+    /// The total size of those transactions.
+    #[inline]
+    pub fn outstanding_bytes(&self) -> usize {
+        self.outstanding_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The size of the open group.
+    #[inline]
     pub fn waiting_bytes(&self) -> usize {
-        self.group.bytes.len()
+        self.waiting_bytes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn has_work(&self) -> bool {
-        !self.group.is_empty() || self.is_used_up
+    /// The zxid of the last prepared transaction, proposed or not. `None` unless this server is leader or standalone.
+    pub fn prepared(&self) -> Option<Zxid> {
+        self.queue.lock().prep.as_ref().map(Prep::last)
     }
 
-    /// Returns the epoch's last zxid if a request has run into it. The leader must then step down.
-    pub(crate) fn take_end(&mut self) -> Option<Zxid> {
-        let is_used_up = std::mem::take(&mut self.is_used_up);
-        self.end.filter(|_| is_used_up)
+    /// Sets the membership that a leader validates requests against. Call before the server starts to lead.
+    pub fn set_members(&self, members: Members) {
+        self.queue.lock().set_members(members);
     }
 
-    /// The error, if any, with which requests of this session fail. Must be checked under the prep lock, because the
-    /// session may expire or move to another server just before the request is prepared.
-    pub fn refusal(&self, session: &Session, owner: Owner) -> Option<ErrorCode> {
-        if session.is_closing() {
-            return Some(ErrorCode::SESSION_EXPIRED);
+    /// Updates prep's view of the ensemble.
+    pub fn change_members(&self, change: impl FnOnce(&mut Members)) {
+        if let Some(members) = self.queue.lock().members() {
+            change(members);
         }
-        (!session.claim(owner)).then_some(ErrorCode::SESSION_MOVED)
+    }
+}
+
+fn survives_by_injected_bug(ended: Role) -> bool {
+    is_enabled(InjectedBug::WritesDuringRestore)
+        || (is_enabled(InjectedBug::ExLeaderWrites) && ended != Role::Standalone)
+}
+
+/// The prep lock, held while a batch of requests is submitted.
+pub(crate) struct Preparing<'a> {
+    processor: &'a PrepProcessor,
+    queue: MutexGuard<'a, Queue>,
+}
+
+impl Preparing<'_> {
+    /// `None` unless this server is leader or standalone.
+    pub fn prep(&mut self) -> Option<&mut Prep> {
+        self.queue.prep.as_mut()
     }
 
-    pub fn submit(
-        &mut self,
-        tree: &Tree,
-        rules: &Rules,
-        time: i64,
-        request: Request<'_>,
-    ) -> Written {
-        let zxid = self.last.next();
-        if self.end == Some(zxid) {
-            // The client is disconnected when this leader steps down, and retries with the next leader.
-            self.is_used_up = true;
-            return Written::Txn;
-        }
-        let group = &mut self.group;
-        let length_at = group.bytes.len();
-        group.bytes.extend_from_slice(&[0; 4]);
-        let start = group.bytes.len();
-        let mut ctx = WriteContext {
-            tree,
-            pending: &mut self.pending,
-            rules,
-            session: request.session,
-            session_error: request.session_error,
-            ephemeral_error: request.ephemeral_error,
-            ids: request.ids,
-            zxid: zxid.0,
-            time,
-            is_remote: request.is_remote,
-            members: self.members.as_mut(),
-            work_meter: Default::default(),
+    pub fn waiting_bytes(&self) -> usize {
+        self.queue.prep.as_ref().map_or(0, Prep::waiting_bytes)
+    }
+
+    /// Call after submitting. Returns the flush that the caller must schedule once it has released all locks.
+    pub fn submitted(mut self, txns: usize, source: GroupSource) -> Wake {
+        let (processor, queue) = (self.processor, &mut *self.queue);
+        let Some(prep) = queue.prep.as_mut().filter(|_| txns > 0) else {
+            return Wake::Nobody;
         };
-        let written = ops::write(
-            &mut ctx,
-            request.cxid,
-            request.op,
-            request.body,
-            &mut group.bytes,
-        );
-        if written == Written::Undecodable {
-            group.bytes.truncate(length_at);
-            return written;
+        prep.group.source.add(source);
+        processor.publish(prep.outstanding());
+        let waiting_bytes = &processor.waiting_bytes;
+        waiting_bytes.store(prep.waiting_bytes(), Ordering::Relaxed);
+        if queue.single_writer.is(prep.group.source) {
+            Wake::WriteHere
+        } else {
+            Wake::Disk
         }
-        let end = group.bytes.len();
-        let len = (end - start) as u32;
-        group.bytes[length_at..start].copy_from_slice(&len.to_be_bytes());
-        group.txns.push(Queued {
-            start,
-            end,
-            origin: request.origin,
-            held: request.held,
-        });
-        group.last = zxid;
-        group.is_prepared = true;
-        self.last = zxid;
-        written
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl PrepProcessor {
+    #[cfg(test)]
+    pub(crate) fn is_locked(&self) -> bool {
+        self.queue.try_lock().is_none()
+    }
+
+    /// Takes the open group, as if it had been written.
+    pub(crate) fn take_prepared(&self) -> Group {
+        let mut queue = self.queue.lock();
+        self.waiting_bytes.store(0, Ordering::Relaxed);
+        let prep = queue.prep.as_mut();
+        prep.map_or_else(Group::default, |prep| std::mem::take(&mut prep.group))
+    }
+
+    /// Leaves zxids for only `txns` more transactions in the epoch.
+    #[cfg(test)]
+    pub(crate) fn end_epoch_after(&self, txns: i64) -> Zxid {
+        let mut queue = self.queue.lock();
+        let prep = queue.prep.as_mut().expect("the server leads");
+        let end = Zxid(prep.last().0 + txns + 1);
+        let before = prep.end.replace(end);
+        assert_eq!(before, Some(Zxid::new(end.epoch(), u32::MAX)));
+        end
     }
 }

@@ -1,63 +1,39 @@
-//! The queue of transactions waiting for the log, in log order: either prepared here or received from the leader.
-//!
-//! Only a leader or a standalone server has a [`Prep`], and only a prep creates transactions. So no write is possible
-//! without that role, neither for a client nor for the server itself (session expiry, container removal). When the role
-//! ends, the prep is dropped along with everything not yet proposed.
+//! Prep's output and sync's input: everything that waits for the log, in log order. On a learner the transactions come
+//! from the leader instead of prep.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 
-use base::locks::MutexGuard;
+use base::ids::Zxid;
+use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::members::Members;
+use proto::Txn;
+use storage::{Log, StorageError};
 
-use super::Prep;
-use crate::commit::LogJob;
-use crate::journal::Journal;
-use crate::sync::Wake;
-use crate::sync::group::{Group, GroupSource};
-
-/// Detects a single writer: counts consecutive groups that all came from one connection or link.
-#[derive(Default)]
-pub struct SingleWriterDetector {
-    who: GroupSource,
-    groups: u32,
-}
+use super::validation::Prep;
+use crate::group::{GROUP_BYTES_MAX, Group, GroupSource};
 
 /// After this many consecutive groups, a connection is assumed to be the only writer.
-const LONE_GROUPS_MIN: u32 = 8;
+const SINGLE_WRITER_GROUPS_MIN: u32 = 8;
 
-impl SingleWriterDetector {
-    pub fn taken(&mut self, group: &GroupSource) {
-        let same =
-            self.who == *group && matches!(group, GroupSource::One(_) | GroupSource::Link(_));
-        self.groups = if same {
-            self.groups.saturating_add(1)
-        } else {
-            0
-        };
-        self.who = *group;
-    }
+/// A job that the log writer runs, in order with the writes.
+pub type LogJob = Box<dyn FnOnce(&mut Log) -> Result<(), StorageError> + Send>;
 
-    pub fn is(&self, group: &GroupSource) -> bool {
-        self.groups >= LONE_GROUPS_MIN && self.who == *group
-    }
-}
-
-pub struct Queue {
+pub(crate) struct Queue {
     /// `None` unless this server is leader or standalone.
-    pub prep: Option<Prep>,
+    pub(super) prep: Option<Prep>,
+    /// The ensemble membership for the next `Prep`.
+    members: Option<Members>,
     /// Received from the leader and not written yet. Never shares a group with transactions prepared here.
-    pub received: Group,
+    received: Group,
     /// Items that the log writer handles before the open group.
     pub sealed: VecDeque<Sealed>,
-    pub lone: SingleWriterDetector,
-    pub stopping: bool,
-    /// The ensemble membership for the next prep.
-    members: Option<Members>,
+    pub(super) single_writer: SingleWriterDetector,
+    /// The sync thread exits once the queue is empty.
+    pub is_stopping: bool,
 }
 
-/// Work that precedes the open groups.
-pub enum Sealed {
+/// Work that precedes the open group.
+pub(crate) enum Sealed {
     /// Proposed already, while the log was busy. Precedes everything that is not proposed yet.
     Proposed(Proposed),
     Received(Group),
@@ -65,20 +41,20 @@ pub enum Sealed {
 }
 
 /// A proposed group, and the jobs that the quorum needs run before the group is written.
-pub struct Proposed {
+pub(crate) struct Proposed {
     pub before: Vec<LogJob>,
     pub group: Group,
 }
 
 impl Queue {
-    pub fn new(prep: Prep) -> Queue {
+    pub(super) fn new(prep: Prep) -> Queue {
         Queue {
             prep: Some(prep),
+            members: None,
             received: Group::default(),
             sealed: VecDeque::new(),
-            lone: SingleWriterDetector::default(),
-            stopping: false,
-            members: None,
+            single_writer: SingleWriterDetector::default(),
+            is_stopping: false,
         }
     }
 
@@ -88,7 +64,7 @@ impl Queue {
     }
 
     /// The open group, which is written after the sealed items. `None` if empty.
-    pub fn gathered(&mut self) -> Option<&mut Group> {
+    pub fn open_group(&mut self) -> Option<&mut Group> {
         let group = match &mut self.prep {
             Some(prep) if !prep.group.is_empty() => &mut prep.group,
             _ => &mut self.received,
@@ -96,24 +72,101 @@ impl Queue {
         (!group.is_empty()).then_some(group)
     }
 
-    /// Closes the group of transactions received so far, so that other work can queue behind it.
-    pub fn seal(&mut self) {
+    /// Takes the open group if it was prepared here, unless too much is already proposed and waiting for the log.
+    pub fn take_unproposed(&mut self) -> Option<Group> {
+        if self.proposed_bytes() >= GROUP_BYTES_MAX {
+            return None;
+        }
+        let prep = self.prep.as_mut().filter(|prep| !prep.group.is_empty())?;
+        Some(std::mem::take(&mut prep.group))
+    }
+
+    /// Queues a group that was proposed while the log was busy, behind the groups that were proposed earlier.
+    pub fn push_proposed(&mut self, next: Proposed) {
+        let is_proposed = |sealed: &&Sealed| matches!(sealed, Sealed::Proposed(_));
+        let count = self.sealed.iter().take_while(is_proposed).count();
+        let last = count.checked_sub(1).and_then(|at| self.sealed.get_mut(at));
+        match last {
+            Some(Sealed::Proposed(last)) if next.before.is_empty() => last.group.absorb(next.group),
+            _ => self.sealed.insert(count, Sealed::Proposed(next)),
+        }
+    }
+
+    fn proposed_bytes(&self) -> usize {
+        let bytes = self.sealed.iter().map(|sealed| match sealed {
+            Sealed::Proposed(proposed) => proposed.group.bytes.len(),
+            _ => 0,
+        });
+        bytes.sum()
+    }
+
+    /// Queues a transaction from the leader.
+    pub fn push_received(&mut self, txn: &Txn) {
+        if self.received.bytes.len() >= GROUP_BYTES_MAX {
+            self.seal();
+        }
+        self.receiving_group().push(txn.zxid, &txn.bytes);
+    }
+
+    fn receiving_group(&mut self) -> &mut Group {
+        match &mut self.prep {
+            Some(prep) if is_enabled(InjectedBug::ExLeaderWrites) && !prep.group.is_empty() => {
+                &mut prep.group
+            }
+            _ => &mut self.received,
+        }
+    }
+
+    /// The total size of the queued transactions from the leader.
+    pub fn received_bytes(&self) -> usize {
+        let sealed = self.sealed.iter().map(|sealed| match sealed {
+            Sealed::Received(group) => group.bytes.len(),
+            _ => 0,
+        });
+        self.received.bytes.len() + sealed.sum::<usize>()
+    }
+
+    /// Queues a job behind all transactions received so far.
+    pub fn push_job(&mut self, job: LogJob) {
+        self.seal();
+        self.sealed.push_back(Sealed::Job(job));
+    }
+
+    /// Removes the jobs, and leaves the groups.
+    pub fn take_jobs(&mut self) -> Vec<LogJob> {
+        let mut jobs = Vec::new();
+        for sealed in std::mem::take(&mut self.sealed) {
+            match sealed {
+                Sealed::Job(job) => jobs.push(job),
+                group => self.sealed.push_back(group),
+            }
+        }
+        jobs
+    }
+
+    /// Closes the group of transactions received so far, so that other work can queue behind the group.
+    fn seal(&mut self) {
         if !self.received.is_empty() {
             let group = std::mem::take(&mut self.received);
             self.sealed.push_back(Sealed::Received(group));
         }
     }
 
-    pub fn set_members(&mut self, members: Members) {
+    /// Returns the epoch's last zxid, once, if a request has found all other zxids used. The leader must then step down.
+    pub fn take_epoch_end(&mut self) -> Option<Zxid> {
+        self.prep.as_mut().and_then(Prep::take_end)
+    }
+
+    pub(super) fn set_members(&mut self, members: Members) {
         self.members = Some(members);
     }
 
-    /// Takes the membership that the next prep starts with.
-    pub fn take_members(&mut self) -> Option<Members> {
+    /// Takes the membership that the next `Prep` starts with.
+    pub(super) fn take_members(&mut self) -> Option<Members> {
         self.members.take()
     }
 
-    pub fn members(&mut self) -> Option<&mut Members> {
+    pub(super) fn members(&mut self) -> Option<&mut Members> {
         match &mut self.prep {
             Some(prep) => prep.members.as_mut(),
             None => self.members.as_mut(),
@@ -121,50 +174,25 @@ impl Queue {
     }
 }
 
-/// Guard for preparing transactions, which puts them in a total order. Acquired after the tree's lock.
-pub struct Preparing<'a> {
-    journal: &'a Journal,
-    queue: MutexGuard<'a, Queue>,
+/// Counts consecutive groups that all came from one connection or link.
+#[derive(Default)]
+pub(super) struct SingleWriterDetector {
+    source: GroupSource,
+    groups: u32,
 }
 
-impl Journal {
-    pub fn prepare(&self) -> Preparing<'_> {
-        Preparing {
-            journal: self,
-            queue: self.queue.lock(),
-        }
-    }
-}
-
-impl Preparing<'_> {
-    /// `None` unless this server is leader or standalone.
-    pub fn prep(&mut self) -> Option<&mut Prep> {
-        self.queue.prep.as_mut()
-    }
-
-    pub fn waiting_bytes(&self) -> usize {
-        self.queue.prep.as_ref().map_or(0, Prep::waiting_bytes)
-    }
-
-    /// Call after submitting. Returns the flush that the caller must schedule once it has released all locks.
-    pub fn submitted(mut self, txns: usize, by: GroupSource) -> Wake {
-        let (journal, queue) = (self.journal, &mut *self.queue);
-        let Some(prep) = queue.prep.as_mut().filter(|_| txns > 0) else {
-            return Wake::Nobody;
-        };
-        prep.group.brought_by.add(by);
-        let bytes = prep.group.bytes.len();
-        let added = bytes.saturating_sub(journal.waiting_bytes());
-        journal
-            .outstanding_bytes
-            .fetch_add(added, Ordering::Relaxed);
-        journal.group_bytes.store(bytes, Ordering::Relaxed);
-        journal.outstanding.fetch_add(txns, Ordering::Relaxed);
-        let is_single_writer = queue.lone.is(&prep.group.brought_by);
-        if is_single_writer && journal.may_write_here() {
-            Wake::WriteHere
+impl SingleWriterDetector {
+    pub fn note(&mut self, source: GroupSource) {
+        let is_single = matches!(source, GroupSource::One(_) | GroupSource::Link(_));
+        self.groups = if is_single && self.source == source {
+            self.groups.saturating_add(1)
         } else {
-            Wake::Disk
-        }
+            0
+        };
+        self.source = source;
+    }
+
+    pub fn is(&self, source: GroupSource) -> bool {
+        self.groups >= SINGLE_WRITER_GROUPS_MIN && self.source == source
     }
 }

@@ -31,9 +31,9 @@ fn with_disk(rig: &Rig, work: impl FnOnce()) -> Vec<i64> {
     let (log, _state) = log(dir.path());
     let handle = log.handle();
     std::thread::scope(|scope| {
-        scope.spawn(|| rig.pipeline.run_disk(log).unwrap());
+        scope.spawn(|| rig.pipeline.sync.run(log).unwrap());
         let _stop = Stop(&rig.pipeline);
-        rig.pipeline.journal.await_disk();
+        rig.pipeline.sync.await_disk();
         work();
     });
     let mut reader = handle.read_from(1);
@@ -44,12 +44,12 @@ fn with_disk(rig: &Rig, work: impl FnOnce()) -> Vec<i64> {
     zxids
 }
 
-/// Stops the journal on drop, so that a failing test does not hang.
+/// Stops the sync thread on drop, so that a failing test does not hang.
 pub(super) struct Stop<'a>(pub &'a Pipeline);
 
 impl Drop for Stop<'_> {
     fn drop(&mut self) {
-        self.0.journal.stop();
+        self.0.sync.stop();
     }
 }
 
@@ -78,7 +78,7 @@ fn group_is_flushed_on_idle_timeout_delay_or_size() {
         (FOR_EVER_MS, FOR_EVER_MS, 1),
     ] {
         let rig = Rig::of(Settings {
-            gathering: GroupCommitSettings {
+            group_commit: GroupCommitSettings {
                 flush_delay_ms,
                 write_queue_poll_ms,
                 batch_max,
@@ -99,7 +99,10 @@ fn single_writer_is_flushed_inline() {
         let peer = opened(&rig);
         // The sync thread may still hold the log, or take it in its once-a-second check. Then that write is not inline.
         let at_once = (0..200).filter(|xid| {
-            rig.pipeline.journal.disk_takes(Duration::from_micros(10));
+            rig.pipeline
+                .sync
+                .disk
+                .set_usual_latency(Duration::from_micros(10));
             rig.send(&peer, &create(*xid, "/n-", 2));
             let first = rig.answers(&peer);
             if first.is_empty() {
@@ -167,8 +170,8 @@ fn stop_drains_accepted_writes() {
     log.append(before, &group_of(before, 0)).unwrap();
     let burst: Vec<u8> = (0..1000).flat_map(|x| create(x, "/n-", 2)).collect();
     rig.send(&peer, &burst);
-    rig.pipeline.journal.stop();
-    let log = rig.pipeline.run_disk(log).unwrap();
+    rig.pipeline.sync.stop();
+    let log = rig.pipeline.sync.run(log).unwrap();
     assert_eq!(log.last_zxid(), before + 1000);
     assert_eq!(rig.answers(&peer).len(), 1000);
 }
@@ -181,32 +184,28 @@ fn queued_jobs_do_not_run_after_log_error() {
     let mut held = Some(log);
     let place = dir.path().to_owned();
     let fails = move |_: &mut Log| Err(storage::StorageError::Poisoned { place });
-    rig.pipeline.journal.log_job(Box::new(fails));
+    rig.pipeline.sync.log_job(Box::new(fails));
     rig.pipeline
-        .journal
+        .sync
         .log_job(Box::new(|_| panic!("it got a log that failed")));
-    assert!(
-        rig.pipeline
-            .journal
-            .write_one(&mut held, &*rig.pipeline)
-            .is_err()
-    );
+    assert!(rig.pipeline.sync.write_one(&mut held).is_err());
     assert!(held.is_none());
-    rig.pipeline
-        .journal
-        .write_one(&mut held, &*rig.pipeline)
-        .unwrap();
+    rig.pipeline.sync.write_one(&mut held).unwrap();
 }
 
 const REFUSED: i32 = ErrorCode::SYSTEM_ERROR.0;
 
 fn leave(rig: &Rig, bytes: i64) {
     let reserved = 1000;
-    rig.pipeline.journal.has_space(Headroom {
-        bytes,
-        reserved,
-        ..Headroom::default()
-    });
+    rig.pipeline.prep.disk_space.note(
+        0,
+        Headroom {
+            bytes,
+            reserved,
+            ..Headroom::default()
+        },
+        None,
+    );
 }
 
 #[test]
@@ -303,15 +302,15 @@ fn a_member_waits_for_space_before_it_gives_up() {
         disk.leave(1 << 20);
         server
             .pipeline()
-            .journal
+            .sync
             .poll_free_space(server.log.as_ref().unwrap());
         let zxid = Zxid::new(Epoch(1), 1);
         let bytes = group_of(zxid.0, 1 << 20).split_off(4).into();
-        server.pipeline().journal.append(&[Txn { zxid, bytes }]);
+        server.pipeline().sync.append(&[Txn { zxid, bytes }]);
         let pipeline = server.rig.pipeline.clone();
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                wait_until(|| !pipeline.journal.is_busy_for().is_zero());
+                wait_until(|| !pipeline.sync.is_busy_for().is_zero());
                 disk.leave_all();
             });
             server.write();

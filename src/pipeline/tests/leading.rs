@@ -146,7 +146,7 @@ fn zookeeper_1277_epoch_ends_before_zxid_counter_overflows() {
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     leader.commit();
-    let last = leader.pipeline().journal.end_epoch_after(1);
+    let last = leader.pipeline().prep.end_epoch_after(1);
     let writes = [create(1, "/a", 0), create(2, "/b", 0), create(3, "/c", 0)];
     leader.rig.send(&peer, &writes.concat());
     leader.write();
@@ -158,7 +158,7 @@ fn zookeeper_1277_epoch_ends_before_zxid_counter_overflows() {
     assert_eq!(durable, Some(last.0 - 1), "the sign is not logged");
     leader.deliver(&proposed[0]);
     leader.rig.send(&peer, &create(4, "/d", 0));
-    leader.pipeline().rest();
+    leader.pipeline().stop_serving();
     leader.write();
     assert!(leader.told.proposed.lock().is_empty());
     leader.pipeline().lead(Epoch(2));
@@ -224,7 +224,7 @@ fn leader_serves_off_rejects_clients() {
     server.pipeline().lead(Epoch(1));
     assert!(!server.pipeline().serves_clients());
     assert!(turned_away());
-    server.pipeline().rest();
+    server.pipeline().stop_serving();
     server.pipeline().learn(Epoch(2));
     assert!(server.pipeline().serves_clients());
     assert!(!turned_away());

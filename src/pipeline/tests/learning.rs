@@ -75,7 +75,7 @@ fn syncs_complete_in_order_after_earlier_writes() {
         .lock()
         .retain(|r| r.2 != OpCode::SYNC);
     let answer = |learner: &Server| {
-        assert_eq!(learner.pipeline().upstream.sync_answered(), None);
+        assert_eq!(learner.pipeline().forwarder.sync_answered(), None);
         learner.pipeline().synced();
     };
     answer(&learner);
@@ -140,10 +140,10 @@ fn touched_sessions_are_reported_once() {
         .rig
         .send(&peer, &[get(1, "/"), get(2, "/")].concat());
     learner.rig.send(&peer, &get(3, "/"));
-    assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 4000)]);
-    assert!(learner.pipeline().upstream.take_touched().is_empty());
+    assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 4000)]);
+    assert!(learner.pipeline().forwarder.take_touched().is_empty());
     learner.rig.send(&peer, &get(4, "/"));
-    assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 4000)]);
+    assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 4000)]);
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn late_create_session_keeps_new_timeout() {
     learner.pipeline().revalidated(id, true);
     learner.follow(&beginning);
     learner.rig.send(&peer, &ping());
-    assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 20_000)]);
+    assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 20_000)]);
 }
 
 /// The leader uses the last reported timeout, and the client may stay silent for longer than the old one.
@@ -170,9 +170,9 @@ fn a_report_with_the_old_timeout_is_corrected_when_the_session_is_resumed() {
     learner.rig.send(&old, &ping());
     let peer = learner.rig.peer();
     learner.rig.send(&peer, &greeting(id, 20_000, false));
-    assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 4000)]);
+    assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 4000)]);
     learner.pipeline().revalidated(id, true);
-    assert_eq!(learner.pipeline().upstream.take_touched(), [(id, 20_000)]);
+    assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 20_000)]);
 }
 
 /// Transactions may overtake the leader's response, especially on a follower that relays both to an observer.
@@ -185,7 +185,7 @@ fn session_closed_during_revalidation_is_not_resumed() {
     let (late, valid) = (learner.rig.peer(), learner.rig.peer());
     learner.rig.send(&late, &greeting(id, 4000, false));
     learner.rig.send(&valid, &greeting(other_id, 4000, false));
-    let upstream = &learner.pipeline().upstream;
+    let upstream = &learner.pipeline().forwarder;
     upstream.revalidate_for_observer(LINK, id, 4000, || {});
     learner.rig.send(&old, &close(1));
     learner.pass_on(LINK, &leader);
@@ -211,7 +211,7 @@ fn a_learner_forgets_sessions_that_ended() {
     assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
     learner.pipeline().disconnect(&peer.client);
     drop(peer);
-    learner.pipeline().upstream.take_touched();
+    learner.pipeline().forwarder.take_touched();
     learner.pipeline().check_sessions(i64::MAX / 2);
     assert!(session.upgrade().is_none());
 }
@@ -239,7 +239,7 @@ fn eager_acl_check_rejects_without_forwarding() {
     assert_eq!(server.rig.answers(&peer), [(3, ErrorCode::NO_AUTH.0)]);
 
     let session = peer.client.session().unwrap().id;
-    pipeline.rest();
+    pipeline.stop_serving();
     pipeline.learn(Epoch(2));
     let peer = server.rig.peer();
     server.rig.send(&peer, &greeting(session, 4000, false));
@@ -276,7 +276,7 @@ fn forwarded_bytes_are_bounded() {
     assert!((32 << 20..35 << 20).contains(&taken), "{taken}");
     pipeline.disconnect(&peer.client);
     assert!(pipeline.is_busy());
-    pipeline.rest();
+    pipeline.stop_serving();
     assert!(!pipeline.is_busy());
 }
 
@@ -303,9 +303,9 @@ fn epoch_start_zxid_is_sent_only_to_clients_that_saw_it() {
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap().id;
     let (applied, begin) = (Zxid::new(Epoch(1), 1), Zxid::new(Epoch(2), 0));
-    leader.pipeline().rest();
+    leader.pipeline().stop_serving();
     leader.pipeline().lead(Epoch(2));
-    learner.pipeline().rest();
+    learner.pipeline().stop_serving();
     learner.pipeline().learn(Epoch(2));
     for server in [&learner, &leader] {
         assert_eq!(told_to(server, session, Zxid::ZERO), applied);

@@ -209,10 +209,10 @@ fn large_syncs_trigger_backpressure() {
     let pipeline = learner.pipeline();
     let received = pipeline.receive(&peer.client, &long.repeat(20), None);
     assert_eq!(received.consumed, 3 * long.len());
-    let under_way = || pipeline.upstream.outstanding_bytes();
+    let under_way = || pipeline.forwarder.outstanding_bytes();
     assert!(under_way() > 1_200_000);
     for _ in 0..3 {
-        pipeline.upstream.sync_answered();
+        pipeline.forwarder.sync_answered();
         pipeline.synced();
     }
     assert_eq!(learner.rig.answers(&peer), [(1, OK); 3]);
@@ -474,10 +474,10 @@ fn learner_limits_short_but_expensive_requests() {
             assert!(learner.pipeline().outstanding() < 100);
         }
         learner.pipeline().disconnect(&peer.client);
-        assert!(learner.pipeline().upstream.outstanding_bytes() > 30 << 20);
+        assert!(learner.pipeline().forwarder.outstanding_bytes() > 30 << 20);
         learner.pass_on(LINK, &leader);
         learner.follow(&leader.commit());
-        assert_eq!(learner.pipeline().upstream.outstanding_bytes(), 0);
+        assert_eq!(learner.pipeline().forwarder.outstanding_bytes(), 0);
     }
 }
 
@@ -499,7 +499,7 @@ fn a_filtered_list_behind_a_write_stays_in_the_input() {
 #[test]
 fn forwarded_writes_stay_charged_after_disconnect() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
-    let under_way = |learner: &Server| learner.pipeline().upstream.outstanding_bytes();
+    let under_way = |learner: &Server| learner.pipeline().forwarder.outstanding_bytes();
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(&peer, &delete(1, "/a").repeat(3));
     let before = under_way(&learner);
@@ -546,7 +546,7 @@ fn forwarded_syncs_stay_charged_after_disconnect() {
     learner.rig.send(&peer, &super::member::sync(1));
     learner.pipeline().disconnect(&peer.client);
     assert_ne!(learner.pipeline().outstanding_bytes(), 0);
-    learner.pipeline().upstream.sync_answered();
+    learner.pipeline().forwarder.sync_answered();
     assert_eq!(learner.pipeline().outstanding_bytes(), 0);
 }
 

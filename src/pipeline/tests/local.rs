@@ -94,14 +94,14 @@ fn a_session_begins_without_a_transaction() {
         let (peer, session) = client_of(server);
         server.rig.send(&peer, &get(1, "/"));
         assert_eq!(server.rig.answers(&peer), [(1, OK)]);
-        let prepared = server.pipeline().journal.prepared();
+        let prepared = server.pipeline().prep.prepared();
         assert!(prepared.is_none_or(|last| last.counter() == 0));
         assert_eq!(server.pipeline().local_session_count(), 1);
         assert_eq!(
             session.id.0.to_be_bytes()[0],
             server.pipeline().settings().session_id_byte
         );
-        assert!(server.pipeline().upstream.take_touched().is_empty());
+        assert!(server.pipeline().forwarder.take_touched().is_empty());
     }
     assert!(sent_up(&learner).is_empty());
 }
@@ -139,7 +139,7 @@ fn ephemeral_upgrades_session_on_learner() {
     learner.rig.send(&peer, &create(8, "/f", EPHEMERAL));
     assert_eq!(sent_up(&learner), [OpCode::CREATE]);
     assert_eq!(
-        learner.pipeline().upstream.take_touched(),
+        learner.pipeline().forwarder.take_touched(),
         [(session.id, 4000)]
     );
 }

@@ -10,8 +10,9 @@ use storage::{Log, Purge, StorageConfig};
 
 use super::*;
 use crate::checkpoint::recovery::Restoring;
-use crate::forward::upstream::Forward;
-use crate::journal::{LogJob, Quorum};
+use crate::commit::Quorum;
+use crate::forward::Forward;
+use crate::prep::LogJob;
 
 #[derive(Default)]
 pub(super) struct MockQuorum {
@@ -152,16 +153,16 @@ impl Server {
     /// Does the log writer's pending work.
     pub(super) fn write(&mut self) {
         let pipeline = &*self.rig.pipeline;
-        pipeline.journal.write_all(&mut self.log, pipeline);
+        pipeline.sync.write_all(&mut self.log);
     }
 
     /// Proposes, logs and commits what the leader has prepared. Returns the proposals.
     pub(super) fn commit(&mut self) -> Vec<Txn> {
         self.write();
         let txns = std::mem::take(&mut *self.told.proposed.lock());
-        for before in self.pipeline().upstream.take_syncs() {
+        for before in self.pipeline().forwarder.take_syncs() {
             if before.counter() > 0 {
-                self.pipeline().deliver(before).unwrap();
+                self.pipeline().commit.deliver(before).unwrap();
             }
             self.pipeline().synced_here();
         }
@@ -173,13 +174,13 @@ impl Server {
 
     /// Logs and delivers transactions that a leader has committed.
     pub(super) fn follow(&mut self, txns: &[Txn]) {
-        self.pipeline().journal.append(txns);
+        self.pipeline().sync.append(txns);
         self.write();
         self.deliver(txns.last().unwrap());
     }
 
     pub(super) fn deliver(&self, up_to: &Txn) {
-        self.pipeline().deliver(up_to.zxid).unwrap();
+        self.pipeline().commit.deliver(up_to.zxid).unwrap();
     }
 
     /// Passes all of the learner's forwarded requests to the leader.

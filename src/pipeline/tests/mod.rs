@@ -3,11 +3,11 @@
 #![allow(clippy::unwrap_used)]
 
 mod audit;
+mod commit;
 mod disk;
 mod events;
 mod extensions;
 mod interleaved;
-mod journal;
 mod leading;
 mod learning;
 mod limits;
@@ -35,17 +35,17 @@ use proto::client::{
 use proto::{Acl, Buffer, ErrorCode, Id, OpCode, Text};
 
 use crate::connection::client::{Client, Next, Phase, Sink};
-use crate::journal::GroupCommitSettings;
+use crate::settings::GroupCommitSettings;
 use crate::testing::*;
 use crate::{Pipeline, Settings};
 
 thread_local! {
-    static BEFORE_GATHERED: RefCell<Option<Box<dyn FnOnce()>>> = const { RefCell::new(None) };
+    static BEFORE_OPEN_GROUP: RefCell<Option<Box<dyn FnOnce()>>> = const { RefCell::new(None) };
 }
 
 /// Hook called when the log writer has found no sealed item.
-pub(super) fn before_gathered() {
-    if let Some(meanwhile) = BEFORE_GATHERED.take() {
+pub(super) fn before_open_group() {
+    if let Some(meanwhile) = BEFORE_OPEN_GROUP.take() {
         meanwhile();
     }
 }

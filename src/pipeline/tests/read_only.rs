@@ -5,7 +5,7 @@ use proto::client::ConnectResponse;
 
 use super::member::{Server, has_ended, sync};
 use super::*;
-use crate::journal::Role;
+use crate::role::Role;
 
 /// Returns a read-only server with the ephemeral `/e`, and the id of the global session that owns the ephemeral.
 fn secluded(local_sessions: bool) -> (Server, SessionId) {
@@ -21,7 +21,7 @@ fn secluded(local_sessions: bool) -> (Server, SessionId) {
     server.rig.send(&peer, &create(1, "/e", 1));
     server.commit();
     let id = peer.client.session().unwrap().id;
-    server.pipeline().rest();
+    server.pipeline().stop_serving();
     assert!(has_ended(&peer));
     server.pipeline().disconnect(&peer.client);
     server.pipeline().serve_read_only();
@@ -134,7 +134,7 @@ fn leaving_read_only_mode_disconnects_clients() {
     let (server, global) = secluded(true);
     let peer = greeted(&server, SessionId::NONE, true);
     let (session, _) = answer(&peer).unwrap();
-    server.pipeline().rest();
+    server.pipeline().stop_serving();
     assert!(has_ended(&peer));
     server.pipeline().disconnect(&peer.client);
     server.pipeline().lead(Epoch(2));

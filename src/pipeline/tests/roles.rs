@@ -15,7 +15,7 @@ use super::member::{LINK, Server, client_of, create_as, error_of};
 use super::*;
 use crate::checkpoint::recovery::Restoring;
 use crate::checkpoint::write_aside;
-use crate::journal::Role;
+use crate::role::Role;
 
 #[test]
 fn former_leader_prepares_nothing_and_logs_proposals() {
@@ -31,11 +31,11 @@ fn former_leader_prepares_nothing_and_logs_proposals() {
     old.rig.send(&peer, &connect());
     old.commit();
     assert!(old.pipeline().remove_outdated("/container"));
-    old.pipeline().rest();
+    old.pipeline().stop_serving();
     assert!(!old.pipeline().remove_outdated("/container"));
     old.pipeline().learn(Epoch(2));
     for txn in &sent {
-        old.pipeline().journal.append(std::slice::from_ref(txn));
+        old.pipeline().sync.append(std::slice::from_ref(txn));
         assert!(!old.pipeline().remove_outdated("/container"));
         old.pipeline().check_sessions(i64::MAX / 2);
     }
@@ -71,13 +71,13 @@ fn containers_are_not_removed_during_restore() {
     let zxid = Zxid(1000);
     other.set_last_zxid(zxid);
     std::thread::scope(|scope| {
-        scope.spawn(|| rig.pipeline.run_disk(log).unwrap());
+        scope.spawn(|| rig.pipeline.sync.run(log).unwrap());
         let _stop = Stop(&rig.pipeline);
-        rig.pipeline.journal.await_disk();
+        rig.pipeline.sync.await_disk();
         let (pipeline, (tell, told)) = (rig.pipeline.clone(), channel());
         // This job continues once the restore is queued for the log.
-        rig.pipeline.journal.log_job(Box::new(move |_| {
-            wait_until(|| !pipeline.journal.queue().sealed.is_empty());
+        rig.pipeline.sync.log_job(Box::new(move |_| {
+            wait_until(|| !pipeline.prep.queue().sealed.is_empty());
             tell.send(pipeline.remove_outdated("/container")).unwrap();
             Ok(())
         }));
@@ -109,9 +109,9 @@ fn restoring_older_tree_advances_zxid_and_closes_sessions() {
     earlier.add_session(SessionId(7), 4000);
     earlier.set_last_zxid(at);
     std::thread::scope(|scope| {
-        scope.spawn(|| rig.pipeline.run_disk(log).unwrap());
+        scope.spawn(|| rig.pipeline.sync.run(log).unwrap());
         let _stop = Stop(&rig.pipeline);
-        rig.pipeline.journal.await_disk();
+        rig.pipeline.sync.await_disk();
         let peer = opened(&rig);
         rig.send(&peer, &create(1, "/a", 0));
         wait_until(|| rig.answers(&peer) == [(1, OK)]);
@@ -119,9 +119,9 @@ fn restoring_older_tree_advances_zxid_and_closes_sessions() {
         let (pipeline, (restored, is_restored)) = (rig.pipeline.clone(), channel());
         let (found, finds) = channel();
         // Block writes until the restore returns: the disk then holds what a restart would find.
-        rig.pipeline.journal.log_job(Box::new(move |_| {
-            wait_until(|| !pipeline.journal.queue().sealed.is_empty());
-            pipeline.journal.log_job(Box::new(move |log| {
+        rig.pipeline.sync.log_job(Box::new(move |_| {
+            wait_until(|| !pipeline.prep.queue().sealed.is_empty());
+            pipeline.sync.log_job(Box::new(move |log| {
                 is_restored.recv().unwrap();
                 found.send(Zxid(log.last_zxid())).unwrap();
                 Ok(())
@@ -158,9 +158,9 @@ fn restore_without_disk_space_changes_nothing() {
             other.restore_node(&format!("/{n}"), node).unwrap();
         }
         std::thread::scope(|scope| {
-            scope.spawn(|| rig.pipeline.run_disk(log).unwrap());
+            scope.spawn(|| rig.pipeline.sync.run(log).unwrap());
             let _stop = Stop(&rig.pipeline);
-            rig.pipeline.journal.await_disk();
+            rig.pipeline.sync.await_disk();
             let peer = opened(&rig);
             let refused = rig.pipeline.restore(other, Zxid(1000), places, state);
             assert!(refused.unwrap_err().contains("no space"));
@@ -177,11 +177,9 @@ fn queue_stays_locked_between_sealed_check_and_open_group() {
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     let pipeline = leader.rig.pipeline.clone();
-    BEFORE_GATHERED.set(Some(Box::new(move || {
-        assert!(pipeline.journal.is_queue_held())
-    })));
+    BEFORE_OPEN_GROUP.set(Some(Box::new(move || assert!(pipeline.prep.is_locked()))));
     assert_eq!(leader.commit().len(), 1);
-    assert!(BEFORE_GATHERED.take().is_none(), "it was called");
+    assert!(BEFORE_OPEN_GROUP.take().is_none(), "it was called");
 }
 
 /// A member that lost its leader may still be applying transactions when the next leader's snapshot arrives.
@@ -195,7 +193,7 @@ fn old_commits_are_not_applied_to_installed_snapshot() {
         create_as(&leader, LINK, session, number, "/a");
     }
     let txns = leader.commit();
-    learner.pipeline().journal.append(&txns);
+    learner.pipeline().sync.append(&txns);
     learner.write();
     let next = Zxid::new(Epoch(2), 7);
     let mut other = Tree::new(true);
@@ -205,11 +203,11 @@ fn old_commits_are_not_applied_to_installed_snapshot() {
     let (pipeline, state) = (learner.pipeline(), &learner.state);
     std::thread::scope(|scope| {
         // The applying thread needs this lock between two chunks.
-        let queue = pipeline.journal.queue();
+        let queue = pipeline.prep.queue();
         let last = txns.last().unwrap().zxid;
-        scope.spawn(move || pipeline.deliver(last).unwrap());
+        scope.spawn(move || pipeline.commit.deliver(last).unwrap());
         wait_until(|| pipeline.tree().applied_zxid() > txns[0].zxid);
-        assert!(pipeline.journal.is_delivering());
+        assert!(pipeline.commit.is_delivering());
         let log = &mut log;
         scope.spawn(move || {
             let handle = log.handle();
@@ -272,11 +270,11 @@ fn sync_response_is_routed_to_its_requester() {
     let peer = client_of(&mut learner, &mut leader);
     let observer = LinkId(9);
     let pipeline = learner.rig.pipeline.clone();
-    pipeline.upstream.sync_for_observer(observer, || {});
+    pipeline.forwarder.sync_for_observer(observer, || {});
     learner.rig.send(&peer, &member::sync(1));
-    pipeline.upstream.sync_for_observer(observer, || {});
+    pipeline.forwarder.sync_for_observer(observer, || {});
     // The leader's responses arrive before anything is delivered.
-    let answers = [(); 4].map(|()| pipeline.upstream.sync_answered());
+    let answers = [(); 4].map(|()| pipeline.forwarder.sync_answered());
     assert_eq!(answers, [Some(observer), None, Some(observer), None]);
     assert!(learner.rig.answers(&peer).is_empty());
     pipeline.synced();
@@ -289,7 +287,7 @@ fn sync_gets_no_response_after_role_ends() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let pipeline = learner.pipeline();
-    pipeline.journal.rest(&mut pipeline.tree.write());
+    pipeline.set_role(crate::NewRole::Looking);
     let asked = [member::sync(1), get(2, "/")].concat();
     learner.rig.send(&peer, &asked);
     assert_eq!(learner.rig.answers(&peer), []);
@@ -304,20 +302,20 @@ fn learner_reports_stalled_disk() {
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &connect());
     let txns = leader.commit();
-    learner.pipeline().journal.ahead().fall_asleep();
+    learner.pipeline().sync.stall_monitor.fall_asleep();
     learner.follow(&txns);
     assert!(
-        !learner.pipeline().journal.ahead().is_asleep(),
+        !learner.pipeline().sync.stall_monitor.is_asleep(),
         "somebody looks"
     );
 
     let log = learner.log.take().unwrap();
     let pipeline = learner.pipeline();
     std::thread::scope(|scope| {
-        scope.spawn(|| pipeline.run_disk(log).unwrap());
+        scope.spawn(|| pipeline.sync.run(log).unwrap());
         let _stop = Stop(pipeline);
         let told = learner.told.clone();
-        pipeline.journal.log_job(Box::new(move |_| {
+        pipeline.sync.log_job(Box::new(move |_| {
             // Simulate a stalled disk.
             wait_until(|| told.late.load(Ordering::Relaxed) > 0);
             Ok(())

@@ -186,7 +186,7 @@ fn responses_queued_behind_syncs_are_bounded() {
         rig.pipeline.receive(client, &burst, None);
     }
     for _ in &clients {
-        rig.pipeline.upstream.sync_answered();
+        rig.pipeline.forwarder.sync_answered();
         rig.pipeline.synced();
     }
     assert!((1..15_000_000).contains(&kept_bytes(&clients)));

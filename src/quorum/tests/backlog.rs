@@ -107,7 +107,7 @@ async fn follower_keeps_its_leader_when_an_observer_floods_it() {
     let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
     let member = follower.member.clone();
     let mut observer = Learner::join(&member, 9891, PacketKind::OBSERVERINFO, 9).await;
-    let is_heard = || !member.pipeline.upstream.take_touched().is_empty();
+    let is_heard = || !member.pipeline.forwarder.take_touched().is_empty();
     observer.flood(&member, 60, is_heard).await;
     let leader = member.upstream.read().clone().unwrap();
     assert!(leader.unsent_bytes() < 40 << 20);
@@ -119,7 +119,7 @@ async fn follower_keeps_its_leader_when_an_observer_floods_it() {
     until(|| member.backlogs.lock().is_empty()).await;
     assert_eq!(member.pipeline.role(), Role::Learner);
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
 }
 
@@ -137,7 +137,7 @@ async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
     };
     new.say(revalidate(Touch::encode_all(&[question]))).await;
     assert_eq!(follower.hears().await.kind, PacketKind::REVALIDATE);
-    let is_heard = || !member.pipeline.upstream.take_touched().is_empty();
+    let is_heard = || !member.pipeline.forwarder.take_touched().is_empty();
     old.flood(&member, 80, is_heard).await;
     let answer = Revalidated {
         session_id,
@@ -154,7 +154,7 @@ async fn writes_that_wait_fail_when_their_session_moves_to_another_observer() {
     ops.dedup();
     assert_eq!(ops, [OpCode::SET_DATA, OpCode::DELETE]);
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
 }
 
@@ -183,9 +183,9 @@ async fn a_follower_reports_the_timeout_that_its_observer_granted() {
         observer.hears(PacketKind::REVALIDATE).await;
         member.pipeline.touched_at_observer(session);
     }
-    let reported = member.pipeline.upstream.take_touched();
+    let reported = member.pipeline.forwarder.take_touched();
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
     assert_eq!(reported, [(SESSION, 30_000), (not_applied_yet, 30_000)]);
 }
@@ -206,9 +206,9 @@ async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied()
     observer.say(request).await;
     assert_eq!(follower.hears().await.kind, PacketKind::REQUEST);
     member.pipeline.touched_at_observer(SESSION);
-    let reported = member.pipeline.upstream.take_touched();
+    let reported = member.pipeline.forwarder.take_touched();
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
     assert_eq!(reported, [(SESSION, 30_000)]);
 }
@@ -263,7 +263,7 @@ async fn leader_handles_pings_while_requests_are_backlogged() {
     }
     until(|| member.backlogs.lock().is_empty()).await;
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }
 
@@ -315,7 +315,7 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
     links::ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]).encode(&mut bytes);
     follower.stream.write_all(&bytes).await.unwrap();
     until(|| session.timeout_ms() == 5000).await;
-    let prepared = member.pipeline.journal.prepared().unwrap();
+    let prepared = member.pipeline.prep.prepared().unwrap();
     assert!(prepared.counter() < REMOVALS as u32);
     for cxid in 1..=REMOVALS {
         let proposal = follower.hears(PacketKind::PROPOSAL).await;
@@ -324,6 +324,6 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
     }
     until(|| member.backlogs.lock().is_empty()).await;
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }

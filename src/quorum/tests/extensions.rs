@@ -21,7 +21,7 @@ async fn a_follower_has_the_extensions_that_its_leader_has() {
         assert_eq!(reach(&follower), expected);
     }
     follower.member.leave();
-    follower.member.pipeline.journal.stop();
+    follower.member.pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
 }
 
@@ -43,7 +43,7 @@ async fn the_extensions_last_as_long_as_the_clients_of_a_role() {
     member.finish(core);
     assert_eq!(serves(), (Role::Looking, Reach::Nowhere));
     member.leave();
-    pipeline.journal.stop();
+    pipeline.sync.stop();
     follower.disk.join().unwrap().unwrap();
 }
 
@@ -113,6 +113,6 @@ async fn leader_advertises_extensions_only_while_all_members_support_them() {
     let heard = tokio::time::timeout(PATIENCE, come_and_go).await;
     heard.expect("it goes by what each learner says");
     member.leave();
-    member.pipeline.journal.stop();
+    member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
 }

@@ -30,7 +30,7 @@ async fn sync_enabled_false_applies_only_to_observers() {
         member.disk_is_ready().await;
         assert!(learner.log.sync_on_append(), "as a voter");
         member.leave();
-        member.pipeline.journal.stop();
+        member.pipeline.sync.stop();
         learner.disk.join().unwrap().unwrap();
     }
 }
@@ -48,7 +48,7 @@ async fn an_observer_that_no_follower_serves_joins_the_leader_and_does_not_stay(
     tokio::time::timeout(PATIENCE, leaves).await.unwrap().ok();
     assert_eq!(observer.member.pipeline.role(), Role::Looking);
     observer.member.leave();
-    observer.member.pipeline.journal.stop();
+    observer.member.pipeline.sync.stop();
     observer.disk.join().unwrap().unwrap();
 }
 
@@ -71,6 +71,6 @@ async fn an_observer_visits_the_leader_until_that_has_a_quorum() {
     observer.synchronise().await;
     accept(&follower, &observer.member).await;
     observer.member.leave();
-    observer.member.pipeline.journal.stop();
+    observer.member.pipeline.sync.stop();
     observer.disk.join().unwrap().unwrap();
 }

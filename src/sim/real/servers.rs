@@ -7,7 +7,7 @@ use config::{Config, SystemProperties};
 use datatree::auth::digest::{self, Algorithm};
 use datatree::tree::Tree;
 use pipeline::Pipeline;
-use pipeline::journal::Role;
+use pipeline::role::Role;
 use tokio::sync::oneshot;
 
 use super::hooks::{self, End, Event};
@@ -43,7 +43,8 @@ pub struct Node {
 
 impl Node {
     fn role(&self) -> Role {
-        self.pipeline.map_or(Role::Looking, Pipeline::role)
+        self.pipeline
+            .map_or(Role::Looking, |pipeline| pipeline.role())
     }
 
     pub fn serves(&self) -> bool {

@@ -1,5 +1,5 @@
-//! The leader's handling of requests and sessions forwarded by learners. Corresponds to Java's `LearnerHandler.run` and
-//! the session owners in `SessionTrackerImpl`.
+//! The leader's end of forwarding: prepares the requests of learners, and tracks their sessions. Corresponds to Java's
+//! `LearnerHandler.run` and the session owners in `SessionTrackerImpl`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,12 +12,22 @@ use datatree::tree::Tree;
 use proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
 use proto::{ErrorCode, OpCode};
 
-use crate::connection::frames::LOOK_EVERY;
-use crate::journal::{GroupSource, Prep, Request};
-use crate::{Pipeline, wall_ms};
+use crate::clock::wall_ms;
+use crate::completion::Completion;
+use crate::context::Context;
+use crate::group::GroupSource;
+use crate::prep::{Prep, PrepProcessor, Request, Wake};
 
 /// Requests prepared per acquisition of the locks.
 const REQUESTS_MAX: usize = 256;
+/// The clock is read after this many cheap requests.
+const CLOCK_READ_EVERY: usize = 8;
+
+#[derive(Clone, Copy)]
+pub(crate) struct LearnerRequests<'a> {
+    pub context: &'a Context,
+    pub prep: &'a PrepProcessor,
+}
 
 /// The result of a session check: the error for any request, and the error for creating an ephemeral.
 struct Claim {
@@ -34,21 +44,24 @@ impl Claim {
     }
 }
 
-impl Pipeline {
+impl LearnerRequests<'_> {
     /// Prepares a learner's forwarded requests. Each becomes exactly one transaction, possibly an error, because the
     /// learner waits for one. If a packet cannot be decoded, the packets before it still take effect.
     ///
     /// Subtracts the time spent from `time_left`, and stops when none is left. Returns the number of packets consumed,
-    /// at least one.
-    pub fn remote_requests(
+    /// at least one. Calls `flush`, with no lock held, after each batch.
+    pub fn prepare(
         &self,
         link: LinkId,
         packets: &[QuorumPacket],
         time_left: &mut Duration,
+        flush: impl Fn(Wake),
     ) -> Result<usize, PacketError> {
         let mut taken = 0;
-        for some in packets.chunks(REQUESTS_MAX) {
-            taken += self.some_remote_requests(link, some, time_left)?;
+        for batch in packets.chunks(REQUESTS_MAX) {
+            let (prepared, wake) = self.prepare_batch(link, batch, time_left);
+            flush(wake);
+            taken += prepared?;
             if time_left.is_zero() {
                 break;
             }
@@ -56,17 +69,17 @@ impl Pipeline {
         Ok(taken)
     }
 
-    fn some_remote_requests(
+    fn prepare_batch(
         &self,
         link: LinkId,
         packets: &[QuorumPacket],
         time_left: &mut Duration,
-    ) -> Result<usize, PacketError> {
-        let tree = self.tree.read();
+    ) -> (Result<usize, PacketError>, Wake) {
+        let tree = self.context.tree.read();
         let time = wall_ms();
-        let mut preparing = self.journal.prepare();
+        let mut preparing = self.prep.lock();
         let Some(prep) = preparing.prep() else {
-            return Ok(packets.len());
+            return (Ok(packets.len()), Wake::Nobody);
         };
         // Time spent waiting for the locks is not charged, because others caused it.
         let (began, allowed) = (Instant::now(), *time_left);
@@ -86,9 +99,9 @@ impl Pipeline {
                 ids.clear();
                 ids.extend(sent_ids.iter().map(Id::from_wire));
             }
-            self.remote_request(link, &request, &ids, &tree, prep, time);
+            self.prepare_one(link, &request, &ids, &tree, prep, time);
             submitted += 1;
-            if submitted % LOOK_EVERY == 0 || ops::route(request.op).may_take_long() {
+            if submitted % CLOCK_READ_EVERY == 0 || ops::route(request.op).may_take_long() {
                 *time_left = allowed.saturating_sub(began.elapsed());
                 if time_left.is_zero() {
                     break;
@@ -97,17 +110,15 @@ impl Pipeline {
         }
         // A learner that sends several requests at once will have more to read during the write, so do not write
         // inline.
-        let by = match packets {
+        let source = match packets {
             [_] => GroupSource::Link(link),
             _ => GroupSource::Many,
         };
-        let wake = preparing.submitted(submitted, by);
-        drop(tree);
-        self.schedule_flush_nonblocking(wake);
-        decoded.map(|()| submitted)
+        let wake = preparing.submitted(submitted, source);
+        (decoded.map(|()| submitted), wake)
     }
 
-    fn remote_request(
+    fn prepare_one(
         &self,
         link: LinkId,
         request: &ForwardedRequest,
@@ -123,7 +134,7 @@ impl Pipeline {
         };
         let mut claim = self.claim(prep, id, Owner::Link(link), request);
         let waiting = prep.waiting_bytes();
-        if op != Write::CreateSession && self.journal.refuses(op, &request.record, waiting) {
+        if op != Write::CreateSession && self.prep.refuses(op, &request.record, waiting) {
             claim = Claim::of_all(Some(ErrorCode::SYSTEM_ERROR));
         }
         let request = Request {
@@ -134,11 +145,10 @@ impl Pipeline {
             op,
             body: &request.record,
             ids,
-            origin: None,
             is_remote: true,
-            held: None,
+            completion: Completion::default(),
         };
-        prep.submit(tree, &self.rules, time, request);
+        prep.submit(tree, &self.context.rules, time, request);
     }
 
     /// Checks the session of a forwarded request.
@@ -147,9 +157,9 @@ impl Pipeline {
             self.track_requested(request).set_owner(owner);
             return Claim::of_all(None);
         }
-        let Some(session) = self.sessions.get(id) else {
+        let Some(session) = self.context.sessions.get(id) else {
             return Claim {
-                session_error: (!self.may_be_local_elsewhere(id))
+                session_error: (!self.context.may_be_local_elsewhere(id))
                     .then_some(ErrorCode::SESSION_EXPIRED),
                 ephemeral_error: Some(ErrorCode::SESSION_EXPIRED),
             };
@@ -167,17 +177,20 @@ impl Pipeline {
         let record = request.record.first_chunk();
         let timeout_ms = record.map_or(0, |bytes| i32::from_be_bytes(*bytes));
         let id = SessionId(request.session_id);
-        self.sessions.track(id, timeout_ms, self.now_ms())
+        self.context
+            .sessions
+            .track(id, timeout_ms, self.context.now_ms())
     }
 
     /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
-    pub fn revalidate_remote(&self, link: LinkId, id: SessionId, timeout_ms: i32) -> bool {
-        let known = self.sessions.get(id);
+    pub fn revalidate(&self, link: LinkId, id: SessionId, timeout_ms: i32) -> bool {
+        let known = self.context.sessions.get(id);
         let Some(session) = known.filter(|s| !s.is_closing() && !s.is_local()) else {
             return false;
         };
-        self.sessions
-            .touch_with(&session, timeout_ms, self.now_ms());
+        self.context
+            .sessions
+            .touch_with(&session, timeout_ms, self.context.now_ms());
         session.set_owner(Owner::Link(link));
         true
     }

@@ -7,7 +7,10 @@ use proto::Txn;
 
 use super::member::*;
 use super::*;
-use crate::journal::{Final, Group, LogJob, Role, Wake};
+use crate::commit::Final;
+use crate::group::Group;
+use crate::prep::{LogJob, Wake};
+use crate::role::Role;
 
 #[test]
 fn groups_behind_stalled_log_are_proposed_and_written_in_order() {
@@ -18,7 +21,7 @@ fn groups_behind_stalled_log_are_proposed_and_written_in_order() {
     leader.rig.connect_responses(&peer);
     let propose_ahead = |leader: &Server| {
         let pipeline = leader.pipeline();
-        pipeline.journal.propose_now();
+        pipeline.sync.propose_early();
     };
     let done = Arc::<Mutex<Vec<usize>>>::default();
     propose_ahead(&leader);
@@ -60,7 +63,7 @@ fn role_end_drops_unproposed_and_keeps_logged_txns() {
     leader.write();
     let logged = std::mem::take(&mut *leader.told.proposed.lock());
     leader.rig.send(&peer, &create(2, "/lost", 0));
-    leader.pipeline().rest();
+    leader.pipeline().stop_serving();
     leader.write();
     assert!(leader.told.proposed.lock().is_empty());
     assert_eq!(leader.pipeline().outstanding(), 0);
@@ -84,10 +87,10 @@ fn txns_logged_before_and_after_role_start_are_delivered() {
         leader.rig.send(&peer, &create(xid as i32, path, 0));
         txns.extend(leader.commit());
     }
-    learner.pipeline().journal.append(&txns[..2]);
+    learner.pipeline().sync.append(&txns[..2]);
     learner.write();
     learner.pipeline().learn(Epoch(1));
-    learner.pipeline().journal.append(&txns[2..]);
+    learner.pipeline().sync.append(&txns[2..]);
     learner.write();
     learner.deliver(&txns[0]);
     assert!(learner.pipeline().tree().get("/a").is_none());
@@ -110,25 +113,23 @@ fn few_proposals_are_written_inline_on_fast_disk() {
         leader.rig.send(&peer, &create(xid, "/n-", 2));
         txns.extend(leader.commit());
     }
-    assert_eq!(
-        learner.pipeline().journal.append(&txns[..1]),
-        Wake::WriteHere
-    );
+    assert_eq!(learner.pipeline().sync.append(&txns[..1]), Wake::WriteHere);
     // A write is already pending, which the first caller has undertaken to flush.
-    assert_eq!(learner.pipeline().journal.append(&txns[1..2]), Wake::Disk);
+    assert_eq!(learner.pipeline().sync.append(&txns[1..2]), Wake::Disk);
     learner.write();
     assert_eq!(
-        learner.pipeline().journal.append(&txns[2..5]),
+        learner.pipeline().sync.append(&txns[2..5]),
         Wake::Disk,
         "many"
     );
     learner.write();
     learner
         .pipeline()
-        .journal
-        .disk_takes(Duration::from_millis(5));
+        .sync
+        .disk
+        .set_usual_latency(Duration::from_millis(5));
     assert_eq!(
-        learner.pipeline().journal.append(&txns[5..6]),
+        learner.pipeline().sync.append(&txns[5..6]),
         Wake::Disk,
         "slow"
     );
@@ -144,11 +145,12 @@ fn member_tracks_disk_latency() {
     leader.rig.send(&peer, &connect());
     learner
         .pipeline()
-        .journal
-        .disk_takes(Duration::from_secs(3600));
-    let before = learner.pipeline().journal.disk_usually_takes();
+        .sync
+        .disk
+        .set_usual_latency(Duration::from_secs(3600));
+    let before = learner.pipeline().sync.disk.usual_latency();
     learner.follow(&leader.commit());
-    assert!(learner.pipeline().journal.disk_usually_takes() < before);
+    assert!(learner.pipeline().sync.disk.usual_latency() < before);
 }
 
 #[test]
@@ -173,11 +175,11 @@ fn quorum_jobs_run_before_group_is_written() {
 fn take_log_jobs_leaves_groups_queued() {
     let mut server = Server::leader();
     let peer = server.rig.peer();
-    server.pipeline().journal.log_job(Box::new(|_| Ok(())));
+    server.pipeline().sync.log_job(Box::new(|_| Ok(())));
     server.rig.send(&peer, &connect());
-    server.pipeline().journal.log_job(Box::new(|_| Ok(())));
-    assert_eq!(server.pipeline().journal.take_log_jobs().len(), 2);
-    assert_eq!(server.pipeline().journal.take_log_jobs().len(), 0);
+    server.pipeline().sync.log_job(Box::new(|_| Ok(())));
+    assert_eq!(server.pipeline().sync.take_log_jobs().len(), 2);
+    assert_eq!(server.pipeline().sync.take_log_jobs().len(), 0);
     assert_eq!(server.commit().len(), 1, "the group is left");
 }
 
@@ -248,14 +250,14 @@ fn a_long_history_is_written_in_groups_and_its_end_is_read_from_the_log() {
             let mut bytes = vec![0; (1 << 20) - 4];
             bytes[12..20].copy_from_slice(&zxid.0.to_be_bytes());
             let bytes = bytes.into();
-            pipeline.journal.append(&[Txn { zxid, bytes }]);
+            pipeline.sync.append(&[Txn { zxid, bytes }]);
         }
         learner.write();
     };
     receive(1..=74);
-    pipeline.journal.deliver(Zxid(65), &delivered).unwrap();
+    pipeline.commit.deliver_to(Zxid(65), &delivered).unwrap();
     receive(75..=76);
-    pipeline.journal.deliver(Zxid(76), &delivered).unwrap();
+    pipeline.commit.deliver_to(Zxid(76), &delivered).unwrap();
     assert_eq!(*learner.told.durable.lock(), [32, 64, 74, 76]);
     assert_eq!(*delivered.0.lock(), [32, 64, 65, 73, 74, 76]);
 }

@@ -1,31 +1,35 @@
 //! Transactions that are written, proposed and applied together.
 
-use std::sync::Arc;
-
+use crate::completion::Completion;
 use base::ids::{ConnId, LinkId, Zxid};
+use base::locks::Mutex;
 use base::metrics::DetailedSummary;
 use bytes::Bytes;
 use proto::Txn;
 use proto::txn::TxnHeader;
 
-use crate::connection::client::Client;
-use crate::flow::admission::Held;
+/// The size at which a group from the leader is closed. Also a backpressure limit: above this size of the open group,
+/// clients are not read until the log writer takes the group.
+pub(crate) const GROUP_BYTES_MAX: usize = 32 << 20;
+/// Limits on the number and the size of the groups that are kept for reuse.
+const SPARE_GROUPS_MAX: usize = 4;
+const SPARE_BYTES_MAX: usize = 1 << 20;
 
 /// Transactions that share one log write and one fsync.
 #[derive(Default)]
-pub struct Group {
+pub(crate) struct Group {
     /// The transactions, each with a four-byte length prefix.
     pub bytes: Vec<u8>,
     pub txns: Vec<Queued>,
     pub last: Zxid,
     /// Prepared on this server, as opposed to received from a leader.
     pub is_prepared: bool,
-    pub brought_by: GroupSource,
+    pub source: GroupSource,
 }
 
 /// Where the transactions of a group came from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum GroupSource {
+pub(crate) enum GroupSource {
     #[default]
     Nobody,
     One(ConnId),
@@ -44,12 +48,11 @@ impl GroupSource {
     }
 }
 
-pub struct Queued {
+pub(crate) struct Queued {
     /// Offset of the transaction in the group's bytes, after the length prefix.
     pub start: usize,
     pub end: usize,
-    pub origin: Option<Arc<Client>>,
-    pub(crate) held: Held,
+    pub completion: Completion,
 }
 
 impl Group {
@@ -57,20 +60,15 @@ impl Group {
         self.txns.is_empty()
     }
 
-    /// Size of the transactions, including length prefixes. Excludes transactions that were split off.
-    pub fn txn_bytes(&self) -> usize {
-        let ends = self.txns.first().zip(self.txns.last());
-        ends.map_or(0, |(first, last)| size_of::<u32>() + last.end - first.start)
-    }
-
-    pub fn clear(&mut self) {
+    fn clear(&mut self) {
         self.bytes.clear();
         self.txns.clear();
-        self.brought_by = GroupSource::Nobody;
+        self.source = GroupSource::Nobody;
     }
 
     /// Appends the next group, so that both are written together.
     pub fn absorb(&mut self, next: Group) {
+        next.assert_follows(self.last);
         let offset = self.bytes.len();
         self.bytes.extend_from_slice(&next.bytes);
         self.txns.extend(next.txns.into_iter().map(|txn| Queued {
@@ -90,8 +88,7 @@ impl Group {
         self.txns.push(Queued {
             start,
             end: self.bytes.len(),
-            origin: None,
-            held: None,
+            completion: Completion::default(),
         });
         self.last = zxid;
         self.is_prepared = false;
@@ -106,6 +103,16 @@ impl Group {
             bytes: bytes.slice(txn.start..txn.end),
         })
         .collect()
+    }
+
+    /// Asserts that the group is not empty, and continues the history that ends at `previous`.
+    #[track_caller]
+    pub fn assert_follows(&self, previous: Zxid) {
+        let first = self.zxid_of(self.txns.first().expect("stages pass on no empty group"));
+        assert!(
+            first.follows(previous),
+            "a group begins with {first}, but follows {previous}"
+        );
     }
 
     fn zxid_of(&self, txn: &Queued) -> Zxid {
@@ -156,3 +163,39 @@ impl Group {
 
 /// Offset of the zxid in a transaction, after the session id and the cxid.
 const ZXID_AT: usize = 12;
+
+/// The number of some transactions, and their size including length prefixes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Totals {
+    pub txns: usize,
+    pub bytes: usize,
+}
+
+impl Totals {
+    /// For consecutive transactions of one group.
+    pub fn of(txns: &[Queued]) -> Totals {
+        let ends = txns.first().zip(txns.last());
+        Totals {
+            txns: txns.len(),
+            bytes: ends.map_or(0, |(first, last)| size_of::<u32>() + last.end - first.start),
+        }
+    }
+}
+
+/// Applied groups, kept to reuse their buffers.
+#[derive(Default)]
+pub(crate) struct GroupPool(Mutex<Vec<Group>>);
+
+impl GroupPool {
+    pub fn put(&self, mut group: Group) {
+        group.clear();
+        let mut spare = self.0.lock();
+        if spare.len() < SPARE_GROUPS_MAX && group.bytes.capacity() <= SPARE_BYTES_MAX {
+            spare.push(group);
+        }
+    }
+
+    pub fn take(&self) -> Group {
+        self.0.lock().pop().unwrap_or_default()
+    }
+}

@@ -1,0 +1,37 @@
+//! The handle that ties a transaction to its request. Prep, sync and commit carry the handle without looking inside;
+//! only finalize opens it.
+
+use std::sync::Arc;
+
+use crate::connection::client::Client;
+use crate::flow::admission::Held;
+
+/// The connection that waits for a transaction, and the permits of its request. The default has neither: the
+/// transaction came from a leader, from the log, or from the server itself.
+#[derive(Default)]
+pub(crate) struct Completion {
+    client: Option<Arc<Client>>,
+    held: Held,
+}
+
+impl Completion {
+    pub fn new(client: Arc<Client>, held: Held) -> Completion {
+        let client = Some(client);
+        Completion { client, held }
+    }
+
+    /// The waiting connection. If the handle has none, `find` may supply one.
+    pub fn client_or(
+        &mut self,
+        find: impl FnOnce() -> Option<Arc<Client>>,
+    ) -> Option<&Arc<Client>> {
+        if self.client.is_none() {
+            self.client = find();
+        }
+        self.client.as_ref()
+    }
+
+    pub fn release_permits(&mut self) {
+        self.held = None;
+    }
+}

@@ -1,0 +1,107 @@
+//! The state that all stages share: the tree, the sessions, the role, and what is fixed at startup. Corresponds to the
+//! fields of Java's `ZooKeeperServer`. This module knows no stage and no connection.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use base::ids::SessionId;
+use base::locks::{RwLock, RwLockReadGuard};
+use datatree::ops::Rules;
+use datatree::session::Sessions;
+use datatree::tree::Tree;
+
+use crate::client_log::ClientLog;
+use crate::clock::{SessionClock, wall_ms};
+use crate::role::{CurrentRole, Role};
+use crate::settings::Settings;
+use crate::stats::Stats;
+
+pub struct Context {
+    pub(crate) tree: RwLock<Tree>,
+    pub(crate) sessions: Sessions,
+    pub(crate) role: CurrentRole,
+    pub(crate) rules: Rules,
+    pub(crate) settings: Settings,
+    pub(crate) clock: SessionClock,
+    pub stats: Arc<Stats>,
+    pub client_log: ClientLog,
+}
+
+impl Context {
+    /// Starts in the standalone role, and gives each session of `tree` its whole timeout.
+    pub(crate) fn new(tree: Tree, rules: Rules, settings: Settings) -> Context {
+        let sessions = Sessions::new(settings.tick_ms, settings.session_id_byte, wall_ms());
+        for (id, timeout_ms) in tree.sessions() {
+            sessions.track(id, timeout_ms, 0);
+        }
+        Context {
+            tree: RwLock::new(tree),
+            sessions,
+            role: CurrentRole::new(Role::Standalone),
+            rules,
+            settings,
+            clock: SessionClock::start(),
+            stats: Arc::default(),
+            client_log: ClientLog::default(),
+        }
+    }
+
+    #[inline]
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    #[inline]
+    pub fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
+    pub fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    pub fn tree(&self) -> RwLockReadGuard<'_, Tree> {
+        self.tree.read()
+    }
+
+    /// For the simulator, which must not block on a server that it has frozen.
+    pub fn try_tree(&self) -> Option<RwLockReadGuard<'_, Tree>> {
+        self.tree.try_read()
+    }
+
+    /// The session clock, in milliseconds.
+    #[inline]
+    pub fn now_ms(&self) -> i64 {
+        self.ms_at(Instant::now())
+    }
+
+    #[inline]
+    pub(crate) fn ms_at(&self, instant: Instant) -> i64 {
+        self.clock.at(instant).as_millis() as i64
+    }
+
+    #[inline]
+    pub fn role(&self) -> Role {
+        self.role.get()
+    }
+
+    /// Whether the current role accepts clients.
+    pub fn serves_clients(&self) -> bool {
+        match self.role() {
+            Role::Looking => false,
+            Role::Leading => self.settings.leader_serves,
+            Role::Standalone | Role::Learner | Role::ReadOnly => true,
+        }
+    }
+
+    /// Whether this server expires global sessions.
+    pub(crate) fn owns_sessions(&self) -> bool {
+        matches!(self.role(), Role::Standalone | Role::Leading)
+    }
+
+    /// On a leader: whether an unknown session may be a local session of another server.
+    pub(crate) fn may_be_local_elsewhere(&self, id: SessionId) -> bool {
+        let from = id.0.to_be_bytes()[0];
+        self.settings.local_sessions && from != self.sessions.server()
+    }
+}

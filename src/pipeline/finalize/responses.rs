@@ -1,0 +1,371 @@
+//! Completes the requests at the head of a connection's queue: the write whose transaction was applied, and then the
+//! requests that waited for that write.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::ids::{SessionId, Zxid};
+use datatree::auth::Id;
+use datatree::ops::{self, Applied, Read, WatchTable, Write};
+use datatree::tree::Tree;
+use proto::client::{ErrorResponse, MultiHeader};
+use proto::txn::TxnHeader;
+use proto::{ErrorCode, OpCode};
+
+use super::watches::WatchDispatcher;
+use crate::connection::client::{Client, State, Waiting};
+use crate::connection::connections::Connections;
+use crate::connection::reply::put_reply;
+use crate::connection::welcome;
+use crate::context::Context;
+use crate::read;
+
+#[derive(Clone, Copy)]
+pub(super) struct Responder<'a> {
+    pub context: &'a Context,
+    pub connections: &'a Connections,
+}
+
+/// The responses that one transaction released on its connection.
+pub(super) struct Responses {
+    count: u64,
+    /// The arrival time of the oldest request.
+    oldest: Option<Instant>,
+}
+
+/// A transaction's header, its bytes, and the result of applying it.
+type Done<'a> = (&'a TxnHeader, &'a [u8], &'a Applied<'a>);
+
+impl Responder<'_> {
+    /// Responds to the request behind a transaction, and to the reads queued after that request. Returns `None` if the
+    /// connection is closed.
+    pub fn complete(
+        self,
+        client: &Arc<Client>,
+        done: Done<'_>,
+        tree: &Tree,
+        dispatcher: &mut WatchDispatcher<'_>,
+    ) -> Option<Responses> {
+        let mut state = dispatcher.state_for_response(client);
+        if !state.is_open() {
+            return None;
+        }
+        if state.output.schedule_flush() {
+            dispatcher.to_flush.push(client.clone());
+        }
+        let mut oldest = self.complete_head(client, &mut state, done);
+        let mut count = u64::from(oldest.is_some());
+        let watches = &mut dispatcher.watchers.watches;
+        let before = state.output.own_bytes();
+        count += self.respond_to_waiting(client, &mut state, tree, watches, &mut oldest);
+        dispatcher.output_bytes += state.output.own_bytes().saturating_sub(before);
+        Some(Responses { count, oldest })
+    }
+
+    /// Removes the transaction's request from the queue. Returns its arrival time if the request is a client's write.
+    fn complete_head(self, client: &Client, state: &mut State, done: Done<'_>) -> Option<Instant> {
+        let (header, txn, applied) = done;
+        match state.queue.pop_front() {
+            Some(Waiting::Write {
+                xid,
+                op,
+                number,
+                since,
+                held,
+                refused_as,
+                asked,
+                bytes,
+            }) => {
+                // A forwarded write is identified by its number, and a write prepared here by its xid.
+                assert!(
+                    header.cxid == number || header.cxid == xid & i32::MAX,
+                    "the transaction of request {} found request {xid} at the head of the connection's queue",
+                    header.cxid
+                );
+                state.write_done(bytes);
+                drop(held);
+                let body = asked.as_deref();
+                let extended =
+                    body.and_then(|body| ops::keeper::answer(op.code(), body, txn, applied));
+                let applied = extended.as_ref().unwrap_or(applied);
+                // This error is never sent to the client: the connection is closed instead.
+                let has_moved = applied.says(ErrorCode::SESSION_MOVED);
+                if !has_moved {
+                    put_reply(state.out(), xid, header.zxid, |out| {
+                        put_applied(out, applied).map_err(|code| refused_as.unwrap_or(code))
+                    });
+                }
+                if op == Write::CloseSession || has_moved {
+                    state.finish();
+                }
+                return Some(since);
+            }
+            Some(Waiting::Connect { timeout_ms, legacy }) => {
+                let id = SessionId(header.client_id);
+                welcome::session_opened(self.context, client, state, id, timeout_ms, legacy);
+            }
+            Some(Waiting::EarlierWrites { .. }) => state.wake(),
+            _ => panic!("a transaction without its request at the head of the connection's queue"),
+        }
+        None
+    }
+
+    /// Responds to all queued requests up to the next write, and returns their number. Sets `oldest`, if unset, to the
+    /// arrival time of the first.
+    pub fn respond_to_waiting(
+        self,
+        client: &Client,
+        state: &mut State,
+        tree: &Tree,
+        watches: &mut dyn WatchTable,
+        oldest: &mut Option<Instant>,
+    ) -> u64 {
+        let mut count = 0;
+        while let Some(next) = state.next_in_turn() {
+            if let Some(since) = self.respond(client, state, tree, watches, next) {
+                count += 1;
+                oldest.get_or_insert(since);
+            }
+        }
+        count
+    }
+
+    /// Returns the request's arrival time if the response counts in the metrics.
+    fn respond(
+        self,
+        client: &Client,
+        state: &mut State,
+        tree: &Tree,
+        watches: &mut dyn WatchTable,
+        request: Waiting,
+    ) -> Option<Instant> {
+        let context = self.context;
+        match request {
+            Waiting::Read {
+                xid,
+                op,
+                body,
+                ids,
+                since,
+                held,
+                bytes,
+            } => {
+                drop(held);
+                let (body, ids) = (&*body, &*ids);
+                let read = QueuedRead {
+                    xid,
+                    op,
+                    body,
+                    ids,
+                    since,
+                    estimate: bytes,
+                };
+                self.read(client, state, tree, watches, read);
+                return Some(since);
+            }
+            Waiting::Sync {
+                xid,
+                body,
+                since,
+                held,
+                ..
+            } => {
+                drop(held);
+                let (op, ids) = (Read::Sync, state.ids.clone());
+                read::execute(context, client, state, tree, watches, xid, op, &body, &ids);
+                return Some(since);
+            }
+            Waiting::Refused {
+                xid,
+                err,
+                since,
+                held,
+            } => {
+                drop(held);
+                let zxid = state.zxid_to_tell(tree);
+                put_reply(state.out(), xid, zxid, |_| Err(err));
+                return Some(since);
+            }
+            Waiting::CloseLocal { xid, since } => {
+                let zxid = state.zxid_to_tell(tree);
+                put_reply(state.out(), xid, zxid, |_| Ok(()));
+                state.finish();
+                if let Some(session) = &state.session {
+                    context.sessions.remove(session.id);
+                }
+                return Some(since);
+            }
+            Waiting::Ready(bytes) => state.out().extend_from_slice(&bytes),
+            Waiting::Close => state.finish(),
+            Waiting::Write { .. } | Waiting::EarlierWrites { .. } | Waiting::Connect { .. } => {
+                unreachable!("these entries wait for a transaction")
+            }
+        }
+        None
+    }
+
+    /// Executes a queued read, unless znodes have grown so much since the estimate that reads would hold up applying.
+    fn read(
+        self,
+        client: &Client,
+        state: &mut State,
+        tree: &Tree,
+        watches: &mut dyn WatchTable,
+        read: QueuedRead<'_>,
+    ) {
+        let QueuedRead {
+            xid,
+            op,
+            body,
+            ids,
+            since,
+            estimate,
+        } = read;
+        let may_cost = |state: &mut State, work: usize| {
+            work <= estimate
+                || !state.overruns(work - estimate, since)
+                || self.connections.may_overrun(work - estimate, since)
+        };
+        let mut execute = |state: &mut State| {
+            read::execute(
+                self.context,
+                client,
+                state,
+                tree,
+                watches,
+                xid,
+                op,
+                body,
+                ids,
+            )
+        };
+        // Charging afterwards saves a tree lookup. But a multiRead may fail after much work, so it is charged up front.
+        if op != Read::MultiRead && !self.connections.is_overrun() {
+            let work = execute(state);
+            may_cost(state, work);
+        } else if may_cost(state, ops::estimate_response_bytes(tree, op, body, ids)) {
+            execute(state);
+        } else {
+            tracing::warn!(
+                remote = %client.remote,
+                "closing a connection: znodes grew too much while its reads were queued"
+            );
+            state.kill();
+            state.wake();
+        }
+    }
+}
+
+struct QueuedRead<'a> {
+    xid: i32,
+    op: Read,
+    body: &'a [u8],
+    ids: &'a [Id],
+    since: Instant,
+    /// The cost that was estimated when the read was queued.
+    estimate: usize,
+}
+
+/// Records responses in the metrics. Writes that arrived together on one connection have the same latency and are
+/// recorded together, because each update takes a dozen atomic operations.
+pub(super) struct ResponseMetrics<'a> {
+    context: &'a Context,
+    /// The clock is read once for a whole group.
+    now: Instant,
+    pub now_ms: i64,
+    unrecorded: Option<Unrecorded>,
+}
+
+struct Unrecorded {
+    client: Arc<Client>,
+    arrived: Option<Instant>,
+    txns: u64,
+    responses: u64,
+    last: Zxid,
+}
+
+impl ResponseMetrics<'_> {
+    pub fn new(context: &Context, now: Instant) -> ResponseMetrics<'_> {
+        ResponseMetrics {
+            context,
+            now,
+            now_ms: context.ms_at(now),
+            unrecorded: None,
+        }
+    }
+
+    pub fn add(&mut self, client: &Arc<Client>, responses: Responses, zxid: Zxid) {
+        let differs = |u: &Unrecorded| u.arrived != responses.oldest || u.client.id != client.id;
+        if self.unrecorded.as_ref().is_some_and(differs) {
+            self.flush();
+        }
+        let same = self.unrecorded.get_or_insert_with(|| Unrecorded {
+            client: client.clone(),
+            arrived: responses.oldest,
+            txns: 0,
+            responses: 0,
+            last: zxid,
+        });
+        same.txns += 1;
+        same.responses += responses.count;
+        same.last = zxid;
+    }
+
+    pub fn flush(&mut self) {
+        let Some(batch) = self.unrecorded.take() else {
+            return;
+        };
+        let latency = |arrived| self.now.saturating_duration_since(arrived);
+        let took = batch.arrived.map_or(Duration::ZERO, latency);
+        let (took_us, took_ms) = (took.as_micros() as i64, took.as_millis() as i64);
+        let stats = &self.context.stats;
+        stats.stages.write.record_many(took_us, batch.txns);
+        stats.answered(batch.responses, took_ms);
+        stats.metrics.updatelatency.record_many(took_ms, batch.txns);
+        let of_client = &batch.client.stats;
+        of_client.answered(batch.responses, took_ms, batch.last.0, self.now_ms);
+    }
+}
+
+/// Encodes the body of a write's response.
+fn put_applied(out: &mut Vec<u8>, applied: &Applied<'_>) -> Result<(), ErrorCode> {
+    match applied {
+        Applied::Nothing => {}
+        Applied::Error(code) => return Err(*code),
+        Applied::Path(path) => ops::put(out, path),
+        Applied::PathStat(path, stat) => {
+            ops::put(out, path);
+            ops::put_stat(out, stat);
+        }
+        Applied::Stat(stat) => ops::put_stat(out, stat),
+        Applied::Data(data, stat) => {
+            ops::put(out, data);
+            ops::put_stat(out, stat);
+        }
+        Applied::Multi(results) => {
+            for (op, result) in results {
+                put_part(out, *op, result);
+            }
+            ops::put(out, &MultiHeader::END);
+        }
+    }
+    Ok(())
+}
+
+/// Encodes one result of a multi.
+fn put_part(out: &mut Vec<u8>, op: OpCode, result: &Applied<'_>) {
+    if let Applied::Error(err) = result {
+        ops::put(out, &MultiHeader::failure(*err));
+        ops::put(out, &ErrorResponse { err: *err });
+        return;
+    }
+    // Clients know only one result type for all creates that return a stat.
+    let op = match op {
+        OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => OpCode::CREATE2,
+        other => other,
+    };
+    ops::put(out, &MultiHeader::success(op));
+    if put_applied(out, result).is_err() {
+        unreachable!("errors were handled above");
+    }
+}

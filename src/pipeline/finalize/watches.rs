@@ -1,0 +1,417 @@
+//! Fires watches while transactions are applied, and queues the events for the connections that may read the znode.
+//! Corresponds to Java's `WatchManager.triggerWatch` and `NIOServerCnxn.process`.
+
+use std::sync::Arc;
+
+use base::hashing::RandomState;
+use base::ids::ConnId;
+use base::locks::MutexGuard;
+use base::metrics::Metrics;
+use datatree::auth::{self, Id, IndexedIds, Providers, perm};
+use datatree::ops::watches::put_event;
+use datatree::ops::{Change, ChangeListener, Rules};
+use datatree::tree::acl::AclList;
+use datatree::tree::watch::Table;
+use hashbrown::HashMap;
+use proto::EventType;
+
+use crate::connection::client::{Client, State};
+use crate::connection::connections::Watchers;
+use crate::connection::events::{EventCollector, EventCursor};
+
+/// Sends watch notifications while transactions are applied.
+pub(super) struct WatchDispatcher<'a> {
+    pub watchers: &'a mut Watchers,
+    pub metrics: &'a Metrics,
+    /// Clients with new output, to be flushed after the batch.
+    pub to_flush: &'a mut Vec<Arc<Client>>,
+    pub sent: u64,
+    /// Bytes of events and read responses added to output buffers.
+    pub output_bytes: usize,
+    readers: Readers<'a>,
+    here: Vec<ConnId>,
+    above: Vec<ConnId>,
+    children: Vec<ConnId>,
+    /// Encoded events that are not yet copied to their recipients, and their count.
+    frames: Vec<u8>,
+    events: u64,
+    /// Event copies made for this transaction, summed over all connections.
+    copies: usize,
+    /// This transaction's remaining events, once `copies` exceeds `COPIES_MAX`.
+    shared: EventCollector,
+    /// The work charged against [`GROUPING_WORK_MAX`].
+    grouping_work: usize,
+}
+
+/// Checks which connections may read a znode, and therefore receive its events.
+struct Readers<'a> {
+    providers: &'a Providers,
+    /// Cached lookups for connections with many identities.
+    askers: HashMap<ConnId, IndexedIds<Arc<[Id]>>, RandomState>,
+    /// Caches whether a long ACL is world-readable, keyed by its address. Holding the ACL keeps the address from being
+    /// reused.
+    long_lists: HashMap<usize, (AclList, bool), RandomState>,
+    /// Work done so far, in watches and ACL entries.
+    work: usize,
+}
+
+impl Readers<'_> {
+    /// Closing a session may repeat this check on the same parent for each ephemeral.
+    fn all_may_read(&mut self, acl: &AclList) -> bool {
+        let check = || self.providers.check(acl, perm::READ, &[]);
+        if acl.len() <= FEW_ENTRIES {
+            return check();
+        }
+        let known = self.long_lists.entry(acl.as_ptr().addr());
+        let (_, all_may) = known.or_insert_with(|| {
+            self.work += acl.len();
+            (acl.clone(), check())
+        });
+        *all_may
+    }
+
+    fn may_read(&mut self, conn: ConnId, ids: &Arc<[Id]>, acl: &AclList) -> bool {
+        self.work += auth::weight(acl);
+        if ids.len() <= FEW_IDS {
+            return self.providers.check(acl, perm::READ, ids);
+        }
+        let new = || self.providers.indexed_ids(ids.clone());
+        let indexed_ids = self.askers.entry(conn).or_insert_with(new);
+        if !Arc::ptr_eq(indexed_ids.ids(), ids) {
+            *indexed_ids = new();
+        }
+        self.providers.check_indexed(acl, perm::READ, indexed_ids)
+    }
+}
+
+/// Up to this many identities, caching the ACL check costs more than repeating it.
+const FEW_IDS: usize = 8;
+/// The same threshold for ACL entries.
+const FEW_ENTRIES: usize = 8;
+/// After this much work, the locks are released before the next transaction.
+const WORK_MAX: usize = 1 << 18;
+/// Maximum event copies per transaction. Further events are stored once and shared by all connections.
+const COPIES_MAX: usize = 1 << 14;
+
+/// A copy counts once more for every this many bytes of path.
+const COPY_BYTES: usize = 256;
+/// A copy counts once more for every this many ACL entries, since the ACL is checked for each copy.
+const COPY_ENTRIES: usize = 32;
+/// Limits the work of grouping connections by the events that they receive from one transaction: connections times ACL
+/// entries, summed over the groups. There are almost always few groups. Beyond the limit, it is cheaper to disconnect
+/// the clients and let them re-read what they watch.
+const GROUPING_WORK_MAX: usize = 1 << 23;
+/// Groups up to this size do not count towards [`GROUPING_WORK_MAX`].
+const FEW_CONNS: usize = 16;
+
+impl<'a> WatchDispatcher<'a> {
+    pub fn new(
+        watchers: &'a mut Watchers,
+        rules: &'a Rules,
+        metrics: &'a Metrics,
+        to_flush: &'a mut Vec<Arc<Client>>,
+    ) -> Self {
+        WatchDispatcher {
+            watchers,
+            metrics,
+            to_flush,
+            sent: 0,
+            output_bytes: 0,
+            readers: Readers {
+                providers: &rules.providers,
+                askers: HashMap::default(),
+                long_lists: HashMap::default(),
+                work: 0,
+            },
+            here: Vec::new(),
+            above: Vec::new(),
+            children: Vec::new(),
+            frames: Vec::new(),
+            events: 0,
+            copies: 0,
+            shared: EventCollector::default(),
+            grouping_work: 0,
+        }
+    }
+
+    fn send(&mut self, zxid: i64, kind: EventType, path: &str, acl: &AclList, to: &[ConnId]) {
+        if to.is_empty() {
+            return;
+        }
+        self.readers.work += to.len();
+        self.copies += to.len() * (1 + path.len() / COPY_BYTES + acl.len() / COPY_ENTRIES);
+        let is_for_all = self.readers.all_may_read(acl);
+        if self.copies > COPIES_MAX {
+            let acl = (!is_for_all).then_some(acl);
+            return self.share(to, acl, |out| put_event(out, zxid, kind, path));
+        }
+        if is_for_all {
+            // Consecutive events often have the same recipients. Batch them and copy them in one go.
+            if self.watchers.recipients != to {
+                self.distribute();
+                self.watchers.recipients.extend_from_slice(to);
+            }
+            let before = self.frames.len();
+            put_event(&mut self.frames, zxid, kind, path);
+            self.events += 1;
+            self.output_bytes += to.len() * (self.frames.len() - before);
+            return;
+        }
+        self.distribute();
+        put_event(&mut self.frames, zxid, kind, path);
+        for conn in to {
+            let Some(client) = self.watchers.clients.get(conn) else {
+                continue;
+            };
+            let mut state = client.state();
+            if !state.is_open() || !self.readers.may_read(*conn, &state.ids, acl) {
+                continue;
+            }
+            state.out().extend_from_slice(&self.frames);
+            self.sent += 1;
+            self.output_bytes += self.frames.len();
+            if state.output.schedule_flush() {
+                self.to_flush.push(client.clone());
+            }
+        }
+        self.frames.clear();
+    }
+
+    /// Stores one shared copy of an event for the connections in `to` that `acl` allows to read the znode.
+    #[cold]
+    fn share(&mut self, to: &[ConnId], acl: Option<&AclList>, put: impl FnOnce(&mut Vec<u8>)) {
+        self.distribute();
+        let audience = match self.shared.find(to, acl) {
+            Some(known) => known,
+            None => {
+                if to.len() > FEW_CONNS {
+                    // The first group is never limited.
+                    if self.grouping_work > GROUPING_WORK_MAX {
+                        return self.disconnect(to);
+                    }
+                    self.grouping_work += to.len() * (1 + acl.map_or(0, |acl| auth::weight(acl)));
+                }
+                let (clients, readers) = (&self.watchers.clients, &mut self.readers);
+                let mut may_read = |conn: &ConnId| match (acl, clients.get(conn)) {
+                    (Some(acl), Some(client)) => readers.may_read(*conn, &client.state().ids, acl),
+                    (None, Some(_)) => true,
+                    (_, None) => false,
+                };
+                let hearing = to.iter().copied().filter(|conn| may_read(conn));
+                let hearing = hearing.collect();
+                self.shared.add(to, acl, hearing)
+            }
+        };
+        self.shared.push(audience, put);
+    }
+
+    fn disconnect(&mut self, conns: &[ConnId]) {
+        for conn in conns {
+            let client = self.watchers.clients.get(conn);
+            if let Some(client) = client.filter(|client| client.state().is_open()) {
+                tracing::warn!(
+                    remote = %client.remote,
+                    "closing a connection: one transaction triggered too many watch events"
+                );
+                client.give_up();
+            }
+            // Without this, the next event would find the connection again.
+            self.watchers.watches.remove_some(*conn);
+        }
+    }
+
+    /// Call after each transaction.
+    pub fn end_txn(&mut self) {
+        self.copies = 0;
+        if !self.shared.is_empty() {
+            self.distribute_shared();
+        }
+    }
+
+    /// Locks the state of a connection that is about to get a response, after copying out its batched events, which
+    /// must precede the response.
+    pub fn state_for_response<'c>(&mut self, client: &'c Client) -> MutexGuard<'c, State> {
+        if self.watchers.recipients.binary_search(&client.id).is_ok() {
+            self.distribute();
+        }
+        client.state()
+    }
+
+    /// Call before unlocking the tree, so that no connection can read a change before its event is queued.
+    pub fn end(&mut self) {
+        self.distribute();
+    }
+
+    #[cold]
+    fn distribute_shared(&mut self) {
+        self.grouping_work = 0;
+        let shared = std::mem::take(&mut self.shared);
+        let heard = shared.heard();
+        let clients = &self.watchers.clients;
+        let Some(any) = heard.iter().find_map(|(conn, _)| clients.get(conn)) else {
+            return;
+        };
+        let events = shared.shared(|bytes| any.share(bytes));
+        for (conn, heard) in heard {
+            let Some(client) = clients.get(&conn) else {
+                continue;
+            };
+            let mut state = client.state();
+            if !state.is_open() {
+                continue;
+            }
+            self.sent += heard.events;
+            state.output.push_events(EventCursor {
+                events: events.clone(),
+                heard,
+            });
+            if state.output.schedule_flush() {
+                self.to_flush.push(client.clone());
+            }
+        }
+    }
+
+    fn distribute(&mut self) {
+        if self.events == 0 {
+            return;
+        }
+        for conn in &self.watchers.recipients {
+            let Some(client) = self.watchers.clients.get(conn) else {
+                continue;
+            };
+            let mut state = client.state();
+            if !state.is_open() {
+                continue;
+            }
+            state.out().extend_from_slice(&self.frames);
+            self.sent += self.events;
+            if state.output.schedule_flush() {
+                self.to_flush.push(client.clone());
+            }
+        }
+        self.watchers.recipients.clear();
+        self.frames.clear();
+        self.events = 0;
+    }
+
+    pub fn took_long(&self) -> bool {
+        self.readers.work > WORK_MAX
+    }
+
+    /// Records how many watches a change fired, if any.
+    fn count(&self, kind: EventType, watches: usize) {
+        let fired = match kind {
+            _ if watches == 0 => return,
+            EventType::NODE_CREATED => &self.metrics.node_created_watch_count,
+            EventType::NODE_DELETED => &self.metrics.node_deleted_watch_count,
+            EventType::NODE_DATA_CHANGED => &self.metrics.node_changed_watch_count,
+            EventType::NODE_CHILDREN_CHANGED => &self.metrics.node_children_watch_count,
+            _ => return,
+        };
+        fired.record(watches as i64);
+    }
+
+    fn trigger(&mut self, zxid: i64, kind: EventType, path: &str, acl: &AclList, table: Table) {
+        let mut here = std::mem::take(&mut self.here);
+        let mut above = std::mem::take(&mut self.above);
+        let watches = &mut self.watchers.watches;
+        watches.trigger(path, table, &mut here, &mut above);
+        self.count(kind, here.len() + above.len());
+        self.send(zxid, kind, path, acl, &here);
+        self.send(zxid, kind, path, acl, &above);
+        self.here = here;
+        self.above = above;
+    }
+}
+
+impl ChangeListener for WatchDispatcher<'_> {
+    fn ttl_node_created(&mut self) {
+        self.metrics.ttl_node_created_count.increment();
+    }
+
+    fn ttl_node_deleted(&mut self) {
+        self.metrics.ttl_node_deleted_count.increment();
+    }
+
+    fn is_watching(&self) -> bool {
+        self.watchers.watches.total() > 0
+    }
+
+    fn changed(&mut self, zxid: i64, change: Change<'_>) {
+        match change {
+            Change::Created {
+                path,
+                acl,
+                parent,
+                parent_acl,
+            } => {
+                self.trigger(zxid, EventType::NODE_CREATED, path, acl, Table::Data);
+                self.trigger(
+                    zxid,
+                    EventType::NODE_CHILDREN_CHANGED,
+                    parent,
+                    parent_acl,
+                    Table::Child,
+                );
+            }
+            Change::Deleted {
+                path,
+                acl,
+                parent,
+                parent_acl,
+            } => {
+                self.trigger(zxid, EventType::NODE_DELETED, path, acl, Table::Data);
+                let mut to = std::mem::take(&mut self.children);
+                let watches = &mut self.watchers.watches;
+                watches.trigger(path, Table::Child, &mut to, &mut Vec::new());
+                self.count(EventType::NODE_DELETED, to.len());
+                let is_notified = |conn: &ConnId| {
+                    let notified = [&self.here, &self.above];
+                    notified
+                        .iter()
+                        .any(|conns| conns.binary_search(conn).is_ok())
+                };
+                to.retain(|conn| !is_notified(conn));
+                self.send(zxid, EventType::NODE_DELETED, path, acl, &to);
+                self.children = to;
+                self.trigger(
+                    zxid,
+                    EventType::NODE_CHILDREN_CHANGED,
+                    parent,
+                    parent_acl,
+                    Table::Child,
+                );
+            }
+            Change::Data { path, acl } => {
+                self.trigger(zxid, EventType::NODE_DATA_CHANGED, path, acl, Table::Data);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use datatree::auth::AclEntry;
+
+    use super::*;
+    use crate::testing::Rig;
+
+    #[test]
+    fn long_acl_is_not_rechecked_for_each_event() {
+        let rig = Rig::new();
+        let (pipeline, to) = (&rig.pipeline, [rig.connected().client.id]);
+        let list = |perms| AclList::from(vec![AclEntry::world(perms); 1000]);
+        let lists = [list(perm::WRITE), list(perm::READ)];
+        let (mut watchers, mut to_flush) = (pipeline.connections.watchers(), Vec::new());
+        let metrics = &pipeline.stats.metrics;
+        let mut dispatcher =
+            WatchDispatcher::new(&mut watchers, &pipeline.rules, metrics, &mut to_flush);
+        for acl in lists.iter().cycle().take(10_000) {
+            dispatcher.send(1, EventType::NODE_CHILDREN_CHANGED, "/a", acl, &to);
+        }
+        dispatcher.end_txn();
+        dispatcher.end();
+        assert_eq!(dispatcher.sent, 5000);
+        assert!(dispatcher.readers.work < 500_000);
+    }
+}

@@ -1,0 +1,195 @@
+//! Validates a write against the tree and the outstanding changes, and encodes its transaction into the open group.
+
+use base::ids::{Epoch, SessionId, Zxid};
+use datatree::auth::Id;
+use datatree::ops::members::Members;
+use datatree::ops::outstanding::Pending;
+use datatree::ops::{self, Rules, Write, WriteContext, Written};
+use datatree::session::{Owner, Session};
+use datatree::tree::Tree;
+use proto::ErrorCode;
+
+use crate::completion::Completion;
+use crate::group::{Group, Queued, Totals};
+
+/// Turns requests into transactions, for one term as leader or as standalone server.
+pub(crate) struct Prep {
+    /// The changes of transactions that are not applied yet. Java's `outstandingChanges`.
+    pending: Pending,
+    /// The number and size of those transactions.
+    outstanding: Totals,
+    /// Transactions up to this zxid belong to an earlier term.
+    start: Zxid,
+    last: Zxid,
+    /// The open group: transactions that are neither proposed nor written yet.
+    pub(super) group: Group,
+    /// Leader only.
+    pub(super) members: Option<Members>,
+    /// Leader only: the last zxid of the epoch, which is never assigned to a transaction (ZOOKEEPER-1277).
+    pub(super) end: Option<Zxid>,
+    /// A request arrived after the epoch's zxids ran out.
+    is_used_up: bool,
+}
+
+/// A write request to be prepared.
+pub(crate) struct Request<'a> {
+    pub session: SessionId,
+    pub session_error: Option<ErrorCode>,
+    pub ephemeral_error: Option<ErrorCode>,
+    pub cxid: i32,
+    pub op: Write,
+    pub body: &'a [u8],
+    pub ids: &'a [Id],
+    /// Forwarded by a learner, which expects a transaction even if the request cannot be decoded.
+    pub is_remote: bool,
+    pub completion: Completion,
+}
+
+impl Request<'_> {
+    /// A request that the server generates: without identities, and without a connection that waits.
+    pub fn internal(session: SessionId, op: Write, body: &[u8]) -> Request<'_> {
+        Request {
+            session,
+            session_error: None,
+            ephemeral_error: None,
+            cxid: 0,
+            op,
+            body,
+            ids: &[],
+            is_remote: false,
+            completion: Completion::default(),
+        }
+    }
+}
+
+impl Prep {
+    /// For a standalone server whose last zxid is `last`.
+    pub(super) fn standalone(last: Zxid) -> Prep {
+        Prep {
+            pending: Pending::default(),
+            outstanding: Totals::default(),
+            start: last,
+            last,
+            group: Group::default(),
+            members: None,
+            end: None,
+            is_used_up: false,
+        }
+    }
+
+    /// For a leader at the start of its epoch.
+    pub(super) fn of_epoch(epoch: Epoch, members: Option<Members>) -> Prep {
+        Prep {
+            members,
+            end: Some(Zxid::new(epoch, u32::MAX)),
+            ..Prep::standalone(Zxid::new(epoch, 0))
+        }
+    }
+
+    /// The error, if any, with which requests of this session fail. Must be checked under the prep lock, because the
+    /// session may expire or move to another server just before the request is prepared.
+    pub fn refusal(&self, session: &Session, owner: Owner) -> Option<ErrorCode> {
+        if session.is_closing() {
+            return Some(ErrorCode::SESSION_EXPIRED);
+        }
+        (!session.claim(owner)).then_some(ErrorCode::SESSION_MOVED)
+    }
+
+    /// Adds the request's transaction, which may be an error transaction, to the open group.
+    pub fn submit(
+        &mut self,
+        tree: &Tree,
+        rules: &Rules,
+        time: i64,
+        request: Request<'_>,
+    ) -> Written {
+        let zxid = self.last.next();
+        if self.end == Some(zxid) {
+            // The client is disconnected when this leader steps down, and retries with the next leader.
+            self.is_used_up = true;
+            return Written::Txn;
+        }
+        let group = &mut self.group;
+        let length_at = group.bytes.len();
+        group.bytes.extend_from_slice(&[0; 4]);
+        let start = group.bytes.len();
+        let mut ctx = WriteContext {
+            tree,
+            pending: &mut self.pending,
+            rules,
+            session: request.session,
+            session_error: request.session_error,
+            ephemeral_error: request.ephemeral_error,
+            ids: request.ids,
+            zxid: zxid.0,
+            time,
+            is_remote: request.is_remote,
+            members: self.members.as_mut(),
+            work_meter: Default::default(),
+        };
+        let Request { cxid, op, body, .. } = request;
+        let written = ops::write(&mut ctx, cxid, op, body, &mut group.bytes);
+        if written == Written::Undecodable {
+            group.bytes.truncate(length_at);
+            return written;
+        }
+        let end = group.bytes.len();
+        let len = (end - start) as u32;
+        group.bytes[length_at..start].copy_from_slice(&len.to_be_bytes());
+        group.txns.push(Queued {
+            start,
+            end,
+            completion: request.completion,
+        });
+        group.last = zxid;
+        group.is_prepared = true;
+        self.last = zxid;
+        self.outstanding.txns += 1;
+        self.outstanding.bytes += end - length_at;
+        written
+    }
+
+    /// Drops the outstanding changes up to `last`, and subtracts the `prepared` transactions that were just applied.
+    pub(super) fn applied(&mut self, last: Zxid, prepared: Totals) {
+        self.pending.applied(last.0);
+        if last <= self.start || prepared.txns == 0 {
+            return;
+        }
+        let Totals { txns, bytes } = self.outstanding;
+        assert!(
+            prepared.txns <= txns && prepared.bytes <= bytes,
+            "applied {prepared:?} up to {last}, but only {:?} were outstanding",
+            self.outstanding
+        );
+        let (txns, bytes) = (txns - prepared.txns, bytes - prepared.bytes);
+        assert!(
+            self.last.0 - last.0 == txns as i64 && (txns == 0) == (bytes == 0),
+            "{txns} transactions with {bytes} bytes are outstanding between {last} and {}",
+            self.last
+        );
+        self.outstanding = Totals { txns, bytes };
+    }
+
+    /// The zxid of the last prepared transaction, proposed or not.
+    pub fn last(&self) -> Zxid {
+        self.last
+    }
+
+    /// The size of the open group.
+    pub fn waiting_bytes(&self) -> usize {
+        self.group.bytes.len()
+    }
+
+    pub(super) fn outstanding(&self) -> Totals {
+        self.outstanding
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.group.is_empty() || self.is_used_up
+    }
+
+    pub(super) fn take_end(&mut self) -> Option<Zxid> {
+        let is_used_up = std::mem::take(&mut self.is_used_up);
+        self.end.filter(|_| is_used_up)
+    }
+}

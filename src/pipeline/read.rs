@@ -1,0 +1,67 @@
+//! The local read path: encodes a response directly from the tree into the connection's output. Corresponds to the
+//! reads in Java's `FinalRequestProcessor`.
+
+use base::ids::{SessionId, Xid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use datatree::auth::Id;
+use datatree::ops::{self, Read, ReadContext, WatchTable};
+use datatree::tree::Tree;
+use proto::ErrorCode;
+
+use crate::connection::client::{Client, State};
+use crate::connection::reply::{error_of, put_reply};
+use crate::context::Context;
+
+/// Serves one read from the current tree. Returns the cost, in the units of [`ops::estimate_response_bytes`].
+#[expect(clippy::too_many_arguments)]
+pub(crate) fn execute(
+    context: &Context,
+    client: &Client,
+    state: &mut State,
+    tree: &Tree,
+    watches: &mut dyn WatchTable,
+    xid: i32,
+    op: Read,
+    body: &[u8],
+    ids: &[Id],
+) -> usize {
+    let session = state.session.as_ref().map_or(SessionId::NONE, |s| s.id);
+    let mut ctx = ReadContext {
+        tree,
+        watches,
+        rules: &context.rules,
+        conn: client.id,
+        session,
+        ids,
+        work_meter: Default::default(),
+        is_extended: &client.is_extended,
+    };
+    let zxid = state.zxid_to_tell(tree);
+    let out = state.out();
+    let start = out.len();
+    let mut events = Vec::new();
+    let forgets = is_enabled(InjectedBug::WatchesLeftBehind) && op == Read::SetWatches;
+    let xid = if op == Read::Ping { Xid::PING.0 } else { xid };
+    put_reply(out, xid, zxid, |out| {
+        if forgets {
+            return Ok(());
+        }
+        ops::read(&mut ctx, op, body, out, &mut events)
+    });
+    if matches!(op, Read::SetWatches | Read::SetWatches2)
+        && error_of(&out[start..]) == Some(ErrorCode::QUOTA_EXCEEDED)
+    {
+        // Clients ignore this response and would silently miss events. Another server may have room for the
+        // watches.
+        tracing::warn!(remote = %client.remote, "closing a connection: too many watches to re-register");
+        out.truncate(start);
+        // Still send the events that fired: the client will not register these watches again.
+        out.extend_from_slice(&events);
+        state.finish();
+        return 0;
+    }
+    if !events.is_empty() {
+        out.splice(start..start, events);
+    }
+    state.output.end_response(start) + ctx.work_meter.acl_bytes()
+}

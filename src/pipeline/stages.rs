@@ -1,0 +1,54 @@
+//! The stages as request handling sees them: references that are cheap to copy.
+
+use base::ids::SessionId;
+use datatree::ops::Write;
+
+use crate::clock::wall_ms;
+use crate::commit::CommitProcessor;
+use crate::connection::connections::Connections;
+use crate::context::Context;
+use crate::finalize::FinalProcessor;
+use crate::forward::Forwarder;
+use crate::group::GroupSource;
+use crate::prep::{PrepProcessor, Request, Wake};
+use crate::sync::SyncProcessor;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Stages<'a> {
+    pub context: &'a Context,
+    pub connections: &'a Connections,
+    pub prep: &'a PrepProcessor,
+    pub sync: &'a SyncProcessor,
+    pub commit: &'a CommitProcessor,
+    pub forwarder: &'a Forwarder,
+    pub finalize: &'a FinalProcessor,
+}
+
+impl Stages<'_> {
+    /// Accepted writes that are not applied yet: prepared transactions plus requests forwarded to the leader.
+    #[inline]
+    pub fn outstanding(&self) -> usize {
+        self.prep.outstanding() + self.forwarder.outstanding()
+    }
+
+    /// The total size of those writes.
+    #[inline]
+    pub fn outstanding_bytes(&self) -> usize {
+        self.prep.outstanding_bytes() + self.forwarder.outstanding_bytes()
+    }
+
+    /// Submits a server-generated request. Returns false if this server is neither leader nor standalone.
+    pub fn submit_own(&self, session: SessionId, op: Write, body: &[u8]) -> bool {
+        let tree = self.context.tree.read();
+        let mut preparing = self.prep.lock();
+        let Some(prep) = preparing.prep() else {
+            return false;
+        };
+        let request = Request::internal(session, op, body);
+        prep.submit(&tree, &self.context.rules, wall_ms(), request);
+        preparing.submitted(1, GroupSource::Many);
+        drop(tree);
+        self.sync.schedule_flush(Wake::Disk);
+        true
+    }
+}
