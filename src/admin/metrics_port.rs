@@ -3,6 +3,7 @@
 //!
 //! Corresponds to Java's `PrometheusMetricsProvider`.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,6 +12,7 @@ use base::metrics::{Value, Windows};
 use base::prometheus::{CONTENT_TYPE, Exposition, Kind};
 use base::version;
 use config::{Config, MetricsProvider};
+use net::fair_semaphore::FairSemaphore;
 use net::http::{Body, HttpPort, Request, Response, ResponseFuture, Site, Transport};
 use net::resolve::resolve;
 use security::tls::context::Context;
@@ -54,6 +56,7 @@ pub fn open(
     }
     let address = resolve(&settings.address)?;
     let exports_process_metrics = settings.exports_process_metrics;
+    let pool = status.pools.cheap.clone();
     let exporter = Exporter {
         status,
         log,
@@ -64,7 +67,7 @@ pub fn open(
     };
     let site = Scrapes {
         text: Arc::new(move |wanted| exporter.text(wanted)),
-        turn: Default::default(),
+        pool,
     };
     let (transport, spoken) = match context {
         None => (Transport::Plain, "HTTP"),
@@ -157,18 +160,17 @@ impl Exporter {
     }
 }
 
-/// Runs one scrape at a time, on a blocking thread. This port shares its threads with the quorum links, and a scrape
+/// Runs scrapes in the cheap pool. This port shares its threads with the quorum links, and a scrape
 /// takes longer the more client connections there are.
 struct Scrapes {
     text: Arc<dyn Fn(Vec<String>) -> String + Send + Sync>,
-    turn: tokio::sync::Mutex<()>,
+    pool: Arc<FairSemaphore>,
 }
 
 impl Scrapes {
-    async fn scrape(&self, wanted: Vec<String>) -> Response {
-        let _turn = self.turn.lock().await;
+    async fn scrape(&self, remote: IpAddr, wanted: Vec<String>) -> Response {
         let text = self.text.clone();
-        match tokio::task::spawn_blocking(move || text(wanted)).await {
+        match self.pool.run(remote, move || text(wanted)).await {
             Ok(text) => Response::new(200, CONTENT_TYPE, text),
             Err(_) => Response::of_status(500),
         }
@@ -186,7 +188,7 @@ impl Site for Scrapes {
                 return Response::of_status(405).with("Allow", "GET, HEAD");
             }
             // Not streamed: even the full set of metrics is small.
-            self.scrape(wanted(&head.query)).await
+            self.scrape(request.remote.ip(), wanted(&head.query)).await
         })
     }
 }
@@ -220,8 +222,11 @@ mod tests {
         };
         let site = Scrapes {
             text: Arc::new(text),
-            turn: Default::default(),
+            pool: Arc::new(FairSemaphore::new(1, 0)),
         };
-        assert_eq!(site.scrape(Vec::new()).await.status, 200);
+        assert_eq!(
+            site.scrape([10, 0, 0, 1].into(), Vec::new()).await.status,
+            200
+        );
     }
 }

@@ -14,7 +14,7 @@ use config::ConfigSource;
 use config::{Config, MetricsProvider};
 use datatree::tree::Tree;
 use net::fair_semaphore::FairSemaphore;
-use net::{Detection, FourLetterHandler, Held};
+use net::{Detection, FourLetterHandler};
 use pipeline::Pipeline;
 use pipeline::connection::client::Client;
 use pipeline::role::Role;
@@ -25,31 +25,20 @@ use storage::{LogHandle, disk_space};
 use crate::commands::{AdminSource, LeaderView, LearnerView, SnapshotView, VoterView, ZabView};
 use crate::four_letter::{
     self, ConfigView, ConnectionBucket, ConnectionSession, ConnectionView, ExpiryBucket, Gauges,
-    GlobalSessions, ListingLimiter, Response, ServerState, ServerView, StatusSource,
-    WATCH_LIST_BYTES_MAX, WatchLine, WatchSummary, Whitelist, Word,
+    GlobalSessions, Response, ServerState, ServerView, StatusSource, WatchLine, WatchSummary,
+    Whitelist, Word,
 };
+use crate::pools::Pools;
 use crate::stats::Sizes;
 
 /// The Java server's default trace mask.
 const TRACE_MASK: i64 = 306;
-/// Up to this many connections, a four-letter command that scans all of them takes about a millisecond.
-const FEW_CONNECTIONS_MAX: usize = 256;
-/// Concurrent AdminServer commands. The allocator retains megabytes for each thread.
-const COMMANDS_MAX: usize = 2;
-/// Limit on the path bytes in `dump`. The tree stores a long name once, but the list repeats the name for every
-/// ephemeral below.
-const EPHEMERAL_LIST_BYTES_MAX: usize = 64 << 20;
 
 pub struct Status {
     pub pipeline: Arc<Pipeline>,
     pub config: ConfigView,
     pub whitelist: Whitelist,
-    lists: ListingLimiter,
-    /// Only one command at a time scans all connections, and only one scans the data directories, whose disk may hang.
-    at_connections: Arc<FairSemaphore>,
-    pub(super) at_directories: Arc<FairSemaphore>,
-    /// For AdminServer commands that neither build lists nor scan the directories.
-    pub(super) at_commands: FairSemaphore,
+    pub(crate) pools: Arc<Pools>,
     pub metrics: Arc<Metrics>,
     /// The directories whose sizes `dirs` and `conf` show.
     pub data_dir: PathBuf,
@@ -156,23 +145,21 @@ impl Status {
         data_dir: PathBuf,
         data_log_dir: PathBuf,
         member: Option<Arc<QuorumPeer>>,
-        told: StatusParams,
+        params: StatusParams,
     ) -> Status {
         let StatusParams {
             limits,
             source,
             log,
             keeps_metrics,
-        } = told;
+        } = params;
         let metrics = pipeline.stats.metrics.clone();
+        let pools = Arc::new(Pools::new(pipeline.settings().memory.output.clone()));
         Status {
             pipeline,
             config,
             whitelist,
-            lists: ListingLimiter::default(),
-            at_connections: Arc::new(FairSemaphore::new(1, 0)),
-            at_directories: Arc::new(FairSemaphore::new(1, 0)),
-            at_commands: FairSemaphore::new(COMMANDS_MAX, 0),
+            pools,
             metrics,
             data_dir,
             data_log_dir,
@@ -265,41 +252,35 @@ impl FourLetterHandler for Status {
         }
     }
 
-    fn takes_long(&self, first: &[u8]) -> bool {
-        let word = first.first_chunk().copied().and_then(Word::from_bytes);
-        word.is_some_and(|word| four_letter::is_list(word) && self.whitelist.allows(word))
-    }
-
-    fn turns(&self, first: &[u8]) -> Option<Arc<FairSemaphore>> {
+    fn pool(&self, first: &[u8]) -> Option<Arc<FairSemaphore>> {
         let word = Word::from_bytes(*first.first_chunk()?);
         match word.filter(|word| self.whitelist.allows(*word))? {
-            Word::Conf | Word::Dirs => Some(self.at_directories.clone()),
             // `mntr` counts the connections' file descriptors.
-            Word::Cons | Word::Crst | Word::Stat | Word::Mntr => {
-                let are_many = self.pipeline.connections.count() > FEW_CONNECTIONS_MAX;
-                are_many.then(|| self.at_connections.clone())
+            Word::Cons | Word::Crst | Word::Stat | Word::Mntr => Some(self.pools.cheap.clone()),
+            Word::Conf | Word::Dirs | Word::Dump | Word::Wchc | Word::Wchp | Word::Wchs => {
+                Some(self.pools.expensive.clone())
             }
             _ => None,
         }
     }
 
-    fn answer(&self, first: &[u8], asker: std::net::SocketAddr) -> (String, Held) {
-        let word = first
-            .first_chunk::<4>()
-            .and_then(|bytes| Word::from_bytes(*bytes));
-        let Some(word) = word else {
-            return (String::new(), None);
+    fn respond(&self, first: &[u8], remote: std::net::SocketAddr) -> String {
+        let Some(word) = first.first_chunk().copied().and_then(Word::from_bytes) else {
+            return String::new();
         };
-        tracing::debug!("Processing {} command from {asker}", word.name());
+        tracing::debug!("Processing {} command from {remote}", word.name());
         let argument = &first[4..4 + self.argument_len(word)];
-        let whitelist = &self.whitelist;
-        match self
-            .lists
-            .answer(asker.ip(), word, argument, whitelist, self)
+        let Response::Text(text) = four_letter::execute(word, argument, &self.whitelist, self)
+        else {
+            return String::new();
+        };
+        // Only a check: the connection charges the text to the budget.
+        if matches!(word, Word::Dump | Word::Wchc | Word::Wchp)
+            && let Err(why) = self.pools.check_space(&text)
         {
-            (Response::Text(text), held) => (text, held.map(|held| Box::new(held) as _)),
-            (Response::Close, _) => (String::new(), None),
+            return format!("{}: {why}.\n", word.name());
         }
+        text
     }
 }
 
@@ -382,9 +363,9 @@ impl StatusSource for Status {
     fn metrics(&self) -> &Metrics {
         let tree = self.pipeline.tree();
         let seen = tree.digest().map_or(0, |digest| digest.mismatches());
-        let told = self.mismatches.swap(seen, Ordering::Relaxed);
+        let counted = self.mismatches.swap(seen, Ordering::Relaxed);
         // The count restarts at zero when the tree is replaced.
-        let new = seen.checked_sub(told).unwrap_or(seen);
+        let new = seen.checked_sub(counted).unwrap_or(seen);
         self.metrics.digest_mismatches_count.add(new);
         &self.metrics
     }
@@ -409,6 +390,10 @@ impl StatusSource for Status {
 
     fn directory_sizes(&self) -> (u64, u64) {
         (size_of_dir(&self.data_dir), size_of_dir(&self.data_log_dir))
+    }
+
+    fn listing_bytes_max(&self) -> usize {
+        self.pools.listing_bytes_max()
     }
 
     fn connections(&self, each: &mut dyn FnMut(ConnectionView)) {
@@ -454,7 +439,7 @@ impl StatusSource for Status {
     }
 
     fn ephemerals(&self) -> Vec<(i64, Vec<String>)> {
-        ephemerals(&self.pipeline, EPHEMERAL_LIST_BYTES_MAX)
+        ephemerals(&self.pipeline, self.listing_bytes_max())
     }
 
     fn watch_summary(&self) -> WatchSummary {
@@ -478,7 +463,7 @@ impl StatusSource for Status {
     }
 
     fn watches_by_session(&self, line: &mut dyn FnMut(WatchLine<'_>) -> ControlFlow<()>) {
-        for (conn, paths) in watched_paths(&self.pipeline, WATCH_LIST_BYTES_MAX) {
+        for (conn, paths) in watched_paths(&self.pipeline, self.listing_bytes_max()) {
             if line(WatchLine::Session(self.session_of(conn))).is_break() {
                 return;
             }
@@ -492,15 +477,15 @@ impl StatusSource for Status {
 
     fn watches_by_path(&self, line: &mut dyn FnMut(WatchLine<'_>) -> ControlFlow<()>) {
         let mut by_path: Vec<(String, Vec<ConnId>)> = Vec::new();
-        // Stop at the size limit of the list.
-        let mut bytes = 0;
+        let (mut bytes, bytes_max) = (0, self.listing_bytes_max());
         self.pipeline.connections.each_data_watch(|path, conns| {
             let conns: Vec<ConnId> = conns.collect();
             if !conns.is_empty() {
                 bytes += path.len() + conns.len() * size_of::<ConnId>();
                 by_path.push((path.to_owned(), conns));
             }
-            if bytes >= WATCH_LIST_BYTES_MAX {
+            if bytes >= bytes_max {
+                tracing::warn!("the list of watches is truncated after {bytes} bytes");
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())
@@ -643,6 +628,7 @@ fn watched_paths(pipeline: &Pipeline, bytes_max: usize) -> BTreeMap<ConnId, Vec<
             by_conn.entry(conn).or_default().push(path.to_owned());
             bytes += path.len();
             if bytes >= bytes_max {
+                tracing::warn!("the list of watches is truncated after {bytes} bytes");
                 return ControlFlow::Break(());
             }
         }

@@ -92,12 +92,12 @@ impl FairSemaphore {
         let _first = first.lock().await;
         let mut shared = std::pin::pin!(self.wait());
         loop {
-            if let Some(turn) = self.take_spare(source) {
-                return Ok(turn);
+            if let Some(permit) = self.take_spare(source) {
+                return Ok(permit);
             }
             tokio::select! {
                 biased;
-                turn = &mut shared => return turn,
+                permit = &mut shared => return permit,
                 () = spare_ended.notified() => {}
             }
         }
@@ -110,12 +110,12 @@ impl FairSemaphore {
         remote: IpAddr,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let turn = match self.take(remote) {
-            Some(turn) => turn,
+        let permit = match self.take(remote) {
+            Some(permit) => permit,
             None => self.wait_fairly(network(remote)).await?,
         };
         let done = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             work()
         });
         done.await.map_err(io::Error::other)
@@ -124,8 +124,8 @@ impl FairSemaphore {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let Waiter(turns, source) = self;
-        let mut queues = turns.queues.lock();
+        let Waiter(semaphore, source) = self;
+        let mut queues = semaphore.queues.lock();
         if let Some(queue) = queues.get_mut(source) {
             queue.length -= 1;
             if queue.length == 0 {
@@ -166,41 +166,44 @@ mod tests {
 
     #[test]
     fn limited_sources_get_one_spare_permit_each() {
-        let turns = FairSemaphore::new(1, 2);
-        let mut taken = [1, 1, 1, 2, 3].map(|n| turns.take(source(n)));
+        let semaphore = FairSemaphore::new(1, 2);
+        let mut taken = [1, 1, 1, 2, 3].map(|n| semaphore.take(source(n)));
         assert_eq!(
             taken.each_ref().map(Option::is_some),
             [true, true, false, true, false]
         );
         taken[1] = None;
-        assert!(turns.take(source(3)).is_some());
+        assert!(semaphore.take(source(3)).is_some());
     }
 
     #[tokio::test]
     async fn cancelled_work_does_not_pile_up() {
-        let turns = FairSemaphore::new(1, 2);
+        let semaphore = FairSemaphore::new(1, 2);
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
         // Each job runs until its sender is dropped.
         let ends = [(); 4].map(|()| {
             let (end, ended) = std::sync::mpsc::channel::<()>();
-            let left = std::pin::pin!(turns.run(source(1), move || while ended.recv().is_ok() {}));
+            let left =
+                std::pin::pin!(semaphore.run(source(1), move || while ended.recv().is_ok() {}));
             assert!(left.poll(&mut cx).is_pending());
             end
         });
         let goes_on = ends.each_ref().map(|end| end.send(()).is_ok());
         assert_eq!(goes_on, [true, true, false, false]);
-        assert_eq!(turns.run(source(2), || 7).await.unwrap(), 7);
+        assert_eq!(semaphore.run(source(2), || 7).await.unwrap(), 7);
         drop(ends);
-        assert_eq!(turns.run(source(1), || 7).await.unwrap(), 7);
+        assert_eq!(semaphore.run(source(1), || 7).await.unwrap(), 7);
     }
 
     #[tokio::test]
     async fn waiting_sources_are_served_round_robin() {
-        let turns = Arc::new(FairSemaphore::new(1, 0));
-        let (taken, order) = (turns.take(source(1)), Arc::new(Mutex::new(Vec::new())));
+        let semaphore = Arc::new(FairSemaphore::new(1, 0));
+        let (taken, order) = (semaphore.take(source(1)), Arc::new(Mutex::new(Vec::new())));
         let tasks = [1, 1, 1, 1, 2, 2, 3].map(|n| {
-            let (turns, order) = (turns.clone(), order.clone());
-            tokio::spawn(async move { turns.run(source(n), move || order.lock().push(n)).await })
+            let (semaphore, order) = (semaphore.clone(), order.clone());
+            tokio::spawn(
+                async move { semaphore.run(source(n), move || order.lock().push(n)).await },
+            )
         });
         tokio::task::yield_now().await;
         // Cancel the first waiter of source 1.
@@ -212,24 +215,24 @@ mod tests {
         let mut first = order.lock()[..3].to_vec();
         first.sort_unstable();
         assert_eq!(first, [1, 2, 3]);
-        assert!(turns.queues.lock().is_empty());
+        assert!(semaphore.queues.lock().is_empty());
     }
 
     #[tokio::test]
     async fn waiter_gets_the_spare_permit_of_its_source() {
-        let turns = FairSemaphore::new(1, 1);
+        let semaphore = FairSemaphore::new(1, 1);
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
-        let (_shared, mut spare) = (turns.take(source(1)), turns.take(source(2)));
-        let mut queue = [(); 3].map(|()| Box::pin(turns.wait_fairly(source(2))));
+        let (_shared, mut spare) = (semaphore.take(source(1)), semaphore.take(source(2)));
+        let mut queue = [(); 3].map(|()| Box::pin(semaphore.wait_fairly(source(2))));
         for next in 0..queue.len() {
             for waiting in &mut queue[next..] {
                 assert!(waiting.as_mut().poll(&mut cx).is_pending());
             }
             drop(spare);
-            let std::task::Poll::Ready(turn) = queue[next].as_mut().poll(&mut cx) else {
-                panic!("it waits for the turn that another source keeps");
+            let std::task::Poll::Ready(permit) = queue[next].as_mut().poll(&mut cx) else {
+                panic!("it waits for the permit that another source keeps");
             };
-            spare = Some(turn.unwrap());
+            spare = Some(permit.unwrap());
         }
     }
 

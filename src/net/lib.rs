@@ -30,22 +30,14 @@ pub enum Detection {
     Word,
 }
 
-/// A guard that is dropped once its response is sent or abandoned.
-pub type Held = Option<Box<dyn Send>>;
-
 /// Handler for four-letter commands.
 pub trait FourLetterHandler: Send + Sync {
     fn detect(&self, first: &[u8]) -> Detection;
 
-    /// Whether this command may be slow. Slow commands run on a blocking thread.
-    fn takes_long(&self, first: &[u8]) -> bool;
+    /// The pool under whose permit this command runs on a blocking thread. `None` if the command takes constant time,
+    /// and may run on an I/O thread.
+    fn pool(&self, first: &[u8]) -> Option<Arc<FairSemaphore>>;
 
-    /// For a command that is never rejected but is too expensive for an I/O thread: the semaphore under which the
-    /// command runs on a blocking thread.
-    fn turns(&self, _first: &[u8]) -> Option<Arc<FairSemaphore>> {
-        None
-    }
-
-    /// Returns the text to send before closing, and a guard to hold until then. `first` must be a complete command.
-    fn answer(&self, first: &[u8], asker: std::net::SocketAddr) -> (String, Held);
+    /// Returns the text to send before closing. `first` must be a complete command.
+    fn respond(&self, first: &[u8], remote: std::net::SocketAddr) -> String;
 }

@@ -22,7 +22,6 @@ use datatree::auth::{AclEntry, Id, Providers, perm, scheme};
 use datatree::tree::{Node, Tree, path};
 use history::History;
 use jute::Text;
-use net::fair_semaphore::FairSemaphore;
 use net::http::{Body, Request, Response};
 use proto::txn::TxnHeader;
 use sessions::RecentRequests;
@@ -72,11 +71,6 @@ pub(super) struct Dashboard {
     members: members::Poller,
     history: Arc<History>,
     lately: Arc<RecentRequests>,
-    /// Only one request at a time scans a long list or builds a large response, because the allocator retains megabytes
-    /// for each thread that has done so. Waiting addresses are served round-robin.
-    turns: FairSemaphore,
-    /// The same for the metrics views, which must not wait for a view that reads the disk.
-    metrics: FairSemaphore,
 }
 
 impl Dashboard {
@@ -92,13 +86,11 @@ impl Dashboard {
             members: Default::default(),
             history,
             lately,
-            turns: FairSemaphore::new(1, 0),
-            metrics: FairSemaphore::new(1, 0),
         }
     }
 
     /// Returns `None` if the request is not for the dashboard.
-    pub async fn answer(&self, request: &Request, body: &mut Body<'_>) -> Option<Response> {
+    pub async fn respond(&self, request: &Request, body: &mut Body<'_>) -> Option<Response> {
         let path = request.head.path.strip_prefix("/dashboard/api/");
         match &*request.head.method {
             "GET" | "HEAD" => self.show(request).await,
@@ -143,11 +135,13 @@ impl Dashboard {
             asked.answers = self.members.look(&self.status).await;
         }
         let show = move || json(200, &ask(&asked));
-        let turns = match rest {
-            "overview" | "history" => &self.metrics,
-            _ => &self.turns,
+        let pools = &self.status.pools;
+        let pool = if rest == "transactions" {
+            &pools.expensive
+        } else {
+            &pools.cheap
         };
-        let shown = turns.run(request.remote.ip(), show).await;
+        let shown = pool.run(request.remote.ip(), show).await;
         Some(shown.unwrap_or_else(|_| Response::of_status(500)))
     }
 
@@ -180,7 +174,8 @@ impl Dashboard {
     /// Also serves the AdminServer's `children` command.
     pub async fn children(&self, request: &Request) -> Result<Object, auth::Denied> {
         let asked = self.asked(request)?;
-        let listed = children::children(asked, &self.turns, request.remote.ip()).await;
+        let pool = &self.status.pools.expensive;
+        let listed = children::children(asked, pool, request.remote.ip()).await;
         Ok(listed.unwrap_or_else(|_| error("cannot list the children")))
     }
 
@@ -535,10 +530,11 @@ mod tests {
         let dir = tempfile::tempdir().expect("there is room");
         let (config, status, _backup) = parts(dir.path());
         let dashboard = Dashboard::new(status, &config);
-        let views = ["sessions", "transactions", "hot", "node", "children"];
-        let views = views.map(|view| (view, &dashboard.turns));
-        let metrics = ["overview", "history"].map(|view| (view, &dashboard.metrics));
-        for (view, turns) in views.into_iter().chain(metrics) {
+        let pools = &dashboard.status.pools;
+        let cheap =
+            ["overview", "history", "sessions", "hot", "node"].map(|view| (view, &pools.cheap));
+        let expensive = ["transactions", "children"].map(|view| (view, &pools.expensive));
+        for (view, pool) in cheap.into_iter().chain(expensive) {
             let text = format!("GET /dashboard/api/{view}?path=/ HTTP/1.0\r\n\r\n");
             let parsed = head::parse(text.as_bytes()).expect("it is valid");
             let request = Request {
@@ -547,12 +543,12 @@ mod tests {
                 is_secure: false,
                 certificates: Vec::new(),
             };
-            let taken = turns.wait().await;
+            let taken = Vec::from_iter(std::iter::from_fn(|| pool.take(request.remote.ip())));
             let mut shown = std::pin::pin!(dashboard.show(&request));
             let early = tokio::time::timeout(MOMENT, &mut shown).await;
             assert!(early.is_err(), "{view}");
             drop(taken);
-            assert_eq!(shown.await.map(|answer| answer.status), Some(200));
+            assert_eq!(shown.await.map(|response| response.status), Some(200));
         }
     }
 

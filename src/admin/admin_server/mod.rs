@@ -8,7 +8,6 @@ mod backup;
 pub mod dashboard;
 mod host;
 mod limiter;
-mod lists;
 mod local_client;
 mod shed;
 #[cfg(test)]
@@ -24,7 +23,6 @@ use config::{Admin, Config};
 use dashboard::Dashboard;
 use host::Hosts;
 use limiter::Limiter;
-use lists::Lists;
 use net::http::head::Head;
 use net::http::{Body, Content, HttpPort, Request, Response, ResponseFuture, Site, Transport};
 use net::resolve::resolve;
@@ -51,7 +49,6 @@ pub struct AdminServer {
     status: Arc<Status>,
     backup: Arc<Backup>,
     dashboard: Dashboard,
-    lists: Lists,
     snapshots: Limiter,
     sent: Arc<ConnectionSlots>,
     restores: Limiter,
@@ -81,13 +78,12 @@ impl AdminServer {
         let interval = Duration::from_millis(settings.rate_interval_ms.into());
         let (asked, url) = (settings.address.clone(), settings.command_url.clone());
         let must_start = settings.is_explicit && !config.is_distributed();
-        let told = status.clone();
+        let published = status.clone();
         let server = AdminServer {
             dashboard: Dashboard::new(status.clone(), config),
             hosts: Hosts::new(config),
             settings,
             status,
-            lists: Lists::default(),
             backup: Arc::new(backup),
             // Java interprets this setting as microseconds, and existing backup jobs rely on that.
             snapshots: Limiter::new(interval / 1000),
@@ -106,7 +102,7 @@ impl AdminServer {
                 let number = port.local_addr().map_or(asked.port, |at| at.port());
                 if let Ok(at) = port.local_addr() {
                     let scheme = if is_tls { "https" } else { "http" };
-                    let _ = told.dashboard.set(format!("{scheme}://{at}/"));
+                    let _ = published.dashboard.set(format!("{scheme}://{at}/"));
                 }
                 tracing::info!(
                     "Started AdminServer on address {host}, port {number} and command URL {url}"
@@ -144,8 +140,8 @@ impl AdminServer {
             tracing::warn!(%remote, "{path} is refused: {OTHER_NAME}");
             return json(403, &Object::default().with("error", OTHER_NAME));
         }
-        if let Some(answer) = self.dashboard.answer(request, body).await {
-            return answer;
+        if let Some(response) = self.dashboard.respond(request, body).await {
+            return response;
         }
         let behind = match &*self.settings.command_url {
             "/" => Some(&head.path[..]),
@@ -192,27 +188,31 @@ impl AdminServer {
         if is_post != command.is_post() {
             let method = if command.is_post() { "POST" } else { "GET" };
             let error = format!("{} takes {method}", command.name());
-            let answer = json(405, &commands::bare(command.name(), Some(&error)));
-            return answer.with("Allow", method);
+            let response = json(405, &commands::bare(command.name(), Some(&error)));
+            return response.with("Allow", method);
         }
         match command.action {
             Action::Reply(reply) => {
                 let run = self.reply(command, reply, request);
-                let turns = if command.reads_directories() {
-                    &*self.status.at_directories
+                let pools = &self.status.pools;
+                let pool = if command.reads_directories() {
+                    &pools.expensive
                 } else {
-                    &self.status.at_commands
+                    &pools.cheap
                 };
-                match turns.run(request.remote.ip(), run).await {
+                match pool.run(request.remote.ip(), run).await {
                     Ok(text) => Response::new(200, JSON, text),
                     Err(_) => Response::of_status(500),
                 }
             }
             Action::List(reply) => {
                 let list = self.reply(command, reply, request);
-                match self.lists.make(request.remote.ip(), list).await {
-                    Ok(text) => Response::new(200, JSON, text),
-                    Err(why) => json(503, &commands::bare(command.name(), Some(&why.to_string()))),
+                match self.status.pools.list(request.remote.ip(), list).await {
+                    Ok(Ok(text)) => Response::new(200, JSON, text),
+                    Ok(Err(why)) => {
+                        json(503, &commands::bare(command.name(), Some(&why.to_string())))
+                    }
+                    Err(_) => Response::of_status(500),
                 }
             }
             Action::Snapshot => self.snapshot(command, request).await,
@@ -271,27 +271,27 @@ impl AdminServer {
         let streaming = request.head.arguments.get("streaming");
         let streaming = streaming.is_none_or(|value| value.eq_ignore_ascii_case("true"));
         // Take the slot before writing the file, which may need the disk space of the evicted snapshot.
-        let place = if streaming {
+        let slot = if streaming {
             self.sent.enter(request.remote.ip())
         } else {
             None
         };
-        if streaming && place.is_none() {
+        if streaming && slot.is_none() {
             return without_members(503);
         }
         let backup = self.backup.clone();
         let taken = tokio::task::spawn_blocking(move || backup.take(streaming)).await;
         match taken.map_err(std::io::Error::other).flatten() {
             Ok(taken) => {
-                let answer = match taken.file.zip(place) {
-                    Some((file, place)) => Response {
+                let response = match taken.file.zip(slot) {
+                    Some((file, slot)) => Response {
                         status: 200,
                         headers: vec![("Content-Type", "application/octet-stream".to_owned())],
-                        content: Content::File(file, taken.bytes, place),
+                        content: Content::File(file, taken.bytes, slot),
                     },
                     None => without_members(200),
                 };
-                answer
+                response
                     .with("last_zxid", format!("0x{:x}", taken.zxid.0))
                     .with("snapshot_size", taken.bytes.to_string())
             }
@@ -349,8 +349,8 @@ fn not_allowed(methods: &str) -> Response {
 impl Site for AdminServer {
     fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a> {
         Box::pin(async move {
-            let answer = self.route(request, body).await;
-            answer.with("Cache-Control", "no-store")
+            let response = self.route(request, body).await;
+            response.with("Cache-Control", "no-store")
         })
     }
 

@@ -3,8 +3,12 @@
 
 use pipeline::checkpoint::recovery::Restoring;
 use pipeline::testing::Rig;
+use std::net::SocketAddr;
 use storage::StorageConfig;
 use storage::snapshot::Limits;
+
+use net::FourLetterHandler;
+use net::fair_semaphore::{FairSemaphore, Permit};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -17,7 +21,8 @@ pub(super) const MOMENT: Duration = Duration::from_millis(100);
 /// The parts of a standalone server with its data in `dir`.
 pub(super) fn parts(dir: &std::path::Path) -> (Config, Arc<Status>, Backup) {
     let file = dir.join("zoo.cfg");
-    let ports = "clientPort=1\nadmin.serverAddress=127.0.0.1\nadmin.serverPort=0";
+    let ports =
+        "clientPort=1\n4lw.commands.whitelist=*\nadmin.serverAddress=127.0.0.1\nadmin.serverPort=0";
     std::fs::write(&file, format!("dataDir={}\n{ports}\n", dir.display())).unwrap();
     let config = Config::load(&file, &Default::default()).unwrap().0;
     let (storage, pipeline) = (StorageConfig::new(dir), Rig::new().pipeline);
@@ -39,32 +44,75 @@ pub(super) fn parts(dir: &std::path::Path) -> (Config, Arc<Status>, Backup) {
     (config, Arc::new(status), backup)
 }
 
-#[tokio::test]
-async fn commands_wait_for_permits_and_a_hung_disk_blocks_only_directory_commands() {
-    let dir = tempfile::tempdir().unwrap();
-    let (config, status, backup) = parts(dir.path());
+/// Starts an AdminServer, and returns its status and address.
+fn start(dir: &std::path::Path) -> (Arc<Status>, SocketAddr) {
+    let (config, status, backup) = parts(dir);
     let port = AdminServer::open(&config, None, status.clone(), backup);
     let port = port.unwrap().unwrap();
     let address = port.local_addr().unwrap();
     tokio::spawn(port.run());
-    let ask = async |name: &str| {
-        let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
-        let request = format!("GET /commands/{name} HTTP/1.0\r\n\r\n");
-        client.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).await.unwrap();
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    };
-    for (turns, waits, passes) in [
-        (&status.at_commands, "mntr", "dirs"),
-        (&*status.at_directories, "dirs", "ruok"),
-        (&*status.at_directories, "srvr", "mntr"),
+    (status, address)
+}
+
+async fn get(address: SocketAddr, path: &str) {
+    let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
+    let request = format!("GET {path} HTTP/1.0\r\n\r\n");
+    client.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    client.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+}
+
+fn exhaust(pool: &FairSemaphore) -> Vec<Permit> {
+    std::iter::from_fn(|| pool.take([10, 0, 0, 1].into())).collect()
+}
+
+#[tokio::test]
+async fn exhausted_pool_blocks_only_its_own_commands() {
+    let dir = tempfile::tempdir().unwrap();
+    let (status, address) = start(dir.path());
+    let command = async |name: &str| get(address, &format!("/commands/{name}")).await;
+    for (pool, waits, passes) in [
+        (&status.pools.cheap, "mntr", "dirs"),
+        (&status.pools.expensive, "dirs", "ruok"),
+        (&status.pools.expensive, "srvr", "mntr"),
+        (&status.pools.expensive, "wchp", "mntr"),
     ] {
-        let taken: Vec<_> = std::iter::from_fn(|| turns.take(address.ip())).collect();
-        let mut waiting = std::pin::pin!(ask(waits));
+        let permits = exhaust(pool);
+        let mut waiting = std::pin::pin!(command(waits));
         assert!(timeout(MOMENT, &mut waiting).await.is_err(), "{waits}");
-        ask(passes).await;
-        drop(taken);
+        command(passes).await;
+        drop(permits);
         waiting.await;
+    }
+}
+
+#[tokio::test]
+async fn probes_bypass_both_pools() {
+    let dir = tempfile::tempdir().unwrap();
+    let (status, address) = start(dir.path());
+    let _permits = [&status.pools.cheap, &status.pools.expensive].map(|pool| exhaust(pool));
+    get(address, "/live").await;
+    get(address, "/ready").await;
+    assert!(status.pool(b"ruok").is_none() && status.pool(b"srvr").is_none());
+}
+
+#[test]
+fn four_letter_commands_share_the_pools() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_, status, _backup) = parts(dir.path());
+    for (pool, words) in [
+        (&status.pools.cheap, ["mntr", "stat", "cons"].as_slice()),
+        (
+            &status.pools.expensive,
+            &["conf", "dirs", "dump", "wchc", "wchp", "wchs"],
+        ),
+    ] {
+        for word in words {
+            assert!(
+                Arc::ptr_eq(pool, &status.pool(word.as_bytes()).unwrap()),
+                "{word}"
+            );
+        }
     }
 }

@@ -54,9 +54,9 @@ impl Command {
         )
     }
 
-    /// Whether the command scans the data directories, and so may block on a hung disk.
+    /// Whether this [`Action::Reply`] scans the data directories, and so may block on a hung disk.
     pub fn reads_directories(&self) -> bool {
-        matches!(self.name(), "dirs" | "server_stats" | "stats")
+        matches!(self.name(), "dirs" | "server_stats")
     }
 
     pub fn is_post(&self) -> bool {

@@ -3,14 +3,12 @@
 //! The connection reads the command and writes the response; a `StatusSource` supplies the data. Corresponds to Java's
 //! `FourLetterCommands` and `server.command`.
 
-mod lists;
 mod render;
 mod view;
 mod whitelist;
 mod word;
 
-pub use lists::{ListingLimiter, is_list};
-pub use render::{LONG_NODES, WATCH_LIST_BYTES_MAX, gauges};
+pub use render::{LONG_NODES, gauges};
 pub use view::{
     ConfigView, ConnectionBucket, ConnectionSession, ConnectionView, EnsembleView, ExpiryBucket,
     Gauges, GlobalSessions, ServerState, ServerView, StatusSource, WatchLine, WatchSummary,
@@ -29,7 +27,7 @@ pub enum Response {
 }
 
 /// Executes `word`. `argument` should hold `Word::argument_len` bytes; a client that sent fewer gets no response.
-pub fn answer(
+pub fn execute(
     word: Word,
     argument: &[u8],
     whitelist: &Whitelist,

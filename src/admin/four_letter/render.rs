@@ -7,14 +7,13 @@ use base::java_text::{Address, Date, Double};
 use base::metrics::{Sink, Value};
 use base::{process, version};
 
-use super::view::{ConnectionView, GlobalSessions, StatusSource, WatchLine};
-use super::{ServerView, Word};
+use super::view::{
+    ConnectionView, GlobalSessions, ServerState, ServerView, StatusSource, WatchLine,
+};
+use super::word::Word;
 use crate::stats::Sizes;
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
-
-/// Caps watch listings: a server may have millions of watches, and anyone may request the list.
-pub const WATCH_LIST_BYTES_MAX: usize = 64 << 20;
 
 /// The response to a whitelisted command.
 pub(super) fn reply(word: Word, source: &dyn StatusSource) -> String {
@@ -30,7 +29,7 @@ fn write_reply(word: Word, source: &dyn StatusSource, out: &mut String) -> fmt::
         (Word::Envi, _) => environment(out),
         (Word::Gtmk, _) => write!(out, "{}", source.trace_mask()),
         (Word::Isro, None) => out.write_str("null"),
-        (Word::Isro, Some(super::ServerState::ReadOnly)) => out.write_str("ro"),
+        (Word::Isro, Some(ServerState::ReadOnly)) => out.write_str("ro"),
         (Word::Isro, Some(_)) => out.write_str("rw"),
         // The only "not serving" response without a trailing newline.
         (Word::Hash, None) => out.write_str(NOT_SERVING),
@@ -84,12 +83,12 @@ pub const LONG_NODES: &str = "Nodes nearly too long for clients";
 
 fn status(
     word: Word,
-    state: super::ServerState,
+    state: ServerState,
     source: &dyn StatusSource,
     out: &mut String,
 ) -> fmt::Result {
     writeln!(out, "Zookeeper version: {}", version::FULL)?;
-    if state == super::ServerState::ReadOnly {
+    if state == ServerState::ReadOnly {
         out.write_str("READ-ONLY mode; serving only read-only clients\n")?;
     }
     if word == Word::Stat {
@@ -296,36 +295,38 @@ fn expiry(out: &mut String, members: usize, unix_ms: i64) -> fmt::Result {
 }
 
 fn watches_by_session(source: &dyn StatusSource, out: &mut String) -> fmt::Result {
+    let bytes_max = source.listing_bytes_max();
     source.watches_by_session(&mut |line| {
         let result = match line {
             WatchLine::Session(session) => writeln!(out, "0x{session:x}"),
             WatchLine::Path(path) => writeln!(out, "\t{path}"),
         };
-        continue_below_limit(result, out)
+        continue_below_limit(result, out, bytes_max)
     });
     out.write_char('\n')
 }
 
 fn watches_by_path(source: &dyn StatusSource, out: &mut String) -> fmt::Result {
+    let bytes_max = source.listing_bytes_max();
     source.watches_by_path(&mut |line| {
         let result = match line {
             WatchLine::Path(path) => writeln!(out, "{path}"),
             WatchLine::Session(session) => writeln!(out, "\t0x{session:x}"),
         };
-        continue_below_limit(result, out)
+        continue_below_limit(result, out, bytes_max)
     });
     out.write_char('\n')
 }
 
-fn continue_below_limit(written: fmt::Result, out: &str) -> ControlFlow<()> {
-    if written.is_ok() && out.len() < WATCH_LIST_BYTES_MAX {
+fn continue_below_limit(written: fmt::Result, out: &str, bytes_max: usize) -> ControlFlow<()> {
+    if written.is_ok() && out.len() < bytes_max {
         ControlFlow::Continue(())
     } else {
         ControlFlow::Break(())
     }
 }
 
-fn monitor(state: super::ServerState, source: &dyn StatusSource, out: &mut String) -> fmt::Result {
+fn monitor(state: ServerState, source: &dyn StatusSource, out: &mut String) -> fmt::Result {
     writeln!(out, "zk_version\t{}", version::FULL)?;
     writeln!(out, "zk_server_state\t{}", state.name())?;
     if let Some(peer_state) = source.peer_state() {

@@ -149,6 +149,10 @@ impl StatusSource for Fake {
         }
     }
 
+    fn listing_bytes_max(&self) -> usize {
+        64 << 20
+    }
+
     fn directory_sizes(&self) -> (u64, u64) {
         (671, 672)
     }
@@ -242,7 +246,7 @@ impl StatusSource for Fake {
 }
 
 fn ask(fake: &Fake, word: Word) -> String {
-    match answer(word, &[], &Whitelist::new(Some("*"), false), fake) {
+    match execute(word, &[], &Whitelist::new(Some("*"), false), fake) {
         Response::Text(text) => text,
         Response::Close => panic!("{word:?} is not answered"),
     }
@@ -295,7 +299,7 @@ fn whitelists() {
 
 #[test]
 fn commands_outside_the_whitelist_are_refused() {
-    let refuse = |word| answer(word, &[0; 8], &Whitelist::new(None, false), &fake(None));
+    let refuse = |word| execute(word, &[0; 8], &Whitelist::new(None, false), &fake(None));
     assert_eq!(
         refuse(Word::Stat),
         Response::Text("stat is not executed because it is not in the whitelist.\n".to_owned())
@@ -308,7 +312,7 @@ fn commands_outside_the_whitelist_are_refused() {
     );
     let all = Whitelist::new(Some("*"), false);
     assert_eq!(
-        answer(Word::TelnetClose, &[], &all, &fake(None)),
+        execute(Word::TelnetClose, &[], &all, &fake(None)),
         Response::Close
     );
 }
@@ -476,56 +480,6 @@ fn lists_of_watches_are_bounded() {
 }
 
 #[test]
-fn concurrent_large_watch_listings_are_limited() {
-    let mut fake = fake(ServerState::Standalone);
-    fake.endless = true;
-    let (lists, all) = (ListingLimiter::default(), Whitelist::new(Some("*"), false));
-    let ask_from = |n: u8, fake: &Fake, word| match lists.answer(
-        [10, 0, 0, n].into(),
-        word,
-        &[],
-        &all,
-        fake,
-    ) {
-        (Response::Text(text), held) => (text, held),
-        (Response::Close, _) => panic!("no answer"),
-    };
-    let ask = |fake: &Fake, word| ask_from(1, fake, word);
-    let (first, held) = ask(&fake, Word::Wchc);
-    assert!(first.len() > 1 << 20 && held.is_some());
-    let (_, other) = ask(&fake, Word::Wchc);
-    let refused = "too many long lists are being sent, ask again later.\n";
-    for word in [Word::Wchc, Word::Wchp] {
-        let (text, none) = ask(&fake, word);
-        assert_eq!(text, format!("{}: {refused}", word.name()));
-        assert!(none.is_none());
-    }
-    assert_eq!(
-        ask(&fake, Word::Ruok).0,
-        "imok",
-        "everything else is as ever"
-    );
-    assert!(
-        ask_from(2, &fake, Word::Wchc).1.is_some(),
-        "another address gets its list"
-    );
-    assert!(is_list(Word::Wchs), "it goes through all watches");
-    assert!(ask(&fake, Word::Wchs).0.contains("Total watches"));
-    drop(held);
-    // Short listings do not count against the limit.
-    fake.endless = false;
-    let short: Vec<_> = (0..9).map(|_| ask(&fake, Word::Wchp)).collect();
-    assert!(
-        short
-            .iter()
-            .all(|(text, held)| !text.contains(refused) && held.is_none())
-    );
-    fake.endless = true;
-    assert!(ask(&fake, Word::Wchc).1.is_some());
-    drop(other);
-}
-
-#[test]
 fn resets() {
     let fake = fake(ServerState::Standalone);
     assert_eq!(ask(&fake, Word::Crst), "Connection stats reset.\n");
@@ -539,17 +493,17 @@ fn the_trace_mask() {
     let fake = fake(None);
     let all = Whitelist::new(Some("*"), false);
     assert_eq!(Word::Stmk.argument_len(), 8);
-    assert_eq!(answer(Word::Stmk, &[0; 7], &all, &fake), Response::Close);
+    assert_eq!(execute(Word::Stmk, &[0; 7], &all, &fake), Response::Close);
     assert_eq!(ask(&fake, Word::Gtmk), "306");
     let mask = [0, 0, 0, 0, 0, 0, 1, 2];
     assert_eq!(
-        answer(Word::Stmk, &mask, &all, &fake),
+        execute(Word::Stmk, &mask, &all, &fake),
         Response::Text("258".to_owned())
     );
     assert_eq!(ask(&fake, Word::Gtmk), "258");
     let negative = [0xff; 8];
     assert_eq!(
-        answer(Word::Stmk, &negative, &all, &fake),
+        execute(Word::Stmk, &negative, &all, &fake),
         Response::Text("-1".to_owned())
     );
 }

@@ -1,5 +1,6 @@
 //! The subset of HTTP/1.1 that operators' tools need: sequential requests, request and response bodies, optional TLS. A
-//! [`Site`] handles the requests. Connections, head sizes and all waits are bounded.
+//! [`Site`] handles the requests. Connections, head sizes and all waits are bounded; the site bounds the
+//! memory of its responses.
 //!
 //! Must not know what is served. Corresponds to the Jetty servers of Java's `JettyAdminServer` and
 //! `PrometheusMetricsProvider`.
@@ -32,12 +33,9 @@ const CONNECTIONS_MAX: usize = 64;
 /// request does not count while waiting for its body.
 const CONCURRENT_REQUESTS_MAX: usize = CONNECTIONS_MAX / 2;
 /// At that limit, this many sources get one spare permit each, so that one busy client cannot starve the others.
-const SPARE_TURNS_MAX: usize = CONNECTIONS_MAX / 4;
+const SPARE_PERMITS_MAX: usize = CONNECTIONS_MAX / 4;
 /// Limit on concurrent certificate checks. The same number of sources get one spare permit each.
 const CHECKS_MAX: usize = 16;
-/// Limit on large responses buffered for slow clients. At the limit, the source with the most loses its oldest.
-const LARGE_RESPONSES_MAX: usize = CONNECTIONS_MAX / 4;
-const LONG_BYTES_MIN: usize = 1 << 20;
 const PIECE_BYTES: usize = 64 << 10;
 /// How much of an unread body is discarded to keep the connection alive.
 const UNREAD_BYTES_MAX: u64 = 64 << 10;
@@ -146,10 +144,9 @@ pub struct HttpPort {
     idle: Duration,
     site: Arc<dyn Site>,
     /// Limits the requests handled concurrently.
-    turns: FairSemaphore,
+    permits: FairSemaphore,
     /// Limits concurrent certificate checks, which keep running after their connection closes.
     checks: FairSemaphore,
-    large_responses: Arc<ConnectionSlots>,
 }
 
 impl HttpPort {
@@ -174,9 +171,8 @@ impl HttpPort {
             users: None,
             idle,
             site,
-            turns: FairSemaphore::new(CONCURRENT_REQUESTS_MAX, SPARE_TURNS_MAX),
+            permits: FairSemaphore::new(CONCURRENT_REQUESTS_MAX, SPARE_PERMITS_MAX),
             checks: FairSemaphore::new(CHECKS_MAX, CHECKS_MAX),
-            large_responses: ConnectionSlots::new(LARGE_RESPONSES_MAX),
         })
     }
 
@@ -193,11 +189,11 @@ impl HttpPort {
     /// Accepts connections until the runtime shuts down.
     pub async fn run(self) {
         let port = Arc::new(self);
-        let places = ConnectionSlots::new(CONNECTIONS_MAX);
+        let slots = ConnectionSlots::new(CONNECTIONS_MAX);
         loop {
             match crate::descriptors::accept(&port.listener).await {
                 Ok((tcp, remote)) => {
-                    let Some(slot) = places.enter(remote.ip()) else {
+                    let Some(slot) = slots.enter(remote.ip()) else {
                         tracing::warn!(
                             "closing the HTTP connection of {remote}: {CONNECTIONS_MAX} requests are already in \
                              progress"
@@ -343,29 +339,16 @@ impl Connection {
             },
             owes_continue: head.expects_continue,
             connection: self,
-            turn: port.turns.take(request.remote.ip()),
-            turns: &port.turns,
+            permit: port.permits.take(request.remote.ip()),
+            permits: &port.permits,
         };
         let response = match &*head.method {
             "TRACE" => Response::of_status(403),
-            _ if body.turn.is_none() && !port.site.is_quick(head) => Response::of_status(503),
+            _ if body.permit.is_none() && !port.site.is_quick(head) => Response::of_status(503),
             _ => port.site.answer(&request, &mut body).await,
         };
-        body.turn = None;
-        let is_long =
-            matches!(&response.content, Content::Bytes(bytes) if bytes.len() >= LONG_BYTES_MIN);
-        if !is_long {
-            return Connection::finish(head, body, response).await;
-        }
-        let ended = || io::Error::other("evicted: too many concurrent large responses");
-        let slot = port
-            .large_responses
-            .enter(request.remote.ip())
-            .ok_or_else(ended)?;
-        tokio::select! {
-            finished = Connection::finish(head, body, response) => finished,
-            () = slot.lost() => Err(ended()),
-        }
+        body.permit = None;
+        Connection::finish(head, body, response).await
     }
 
     /// Discards the rest of the body and sends the response. Returns whether another request may follow.
@@ -515,8 +498,8 @@ pub struct Body<'a> {
     /// The client waits for `100 Continue` before sending the body.
     owes_continue: bool,
     /// The request's permit under the concurrency limit.
-    turn: Option<Permit>,
-    turns: &'a FairSemaphore,
+    permit: Option<Permit>,
+    permits: &'a FairSemaphore,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -539,12 +522,12 @@ impl Body<'_> {
 
     /// Returns the next bytes, or `None` at the end of the body. Releases the request's permit while waiting for them.
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
-        let had_turn = self.turn.take().is_some();
+        let had_permit = self.permit.take().is_some();
         let piece = self.read().await?;
-        if had_turn {
-            let turns = self.turns;
+        if had_permit {
+            let permits = self.permits;
             let Connection { slot, idle, .. } = &*self.connection;
-            self.turn = Some(slot.wait(*idle, turns.wait()).await?);
+            self.permit = Some(slot.wait(*idle, permits.wait()).await?);
         }
         Ok(piece)
     }

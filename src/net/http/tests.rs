@@ -215,34 +215,6 @@ async fn stalled_download_is_aborted_on_eviction() {
     server.abort();
 }
 
-/// Responds to each request with the same body, too large for the socket buffers.
-struct Long(Bytes);
-
-impl Site for Long {
-    fn answer<'a>(&'a self, _: &'a Request, _: &'a mut Body<'_>) -> ResponseFuture<'a> {
-        Box::pin(async move { Response::new(200, "text/plain", self.0.clone()) })
-    }
-}
-
-#[tokio::test]
-async fn unsent_large_responses_are_bounded() {
-    const BYTES: u64 = 64 << 20;
-    let (port, address) = patient_port(Arc::new(Long(vec![0; BYTES as usize].into())));
-    let server = tokio::spawn(port.run());
-    let mut slow = Vec::new();
-    for _ in 0..=LARGE_RESPONSES_MAX {
-        let mut client = TcpStream::connect(address).await.unwrap();
-        client.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
-        client.read_u8().await.unwrap();
-        slow.push(client);
-    }
-    for (client, is_whole) in slow.iter_mut().zip([false, true]) {
-        let came = tokio::io::copy(client, &mut tokio::io::sink()).await;
-        assert_eq!(came.is_ok_and(|came| came > BYTES), is_whole);
-    }
-    server.abort();
-}
-
 /// Never finishes a request, except for liveness probes.
 #[derive(Default)]
 struct Worker(AtomicUsize);

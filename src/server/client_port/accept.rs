@@ -175,8 +175,9 @@ async fn accept(listener: &AsyncFd<Arc<Raw>>) -> io::Result<(Raw, SocketAddr)> {
 mod tests {
     use std::net::{Ipv4Addr, TcpStream};
 
+    use net::Detection;
+    use net::fair_semaphore::FairSemaphore;
     use net::listener::{BACKLOG, bind};
-    use net::{Detection, Held};
     use pipeline::testing::Rig;
     use tokio::runtime::Handle;
 
@@ -189,12 +190,12 @@ mod tests {
             Detection::NoWord
         }
 
-        fn takes_long(&self, _: &[u8]) -> bool {
-            false
+        fn pool(&self, _: &[u8]) -> Option<Arc<FairSemaphore>> {
+            None
         }
 
-        fn answer(&self, _: &[u8], _: SocketAddr) -> (String, Held) {
-            unreachable!("nothing is a word")
+        fn respond(&self, _: &[u8], _: SocketAddr) -> String {
+            String::new()
         }
     }
 

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::auth::Id;
-use net::{Detection, FourLetterHandler, Held};
+use net::{Detection, FourLetterHandler};
 use pipeline::Pipeline;
 use pipeline::connection::client::{Client, Next, Phase};
 use pipeline::connection::outbox::Outbox;
@@ -49,9 +49,7 @@ struct Connection {
     /// this thread's queue.
     line: Option<Box<WaitState>>,
     /// The pending response to a four-letter command that runs on another thread.
-    asked: Option<JoinHandle<Option<(String, Held)>>>,
-    /// The permit for a large four-letter response, held until the response is sent.
-    large_response: Held,
+    asked: Option<JoinHandle<Option<String>>>,
     /// Request bytes handled since this task last yielded.
     handled: usize,
     /// The latest requests were many or slow, so the task must yield before handling more.
@@ -157,7 +155,6 @@ impl Connection {
             stall: None,
             line: None,
             asked: None,
-            large_response: None,
             handled: 0,
             must_yield: false,
         }
@@ -211,7 +208,6 @@ impl Connection {
                     return Poll::Pending;
                 }
                 Next::AwaitEnd => {
-                    self.large_response = None;
                     self.release_permits();
                     return self.drain(cx);
                 }
@@ -380,19 +376,14 @@ impl Connection {
                     self.pipeline.stats.received(1);
                     self.client.stats.received.fetch_add(1, Ordering::Relaxed);
                     let (words, remote) = (self.words.clone(), self.client.remote);
-                    let turns = words.turns(input);
-                    if turns.is_some() || words.takes_long(input) {
-                        let word = input.to_vec();
-                        let answer = move || words.answer(&word, remote);
-                        self.asked = Some(tokio::spawn(async move {
-                            match turns {
-                                Some(turns) => turns.run(remote.ip(), answer).await.ok(),
-                                None => tokio::task::spawn_blocking(answer).await.ok(),
-                            }
-                        }));
+                    if let Some(pool) = words.pool(input) {
+                        let command = input.to_vec();
+                        let respond = move || words.respond(&command, remote);
+                        let run = async move { pool.run(remote.ip(), respond).await.ok() };
+                        self.asked = Some(tokio::spawn(run));
                         return;
                     }
-                    return self.respond_to_command(words.answer(input, remote));
+                    return self.respond_to_command(words.respond(input, remote));
                 }
             }
         }
@@ -433,10 +424,9 @@ impl Connection {
         self.note_unread();
     }
 
-    fn respond_to_command(&mut self, (text, held): (String, Held)) {
+    fn respond_to_command(&mut self, text: String) {
         self.pipeline.stats.sent(1);
         self.pipeline.connections.enforce_response_budget();
-        self.large_response = held;
         self.client.finish_with(text.into_bytes());
     }
 

@@ -49,7 +49,7 @@ impl Search {
 /// many times.
 pub(super) async fn children(
     asked: ViewRequest,
-    turns: &FairSemaphore,
+    pool: &FairSemaphore,
     remote: IpAddr,
 ) -> io::Result<Object> {
     let asked = Arc::new(asked);
@@ -69,7 +69,7 @@ pub(super) async fn children(
                     TIME_SLICE,
                 )
             };
-            match turns.run(remote, go_on).await? {
+            match pool.run(remote, go_on).await? {
                 Some(Break(answer)) => return Ok(answer),
                 Some(Continue(further)) => search = further,
                 None => break,

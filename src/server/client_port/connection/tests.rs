@@ -20,21 +20,17 @@ struct ThreadWords;
 impl FourLetterHandler for ThreadWords {
     fn detect(&self, first: &[u8]) -> Detection {
         match first {
-            b"here" | b"long" | b"much" => Detection::Word,
+            b"here" | b"much" => Detection::Word,
             _ => Detection::NoWord,
         }
     }
 
-    fn takes_long(&self, first: &[u8]) -> bool {
-        first == b"long"
-    }
-
-    fn turns(&self, first: &[u8]) -> Option<Arc<FairSemaphore>> {
+    fn pool(&self, first: &[u8]) -> Option<Arc<FairSemaphore>> {
         (first == b"much").then(|| Arc::new(FairSemaphore::new(1, 0)))
     }
 
-    fn answer(&self, _: &[u8], _: SocketAddr) -> (String, Held) {
-        (this_thread(), None)
+    fn respond(&self, _: &[u8], _: SocketAddr) -> String {
+        this_thread()
     }
 }
 
@@ -343,7 +339,7 @@ async fn backpressured_connection_stays_queued_without_blocking_the_queue() {
 
 #[tokio::test]
 async fn slow_four_letter_command_runs_off_the_io_thread() {
-    for (word, is_answered_here) in [(b"here", true), (b"long", false), (b"much", false)] {
+    for (word, is_answered_here) in [(b"here", true), (b"much", false)] {
         let (mut other, serve) = served(&Rig::new(), Arc::default());
         other.write_all(word).unwrap();
         let reader = tokio::task::spawn_blocking(move || {
@@ -366,12 +362,12 @@ impl FourLetterHandler for LongWords {
         Detection::Word
     }
 
-    fn takes_long(&self, _: &[u8]) -> bool {
-        false
+    fn pool(&self, _: &[u8]) -> Option<Arc<FairSemaphore>> {
+        None
     }
 
-    fn answer(&self, _: &[u8], _: SocketAddr) -> (String, Held) {
-        ("x".repeat(10 << 20), None)
+    fn respond(&self, _: &[u8], _: SocketAddr) -> String {
+        "x".repeat(10 << 20)
     }
 }
 
@@ -400,17 +396,13 @@ impl FourLetterHandler for NotedWords {
         Detection::Word
     }
 
-    fn takes_long(&self, _: &[u8]) -> bool {
-        false
-    }
-
-    fn turns(&self, _: &[u8]) -> Option<Arc<FairSemaphore>> {
+    fn pool(&self, _: &[u8]) -> Option<Arc<FairSemaphore>> {
         Some(self.0.clone())
     }
 
-    fn answer(&self, _: &[u8], asker: SocketAddr) -> (String, Held) {
-        self.1.lock().push(asker);
-        (String::new(), None)
+    fn respond(&self, _: &[u8], remote: SocketAddr) -> String {
+        self.1.lock().push(remote);
+        String::new()
     }
 }
 
