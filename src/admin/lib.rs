@@ -6,6 +6,7 @@
 
 pub mod admin_server;
 pub mod commands;
+mod error;
 pub mod four_letter;
 pub mod json;
 pub mod metrics_port;
@@ -14,23 +15,4 @@ pub mod runtime_metrics;
 pub mod stats;
 pub mod status;
 
-use std::net::SocketAddr;
-
-use net::resolve::Unresolved;
-
-/// Why an HTTP port cannot be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    #[error("invalid configuration: {0}")]
-    Unresolved(#[from] Unresolved),
-    #[error("Unable to start AdminServer on {address}: {error}")]
-    Admin {
-        address: SocketAddr,
-        error: std::io::Error,
-    },
-    #[error("Cannot boot MetricsProvider: {address}: {error}")]
-    Metrics {
-        address: SocketAddr,
-        error: std::io::Error,
-    },
-}
+pub use error::OpenError;

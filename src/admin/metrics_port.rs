@@ -18,7 +18,7 @@ use net::resolve::resolve;
 use security::tls::context::Context;
 use storage::{LogHandle, State};
 
-use crate::OpenError;
+use crate::error::OpenError;
 use crate::four_letter::{self, ServerState, StatusSource};
 use crate::runtime_metrics;
 use crate::status::Status;

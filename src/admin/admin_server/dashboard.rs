@@ -8,7 +8,9 @@ mod children;
 mod edit;
 mod history;
 pub mod members;
+mod recent_requests;
 mod sessions;
+mod view_request;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,19 +20,19 @@ use base::json::{Json, Object};
 use base::version;
 use base64::Engine;
 use config::{ClientAuth, Config};
-use datatree::auth::{AclEntry, Id, Providers, perm, scheme};
-use datatree::tree::{Node, Tree, path};
+use datatree::auth::{AclEntry, Id, perm};
+use datatree::tree::path;
 use history::History;
 use jute::Text;
 use net::http::{Body, Request, Response};
 use proto::txn::TxnHeader;
-use sessions::RecentRequests;
+use recent_requests::RecentRequests;
+use view_request::ViewRequest;
 
 use super::auth;
-use super::{HTML, JSON, not_allowed};
+use super::response::{HTML, error, hex, json, not_allowed};
 use crate::commands::AdminSource;
 use crate::four_letter::{ServerState, StatusSource};
-use crate::json;
 use crate::status::Status;
 
 /// A single document, so that one request loads everything.
@@ -223,72 +225,6 @@ fn needs_certificate(config: &Config) -> bool {
     tls.is_some_and(|clients| clients.tls.client_auth == ClientAuth::Need)
 }
 
-fn json(status: u16, members: &Object) -> Response {
-    Response::new(status, JSON, json::print(members))
-}
-
-struct ViewRequest {
-    status: Arc<Status>,
-    ids: Vec<Id>,
-    /// See [`Dashboard::serves`].
-    is_served: bool,
-    arguments: crate::commands::Arguments,
-    answers: members::Responses,
-    history: Arc<History>,
-    lately: Arc<RecentRequests>,
-    edits: bool,
-}
-
-impl ViewRequest {
-    fn argument(&self, name: &str) -> &str {
-        self.arguments.get(name).map_or("", String::as_str)
-    }
-
-    fn may_read(&self, tree: &Tree, node: &Node) -> bool {
-        let providers = &self.status.pipeline.rules().providers;
-        self.is_served && providers.check(tree.acl(node), perm::READ, &self.ids)
-    }
-
-    fn may_do_everything(&self) -> bool {
-        self.is_served && auth::authorize(&self.status.pipeline, &self.ids).is_ok()
-    }
-
-    fn may_find(&self, path: &str) -> bool {
-        let providers = &self.status.pipeline.rules().providers;
-        may_find(&self.status.pipeline.tree(), providers, path, &self.ids)
-    }
-}
-
-/// Limit on the ACL entries checked for one path, because the tree is locked meanwhile.
-const PATH_ENTRIES_MAX: usize = 4096;
-
-/// Whether these identities could discover the path by listing children from the root down. A path reveals the names of
-/// all its ancestors. If an ancestor was deleted, its ACL is unknown, and only the super user sees the path. The same
-/// applies if the ancestors' ACLs have too many entries in total.
-fn may_find(tree: &Tree, providers: &Providers, path: &str, ids: &[Id]) -> bool {
-    let unknown = [AclEntry::new(perm::READ, scheme::SUPER, "")];
-    let ends = path.match_indices('/').map(|(at, _)| at);
-    let mut above = ends.map(|at| {
-        tree.get(&path[..at])
-            .map_or(&unknown[..], |node| tree.acl(node))
-    });
-    let mut entries = 0;
-    above.all(|acl| {
-        entries += acl.len();
-        let acl = if entries > PATH_ENTRIES_MAX {
-            &unknown
-        } else {
-            acl
-        };
-        providers.check(acl, perm::READ, ids)
-    })
-}
-
-/// A string, because JavaScript numbers would lose precision.
-fn hex(number: i64) -> String {
-    format!("0x{number:x}")
-}
-
 fn overview(asked: &ViewRequest) -> Object {
     let status = &asked.status;
     let (state, server, gauges) = (status.state(), status.server(), status.gauges());
@@ -370,10 +306,6 @@ fn history(asked: &ViewRequest) -> Object {
     asked
         .history
         .show(asked.argument("after").parse().unwrap_or(0))
-}
-
-fn error(why: &str) -> Object {
-    Object::default().with("error", why)
 }
 
 fn node(asked: &ViewRequest) -> Object {
@@ -518,8 +450,6 @@ fn cut(mut path: String) -> String {
 
 #[cfg(test)]
 mod tests {
-    use datatree::auth::AuthSettings;
-    use datatree::tree::{Kind, NewNode};
     use net::http::head;
 
     use super::*;
@@ -565,43 +495,6 @@ mod tests {
     }
 
     #[test]
-    fn path_is_visible_only_if_ancestors_are_readable() {
-        let acl = vec![AclEntry::new(perm::READ, "digest", "bob:x")];
-        let tree = tree(&[("/a", acl), ("/a/open", vec![AclEntry::world(perm::ALL)])]);
-        let providers = Providers::new(AuthSettings::default()).expect("they are valid");
-        let (bob, root) = ([Id::new("digest", "bob:x")], [Id::new(scheme::SUPER, "")]);
-        for (path, by_anybody, by_bob) in [
-            ("/", true, true),
-            ("/a", true, true),
-            ("/a/open", false, true),
-            ("/a/open/x", false, true),
-            ("/gone", true, true),
-            ("/gone/x", false, false),
-        ] {
-            let may = |ids: &[Id]| may_find(&tree, &providers, path, ids);
-            assert_eq!(
-                (may(&[]), may(&bob), may(&root)),
-                (by_anybody, by_bob, true),
-                "{path}"
-            );
-        }
-    }
-
-    #[test]
-    fn path_below_many_long_acls_needs_the_super_user() {
-        let entry = |n| AclEntry::new(perm::READ, "digest", format!("user{n}:x"));
-        let acl: Vec<_> = (0..1000).map(entry).collect();
-        let paths: Vec<_> = (1..=6).map(|depth| "/a".repeat(depth)).collect();
-        let nodes: Vec<_> = paths.iter().map(|path| (&**path, acl.clone())).collect();
-        let tree = tree(&nodes);
-        let providers = Providers::new(AuthSettings::default()).expect("they are valid");
-        let may = |path: &str, id: &Id| may_find(&tree, &providers, path, std::slice::from_ref(id));
-        let (user, root) = (Id::new("digest", "user0:x"), Id::new(scheme::SUPER, ""));
-        assert!(may(&paths[4], &user));
-        assert!(!may(&paths[5], &user) && may(&paths[5], &root));
-    }
-
-    #[test]
     fn truncated_utf8_is_still_shown_as_text() {
         let text = "é".repeat(DATA_BYTES_MAX);
         for from in [0, 1] {
@@ -618,22 +511,5 @@ mod tests {
         assert_eq!(cut("/a".to_owned()), "/a");
         let cut = cut(format!("/{}", "é".repeat(PATH_BYTES_MAX)));
         assert!(cut.len() < PATH_BYTES_MAX + 4 && cut.ends_with("é…"));
-    }
-
-    fn tree(nodes: &[(&str, Vec<AclEntry>)]) -> Tree {
-        let mut tree = Tree::new(false);
-        for (path, acl) in nodes {
-            let node = NewNode {
-                path,
-                data: None,
-                acl: acl.clone().into(),
-                kind: Kind::Persistent,
-                parent_cversion: 1,
-                zxid: 1,
-                time: 0,
-            };
-            assert!(tree.create(node).is_ok());
-        }
-        tree
     }
 }

@@ -9,6 +9,7 @@ pub mod dashboard;
 mod host;
 mod limiter;
 mod local_client;
+mod response;
 mod shed;
 #[cfg(test)]
 mod tests;
@@ -27,17 +28,15 @@ use net::http::head::Head;
 use net::http::{Body, Content, HttpPort, Request, Response, ResponseFuture, Site, Transport};
 use net::resolve::resolve;
 use net::slots::ConnectionSlots;
+use response::{HTML, JSON, TEXT, json, not_allowed};
 use security::tls::context::Context;
 
-use crate::OpenError;
 use crate::commands::{self, Action, Command};
+use crate::error::OpenError;
 use crate::four_letter::{ServerState, StatusSource};
 use crate::json;
 use crate::status::Status;
 
-const JSON: &str = "application/json";
-const HTML: &str = "text/html;charset=utf-8";
-const TEXT: &str = "text/plain;charset=utf-8";
 const OTHER_NAME: &str = "host name not allowed (possible DNS rebinding): use an IP address, or list the name in \
                           admin.allowedHosts";
 /// Concurrent snapshot downloads, each from a separate file. A further download evicts the slowest.
@@ -138,7 +137,7 @@ impl AdminServer {
         if !self.hosts.allow(request) {
             let (remote, path) = (request.remote, &head.path);
             tracing::warn!(%remote, "{path} is refused: {OTHER_NAME}");
-            return json(403, &Object::default().with("error", OTHER_NAME));
+            return json(403, &response::error(OTHER_NAME));
         }
         if let Some(response) = self.dashboard.respond(request, body).await {
             return response;
@@ -337,14 +336,6 @@ impl AdminServer {
 }
 
 type Reply = fn(&dyn commands::AdminSource, &commands::Arguments, &mut Object);
-
-fn json(status: u16, members: &Object) -> Response {
-    Response::new(status, JSON, json::print(members))
-}
-
-fn not_allowed(methods: &str) -> Response {
-    Response::of_status(405).with("Allow", methods)
-}
 
 impl Site for AdminServer {
     fn answer<'a>(&'a self, request: &'a Request, body: &'a mut Body<'_>) -> ResponseFuture<'a> {

@@ -8,13 +8,8 @@ mod replies;
 mod tests;
 mod view;
 
-use std::collections::HashMap;
-
 use base::json::{Json, Object};
-pub use view::{AdminSource, LeaderView, LearnerView, SnapshotView, VoterView, ZabView};
-
-/// Arguments by name. If a name is repeated, the first value wins.
-pub type Arguments = HashMap<String, String>;
+pub use view::{AdminSource, Arguments, LeaderView, LearnerView, SnapshotView, VoterView, ZabView};
 
 pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 

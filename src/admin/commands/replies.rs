@@ -9,8 +9,7 @@ use base::json::{Json, Object};
 use base::metrics::Value;
 use base::{process, version};
 
-use super::Arguments;
-use super::view::AdminSource;
+use super::view::{AdminSource, Arguments};
 use crate::four_letter::{
     self, ConnectionSession, ConnectionView, ExpiryBucket, GlobalSessions, ServerState, WatchLine,
 };

@@ -1,8 +1,13 @@
 //! Data that only the AdminServer shows, supplied by the server.
 
+use std::collections::HashMap;
+
 pub use quorum::view::{LeaderView, LearnerView, VoterView, ZabView};
 
 use crate::four_letter::{ConnectionView, StatusSource};
+
+/// Arguments by name. If a name is repeated, the first value wins.
+pub type Arguments = HashMap<String, String>;
 
 /// Extends the data source of the four-letter commands. The rules of [`StatusSource`] apply to these methods too.
 pub trait AdminSource: StatusSource {

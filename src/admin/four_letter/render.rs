@@ -8,7 +8,7 @@ use base::metrics::{Sink, Value};
 use base::{process, version};
 
 use super::view::{
-    ConnectionView, GlobalSessions, ServerState, ServerView, StatusSource, WatchLine,
+    ConnectionView, ExpiryBucket, GlobalSessions, ServerState, ServerView, StatusSource, WatchLine,
 };
 use super::word::Word;
 use crate::stats::Sizes;
@@ -233,7 +233,7 @@ fn config(source: &dyn StatusSource, out: &mut String) -> fmt::Result {
 
 fn dump(source: &dyn StatusSource, out: &mut String) -> fmt::Result {
     out.write_str("SessionTracker dump:\n")?;
-    let mut sessions = |kind: &str, buckets: Vec<super::ExpiryBucket>| -> fmt::Result {
+    let mut sessions = |kind: &str, buckets: Vec<ExpiryBucket>| -> fmt::Result {
         let members = buckets
             .iter()
             .map(|bucket| bucket.sessions.len())

@@ -1,6 +1,6 @@
 //! The four-letter commands that this server allows.
 
-use super::Word;
+use super::word::Word;
 
 /// The commands in `4lw.commands.whitelist`, plus those that are allowed implicitly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

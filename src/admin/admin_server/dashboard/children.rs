@@ -13,7 +13,8 @@ use datatree::tree::{Node, NodeId, Tree, path};
 use net::fair_semaphore::FairSemaphore;
 use pipeline::Pipeline;
 
-use super::{ViewRequest, error};
+use super::view_request::ViewRequest;
+use crate::admin_server::response::error;
 
 /// Limits on the children scanned per hold of the tree lock, and on the children in one response.
 const CHILDREN_SEEN_MAX: usize = 2000;

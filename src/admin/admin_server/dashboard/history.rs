@@ -11,7 +11,7 @@ use base::locks::Mutex;
 use base::metrics::Recent;
 use pipeline::wall_ms;
 
-use super::sessions::RecentRequests;
+use super::recent_requests::RecentRequests;
 use crate::status::Status;
 
 const EVERY: Duration = Duration::from_secs(3);

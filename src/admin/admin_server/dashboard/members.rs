@@ -19,7 +19,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::hex;
+use crate::admin_server::response::hex;
 use crate::four_letter::StatusSource;
 use crate::status::Status;
 

@@ -1,49 +1,17 @@
-//! Lists the connected clients, busiest first. A client's recent request count is the current total minus the total one
-//! to two minutes ago.
+//! Lists the connected clients, busiest first.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
 
-use base::ids::ConnId;
 use base::json::Object;
-use base::locks::Mutex;
 use datatree::auth::{Id, scheme};
-use pipeline::Pipeline;
 
-use super::{ViewRequest, hex};
+use super::view_request::ViewRequest;
+use crate::admin_server::response::hex;
 
 const SESSIONS_MAX: usize = 100;
 /// Limit on the total size of one client's user names.
 const USERS_BYTES_MAX: usize = 1 << 10;
-const RECENT_WINDOW: Duration = Duration::from_secs(60);
-
-/// Each client's request count at two earlier times.
-pub(super) struct RecentRequests(Mutex<[(Instant, HashMap<ConnId, u64>); 2]>);
-
-impl Default for RecentRequests {
-    fn default() -> RecentRequests {
-        RecentRequests(Mutex::new(
-            [(); 2].map(|()| (Instant::now(), HashMap::new())),
-        ))
-    }
-}
-
-impl RecentRequests {
-    /// Call every few seconds. Records each client's request count once a minute.
-    pub fn beat(&self, pipeline: &Pipeline) {
-        let mut kept = self.0.lock();
-        if kept[1].0.elapsed() < RECENT_WINDOW {
-            return;
-        }
-        let clients = pipeline.connections.all().into_iter();
-        let received =
-            clients.map(|client| (client.id, client.stats.received.load(Ordering::Relaxed)));
-        kept.swap(0, 1);
-        kept[1] = (Instant::now(), received.collect());
-    }
-}
 
 /// One page of clients, sorted by `order` and starting at `offset`.
 pub(super) fn sessions(asked: &ViewRequest) -> Object {
