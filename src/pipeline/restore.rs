@@ -1,5 +1,5 @@
-//! Online restore for a standalone server: an operator's backup replaces the tree, on disk and in memory. Corresponds
-//! to Java's `ZooKeeperServer.restoreFromSnapshot`, which only replaces the in-memory tree.
+//! Online restore for a standalone server: an operator's backup redirs the tree, on disk and in memory. Corresponds
+//! to Java's `ZooKeeperServer.restoreFromSnapshot`, which only redirs the in-memory tree.
 
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
@@ -19,14 +19,21 @@ use crate::{NewRole, Pipeline, wall_ms};
 /// Target size of a group in a log that is being staged for installation.
 pub const GROUP_BYTES: usize = 1 << 20;
 
+enum Failure {
+    /// Nothing has changed, so the server resumes with the old tree.
+    BeforeSwitch(String),
+    /// A restart may find either tree, so clients must not see the old one again. The sync thread stops the process.
+    InSwitch(String),
+}
+
 impl Pipeline {
-    /// Replaces the tree with `new`, discarding earlier acknowledged writes. Clients are disconnected and reconnect to
-    /// the new tree. Blocks. An error means that nothing changed.
+    /// Redirs the tree with `new`, discarding earlier acknowledged writes. Clients are disconnected and reconnect to
+    /// the new tree. Blocks. After an error either nothing has changed, or the server is stopping.
     pub fn restore(
         self: &Arc<Self>,
         mut new: Tree,
         zxid: Zxid,
-        places: StoreDirs,
+        dirs: StoreDirs,
         state: Arc<State>,
     ) -> Result<(), String> {
         if self.role() != Role::Standalone {
@@ -40,30 +47,34 @@ impl Pipeline {
             );
         }
         // Stage the new tree while still serving clients. Nothing changes until the switch.
-        let mut install = write_aside(&new, zxid, &places).map_err(|e| e.to_string())?;
+        let mut install = write_aside(&new, zxid, &dirs).map_err(|e| e.to_string())?;
         self.stop_serving();
-        let (done, installed) = sync_channel(1);
+        let (done, outcome) = sync_channel(1);
         let pipeline = self.clone();
         self.sync.log_job(Box::new(move |log| {
-            let seen = pipeline.settled(log);
-            if let Err(e) = pipeline.go_beyond(seen, &mut new, &mut install) {
-                let _ = done.send(Err(e.to_string()));
+            let seen = pipeline.await_applied(log);
+            if let Err(e) = pipeline.advance_beyond(seen, &mut new, &mut install) {
+                let _ = done.send(Err(Failure::BeforeSwitch(e.to_string())));
                 return Ok(());
             }
             let handle = log.handle();
             let checkpointer = pipeline.checkpointer(&state, &handle);
             let result = checkpointer.install(new, install, log);
-            let _ = done.send(result.as_ref().copied().map_err(|e| e.to_string()));
+            let failure = |e: &StorageError| Failure::InSwitch(e.to_string());
+            let _ = done.send(result.as_ref().copied().map_err(failure));
             result
         }));
-        let result = installed.recv().map_err(|_| "the server is stopping")?;
-        // After an error, this resumes with the old tree.
+        let result = match outcome.recv().map_err(|_| "the server is stopping")? {
+            Ok(()) => Ok(()),
+            Err(Failure::BeforeSwitch(why)) => Err(why),
+            Err(Failure::InSwitch(why)) => return Err(why),
+        };
         self.set_role(NewRole::Standalone);
         result
     }
 
     /// Waits until the whole log is applied, and returns its last zxid. The new tree must not reuse these zxids.
-    fn settled(&self, log: &Log) -> Zxid {
+    fn await_applied(&self, log: &Log) -> Zxid {
         while self.tree().applied_zxid().0 < log.last_zxid() {
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -72,7 +83,7 @@ impl Pipeline {
 
     /// If clients have seen a later zxid than the new tree has, starts a new epoch in that tree before the switch. So
     /// after a crash at any point, a restart finds either the old tree or one that accepts these clients.
-    fn go_beyond(
+    fn advance_beyond(
         &self,
         seen: Zxid,
         new: &mut Tree,

@@ -261,3 +261,45 @@ fn a_long_history_is_written_in_groups_and_its_end_is_read_from_the_log() {
     assert_eq!(*learner.told.durable.lock(), [32, 64, 74, 76]);
     assert_eq!(*delivered.0.lock(), [32, 64, 65, 73, 74, 76]);
 }
+
+/// Prepares a create, and takes its group as the log writer would.
+fn prepared_create(rig: &Rig, path: &'static str) -> Group {
+    rig.send(&rig.connected(), &create(1, path, 0));
+    rig.pipeline.prep.take_prepared()
+}
+
+#[test]
+#[should_panic(expected = "applied 0x2 after 0x2")]
+fn finalize_stops_at_a_repeated_transaction() {
+    let rig = Rig::new();
+    let mut group = prepared_create(&rig, "/a");
+    let mut copy = Group::default();
+    copy.push(group.last, &group.bytes[4..]);
+    rig.pipeline.finalize.finalize(&mut group);
+    rig.pipeline.finalize.finalize(&mut copy);
+}
+
+#[test]
+#[should_panic(expected = "a group begins with 0x2, but follows 0x0")]
+fn commit_stops_at_a_gap() {
+    let rig = Rig::new();
+    let group = prepared_create(&rig, "/a");
+    rig.pipeline.commit.logged(Zxid::ZERO, group, false);
+}
+
+/// A former leader's transactions may be applied after the server has begun its next term.
+#[test]
+fn txns_of_an_earlier_term_do_not_count_against_the_next() {
+    let mut leader = Server::leader();
+    leader.rig.send(&leader.rig.peer(), &connect());
+    leader.write();
+    let earlier = std::mem::take(&mut *leader.told.proposed.lock());
+    leader.pipeline().stop_serving();
+    leader.pipeline().lead(Epoch(2));
+    leader.pipeline().submit_empty();
+    let outstanding = |server: &Server| server.pipeline().outstanding();
+    leader.deliver(&earlier[0]);
+    assert_eq!(outstanding(&leader), 1);
+    leader.commit();
+    assert_eq!(outstanding(&leader), 0);
+}

@@ -380,3 +380,36 @@ fn a_read_at_a_learner_waits_for_writes_of_the_last_connection() {
     learner.follow(&leader.commit());
     assert_eq!(learner.rig.answers(&new), [(2, OK)]);
 }
+
+/// After a failed switch the disk may hold either tree, and the process is about to stop.
+#[test]
+fn failed_install_does_not_resume_serving() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = StorageConfig {
+        warm_log: false,
+        log_file_bytes: 1 << 20,
+        ..StorageConfig::new(dir.path())
+    };
+    let store = storage::open(&config, &mut Restoring::new(true, false)).unwrap();
+    let (log, state, dirs) = (store.log, Arc::new(store.state), store.places);
+    let rig = Rig::new();
+    // The switch replaces this file, which fails if a directory has its name.
+    let generation = dir.path().join("ferrokeeper/state/generation");
+    std::thread::scope(|scope| {
+        let sync_thread = scope.spawn(|| rig.pipeline.sync.run(log).map(drop));
+        let _stop = Stop(&rig.pipeline);
+        let pipeline = rig.pipeline.clone();
+        let (started, has_started) = channel();
+        rig.pipeline.sync.log_job(Box::new(move |_| {
+            started.send(()).unwrap();
+            wait_until(|| !pipeline.prep.queue().sealed.is_empty());
+            std::fs::create_dir(generation).unwrap();
+            Ok(())
+        }));
+        has_started.recv().unwrap();
+        let restored = rig.pipeline.restore(Tree::new(true), Zxid(1), dirs, state);
+        assert!(restored.unwrap_err().contains("generation"));
+        assert!(sync_thread.join().unwrap().is_err());
+    });
+    assert!(!rig.pipeline.serves_clients());
+}
