@@ -106,6 +106,7 @@ impl Server {
             ids: &self.ids,
             work_meter: Default::default(),
             is_extended: &Default::default(),
+            shared: Default::default(),
         };
         ops::read(&mut cx, op, body, out, &mut Vec::new()).expect("the node is there");
     }

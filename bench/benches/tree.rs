@@ -34,7 +34,7 @@ fn benches(c: &mut Criterion) {
     group.bench_function("listing of 1000 children", |b| {
         b.iter(|| {
             out.clear();
-            tree.listing(parent, &mut out, usize::MAX);
+            out.extend_from_slice(tree.listing(parent).expect("the parent has children"));
             black_box(out.len())
         })
     });

@@ -35,6 +35,7 @@ pub(crate) fn execute(
         ids,
         work_meter: Default::default(),
         is_extended: &client.is_extended,
+        shared: Default::default(),
     };
     let zxid = state.zxid_to_tell(tree);
     let out = state.out();
@@ -63,5 +64,5 @@ pub(crate) fn execute(
     if !events.is_empty() {
         out.splice(start..start, events);
     }
-    state.output.end_response(start) + ctx.work_meter.acl_bytes()
+    state.output.end_response(start, ctx.shared) + ctx.work_meter.acl_bytes()
 }

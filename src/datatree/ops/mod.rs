@@ -29,6 +29,7 @@ mod read_context;
 mod reconfig;
 mod set_acl;
 mod set_data;
+mod shared_values;
 #[cfg(test)]
 mod tests;
 mod validate;
@@ -51,6 +52,7 @@ pub use multi::{only_deletes, parts};
 use proto::ErrorCode;
 pub use read::{LONG_READ_BYTES, estimate_response_bytes, new_list_bytes, put_stat, read};
 pub use read_context::{ReadContext, WatchTable};
+pub use shared_values::SharedValues;
 pub use validate::{Invalid, validate};
 pub use write::{Written, write};
 pub use write_context::WriteContext;

@@ -1,4 +1,5 @@
-//! Read-only requests. Responses are encoded directly into the connection's output buffer.
+//! Read-only requests. Responses are encoded directly into the connection's output buffer, except for large
+//! values, which they share with the tree.
 
 use std::sync::atomic::Ordering;
 
@@ -27,9 +28,21 @@ fn decode<'a, T: serde::Deserialize<'a>>(body: &'a [u8]) -> Result<T, ErrorCode>
     jute::from_slice(body).map_err(|_| ErrorCode::MARSHALLING_ERROR)
 }
 
-/// Appends the response body to `out`. On error `out` may hold a partial response, which the caller removes. `events`
-/// receives the notification frames that must be sent before the response.
+/// Appends the response body to `out` and `ctx.shared`. On error `out` may hold a partial response, which the caller
+/// removes. `events` receives the notification frames that must be sent before the response.
+#[inline]
 pub fn read(
+    ctx: &mut ReadContext<'_>,
+    op: Read,
+    body: &[u8],
+    out: &mut Vec<u8>,
+    events: &mut Vec<u8>,
+) -> Result<(), ErrorCode> {
+    let shared_bytes = ctx.shared.bytes();
+    dispatch(ctx, op, body, out, events).inspect_err(|_| ctx.shared.truncate(shared_bytes))
+}
+
+fn dispatch(
     ctx: &mut ReadContext<'_>,
     op: Read,
     body: &[u8],
@@ -182,17 +195,17 @@ pub fn put_stat(out: &mut Vec<u8>, stat: &Stat) {
     out.extend_from_slice(&stat.to_bytes());
 }
 
-fn data(ctx: &ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<Stat, ErrorCode> {
+fn data(ctx: &mut ReadContext<'_>, path: &str, out: &mut Vec<u8>) -> Result<Stat, ErrorCode> {
     let Some(node) = ctx.tree.get(path) else {
         let data = keeper::data(ctx, path).ok_or(ErrorCode::NO_NODE)?;
         put(out, &jute::Buffer::from(&data[..]));
         return keeper::stat(ctx, path).ok_or(ErrorCode::NO_NODE);
     };
     ctx.allow(node, perm::READ)?;
-    match node.data() {
-        Some(data) => {
-            out.extend_from_slice(&(data.len() as i32).to_be_bytes());
-            out.extend_from_slice(data);
+    match node.data_value() {
+        Some((value, start)) => {
+            out.extend_from_slice(&(node.data_len() as i32).to_be_bytes());
+            ctx.shared.put(out, value, start);
         }
         None => out.extend_from_slice(&(-1i32).to_be_bytes()),
     }
@@ -252,13 +265,12 @@ pub(super) fn children(
     if watch {
         ctx.watch(path, Modes::CHILD)?;
     }
-    if !ctx.tree.listing(id, out, RESPONSE_BYTES_MAX) {
+    if ctx.tree.listing_bytes(id) > RESPONSE_BYTES_MAX {
         return Err(LIMIT_EXCEEDED);
     }
-    if ctx.tree.cached_listing_bytes(id).is_none() {
-        // The list is too large to cache, and a multiRead may request it many times.
-        let times = node.child_count() as usize * LISTED_CHILD_COST;
-        ctx.work_meter.charge(times)?;
+    match ctx.tree.listing(id) {
+        Some(listing) => ctx.shared.put(out, listing, 0),
+        None => out.extend_from_slice(&0i32.to_be_bytes()),
     }
     Ok(stat)
 }
@@ -359,28 +371,6 @@ impl MultiReadLimits {
     }
 }
 
-/// Once a multiRead response exceeds this size, the remaining size is computed up front. An oversized response is then
-/// rejected before memory is allocated, and any other needs only one allocation.
-const LONG_BYTES: usize = 1 << 20;
-
-/// The number of bytes that a read adds to the response, or 0 if not known in advance.
-fn known_bytes(ctx: &ReadContext<'_>, request: &multi::ReadRequest<'_>) -> usize {
-    let path = match request {
-        multi::ReadRequest::Data(r) => &r.path,
-        multi::ReadRequest::Children(r) => &r.path,
-    };
-    match ctx.find(path.or_empty()) {
-        Ok((id, node)) if ctx.allow(node, perm::READ).is_ok() => match request {
-            multi::ReadRequest::Data(_) => node.data_len(),
-            multi::ReadRequest::Children(_) => ctx
-                .tree
-                .cached_listing_bytes(id)
-                .map_or(0, |bytes| bytes - COUNT_BYTES),
-        },
-        _ => 0,
-    }
-}
-
 /// Logs which limit a multiRead exceeded, since ClickHouse shows its user only "Bad arguments". ZooKeeper has these
 /// limits only since 3.9.7, so a previously working client may hit them.
 #[cold]
@@ -404,23 +394,14 @@ fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
         return Err(refuse_multi_read(ctx, "multiRead.maxOps"));
     }
     let mut bytes = 0;
-    let mut is_long = false;
-    for (at, request) in requests.iter().enumerate() {
-        if bytes > LONG_BYTES && !is_long {
-            is_long = true;
-            let rest: usize = requests[at..].iter().map(|one| known_bytes(ctx, one)).sum();
-            if !limits.allow_bytes(bytes + rest) {
-                return Err(refuse_multi_read(ctx, "multiRead.maxResponseBytes"));
-            }
-            out.reserve(rest);
-        }
+    for request in &requests {
         let start = out.len();
         let op = match request {
             multi::ReadRequest::Data(_) => OpCode::GET_DATA,
             multi::ReadRequest::Children(_) => OpCode::GET_CHILDREN,
         };
         put(out, &MultiHeader::success(op));
-        let long_at = out.len() + COUNT_BYTES;
+        let value_at = out.len() + ctx.shared.bytes() + COUNT_BYTES;
         let outcome = match request {
             multi::ReadRequest::Data(r) => data(ctx, r.path.or_empty(), out).map(Some),
             multi::ReadRequest::Children(r) => {
@@ -428,12 +409,13 @@ fn multi_read(ctx: &mut ReadContext<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
             }
         };
         let outcome = outcome.map(|stat| {
-            bytes += out.len() - long_at;
+            bytes += out.len() + ctx.shared.bytes() - value_at;
             if let Some(stat) = stat {
                 put_stat(out, &stat);
             }
         });
         if let Err(err) = outcome {
+            // `data` and `children` fail before they share a value.
             out.truncate(start);
             put(out, &MultiHeader::failure(err));
             put(out, &ErrorResponse { err });

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use base::ids::{ConnId, SessionId};
 use proto::ErrorCode;
 
-use super::{Rules, WorkMeter};
+use super::{Rules, SharedValues, WorkMeter};
 use crate::auth::{Id, perm};
 use crate::tree::watch::{Full, Modes, Watches};
 use crate::tree::{Node, NodeId, Tree};
@@ -32,6 +32,8 @@ pub struct ReadContext<'a> {
     pub work_meter: WorkMeter,
     /// The client knows ClickHouse Keeper's extensions.
     pub is_extended: &'a AtomicBool,
+    /// Receives the parts of the response that are not copied. Starts empty.
+    pub shared: SharedValues,
 }
 
 impl<'t> ReadContext<'t> {

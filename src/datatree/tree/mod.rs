@@ -18,6 +18,7 @@ mod prefetch;
 mod prefix_index;
 pub mod quota;
 pub mod stored;
+pub mod value;
 pub mod watch;
 
 use std::sync::OnceLock;
@@ -305,34 +306,20 @@ impl Tree {
         Some(self.dir(id)?.listing.get()?.len())
     }
 
-    /// Appends the jute-encoded names of a node's children. Returns false if an uncached list would exceed `bytes_max`.
-    /// Many clients list the same node repeatedly, so lists of moderate size are cached until they change.
-    pub fn listing(&self, id: NodeId, out: &mut Vec<u8>, bytes_max: usize) -> bool {
-        const CACHED_BYTES_MAX: usize = 2 << 20;
-        let Some(dir) = self.dir(id) else {
-            out.extend_from_slice(&0i32.to_be_bytes());
-            return true;
-        };
-        if let Some(cached) = dir.listing.get() {
-            out.extend_from_slice(cached);
-            return true;
-        }
-        if self.listing_bytes(id) > bytes_max {
-            return false;
-        }
-        let start = out.len();
-        out.extend_from_slice(&dir.count.to_be_bytes());
-        for (_, node) in self.children(id) {
-            let name = node.name().as_bytes();
-            out.extend_from_slice(&(name.len() as u32).to_be_bytes());
-            out.extend_from_slice(name);
-        }
-        let listing = &out[start..];
-        if dir.count > 0 && listing.len() <= CACHED_BYTES_MAX {
-            // Another thread may have set it already.
-            let _ = dir.listing.set(listing.into());
-        }
-        true
+    /// The jute-encoded names of a node's children, or `None` if there are none. Many clients list the same node, often
+    /// at the same time, so the list is cached until the children change.
+    pub fn listing(&self, id: NodeId) -> Option<&value::Value> {
+        let dir = self.dir(id).filter(|dir| dir.count > 0)?;
+        Some(dir.listing.get_or_init(|| {
+            let mut bytes = Vec::with_capacity(self.listing_bytes(id));
+            bytes.extend_from_slice(&dir.count.to_be_bytes());
+            for (_, node) in self.children(id) {
+                let name = node.name().as_bytes();
+                bytes.extend_from_slice(&(name.len() as u32).to_be_bytes());
+                bytes.extend_from_slice(name);
+            }
+            value::Value::new(bytes)
+        }))
     }
 
     /// Count and total data size of the node's descendants.

@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use super::digest::{NodeDigest, StatFields};
+use super::value::Value;
 
 /// Index into the slab. Ids are reused after deletion, so an id is only valid while the lock used for the lookup is
 /// held.
@@ -85,7 +86,7 @@ pub struct Node {
     flags: Flags,
     pub(super) digest: NodeDigest,
     /// The name, then the data, in one allocation.
-    buf: Box<[u8]>,
+    buf: Value,
     pub(super) dir: Option<Box<Dir>>,
 }
 
@@ -103,7 +104,7 @@ pub struct Dir {
     pub pzxid: i64,
     pub(super) below: Descendants,
     /// The jute-encoded child list, cached until the children change.
-    pub(super) listing: OnceLock<Box<[u8]>>,
+    pub(super) listing: OnceLock<Value>,
 }
 
 /// Count and size of a node's descendants. Maintained incrementally, because a traversal would be slow.
@@ -163,7 +164,7 @@ impl Node {
             prev: NodeId::NONE,
             flags: Flags(AtomicU8::new(LIVE)),
             digest: NodeDigest::default(),
-            buf: Box::default(),
+            buf: Value::default(),
             dir: None,
         };
         node.fill(name.as_bytes(), data);
@@ -175,7 +176,7 @@ impl Node {
         let mut buf = Vec::with_capacity(name.len() + bytes.len());
         buf.extend_from_slice(name);
         buf.extend_from_slice(bytes);
-        self.buf = buf.into_boxed_slice();
+        self.buf = Value::new(buf);
         self.flags.set(NULL_DATA, data.is_none());
     }
 
@@ -188,6 +189,11 @@ impl Node {
         (!self.flags.has(NULL_DATA)).then(|| &self.buf[self.name_len as usize..])
     }
 
+    /// The value that holds the data, and the offset of the data in that value.
+    pub(crate) fn data_value(&self) -> Option<(&Value, usize)> {
+        (!self.flags.has(NULL_DATA)).then_some((&self.buf, self.name_len as usize))
+    }
+
     pub(super) fn name_and_data(&self) -> &[u8] {
         &self.buf
     }
@@ -198,9 +204,9 @@ impl Node {
 
     pub(super) fn set_data(&mut self, data: Option<&[u8]>) {
         let start = self.name_len as usize;
-        match data {
-            Some(new) if new.len() == self.data_len() => {
-                self.buf[start..].copy_from_slice(new);
+        match (data, self.buf.get_mut()) {
+            (Some(new), Some(buf)) if buf.len() == start + new.len() => {
+                buf[start..].copy_from_slice(new);
                 self.flags.set(NULL_DATA, false);
             }
             _ => {

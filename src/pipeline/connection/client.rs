@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ use super::sasl::Exchange;
 pub use super::send_buffer::Sink;
 use super::send_buffer::{OUT_BYTES_HIGH, SendBuffer, SendStatus};
 use crate::flow::admission::Held;
-use crate::flow::memory_budget::{BufferCharge, MemoryBudget, Share};
+use crate::flow::buffer_budget::BufferCharge;
 use crate::flow::wait_queue::QueuePosition;
 
 /// A request whose response is pending.
@@ -178,8 +178,6 @@ pub(crate) struct State {
     waker: Option<Waker>,
 }
 
-/// Receive buffers up to this size are not charged to the budget. Most requests are shorter.
-const UNREAD_BYTES_HIGH: usize = 64 << 10;
 /// Maximum length of a connection's request queue.
 const QUEUE_MAX: usize = 4096;
 /// Any connection may queue reads of this total cost behind its writes.
@@ -201,10 +199,8 @@ pub struct Client {
     pub is_extended: AtomicBool,
     sink: Box<dyn Sink>,
     outbox: Arc<Outbox>,
-    unsent_memory: Arc<MemoryBudget>,
-    unread: Arc<MemoryBudget>,
-    /// The bytes currently charged to `unread`.
-    unread_bytes: AtomicUsize,
+    /// The charge for the receive buffer. The task owns that buffer, but an eviction must release the charge at once.
+    pub(crate) input_charge: BufferCharge,
     state: Mutex<State>,
 }
 
@@ -232,7 +228,7 @@ impl Client {
         ids: Arc<[Id]>,
         sink: Box<dyn Sink>,
         outbox: Arc<Outbox>,
-        [unsent_memory, unread]: [Arc<MemoryBudget>; 2],
+        [input_charge, output_charge]: [BufferCharge; 2],
     ) -> Client {
         let stats = ClientStats {
             min_latency_ms: AtomicI64::new(i64::MAX),
@@ -258,7 +254,7 @@ impl Client {
             waiting_bytes: 0,
             writes_bytes: 0,
             longest_write_bytes: 0,
-            output: SendBuffer::new(BufferCharge::new(unsent_memory.clone(), id)),
+            output: SendBuffer::new(output_charge),
             finishing: false,
             dead: false,
             paused: false,
@@ -273,9 +269,7 @@ impl Client {
             is_extended: AtomicBool::new(false),
             sink,
             outbox,
-            unsent_memory,
-            unread,
-            unread_bytes: AtomicUsize::new(0),
+            input_charge,
             state: Mutex::new(state),
         }
     }
@@ -326,18 +320,7 @@ impl Client {
         let mut state = self.state.lock();
         state.kill();
         wake(state);
-        self.charge_receive_buffer(0);
-    }
-
-    /// Charges the receive buffer to the budget. Returns true if the buffer is large and has grown.
-    pub(crate) fn charge_receive_buffer(&self, bytes: usize) -> bool {
-        let now = if bytes > UNREAD_BYTES_HIGH { bytes } else { 0 };
-        if now == self.unread_bytes.load(Ordering::Relaxed) {
-            return false;
-        }
-        let before = self.unread_bytes.swap(now, Ordering::Relaxed);
-        self.unread.change(self.id, before, now);
-        now > before
+        self.input_charge.set(0);
     }
 
     pub fn wake(&self) {
@@ -466,17 +449,6 @@ impl Client {
                 return wake(state);
             }
         }
-    }
-
-    /// Charges memory that this connection shares with others.
-    pub(crate) fn share(&self, bytes: usize) -> Share {
-        self.unsent_memory.share(bytes)
-    }
-}
-
-impl Drop for Client {
-    fn drop(&mut self) {
-        self.charge_receive_buffer(0);
     }
 }
 

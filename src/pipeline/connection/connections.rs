@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use base::hashing::RandomState;
-use base::ids::ConnId;
+use base::ids::{ConnId, SessionId};
 use base::locks::{Mutex, MutexGuard};
+use base::memory::MemoryBudget;
 use datatree::auth::{Id, Providers};
 use datatree::ops::WatchTable;
 use datatree::tree::watch::Watches;
@@ -18,14 +19,14 @@ use tokio::sync::Semaphore;
 use super::client::{Client, Overrun, Sink};
 use super::outbox::Outbox;
 use crate::clock::wall_ms;
-use crate::flow::memory_budget::MemoryBudget;
+use crate::flow::buffer_budget::BufferBudget;
 
 pub struct Connections {
     watchers: Mutex<Watchers>,
     /// Budget for unsent responses.
-    unsent_memory: Arc<MemoryBudget>,
+    output: Arc<BufferBudget>,
     /// Budget for partial requests.
-    unread: Arc<MemoryBudget>,
+    input: Arc<BufferBudget>,
     /// Has [`HEAVY_READERS_MAX`] permits.
     pub(crate) heavy_readers: Arc<Semaphore>,
     /// The work charged against [`OVERRUNS_BYTES_MAX`].
@@ -43,12 +44,11 @@ const OVERRUNS_BYTES_MAX: usize = 128 << 20;
 const FEW_WATCHES_BYTES: usize = 16 << 10;
 
 impl Connections {
-    pub(crate) fn new(memory_share_bytes: usize) -> Connections {
-        let kept = || Arc::new(MemoryBudget::new(memory_share_bytes));
+    pub(crate) fn new(memory: &MemoryBudget, memory_share_bytes: usize) -> Connections {
         Connections {
             watchers: Mutex::new(Watchers::new(memory_share_bytes)),
-            unsent_memory: kept(),
-            unread: kept(),
+            output: BufferBudget::new(memory.output.clone()),
+            input: BufferBudget::new(memory.input.clone()),
             heavy_readers: Arc::new(Semaphore::new(HEAVY_READERS_MAX)),
             overruns: Mutex::default(),
             is_overrun: AtomicBool::new(false),
@@ -84,7 +84,7 @@ impl Connections {
             ids,
             sink,
             outbox,
-            [&self.unsent_memory, &self.unread].map(Arc::clone),
+            [self.input.charge_for(id), self.output.charge_for(id)],
         ));
         watchers.clients.insert(id, client.clone());
         client
@@ -178,28 +178,48 @@ impl Connections {
         self.is_overrun.load(Ordering::Relaxed)
     }
 
-    /// Evicts slow clients while the response budget is exceeded. Call before producing more responses.
+    /// Evicts slow clients while the output account is exceeded. Call before producing more responses, and without the
+    /// lock of any connection.
+    #[inline]
     pub fn enforce_response_budget(&self) {
-        self.make_room(&self.unsent_memory, "client is not reading its responses");
+        if self.output.is_exceeded() {
+            let retained = |client: &Client| client.state().output.retained_bytes();
+            self.evict(
+                &self.output,
+                retained,
+                "client is not reading its responses",
+            );
+        }
     }
 
     /// Call when a client's input is buffered for later. Charges the buffer's capacity, not only its length.
-    pub fn charge_receive_buffer(&self, client: &Client, unread: &Vec<u8>) {
-        if client.charge_receive_buffer(unread.capacity()) {
-            self.make_room(
-                &self.unread,
+    #[inline]
+    pub fn charge_receive_buffer(&self, client: &Client, buffer: &Vec<u8>) {
+        if client.input_charge.set_in_steps(buffer.capacity()) && self.input.is_exceeded() {
+            let retained = |client: &Client| client.input_charge.bytes();
+            self.evict(
+                &self.input,
+                retained,
                 "client has an incomplete or throttled request",
             );
         }
     }
 
-    fn make_room(&self, kept: &MemoryBudget, why: &str) {
-        while let Some(conn) = kept.next_to_evict() {
-            if let Some(client) = self.get(conn) {
-                tracing::warn!(remote = %client.remote, "closing a connection: {why}, memory budget exhausted");
-                client.give_up();
+    #[cold]
+    fn evict(&self, budget: &BufferBudget, retained: fn(&Client) -> usize, why: &str) {
+        budget.evict(|conn, bytes_min| {
+            let Some(client) = self.get(conn) else {
+                return false;
+            };
+            let bytes = retained(&client);
+            if bytes < bytes_min {
+                return false;
             }
-        }
+            let session = client.session().map_or(SessionId::NONE, |session| session.id);
+            tracing::warn!(remote = %client.remote, %session, bytes, "closing a connection: {why}, memory budget exhausted");
+            client.give_up();
+            true
+        });
     }
 }
 

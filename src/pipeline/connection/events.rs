@@ -6,14 +6,13 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 use std::hash::BuildHasher;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use base::hashing::RandomState;
 use base::ids::ConnId;
+use base::memory::{Account, Reservation};
 use datatree::tree::acl::AclList;
 use hashbrown::{HashMap, HashTable};
-
-use crate::flow::memory_budget::Share;
 
 /// A connection copies about this many bytes at once. If its socket is full, the connection keeps the copy.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -146,14 +145,11 @@ impl EventCollector {
         all
     }
 
-    /// `share` charges the memory to the budget until the last connection has consumed its events.
-    pub fn shared(self, share: impl FnOnce(usize) -> Share) -> Arc<Events> {
-        let EventCollector { frames, list, .. } = self;
-        let bytes = frames.capacity() + list.capacity() * size_of::<Event>();
+    pub fn finish(self) -> Arc<Events> {
         Arc::new(Events {
-            frames,
-            list,
-            _share: share(bytes),
+            frames: self.frames,
+            list: self.list,
+            charge: OnceLock::new(),
         })
     }
 }
@@ -162,7 +158,18 @@ impl EventCollector {
 pub struct Events {
     frames: Vec<u8>,
     list: Vec<Event>,
-    _share: Share,
+    charge: OnceLock<Reservation>,
+}
+
+impl Events {
+    pub fn bytes(&self) -> usize {
+        self.frames.capacity() + self.list.capacity() * size_of::<Event>()
+    }
+
+    /// Charges the events once, until the last connection has consumed them.
+    pub fn charge(&self, account: &Account) {
+        self.charge.get_or_init(|| account.reserve(self.bytes()));
+    }
 }
 
 /// The shared events that one connection has not consumed yet.
@@ -206,7 +213,6 @@ impl EventCursor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flow::memory_budget::MemoryBudget;
 
     /// If each connection scanned all events, this would take hours.
     #[test]
@@ -220,8 +226,7 @@ mod tests {
         }
         let heard = gathered.heard();
         assert_eq!(heard.len(), CONNS as usize);
-        let kept = Arc::new(MemoryBudget::new(0));
-        let events = gathered.shared(|bytes| kept.share(bytes));
+        let events = gathered.finish();
         for (conn, heard) in heard {
             let events = events.clone();
             let mut cursor = EventCursor { events, heard };

@@ -84,10 +84,11 @@ mod tests {
     use std::task::Wake;
 
     use base::ids::ConnId;
+    use base::memory::Account;
 
     use super::*;
     use crate::connection::client::Sink;
-    use crate::flow::memory_budget::MemoryBudget;
+    use crate::flow::buffer_budget::BufferBudget;
 
     #[derive(Clone, Default)]
     struct Counted(Arc<AtomicUsize>);
@@ -112,8 +113,9 @@ mod tests {
         let client = |n| {
             let remote = "127.0.0.1:1000".parse().expect("it is an address");
             let (sink, outbox) = (Box::new(sends.clone()), outbox.clone());
-            let kept = [(); 2].map(|()| Arc::new(MemoryBudget::new(usize::MAX)));
-            let client = Client::new(ConnId(n), remote, 0, Arc::from([]), sink, outbox, kept);
+            let budget = BufferBudget::new(Account::with_limit(usize::MAX));
+            let charges = [(); 2].map(|()| budget.charge_for(ConnId(n)));
+            let client = Client::new(ConnId(n), remote, 0, Arc::from([]), sink, outbox, charges);
             client.state().out().push(1);
             Arc::new(client)
         };

@@ -7,6 +7,8 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 
+use datatree::tree::value::SharedValue;
+
 use super::send_buffer::Sink;
 use crate::connection::events::EventCursor;
 
@@ -44,6 +46,8 @@ pub struct Segments {
 enum Segment {
     /// A buffer, and the offset of its first unsent byte.
     Owned(Vec<u8>, usize),
+    /// A znode's data or child list.
+    Value(SharedValue),
     /// Copied into an owned segment, one chunk at a time, once everything before it is sent.
     Events(EventCursor),
 }
@@ -60,6 +64,7 @@ impl Segment {
     fn as_slice(&self) -> Option<&[u8]> {
         match self {
             Segment::Owned(buffer, start) => Some(&buffer[*start..]),
+            Segment::Value(value) => Some(value),
             Segment::Events(_) => None,
         }
     }
@@ -74,6 +79,7 @@ impl Segment {
     fn own_bytes(&self) -> usize {
         match self {
             Segment::Owned(buffer, _) => buffer.capacity(),
+            Segment::Value(_) => 0,
             Segment::Events(cursor) => cursor.own_bytes(),
         }
     }
@@ -81,6 +87,7 @@ impl Segment {
     fn advance(&mut self, bytes: usize) {
         match self {
             Segment::Owned(_, start) => *start += bytes,
+            Segment::Value(value) => value.advance(bytes),
             Segment::Events(_) => unreachable!("events are copied before they are sent"),
         }
     }
@@ -95,6 +102,15 @@ impl Segments {
         self.queue.capacity() * size_of::<Segment>() + self.queued_own_bytes + self.tail.capacity()
     }
 
+    pub(super) fn retained_bytes(&self) -> usize {
+        let shared = self.queue.iter().map(|segment| match segment {
+            Segment::Owned(..) => 0,
+            Segment::Value(value) => value.charged_bytes(),
+            Segment::Events(cursor) => cursor.events.bytes(),
+        });
+        self.own_bytes() + shared.sum::<usize>()
+    }
+
     pub(super) fn tail(&mut self) -> &mut Vec<u8> {
         &mut self.tail
     }
@@ -104,6 +120,19 @@ impl Segments {
         if self.tail.capacity() == 0 {
             self.tail = SPARE.take();
         }
+    }
+
+    /// Inserts values at ascending offsets of the tail.
+    pub(super) fn splice(&mut self, values: impl Iterator<Item = (usize, SharedValue)>) {
+        let mut start = 0;
+        for (offset, value) in values {
+            if offset > start {
+                self.push(Segment::Owned(self.tail[start..offset].to_vec(), 0));
+            }
+            self.push(Segment::Value(value));
+            start = offset;
+        }
+        self.seal_tail(start);
     }
 
     pub(super) fn push_events(&mut self, cursor: EventCursor) {

@@ -11,10 +11,12 @@ use std::io::{self, IoSlice};
 use std::time::{Duration, Instant};
 
 use base::hooks;
+use datatree::ops::SharedValues;
+use jute::frame::HEADER_LEN;
 
 use super::segments::{Progress, Segments};
 use crate::connection::events::EventCursor;
-use crate::flow::memory_budget::BufferCharge;
+use crate::flow::buffer_budget::BufferCharge;
 
 /// Backpressure limit: no further requests are handled while unsent output plus queued reads exceed this.
 pub const OUT_BYTES_HIGH: usize = 1 << 20;
@@ -115,6 +117,11 @@ impl SendBuffer {
         self.unsent.own_bytes()
     }
 
+    /// The charged memory that this connection keeps alive, alone or with others.
+    pub fn retained_bytes(&self) -> usize {
+        self.unsent.retained_bytes()
+    }
+
     /// The end of the output, for appending whole frames.
     pub fn tail(&mut self) -> &mut Vec<u8> {
         // A stalled connection would keep the thread's buffer, which may be large, for a few bytes.
@@ -124,9 +131,19 @@ impl SendBuffer {
         self.unsent.tail()
     }
 
-    /// Completes the read response that begins at offset `start` of the tail. Returns the length of the response.
-    pub fn end_response(&mut self, start: usize) -> usize {
-        self.response_bytes = self.unsent.tail().len() - start;
+    /// Completes the read response that begins at offset `start` of the tail, by inserting the values that the read did
+    /// not copy. Returns the full length of the response. Call while the tree is still locked.
+    pub fn end_response(&mut self, start: usize, values: SharedValues) -> usize {
+        let tail = self.unsent.tail();
+        self.response_bytes = tail.len() - start + values.bytes();
+        if values.bytes() > 0 {
+            let (prefix, _) = tail[start..].split_at_mut(HEADER_LEN);
+            prefix.copy_from_slice(&((self.response_bytes - HEADER_LEN) as u32).to_be_bytes());
+            let account = self.charge.account();
+            let values = values.into_iter();
+            self.unsent
+                .splice(values.inspect(|(_, value)| value.charge_when_orphaned(account)));
+        }
         self.response_bytes
     }
 
@@ -141,6 +158,7 @@ impl SendBuffer {
 
     /// Appends this connection's part of the shared events of a large transaction.
     pub fn push_events(&mut self, cursor: EventCursor) {
+        cursor.events.charge(self.charge.account());
         self.unsent.push_events(cursor);
     }
 
@@ -235,3 +253,6 @@ impl SendBuffer {
         self.charge.set(bytes);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -248,10 +248,7 @@ impl<'a> WatchDispatcher<'a> {
         let shared = std::mem::take(&mut self.shared);
         let heard = shared.heard();
         let clients = &self.watchers.clients;
-        let Some(any) = heard.iter().find_map(|(conn, _)| clients.get(conn)) else {
-            return;
-        };
-        let events = shared.shared(|bytes| any.share(bytes));
+        let events = shared.finish();
         for (conn, heard) in heard {
             let Some(client) = clients.get(&conn) else {
                 continue;

@@ -7,6 +7,7 @@ mod commit;
 mod disk;
 mod events;
 mod extensions;
+mod herd;
 mod interleaved;
 mod leading;
 mod learning;

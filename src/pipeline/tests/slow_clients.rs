@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Wake;
 use std::time::{Duration, Instant};
 
+use base::memory::{Account, MemoryBudget};
 use proto::client::{AddWatchRequest, GetAclRequest, MultiHeader};
 
 use super::*;
@@ -54,16 +55,20 @@ fn set(xid: i32, path: &'static str, bytes: usize) -> Vec<u8> {
 /// A rig with a one-megabyte znode `/big`, and a session on a full socket.
 fn slow() -> (Rig, Arc<Client>, Narrow) {
     let rig = Rig::new();
+    create_big(&rig);
     let (client, socket) = slow_client(&rig);
     (rig, client, socket)
 }
 
-fn slow_client(rig: &Rig) -> (Arc<Client>, Narrow) {
+fn create_big(rig: &Rig) {
     let writer = rig.connected();
     rig.send(&writer, &create(1, "/big", 0));
     rig.disk();
     rig.send(&writer, &set(2, "/big", 1_000_000));
     rig.disk();
+}
+
+fn slow_client(rig: &Rig) -> (Arc<Client>, Narrow) {
     let socket = Narrow::default();
     let remote = "127.0.0.1:1000".parse().unwrap();
     let sink = Box::new(socket.clone());
@@ -79,21 +84,34 @@ fn slow_client(rig: &Rig) -> (Arc<Client>, Narrow) {
     (client, socket)
 }
 
-/// A rig whose response budget fits two of these clients after [`ask`], but not three. Each client's buffer grows to
-/// four megabytes.
+/// A rig whose output account fits two of these clients after [`ask`], but not three.
 fn crowd(clients: usize) -> (Rig, Vec<(Arc<Client>, Narrow)>) {
     let rig = Rig::of(Settings {
-        memory_share_bytes: 10_000_000,
+        memory: MemoryBudget {
+            output: Account::with_limit(2_500_000),
+            ..MemoryBudget::unlimited()
+        },
         ..settings()
     });
+    create_big(&rig);
     let clients = (0..clients).map(|_| slow_client(&rig)).collect();
     (rig, clients)
 }
 
+/// Leaves the client with an unsent megabyte that the tree no longer has.
 fn ask(rig: &Rig, client: &Arc<Client>) {
-    let reads = get(1, "/big").repeat(2);
-    rig.pipeline.receive(client, &reads, None);
+    rig.pipeline.receive(client, &get(1, "/big"), None);
     client.flush();
+    rig.send(&rig.connected(), &set(1, "/big", 1_000_000));
+    rig.disk();
+}
+
+/// Creates a znode whose data is too short to be shared, and returns reads of that znode for about 120 kB.
+fn copied_reads(rig: &Rig) -> Vec<u8> {
+    let burst = [create(1, "/copied", 0), set(2, "/copied", 10_000)].concat();
+    rig.send(&rig.connected(), &burst);
+    rig.disk();
+    get(2, "/copied").repeat(12)
 }
 
 #[test]
@@ -146,16 +164,16 @@ fn kept_bytes(clients: &[(Arc<Client>, Narrow)]) -> usize {
 
 #[test]
 fn responses_queued_behind_one_group_are_bounded() {
-    let (rig, clients) = crowd(40);
+    let (rig, clients) = crowd(600);
     let quick = rig.connected();
-    let burst = [delete(1, "/none"), get(2, "/big"), get(3, "/big")].concat();
+    let burst = [delete(1, "/none"), copied_reads(&rig)].concat();
     rig.send(&quick, &burst);
     for (client, _) in &clients {
         rig.pipeline.receive(client, &burst, None);
     }
     rig.disk();
     assert!(kept_bytes(&clients) < 50_000_000);
-    assert_eq!(rig.answers(&quick), [(1, NO_NODE), (2, OK), (3, OK)]);
+    assert_eq!(rig.answers(&quick)[1..], [(2, OK); 12]);
 }
 
 #[test]
@@ -179,9 +197,10 @@ fn events_of_one_group_are_bounded() {
 
 #[test]
 fn responses_queued_behind_syncs_are_bounded() {
-    let (rig, clients) = crowd(10);
+    let (rig, clients) = crowd(50);
+    let reads = copied_reads(&rig);
     rig.pipeline.learn(base::ids::Epoch(1));
-    let burst = [member::sync(1), get(2, "/big"), get(3, "/big")].concat();
+    let burst = [member::sync(1), reads].concat();
     for (client, _) in &clients {
         rig.pipeline.receive(client, &burst, None);
     }
@@ -189,7 +208,7 @@ fn responses_queued_behind_syncs_are_bounded() {
         rig.pipeline.forwarder.sync_answered();
         rig.pipeline.synced();
     }
-    assert!((1..15_000_000).contains(&kept_bytes(&clients)));
+    assert!((1..3_000_000).contains(&kept_bytes(&clients)));
 }
 
 #[test]
@@ -416,7 +435,10 @@ fn busy_io_thread_does_not_expire_session() {
 #[test]
 fn oldest_partial_request_is_evicted_first() {
     let rig = Rig::of(Settings {
-        memory_share_bytes: 2_500_000,
+        memory: MemoryBudget {
+            input: Account::with_limit(2_500_000),
+            ..MemoryBudget::unlimited()
+        },
         ..settings()
     });
     let clients = [(); 3].map(|()| rig.connected().client);

@@ -4,7 +4,7 @@
 //! Must not know about readiness, tasks or the content. Corresponds to Netty's `SslHandler` and Java's `SSLSocket`.
 
 use std::cell::RefCell;
-use std::io::{self, Read, Write};
+use std::io::{self, IoSlice, Read, Write};
 use std::sync::Arc;
 
 use base::locks::Mutex;
@@ -152,15 +152,28 @@ impl Session {
 
     /// Returns how many bytes were sent. After `WouldBlock` the caller has to pass the same bytes again first.
     pub fn try_write(&self, raw: &mut impl Write, plain: &[u8]) -> io::Result<usize> {
+        self.try_write_vectored(raw, &[IoSlice::new(plain)])
+    }
+
+    /// Like [`Session::try_write`], for the concatenation of `plain`. Slices share records.
+    pub fn try_write_vectored(
+        &self,
+        raw: &mut impl Write,
+        plain: &[IoSlice<'_>],
+    ) -> io::Result<usize> {
         let mut state = self.state.lock();
         if !send_records(&mut state.connection, raw)? {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         if state.unreported > 0 {
-            return Ok(std::mem::take(&mut state.unreported).min(plain.len()));
+            let reported = state
+                .unreported
+                .min(plain.iter().map(|slice| slice.len()).sum());
+            state.unreported -= reported;
+            return Ok(reported);
         }
-        let some = &plain[..plain.len().min(WRITE_BYTES)];
-        let taken = state.connection.writer().write(some)?;
+        // The connection's buffer limit caps this at `WRITE_BYTES`.
+        let taken = state.connection.writer().write_vectored(plain)?;
         if send_records(&mut state.connection, raw)? {
             return Ok(taken);
         }

@@ -490,7 +490,9 @@ fn every_byte_arrives_once_through_a_socket_that_is_always_full() {
         let mut out = [0; 1000];
         while received.len() < sent.len() {
             if at < sent.len() {
-                match server.try_write(&mut wire.server(), &sent[at..]) {
+                let (head, rest) = sent[at..].split_at((sent.len() - at).min(24));
+                let slices = [head, rest].map(io::IoSlice::new);
+                match server.try_write_vectored(&mut wire.server(), &slices) {
                     Ok(n) => at += n,
                     Err(e) => assert_eq!(e.kind(), io::ErrorKind::WouldBlock),
                 }

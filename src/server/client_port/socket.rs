@@ -1,7 +1,7 @@
 //! A connected socket, with or without TLS. Its I/O thread reads, and any thread may write. Tracks readiness to save
 //! system calls. Knows nothing about the data.
 
-use std::io::{self, Read, Write};
+use std::io::{self, IoSlice, Read, Write};
 use std::mem::MaybeUninit;
 use std::net::Shutdown;
 use std::os::fd::AsRawFd;
@@ -322,6 +322,10 @@ impl Sink for TlsOutput {
         self.tls.try_write(&mut &*self.raw, bytes)
     }
 
+    fn try_send_vectored(&self, slices: &[IoSlice<'_>], _: bool) -> io::Result<usize> {
+        self.tls.try_write_vectored(&mut &*self.raw, slices)
+    }
+
     fn end(&self) {
         self.tls.end(&mut &*self.raw);
         // Fails if the peer has already closed.
@@ -337,11 +341,18 @@ impl Sink for TlsOutput {
     }
 }
 
+/// `MSG_MORE` puts the FIN into the same segment as the last bytes.
+fn send_flags(last: bool) -> libc::c_int {
+    libc::MSG_NOSIGNAL | if last { libc::MSG_MORE } else { 0 }
+}
+
 impl Sink for Output {
     fn try_send(&self, bytes: &[u8], last: bool) -> io::Result<usize> {
-        // `MSG_MORE` puts the FIN into the same segment as the last bytes.
-        let flags = if last { libc::MSG_MORE } else { 0 };
-        self.0.send_with_flags(bytes, libc::MSG_NOSIGNAL | flags)
+        self.0.send_with_flags(bytes, send_flags(last))
+    }
+
+    fn try_send_vectored(&self, slices: &[IoSlice<'_>], last: bool) -> io::Result<usize> {
+        self.0.send_vectored_with_flags(slices, send_flags(last))
     }
 
     fn end(&self) {

@@ -52,7 +52,8 @@ pub fn multi_read(
             };
             put(out, &failed);
         }
-        if !limits.allow_extended_bytes(out.len() - began + dropped_bytes, tree_bytes) {
+        let bytes = out.len() - began + ctx.shared.bytes();
+        if !limits.allow_extended_bytes(bytes + dropped_bytes, tree_bytes) {
             return Err(refuse_multi_read(ctx, "multiRead.maxResponseBytes"));
         }
     }

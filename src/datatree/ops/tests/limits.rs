@@ -172,6 +172,7 @@ fn multi_read_limits_ops_and_response_size() {
             ids: &[],
             work_meter: Default::default(),
             is_extended: &is_extended,
+            shared: Default::default(),
         };
         let mut out = Vec::new();
         let outcome = read(
@@ -181,7 +182,7 @@ fn multi_read_limits_ops_and_response_size() {
             &mut out,
             &mut Vec::new(),
         );
-        (outcome, out.len())
+        (outcome, out.len() + ctx.shared.bytes())
     };
     let get = GetDataRequest {
         path: Text::from("/big"),
@@ -253,6 +254,7 @@ fn repeated_filtered_lists_hit_work_limit() {
             ids: &[],
             work_meter: Default::default(),
             is_extended: &AtomicBool::new(true),
+            shared: Default::default(),
         };
         let body = multi(&vec![part.clone(); count], false);
         read(
@@ -329,6 +331,7 @@ fn shared_acl_is_checked_once_per_read() {
         ids: &ids,
         work_meter: Default::default(),
         is_extended: &AtomicBool::new(true),
+        shared: Default::default(),
     };
     let (body, mut out) = (jute::to_vec(&("/many", -1)).unwrap(), Vec::new());
     read(
@@ -364,13 +367,14 @@ fn read_for_clickhouse(
         ids: &[],
         work_meter: Default::default(),
         is_extended: &AtomicBool::new(true),
+        shared: Default::default(),
     };
     let body = multi(&vec![part.clone(); times], false);
     let (out, events) = (&mut Vec::new(), &mut Vec::new());
     read(&mut ctx, Read::MultiRead, &body, out, events)
 }
 
-/// Large child lists are not cached, so each request rebuilds the list from all children.
+/// Building a child list visits all children.
 #[test]
 fn uncached_list_is_rejected_over_work_limit() {
     let mut server = Server::new(Tree::new(false));
@@ -395,6 +399,7 @@ fn uncached_list_is_rejected_over_work_limit() {
             ids: &[],
             work_meter,
             is_extended: &AtomicBool::new(false),
+            shared: Default::default(),
         };
         let (out, events) = (&mut Vec::new(), &mut Vec::new());
         read(&mut ctx, Read::GetChildren, &list, out, events)
@@ -566,6 +571,7 @@ fn failed_lists_count_towards_multi_read_size() {
             ids: &[],
             work_meter: Default::default(),
             is_extended: &AtomicBool::new(true),
+            shared: Default::default(),
         };
         let body = multi(&vec![part.clone(); count], false);
         let (out, events) = (&mut Vec::new(), &mut Vec::new());
@@ -585,10 +591,7 @@ fn listing_bytes_matches_encoded_listing() {
     let tree = &mut server.tree;
     tree.delete(tree.find("/d/gone").unwrap(), 9);
     let id = tree.find("/d").unwrap();
-    let (bytes, mut out) = (tree.listing_bytes(id), Vec::new());
-    assert!(!tree.listing(id, &mut out, bytes - 1));
-    assert!(tree.listing(id, &mut out, bytes));
-    assert_eq!(out.len(), bytes);
+    assert_eq!(tree.listing(id).unwrap().len(), tree.listing_bytes(id));
 }
 
 #[test]

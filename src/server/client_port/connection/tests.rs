@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 
+use base::memory::{Account, MemoryBudget};
 use net::fair_semaphore::FairSemaphore;
 use pipeline::Settings;
 use pipeline::testing::{Rig, connect, get, ping, request, settings};
@@ -374,7 +375,10 @@ impl FourLetterHandler for LongWords {
 #[tokio::test]
 async fn unsent_four_letter_responses_are_bounded_without_sessions() {
     let rig = Rig::of(Settings {
-        memory_share_bytes: 25 << 20,
+        memory: MemoryBudget {
+            output: Account::with_limit(25 << 20),
+            ..MemoryBudget::unlimited()
+        },
         ..settings()
     });
     let mut others = Vec::new();
