@@ -14,6 +14,7 @@ use datatree::ops::{self, Route};
 use proto::OpCode;
 use proto::client::RequestHeader;
 
+/// At this many paths, the least requested one is evicted.
 const PATHS_MAX: usize = 256;
 /// Longer paths are not counted.
 const PATH_BYTES_MAX: usize = 512;

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::{Duration, Instant};
 
+/// The token bucket of one call site. Further lines are suppressed, and counted.
 const BURST_LINES: u64 = 300;
 const LINES_PER_SECOND: u64 = 10;
 /// Size limit for the message and for each field.

@@ -138,6 +138,8 @@ type AclCheckCache = HashMap<(usize, i32), (bool, usize), RandomState>;
 /// After this many ACL entries, a read caches the results of its checks: many znodes share the same ACL.
 const ACL_CACHE_THRESHOLD: usize = 1 << 10;
 
+/// Limit on the work of one request: ACL entries compared, children filtered or listed, outstanding changes scanned.
+/// A request that exceeds the limit gets `MarshallingError`.
 const WORK_MAX: usize = 1 << 23;
 
 /// Checking one ACL entry or identity costs as much as producing this many response bytes.

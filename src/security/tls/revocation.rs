@@ -22,6 +22,7 @@ const FRESH: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// After this time a chain is rejected, and no more of its CRLs are fetched. The handshake has timed out by then.
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// A larger CRL counts as unavailable.
 const LIST_BYTES_MAX: u64 = 16 << 20;
 /// How many distribution points are tried for one certificate. The rest are ignored.
 const DISTRIBUTION_POINTS_MAX: usize = 4;

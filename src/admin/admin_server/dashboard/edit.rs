@@ -19,6 +19,7 @@ use super::super::local_client::{self, Failure};
 
 /// The custom header that the page sends with every edit.
 const HEADER: &str = "x-ferrokeeper-edit";
+/// Size limit for the ACL of an edit.
 const LIST_BYTES_MAX: usize = 64 << 10;
 /// Size of a request without path and data.
 const REQUEST_BYTES: usize = 20;

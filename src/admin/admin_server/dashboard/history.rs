@@ -15,6 +15,7 @@ use super::recent_requests::RecentRequests;
 use crate::status::Status;
 
 const EVERY: Duration = Duration::from_secs(3);
+/// Ten minutes of history. The oldest sample is evicted.
 const SAMPLES_MAX: usize = 200;
 /// The columns of a sample. Latencies are in microseconds: median, 99th percentile and maximum.
 const COLUMNS: [&str; 14] = [
