@@ -44,6 +44,7 @@ impl Server {
                 reconfig_enabled: false,
                 container_never_used_ms: 0,
                 quota_warnings: Default::default(),
+                tree_limit: Default::default(),
                 multi_read: Default::default(),
                 extensions: ops::keeper::Extensions::new(true, 1 << 20),
             },

@@ -98,6 +98,7 @@ pub fn rules(config: &Config) -> Result<Rules, String> {
         reconfig_enabled: config.reconfig_enabled,
         container_never_used_ms: config.container.never_used_ms_max as i64,
         quota_warnings: Default::default(),
+        tree_limit: Default::default(),
         multi_read: MultiReadLimits {
             ops_max: config.multi_read.ops_max as usize,
             bytes_max: config.multi_read.response_bytes_max as usize,

@@ -68,6 +68,7 @@ pub fn pipeline_with(tree: Tree, settings: Settings) -> (Arc<Pipeline>, Pending)
         reconfig_enabled: false,
         container_never_used_ms: 0,
         quota_warnings: Default::default(),
+        tree_limit: Default::default(),
         multi_read: Default::default(),
         extensions: datatree::ops::keeper::Extensions::new(true, 1 << 20),
     };

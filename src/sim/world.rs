@@ -156,6 +156,7 @@ impl World {
             reconfig_enabled: scenario.reconfigures,
             container_never_used_ms: 0,
             quota_warnings: Default::default(),
+            tree_limit: Default::default(),
             multi_read: Default::default(),
             extensions: datatree::ops::keeper::Extensions::new(true, 1 << 20),
         };

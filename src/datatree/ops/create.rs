@@ -11,7 +11,7 @@ use super::write_context::{WriteContext, put_acl};
 use super::{ChangeListener, put, quota, required};
 use crate::auth::{self, perm};
 use crate::tree::acl::{self, AclList};
-use crate::tree::{CreateError, Kind, NewNode, TTL_MS_MAX, path};
+use crate::tree::{CreateError, Kind, NewNode, TTL_MS_MAX, path, usage};
 
 /// The four create requests as one type.
 pub(super) struct Request<'a> {
@@ -168,12 +168,18 @@ pub(super) fn check(
             put(out, &parent_cversion);
         }
     }
+    let mut bytes = ctx.tree.new_acl_bytes(&acl);
+    if parent.cversion == 0 {
+        bytes += usage::dir_bytes(parent_path.len());
+    }
     parent.cversion = parent_cversion;
     parent.pzxid = ctx.zxid;
     parent.children += 1;
     ctx.record_change(parent_path, parent, Effect::StatFields);
     let node = ChangeRecord::new_node(kind, acl, data_len, ctx.zxid, ctx.time);
+    bytes += node.memory_bytes(path);
     ctx.record_change(path, node, Effect::Data(data));
+    ctx.pending.resizes_tree(0, bytes);
     Ok(op)
 }
 

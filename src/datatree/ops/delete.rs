@@ -77,7 +77,9 @@ pub(super) fn record_change(
     parent.pzxid = ctx.zxid;
     parent.children -= 1;
     ctx.record_change(parent_path, parent, Effect::StatFields);
+    let bytes = node.memory_bytes(path);
     ctx.record_change(path, node, Effect::Gone);
+    ctx.pending.resizes_tree(bytes, 0);
     Ok(())
 }
 

@@ -32,6 +32,7 @@ mod set_data;
 mod shared_values;
 #[cfg(test)]
 mod tests;
+mod tree_limit;
 mod validate;
 pub mod watches;
 mod write;
@@ -53,6 +54,7 @@ use proto::ErrorCode;
 pub use read::{LONG_READ_BYTES, estimate_response_bytes, new_list_bytes, put_stat, read};
 pub use read_context::{ReadContext, WatchTable};
 pub use shared_values::SharedValues;
+pub use tree_limit::TreeLimit;
 pub use validate::{Invalid, validate};
 pub use write::{Written, write};
 pub use write_context::WriteContext;
@@ -78,6 +80,7 @@ pub struct Rules {
     pub quota_warnings: LogRateLimit,
     pub multi_read: read::MultiReadLimits,
     pub extensions: keeper::Extensions,
+    pub tree_limit: TreeLimit,
 }
 
 /// Rate-limits a warning that would otherwise be logged for every request.
@@ -87,11 +90,9 @@ pub struct LogRateLimit {
 }
 
 impl LogRateLimit {
-    const PAUSE_MS: u64 = 1000;
-
     /// Tolerates the wall clock going backwards.
-    fn is_due(&self, now_ms: i64) -> bool {
-        let is_due = now_ms.abs_diff(self.last_ms.load(Ordering::Relaxed)) >= Self::PAUSE_MS;
+    fn is_due(&self, now_ms: i64, pause_ms: u64) -> bool {
+        let is_due = now_ms.abs_diff(self.last_ms.load(Ordering::Relaxed)) >= pause_ms;
         if is_due {
             self.last_ms.store(now_ms, Ordering::Relaxed);
         }
@@ -112,7 +113,8 @@ impl Rules {
 
     /// Exceeding a soft limit only logs a rate-limited warning.
     fn soft_quota_exceeded(&self, path: &str, exceeded: &Exceeded, now_ms: i64) {
-        if self.quota_warnings.is_due(now_ms) {
+        const PAUSE_MS: u64 = 1000;
+        if self.quota_warnings.is_due(now_ms, PAUSE_MS) {
             tracing::warn!("{}", exceeded.message(path));
         }
     }

@@ -12,7 +12,7 @@ use proto::Stat;
 
 use crate::tree::acl::AclList;
 use crate::tree::digest::{self, NodeDigest, StatFields};
-use crate::tree::{Kind, Tree, path};
+use crate::tree::{Kind, Tree, path, usage};
 
 /// The state of a znode once all earlier transactions are applied.
 #[derive(Clone)]
@@ -66,6 +66,12 @@ impl ChangeRecord {
             Kind::Ephemeral(owner) if self.exists => Some(owner),
             _ => None,
         }
+    }
+
+    /// The memory of the znode at `path`, excluding its ACL and the part that only a parent has.
+    pub fn memory_bytes(&self, path: &str) -> usize {
+        let name_len = path.bytes().rev().take_while(|byte| *byte != b'/').count();
+        usage::node_bytes(name_len, self.data_len, self.kind)
     }
 
     pub fn stat(&self) -> Stat {
@@ -132,6 +138,8 @@ pub struct Pending {
     undo: Option<Undo>,
     /// The tree's digest once all changes are applied. Meaningless while the queue is empty.
     digest: u64,
+    /// The running sum of the bytes that changes add to the tree's content, including changes that were applied.
+    added_bytes: isize,
 }
 
 struct OutstandingChange {
@@ -141,12 +149,15 @@ struct OutstandingChange {
     node: ChangeRecord,
     /// Sequence number of the previous change to the same path, if any.
     before: Option<u64>,
+    /// [`Pending::added_bytes`] before this change.
+    added_before: isize,
 }
 
 struct Undo {
     /// Sequence number of the first change to roll back.
     from: u64,
     digest: u64,
+    added_bytes: isize,
 }
 
 /// An empty queue with a larger capacity than this is deallocated.
@@ -258,7 +269,27 @@ impl Pending {
             path: kept,
             node: change,
             before,
+            added_before: self.added_bytes,
         });
+    }
+
+    /// Records that the last change replaces `old` bytes of the tree's content with `new` bytes.
+    pub fn resizes_tree(&mut self, old: usize, new: usize) {
+        self.added_bytes += new as isize - old as isize;
+    }
+
+    /// Whether the changes since [`Pending::begin`] add to the tree's content in total.
+    pub fn request_grows_tree(&self) -> bool {
+        let undo = self.undo.as_ref();
+        undo.is_some_and(|undo| self.added_bytes > undo.added_bytes)
+    }
+
+    /// The bytes that all outstanding changes will add to the tree's content.
+    pub fn tree_growth(&mut self, tree: &Tree) -> isize {
+        // Some of the changes may already have been applied.
+        self.applied(tree.applied_zxid().0);
+        let oldest = self.changes.front();
+        oldest.map_or(0, |oldest| self.added_bytes - oldest.added_before)
     }
 
     /// Reserves capacity up front, to avoid repeated reallocation.
@@ -270,6 +301,7 @@ impl Pending {
         self.undo = Some(Undo {
             from: self.first + self.changes.len() as u64,
             digest: self.digest,
+            added_bytes: self.added_bytes,
         });
     }
 
@@ -281,6 +313,7 @@ impl Pending {
     pub fn roll_back(&mut self) {
         let Some(undo) = self.undo.take() else { return };
         self.digest = undo.digest;
+        self.added_bytes = undo.added_bytes;
         while self.first + self.changes.len() as u64 > undo.from {
             let Some(outstanding) = self.changes.pop_back() else {
                 break;

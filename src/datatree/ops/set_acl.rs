@@ -25,8 +25,10 @@ pub(super) fn check(
     put(out, &request.path);
     put_acl(out, &acl);
     put(out, &node.aversion);
+    let bytes = ctx.tree.new_acl_bytes(&acl);
     node.acl = acl;
     ctx.record_change(path, node, Effect::StatFields);
+    ctx.pending.resizes_tree(0, bytes);
     Ok(OpCode::SET_ACL)
 }
 

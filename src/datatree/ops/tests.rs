@@ -5,6 +5,7 @@
 mod containers;
 mod extensions;
 mod limits;
+mod memory;
 
 use std::collections::VecDeque;
 
@@ -45,6 +46,7 @@ impl Server {
                 reconfig_enabled: false,
                 container_never_used_ms: 0,
                 quota_warnings: Default::default(),
+                tree_limit: Default::default(),
                 multi_read: Default::default(),
                 extensions: keeper::Extensions::new(true, 1 << 20),
             },

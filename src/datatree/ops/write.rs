@@ -9,7 +9,7 @@ use proto::{ErrorCode, OpCode};
 use super::write_context::{DIGEST_BYTES, Refusal, WriteContext};
 use super::{
     LIMIT_EXCEEDED, Write, close_session, create, create_session, delete, keeper, multi, put,
-    reconfig, set_acl, set_data,
+    reconfig, set_acl, set_data, tree_limit,
 };
 use crate::tree::digest;
 
@@ -48,7 +48,7 @@ pub fn write(
     let checked = check(ctx, op, body, out, &mut is_extended).and_then(|op| {
         match out.len() - start + DIGEST_BYTES {
             bytes if bytes > ctx.rules.txn_bytes_max => Err(LIMIT_EXCEEDED.into()),
-            _ => Ok(op),
+            _ => Ok(tree_limit::check(ctx, &out[record_at..]).map(|()| op)?),
         }
     });
     match checked {

@@ -9,6 +9,7 @@ use hashbrown::HashTable;
 use jute::Text;
 use proto::{Acl, Id};
 
+use super::usage;
 use crate::auth::AclEntry;
 
 pub type AclList = Arc<[AclEntry]>;
@@ -53,6 +54,7 @@ pub struct AclTable {
     seed: RandomState,
     /// Total encoded size of all ACLs.
     bytes: u64,
+    memory_bytes: usize,
     /// High-water mark of an ACL's weight.
     pub(super) heaviest: usize,
     /// Ids whose ACL changed since the last checkpoint.
@@ -70,6 +72,7 @@ impl Default for AclTable {
             by_list: HashTable::new(),
             seed: RandomState::default(),
             bytes: 0,
+            memory_bytes: 0,
             heaviest: 0,
             dirty: Vec::new(),
         };
@@ -110,7 +113,7 @@ impl AclTable {
         id
     }
 
-    fn id_of(&self, list: &AclList) -> Option<u32> {
+    pub(super) fn id_of(&self, list: &AclList) -> Option<u32> {
         if self.find(OPEN).is_some_and(|open| Arc::ptr_eq(open, list)) {
             return Some(OPEN);
         }
@@ -124,6 +127,7 @@ impl AclTable {
         let known = HashedId { hash, id };
         self.by_list.insert_unique(hash, known, |known| known.hash);
         self.bytes += encoded_bytes(&list);
+        self.memory_bytes += usage::acl_bytes(&list);
         self.heaviest = self.heaviest.max(crate::auth::weight(&list));
         self.slots[id as usize] = Some(Slot { list, nodes });
     }
@@ -132,6 +136,7 @@ impl AclTable {
     fn drop_list(&mut self, id: u32) {
         if let Some(slot) = self.slots[id as usize].take() {
             self.bytes -= encoded_bytes(&slot.list);
+            self.memory_bytes -= usage::acl_bytes(&slot.list);
             let hash = self.seed.hash_one(&slot.list);
             if let Ok(known) = self.by_list.find_entry(hash, |known| known.id == id) {
                 known.remove();
@@ -197,6 +202,10 @@ impl AclTable {
 
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
     pub fn len(&self) -> usize {

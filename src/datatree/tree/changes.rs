@@ -4,27 +4,49 @@
 //! while the tree keeps changing. This is copy-on-write: a node that the checkpoint has not read yet is saved before it
 //! is modified. So beginning an image only swaps lists, however many nodes are dirty.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
 
 use super::acl::AclList;
 use super::stored::StoredNode;
+use super::usage::allocated;
 use super::{NodeId, Set, Tree};
+
+/// [`Tree::take_nodes`] returns early once it has visited this many bytes of paths and data. That bounds the time under
+/// the lock, and the growth of the checkpoint's buffer.
+const TAKEN_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct Changes {
     /// Dirty nodes. A slab slot may be listed twice: for a deleted node and for the node that reused the slot.
     nodes: NodeList,
     /// Paths of deleted nodes that an earlier checkpoint had written.
-    pub removed: Vec<Box<str>>,
+    removed: Vec<Box<str>>,
+    removed_bytes: usize,
     pub sessions: Set<SessionId>,
     /// Selects which of a node's two dirty bits means "changed since the last image began". The other bit means "not
     /// yet read by that image".
     generation: usize,
     in_progress: AtomicBool,
     saved: Mutex<Vec<Saved>>,
+    /// The memory of the image in progress: its lists, and the saved copies.
+    image_bytes: AtomicUsize,
+}
+
+impl Changes {
+    pub(super) fn remove(&mut self, path: Box<str>) {
+        self.removed_bytes += size_of_val(&path) + allocated(path.len());
+        self.removed.push(path);
+    }
+
+    #[inline]
+    fn list_bytes(&self) -> usize {
+        self.removed_bytes
+            + self.nodes.len() * size_of::<NodeId>()
+            + self.sessions.len() * 2 * size_of::<SessionId>()
+    }
 }
 
 /// A copy of a node as of the start of the image.
@@ -33,6 +55,13 @@ struct Saved {
     data: Option<Box<[u8]>>,
     /// Every field except the data.
     rest: StoredNode<'static>,
+}
+
+impl Saved {
+    fn memory_bytes(&self) -> usize {
+        let data_len = self.data.as_deref().map_or(0, <[u8]>::len);
+        size_of::<Saved>() + allocated(self.path.len()) + allocated(data_len)
+    }
 }
 
 /// A list of ids in blocks, so that growing never copies the whole list. The list grows under the tree lock, where a
@@ -90,12 +119,25 @@ impl Tree {
         self.changes.nodes.len() + self.changes.removed.len() + self.changes.sessions.len()
     }
 
+    /// The memory that is held until checkpoints have written all changes.
+    #[inline]
+    pub fn checkpoint_bytes(&self) -> usize {
+        self.changes.list_bytes() + self.changes.image_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether copies wait for [`Tree::take_nodes`]. The checkpoint is then slower than the writes.
+    pub fn has_saved_nodes(&self) -> bool {
+        !self.changes.saved.lock().is_empty()
+    }
+
     /// Begins an image of everything that changed since the previous image. Before the next one begins, the image must
     /// be fully consumed by [`Tree::take_nodes`] or fully returned by [`Tree::give_up`].
     pub fn begin_image(&mut self) -> Image {
         let changes = &mut self.changes;
         let was_under_way = std::mem::replace(changes.in_progress.get_mut(), true);
         assert!(!was_under_way, "the previous image is still in progress");
+        *changes.image_bytes.get_mut() = changes.list_bytes();
+        changes.removed_bytes = 0;
         let generation = changes.generation;
         changes.generation = 1 - generation;
         let acls = std::mem::take(&mut self.acls.dirty);
@@ -118,7 +160,7 @@ impl Tree {
         }
     }
 
-    /// Passes all saved copies and up to `count` more nodes of the image to `visit`. Returns `false` after the last
+    /// Passes saved copies, and then up to `count` more nodes of the image, to `visit`. Returns `false` after the last
     /// node.
     pub fn take_nodes(
         &self,
@@ -126,29 +168,44 @@ impl Tree {
         count: usize,
         mut visit: impl FnMut(&str, &StoredNode<'_>),
     ) -> bool {
-        for saved in std::mem::take(&mut *self.changes.saved.lock()) {
+        let changes = &self.changes;
+        let mut bytes = 0;
+        let mut copies = changes.saved.lock();
+        while bytes < TAKEN_BYTES_MAX
+            && let Some(saved) = copies.pop()
+        {
             let data = saved.data.as_deref();
             visit(&saved.path, &StoredNode { data, ..saved.rest });
+            bytes += saved.memory_bytes();
         }
+        changes.image_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let mut path = String::new();
         let end = image.nodes.len().min(image.taken.saturating_add(count));
-        while image.taken < end {
+        while image.taken < end && bytes < TAKEN_BYTES_MAX {
             let next = image.nodes.piece(image.taken, end - image.taken);
             if self.is_large() {
                 self.fetch_nodes(next);
             }
             for &id in next {
+                image.taken += 1;
                 let node = self.slab.get(id);
                 if node.is_live() && node.has_changed(image.generation) {
                     self.path_into(id, &mut path);
                     visit(&path, &StoredNode::of(node));
                     node.set_taken(image.generation);
+                    bytes += path.len() + node.data_len();
+                    if bytes >= TAKEN_BYTES_MAX {
+                        break;
+                    }
                 }
             }
-            image.taken += next.len();
         }
-        let more = end < image.nodes.len();
-        self.changes.in_progress.store(more, Ordering::Release);
+        let more = image.taken < image.nodes.len() || !copies.is_empty();
+        if !more {
+            *copies = Vec::new();
+            changes.image_bytes.store(0, Ordering::Relaxed);
+        }
+        changes.in_progress.store(more, Ordering::Release);
         more
     }
 
@@ -168,8 +225,11 @@ impl Tree {
             return true;
         }
         let changes = &mut self.changes;
-        changes.saved.get_mut().clear();
-        changes.removed.append(&mut image.removed);
+        *changes.saved.get_mut() = Vec::new();
+        *changes.image_bytes.get_mut() = 0;
+        for path in image.removed.drain(..) {
+            changes.remove(path);
+        }
         let sessions = image.sessions.drain(..).map(|(id, _)| id);
         changes.sessions.extend(sessions);
         let acls = image.acls.drain(..).map(|(id, _)| id);
@@ -205,6 +265,7 @@ impl Tree {
             },
         };
         node.set_taken(generation);
+        *self.changes.image_bytes.get_mut() += saved.memory_bytes();
         self.changes.saved.get_mut().push(saved);
     }
 

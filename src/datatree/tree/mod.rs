@@ -18,6 +18,7 @@ mod prefetch;
 mod prefix_index;
 pub mod quota;
 pub mod stored;
+pub mod usage;
 pub mod value;
 pub mod watch;
 
@@ -26,6 +27,8 @@ use std::sync::OnceLock;
 use acl::{AclList, AclTable};
 use base::hashing::RandomState;
 use base::ids::{SessionId, Zxid};
+use base::locks::Mutex;
+use base::memory::Reservation;
 use changes::Changes;
 use digest::{NodeDigest, TreeDigest};
 use hashbrown::{HashMap, HashSet};
@@ -84,6 +87,9 @@ pub struct Tree {
     /// `extendedTypesEnabled`.
     extended_types: bool,
     bytes: u64,
+    /// The memory of all znodes: see [`usage`].
+    node_bytes: usize,
+    charge: Mutex<Option<Reservation>>,
     /// High-water mark of a node's data length.
     longest_data: usize,
     /// `None` if `digest.enabled` is off.
@@ -166,6 +172,8 @@ impl Tree {
             epoch_began: Zxid::ZERO,
             extended_types,
             bytes: 0,
+            node_bytes: 0,
+            charge: Mutex::default(),
             digest: Some(TreeDigest::default()),
             exact_from: 0,
             digest_grace_until: 0,
@@ -174,6 +182,7 @@ impl Tree {
         };
         root.set_counts();
         root.digest = NodeDigest::of_body("", Some(b""));
+        tree.node_bytes = tree.bytes_of(&root);
         let id = tree.slab.insert(root);
         assert_eq!(id, NodeId::ROOT);
         tree.rehash(id);
@@ -428,6 +437,7 @@ impl Tree {
     /// Call after a transaction is fully applied. `expected` is the digest carried by the transaction, if any.
     pub fn finish_txn(&mut self, zxid: Zxid, expected: Option<TxnDigest>) {
         self.last = zxid;
+        self.update_charge();
         if let Some(digest) = &mut self.digest
             && zxid.0 >= self.exact_from
         {
@@ -525,6 +535,7 @@ impl Tree {
         self.mark(self.slab.get(id).parent);
         self.index.remove(hash, id);
         let node = self.slab.remove(id);
+        self.node_bytes -= self.bytes_of(&node);
         self.bytes -= (path.len() + node.data_len()) as u64;
         if let Some(digest) = &mut self.digest {
             digest.sum = digest.sum.wrapping_sub(node.digest.value());
@@ -565,7 +576,7 @@ impl Tree {
             Kind::Persistent => {}
         }
         if node.is_stored() {
-            self.changes.removed.push(path.into_boxed_str());
+            self.changes.remove(path.into_boxed_str());
         }
     }
 
@@ -610,6 +621,9 @@ impl Tree {
         node.set_data(data);
         let (new, parent) = (node.data_len(), node.parent);
         if new != old {
+            let name_len = node.name().len();
+            self.node_bytes += usage::allocated(name_len + new);
+            self.node_bytes -= usage::allocated(name_len + old);
             self.longest_data = self.longest_data.max(new);
             self.bytes = self.bytes + new as u64 - old as u64;
             self.resize(parent, 0, new as i64 - old as i64);
@@ -714,6 +728,7 @@ impl Tree {
             node.set_counts();
             node.digest = NodeDigest::of_body(path, node.data());
         }
+        self.node_bytes += self.bytes_of(&node);
         let id = self.slab.insert(node);
         if first != NodeId::NONE {
             self.slab.get_mut(first).prev = id;
@@ -754,6 +769,7 @@ impl Tree {
             return;
         }
         let path = self.path_of(id);
+        self.node_bytes += usage::dir_bytes(path.len());
         let node = self.slab.get_mut(id);
         node.dir = Some(Box::new(Dir {
             path: path.into_boxed_str(),

@@ -76,7 +76,9 @@ impl Tree {
             .take_id(stored.acl)
             .map_err(|e| format!("{path}: {e}"))?;
         let id = if path == "/" {
+            self.node_bytes -= self.bytes_of(self.node(NodeId::ROOT));
             self.slab.get_mut(NodeId::ROOT).set_data(stored.data);
+            self.node_bytes += self.bytes_of(self.node(NodeId::ROOT));
             self.hash_body(NodeId::ROOT);
             NodeId::ROOT
         } else {

@@ -5,6 +5,7 @@
 
 use base::hashing::RandomState;
 use base::ids::ConnId;
+use base::memory::{Account, MemoryBudget, Reservation};
 use hashbrown::HashMap;
 
 use super::index::{PathHash, PathIndex};
@@ -116,6 +117,11 @@ fn toggle(conns: &mut Conns, number: u32) {
 
 /// Per-connection memory limit for watches: enough for millions of paths.
 const CONN_BYTES_MAX: usize = 256 << 20;
+/// A connection may hold this multiple of the budget that is still free. One connection thus gets at most four fifths,
+/// and those with few watches can add more until almost nothing is left.
+const TIMES_FREE_MAX: usize = 4;
+/// The budget counts as exhausted when less than 1/`EXHAUSTED_PART` is free.
+const EXHAUSTED_PART: usize = 32;
 /// Memory per watch, excluding the path.
 const WATCH_BYTES: usize = size_of::<Watch>() + size_of::<Watched>() + 2 * INDEXED_BYTES;
 const INDEXED_BYTES: usize = 12;
@@ -147,7 +153,7 @@ pub struct Watches {
     total: usize,
     /// Total memory charged for all watches.
     bytes: usize,
-    bytes_max: usize,
+    charge: Reservation,
 }
 
 /// Caches the connections with recursive watches on a path or its ancestors. Consecutive changes often have the same
@@ -172,13 +178,12 @@ struct ExactCache {
 
 impl Default for Watches {
     fn default() -> Watches {
-        Watches::new(usize::MAX)
+        Watches::new(&MemoryBudget::unlimited().watches)
     }
 }
 
 impl Watches {
-    /// Once the total would exceed `bytes_max`, connections above their fair share cannot add watches.
-    pub fn new(bytes_max: usize) -> Watches {
+    pub fn new(account: &Account) -> Watches {
         Watches {
             paths: Slots::default(),
             watches: Slots::default(),
@@ -191,7 +196,7 @@ impl Watches {
             here: ExactCache::default(),
             total: 0,
             bytes: 0,
-            bytes_max,
+            charge: account.reserve(0),
         }
     }
 
@@ -378,10 +383,13 @@ impl Watches {
             Some(held) => (Some(held.number), held.bytes, held.count, held.first),
             None => (None, 0, 0, NONE),
         };
-        if before + bytes > self.conn_bytes_max(bytes) {
+        let free = self.free_bytes().saturating_sub(bytes);
+        if before + bytes > CONN_BYTES_MAX.min(free.saturating_mul(TIMES_FREE_MAX)) {
+            self.charge.account().count_refusal();
             return Err(Full);
         }
         self.bytes += bytes;
+        self.charge.resize_in_steps(self.bytes);
         let held = ConnWatches {
             number: number.unwrap_or_else(|| self.conns.insert(conn)),
             first: own,
@@ -420,13 +428,20 @@ impl Watches {
         Ok(id)
     }
 
-    /// The per-connection limit that applies when adding `more` bytes.
-    fn conn_bytes_max(&self, more: usize) -> usize {
-        if self.bytes + more > self.bytes_max {
-            CONN_BYTES_MAX.min(self.bytes_max / self.by_conn.len().max(1))
-        } else {
-            CONN_BYTES_MAX
+    fn free_bytes(&self) -> usize {
+        self.charge.account().limit().saturating_sub(self.bytes)
+    }
+
+    /// The connection to close, if the budget is exhausted and that connection holds far more than it could get now.
+    /// This happens when a growing tree lowers the limit, and would otherwise leave no watches for anybody else.
+    pub fn to_evict(&self) -> Option<ConnId> {
+        let free = self.free_bytes();
+        if free >= self.charge.account().limit() / EXHAUSTED_PART {
+            return None;
         }
+        let holders = self.by_conn.iter().map(|(conn, held)| (held.bytes, conn.0));
+        let (bytes, conn) = holders.max()?;
+        (bytes > 2 * TIMES_FREE_MAX * free).then_some(ConnId(conn))
     }
 
     fn strip(&mut self, id: u32, modes: Modes) -> bool {
@@ -479,6 +494,7 @@ impl Watches {
         }
         let first = self.unlink(CONN_LIST, id);
         self.bytes -= WATCH_BYTES + path_bytes;
+        self.charge.resize_in_steps(self.bytes);
         if let Some(held) = self.by_conn.get_mut(&conn) {
             held.bytes -= WATCH_BYTES + path_bytes;
             held.count -= 1;

@@ -196,23 +196,43 @@ fn removal_batch_is_bounded_by_path_bytes() {
 }
 
 #[test]
-fn fair_share_applies_when_watch_budget_is_exhausted() {
-    const PATHS: [&str; 10] = ["/0", "/1", "/2", "/3", "/4", "/5", "/6", "/7", "/8", "/9"];
-    let each = WATCH_BYTES + 2;
-    let mut w = Watches::new(10 * each);
-    for path in &PATHS[..9] {
-        add(&mut w, A, path, Modes::DATA);
+fn one_connection_cannot_exhaust_the_watch_budget() {
+    let account = Account::with_limit(1 << 20);
+    let mut w = Watches::new(&account);
+    fill(&mut w, A);
+    assert!((790..=800).contains(&(w.bytes * 1000 / account.limit())));
+    add(&mut w, B, "/b", Modes::DATA);
+    assert_eq!((account.refusals(), w.to_evict()), (1, None));
+    (2..100).for_each(|conn| fill(&mut w, ConnId(conn)));
+    assert!(w.bytes <= account.limit() && account.used() > account.limit() / 10 * 9);
+    for conn in 1..100 {
+        while w.remove_some(ConnId(conn)) {}
     }
-    for path in &PATHS[..5] {
-        add(&mut w, B, path, Modes::DATA);
-    }
-    assert_eq!(w.add(A, "/9", Modes::DATA), Err(Full));
-    assert_eq!(w.add(B, "/9", Modes::DATA), Err(Full));
-    assert!(!w.remove_some(A));
-    assert_eq!(w.bytes, 5 * each);
-    add(&mut w, B, "/9", Modes::DATA);
+    assert_eq!((w.bytes, account.used()), (0, 0));
+}
 
-    let mut nothing = Watches::new(0);
+/// Adds watches until one is refused.
+fn fill(watches: &mut Watches, conn: ConnId) {
+    let mut paths = (0..1_000_000).map(|n| format!("/{n}"));
+    assert!(paths.any(|path| watches.add(conn, &path, Modes::DATA).is_err()));
+}
+
+#[test]
+fn largest_holder_is_evicted_when_the_tree_takes_the_budget_back() {
+    let budget = MemoryBudget::new(4 << 20);
+    let mut w = Watches::new(&budget.watches);
+    add(&mut w, B, "/b", Modes::DATA);
+    fill(&mut w, A);
+    let _tree = budget.tree.reserve(budget.tree.limit());
+    assert_eq!(w.to_evict(), Some(A));
+    while w.remove_some(A) {}
+    assert_eq!(w.to_evict(), None);
+    add(&mut w, B, "/c", Modes::DATA);
+}
+
+#[test]
+fn refused_first_watch_leaves_no_trace() {
+    let mut nothing = Watches::new(&Account::with_limit(0));
     assert_eq!(nothing.add(A, "/0", Modes::DATA), Err(Full));
     assert!(!nothing.remove_some(A));
 }

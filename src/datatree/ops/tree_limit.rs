@@ -1,0 +1,90 @@
+//! Refuses writes that would grow the tree beyond the memory of this server or of another voter. The error is the one
+//! for a full disk. Only prep refuses, so a follower applies whatever is committed.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use base::memory::{Account, MemoryBudget};
+use proto::ErrorCode;
+
+use super::write_context::WriteContext;
+use super::{LogRateLimit, leading_path};
+use crate::tree::Tree;
+
+/// Writes may not use the last 1/`RESERVED_PART` of the limit, which is for new sessions and for checkpoints.
+const RESERVED_PART: usize = 16;
+const LOG_PAUSE_MS: u64 = 60_000;
+
+pub struct TreeLimit {
+    account: Account,
+    /// On a leader: the lowest limit of the other voters' tree accounts.
+    of_voters: AtomicUsize,
+    log: LogRateLimit,
+}
+
+impl Default for TreeLimit {
+    fn default() -> TreeLimit {
+        TreeLimit::new(MemoryBudget::unlimited().tree)
+    }
+}
+
+impl TreeLimit {
+    pub fn new(account: Account) -> TreeLimit {
+        TreeLimit {
+            account,
+            of_voters: AtomicUsize::new(usize::MAX),
+            log: LogRateLimit::default(),
+        }
+    }
+
+    pub fn set_lowest_of_voters(&self, bytes: Option<usize>) {
+        self.of_voters
+            .store(bytes.unwrap_or(usize::MAX), Ordering::Relaxed);
+    }
+
+    /// The bound for [`Tree::memory_bytes`].
+    fn memory_bytes_max(&self) -> usize {
+        let of_voters = self.of_voters.load(Ordering::Relaxed);
+        self.account.guaranteed().min(of_voters)
+    }
+
+    /// The size up to which writes may grow [`Tree::content_bytes`].
+    pub fn content_bytes_max(&self) -> usize {
+        let bytes = self.memory_bytes_max();
+        bytes - bytes / RESERVED_PART
+    }
+
+    /// Whose memory sets the limit, for log messages.
+    pub fn owner(&self) -> &'static str {
+        if self.memory_bytes_max() < self.account.guaranteed() {
+            "the voter with the least memory"
+        } else {
+            "this server"
+        }
+    }
+
+    fn fits(&self, tree: &Tree, growth: isize) -> bool {
+        tree.content_bytes().saturating_add_signed(growth) <= self.content_bytes_max()
+            && tree.memory_bytes().saturating_add_signed(growth) <= self.memory_bytes_max()
+    }
+}
+
+/// Call once a request is validated. `record` is the record of its transaction. A multi is judged by its net effect.
+pub(super) fn check(ctx: &mut WriteContext<'_>, record: &[u8]) -> Result<(), ErrorCode> {
+    let limit = &ctx.rules.tree_limit;
+    if !ctx.pending.request_grows_tree() || limit.fits(ctx.tree, ctx.pending.tree_growth(ctx.tree))
+    {
+        return Ok(());
+    }
+    limit.account.count_refusal();
+    if limit.log.is_due(ctx.time, LOG_PAUSE_MS) {
+        tracing::error!(
+            session = %ctx.session,
+            path = ?leading_path(record),
+            "the memory is nearly full: refusing writes that grow the tree beyond {} MiB; delete znodes, or give {} \
+             more memory",
+            limit.content_bytes_max() >> 20,
+            limit.owner()
+        );
+    }
+    Err(ErrorCode::SYSTEM_ERROR)
+}

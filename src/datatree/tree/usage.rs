@@ -1,0 +1,203 @@
+//! Counts the tree's memory, and charges the count to the server's budget.
+//!
+//! The **content** (znodes, ACLs, sessions) is counted in the same way on every member, so a leader can tell whether a
+//! write fits on its followers. The **overhead** depends on this server's history: free slots of the slab, and what is
+//! held for checkpoints.
+
+use base::memory::Account;
+
+use super::Tree;
+use super::acl::AclList;
+use super::node::{Dir, Kind, Node, NodeId};
+use crate::auth::AclEntry;
+
+/// A znode's slot in the slab, and its entry in the path index at the average load factor. Both outlive the znode, and
+/// are reused.
+const SLOT_BYTES: usize = size_of::<Node>() + 12;
+/// An entry in the set of a session's ephemerals, of containers or of TTL znodes.
+const SET_ENTRY_BYTES: usize = 10;
+/// A global session here, in the session tracker and in its expiry bucket, with an empty set of ephemerals.
+const SESSION_BYTES: usize = 256;
+/// An ACL's slot, index entry and reference counts.
+const ACL_BYTES: usize = 80;
+
+/// The size of the block that mimalloc uses for an allocation: four size classes per power of two, up to 64 KiB apart.
+#[inline]
+pub(super) fn allocated(bytes: usize) -> usize {
+    let step = (bytes.next_power_of_two() / 8).clamp(8, 64 << 10);
+    (bytes + step - 1) & !(step - 1)
+}
+
+/// The memory of a znode without children, excluding its ACL. The name counts a second time, with a length prefix,
+/// because any read may cache the parent's child list.
+#[inline]
+pub fn node_bytes(name_len: usize, data_len: usize, kind: Kind) -> usize {
+    let in_set = usize::from(kind != Kind::Persistent) * SET_ENTRY_BYTES;
+    SLOT_BYTES + allocated(name_len + data_len) + size_of::<u32>() + name_len + in_set
+}
+
+/// The memory that a znode's first child adds to the znode.
+pub fn dir_bytes(path_len: usize) -> usize {
+    allocated(size_of::<Dir>()) + allocated(path_len)
+}
+
+pub(super) fn acl_bytes(list: &AclList) -> usize {
+    let strings = |entry: &AclEntry| allocated(entry.scheme.len()) + allocated(entry.id.len());
+    ACL_BYTES + allocated(size_of_val(&**list)) + list.iter().map(strings).sum::<usize>()
+}
+
+impl Tree {
+    /// The memory of all znodes, ACLs and sessions.
+    #[inline]
+    pub fn content_bytes(&self) -> usize {
+        self.node_bytes + self.acls.memory_bytes() + self.sessions.len() * SESSION_BYTES
+    }
+
+    /// The content and the overhead.
+    #[inline]
+    pub fn memory_bytes(&self) -> usize {
+        let free_slots = self.slab.slot_count() as usize - self.slab.len();
+        let for_reuse = free_slots * (SLOT_BYTES + size_of::<NodeId>());
+        self.content_bytes() + for_reuse + self.checkpoint_bytes()
+    }
+
+    /// The memory that one more znode with this ACL adds to the ACL table.
+    #[inline]
+    pub fn new_acl_bytes(&self, list: &AclList) -> usize {
+        self.acls.id_of(list).map_or_else(|| acl_bytes(list), |_| 0)
+    }
+
+    /// Charges [`Tree::memory_bytes`] to the account, now and after each transaction, until the tree is dropped.
+    pub fn charge_to(&self, account: &Account) {
+        let bytes = self.memory_bytes();
+        let mut charge = self.charge.lock();
+        charge
+            .get_or_insert_with(|| account.reserve(0))
+            .resize(bytes);
+    }
+
+    /// Follows the tree's size in steps, so that most transactions touch no shared counter.
+    #[inline]
+    pub(super) fn update_charge(&mut self) {
+        let bytes = self.memory_bytes();
+        if let Some(charge) = self.charge.get_mut()
+            && charge.bytes().abs_diff(bytes) >= base::memory::STEP_BYTES
+        {
+            charge.resize(bytes);
+        }
+    }
+
+    /// The memory of one znode of this tree, excluding its ACL.
+    pub(super) fn bytes_of(&self, node: &Node) -> usize {
+        let dir = node.dir.as_ref().map_or(0, |dir| dir_bytes(dir.path.len()));
+        node_bytes(node.name().len(), node.data_len(), self.kind(node)) + dir
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use base::ids::{SessionId, Zxid};
+    use proptest::prelude::*;
+
+    use super::super::NewNode;
+    use super::*;
+
+    fn create(tree: &mut Tree, path: &str, data_len: usize, kind: Kind) -> Option<NodeId> {
+        let new = NewNode {
+            path,
+            data: Some(&vec![0; data_len]),
+            acl: tree.open_acl(),
+            kind,
+            parent_cversion: -1,
+            zxid: 1,
+            time: 0,
+        };
+        tree.create(new).ok()
+    }
+
+    fn checkpoint(tree: &mut Tree) {
+        let mut image = tree.begin_image();
+        while tree.take_nodes(&mut image, usize::MAX, |_, _| {}) {}
+    }
+
+    #[test]
+    fn sizes_are_rounded_up_to_size_classes() {
+        let sizes = [0, 1, 64, 65, 10_000, 100_000, 1_000_000];
+        let blocks = [0, 8, 64, 80, 10_240, 114_688, 1 << 20];
+        assert_eq!(sizes.map(allocated), blocks);
+    }
+
+    proptest! {
+        #[test]
+        fn incremental_count_equals_recount(
+            steps in proptest::collection::vec((0..4u8, 0..12usize, 0..3000usize), 1..100)
+        ) {
+            let mut tree = Tree::new(true);
+            for (action, n, len) in steps {
+                let path = if n < 4 { format!("/{n}") } else { format!("/{}/{n}", n % 4) };
+                match (action, tree.find(&path)) {
+                    (0, None) => _ = create(&mut tree, &path, len, Kind::Container),
+                    (_, None) => _ = create(&mut tree, &path, len, Kind::Persistent),
+                    (0, Some(_)) => tree.set_data(NodeId::ROOT, Some(&vec![1; len]), 1, 1, 0),
+                    (1, Some(id)) if tree.node(id).child_count() == 0 => tree.delete(id, 1),
+                    (_, Some(id)) => tree.set_data(id, Some(&vec![1; len]), 1, 1, 0),
+                }
+                let recount: usize = tree.all().map(|(_, node)| tree.bytes_of(node)).sum();
+                prop_assert_eq!(tree.node_bytes, recount);
+            }
+        }
+    }
+
+    #[test]
+    fn acls_and_sessions_count_until_they_are_removed() {
+        let mut tree = Tree::new(true);
+        let empty = tree.content_bytes();
+        let acl = AclList::from([AclEntry::new(1, "digest", "x".repeat(10_000))]);
+        let predicted = tree.new_acl_bytes(&acl);
+        tree.set_acl(NodeId::ROOT, acl.clone(), 1);
+        assert!(predicted > 10_000 && tree.content_bytes() == empty + predicted);
+        assert_eq!(tree.new_acl_bytes(&acl), 0);
+        tree.set_acl(NodeId::ROOT, tree.open_acl(), 2);
+        tree.add_session(SessionId(1), 1000);
+        assert_eq!(tree.content_bytes(), empty + SESSION_BYTES);
+        tree.remove_session(SessionId(1));
+        assert_eq!(tree.content_bytes(), empty);
+    }
+
+    #[test]
+    fn copies_for_a_checkpoint_count_until_they_are_taken() {
+        let mut tree = Tree::new(true);
+        let empty = tree.content_bytes();
+        let paths = (0..5).map(|n| format!("/{n}"));
+        let ids: Vec<_> = paths
+            .map(|path| create(&mut tree, &path, 1 << 20, Kind::Persistent).unwrap())
+            .collect();
+        let mut image = tree.begin_image();
+        ids.into_iter().for_each(|id| tree.delete(id, 2));
+        assert!(tree.content_bytes() == empty && tree.memory_bytes() > 5 << 20);
+        let mut taken = 0;
+        assert!(tree.take_nodes(&mut image, usize::MAX, |_, _| taken += 1));
+        assert_eq!(taken, 1, "large znodes are taken one at a time");
+        while tree.take_nodes(&mut image, usize::MAX, |_, _| {}) {}
+        assert!(
+            tree.checkpoint_bytes() > 0,
+            "the deletes are not stored yet"
+        );
+        checkpoint(&mut tree);
+        assert_eq!(tree.checkpoint_bytes(), 0);
+    }
+
+    #[test]
+    fn account_follows_the_tree_until_the_tree_is_dropped() {
+        let account = Account::with_limit(0);
+        let mut tree = Tree::new(true);
+        tree.charge_to(&account);
+        assert_eq!(account.used(), tree.memory_bytes());
+        create(&mut tree, "/a", 100_000, Kind::Persistent);
+        tree.finish_txn(Zxid(1), None);
+        assert!(account.used() > 100_000);
+        drop(tree);
+        assert_eq!(account.used(), 0);
+    }
+}
