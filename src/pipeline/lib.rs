@@ -138,10 +138,7 @@ impl Pipeline {
         let prep = Arc::new(PrepProcessor::new(tree.last_zxid()));
         let context = Arc::new(Context::new(tree, rules, settings));
         let settings = &context.settings;
-        let connections = Arc::new(Connections::new(
-            &settings.memory,
-            settings.memory_share_bytes,
-        ));
+        let connections = Arc::new(Connections::new(&settings.memory));
         let forwarder = Arc::new(Forwarder::new(context.clone()));
         let finalize = Arc::new(FinalProcessor::new(
             &context,

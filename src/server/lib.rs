@@ -171,7 +171,7 @@ pub fn run_until<Stop: Future<Output = ()>>(
     let securities = TlsContexts::new(config)?;
     let listen = listen_settings(config, &securities)?;
 
-    let storage_config = storage_config(config);
+    let storage_config = storage_config(config).within_memory(settings.memory.rocksdb.limit());
     let (store, tree) = open_store(config, &storage_config)?;
     let opened = store.opened;
     let (pipeline, checkpoints) = Pipeline::new(tree, rules, settings);

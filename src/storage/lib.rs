@@ -126,6 +126,17 @@ impl StorageConfig {
             allow_java_files: false,
         }
     }
+
+    /// Shrinks the log's three memtables to half of `bytes`. The other half is for the table that a checkpoint sorts,
+    /// and for block caches and indexes.
+    #[must_use]
+    pub fn within_memory(self, bytes: usize) -> Self {
+        let memtable_mib = (bytes / 6 / (1 << 20)).max(1);
+        Self {
+            log_file_bytes: self.log_file_bytes.min(memtable_mib << 20),
+            ..self
+        }
+    }
 }
 
 /// Receives the stored data on open, in this order: ACLs, sessions, nodes (parents before children), the marker, then

@@ -395,6 +395,10 @@ impl LogHandle {
         self.shared.appended_bytes.load(Ordering::Relaxed)
     }
 
+    pub fn memory_bytes(&self) -> usize {
+        crate::metrics::memory_bytes(&self.shared.store().db)
+    }
+
     pub fn metrics(&self) -> DbMetrics {
         DbMetrics::of(&self.shared.store().db)
     }

@@ -13,6 +13,17 @@ pub struct DbMetrics {
     pub running_flushes: u64,
 }
 
+/// The memory of a database's memtables, block cache and table indexes.
+pub(super) fn memory_bytes(db: &DB) -> usize {
+    let parts = [
+        properties::CUR_SIZE_ALL_MEM_TABLES,
+        properties::BLOCK_CACHE_USAGE,
+        properties::ESTIMATE_TABLE_READERS_MEM,
+    ];
+    let bytes = |name| db.property_int_value(name).ok().flatten().unwrap_or(0);
+    parts.into_iter().map(bytes).sum::<u64>() as usize
+}
+
 impl DbMetrics {
     pub(super) fn of(db: &DB) -> DbMetrics {
         let int = |name| db.property_int_value(name).ok().flatten().unwrap_or(0);

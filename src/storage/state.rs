@@ -193,6 +193,10 @@ impl State {
         DbMetrics::of(&self.store.read().db)
     }
 
+    pub fn memory_bytes(&self) -> usize {
+        crate::metrics::memory_bytes(&self.store.read().db)
+    }
+
     /// Bytes of the log that a restart would replay.
     pub fn log_bytes_behind(&self) -> u64 {
         self.log.bytes_behind()

@@ -9,7 +9,7 @@ use std::time::Instant;
 use base::hashing::RandomState;
 use base::ids::{ConnId, SessionId};
 use base::locks::{Mutex, MutexGuard};
-use base::memory::MemoryBudget;
+use base::memory::{Account, MemoryBudget};
 use datatree::auth::{Id, Providers};
 use datatree::ops::WatchTable;
 use datatree::tree::watch::Watches;
@@ -44,9 +44,9 @@ const OVERRUNS_BYTES_MAX: usize = 128 << 20;
 const FEW_WATCHES_BYTES: usize = 16 << 10;
 
 impl Connections {
-    pub(crate) fn new(memory: &MemoryBudget, memory_share_bytes: usize) -> Connections {
+    pub(crate) fn new(memory: &MemoryBudget) -> Connections {
         Connections {
-            watchers: Mutex::new(Watchers::new(memory_share_bytes)),
+            watchers: Mutex::new(Watchers::new(&memory.watches)),
             output: BufferBudget::new(memory.output.clone()),
             input: BufferBudget::new(memory.input.clone()),
             heavy_readers: Arc::new(Semaphore::new(HEAVY_READERS_MAX)),
@@ -242,9 +242,9 @@ pub(crate) struct Watchers {
 }
 
 impl Watchers {
-    fn new(watched_bytes_max: usize) -> Watchers {
+    fn new(account: &Account) -> Watchers {
         Watchers {
-            watches: Watches::new(watched_bytes_max),
+            watches: Watches::new(account),
             ..Watchers::default()
         }
     }

@@ -334,7 +334,10 @@ fn huge_or_essential_oversized_request_closes_connection() {
 #[test]
 fn set_watches_over_budget_closes_connection() {
     let rig = Rig::of(Settings {
-        memory_share_bytes: 10_000,
+        memory: base::memory::MemoryBudget {
+            watches: base::memory::Account::with_limit(10_000),
+            ..base::memory::MemoryBudget::unlimited()
+        },
         ..settings()
     });
     let watches = |count: usize| {
