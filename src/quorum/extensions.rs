@@ -3,6 +3,9 @@
 //! OBSERVERINFO), and the leader announces the ensemble's in UPTODATE and PING. A second byte does the same for TTL
 //! znodes (`extendedTypesEnabled`).
 //!
+//! A greeting then has eight bytes with the limit of the learner's memory account for the tree. The leader refuses
+//! writes that would not fit on the smallest voter, because followers cannot refuse what is committed.
+//!
 //! The leader cannot see observers that a follower serves. The follower lists them in the `authinfo` of each ping
 //! response, which is otherwise unused there.
 
@@ -20,6 +23,8 @@ use crate::{Core, DeferredAction, QuorumPeer};
 
 /// The trailing byte in the greeting of a learner that supports the extensions.
 const SUPPORTS_EXTENSIONS: u8 = 1;
+/// The bytes for the extensions and for TTL znodes, which precede the tree limit in a greeting.
+const FLAG_BYTES: usize = 2;
 
 /// What a learner supports. The discriminants appear on the wire, in a follower's list of observers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +59,8 @@ pub(super) struct Served {
     others_have_ttl: bool,
     /// Only a leader knows this.
     has_unknown_members: bool,
+    /// On a leader: the lowest tree limit of the other voters.
+    tree_bytes_max: Option<usize>,
 }
 
 /// What this server knows about the members' support.
@@ -69,6 +76,30 @@ pub(super) struct ExtensionState {
     last_heard: BTreeMap<ServerId, Support>,
     /// Members seen during the current role. Any other member may have been rolled back to Java.
     known: BTreeSet<ServerId>,
+    /// The tree limits that the learners of the current role have announced.
+    link_limits: BTreeMap<LinkId, usize>,
+    /// Each member's last known tree limit. It applies while the member is down too, so that the member can return.
+    member_limits: BTreeMap<ServerId, usize>,
+}
+
+/// Updates the members' tree limits from the connected learners, and returns the lowest limit of a voter.
+fn lowest_tree_limit(core: &mut Core) -> Option<usize> {
+    let limits = &mut core.extended.member_limits;
+    for learner in core.peer.learners() {
+        let Some(server) = learner.server else {
+            continue;
+        };
+        match core.extended.link_limits.get(&learner.link) {
+            Some(bytes) => limits.insert(server, *bytes),
+            None => limits.remove(&server),
+        };
+    }
+    let config = core.peer.committed_config();
+    limits.retain(|server, _| config.servers.contains_key(server));
+    let of_voters = limits
+        .iter()
+        .filter(|(server, _)| config.is_voter(**server));
+    of_voters.map(|(_, bytes)| *bytes).min()
 }
 
 /// The learners that are connected to this server.
@@ -90,8 +121,8 @@ fn set_served(core: &mut Core, served: Served) {
 }
 
 /// Reads the second byte.
-fn has_ttl(told: &[u8]) -> bool {
-    told.get(1) == Some(&1)
+fn has_ttl(trailer: &[u8]) -> bool {
+    trailer.get(1) == Some(&1)
 }
 
 impl QuorumPeer {
@@ -104,6 +135,8 @@ impl QuorumPeer {
         extensions.set_others_have_ttl(served.others_have_ttl);
         extensions.set_has_unknown_members(served.has_unknown_members);
         extensions.set_reach(served.reach);
+        let tree_limit = &self.pipeline.rules().tree_limit;
+        tree_limit.set_lowest_of_voters(served.tree_bytes_max);
     }
 
     /// Called when a role ends. That role's clients keep the extensions until they are disconnected.
@@ -111,29 +144,38 @@ impl QuorumPeer {
         core.extended.links.clear();
         core.extended.observers.clear();
         core.extended.known.clear();
+        core.extended.link_limits.clear();
         core.extended.served = Served::default();
     }
 
-    /// Records the support announced in a learner's greeting.
+    /// Records the support and the tree limit announced in a learner's greeting.
     pub(super) fn greeted(&self, core: &mut Core, link: LinkId, greeting: &QuorumPacket) {
         match greeting.data_or_empty().get(LearnerInfo::LEN..) {
-            Some(told @ [SUPPORTS_EXTENSIONS, ..]) => {
-                core.extended.links.insert(link, has_ttl(told))
+            Some(trailer @ [SUPPORTS_EXTENSIONS, ..]) => {
+                core.extended.links.insert(link, has_ttl(trailer))
             }
             _ => core.extended.links.remove(&link),
         };
+        let limit = greeting
+            .data_or_empty()
+            .get(LearnerInfo::LEN + FLAG_BYTES..);
+        if let Some(bytes) = limit.and_then(<[u8]>::first_chunk) {
+            let bytes = u64::from_be_bytes(*bytes) as usize;
+            core.extended.link_limits.insert(link, bytes);
+        }
     }
 
     pub(super) fn left(&self, core: &mut Core, link: LinkId) {
         core.extended.links.remove(&link);
         core.extended.observers.remove(&link);
+        core.extended.link_limits.remove(&link);
     }
 
     /// Adds this follower's observers to the ping response.
-    pub(super) fn report_observers(&self, core: &Core, answer: &mut QuorumPacket) {
+    pub(super) fn report_observers(&self, core: &Core, response: &mut QuorumPacket) {
         let serves_them = self.settings.observer_master_port.is_some() && !core.peer.is_observer();
         if serves_them && self.has_extensions() && core.extended.served.reach != Reach::Nowhere {
-            answer.authinfo = Some(learners(core).map(to_wire).collect());
+            response.authinfo = Some(learners(core).map(to_wire).collect());
         }
     }
 
@@ -142,9 +184,9 @@ impl QuorumPeer {
         &self,
         core: &mut Core,
         link: LinkId,
-        answer: &QuorumPacket,
+        response: &QuorumPacket,
     ) {
-        if let Some(listed) = &answer.authinfo
+        if let Some(listed) = &response.authinfo
             && core.extended.links.contains_key(&link)
         {
             let observers = listed.iter().filter_map(from_wire).collect();
@@ -159,6 +201,7 @@ impl QuorumPeer {
         if core.peer.status() != Status::Leading {
             return;
         }
+        let tree_bytes_max = lowest_tree_limit(core);
         let behind_followers = core.extended.observers.values().flatten().copied();
         let connected: Vec<Learner> = behind_followers.chain(learners(core)).collect();
         let members = &core.peer.committed_config().servers;
@@ -183,43 +226,53 @@ impl QuorumPeer {
             reach,
             others_have_ttl,
             has_unknown_members: !members.keys().all(is_known),
+            tree_bytes_max,
         };
         set_served(core, served);
     }
 
     /// Appends the extension bytes to a packet for another member.
     pub(super) fn announce_extensions(&self, core: &Core, link: LinkId, packet: &mut QuorumPacket) {
-        let rules = self.pipeline.rules();
-        let told = match packet.kind {
+        let (rules, kind) = (self.pipeline.rules(), packet.kind);
+        let mut append = |trailer: &[u8]| {
+            let mut data = BytesMut::from(packet.data_or_empty());
+            data.extend_from_slice(trailer);
+            packet.data = Some(data.freeze());
+        };
+        match kind {
             PacketKind::FOLLOWERINFO | PacketKind::OBSERVERINFO => {
-                [SUPPORTS_EXTENSIONS, rules.extended_types.into()]
+                let support = if self.has_extensions() {
+                    SUPPORTS_EXTENSIONS
+                } else {
+                    0
+                };
+                let flags: [u8; FLAG_BYTES] = [support, rules.extended_types.into()];
+                let limit = self.pipeline.settings().memory.tree.limit() as u64;
+                append(&[&flags[..], &limit.to_be_bytes()].concat());
             }
-            PacketKind::UPTODATE | PacketKind::PING if core.extended.links.contains_key(&link) => {
+            PacketKind::UPTODATE | PacketKind::PING
+                if self.has_extensions() && core.extended.links.contains_key(&link) =>
+            {
                 let served = core.extended.served;
                 let all_have_ttl = rules.extended_types && served.others_have_ttl;
-                [served.reach as u8, all_have_ttl.into()]
+                append(&[served.reach as u8, all_have_ttl.into()]);
             }
-            _ => return,
-        };
-        if self.has_extensions() {
-            let mut data = BytesMut::from(packet.data_or_empty());
-            data.extend_from_slice(&told);
-            packet.data = Some(data.freeze());
+            _ => {}
         }
     }
 
     /// Reads the extension bytes in packets from the leader.
     pub(super) fn read_leader_extensions(self: &Arc<Self>, packets: &[QuorumPacket]) {
-        let told = packets
+        let last = packets
             .iter()
             .rev()
             .find(|packet| matches!(packet.kind, PacketKind::UPTODATE | PacketKind::PING));
-        let Some(told) = told else { return };
+        let Some(last) = last else { return };
         let mut core = self.core.lock();
         let served = Served {
-            reach: Reach::of(told.data_or_empty().first().copied()),
-            others_have_ttl: has_ttl(told.data_or_empty()),
-            has_unknown_members: false,
+            reach: Reach::of(last.data_or_empty().first().copied()),
+            others_have_ttl: has_ttl(last.data_or_empty()),
+            ..Served::default()
         };
         match core.peer.status() {
             Status::Following(leader) => {
