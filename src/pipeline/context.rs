@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use base::ids::SessionId;
 use base::locks::{RwLock, RwLockReadGuard};
-use datatree::ops::Rules;
+use datatree::ops::{Rules, TreeLimit};
 use datatree::session::Sessions;
 use datatree::tree::Tree;
 
@@ -29,7 +29,9 @@ pub struct Context {
 
 impl Context {
     /// Starts in the standalone role, and gives each session of `tree` its whole timeout.
-    pub(crate) fn new(tree: Tree, rules: Rules, settings: Settings) -> Context {
+    pub(crate) fn new(tree: Tree, mut rules: Rules, settings: Settings) -> Context {
+        tree.charge_to(&settings.memory.tree);
+        rules.tree_limit = TreeLimit::new(settings.memory.tree.clone());
         let sessions = Sessions::new(settings.tick_ms, settings.session_id_byte, wall_ms());
         for (id, timeout_ms) in tree.sessions() {
             sessions.track(id, timeout_ms, 0);

@@ -37,6 +37,7 @@ mod group;
 pub mod hot_paths;
 mod housekeeping;
 pub mod long_nodes;
+mod memory_monitor;
 pub mod prep;
 mod read;
 pub mod restore;
@@ -58,6 +59,7 @@ use std::time::Duration;
 use base::ids::{Epoch, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
+use base::memory::MemoryBudget;
 use datatree::ops::keeper::Reach;
 use datatree::ops::{Rules, Write, put};
 use datatree::session::Session;
@@ -81,6 +83,7 @@ use flow::connection_throttle::ConnectionThrottle;
 use flow::pauses::PauseDetector;
 use forward::{Forward, Forwarder, LearnerRequests};
 use hot_paths::HotPaths;
+use memory_monitor::MemoryMonitor;
 use prep::{GROUP_BYTES_MAX, OUTSTANDING_BYTES_MAX, PrepProcessor};
 pub use role::Role;
 pub use settings::Settings;
@@ -101,6 +104,7 @@ pub struct Pipeline {
     finalize: Arc<FinalProcessor>,
     pub checkpoints: Checkpoints,
     pub hot_paths: HotPaths,
+    memory_monitor: MemoryMonitor,
     /// See [`Pipeline::suspend_session_expiry`].
     is_expiry_suspended: AtomicBool,
     pauses: Arc<PauseDetector>,
@@ -165,6 +169,7 @@ impl Pipeline {
             finalize,
             checkpoints,
             hot_paths: HotPaths::default(),
+            memory_monitor: MemoryMonitor::new(&settings.memory),
             is_expiry_suspended: AtomicBool::new(false),
             pauses,
             long_nodes: Mutex::default(),
@@ -355,11 +360,25 @@ impl Pipeline {
         Checkpointer {
             checkpoints: &self.checkpoints,
             tree: &self.context.tree,
+            memory: &self.settings.memory,
             commit: &self.commit,
             disk_space: &self.prep.disk_space,
             state,
             log,
         }
+    }
+
+    /// The memory budget, with all accounts up to date.
+    pub fn sample_memory(&self) -> &MemoryBudget {
+        let outstanding_bytes = self.outstanding_bytes() + self.sync.received_bytes();
+        self.memory_monitor.sample(self, outstanding_bytes);
+        &self.settings.memory
+    }
+
+    /// Call about once a second.
+    pub fn check_memory(&self) {
+        self.sample_memory();
+        self.memory_monitor.check(self, &self.connections);
     }
 
     /// Paths of the container and TTL znodes that are due for removal.

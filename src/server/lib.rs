@@ -494,6 +494,7 @@ impl Housekeeper {
         }
         pipeline.sync.poll_free_space_if_idle();
         pipeline.look_for_long_nodes();
+        pipeline.check_memory();
         if !pipeline.prep.disk_space.is_low() {
             self.last_had_space = now;
         }

@@ -101,6 +101,10 @@ impl CheckpointBatch {
         self.bytes.len()
     }
 
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes.capacity() + self.changes.capacity() * size_of::<Change>()
+    }
+
     pub fn put_node(&mut self, path: &str, node: &NodeRecord<'_>) {
         self.put(NODE, path.as_bytes(), |value| node.encode(value));
     }

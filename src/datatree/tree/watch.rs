@@ -432,16 +432,19 @@ impl Watches {
         self.charge.account().limit().saturating_sub(self.bytes)
     }
 
-    /// The connection to close, if the budget is exhausted and that connection holds far more than it could get now.
-    /// This happens when a growing tree lowers the limit, and would otherwise leave no watches for anybody else.
-    pub fn to_evict(&self) -> Option<ConnId> {
+    /// The connection to close and its bytes, if the budget is exhausted and that connection holds far more than it
+    /// could get now. A growing tree lowers the limit, and would otherwise leave no watches for anybody else.
+    pub fn next_to_evict(&self) -> Option<(ConnId, usize)> {
         let free = self.free_bytes();
         if free >= self.charge.account().limit() / EXHAUSTED_PART {
             return None;
         }
         let holders = self.by_conn.iter().map(|(conn, held)| (held.bytes, conn.0));
         let (bytes, conn) = holders.max()?;
-        (bytes > 2 * TIMES_FREE_MAX * free).then_some(ConnId(conn))
+        (bytes > 2 * TIMES_FREE_MAX * free).then(|| {
+            self.charge.account().count_refusal();
+            (ConnId(conn), bytes)
+        })
     }
 
     fn strip(&mut self, id: u32, modes: Modes) -> bool {

@@ -17,6 +17,7 @@ use base::hooks;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, RwLock};
+use base::memory::MemoryBudget;
 use datatree::ops::put;
 use datatree::tree::Tree;
 use datatree::tree::acl::{self, AclList};
@@ -58,6 +59,10 @@ const NODES_AT_ONCE: usize = 64;
 const TABLE_BYTES: (u64, u64) = (8 << 20, 32 << 20);
 /// Within those bounds, a table is 1/`TABLE_PART` of the tree's size.
 const TABLE_PART: u64 = 16;
+/// However, a table is at most 1/`TABLE_MEMORY_PART` of RocksDB's memory account.
+const TABLE_MEMORY_PART: usize = 4;
+/// A checkpoint is also due once the list of changes takes 1/`CHANGES_PART` of the tree's memory account.
+const CHANGES_PART: usize = 32;
 /// A checkpoint that is waiting for disk space restarts once 1/`SHRUNK_PART` of the tree has been deleted.
 const SHRUNK_PART: u64 = 16;
 
@@ -80,6 +85,7 @@ pub struct Checkpoints {
 pub struct Checkpointer<'a> {
     pub(super) checkpoints: &'a Checkpoints,
     pub(super) tree: &'a RwLock<Tree>,
+    pub(super) memory: &'a MemoryBudget,
     pub(super) commit: &'a CommitProcessor,
     pub(super) disk_space: &'a DiskSpace,
     pub(super) state: &'a State,
@@ -171,7 +177,10 @@ impl Checkpointer<'_> {
         let mut ages = Ages::new(self.log.last_zxid(), Instant::now());
         let mut tidied = Instant::now();
         let mut batch = CheckpointBatch::new(0);
+        let mut charge = self.memory.rocksdb.reserve(0);
         loop {
+            charge
+                .resize(self.log.memory_bytes() + self.state.memory_bytes() + batch.memory_bytes());
             if pending.stops_within(LOOK) {
                 self.checkpoint(&mut batch, Pace::Quick)?;
                 return Ok(());
@@ -238,9 +247,14 @@ impl Checkpointer<'_> {
 
     fn is_due(&self, due: &Due) -> bool {
         let behind = self.state.log_bytes_behind();
-        let (last, changes, data_bytes) = {
+        let (last, changes, data_bytes, held_bytes) = {
             let tree = self.tree.read();
-            (tree.applied_zxid(), tree.change_count(), tree.data_bytes())
+            (
+                tree.applied_zxid(),
+                tree.change_count(),
+                tree.data_bytes(),
+                tree.checkpoint_bytes(),
+            )
         };
         let is_new = last.0 > self.state.durable_zxid() || changes > 0;
         // On a small disk, checkpoint and purge before the log uses up the remaining space.
@@ -250,7 +264,8 @@ impl Checkpointer<'_> {
         if asked {
             return true;
         }
-        is_new && (behind >= log_bytes || due.by_age) && !self.state.is_behind()
+        let holds_much = held_bytes > self.memory.tree.limit() / CHANGES_PART;
+        is_new && (behind >= log_bytes || due.by_age || holds_much) && !self.state.is_behind()
     }
 
     fn tree_bytes(&self) -> u64 {
@@ -300,7 +315,8 @@ impl Checkpointer<'_> {
         let zxid = image.zxid.0;
         await_log(self.log, zxid);
         batch.renew(zxid);
-        let table_bytes = table_bytes(self.tree.read().data_bytes());
+        let table_bytes = table_bytes(self.tree.read().data_bytes())
+            .min(self.memory.rocksdb.limit() / TABLE_MEMORY_PART);
         let mut writer = Writer {
             checkpointer: self,
             checkpoint: self.state.begin(zxid, installs)?,
@@ -328,20 +344,24 @@ impl Checkpointer<'_> {
         loop {
             let began = Instant::now();
             writer.preallocate();
-            let more = {
+            let (more, is_behind) = {
                 let tree = self.tree.read();
                 if self.checkpoints.installs() != installs {
                     return Err(Unwritten::Replaced);
                 }
-                tree.take_nodes(image, hooks::scaled(NODES_AT_ONCE), |path, node| {
+                let more = tree.take_nodes(image, hooks::scaled(NODES_AT_ONCE), |path, node| {
                     writer.batch.put_node(path, &record(node));
-                })
+                });
+                (more, tree.has_saved_nodes())
             };
             writer.write_if_full(pace)?;
             if !more {
                 return writer.finish(pace);
             }
-            pace.rest(began.elapsed());
+            // Copies of changed znodes pile up in memory while the checkpoint sleeps.
+            if !is_behind {
+                pace.rest(began.elapsed());
+            }
         }
     }
 

@@ -109,6 +109,21 @@ impl Connections {
         (bytes > FEW_WATCHES_BYTES).then_some(bytes)
     }
 
+    /// Closes at most one connection, whose watches keep all others from adding any.
+    pub(crate) fn enforce_watch_budget(&self) {
+        let evicted = self.watchers.lock().watches.next_to_evict();
+        if let Some((conn, bytes)) = evicted
+            && let Some(client) = self.get(conn)
+        {
+            tracing::warn!(
+                remote = %client.remote,
+                "closing a connection: {} KiB of watches, watch budget exhausted",
+                bytes >> 10
+            );
+            client.give_up();
+        }
+    }
+
     pub fn get(&self, id: ConnId) -> Option<Arc<Client>> {
         self.watchers.lock().clients.get(&id).cloned()
     }

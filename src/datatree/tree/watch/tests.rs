@@ -202,7 +202,7 @@ fn one_connection_cannot_exhaust_the_watch_budget() {
     fill(&mut w, A);
     assert!((790..=800).contains(&(w.bytes * 1000 / account.limit())));
     add(&mut w, B, "/b", Modes::DATA);
-    assert_eq!((account.refusals(), w.to_evict()), (1, None));
+    assert_eq!((account.refusals(), w.next_to_evict()), (1, None));
     (2..100).for_each(|conn| fill(&mut w, ConnId(conn)));
     assert!(w.bytes <= account.limit() && account.used() > account.limit() / 10 * 9);
     for conn in 1..100 {
@@ -224,9 +224,9 @@ fn largest_holder_is_evicted_when_the_tree_takes_the_budget_back() {
     add(&mut w, B, "/b", Modes::DATA);
     fill(&mut w, A);
     let _tree = budget.tree.reserve(budget.tree.limit());
-    assert_eq!(w.to_evict(), Some(A));
+    assert_eq!(w.next_to_evict(), Some((A, w.bytes_of(A))));
     while w.remove_some(A) {}
-    assert_eq!(w.to_evict(), None);
+    assert_eq!(w.next_to_evict(), None);
     add(&mut w, B, "/c", Modes::DATA);
 }
 
