@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::locks::Mutex;
+use base::memory::{Account, MemoryBudget};
 use base::metrics::{Value, Windows};
 use base::prometheus::{CONTENT_TYPE, Exposition, Kind};
 use base::version;
@@ -126,6 +127,7 @@ impl Exporter {
         out.sample(build, &labels, 1.0);
         let pipeline = &self.status.pipeline;
         pipeline.stats.stages.expose(out);
+        expose_memory(pipeline.sample_memory(), out);
         let queued: usize = pipeline
             .connections
             .all()
@@ -158,6 +160,25 @@ impl Exporter {
             out.sample(&name, &[("db", "state")], of_state as f64);
         }
     }
+}
+
+fn expose_memory(budget: &MemoryBudget, out: &mut Exposition) {
+    out.gauge("ferrokeeper_memory_total_bytes", budget.total_bytes as f64);
+    let mut family = |name, kind, value: fn(&Account) -> f64| {
+        out.family(name, kind);
+        for (label, account) in budget.accounts() {
+            out.sample(name, &[("account", label)], value(account));
+        }
+    };
+    family("ferrokeeper_memory_used_bytes", Kind::Gauge, |one| {
+        one.used() as f64
+    });
+    family("ferrokeeper_memory_limit_bytes", Kind::Gauge, |one| {
+        one.limit() as f64
+    });
+    family("ferrokeeper_memory_refusals_total", Kind::Counter, |one| {
+        one.refusals() as f64
+    });
 }
 
 /// Runs scrapes in the cheap pool. This port shares its threads with the quorum links, and a scrape

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use base::ids::ConnId;
 use base::java_text::average;
+use base::memory::MemoryBudget;
 use base::metrics::{Metrics, Sink};
 use base::process;
 use config::ConfigSource;
@@ -304,6 +305,10 @@ impl StatusSource for Status {
 
     fn long_nodes(&self) -> usize {
         self.pipeline.long_nodes().count
+    }
+
+    fn memory(&self) -> Option<&MemoryBudget> {
+        Some(self.pipeline.sample_memory())
     }
 
     fn more_gauges(&self, sink: &mut Sink<'_>) {

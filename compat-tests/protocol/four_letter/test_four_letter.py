@@ -284,7 +284,8 @@ def test_mntr(server):
     if IS_JAVA:
         assert not surplus, f"the list of keys lacks {sorted(surplus)}"
     else:
-        # Aliases that old tools ask for.
+        # Besides the accounts of the memory budget, only aliases that old tools ask for.
+        surplus = {key for key in surplus if not key.startswith("zk_memory_")}
         assert surplus <= {"zk_followers", "zk_fsync_threshold_exceed_count"}, surplus
     for key, value in values.items():
         if key in ("zk_version", "zk_server_state"):

@@ -200,6 +200,7 @@ pub(super) fn monitor(source: &dyn AdminSource, _: &Arguments, out: &mut Object)
         Value::Float(value) => out.put(name.to_owned(), value),
     };
     four_letter::gauges(source, &mut sink);
+    four_letter::memory(source, &mut sink);
     source.metrics().dump(&mut sink);
 }
 

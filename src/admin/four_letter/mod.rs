@@ -8,7 +8,7 @@ mod view;
 mod whitelist;
 mod word;
 
-pub use render::{LONG_NODES, gauges};
+pub use render::{LONG_NODES, gauges, memory};
 pub use view::{
     ConfigView, ConnectionBucket, ConnectionSession, ConnectionView, EnsembleView, ExpiryBucket,
     Gauges, GlobalSessions, ServerState, ServerView, StatusSource, WatchLine, WatchSummary,

@@ -342,6 +342,7 @@ fn monitor(state: ServerState, source: &dyn StatusSource, out: &mut String) -> f
         }
     };
     gauges(source, &mut sink);
+    memory(source, &mut sink);
     source.metrics().dump(&mut sink);
     result
 }
@@ -351,6 +352,23 @@ pub fn gauges(source: &dyn StatusSource, sink: &mut Sink<'_>) {
     server_gauges(source.server(), sink);
     other_gauges(source, sink);
     source.more_gauges(sink);
+}
+
+/// Emits the `mntr` values of the memory budget.
+pub fn memory(source: &dyn StatusSource, sink: &mut Sink<'_>) {
+    let Some(budget) = source.memory() else {
+        return;
+    };
+    sink("memory_limit_bytes", int(budget.total_bytes as u64));
+    for (name, account) in budget.accounts() {
+        for (suffix, value) in [
+            ("bytes", account.used() as u64),
+            ("limit_bytes", account.limit() as u64),
+            ("refusals", account.refusals()),
+        ] {
+            sink(&format!("memory_{name}_{suffix}"), int(value));
+        }
+    }
 }
 
 fn int(value: u64) -> Value {

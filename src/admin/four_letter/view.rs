@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 
+use base::memory::MemoryBudget;
 use base::metrics::{Metrics, Sink};
 use proto::OpCode;
 pub use quorum::view::{EnsembleView, ServerState};
@@ -30,6 +31,10 @@ pub trait StatusSource {
     fn gauges(&self) -> Gauges;
     /// Role-specific and quota gauges.
     fn more_gauges(&self, _sink: &mut Sink<'_>) {}
+    /// For `mntr`. Prometheus gets the accounts as labels instead.
+    fn memory(&self) -> Option<&MemoryBudget> {
+        None
+    }
     fn metrics(&self) -> &Metrics;
     /// For example `leading - broadcast`; only in an ensemble.
     fn peer_state(&self) -> Option<String> {

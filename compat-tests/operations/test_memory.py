@@ -1,0 +1,151 @@
+"""A tree that grows to the memory limit: on a standalone server, and in an ensemble with one small voter."""
+
+import os
+import struct
+
+from harness import wire
+from harness.project import FERROKEEPER
+from harness.session import multi_body, set_body
+from harness.waiting import eventually
+from operations.admin import prometheus
+
+MIB = 1 << 20
+LIMIT = 128 * MIB
+SMALL = {"memory.limit": "128m"}
+DATA = os.urandom(10_000)
+SYSTEM_ERROR, QUOTA_EXCEEDED = -1, -125
+ACCOUNTS = "tree watches input output outstanding backlogs links rocksdb".split()
+
+
+def create(path):
+    return wire.CREATE, wire.create_body(path, DATA, 0)
+
+
+def delete(path):
+    return wire.DELETE, wire.text(path) + struct.pack(">i", -1)
+
+
+def errors(connection, *requests):
+    xids = [connection.send(*request) for request in requests]
+    return [connection.receive(xid)[0] for xid in xids]
+
+
+def fill(server, prefix="/", count=LIMIT // len(DATA)):
+    """Creates znodes until one is refused, or `count` exist. Returns how many were created."""
+    connection, created = server.connect(), 0
+    for first in range(0, count, 100):
+        results = errors(connection, *[create(f"{prefix}{n}") for n in range(first, first + 100)])
+        assert set(results) <= {0, SYSTEM_ERROR}
+        created += results.count(0)
+        if SYSTEM_ERROR in results:
+            break
+    connection.close()
+    return created
+
+
+def metric(server, name):
+    return int(server.mntr()[f"memory_{name}"])
+
+
+def assert_only_growth_is_refused(server, victims):
+    """Uses a new session, and deletes the two znodes in `victims`."""
+    connection = server.connect()
+    larger, same = (wire.SET, set_body("/0", DATA * 3, -1)), (wire.SET, set_body("/0", DATA[::-1], -1))
+    grow = wire.MULTI, multi_body([create("/a"), create("/b")])
+    assert errors(connection, create("/a"), larger, grow, same) == [SYSTEM_ERROR] * 3 + [0]
+    assert connection.read("/0")[0] == DATA[::-1]
+    assert not connection.exists("/a")
+    first, second = victims
+    assert errors(connection, (wire.MULTI, multi_body([create(f"{first}x"), delete(first), delete(second)]))) == [0]
+    assert errors(connection, create(second)) == [0]
+    assert connection.exists(f"{first}x") and not connection.exists(first)
+    connection.close()
+
+
+def test_full_tree_refuses_growth_and_survives_a_restart(start_server):
+    server = start_server(SMALL, "ferrokeeper")
+    early = fill(server, "/early", 6000)
+    server.wait_log("the memory is filling up")
+    assert "refusing writes" not in server.log()
+    created = early + fill(server)
+    assert 0.58 < created * len(DATA) / LIMIT < 0.62
+    assert "refusing writes that grow the tree" in server.log()
+    assert metric(server, "tree_refusals") > 0
+    assert created * len(DATA) < metric(server, "tree_bytes") < metric(server, "tree_limit_bytes")
+    assert server.memory_kib() << 10 < LIMIT
+    assert_only_growth_is_refused(server, ["/10", "/11"])
+
+    server.kill()
+    server.start()
+    assert server.memory_kib() << 10 < LIMIT
+    assert len(server.connect().children("/")) == created + 1
+    assert errors(server.connect(), *[delete(f"/early{n}") for n in range(1000)]) == [0] * 1000
+    assert 900 < fill(server, "/late") < 1100
+
+
+def test_leader_refuses_for_the_smallest_voter(start_ensemble):
+    ensemble = start_ensemble(["ferrokeeper"] * 3, settings={"memory.limit": "1g"})
+    leader, (small, other) = ensemble.leader(), ensemble.followers()
+
+    def restart_small(settings):
+        small.stop()
+        small.settings = settings
+        small.configure()
+        small.start()
+
+    restart_small(SMALL)
+    assert 0.58 < fill(other) * len(DATA) / LIMIT < 0.62
+    assert "give the voter with the least memory more memory" in leader.log()
+    ensemble.wait_equal_zxid()
+    for member, victims in zip((leader, small), (["/10", "/11"], ["/12", "/13"]), strict=True):
+        assert_only_growth_is_refused(member, victims)
+
+    # The voter will come back, and must then be able to load the tree.
+    small.stop()
+    assert fill(leader, "/while-down", 100) < 2
+    restart_small({})
+    assert fill(leader, "/more", 1000) == 1000
+
+    # A follower applies what is committed, even beyond its own limit.
+    restart_small(SMALL)
+    small.wait_log("the memory is filling up")
+    assert small.connect().exists("/more999")
+    assert fill(leader, "/refused", 100) == 0
+
+
+def test_growing_tree_evicts_the_connection_with_most_watches(start_server):
+    server = start_server(SMALL, "ferrokeeper")
+    greedy, modest = server.connect(), server.connect()
+
+    def watch(connection, name):
+        return connection.call(wire.EXISTS, wire.text(f"/{name}-{'x' * 10_000}") + b"\1")[0]
+
+    assert watch(modest, "first") == wire.NO_NODE
+    assert any(watch(greedy, n) == QUOTA_EXCEEDED for n in range(LIMIT // 10_000))
+    assert watch(modest, "second") == wire.NO_NODE
+    assert LIMIT / 10 < metric(server, "watches_bytes") < metric(server, "watches_limit_bytes")
+    fill(server)
+    server.wait_log("watch budget exhausted")
+    eventually("the watches to be removed", lambda: server.mntr()["watch_count"] == "2")
+    assert watch(modest, "third") == wire.NO_NODE
+    assert metric(server, "watches_refusals") == 2
+
+
+def test_every_account_has_metrics(start_server):
+    server = start_server(SMALL | prometheus.settings(), "ferrokeeper")
+    types, samples = prometheus.scrape(server)
+    assert metric(server, "limit_bytes") == samples["ferrokeeper_memory_total_bytes"] == LIMIT
+    assert types["ferrokeeper_memory_refusals_total"] == "counter"
+    for account in ACCOUNTS:
+        label = f'{{account="{account}",}}'
+        assert samples[f"ferrokeeper_memory_used_bytes{label}"] < samples[f"ferrokeeper_memory_limit_bytes{label}"]
+        assert metric(server, f"{account}_bytes") < metric(server, f"{account}_limit_bytes")
+        assert metric(server, f"{account}_refusals") == samples[f"ferrokeeper_memory_refusals_total{label}"] == 0
+    eventually("RocksDB to be charged", lambda: metric(server, "rocksdb_bytes") > 0)
+
+
+def test_config_check_rejects_a_limit_without_its_unit(start_server, sandbox):
+    server = start_server({"memory.limit": 512}, "ferrokeeper", start=False)
+    server.configure()
+    done = sandbox.run([FERROKEEPER, "config", "check", server.config], check=False)
+    assert done.returncode != 0 and "at least 64m" in done.stdout
