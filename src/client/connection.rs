@@ -9,7 +9,8 @@ use bytes::{Bytes, BytesMut};
 use jute::frame::FrameCodec;
 use jute::{Buffer, Trailing};
 use net::peer_stream::PeerStream;
-use proto::client::{ConnectRequest, ConnectResponse};
+use proto::OpCode;
+use proto::client::{ConnectRequest, ConnectResponse, RequestHeader};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -211,6 +212,13 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
         let why = format!("no response within {limit:?}");
         Err(io::Error::new(io::ErrorKind::TimedOut, why))
     })
+}
+
+/// A request, without the frame's length.
+pub(super) fn packet(xid: i32, op: OpCode, body: &[u8]) -> io::Result<Vec<u8>> {
+    let mut out = jute::to_vec(&RequestHeader { xid, op }).map_err(io::Error::other)?;
+    out.extend_from_slice(body);
+    Ok(out)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use security::sasl::jaas::{Jaas, SectionError};
 use security::sasl::{Login, nonce};
 
 use crate::connection::Connection;
-use crate::session::packet;
+use crate::connection::packet;
 use crate::tls::Properties;
 
 const FILE: &str = "java.security.auth.login.config";

@@ -7,12 +7,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::client::{AuthPacket, ReplyHeader, RequestHeader, SetWatches, WatcherEvent};
+use proto::client::{AuthPacket, ReplyHeader, SetWatches, WatcherEvent};
 use proto::{ErrorCode, KeeperState, OpCode};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::connection::{Connection, Handshake, Identity, read_write_address};
+use crate::connection::{Connection, Handshake, Identity, packet, read_write_address};
 use crate::{
     CLOSE_LIMIT, ConnectFailure, Event, Options, Request, Shared, State, four_letter, sasl, srv,
 };
@@ -481,12 +481,6 @@ impl Session {
 
 fn malformed(error: jute::Error) -> End {
     End::Lost(io::Error::other(error))
-}
-
-pub(super) fn packet(xid: i32, op: OpCode, body: &[u8]) -> io::Result<Vec<u8>> {
-    let mut out = jute::to_vec(&RequestHeader { xid, op }).map_err(io::Error::other)?;
-    out.extend_from_slice(body);
-    Ok(out)
 }
 
 /// The body of an `auth` request.

@@ -130,7 +130,7 @@ impl Importing {
 
     /// Whether there are no stores yet, or only the incomplete stores of an interrupted import.
     pub fn is_target_unused(data_dir: &Path) -> bool {
-        Self::path(data_dir).exists() || !crate::view::is_there(data_dir)
+        Self::path(data_dir).exists() || !is_there(data_dir)
     }
 
     /// Fails if an import has left the stores incomplete.
@@ -350,4 +350,19 @@ fn name(kind: DirectoryKind) -> &'static str {
         DirectoryKind::Log => "log",
         DirectoryKind::State => "state",
     }
+}
+
+/// Whether a directory has stores of this program.
+pub fn is_there(data_dir: &Path) -> bool {
+    has_store(data_dir, "state")
+}
+
+/// Whether a state or a log exists. The state can be rebuilt from a complete log.
+pub fn is_any_there(config: &StorageConfig) -> bool {
+    is_there(&config.data_dir) || has_store(&config.data_log_dir, "log")
+}
+
+fn has_store(dir: &Path, name: &str) -> bool {
+    let store = dir.join("ferrokeeper").join(name);
+    store.join("FORMAT").exists()
 }

@@ -61,6 +61,7 @@ pub mod testing;
 mod tests;
 pub mod view;
 
+pub use layout::is_any_there;
 pub use background::{lower_background_priority, set_background_threads};
 use base::hooks;
 use base::injected_bug::{InjectedBug, is_enabled};

@@ -98,21 +98,6 @@ fn attempt(config: &StorageConfig) -> Result<View, StorageError> {
     })
 }
 
-/// Whether a directory has stores of this program.
-pub fn is_there(data_dir: &Path) -> bool {
-    has_store(data_dir, "state")
-}
-
-/// Whether a state or a log exists. The state can be rebuilt from a complete log.
-pub fn is_any_there(config: &StorageConfig) -> bool {
-    is_there(&config.data_dir) || has_store(&config.data_log_dir, "log")
-}
-
-fn has_store(dir: &Path, name: &str) -> bool {
-    let store = dir.join("ferrokeeper").join(name);
-    store.join("FORMAT").exists()
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

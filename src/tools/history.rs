@@ -13,7 +13,8 @@ use storage::java::{self, JavaError};
 use storage::snapshot::Limits;
 use storage::view::View;
 
-use crate::migrate::{refused, storage_config};
+use crate::migrate::storage_config;
+use crate::refused;
 
 /// One change: a whole transaction, or one operation of a multi.
 #[derive(Clone, Debug, PartialEq, Eq)]

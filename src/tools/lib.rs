@@ -346,6 +346,10 @@ fn line(header: &TxnHeader, change: &Change, who: SessionOrigin<'_>, json: bool)
     shown
 }
 
+fn refused(error: impl std::fmt::Display) -> ServerError {
+    ServerError::Refused(error.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -23,6 +23,7 @@ use storage::{Epochs, Importing, LogHandle, Replay, StorageConfig, group};
 
 use crate::chown::ChownGuard;
 use crate::progress::Progress;
+use crate::refused;
 use crate::staging::Staging;
 
 pub(super) fn storage_config(config: &Config) -> StorageConfig {
@@ -353,7 +354,7 @@ fn differs(tree: &Tree, expected: Option<(Zxid, u64)>) -> bool {
 
 /// Writes this server's data to `to/version-2`, from which a Java server can start.
 pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, ServerError> {
-    if !storage::view::is_any_there(&storage_config(config)) {
+    if !storage::is_any_there(&storage_config(config)) {
         // Opening the stores would create new, empty ones.
         let dir = config.data_dir.display();
         return Err(refused(format!("this server has no data in {dir}")));
@@ -424,10 +425,6 @@ pub fn export(config: &Config, to: &Path, log_to: &Path) -> Result<Migrated, Ser
         txns,
         mismatches: 0,
     })
-}
-
-pub(super) fn refused(error: impl std::fmt::Display) -> ServerError {
-    ServerError::Refused(error.to_string())
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use base::atomic_file;
 use server::ServerError;
 use storage::java;
 
-use crate::migrate::refused;
+use crate::refused;
 
 pub(super) const STAGING: &str = "incoming";
 const CURRENT_EPOCH: &str = "version-2/currentEpoch";

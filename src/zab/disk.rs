@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use base::ids::{Epoch, LinkId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 
-use crate::role::pop_if;
+use super::pop_if;
 use crate::{Durable, LogShape, Mark, Output, Txn, Write};
 
 #[derive(Debug)]

@@ -9,9 +9,10 @@ use base::injected_bug::{InjectedBug, is_enabled};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
-use crate::learner::{next_committed, take, txn_of};
+use super::pop_if;
+use crate::learning::{activate, next_committed, take, txn_of};
 use crate::observer_master::ObserverMaster;
-use crate::role::{Ctx, End, handle_control_packet, pop_if, simple};
+use crate::role::{Ctx, End, handle_control_packet, simple};
 
 #[derive(Debug)]
 pub(super) struct Follower {
@@ -95,26 +96,4 @@ fn commit(zxid: Zxid, ctx: &mut Ctx<'_>) -> Result<(), End> {
         ctx.disk.commit(committed, ctx.out);
     }
     Ok(())
-}
-
-/// Activates a configuration. Ends the role if the leader changes, or if this server becomes an observer or stops being
-/// one.
-pub(super) fn activate(
-    designated: ServerId,
-    leader: ServerId,
-    config: Option<Membership>,
-    ctx: &mut Ctx<'_>,
-) -> Result<(), End> {
-    let Some(config) = config else {
-        return End::look("a configuration was activated that was not proposed here");
-    };
-    if !ctx.configs.reconfig_enabled() {
-        return Ok(());
-    }
-    let changed_part = ctx.configs.commit(config, ctx.disk, ctx.out);
-    if changed_part || designated != leader {
-        Err(End::Designated(designated))
-    } else {
-        Ok(())
-    }
 }

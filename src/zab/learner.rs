@@ -19,7 +19,6 @@ use discovery::begin_sync;
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 use syncing::{Comparison, Sync};
-pub(super) use syncing::{next_committed, take, txn_of};
 
 use crate::follower::Follower;
 use crate::observer::Observer;

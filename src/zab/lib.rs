@@ -18,6 +18,7 @@ mod follower;
 mod leader;
 mod learner;
 mod learner_link;
+mod learning;
 pub mod log_shape;
 mod observer;
 mod observer_master;
@@ -27,6 +28,8 @@ pub mod quorum;
 mod role;
 pub mod sync_plan;
 pub mod vote;
+
+use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 pub use log_shape::LogShape;
@@ -304,6 +307,14 @@ pub struct LearnerStatus {
     pub is_synced: bool,
     /// The learner is a follower, and was sent a COMMIT for a proposal that it has not acknowledged yet.
     pub is_behind: bool,
+}
+
+/// Pops the head of the queue if the head is due.
+fn pop_if<T>(queue: &mut VecDeque<T>, due: impl Fn(&T) -> bool) -> Option<T> {
+    match queue.front() {
+        Some(first) if due(first) => queue.pop_front(),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -5,8 +5,7 @@
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::quorum::{PacketKind, QuorumPacket};
 
-use crate::follower::activate;
-use crate::learner::{next_committed, take, txn_of};
+use crate::learning::{activate, next_committed, take, txn_of};
 use crate::role::{Ctx, End, handle_control_packet};
 use crate::{Timestamp, Txn};
 

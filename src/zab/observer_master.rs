@@ -16,11 +16,12 @@ use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
+use super::pop_if;
 use crate::learner_link::{
     IdConflict, LearnerLink, Phase, decided_id_conflicts, may_sync, of_server, syncs_under_way,
 };
 use crate::proposals::Proposals;
-use crate::role::{Ctx, pop_if, simple};
+use crate::role::{Ctx, simple};
 use crate::{HistoryForm, LearnerStatus, Output, PeerConfig, Timestamp, Txn};
 
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use base::ids::Zxid;
 
-use crate::role::pop_if;
+use super::pop_if;
 use crate::{Timestamp, Txn};
 
 #[derive(Debug)]

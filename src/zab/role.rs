@@ -2,8 +2,6 @@
 //!
 //! Only `peer` ends a role.
 
-use std::collections::VecDeque;
-
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::OpCode;
 use proto::membership::Membership;
@@ -147,11 +145,4 @@ pub(super) fn handle_control_packet(
         _ => {}
     }
     Ok(())
-}
-
-pub(super) fn pop_if<T>(queue: &mut VecDeque<T>, due: impl Fn(&T) -> bool) -> Option<T> {
-    match queue.front() {
-        Some(first) if due(first) => queue.pop_front(),
-        _ => None,
-    }
 }

@@ -11,9 +11,11 @@
 //! Each exchange has its own nonce, and a client gets only one attempt per nonce. Corresponds to the JDK's
 //! `DigestMD5Server` and `DigestMD5Client`, down to the field order.
 
+mod directives;
+
 use md5::{Digest, Md5};
 
-use super::directives::{Directives, quoted};
+use self::directives::{Directives, quoted};
 use super::{Accounts, Login};
 
 /// Limits for challenges and responses (RFC 2831, 2.1).

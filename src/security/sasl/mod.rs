@@ -13,8 +13,6 @@ pub mod digest_md5;
 pub mod gssapi;
 pub mod jaas;
 
-mod directives;
-
 use std::collections::BTreeMap;
 use std::fmt;
 

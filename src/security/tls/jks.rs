@@ -4,8 +4,8 @@
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha1::{Digest, Sha1};
 
+use super::contents::{Contents, KeyEntry};
 use super::der::{OCTET_STRING, Reader, SEQUENCE};
-use super::store::{Contents, KeyEntry};
 
 pub const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 /// A similar format, with secret keys and other ciphers. Not supported.

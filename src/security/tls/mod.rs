@@ -8,6 +8,7 @@
 mod chain;
 mod ciphers;
 mod constraints;
+mod contents;
 pub mod context;
 mod crl;
 mod der;

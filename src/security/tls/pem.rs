@@ -7,8 +7,8 @@ use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
 };
 
+use super::contents::{Contents, KeyEntry};
 use super::pbes2::{self, Refused};
-use super::store::{Contents, KeyEntry};
 
 /// Reads the certificates and the first key. As in Java, one file can be both key store and trust store.
 pub fn read(file: &[u8], password: &str) -> Result<Contents, String> {

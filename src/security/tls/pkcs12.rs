@@ -13,11 +13,11 @@ use sha1::digest::block_api::BlockSizeUser;
 use sha1::{Digest, Sha1};
 use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
 
+use super::contents::{Contents, KeyEntry};
 use super::der::{
     Element, OBJECT_IDENTIFIER, OCTET_STRING, Reader, SEQUENCE, SET, field, only, plain_field,
 };
 use super::pbes2::{self, ROUNDS_MAX, Refused};
-use super::store::{Contents, KeyEntry};
 use super::x509::Certificate;
 
 type Reason = &'static str;

@@ -4,8 +4,9 @@
 use std::path::{Path, PathBuf};
 
 use config::{StoreFormat, TlsStore};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::CertificateDer;
 
+pub use super::contents::{Contents, KeyEntry};
 use super::x509::Certificate;
 use super::{jks, pem, pkcs12};
 
@@ -19,20 +20,6 @@ pub struct StoreError {
     pub key: String,
     pub file: PathBuf,
     pub reason: String,
-}
-
-/// The content of a store.
-#[derive(Default)]
-pub struct Contents {
-    pub keys: Vec<KeyEntry>,
-    pub trusted: Vec<CertificateDer<'static>>,
-}
-
-pub struct KeyEntry {
-    pub name: String,
-    pub key: PrivateKeyDer<'static>,
-    /// The key's certificate chain, leaf first.
-    pub chain: Vec<CertificateDer<'static>>,
 }
 
 /// Reads a store's keys with their certificates. Fails if there is no key.

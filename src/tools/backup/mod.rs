@@ -28,8 +28,9 @@ use storage::java::{self, LogWriter};
 use storage::snapshot::Limits;
 use storage::view::View;
 
-use crate::migrate::{refused, replay, replay_until_exact, storage_config};
+use crate::migrate::{replay, replay_until_exact, storage_config};
 use crate::progress::Progress;
+use crate::refused;
 use crate::staging::Staging;
 
 const FILES: &str = "version-2";

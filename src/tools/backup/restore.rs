@@ -15,8 +15,9 @@ use storage::java::{self, JavaError};
 use storage::snapshot::Limits;
 
 use super::manifest::{Base, Manifest, Segment};
-use crate::migrate::{self, Migrated, refused};
+use crate::migrate::{self, Migrated};
 use crate::progress::Progress;
+use crate::refused;
 use crate::staging::clear;
 
 /// The point to restore to.

@@ -13,7 +13,8 @@ use proto::quorum::PacketKind;
 use super::{Leader, Phase};
 use crate::Output;
 use crate::learner_link::LearnerLink;
-use crate::role::{Ctx, pop_if, simple};
+use crate::pop_if;
+use crate::role::{Ctx, simple};
 
 /// A pending sync.
 #[derive(Clone, Copy, Debug)]

@@ -1,5 +1,4 @@
-//! Synchronisation on the learner: a snapshot or a log range, then the transactions that follow, up to UPTODATE. Also
-//! the parts shared with broadcast: appending a proposal to the log, and validating a COMMIT.
+//! Synchronisation on the learner: a snapshot or a log range, then the transactions that follow, up to UPTODATE.
 //!
 //! Corresponds to Java's `Learner.syncWithLeader`.
 
@@ -13,10 +12,11 @@ use proto::quorum::{PacketKind, QuorumPacket};
 use super::{Broadcast, Learner, Phase};
 use crate::configs::stays;
 use crate::follower::Follower;
+use crate::learning::{next_committed, take, txn_of};
 use crate::observer::Observer;
 use crate::observer_master::ObserverMaster;
 use crate::role::{Ctx, End, membership, packet_out_of_place, simple};
-use crate::{Output, Txn, Write};
+use crate::{Output, Write};
 
 /// Limit on the bytes of transactions beyond the local log that a [`Comparison`] buffers in memory.
 const COMPARED_BYTES_MAX: usize = 16 << 20;
@@ -273,53 +273,5 @@ impl Sync {
             self.committed = committed;
         }
         Ok(())
-    }
-}
-
-pub(crate) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
-    match &packet.data {
-        Some(bytes) => Ok(Txn {
-            zxid: Zxid(packet.zxid),
-            bytes: bytes.clone(),
-        }),
-        None => End::look(format!("{} without a transaction", packet.kind)),
-    }
-}
-
-/// Appends a transaction that continues the log. Duplicates are ignored: they may follow a fuzzy snapshot, or the
-/// leader may have lost track of what it sent to this learner.
-pub(crate) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), String> {
-    let log = ctx.disk.log();
-    let (last, next) = (log.last(), txn.zxid);
-    if next.epoch() > epoch {
-        // Logging it would wrongly prove that its epoch was entered.
-        return Err(format!("a proposal {next} in epoch {}", epoch.0));
-    }
-    if log.continues_with(next) {
-        ctx.disk.append(vec![txn], ctx.out);
-        return Ok(());
-    }
-    if log.contains(next) || next <= log.base() {
-        Ok(())
-    } else {
-        Err(format!(
-            "proposal {next} does not continue a log that ends at {last}"
-        ))
-    }
-}
-
-/// The new commit point, if this COMMIT advances it. There is one COMMIT per transaction, in order.
-pub(crate) fn next_committed(
-    committed: Zxid,
-    zxid: Zxid,
-    ctx: &Ctx<'_>,
-) -> Result<Option<Zxid>, String> {
-    if zxid <= committed {
-        return Ok(None);
-    }
-    if ctx.disk.log().successor(committed) == Some(zxid) {
-        Ok(Some(zxid))
-    } else {
-        Err(format!("COMMIT {zxid} does not follow {committed}"))
     }
 }

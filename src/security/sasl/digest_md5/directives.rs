@@ -8,7 +8,7 @@ use nom::multi::{fold_many0, separated_list1};
 use nom::sequence::{delimited, preceded, separated_pair};
 use nom::{IResult, Parser};
 
-use super::digest_md5::Refusal;
+use super::Refusal;
 
 /// Names and values in the order of the text, names in lower case.
 pub(super) struct Directives(Vec<(String, String)>);

@@ -1,0 +1,79 @@
+//! The steps that followers and observers share, during synchronisation and broadcast: logging a transaction,
+//! validating a commit, and activating a configuration.
+
+use base::ids::{Epoch, ServerId, Zxid};
+use proto::membership::Membership;
+use proto::quorum::QuorumPacket;
+
+use super::Txn;
+use super::role::{Ctx, End};
+
+pub(super) fn txn_of(packet: &QuorumPacket) -> Result<Txn, End> {
+    match &packet.data {
+        Some(bytes) => Ok(Txn {
+            zxid: Zxid(packet.zxid),
+            bytes: bytes.clone(),
+        }),
+        None => End::look(format!("{} without a transaction", packet.kind)),
+    }
+}
+
+/// Appends a transaction that continues the log. Duplicates are ignored: they may follow a fuzzy snapshot, or the
+/// leader may have lost track of what it sent to this learner.
+pub(super) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), String> {
+    let log = ctx.disk.log();
+    let (last, next) = (log.last(), txn.zxid);
+    if next.epoch() > epoch {
+        // Logging it would wrongly prove that its epoch was entered.
+        return Err(format!("a proposal {next} in epoch {}", epoch.0));
+    }
+    if log.continues_with(next) {
+        ctx.disk.append(vec![txn], ctx.out);
+        return Ok(());
+    }
+    if log.contains(next) || next <= log.base() {
+        Ok(())
+    } else {
+        Err(format!(
+            "proposal {next} does not continue a log that ends at {last}"
+        ))
+    }
+}
+
+/// The new commit point, if this COMMIT advances it. There is one COMMIT per transaction, in order.
+pub(super) fn next_committed(
+    committed: Zxid,
+    zxid: Zxid,
+    ctx: &Ctx<'_>,
+) -> Result<Option<Zxid>, String> {
+    if zxid <= committed {
+        return Ok(None);
+    }
+    if ctx.disk.log().successor(committed) == Some(zxid) {
+        Ok(Some(zxid))
+    } else {
+        Err(format!("COMMIT {zxid} does not follow {committed}"))
+    }
+}
+
+/// Activates a configuration. Ends the role if the leader changes, or if this server becomes an observer or stops being
+/// one.
+pub(super) fn activate(
+    designated: ServerId,
+    leader: ServerId,
+    config: Option<Membership>,
+    ctx: &mut Ctx<'_>,
+) -> Result<(), End> {
+    let Some(config) = config else {
+        return End::look("a configuration was activated that was not proposed here");
+    };
+    if !ctx.configs.reconfig_enabled() {
+        return Ok(());
+    }
+    let changed_part = ctx.configs.commit(config, ctx.disk, ctx.out);
+    if changed_part || designated != leader {
+        Err(End::Designated(designated))
+    } else {
+        Ok(())
+    }
+}
