@@ -61,7 +61,6 @@ pub mod testing;
 mod tests;
 pub mod view;
 
-pub use layout::is_any_there;
 pub use background::{lower_background_priority, set_background_threads};
 use base::hooks;
 use base::injected_bug::{InjectedBug, is_enabled};
@@ -72,6 +71,7 @@ pub use epochs::Epochs;
 pub use error::fatal;
 pub use error::{DirectoryKind, StorageError};
 pub use install::{Install, StoreDirs};
+pub use layout::is_any_there;
 pub use layout::{Importing, check_no_newer_java_data};
 pub use log::{Log, LogHandle, LogReader, Purge, Runs};
 pub use memory::release_memory;

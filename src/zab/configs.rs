@@ -4,7 +4,6 @@
 //! Corresponds to Java's `QuorumPeer.setLastSeenQuorumVerifier` and `QuorumPeer.processReconfig`.
 
 use base::ids::ServerId;
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::membership::{Membership, Role};
 
 use crate::disk::Disk;
@@ -96,9 +95,7 @@ impl Configs {
     /// Persists a newer, proposed configuration. Does nothing if reconfiguration is disabled.
     pub(super) fn see(&mut self, config: Membership, disk: &mut Disk, out: &mut Vec<Output>) {
         if self.reconfig_enabled && config.version > self.last_seen().version {
-            if !is_enabled(InjectedBug::MembersForgotten) {
-                disk.write(Write::SeenConfig(config.clone()), out);
-            }
+            disk.write(Write::SeenConfig(config.clone()), out);
             self.newer = Some(Counted::new(config));
             self.announce(out);
         }

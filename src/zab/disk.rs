@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 
 use super::pop_if;
 use crate::{Durable, LogShape, Mark, Output, Txn, Write};
@@ -177,6 +176,11 @@ impl Disk {
         self.write(Write::Snapshot { link, zxid }, out);
     }
 
+    /// Stops waiting for a write that an injected bug has dropped.
+    pub(super) fn forget_write(&mut self, mark: Mark) {
+        self.pending.retain(|pending| *pending != mark);
+    }
+
     /// Records a completed write, and delivers what has become deliverable.
     pub(super) fn persisted(&mut self, mark: Mark, out: &mut Vec<Output>) {
         let Mark::Log(zxid) = mark else {
@@ -210,10 +214,7 @@ impl Disk {
     }
 
     fn deliver(&mut self, out: &mut Vec<Output>) {
-        let mut to = self.committed.min(self.durable);
-        if is_enabled(InjectedBug::UncommittedDelivered) {
-            to = self.durable;
-        }
+        let to = self.committed.min(self.durable);
         loop {
             let next = self.upward.front().map(|(after, _)| *after);
             let stop = next.map_or(to, |after| after.min(to));
@@ -222,9 +223,7 @@ impl Disk {
                 out.push(Output::Deliver(stop));
             }
             let delivered = self.delivered;
-            let is_due = |(after, _): &(Zxid, Output)| {
-                *after <= delivered || is_enabled(InjectedBug::SyncOvertakes)
-            };
+            let is_due = |(after, _): &(Zxid, Output)| *after <= delivered;
             match pop_if(&mut self.upward, is_due) {
                 Some((_, output)) => out.push(output),
                 None => return,

@@ -5,7 +5,6 @@
 use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
@@ -32,10 +31,7 @@ impl Follower {
 
     /// Sends one ACK per proposal, because Java leaders count them individually.
     pub(super) fn persisted(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
-        let mut durable = ctx.disk.durable();
-        if is_enabled(InjectedBug::AckBeforeDurable) {
-            durable = ctx.disk.log().last();
-        }
+        let durable = ctx.disk.durable();
         while let Some(zxid) = pop_if(&mut self.unacked, |zxid| *zxid <= durable) {
             ctx.send(link, simple(PacketKind::ACK, zxid));
         }

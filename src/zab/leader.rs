@@ -14,6 +14,7 @@
 //! NEWLEADER, not a proposed one.
 
 mod broadcast;
+mod injected_bugs;
 mod joining;
 mod liveness;
 mod reconfig;
@@ -22,7 +23,6 @@ mod syncs;
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::membership::Membership;
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
 use reconfig::Overlap;
@@ -91,10 +91,7 @@ impl Leader {
     /// slow network eventually join in time.
     pub(super) fn new(floor: Epoch, attempts: u32, ctx: &mut Ctx<'_>) -> Leader {
         let id = ctx.config.id;
-        let mut history = ctx.disk.log().last();
-        if is_enabled(InjectedBug::LeaderForgetsTail) {
-            history = ctx.disk.delivered();
-        }
+        let history = ctx.disk.log().last();
         let own = BTreeSet::from([id]);
         Leader {
             id,
@@ -332,10 +329,7 @@ impl Leader {
                 self.enter(Phase::EnteringEpoch, ctx);
                 ctx.disk.write(Write::CurrentEpoch(self.epoch), ctx.out);
             }
-            Phase::Synchronising
-                if is_enabled(InjectedBug::LeadsAlone)
-                    || ctx.configs.met(|id| self.history_at.contains(&id)) =>
-            {
+            Phase::Synchronising if ctx.configs.met(|id| self.history_at.contains(&id)) => {
                 self.activate(ctx);
             }
             _ => {}

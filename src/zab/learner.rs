@@ -248,7 +248,7 @@ impl Learner {
             Phase::Greeting => self.leader_info(link, &packet, ctx),
             Phase::Asking(epoch) => {
                 let epoch = *epoch;
-                self.phase = begin_sync(link, epoch, self.wants_snapshot, &packet, ctx)?;
+                self.phase = begin_sync(epoch, self.wants_snapshot, &packet, ctx)?;
                 Ok(())
             }
             Phase::Syncing(_) | Phase::Entering(_) | Phase::Acknowledged(_) => {

@@ -3,10 +3,12 @@
 //! Must not know how a role works. Only this module ends a role and starts the next. In between it waits for all disk
 //! writes to complete, so that each role starts with a stable log (ZOOKEEPER-4712). Corresponds to Java's `QuorumPeer`.
 
+mod injected_bugs;
+
 use std::collections::BTreeMap;
 
 use base::ids::{Epoch, ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
+use base::injected_bug::{InjectedBug, injected, is_enabled};
 use proto::election::{Notification, PeerState};
 use proto::membership::Membership;
 
@@ -133,6 +135,13 @@ impl Peer {
 
     /// Handles an input at time `now`, and appends the resulting actions to `out`. Time never goes backwards.
     pub fn step(&mut self, now: Timestamp, input: Input, out: &mut Vec<Output>) {
+        match injected() {
+            None => self.step_correctly(now, input, out),
+            Some(bug) => self.step_with_bug(bug, now, input, out),
+        }
+    }
+
+    fn step_correctly(&mut self, now: Timestamp, input: Input, out: &mut Vec<Output>) {
         let versions = self.config_versions();
         if let Err(end) = self.take(now, input, out) {
             self.end_role(end, out);

@@ -2,7 +2,6 @@
 //! `processAck` and `tryToCommit`.
 
 use base::ids::{LinkId, ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::quorum::PacketKind;
 
 use super::{CloseReason, Leader, Phase, with_txn};
@@ -13,10 +12,7 @@ use crate::{Output, Txn};
 impl Leader {
     pub(crate) fn propose(&mut self, mut txns: Vec<Txn>, ctx: &mut Ctx<'_>) -> Result<(), End> {
         let is_of_mine = |txn: &Txn| txn.zxid.epoch() == self.epoch;
-        if self.phase != Phase::Serving
-            || self.successor.is_some()
-            || !txns.first().is_some_and(is_of_mine)
-        {
+        if !self.may_commit() || !txns.first().is_some_and(is_of_mine) {
             return Ok(());
         }
         let is_used_up = drop_unusable(&mut txns, ctx.config.counter_end);
@@ -85,45 +81,45 @@ impl Leader {
         }
     }
 
-    /// Commits what a quorum has logged. A reconfiguration needs quorums of both the old and the new configuration, and
-    /// so does everything proposed while it is outstanding.
+    /// Commits what a quorum has logged. A reconfiguration changes the quorum, so the rule is applied again after one.
     pub(super) fn advance_commit(&mut self, ctx: &mut Ctx<'_>) {
-        while self.phase == Phase::Serving && self.successor.is_none() {
-            let reached = |id: ServerId| self.reached(id, ctx);
-            let mut of_committed = ctx.configs.quorum().highest_reached(reached).flatten();
-            if is_enabled(InjectedBug::CommitWithoutQuorum) {
-                of_committed = Some(ctx.disk.durable());
+        while self.may_commit()
+            && let Some(to) = self.commit_point(ctx)
+            && to > self.proposals.committed()
+        {
+            self.commit_with_config(to, ctx);
+        }
+    }
+
+    pub(super) fn may_commit(&self) -> bool {
+        self.phase == Phase::Serving && self.successor.is_none()
+    }
+
+    /// The commit rule: the last zxid that a quorum has logged, up to the next reconfiguration. A reconfiguration needs
+    /// quorums of both the old and the new configuration, and so does everything proposed while it is outstanding.
+    fn commit_point(&mut self, ctx: &Ctx<'_>) -> Option<Zxid> {
+        let logged = ctx
+            .configs
+            .quorum()
+            .highest_reached(|id| self.reached(id, ctx))??;
+        let to = self.with_old_members(logged.min(self.proposals.last()), ctx);
+        match (&self.reconfig, ctx.configs.newer_quorum()) {
+            (Some((at, _)), Some(newer)) if to >= *at => {
+                let is_logged = newer.met(|id| self.reached(id, ctx) >= Some(*at));
+                Some(if is_logged { *at } else { before(*at, ctx) })
             }
-            if is_enabled(InjectedBug::MembersByNewQuorum)
-                && let Some(newer) = ctx.configs.newer_quorum()
-            {
-                of_committed = newer.highest_reached(reached).flatten();
+            _ => Some(to),
+        }
+    }
+
+    /// Commits up to `to`, and activates the configuration if `to` is a reconfiguration.
+    pub(super) fn commit_with_config(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
+        match self.reconfig.take_if(|(at, _)| *at == to) {
+            Some((at, config)) => {
+                self.commit(before(at, ctx), ctx);
+                self.commit_config(at, config, ctx);
             }
-            let Some(to) = of_committed.map(|to| to.min(self.proposals.last())) else {
-                return;
-            };
-            let mut to = self.with_old_members(to, ctx);
-            let reconfig = self.reconfig.as_ref().map(|(zxid, _)| *zxid);
-            if let (Some(at), Some(newer)) = (reconfig, ctx.configs.newer_quorum())
-                && to >= at
-            {
-                let of_newer = newer.highest_reached(|id| self.reached(id, ctx)).flatten();
-                to = match of_newer {
-                    _ if is_enabled(InjectedBug::MembersByOldQuorum) => at,
-                    Some(zxid) if zxid >= at => at,
-                    _ => before(at, ctx),
-                };
-            }
-            if to <= self.proposals.committed() {
-                return;
-            }
-            match self.reconfig.take_if(|(at, _)| *at == to) {
-                Some((at, config)) => {
-                    self.commit(before(at, ctx), ctx);
-                    self.commit_config(at, config, ctx);
-                }
-                None => self.commit(to, ctx),
-            }
+            None => self.commit(to, ctx),
         }
     }
 

@@ -2,7 +2,6 @@
 //! missing transactions. Corresponds to Java's `LearnerHandler.run` up to UPTODATE, and `syncFollower`.
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use super::{CloseReason, Leader, Phase, with_txn};
@@ -61,10 +60,7 @@ impl Leader {
             learner.phase = LinkPhase::Greeted;
             learner.conflict_since = None;
         }
-        if self.phase == Phase::CollectingEpochs && is_enabled(InjectedBug::EpochReused) {
-            self.epoch = Epoch(ctx.disk.current_epoch().0 + 1);
-            self.epochs_from.insert(server);
-        } else if self.phase == Phase::CollectingEpochs {
+        if self.phase == Phase::CollectingEpochs {
             self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
             if !is_observer {
                 self.epochs_from.insert(server);
@@ -212,11 +208,9 @@ impl Leader {
         let mut receiving = 0;
         if after < readable {
             receiving = 1;
-            let first = ctx.disk.log().successor(after);
-            let skipped = first.filter(|_| is_enabled(InjectedBug::DiffSkipsOne));
             ctx.out.push(Output::SendHistory {
                 link,
-                after: skipped.unwrap_or(after),
+                after,
                 up_to: readable,
                 form: HistoryForm::Committed,
             });

@@ -2,7 +2,6 @@
 //! Java's `Leader.lead`, and `LearnerHandler.SyncLimitCheck`.
 
 use base::ids::{LinkId, ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::quorum::PacketKind;
 
 use super::{Leader, Phase};
@@ -66,12 +65,7 @@ impl Leader {
                 continue;
             }
             all_acked = all_acked.min(acked);
-            let since = if is_enabled(InjectedBug::LateFromProposal) {
-                self.proposals.waits_since(acked)
-            } else {
-                ack_due.map(|(_, since)| since)
-            };
-            let is_late = since.is_some_and(|since| ctx.now > since.after(ctx.sync_ms()));
+            let is_late = ack_due.is_some_and(|(_, since)| ctx.now > since.after(ctx.sync_ms()));
             if is_late || self.proposals.bytes_behind(acked) > ctx.config.bytes_in_flight_max {
                 laggards.push(*link);
             }

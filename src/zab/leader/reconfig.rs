@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use base::ids::{ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
@@ -72,8 +71,7 @@ impl Leader {
     pub(super) fn commit_config(&mut self, at: Zxid, config: Membership, ctx: &mut Ctx<'_>) {
         let designated = self.designated(at, &config, ctx);
         let last = self.proposals.last();
-        let overlaps = last > at && !is_enabled(InjectedBug::OverlapByNewQuorum);
-        self.overlap = overlaps.then(|| Overlap {
+        self.overlap = (last > at).then(|| Overlap {
             old: ctx.configs.quorum().clone(),
             last,
             acked: at,

@@ -3,7 +3,6 @@
 //! Corresponds to Java's `Learner.registerWithLeader`.
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use super::syncing::Sync;
@@ -57,13 +56,6 @@ impl Learner {
         if epoch > accepted {
             self.phase = Phase::Promising(epoch);
             ctx.disk.write(Write::AcceptedEpoch(epoch), ctx.out);
-            if is_enabled(InjectedBug::PromiseBeforeDurable) {
-                let current = ctx.disk.current_epoch().0 as i32;
-                self.ack_epoch(link, epoch, current, ctx);
-            }
-        } else if is_enabled(InjectedBug::PromiseTwice) {
-            let current = ctx.disk.current_epoch().0 as i32;
-            self.ack_epoch(link, epoch, current, ctx);
         } else {
             // The epoch was already accepted, perhaps from another leader. With -1 this ACKEPOCH does not count towards
             // a quorum.
@@ -101,7 +93,6 @@ impl Learner {
 
 /// Handles the leader's response to ACKEPOCH.
 pub(super) fn begin_sync(
-    link: LinkId,
     epoch: Epoch,
     wants_snapshot: bool,
     packet: &QuorumPacket,
@@ -117,10 +108,6 @@ pub(super) fn begin_sync(
         PacketKind::SNAP if zxid < Zxid::ZERO || zxid.epoch() > epoch => {
             return End::look(format!("invalid SNAP zxid {zxid} in epoch {}", epoch.0));
         }
-        PacketKind::SNAP if is_enabled(InjectedBug::SnapshotInPart) => {
-            ctx.disk.install(link, zxid, ctx.out);
-            return Ok(Phase::Syncing(Sync::new(epoch, zxid)));
-        }
         PacketKind::SNAP => return Ok(Phase::Receiving(epoch, zxid)),
         PacketKind::DIFF | PacketKind::TRUNC if wants_snapshot => {
             return End::look("the leader did not send the requested snapshot");
@@ -134,7 +121,7 @@ pub(super) fn begin_sync(
             return Err(End::Resync(why.to_owned()));
         }
         PacketKind::DIFF => {}
-        PacketKind::TRUNC if zxid == last || is_enabled(InjectedBug::TruncIgnored) => {}
+        PacketKind::TRUNC if zxid == last => {}
         // A Java server before 3.9.4 records zxid 0 for everything that it received as an observer, and may send that
         // zxid by mistake.
         PacketKind::TRUNC if zxid == Zxid::ZERO => {
@@ -149,9 +136,6 @@ pub(super) fn begin_sync(
             )));
         }
         _ => return packet_out_of_place(packet, "waiting for DIFF, TRUNC or SNAP"),
-    }
-    if is_enabled(InjectedBug::EpochBeforeHistory) {
-        ctx.disk.write(Write::CurrentEpoch(epoch), ctx.out);
     }
     // What remains of the log is part of the leader's history. It becomes committed at UPTODATE.
     Ok(Phase::Syncing(Sync::new(epoch, ctx.disk.log().last())))

@@ -5,7 +5,6 @@
 use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, Zxid};
-use base::injected_bug::{InjectedBug, is_enabled};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 
@@ -143,7 +142,7 @@ impl Learner {
             PacketKind::COMMITANDACTIVATE | PacketKind::INFORMANDACTIVATE => {
                 return End::look("the ensemble was reconfigured during sync");
             }
-            PacketKind::NEWLEADER => return self.new_leader(link, &packet, ctx),
+            PacketKind::NEWLEADER => return self.new_leader(&packet, ctx),
             PacketKind::UPTODATE => return self.up_to_date(link, ctx),
             _ => Ok(()),
         };
@@ -163,7 +162,6 @@ impl Learner {
 
     pub(super) fn new_leader(
         &mut self,
-        link: LinkId,
         packet: &QuorumPacket,
         ctx: &mut Ctx<'_>,
     ) -> Result<(), End> {
@@ -185,11 +183,6 @@ impl Learner {
         let epoch = sync.epoch;
         ctx.disk.write(Write::CurrentEpoch(epoch), ctx.out);
         let sync = std::mem::replace(sync, Sync::new(epoch, Zxid::ZERO));
-        if is_enabled(InjectedBug::JoinBeforeDurable) {
-            ctx.send(link, simple(PacketKind::ACK, Zxid::new(epoch, 0)));
-            self.phase = Phase::Acknowledged(sync);
-            return Ok(());
-        }
         self.phase = Phase::Entering(sync);
         Ok(())
     }

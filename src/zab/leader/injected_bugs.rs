@@ -1,0 +1,87 @@
+//! The leader's part of `peer::injected_bugs`: wrong commit rules, and other bugs that need the leader's state.
+
+use base::ids::{Epoch, Zxid};
+use base::injected_bug::InjectedBug;
+use proto::quorum::PacketKind;
+
+use super::{Leader, Phase};
+use crate::learner_link::Phase as LinkPhase;
+use crate::proposals::Proposals;
+use crate::quorum::Quorum;
+use crate::role::Ctx;
+use crate::{Input, Output, Status};
+
+impl Leader {
+    pub(crate) fn before_step(&mut self, bug: InjectedBug, input: &mut Input, ctx: &Ctx<'_>) {
+        match (bug, input) {
+            (InjectedBug::EpochReused, Input::Packet(_, greeting))
+                if self.phase == Phase::CollectingEpochs =>
+            {
+                let current = ctx.disk.current_epoch();
+                self.epoch = Epoch(current.0 + 1);
+                greeting.zxid = Zxid::new(current, 0).0;
+            }
+            (InjectedBug::LateFromProposal, _) => {
+                for learner in self.links.values_mut() {
+                    if let LinkPhase::Live { acked, ack_due } = &mut learner.phase {
+                        let proposed_at = self.proposals.waits_since(*acked);
+                        *ack_due = proposed_at.map(|at| (acked.next(), at));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// `ctx.out` has the outputs of this step only.
+    pub(crate) fn after_step(&mut self, bug: InjectedBug, ctx: &mut Ctx<'_>) {
+        let has_begun = ctx.out.contains(&Output::Became(Status::Leading));
+        match bug {
+            InjectedBug::LeaderForgetsTail if has_begun => {
+                self.credentials.1 = ctx.disk.delivered();
+                self.proposals = Proposals::after(ctx.disk.delivered());
+            }
+            InjectedBug::LeadsAlone if self.phase == Phase::Synchronising => self.activate(ctx),
+            InjectedBug::DiffSkipsOne => skip_first_of_diff(ctx),
+            InjectedBug::OverlapByNewQuorum => {
+                self.overlap = None;
+                self.advance_commit(ctx);
+            }
+            _ => {
+                let reconfig = self.reconfig.as_ref().map(|(at, _)| *at);
+                if let Some(to) = self.wrong_commit_point(bug, ctx)
+                    && self.may_commit()
+                    && to > self.proposals.committed()
+                {
+                    self.commit_with_config(reconfig.map_or(to, |at| at.min(to)), ctx);
+                }
+            }
+        }
+    }
+
+    fn wrong_commit_point(&self, bug: InjectedBug, ctx: &Ctx<'_>) -> Option<Zxid> {
+        let logged_by = |quorum: &Quorum| quorum.highest_reached(|id| self.reached(id, ctx))?;
+        match bug {
+            InjectedBug::CommitWithoutQuorum => Some(ctx.disk.durable()),
+            InjectedBug::MembersByNewQuorum => logged_by(ctx.configs.newer_quorum()?),
+            InjectedBug::MembersByOldQuorum if self.reconfig.is_some() => {
+                logged_by(ctx.configs.quorum())
+            }
+            _ => None,
+        }
+    }
+}
+
+fn skip_first_of_diff(ctx: &mut Ctx<'_>) {
+    let is_new_leader = |output: &Output| match output {
+        Output::Send(_, packet) => packet.kind == PacketKind::NEWLEADER,
+        _ => false,
+    };
+    if ctx.out.iter().any(is_new_leader) {
+        for output in ctx.out.iter_mut() {
+            if let Output::SendHistory { after, .. } = output {
+                *after = ctx.disk.log().successor(*after).unwrap_or(*after);
+            }
+        }
+    }
+}
