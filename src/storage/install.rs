@@ -178,6 +178,11 @@ impl Install {
             unreachable!("the stores are taken here only");
         };
         new_state.write(CheckpointBatch::new(self.zxid))?;
+        assert_eq!(
+            new_state.durable_zxid(),
+            self.zxid,
+            "the new state is at the snapshot's zxid"
+        );
         // The state was opened without a rate limit. Reopen it with one, so that it leaves disk bandwidth for the log.
         drop(new_state);
         let new_state = self

@@ -323,6 +323,10 @@ impl Log {
     pub(super) fn replace(&mut self, other: Log) {
         self.stop_warming();
         let (shared, other) = (&*self.shared, &*other.shared);
+        assert!(
+            other.in_state.load(Ordering::Acquire) <= other.last.load(Ordering::Acquire),
+            "the new state is ahead of the new log"
+        );
         *shared.store.write() = other.store();
         for (mine, others) in [
             (&shared.last, &other.last),

@@ -621,6 +621,12 @@ impl Checkpoint<'_> {
         if store.installs != self.installs {
             return Ok(false);
         }
+        // `begin` checked the same, but the log may have been truncated since.
+        assert!(
+            (state.durable_zxid()..=state.log.last_zxid()).contains(&self.zxid),
+            "checkpoint 0x{:x} is behind the state or ahead of the log",
+            self.zxid
+        );
         if !state.log.sync_on_append() {
             // Otherwise a power failure could leave the state ahead of the log.
             state.log.sync()?;

@@ -122,6 +122,21 @@ impl Disk {
         self.pending.is_empty()
     }
 
+    /// Only what is both committed and durable is delivered, and both are part of the log. Checked after every step.
+    pub(super) fn assert_order(&self) {
+        let (base, last) = (self.log.base(), self.log.last());
+        assert!(
+            base <= self.delivered
+                && self.delivered <= self.committed.min(self.durable)
+                && self.committed.max(self.durable) <= last,
+            "the log's positions are out of order: {self:?}"
+        );
+        assert!(
+            self.durable == last || !self.is_idle(),
+            "the end of the log is neither durable nor being written: {self:?}"
+        );
+    }
+
     fn is_log_idle(&self) -> bool {
         !self.pending.iter().any(|mark| matches!(mark, Mark::Log(_)))
     }
@@ -139,6 +154,7 @@ impl Disk {
                 self.may_have_lost_data = false;
             }
             Write::Append(txns) => {
+                assert!(!txns.is_empty(), "an append has no transactions");
                 for txn in txns {
                     self.log
                         .append(txn.zxid)
@@ -197,6 +213,7 @@ impl Disk {
         while self.pending.front().is_some_and(covered) {
             self.pending.pop_front();
         }
+        assert!(zxid > self.durable, "{zxid} was durable already");
         self.durable = zxid;
         self.deliver(out);
     }
@@ -225,7 +242,10 @@ impl Disk {
             let delivered = self.delivered;
             let is_due = |(after, _): &(Zxid, Output)| *after <= delivered;
             match pop_if(&mut self.upward, is_due) {
-                Some((_, output)) => out.push(output),
+                Some((after, response)) => {
+                    assert_eq!(after, delivered, "a delivery overtook a sync response");
+                    out.push(response);
+                }
                 None => return,
             }
         }

@@ -340,6 +340,16 @@ impl Leader {
     fn activate(&mut self, ctx: &mut Ctx<'_>) {
         self.enter(Phase::Serving, ctx);
         let history = self.proposals.last();
+        assert_eq!(
+            history,
+            ctx.disk.durable(),
+            "the leader's history is its whole durable log"
+        );
+        assert_eq!(
+            self.epoch,
+            ctx.disk.current_epoch(),
+            "a leader serves in its current epoch"
+        );
         ctx.disk.commit(history, ctx.out);
         if let Some(config) = ctx.configs.newer().cloned() {
             let designated = self.designated(history, &config, ctx);

@@ -148,6 +148,10 @@ impl ObserverMaster {
     }
 
     fn tell(&mut self, up_to: Zxid, ctx: &mut Ctx<'_>) {
+        assert!(
+            up_to <= ctx.disk.committed(),
+            "observers get only committed transactions"
+        );
         if up_to > self.told {
             for link in self.links_where(LearnerLink::is_live) {
                 self.inform(link, self.told, up_to, ctx);

@@ -147,6 +147,7 @@ impl Peer {
             self.end_role(end, out);
         }
         self.settle(now, out);
+        self.disk.assert_order();
         if self.config_versions() != versions {
             self.tell_election();
         }

@@ -52,6 +52,7 @@ impl Proposals {
 
     pub(super) fn propose(&mut self, now: Timestamp, txns: &[Txn]) {
         let Some(last) = txns.last() else { return };
+        assert!(txns[0].zxid > self.last, "proposals are in zxid order");
         self.last = last.zxid;
         self.batches.push_back(Batch {
             last: last.zxid,
@@ -63,6 +64,7 @@ impl Proposals {
     }
 
     pub(super) fn commit(&mut self, to: Zxid) {
+        assert!(to <= self.last, "{to} is committed and was not proposed");
         self.committed = to;
     }
 

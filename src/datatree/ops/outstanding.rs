@@ -230,6 +230,11 @@ impl Pending {
         mut change: ChangeRecord,
         effect: Effect<'_>,
     ) {
+        let newest = self.changes.back();
+        assert!(
+            newest.is_none_or(|newest| newest.zxid <= zxid),
+            "changes are queued in zxid order"
+        );
         if let Some(before) = self.digest(tree)
             && digest::counts(path)
         {
@@ -298,6 +303,10 @@ impl Pending {
     }
 
     pub fn begin(&mut self) {
+        assert!(
+            self.undo.is_none(),
+            "the previous request was neither kept nor rolled back"
+        );
         self.undo = Some(Undo {
             from: self.first + self.changes.len() as u64,
             digest: self.digest,
@@ -346,6 +355,11 @@ impl Pending {
             }
             self.forget(number, outstanding);
         }
+        assert!(
+            !self.changes.is_empty()
+                || (self.newest.is_empty() && self.ephemerals.is_empty() && self.growth.is_empty()),
+            "an index has entries although no change is outstanding"
+        );
         if self.changes.is_empty() && self.changes.capacity() > SPARE_CAPACITY_MAX {
             self.changes = VecDeque::new();
         }

@@ -163,6 +163,7 @@ impl AclTable {
         let Some(Some(slot)) = self.slots.get_mut(id as usize) else {
             return;
         };
+        assert!(slot.nodes > 0, "ACL {id} is released more often than taken");
         slot.nodes -= 1;
         if slot.nodes == 0 {
             self.drop_list(id);

@@ -138,6 +138,10 @@ impl Tree {
         assert!(!was_under_way, "the previous image is still in progress");
         *changes.image_bytes.get_mut() = changes.list_bytes();
         changes.removed_bytes = 0;
+        assert!(
+            changes.saved.get_mut().is_empty(),
+            "the previous image left copies behind"
+        );
         let generation = changes.generation;
         changes.generation = 1 - generation;
         let acls = std::mem::take(&mut self.acls.dirty);

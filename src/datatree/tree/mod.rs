@@ -528,7 +528,14 @@ impl Tree {
         Ok(id)
     }
 
+    /// The node must have no children.
     pub fn delete(&mut self, id: NodeId, zxid: i64) {
+        assert_ne!(id, NodeId::ROOT, "the root is never deleted");
+        assert_eq!(
+            self.slab.get(id).child_count(),
+            0,
+            "children are deleted first"
+        );
         let path = self.path_of(id);
         let hash = self.index.hash(&path);
         self.save(id);
@@ -551,6 +558,11 @@ impl Tree {
         let dir = self.dir_mut(node.parent);
         dir.count -= 1;
         dir.name_bytes -= node.name().len();
+        assert_eq!(
+            dir.count == 0,
+            dir.first == NodeId::NONE,
+            "the child count matches the list"
+        );
         dir.pzxid = dir.pzxid.max(zxid);
         dir.listing.take();
         self.resize(node.parent, -1, -(node.data_len() as i64));
@@ -560,9 +572,13 @@ impl Tree {
             Kind::Ephemeral(session) => {
                 let session = SessionId(session);
                 if let Some(owned) = self.ephemerals.get_mut(&session) {
-                    owned.nodes.remove(&id);
+                    assert!(
+                        owned.nodes.remove(&id),
+                        "an ephemeral is listed under its session"
+                    );
                     owned.path_bytes -= path.len();
                     if owned.nodes.is_empty() {
+                        assert_eq!(owned.path_bytes, 0, "the ephemerals' path bytes balance");
                         self.ephemerals.remove(&session);
                     }
                 }

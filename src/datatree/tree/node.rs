@@ -337,6 +337,7 @@ impl Slab {
     }
 
     pub(super) fn remove(&mut self, id: NodeId) -> Node {
+        assert!(self.get(id).is_live(), "a slot is freed twice");
         self.live -= 1;
         self.free.push(id);
         let mut gone = Node::new("", None);

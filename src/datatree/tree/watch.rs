@@ -491,6 +491,11 @@ impl Watches {
         let path_bytes = watched.path.len();
         watched.first = first.unwrap_or(watched.first);
         if watched.first == NONE {
+            assert_eq!(
+                (watched.data, watched.child),
+                (0, 0),
+                "a path's watch counts balance"
+            );
             let name = std::mem::take(&mut watched.path);
             self.by_path.remove(self.by_path.hash(&*name), NodeId(path));
             self.paths.free.push(path);
@@ -503,11 +508,20 @@ impl Watches {
             held.count -= 1;
             held.first = first.unwrap_or(held.first);
             if held.first == NONE {
+                assert_eq!(
+                    (held.count, held.bytes),
+                    (0, 0),
+                    "a connection's watch counts balance"
+                );
                 self.conns.free.push(held.number);
                 self.by_conn.remove(&conn);
             }
         }
         self.watches.free.push(id);
+        assert!(
+            self.total == 0 || !self.by_conn.is_empty(),
+            "the total of watches balances"
+        );
     }
 
     /// Unlinks a watch from a list. Returns the new head if the watch was the head.

@@ -112,7 +112,38 @@ pub fn remove_orphans(tree: &mut Tree) {
         );
         let zxid = tree.last_zxid().0;
         for id in orphans {
-            tree.delete(id, zxid);
+            // A damaged snapshot may give an ephemeral children, which may be orphans too.
+            if tree.live_node(id).is_some() {
+                let subtree = tree.all_below(id).into_iter().chain([id]);
+                subtree.for_each(|id| tree.delete(id, zxid));
+            }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use datatree::tree::{Kind, NewNode};
+
+    use super::*;
+
+    #[test]
+    fn orphans_are_removed_with_their_children() {
+        let mut tree = Tree::new(true);
+        let reserved = tree.node_count();
+        for path in ["/a", "/a/b", "/a/b/c"] {
+            let node = NewNode {
+                path,
+                data: None,
+                acl: tree.open_acl(),
+                kind: Kind::Ephemeral(7),
+                parent_cversion: -1,
+                zxid: 1,
+                time: 0,
+            };
+            tree.create(node).expect("the parent exists");
+        }
+        remove_orphans(&mut tree);
+        assert_eq!(tree.node_count(), reserved);
     }
 }

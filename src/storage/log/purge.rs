@@ -40,6 +40,10 @@ impl LogHandle {
         let Some(up_to) = store.purge_end(durable_zxid, retain_txns)? else {
             return Ok(false);
         };
+        assert!(
+            up_to <= key(durable_zxid),
+            "a purge reaches beyond the state"
+        );
         let range = [rocksdb::Range::new(&[], &up_to)];
         // A purge costs two syncs of a small file, so skip purges that free little.
         let bytes = store.db.get_approximate_sizes(&range).iter().sum::<u64>();

@@ -19,6 +19,11 @@ impl Leader {
         if let Some(first) = txns.first() {
             let last = self.proposals.last().max(Zxid::new(self.epoch, 0));
             assert_eq!(first.zxid, last.next(), "prep leaves no gap");
+            assert_eq!(
+                self.proposals.last(),
+                ctx.disk.log().last(),
+                "the leader logs exactly what it proposes"
+            );
             self.proposals.propose(ctx.now, &txns);
             let live = self.links_where(|learner| learner.is_live() && !learner.is_observer);
             for link in live {
@@ -57,6 +62,10 @@ impl Leader {
             return Ok(());
         };
         if zxid > *acked {
+            // What earlier epochs have left in the log is covered by the ACK of NEWLEADER.
+            if zxid.epoch() != self.epoch {
+                return Err(format!("it acknowledged {zxid}, which was not proposed"));
+            }
             *acked = zxid;
             ack_due.take_if(|(received, _)| *received <= zxid);
             if !learner.is_observer {
@@ -158,6 +167,18 @@ impl Leader {
     }
 
     pub(super) fn committed(&mut self, to: Zxid, ctx: &mut Ctx<'_>) {
+        let from = self.proposals.committed();
+        assert!(to > from, "the commit point moves from {from} to {to}");
+        assert_eq!(
+            to.epoch(),
+            self.epoch,
+            "a leader commits only its own proposals by counting ACKs"
+        );
+        let oldest = self.proposals.between(from, to).next();
+        assert!(
+            oldest.is_some_and(|txn| txn.zxid.follows(from)),
+            "the proposal after {from} was dropped before its commit"
+        );
         self.proposals.commit(to);
         ctx.disk.commit(to, ctx.out);
         self.respond_to_syncs(ctx);

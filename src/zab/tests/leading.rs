@@ -289,6 +289,17 @@ fn acks_are_cumulative_and_unproposed_ack_disconnects() {
     assert_eq!(script.from(2, PacketKind::ACK, z(2, 4)), ["2 close"]);
 }
 
+/// Such a zxid sorts between the history and the first proposal, so a quorum of these ACKs would commit an entry that
+/// does not exist.
+#[test]
+fn ack_of_unknown_zxid_of_earlier_epoch_closes_the_link() {
+    let mut script = Script::leading_two(used(3, 3));
+    script.propose([z(2, 1)]);
+    script.persist();
+    assert_eq!(script.from(1, PacketKind::ACK, z(1, 3)), NONE);
+    assert_eq!(script.from(1, PacketKind::ACK, z(1, 7)), ["1 close"]);
+}
+
 #[test]
 fn acks_from_before_reconnect_do_not_count() {
     let mut script = Script::leading_two(used(3, 3));
