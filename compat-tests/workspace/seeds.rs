@@ -14,12 +14,12 @@ const SEARCH: Search<'_> = Search {
         "--nocapture",
         "servers_as_they_ship_lose_nothing",
     ],
-    mistake: None,
+    bug: None,
     traces: false,
     keeps_going: false,
 };
 
-/// Each injected bug must be detected within this many seeds. `sim --real --mistake all` reports how many are needed.
+/// Each injected bug must be detected within this many seeds. `sim --real --bug all` reports how many are needed.
 const REAL_SEEDS_MAX: u64 = 2000;
 
 #[test]
@@ -38,23 +38,19 @@ fn injected_server_bugs_are_detected() {
     use InjectedBug::{CommitWithoutQuorum, LeaderForgetsTail, UncommittedDelivered};
     let of_protocol = [CommitWithoutQuorum, LeaderForgetsTail, UncommittedDelivered];
     let mut unnoticed = Vec::new();
-    for mistake in InjectedBug::OF_SERVERS.iter().chain(&of_protocol) {
+    for bug in InjectedBug::OF_SERVERS.iter().chain(&of_protocol) {
         let search = Search {
-            mistake: Some(*mistake),
+            bug: Some(*bug),
             ..SEARCH
         };
         let found = search.run(0..REAL_SEEDS_MAX);
         let Some((seed, what)) = found.failures.first() else {
-            unnoticed.push(*mistake);
+            unnoticed.push(*bug);
             continue;
         };
-        assert!(!what.starts_with("signal"), "{mistake:?}: {what}");
-        println!("{mistake:?}: seed {seed}");
-        assert_eq!(
-            SEARCH.run(*seed..=*seed).failures,
-            [],
-            "without {mistake:?}"
-        );
+        assert!(!what.starts_with("signal"), "{bug:?}: {what}");
+        println!("{bug:?}: seed {seed}");
+        assert_eq!(SEARCH.run(*seed..=*seed).failures, [], "without {bug:?}");
     }
     assert_eq!(unnoticed, []);
 }
@@ -82,13 +78,13 @@ const SEEDS_MAX: u64 = 300;
 
 #[test]
 fn injected_protocol_bugs_are_detected() {
-    for mistake in InjectedBug::OF_PROTOCOL {
+    for bug in InjectedBug::OF_PROTOCOL {
         let options = Options {
-            mistake: Some(*mistake),
-            operator: mistake.needs_reconfig(),
+            bug: Some(*bug),
+            operator: bug.needs_reconfig(),
             ..Options::default()
         };
         let noticed = (0..SEEDS_MAX).find(|seed| run(*seed, options).violation.is_some());
-        assert!(noticed.is_some(), "{mistake:?} goes unnoticed");
+        assert!(noticed.is_some(), "{bug:?} goes unnoticed");
     }
 }

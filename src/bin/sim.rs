@@ -5,7 +5,7 @@
 //! sim --seed 77 --trace           one, with every step
 //!     --servers 3                 so many voters, not as the seed has it
 //!     --operator                  somebody changes the members, in some of them
-//!     --mistake AckBeforeDurable  with a bug of the past; `--mistake all` says which seed finds each of them
+//!     --bug AckBeforeDurable  with a bug of the past; `--bug all` says which seed finds each of them
 //!
 //! sim --real --seeds 0..100       servers as they ship, in simulated time; each seed is a process of its own
 //! ```
@@ -37,7 +37,7 @@ struct Args {
     operator: bool,
     /// Makes the servers wrong on purpose.
     #[arg(long)]
-    mistake: Option<String>,
+    bug: Option<String>,
     /// Whole servers, with the code that ships.
     #[arg(long, conflicts_with_all = ["servers", "operator"])]
     real: bool,
@@ -56,8 +56,8 @@ impl Args {
         if let Some(servers) = self.servers {
             more += &format!("--servers {servers} ");
         }
-        if let Some(mistake) = &self.mistake {
-            more += &format!("--mistake {mistake} ");
+        if let Some(bug) = &self.bug {
+            more += &format!("--bug {bug} ");
         }
         more
     }
@@ -73,32 +73,32 @@ fn range(text: &str) -> Result<(u64, u64), String> {
 fn named(name: &str, is_real: bool) -> Result<InjectedBug, String> {
     match InjectedBug::named(name) {
         None => Err(format!("{name} is none of {:?}", InjectedBug::OF_PROTOCOL)),
-        Some(mistake) if !is_real && InjectedBug::OF_SERVERS.contains(&mistake) => {
-            Err(format!("{name} is a mistake of real servers: --real"))
+        Some(bug) if !is_real && InjectedBug::OF_SERVERS.contains(&bug) => {
+            Err(format!("{name} is a bug of real servers: --real"))
         }
-        Some(mistake) => Ok(mistake),
+        Some(bug) => Ok(bug),
     }
 }
 
 /// For each injected bug, prints the first seed that detects the bug, and the violation.
 fn detect_all_bugs(seeds: Range<u64>, is_real: bool) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
-    let mistakes = if is_real {
+    let bugs = if is_real {
         InjectedBug::OF_SERVERS
     } else {
         InjectedBug::OF_PROTOCOL
     };
     let (mut passed, mut missed) = (0, 0);
-    for mistake in mistakes {
-        let name = format!("{mistake:?}");
+    for bug in bugs {
+        let name = format!("{bug:?}");
         let caught = if is_real {
             let search = Search {
-                mistake: Some(*mistake),
+                bug: Some(*bug),
                 ..Search::default()
             };
             search.run(seeds.clone()).failures.into_iter().next()
         } else {
-            first_detecting_seed(seeds.clone(), *mistake)
+            first_detecting_seed(seeds.clone(), *bug)
         };
         match caught {
             Some((seed, what)) => {
@@ -111,26 +111,26 @@ fn detect_all_bugs(seeds: Range<u64>, is_real: bool) -> ExitCode {
             }
         }
     }
-    println!("mistakes: {passed} passed, {missed} failed");
+    println!("bugs: {passed} passed, {missed} failed");
     match missed {
         0 => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
     }
 }
 
-fn first_detecting_seed(mut seeds: Range<u64>, mistake: InjectedBug) -> Option<(u64, String)> {
+fn first_detecting_seed(mut seeds: Range<u64>, bug: InjectedBug) -> Option<(u64, String)> {
     let options = Options {
-        mistake: Some(mistake),
-        operator: mistake.needs_reconfig(),
+        bug: Some(bug),
+        operator: bug.needs_reconfig(),
         ..Options::default()
     };
     seeds.find_map(|seed| Some((seed, sim::run(seed, options).violation?.to_string())))
 }
 
-fn run_real(seeds: Range<u64>, mistake: Option<InjectedBug>, args: &Args) -> ExitCode {
+fn run_real(seeds: Range<u64>, bug: Option<InjectedBug>, args: &Args) -> ExitCode {
     let search = Search {
         arguments: &[],
-        mistake,
+        bug,
         traces: args.trace,
         keeps_going: args.keep_going,
     };
@@ -164,26 +164,26 @@ fn main() -> ExitCode {
         Some(seed) => (seed, seed + 1),
         None => args.seeds.unwrap_or((0, 1000)),
     };
-    if args.mistake.as_deref() == Some("all") {
+    if args.bug.as_deref() == Some("all") {
         return detect_all_bugs(from..to, args.real);
     }
-    let mistake = args.mistake.as_ref().map(|name| named(name, args.real));
-    let mistake = match mistake.transpose() {
-        Ok(mistake) => mistake,
+    let bug = args.bug.as_ref().map(|name| named(name, args.real));
+    let bug = match bug.transpose() {
+        Ok(bug) => bug,
         Err(why) => {
             eprintln!("{why}");
             return ExitCode::FAILURE;
         }
     };
     if args.real {
-        return run_real(from..to, mistake, &args);
+        return run_real(from..to, bug, &args);
     }
     let began = Instant::now();
     let options = Options {
         servers: args.servers,
         operator: args.operator,
         trace: args.trace,
-        mistake,
+        bug,
     };
     // A panic counts as an ordinary failure. Its location is only useful with a trace.
     if !args.trace && args.seed.is_none() {

@@ -44,7 +44,7 @@ pub struct Options {
     /// Prints every step.
     pub trace: bool,
     /// The bug to inject into the core.
-    pub mistake: Option<InjectedBug>,
+    pub bug: Option<InjectedBug>,
 }
 
 /// Runs one world to completion.
@@ -54,7 +54,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     if options.trace {
         println!("seed {seed}: {scenario:?}");
     }
-    injected_bug::inject(options.mistake);
+    injected_bug::inject(options.bug);
     let mut world = world::World::new(scenario, rng, options.trace);
     let done = catch_unwind(AssertUnwindSafe(|| world.run()));
     injected_bug::inject(None);

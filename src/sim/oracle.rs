@@ -176,8 +176,8 @@ impl Oracle {
     /// Checks a notification from one voter to another. Non-voters are sent the vote of the last election instead.
     pub fn notifies(&mut self, node: NodeIx, id: i64, stable: &Stable, vote: &Notification) {
         if vote.state == PeerState::Looking && vote.leader == id {
-            let said = (Zxid(vote.zxid), Epoch(vote.peer_epoch));
-            let verdict = votes::for_itself(node, said, stable.last(), stable.current);
+            let output = (Zxid(vote.zxid), Epoch(vote.peer_epoch));
+            let verdict = votes::for_itself(node, output, stable.last(), stable.current);
             self.note(verdict);
         }
     }

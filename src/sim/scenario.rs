@@ -49,7 +49,7 @@ pub struct Scenario {
     /// Whether the operator reconfigures the ensemble.
     pub reconfigures: bool,
     /// The number of spare servers, which run from the start but are not initial members.
-    pub guests: usize,
+    pub spares: usize,
     /// The zxid counter at which an epoch is exhausted.
     pub counter_end: u32,
 }
@@ -104,7 +104,7 @@ impl Scenario {
         // A separate generator, so that these choices do not affect the rest of the seed's world.
         let mut operator = Rng::new(!seed);
         let reconfigures = operator.chance(400);
-        let guests = operator.index(3);
+        let spares = operator.index(3);
         // A second generator, for the same reason.
         let mut of_epochs = Rng::new(seed.rotate_left(32));
         let counter_end = if of_epochs.chance(SHORT_EPOCHS) {
@@ -141,7 +141,7 @@ impl Scenario {
             retain_max: rng.between(0, 80) as usize,
             history_sent_max: rng.between(5, 200),
             reconfigures,
-            guests: if reconfigures { guests } else { 0 },
+            spares: if reconfigures { spares } else { 0 },
         };
         (scenario, rng)
     }

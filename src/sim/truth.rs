@@ -55,7 +55,7 @@ pub struct Truth {
     pub changes: Vec<(Zxid, String, EventType)>,
     by_request: BTreeMap<(SessionId, i32), usize>,
     /// Whether a client's xids restart with each connection.
-    pub numbers_anew: bool,
+    pub restarts_xids: bool,
 }
 
 impl Default for Truth {
@@ -69,7 +69,7 @@ impl Default for Truth {
             events: BTreeMap::new(),
             changes: Vec::new(),
             by_request: BTreeMap::new(),
-            numbers_anew: false,
+            restarts_xids: false,
         }
     }
 }
@@ -200,7 +200,7 @@ impl Truth {
             _ if header.cxid != 0 => {
                 let at = self.committed.len() - 1;
                 let before = self.by_request.insert((session, header.cxid), at);
-                if let Some(before) = before.filter(|_| !self.numbers_anew || header.cxid < 0) {
+                if let Some(before) = before.filter(|_| !self.restarts_xids || header.cxid < 0) {
                     return Err(format!(
                         "request {} of session {session} was committed at {} and again at {zxid}",
                         header.cxid, self.committed[before].zxid

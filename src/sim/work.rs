@@ -198,7 +198,7 @@ impl World {
                 let epoch = serving.epoch;
                 let Some(committed) = serving.syncs.pop_front() else {
                     let what =
-                        format!("server {node} has the answer to a sync that it did not ask for");
+                        format!("server {node} has the response to a sync that it did not ask for");
                     return self.oracle.fail("sync", what);
                 };
                 // A deposed leader that does not know of its successor responds from stale state.

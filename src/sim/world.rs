@@ -131,7 +131,7 @@ pub struct Outcome {
 
 impl World {
     pub fn new(scenario: Scenario, mut rng: Rng, tracing: bool) -> World {
-        let nodes = scenario.voters + scenario.observers + scenario.guests;
+        let nodes = scenario.voters + scenario.observers + scenario.spares;
         let empty = Arc::new(Image::of(&Tree::new(true)));
         let servers = (0..nodes)
             .map(|node| Server {
@@ -325,7 +325,7 @@ impl World {
 }
 
 fn lines(scenario: &Scenario) -> Vec<ServerLine> {
-    let nodes = scenario.voters + scenario.observers + scenario.guests;
+    let nodes = scenario.voters + scenario.observers + scenario.spares;
     let line = |node: usize| {
         let id = node as i64 + 1;
         let is_observer = node >= scenario.voters && node < scenario.voters + scenario.observers;

@@ -43,7 +43,7 @@ pub struct Operation {
     pub call: Call,
     pub from: u64,
     /// The response, with its arrival time.
-    pub answer: Option<(u64, Response)>,
+    pub response: Option<(u64, Response)>,
     /// Operations are tried in the order of their hints.
     pub hint: i64,
 }
@@ -75,13 +75,13 @@ pub fn check(history: &[Operation]) -> Result<usize, Violation> {
     let mut keys: BTreeMap<u32, Vec<&Operation>> = BTreeMap::new();
     for operation in history {
         // A read without a response proves nothing.
-        if operation.call != Call::Read || operation.answer.is_some() {
+        if operation.call != Call::Read || operation.response.is_some() {
             keys.entry(operation.key).or_default().push(operation);
         }
     }
     let mut undecided = 0;
     for (key, mut operations) in keys {
-        operations.sort_by_key(|o| (o.answer.is_none(), o.hint, o.from));
+        operations.sort_by_key(|o| (o.response.is_none(), o.hint, o.from));
         match explain(&operations) {
             Some(true) => {}
             None => undecided += 1,
@@ -105,7 +105,7 @@ fn explain(operations: &[&Operation]) -> Option<bool> {
         register: Register,
         next: usize,
     }
-    let answered = operations.iter().filter(|o| o.answer.is_some()).count();
+    let answered = operations.iter().filter(|o| o.response.is_some()).count();
     let has = |done: &[u64], at: usize| done[at / 64] >> (at % 64) & 1 == 1;
     let mut seen: HashSet<(Vec<u64>, Register)> = HashSet::new();
     let mut stack = vec![Frame {
@@ -125,7 +125,7 @@ fn explain(operations: &[&Operation]) -> Option<bool> {
             .iter()
             .enumerate()
             .filter(|(at, _)| !has(&frame.done, *at))
-            .filter_map(|(_, o)| o.answer.map(|(until, _)| until))
+            .filter_map(|(_, o)| o.response.map(|(until, _)| until))
             .min()
             .unwrap_or(u64::MAX);
         let mut found = None;
@@ -136,16 +136,16 @@ fn explain(operations: &[&Operation]) -> Option<bool> {
             if has(&frame.done, at) || o.from > horizon {
                 continue;
             }
-            let (register, answer) = apply(frame.register, o.call);
-            match o.answer {
-                Some((_, told)) if told != answer => continue,
+            let (register, response) = apply(frame.register, o.call);
+            match o.response {
+                Some((_, seen)) if seen != response => continue,
                 None if register == frame.register => continue,
                 _ => {}
             }
             let mut done = frame.done.clone();
             done[at / 64] |= 1 << (at % 64);
             if seen.insert((done.clone(), register)) {
-                found = Some((done, register, usize::from(o.answer.is_some())));
+                found = Some((done, register, usize::from(o.response.is_some())));
                 break;
             }
         }
@@ -175,12 +175,12 @@ fn explain(operations: &[&Operation]) -> Option<bool> {
 mod tests {
     use super::*;
 
-    fn op(call: Call, from: u64, answer: Option<(u64, Response)>) -> Operation {
+    fn op(call: Call, from: u64, response: Option<(u64, Response)>) -> Operation {
         Operation {
             key: 1,
             call,
             from,
-            answer,
+            response,
             hint: 0,
         }
     }

@@ -15,7 +15,7 @@ impl World {
     pub(super) fn add_client(&mut self, role: Role) {
         let number = self.drivers.len() as u64 + 1;
         let rng = self.rng.fork();
-        let client = Client::new(role, number, self.nodes.len(), self.scenario.habits, rng);
+        let client = Client::new(role, number, self.nodes.len(), self.scenario.behaviour, rng);
         self.drivers.push(ClientDriver {
             client,
             connection: None,
@@ -39,15 +39,15 @@ impl World {
         };
         let epoch = self.nodes[connection.server].epoch;
         let passed = connection.pass(self.now, delay, epoch, &mut self.passwords);
-        passed.or_else(|e| violated("answers", e))?;
+        passed.or_else(|e| violated("responses", e))?;
         while let Some(connection) = &mut self.drivers[at].connection
-            && let Some(answer) = connection.next(self.now)
+            && let Some(response) = connection.next(self.now)
         {
-            trace!("client {} <- {answer:?}", at + 1);
+            trace!("client {} <- {response:?}", at + 1);
             let was_connected = self.drivers[at].client.is_connected();
-            self.drivers[at].client.answered(
+            self.drivers[at].client.on_response(
                 self.now,
-                answer,
+                response,
                 &self.truth,
                 Some(self.newest),
                 &mut self.history,

@@ -27,7 +27,7 @@ pub struct Connection {
     stream: Stream,
     up: Pipe,
     received: Vec<u8>,
-    answers: VecDeque<(Time, Response)>,
+    responses: VecDeque<(Time, Response)>,
     last: Time,
     is_connected: bool,
     asked: VecDeque<OpCode>,
@@ -87,7 +87,7 @@ impl Connection {
             stream,
             up: Pipe::default(),
             received: Vec::new(),
-            answers: VecDeque::new(),
+            responses: VecDeque::new(),
             last: 0,
             is_connected: false,
             asked: VecDeque::new(),
@@ -117,42 +117,44 @@ impl Connection {
         }
         let received = std::mem::take(&mut self.received);
         let mut rest = &received[..];
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         while let Ok(Some((frame, after))) = jute::frame::split(rest, usize::MAX >> 1) {
             rest = after;
-            answers.push(self.answer(frame, epoch, passwords)?);
+            responses.push(self.response(frame, epoch, passwords)?);
         }
         if is_enabled(InjectedBug::EventsLate) {
-            answers.sort_by_key(|answer| matches!(answer, Response::Event { .. }));
+            responses.sort_by_key(|response| matches!(response, Response::Event { .. }));
         }
         self.last = self.last.max(now + delay);
         let last = self.last;
-        self.answers
-            .extend(answers.into_iter().map(|answer| (last, answer)));
+        self.responses
+            .extend(responses.into_iter().map(|response| (last, response)));
         self.received = rest.to_vec();
         Ok(())
     }
 
     /// The next response that is due.
     pub fn next(&mut self, now: Time) -> Option<Response> {
-        match self.answers.front() {
-            Some((due, _)) if *due <= now => self.answers.pop_front().map(|(_, answer)| answer),
+        match self.responses.front() {
+            Some((due, _)) if *due <= now => {
+                self.responses.pop_front().map(|(_, response)| response)
+            }
             _ => None,
         }
     }
 
     /// Whether the server has closed the connection and all responses were delivered.
     pub fn is_over(&self) -> bool {
-        self.ended && self.answers.is_empty()
+        self.ended && self.responses.is_empty()
     }
 
-    fn answer(
+    fn response(
         &mut self,
         mut frame: &[u8],
         epoch: Epoch,
         passwords: &mut Passwords,
     ) -> Result<Response, String> {
-        let unreadable = |e: jute::Error| format!("an answer cannot be read: {e}");
+        let unreadable = |e: jute::Error| format!("a response cannot be read: {e}");
         if !self.is_connected {
             self.is_connected = true;
             let response: ConnectResponse<'_> = jute::read(&mut frame).map_err(unreadable)?;

@@ -5,7 +5,7 @@ use base::ids::{SessionId, Zxid};
 use bytes::Bytes;
 use proto::txn::TxnHeader;
 
-use super::scenario::Plot;
+use super::scenario::Kind;
 use super::{MS, Phase, Time, World};
 use crate::checkers::{Verdict, ephemerals, violated};
 use crate::image;
@@ -26,7 +26,7 @@ impl World {
         };
         match self.truth.committed.get(self.truth.position(after)) {
             Some(known) if known.bytes == txn => return Ok(()),
-            Some(_) if self.scenario.plot == Plot::Restore && zxid.epoch() > after.epoch() => {
+            Some(_) if self.scenario.kind == Kind::Restore && zxid.epoch() > after.epoch() => {
                 self.truth.roll_back(after, zxid);
             }
             Some(known) => return wrong(format!("others applied {} there", known.zxid)),
@@ -36,14 +36,14 @@ impl World {
         self.truth.commit(zxid, txn).or_else(wrong)?;
         ephemerals::committed(&self.truth)?;
         match self.truth.expired() {
-            Some(session) if self.scenario.plot != Plot::Restore => self.expired(session),
+            Some(session) if self.scenario.kind != Kind::Restore => self.expired(session),
             _ => Ok(()),
         }
     }
 
     /// Records each server's progress. Periodically compares the trees of up-to-date servers with the committed tree.
     pub(super) fn compare_trees(&mut self) -> Verdict {
-        let is_large = self.scenario.plot == Plot::SmallDisk && self.phase == Phase::Faults;
+        let is_large = self.scenario.kind == Kind::SmallDisk && self.phase == Phase::Faults;
         let compares = self.now.is_multiple_of(COMPARES_EVERY) && !is_large;
         let mut committed = None;
         for (at, node) in self.nodes.iter_mut().enumerate() {

@@ -32,7 +32,7 @@ use base::rng::Rng;
 use client_driver::ClientDriver;
 use clients::Passwords;
 use operator::Operator;
-use scenario::{Fault, Plot, Scenario};
+use scenario::{Fault, Kind, Scenario};
 use servers::Node;
 use side_workloads::SideWorkload;
 use system::threads;
@@ -72,7 +72,7 @@ struct World {
     drivers: Vec<ClientDriver>,
     passwords: Passwords,
     operator: Operator,
-    guests: Vec<SideWorkload>,
+    side_workloads: Vec<SideWorkload>,
     truth: Truth,
     history: History,
     /// The newest epoch of any server.
@@ -85,12 +85,12 @@ struct World {
     /// The next fault, if the previous fault chose one as its follow-up.
     planned: Option<Fault>,
     heal_at: Option<Time>,
-    /// Set in a calm plot once all servers are serving. From then on no server may stop serving.
+    /// Set in a calm scenario once all servers are serving. From then on no server may stop serving.
     must_serve: bool,
 }
 
 /// Runs one world, prints the result, and exits: with status 0 if there was no violation.
-fn run(seed: u64, traces: bool, mistake: Option<InjectedBug>) -> ! {
+fn run(seed: u64, traces: bool, bug: Option<InjectedBug>) -> ! {
     std::panic::set_hook(Box::new(|panic| {
         trace::print(panic);
         leave(1)
@@ -99,7 +99,7 @@ fn run(seed: u64, traces: bool, mistake: Option<InjectedBug>) -> ! {
     let _ = std::fs::remove_dir_all(directories::of_world(std::process::id()));
     let mut rng = Rng::new(seed);
     let scenario = Scenario::of(&mut rng);
-    injected_bug::inject(mistake);
+    injected_bug::inject(bug);
     base::hooks::register(&hooks::Hooks);
     hooks::shrink_by(scenario.shrinks_by);
     threads::begin(rng.fork(), scenario.preemptions);
@@ -134,7 +134,7 @@ impl World {
             wires: Wires::default(),
             drivers: Vec::new(),
             passwords: Passwords::new(),
-            guests: Vec::new(),
+            side_workloads: Vec::new(),
             truth: Truth::default(),
             history: History::default(),
             newest: Epoch(0),
@@ -148,9 +148,9 @@ impl World {
             rng,
             scenario,
         };
-        world.truth.numbers_anew = world.scenario.habits.numbers_anew
-            || world.scenario.plot == Plot::Strangers
-            || world.scenario.has(Fault::Stranger);
+        world.truth.restarts_xids = world.scenario.behaviour.restarts_xids
+            || world.scenario.kind == Kind::HostileClients
+            || world.scenario.has(Fault::HostileClient);
         trace!("{:?}", world.scenario);
         for _ in 0..world.scenario.servers() {
             world.add_server();
@@ -177,9 +177,9 @@ impl World {
                 self.drive_client(driver)?;
             }
         }
-        match self.scenario.plot {
+        match self.scenario.kind {
             // A restore rolls back acknowledged writes.
-            Plot::Restore => Ok(()),
+            Kind::Restore => Ok(()),
             _ => linearizability::check(&self.history.operations).map(drop),
         }
     }
@@ -194,9 +194,9 @@ impl World {
     fn advance(&mut self) -> Result<bool, Violation> {
         let (waiting, limit_ms) = match self.phase {
             Phase::Faults => {
-                let waits = self.scenario.plot != Plot::Faults && !self.guests.is_empty();
+                let waits = self.scenario.kind != Kind::Faults && !self.side_workloads.is_empty();
                 if self.now >= self.scenario.faults_until && !waits {
-                    if self.scenario.plot != Plot::Faults && self.nemesis_at != threads::NEVER {
+                    if self.scenario.kind != Kind::Faults && self.nemesis_at != threads::NEVER {
                         violated("calm", "the servers have not begun to serve".to_owned())?;
                     }
                     self.end_faults();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use base::ids::Zxid;
 
-use super::scenario::{Fault, Plot};
+use super::scenario::{Fault, Kind};
 use super::side_workloads::{self, administrator, hostile_clients};
 use super::system::disks::{self, SyncFault};
 use super::system::{clocks, threads};
@@ -22,7 +22,7 @@ impl World {
         if self.phase != Phase::Faults || self.now < self.nemesis_at {
             return;
         }
-        if self.scenario.plot == Plot::Faults {
+        if self.scenario.kind == Kind::Faults {
             let (low, high) = self.scenario.pause;
             self.nemesis_at = self.now + self.rng.between(low, high);
             let fault = self
@@ -34,7 +34,7 @@ impl World {
             self.cause(fault, victim);
         } else if self.nodes.iter().all(Node::serves) {
             self.nemesis_at = threads::NEVER;
-            self.begin_calm_plot();
+            self.begin_calm_scenario();
         }
     }
 
@@ -66,7 +66,7 @@ impl World {
             }
             Fault::Rejoin => {
                 self.kill(victim);
-                self.wires.narrow = Some((victim, self.rng.between(100_000, 200_000)));
+                self.wires.bandwidth_limit = Some((victim, self.rng.between(100_000, 200_000)));
             }
             Fault::LagThenWipe => {
                 self.kill(victim);
@@ -87,8 +87,8 @@ impl World {
             Fault::Partition => self.partition(victim),
             Fault::Cut => self.wires.cut(victim, || self.rng.chance(700)),
             Fault::SlowNetwork => self.wires.slow_until = self.within(100, 2000),
-            Fault::NarrowLine => {
-                self.wires.narrow = Some((victim, self.rng.between(10_000, 100_000)))
+            Fault::LowBandwidth => {
+                self.wires.bandwidth_limit = Some((victim, self.rng.between(10_000, 100_000)))
             }
             Fault::SlowDisk => disks::of(victim).slow_until = self.within(100, 4000),
             Fault::HangingDisk => disks::of(victim).hangs_until = self.within(500, 10_000),
@@ -105,41 +105,41 @@ impl World {
             }
             Fault::Wipe => self.wipe(victim),
             Fault::Clock => clocks::set_skew(victim, self.rng.between(0, 7200) as i64 - 3600),
-            Fault::Stranger => {
-                let stranger = *self.rng.pick(hostile_clients::ALL);
-                self.spawn_side_workload(victim, stranger);
+            Fault::HostileClient => {
+                let script = *self.rng.pick(hostile_clients::ALL);
+                self.spawn_side_workload(victim, script);
             }
-            Fault::Siege => all.for_each(side_workloads::flood_election_port),
+            Fault::ElectionPortFlood => all.for_each(side_workloads::flood_election_port),
         }
     }
 
-    fn begin_calm_plot(&mut self) {
-        self.must_serve = self.scenario.plot != Plot::Restore;
+    fn begin_calm_scenario(&mut self) {
+        self.must_serve = self.scenario.kind != Kind::Restore;
         let follower = self
             .nodes
             .iter()
             .position(|node| !node.leads())
             .unwrap_or(0);
-        match self.scenario.plot {
-            Plot::Faults => {}
-            Plot::Strangers => {
-                for stranger in hostile_clients::ALL {
+        match self.scenario.kind {
+            Kind::Faults => {}
+            Kind::HostileClients => {
+                for script in hostile_clients::ALL {
                     let server = self.rng.index(self.nodes.len());
-                    self.spawn_side_workload(server, *stranger);
+                    self.spawn_side_workload(server, *script);
                 }
                 // Each role handles a sync differently.
                 for server in 0..self.nodes.len() {
                     self.spawn_side_workload(server, hostile_clients::writes_behind_syncs);
                 }
             }
-            Plot::NarrowLine => self.wires.narrow = Some((follower, 4000)),
-            Plot::StalledDisk => {
+            Kind::LowBandwidth => self.wires.bandwidth_limit = Some((follower, 4000)),
+            Kind::StalledDisk => {
                 self.spawn_side_workload(follower, hostile_clients::outlasts_a_stalled_disk)
             }
-            Plot::Backups => self.spawn_side_workload(follower, administrator::backs_up),
-            Plot::NewPort => self.spawn_side_workload(0, administrator::moves_the_quorum_port),
-            Plot::Restore => self.spawn_side_workload(0, administrator::restores),
-            Plot::SmallDisk => self.spawn_side_workload(0, administrator::fills_the_disk),
+            Kind::Backups => self.spawn_side_workload(follower, administrator::backs_up),
+            Kind::NewPort => self.spawn_side_workload(0, administrator::moves_the_quorum_port),
+            Kind::Restore => self.spawn_side_workload(0, administrator::restores),
+            Kind::SmallDisk => self.spawn_side_workload(0, administrator::fills_the_disk),
         }
     }
 
@@ -198,7 +198,7 @@ impl World {
 
     pub(super) fn end_faults(&mut self) {
         self.heal_at = Some(self.now);
-        (self.wires.slow_until, self.wires.narrow) = (0, None);
+        (self.wires.slow_until, self.wires.bandwidth_limit) = (0, None);
         for at in 0..self.nodes.len() {
             threads::freeze(at, 0);
             let mut disk = disks::of(at);

@@ -91,8 +91,8 @@ impl Operator {
         if let Some(connection) = &mut self.connection {
             let passed = connection.pass(now, 0, Epoch(0), &mut self.passwords);
             let mut is_answered = passed.is_err();
-            while let Some(answer) = connection.next(now) {
-                is_answered |= matches!(answer, Response::Reply { .. });
+            while let Some(response) = connection.next(now) {
+                is_answered |= matches!(response, Response::Reply { .. });
             }
             if is_answered || connection.is_over() || now >= self.gives_up_at {
                 self.connection = None;

@@ -5,21 +5,21 @@ use base::injected_bug::InjectedBug;
 use base::rng::Rng;
 
 use super::{MS, Time};
-use crate::workload::Habits;
+use crate::workload::Behaviour;
 
 /// A request limit that fits any single request, but not the paths of all of a session's ephemerals.
 const SMALL_REQUEST_BYTES: u32 = 4000;
 
 /// The kind of scenario. In most worlds anything may fail, so servers may stop serving and clients may lose their
-/// sessions. All other plots are calm: there is a single disturbance, which must not cost any server its role or any
+/// sessions. All other kinds are calm: there is a single disturbance, which must not cost any server its role or any
 /// client its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Plot {
+pub enum Kind {
     Faults,
     /// Hostile clients flood, never read, read slowly, or send oversized requests.
-    Strangers,
+    HostileClients,
     /// The bandwidth to a follower is below the write rate.
-    NarrowLine,
+    LowBandwidth,
     /// A follower's disk stalls for longer than a session timeout, but less than `syncLimit`.
     StalledDisk,
     /// The operator changes the quorum port of a single-member ensemble.
@@ -33,15 +33,15 @@ pub enum Plot {
     SmallDisk,
 }
 
-const PLOTS: &[(u64, Plot)] = &[
-    (163, Plot::Faults),
-    (1, Plot::NewPort),
-    (16, Plot::Strangers),
-    (6, Plot::NarrowLine),
-    (6, Plot::StalledDisk),
-    (2, Plot::Backups),
-    (5, Plot::Restore),
-    (1, Plot::SmallDisk),
+const KINDS: &[(u64, Kind)] = &[
+    (163, Kind::Faults),
+    (1, Kind::NewPort),
+    (16, Kind::HostileClients),
+    (6, Kind::LowBandwidth),
+    (6, Kind::StalledDisk),
+    (2, Kind::Backups),
+    (5, Kind::Restore),
+    (1, Kind::SmallDisk),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub enum Fault {
     Cut,
     SlowNetwork,
     /// The bandwidth to the server is limited.
-    NarrowLine,
+    LowBandwidth,
     SlowDisk,
     /// The next fsync takes seconds.
     HangingDisk,
@@ -77,9 +77,9 @@ pub enum Fault {
     KillAllAndWipe,
     /// The wall clock is set off by up to an hour.
     Clock,
-    Stranger,
+    HostileClient,
     /// Silent connections occupy all connection slots of every election port, until the end of the run.
-    Siege,
+    ElectionPortFlood,
 }
 
 /// Faults with their weights.
@@ -94,15 +94,15 @@ const ALL: Faults = &[
     (14, Fault::Partition),
     (5, Fault::Cut),
     (4, Fault::SlowNetwork),
-    (5, Fault::NarrowLine),
+    (5, Fault::LowBandwidth),
     (5, Fault::SlowDisk),
     (8, Fault::HangingDisk),
     (5, Fault::FailingDisk),
     (3, Fault::FullDisk),
     (5, Fault::Wipe),
     (3, Fault::Clock),
-    (3, Fault::Stranger),
-    (1, Fault::Siege),
+    (3, Fault::HostileClient),
+    (1, Fault::ElectionPortFlood),
 ];
 const KILLS: Faults = &[
     (4, Fault::Kill),
@@ -123,13 +123,13 @@ const NETWORK: Faults = &[
     (5, Fault::Partition),
     (3, Fault::Cut),
     (2, Fault::SlowNetwork),
-    (2, Fault::NarrowLine),
+    (2, Fault::LowBandwidth),
 ];
 
 /// The properties of a world, chosen by its seed.
 #[derive(Debug)]
 pub struct Scenario {
-    pub plot: Plot,
+    pub kind: Kind,
     pub voters: usize,
     pub observers: usize,
     pub is_standalone: bool,
@@ -138,7 +138,7 @@ pub struct Scenario {
     /// Whether an operator reconfigures the ensemble.
     pub reconfigures: bool,
     pub clients: usize,
-    pub habits: Habits,
+    pub behaviour: Behaviour,
     pub faults: Faults,
     pub faults_until: Time,
     pub pause: (Time, Time),
@@ -177,14 +177,14 @@ const OPTIONS: &[&str] = &[
 
 impl Scenario {
     pub fn of(rng: &mut Rng) -> Scenario {
-        let plot = *rng.weighted(PLOTS);
-        let has_faults = plot == Plot::Faults;
-        let voters = match plot {
-            Plot::NewPort | Plot::Restore | Plot::SmallDisk => 1,
-            Plot::NarrowLine | Plot::StalledDisk => 3,
+        let kind = *rng.weighted(KINDS);
+        let has_faults = kind == Kind::Faults;
+        let voters = match kind {
+            Kind::NewPort | Kind::Restore | Kind::SmallDisk => 1,
+            Kind::LowBandwidth | Kind::StalledDisk => 3,
             _ => *rng.weighted(&[(2, 1), (15, 3), (3, 5)]),
         };
-        let is_standalone = voters == 1 && plot != Plot::NewPort;
+        let is_standalone = voters == 1 && kind != Kind::NewPort;
         let faults = [ALL, ALL, KILLS, NETWORK, JOINS][rng.index(5)];
         // Learner syncs are only stressed by a large tree that changes quickly.
         let is_busy = has_faults && faults == JOINS;
@@ -197,11 +197,11 @@ impl Scenario {
         let options = OPTIONS.iter().filter(|_| has_faults && rng.chance(150));
         Scenario {
             options: options.copied().collect(),
-            plot,
+            kind,
             voters,
             is_standalone,
-            observers: match plot {
-                Plot::Faults | Plot::Strangers if !is_standalone => {
+            observers: match kind {
+                Kind::Faults | Kind::HostileClients if !is_standalone => {
                     *rng.weighted(&[(9, 0), (2, 1), (1, 2)])
                 }
                 _ => 0,
@@ -217,12 +217,12 @@ impl Scenario {
             } else {
                 rng.between(2, 5) as usize
             },
-            habits: Habits {
+            behaviour: Behaviour {
                 busy: if is_busy { 1000 } else { rng.between(200, 800) },
                 moves: *rng.pick(&[3, 3, 30]),
-                numbers_anew: rng.chance(300),
+                restarts_xids: rng.chance(300),
                 many_ephemerals: rng.chance(200),
-                shelves: if is_busy { 800 } else { *rng.pick(&[200, 700]) },
+                large_nodes: if is_busy { 800 } else { *rng.pick(&[200, 700]) },
             },
             faults,
             faults_until: rng.between(if has_faults { 6000 } else { 10_000 }, 15_000) * MS,
@@ -230,8 +230,8 @@ impl Scenario {
             link_delay: (rng.between(0, 2000), rng.between(2000, 8000)),
             // With a fast disk, the threads of clients and links write the log inline.
             disk_delay: (20, *rng.pick(&[200, 200, 2 * MS, 5 * MS, 12 * MS])),
-            shrinks_by: match plot {
-                Plot::SmallDisk => 1,
+            shrinks_by: match kind {
+                Kind::SmallDisk => 1,
                 _ => *rng.weighted(&[(1, 1), (4, 256)]),
             },
             checkpoints: if is_busy { 4 } else { 1 },
@@ -239,13 +239,13 @@ impl Scenario {
             marks_new_servers: !is_standalone && rng.chance(300),
             observer_masters: rng.chance(500),
             local_sessions: rng.chance(350),
-            request_bytes_max: match plot {
-                Plot::SmallDisk => 1 << 20,
+            request_bytes_max: match kind {
+                Kind::SmallDisk => 1 << 20,
                 _ => *rng.pick(&[1 << 20, 1 << 20, SMALL_REQUEST_BYTES]),
             },
-            sync_limit: match plot {
-                Plot::StalledDisk => 50,
-                Plot::NarrowLine => 10,
+            sync_limit: match kind {
+                Kind::StalledDisk => 50,
+                Kind::LowBandwidth => 10,
                 _ => *rng.pick(&[5, 5, 50]),
             },
             client_threads: *rng.pick(&[1, 2, 3]),
@@ -257,7 +257,7 @@ impl Scenario {
     }
 
     pub fn has(&self, fault: Fault) -> bool {
-        self.plot == Plot::Faults && self.faults.iter().any(|(_, other)| *other == fault)
+        self.kind == Kind::Faults && self.faults.iter().any(|(_, other)| *other == fault)
     }
 
     /// The lines of `zoo.cfg` that all servers share.
@@ -270,9 +270,9 @@ impl Scenario {
              reconfigEnabled={reconfigures}\ndb.autocreate={autocreate}\njute.maxbuffer={request_max}\n\
              nio.numSelectorThreads={threads}\n",
             threads = self.client_threads,
-            restores = self.plot == Plot::Restore,
+            restores = self.kind == Kind::Restore,
             local = self.local_sessions,
-            reconfigures = self.reconfigures || self.plot == Plot::NewPort,
+            reconfigures = self.reconfigures || self.kind == Kind::NewPort,
             autocreate = !self.marks_new_servers,
             request_max = self.request_bytes_max,
             sync_limit = self.sync_limit,
@@ -280,52 +280,56 @@ impl Scenario {
         if self.observer_masters {
             text += "observerMasterPort=2190\n";
         }
-        if self.plot == Plot::Backups {
+        if self.kind == Kind::Backups {
             text += "autopurge.purgeInterval=1\n";
         }
         text + &self.options.join("\n") + "\n"
     }
 
     /// Whether this injected bug is likely to show in this scenario. Other worlds can be skipped.
-    pub fn can_expose(&self, mistake: InjectedBug) -> bool {
-        use InjectedBug as M;
-        let is = |plot| self.plot == plot;
+    pub fn can_expose(&self, bug: InjectedBug) -> bool {
+        use InjectedBug as Bug;
+        let is = |kind| self.kind == kind;
         let is_shrunk = self.shrinks_by > 1;
         let is_ensemble = !self.is_standalone;
         let has_short_requests = self.request_bytes_max == SMALL_REQUEST_BYTES;
         let has_large_tree = is_ensemble && is_shrunk && self.faults == JOINS && !self.reconfigures;
-        match mistake {
-            M::InitializeStays => {
+        match bug {
+            Bug::InitializeStays => {
                 self.marks_new_servers
                     && !self.reconfigures
                     && self.has(Fault::LagThenWipe)
                     && self.voters == 3
             }
-            M::NumbersOfClients => is(Plot::Strangers) && is_ensemble,
-            M::StaleUpgrade => is(Plot::Strangers) && self.local_sessions && is_ensemble,
-            M::SessionEndsTooLong => self.habits.many_ephemerals && has_short_requests,
-            M::RemovedMemberRefused => self.reconfigures,
-            M::LeaderKeepsOldPort => is(Plot::NewPort),
-            M::ExLeaderWrites | M::PurgedLogSkipped | M::ParentMissesDelete => {
-                is(Plot::Faults) && has_large_tree
+            Bug::NumbersOfClients => is(Kind::HostileClients) && is_ensemble,
+            Bug::StaleUpgrade => is(Kind::HostileClients) && self.local_sessions && is_ensemble,
+            Bug::SessionEndsTooLong => self.behaviour.many_ephemerals && has_short_requests,
+            Bug::RemovedMemberRefused => self.reconfigures,
+            Bug::LeaderKeepsOldPort => is(Kind::NewPort),
+            Bug::ExLeaderWrites | Bug::PurgedLogSkipped | Bug::ParentMissesDelete => {
+                is(Kind::Faults) && has_large_tree
             }
-            M::TouchesLost | M::ManyIdentities => is(Plot::Strangers) && is_ensemble,
-            M::TxnTooLong => is(Plot::Strangers) && is_ensemble && has_short_requests,
-            M::ReadsPileUp | M::SlowReaderUnheard | M::UntakenAnswersStay => {
-                is(Plot::Strangers) && is_shrunk
+            Bug::TouchesLost | Bug::ManyIdentities => is(Kind::HostileClients) && is_ensemble,
+            Bug::TxnTooLong => is(Kind::HostileClients) && is_ensemble && has_short_requests,
+            Bug::ReadsPileUp | Bug::SlowReaderUnheard | Bug::UntakenAnswersStay => {
+                is(Kind::HostileClients) && is_shrunk
             }
-            M::ObserverSyncLate => {
-                is(Plot::Strangers) && self.observers > 0 && self.observer_masters
+            Bug::ObserverSyncLate => {
+                is(Kind::HostileClients) && self.observers > 0 && self.observer_masters
             }
-            M::LateFromProposal => is(Plot::NarrowLine),
-            M::LinkWaitsForDisk => is(Plot::StalledDisk),
-            M::PurgedTooYoung | M::ManifestReadInPart | M::RestoreBeyondBackup => is(Plot::Backups),
-            M::WritesDuringRestore => is(Plot::Restore),
-            M::SpaceLookedAtRarely | M::SessionsNeedSpace | M::NoBallast => is(Plot::SmallDisk),
-            M::HalfMadeStoreRefused => self.has(Fault::KillAtSync),
-            M::SilenceKeepsPlaces => is_ensemble && self.has(Fault::Siege),
-            M::CounterMayNotWrap => self.first_zxid > Zxid::ZERO,
-            _ => is(Plot::Faults) && is_ensemble,
+            Bug::LateFromProposal => is(Kind::LowBandwidth),
+            Bug::LinkWaitsForDisk => is(Kind::StalledDisk),
+            Bug::PurgedTooYoung | Bug::ManifestReadInPart | Bug::RestoreBeyondBackup => {
+                is(Kind::Backups)
+            }
+            Bug::WritesDuringRestore => is(Kind::Restore),
+            Bug::SpaceLookedAtRarely | Bug::SessionsNeedSpace | Bug::NoBallast => {
+                is(Kind::SmallDisk)
+            }
+            Bug::HalfMadeStoreRefused => self.has(Fault::KillAtSync),
+            Bug::SilenceKeepsPlaces => is_ensemble && self.has(Fault::ElectionPortFlood),
+            Bug::CounterMayNotWrap => self.first_zxid > Zxid::ZERO,
+            _ => is(Kind::Faults) && is_ensemble,
         }
     }
 }

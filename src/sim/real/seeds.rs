@@ -12,7 +12,7 @@ use super::directories;
 use super::scenario::Scenario;
 
 const SEED: &str = "SIM_WORLD_SEED";
-const MISTAKE: &str = "SIM_WORLD_MISTAKE";
+const BUG: &str = "SIM_WORLD_BUG";
 const TRACE: &str = "SIM_WORLD_TRACE";
 /// A watchdog timeout, because a world whose threads block in a call that is not simulated would never end.
 const HANGS_AFTER_S: u32 = 300;
@@ -23,7 +23,7 @@ pub struct Search<'a> {
     /// The command-line arguments that make this program call [`run_world_if_asked`].
     pub arguments: &'a [&'a str],
     /// The bug to inject. Seeds that are unlikely to expose the bug are skipped.
-    pub mistake: Option<InjectedBug>,
+    pub bug: Option<InjectedBug>,
     pub traces: bool,
     /// Prints each failure and continues.
     pub keeps_going: bool,
@@ -80,19 +80,19 @@ pub fn run_world_if_asked() {
     let Some(seed) = variable(SEED).and_then(|seed| seed.parse().ok()) else {
         return;
     };
-    let mistake = variable(MISTAKE).and_then(|name| InjectedBug::named(&name));
+    let bug = variable(BUG).and_then(|name| InjectedBug::named(&name));
     let traces = variable(TRACE).is_some_and(|traces| traces == "true");
     // SAFETY: the call has no precondition.
     unsafe { libc::alarm(HANGS_AFTER_S) };
     // A new thread's stack has the same address regardless of the size of the environment.
-    let _ = std::thread::spawn(move || super::run(seed, traces, mistake)).join();
+    let _ = std::thread::spawn(move || super::run(seed, traces, bug)).join();
 }
 
 impl Search<'_> {
     /// Runs one world per core at a time, until one fails.
     pub fn run(&self, seeds: impl Iterator<Item = u64> + Send) -> Found {
         let worlds = seeds.map(|seed| (seed, Scenario::of(&mut Rng::new(seed))));
-        let worlds = worlds.filter(|(_, world)| self.mistake.is_none_or(|m| world.can_expose(m)));
+        let worlds = worlds.filter(|(_, world)| self.bug.is_none_or(|bug| world.can_expose(bug)));
         let (worlds, found) = (Mutex::new(worlds), Mutex::new(Found::default()));
         let next = || {
             if self.keeps_going || found.lock().failures.is_empty() {
@@ -106,14 +106,14 @@ impl Search<'_> {
                 let outcome = self.run_one(seed);
                 let mut found = found.lock();
                 match outcome {
-                    Ok(said) => {
+                    Ok(output) => {
                         found.passed += 1;
                         found.reconfigured += u64::from(scenario.reconfigures);
-                        found.stats.add(said.lines().last().unwrap_or_default());
+                        found.stats.add(output.lines().last().unwrap_or_default());
                     }
                     Err(what) => {
                         if self.keeps_going {
-                            println!("seed {seed} ({:?}) failed: {what}", scenario.plot);
+                            println!("seed {seed} ({:?}) failed: {what}", scenario.kind);
                         }
                         found.failures.push((seed, what));
                     }
@@ -131,7 +131,7 @@ impl Search<'_> {
     fn run_one(&self, seed: u64) -> Result<String, String> {
         let mut command = Command::new("/proc/self/exe");
         command.args(self.arguments).env(SEED, seed.to_string());
-        command.envs(self.mistake.map(|m| (MISTAKE, format!("{m:?}"))));
+        command.envs(self.bug.map(|bug| (BUG, format!("{bug:?}"))));
         command.env(TRACE, self.traces.to_string());
         if !self.traces {
             command.stdout(Stdio::piped());
@@ -147,11 +147,11 @@ impl Search<'_> {
         let directory = directories::of_world(world.id());
         let ended = world.wait_with_output().expect("it is our own child");
         let _ = std::fs::remove_dir_all(directory);
-        let said = String::from_utf8_lossy(&ended.stdout).trim().to_owned();
+        let output = String::from_utf8_lossy(&ended.stdout).trim().to_owned();
         match ended.status.code() {
-            Some(0) => Ok(said),
-            Some(_) => Err(said),
-            None => Err(format!("{} {said}", ended.status)),
+            Some(0) => Ok(output),
+            Some(_) => Err(output),
+            None => Err(format!("{} {output}", ended.status)),
         }
     }
 }

@@ -11,7 +11,7 @@ use pipeline::role::Role;
 use tokio::sync::oneshot;
 
 use super::hooks::{self, End, Event};
-use super::scenario::Plot;
+use super::scenario::Kind;
 use super::system::disks::{self, SyncFault};
 use super::system::sockets;
 use super::system::threads::{self, Owner};
@@ -146,7 +146,7 @@ impl World {
         let dir = self.nodes[at].dir.clone();
         let is_killed = self.kills_at_start();
         let mut disk = disks::of(at);
-        let is_small = self.scenario.plot == Plot::SmallDisk;
+        let is_small = self.scenario.kind == Kind::SmallDisk;
         disk.counted = is_small.then(|| dir.clone());
         disk.has_failed = disk.others_bytes > 0 && !is_small;
         if is_killed {
@@ -181,7 +181,7 @@ impl World {
         (node.pipeline, node.compared) = (None, Zxid::ZERO);
         node.dir = directories::copy(&node.dir, power_fails);
         node.starts_at = Some(self.now + self.rng.between(10, 3000) * MS);
-        if self.scenario.is_standalone && self.scenario.plot == Plot::Faults && self.rng.chance(200)
+        if self.scenario.is_standalone && self.scenario.kind == Kind::Faults && self.rng.chance(200)
         {
             trace!("the server becomes an ensemble of one");
             self.scenario.is_standalone = false;

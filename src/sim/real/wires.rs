@@ -29,9 +29,9 @@ impl Pipe {
 
     /// Reads from `from` until the buffer is full or no data is left.
     fn fill(&mut self, from: &Stream, arrives: impl FnOnce() -> Time) {
-        let room = sockets::buffer_bytes().saturating_sub(self.waiting_bytes);
+        let space = sockets::buffer_bytes().saturating_sub(self.waiting_bytes);
         let mut bytes = Vec::new();
-        self.ended = self.ended || !from.read(&mut bytes, room);
+        self.ended = self.ended || !from.read(&mut bytes, space);
         if !bytes.is_empty() {
             self.put(arrives(), bytes);
         }
@@ -64,7 +64,7 @@ impl Pipe {
 }
 
 /// A bandwidth-limited link delivers one chunk per interval.
-const NARROW_EVERY: Time = 50 * MS;
+const THROTTLE_INTERVAL: Time = 50 * MS;
 
 #[derive(Default)]
 pub struct Wires {
@@ -75,7 +75,7 @@ pub struct Wires {
     /// Latency is increased until this time.
     pub slow_until: Time,
     /// A server, and the bandwidth limit of each connection to that server, in bytes per second.
-    pub narrow: Option<(usize, u64)>,
+    pub bandwidth_limit: Option<(usize, u64)>,
 }
 
 impl Wires {
@@ -94,12 +94,12 @@ impl Wires {
             self.wires.push((opened, Default::default()));
         }
         let slow = if now < self.slow_until { 50 * MS } else { 0 };
-        let bytes_max = |from, to| match self.narrow.filter(|(server, _)| *server == to) {
+        let bytes_max = |from, to| match self.bandwidth_limit.filter(|(server, _)| *server == to) {
             _ if self.blocked.contains(&(from, to)) => None,
             None => Some(usize::MAX),
             Some((_, per_second)) => now
-                .is_multiple_of(NARROW_EVERY)
-                .then_some((per_second * NARROW_EVERY / (1000 * MS)) as usize),
+                .is_multiple_of(THROTTLE_INTERVAL)
+                .then_some((per_second * THROTTLE_INTERVAL / (1000 * MS)) as usize),
         };
         self.wires
             .retain_mut(|(Opened { servers, streams }, pipes)| {

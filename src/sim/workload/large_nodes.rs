@@ -1,4 +1,4 @@
-//! The large-node workload, and the operations that keys and locks do not exercise. Most operations use `/shelf`: a
+//! The large-node workload, and the operations that keys and locks do not exercise. Most operations use `/large`: a
 //! subtree with large znodes, containers and TTL znodes, which inflates logs and snapshots. Each client also has a
 //! znode that only that client may access.
 
@@ -11,7 +11,7 @@ use crate::checkers::{Verdict, reads, violated};
 use crate::requests::{self, CONTAINER, PERSISTENT, bytes};
 use crate::truth::Truth;
 
-pub const LARGE_NODES_ROOT: &str = "/shelf";
+pub const LARGE_NODES_ROOT: &str = "/large";
 /// The addWatch mode, and the watcher type in checkWatches and removeWatches.
 const RECURSIVE_MODE: i32 = 1;
 const RECURSIVE_KIND: i32 = 5;
@@ -49,7 +49,7 @@ impl Client {
         self.send(RequestKind::Other(expected), op, body, now, acts);
     }
 
-    /// Random paths of a directory below `/shelf` and of a znode in that directory.
+    /// Random paths of a directory below `/large` and of a znode in that directory.
     fn large_node_paths(&mut self) -> (String, String) {
         let directory = format!("{LARGE_NODES_ROOT}/d{}", self.rng.below(4));
         let node = format!("{directory}/n{}", self.rng.below(2));
@@ -72,7 +72,7 @@ impl Client {
             3 => (OpCode::DELETE, requests::delete(&directory, -1)),
             4..6 => (OpCode::CREATE2, requests::create(&node, &data, PERSISTENT)),
             6..9 => (OpCode::DELETE, requests::delete(&node, -1)),
-            9..11 => (OpCode::CREATE_TTL, requests::create_ttl("/shelf/t", 100)),
+            9..11 => (OpCode::CREATE_TTL, requests::create_ttl("/large/t", 100)),
             11..14 => (OpCode::CREATE, requests::create(&large, &data, PERSISTENT)),
             14 => (
                 OpCode::MULTI,

@@ -134,7 +134,7 @@ impl History {
             key,
             call,
             from: now,
-            answer: None,
+            response: None,
             hint: i64::MAX,
         });
         self.operations.len() - 1
@@ -145,8 +145,8 @@ impl History {
         self.operations[at].call = Call::Read;
     }
 
-    fn end(&mut self, at: usize, now: Time, zxid: Zxid, answer: linearizability::Response) {
-        self.operations[at].answer = Some((now, answer));
+    fn end(&mut self, at: usize, now: Time, zxid: Zxid, response: linearizability::Response) {
+        self.operations[at].response = Some((now, response));
         self.operations[at].hint = zxid.0;
     }
 }
@@ -177,22 +177,22 @@ pub struct Client {
     has_extensions: bool,
     pub is_done: bool,
     pub leaving: Option<Leave>,
-    habits: Habits,
+    behaviour: Behaviour,
 }
 
 /// Parameters of client behaviour. Probabilities are per mille.
 #[derive(Clone, Copy, Debug)]
-pub struct Habits {
+pub struct Behaviour {
     /// The probability of sending a request when the client is allowed to.
     pub busy: u64,
     /// The probability of switching to another server.
     pub moves: u64,
     /// Xids restart with each connection.
-    pub numbers_anew: bool,
+    pub restarts_xids: bool,
     /// The client creates many ephemeral znodes with long names.
     pub many_ephemerals: bool,
     /// The probability that a request belongs to the large-node workload.
-    pub shelves: u64,
+    pub large_nodes: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -228,7 +228,13 @@ fn path_of(key: u32) -> String {
 }
 
 impl Client {
-    pub fn new(role: Role, number: u64, servers: usize, habits: Habits, mut rng: Rng) -> Client {
+    pub fn new(
+        role: Role,
+        number: u64,
+        servers: usize,
+        behaviour: Behaviour,
+        mut rng: Rng,
+    ) -> Client {
         Client {
             role,
             servers,
@@ -250,7 +256,7 @@ impl Client {
             has_extensions: false,
             is_done: false,
             leaving: None,
-            habits,
+            behaviour,
             rng,
         }
     }
@@ -318,7 +324,7 @@ impl Client {
         self.recursive_watch = None;
         self.look_again = false;
         self.has_extensions = false;
-        if self.habits.numbers_anew {
+        if self.behaviour.restarts_xids {
             self.next_xid = 1;
         }
     }
@@ -359,13 +365,13 @@ impl Client {
             }
             return now + 300 * MS;
         }
-        if self.outstanding.len() < OUTSTANDING_MAX && self.rng.chance(self.habits.busy) {
+        if self.outstanding.len() < OUTSTANDING_MAX && self.rng.chance(self.behaviour.busy) {
             self.send_random_request(now, history, acts);
         } else if now > self.asked_at + self.timeout() / 4 {
             self.asked_at = now;
             acts.push(Action::Send(Request::Ping));
         }
-        if self.rng.chance(self.habits.moves) {
+        if self.rng.chance(self.behaviour.moves) {
             self.drop_link(acts);
             return now + self.rng.between(1, 30) * MS;
         }
@@ -388,7 +394,7 @@ impl Client {
     }
 
     fn ephemeral(&self, name: impl std::fmt::Display) -> String {
-        let rest = if self.habits.many_ephemerals {
+        let rest = if self.behaviour.many_ephemerals {
             LONG_NAME_BYTES
         } else {
             0

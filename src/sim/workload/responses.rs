@@ -16,17 +16,17 @@ use crate::requests;
 use crate::truth::Truth;
 
 impl Client {
-    pub fn answered(
+    pub fn on_response(
         &mut self,
         now: Time,
-        answer: Response,
+        response: Response,
         truth: &Truth,
         newest: Option<Epoch>,
         history: &mut History,
         acts: &mut Vec<Action>,
     ) -> Verdict {
         self.heard_at = now;
-        match answer {
+        match response {
             Response::Connected { session } => self.connected(now, session, acts),
             Response::Pong => {}
             Response::Event { zxid, kind, path } => {
@@ -47,7 +47,7 @@ impl Client {
                 epoch,
             } => {
                 let Some(outstanding) = self.outstanding.pop_front() else {
-                    return violated("session order", format!("an answer to {xid} out of turn"));
+                    return violated("session order", format!("a response to {xid} out of order"));
                 };
                 self.order
                     .replied(self.session, xid, outstanding.xid, zxid)?;
@@ -147,18 +147,18 @@ impl Client {
                 if watch && error == ErrorCode::OK {
                     self.watches.set(&path, Kind::Data, zxid);
                 }
-                // A deposed leader that does not know of its successor answers a sync from stale state, as Java does.
+                // A deposed leader that does not know of its successor responds to a sync from stale state, as Java does.
                 if let Some(at) = counts
                     && !reply.stale
                 {
-                    let answer = match seen {
+                    let response = match seen {
                         None => linearizability::Response::NoNode,
                         Some((data, version)) => linearizability::Response::Found {
                             value: number(&data),
                             version,
                         },
                     };
-                    history.end(at, now, zxid, answer);
+                    history.end(at, now, zxid, response);
                 }
             }
             RequestKind::Exists { path, watch } => {
@@ -166,7 +166,7 @@ impl Client {
                 if exists != truth.node(&path, zxid).is_some() {
                     return violated(
                         "reads",
-                        format!("{path} at {zxid} was said to be there: {exists}"),
+                        format!("{path} at {zxid} was output to be there: {exists}"),
                     );
                 }
                 if watch {
@@ -257,7 +257,7 @@ fn number(data: &[u8]) -> u64 {
 
 fn conclude(history: &mut History, ops: &[usize], now: Time, zxid: Zxid, error: ErrorCode) {
     use linearizability::Response;
-    let answer = match error {
+    let response = match error {
         ErrorCode::OK => Response::Done,
         ErrorCode::NO_NODE => Response::NoNode,
         ErrorCode::NODE_EXISTS => Response::Exists,
@@ -270,6 +270,6 @@ fn conclude(history: &mut History, ops: &[usize], now: Time, zxid: Zxid, error: 
         }
     };
     for at in ops {
-        history.end(*at, now, zxid, answer);
+        history.end(*at, now, zxid, response);
     }
 }

@@ -124,11 +124,11 @@ fn http(context: &ScriptContext, request: &str, body: &[u8]) -> Outcome<Vec<u8>>
         body.len()
     );
     stream.write_all(&[head.as_bytes(), body].concat())?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer)?;
-    match answer.windows(4).position(|four| four == b"\r\n\r\n") {
-        Some(end) if answer.starts_with(b"HTTP/1.1 200") => Ok(answer.split_off(end + 4)),
-        _ => Err(format!("{request}: {}", String::from_utf8_lossy(&answer)).into()),
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response)?;
+    match response.windows(4).position(|four| four == b"\r\n\r\n") {
+        Some(end) if response.starts_with(b"HTTP/1.1 200") => Ok(response.split_off(end + 4)),
+        _ => Err(format!("{request}: {}", String::from_utf8_lossy(&response)).into()),
     }
 }
 

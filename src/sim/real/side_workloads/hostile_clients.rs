@@ -45,7 +45,7 @@ fn reads_behind_a_write(context: ScriptContext) -> Outcome {
     let write = requests::set("/greedy", &[1; LARGE_BYTES], -1);
     all.insert(0, session.request(OpCode::SET_DATA, write));
     session.send(&all)?;
-    all.iter().try_for_each(|_| session.answer().map(drop))
+    all.iter().try_for_each(|_| session.response().map(drop))
 }
 
 /// Keeps pinging, but reads no responses for longer than the session timeout.
@@ -53,7 +53,9 @@ fn reads_slowly(context: ScriptContext) -> Outcome {
     let (mut session, reads) = reader(&context, "/slow", 30)?;
     session.send(&reads)?;
     ping(&mut session)?;
-    reads.iter().try_for_each(|_| session.answer().map(drop))?;
+    reads
+        .iter()
+        .try_for_each(|_| session.response().map(drop))?;
     let write = requests::set("/slow", b"", -1);
     session.ask(OpCode::SET_DATA, write).map(drop)
 }
@@ -107,7 +109,7 @@ pub fn writes_behind_syncs(context: ScriptContext) -> Outcome {
         let sync = session.request(OpCode::SYNC, requests::sync("/"));
         let write = session.request(OpCode::DELETE, requests::delete("/none", -1));
         session.send(&[sync, write])?;
-        let in_order = session.answer()?.xid < session.answer()?.xid;
+        let in_order = session.response()?.xid < session.response()?.xid;
         ensure(in_order, "a write overtakes a sync")?;
     }
     Ok(())
@@ -119,8 +121,8 @@ fn closes_behind_a_create(context: ScriptContext) -> Outcome {
     let create = session.request(OpCode::CREATE, requests::create("/brief", b"", EPHEMERAL));
     let close = session.request(OpCode::CLOSE_SESSION, Vec::new());
     session.send(&[create, close])?;
-    session.answer()?;
-    session.answer()?;
+    session.response()?;
+    session.response()?;
     let mut next = Session::open(&context, "the next client")?;
     let exists = next.try_ask(OpCode::EXISTS, requests::exists("/brief", false))?;
     ensure(
@@ -143,7 +145,7 @@ fn reconnects_with_same_xid(context: ScriptContext) -> Outcome {
         session.send(&[session.greeting(), write("/none")])?;
         session.frame()?;
         ensure(
-            session.answer()?.err != ErrorCode::OK,
+            session.response()?.err != ErrorCode::OK,
             "a refused write is acknowledged",
         )?;
     }

@@ -1,5 +1,5 @@
 //! Side workloads: short scripts that each run against one server, on their own thread and with blocking sockets. In a
-//! calm plot every script must succeed. When faults are injected, the scripts only add stress.
+//! calm scenario every script must succeed. When faults are injected, the scripts only add stress.
 
 pub mod administrator;
 pub mod hostile_clients;
@@ -16,7 +16,7 @@ use proto::client::{ConnectResponse, ReplyHeader};
 use proto::{ErrorCode, OpCode};
 
 use super::clients::{Passwords, encode};
-use super::scenario::Plot;
+use super::scenario::Kind;
 use super::system::sockets::{self, Stream};
 use super::system::threads::{self, Owner};
 use super::{CLIENT_PORT, ELECTION_PORT, MS, World};
@@ -44,16 +44,19 @@ impl World {
     pub(super) fn spawn_side_workload(&mut self, server: usize, script: Script) {
         let (dir, rng) = (self.nodes[server].dir.clone(), self.rng.fork());
         let context = ScriptContext { server, dir, rng };
-        self.guests
+        self.side_workloads
             .push(threads::spawn(Owner::SideWorkload, move || script(context)));
     }
 
     pub(super) fn reap_side_workloads(&mut self) -> Verdict {
-        for guest in self.guests.extract_if(.., |guest| guest.is_finished()) {
-            if let Ok(Err(why)) = guest.join()
-                && self.scenario.plot != Plot::Faults
+        for workload in self
+            .side_workloads
+            .extract_if(.., |workload| workload.is_finished())
+        {
+            if let Ok(Err(why)) = workload.join()
+                && self.scenario.kind != Kind::Faults
             {
-                return violated("guest", why.to_string());
+                return violated("side workload", why.to_string());
             }
         }
         Ok(())
@@ -135,7 +138,7 @@ impl Session {
     }
 
     fn frame(&mut self) -> Outcome<Vec<u8>> {
-        let lost = |e| format!("{} gets no answer: {e}", self.name);
+        let lost = |e| format!("{} gets no response: {e}", self.name);
         let mut length = [0; 4];
         self.stream.read_exact(&mut length).map_err(lost)?;
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
@@ -144,7 +147,7 @@ impl Session {
     }
 
     /// The next response, skipping ping and auth responses.
-    fn answer(&mut self) -> Outcome<ReplyHeader> {
+    fn response(&mut self) -> Outcome<ReplyHeader> {
         loop {
             let mut frame = &self.frame()?[..];
             let header: ReplyHeader = jute::read(&mut frame)?;
@@ -158,13 +161,13 @@ impl Session {
     fn try_ask(&mut self, op: OpCode, body: Vec<u8>) -> Outcome<ReplyHeader> {
         let request = self.request(op, body);
         self.send(&[request])?;
-        self.answer()
+        self.response()
     }
 
     fn ask(&mut self, op: OpCode, body: Vec<u8>) -> Outcome<Zxid> {
-        let answer = self.try_ask(op, body)?;
-        match answer.err {
-            ErrorCode::OK => Ok(Zxid(answer.zxid)),
+        let response = self.try_ask(op, body)?;
+        match response.err {
+            ErrorCode::OK => Ok(Zxid(response.zxid)),
             error => Err(format!("{} gets {error} for {op}", self.name).into()),
         }
     }

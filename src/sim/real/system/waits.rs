@@ -26,8 +26,8 @@ replace! {
     ) -> c_int {
         // Rust always passes attributes, and C++ never does.
         let owner = threads::owner().filter(|_| !attributes.is_null()).unwrap_or(Owner::RocksDb);
-        let (baton, mistake) = (Baton::new(), injected_bug::injected());
-        let start = Box::into_raw(Box::new(Start { owner, baton, mistake, routine, argument }));
+        let (baton, bug) = (Baton::new(), injected_bug::injected());
+        let start = Box::into_raw(Box::new(Start { owner, baton, bug, routine, argument }));
         let error = real::pthread_create(handle, attributes, run_thread, start.cast());
         assert_eq!(error, 0, "the machine has no thread left");
         threads::add(*handle, owner, baton);
@@ -123,7 +123,7 @@ replace! {
 struct Start {
     owner: Owner,
     baton: &'static Baton,
-    mistake: Option<InjectedBug>,
+    bug: Option<InjectedBug>,
     routine: Routine,
     argument: *mut c_void,
 }
@@ -132,7 +132,7 @@ extern "C" fn run_thread(start: *mut c_void) -> *mut c_void {
     // SAFETY: `pthread_create` allocated the `Start`, which is never freed.
     let start = unsafe { *start.cast::<Start>() };
     threads::enter(start.owner, start.baton);
-    injected_bug::inject(start.mistake);
+    injected_bug::inject(start.bug);
     let result = (start.routine)(start.argument);
     threads::leave();
     result
