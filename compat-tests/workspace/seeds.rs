@@ -31,6 +31,10 @@ fn servers_as_they_ship_lose_nothing() {
     assert_eq!(found.failures, []);
     assert!(found.stats.txns > 100 * seeds, "{}", found.stats);
     assert!(found.stats.snapshots > seeds / 4, "{}", found.stats);
+    for branch in ["scheduler queue", "admission wait"] {
+        let reached = found.reached.get(branch).copied().unwrap_or(0);
+        assert!(reached >= seeds / 50, "{branch}: {:?}", found.reached);
+    }
 }
 
 #[test]

@@ -3,9 +3,9 @@
 //! ```text
 //! sim --seeds 0..10000            each of them; ends with 1 and prints the first that fails
 //! sim --seed 77 --trace           one, with every step
-//!     --servers 3                 so many voters, not as the seed has it
-//!     --operator                  somebody changes the members, in some of them
-//!     --bug AckBeforeDurable  with a bug of the past; `--bug all` says which seed finds each of them
+//!     --servers 3                 the number of voters, overriding the seed
+//!     --operator                  with reconfigurations in some seeds
+//!     --bug AckBeforeDurable      with an injected bug; `--bug all` says which seed finds each of them
 //!
 //! sim --real --seeds 0..100       servers as they ship, in simulated time; each seed is a process of its own
 //! ```
@@ -29,13 +29,13 @@ struct Args {
     /// Prints every step.
     #[arg(long)]
     trace: bool,
-    /// So many voters.
+    /// The number of voters.
     #[arg(long)]
     servers: Option<usize>,
-    /// Somebody changes the members.
+    /// Reconfigures the ensemble in some seeds.
     #[arg(long)]
     operator: bool,
-    /// Makes the servers wrong on purpose.
+    /// Injects a bug into the servers.
     #[arg(long)]
     bug: Option<String>,
     /// Whole servers, with the code that ships.
@@ -107,7 +107,7 @@ fn detect_all_bugs(seeds: Range<u64>, is_real: bool) -> ExitCode {
             }
             None => {
                 missed += 1;
-                println!("{name}: nobody noticed");
+                println!("{name}: not detected");
             }
         }
     }
@@ -150,6 +150,9 @@ fn run_real(seeds: Range<u64>, bug: Option<InjectedBug>, args: &Args) -> ExitCod
         found.reconfigured,
         found.stats
     );
+    for (name, seeds) in &found.reached {
+        println!("{seeds} seeds reached: {name}");
+    }
     println!("sim: {passed} passed, {failed} failed");
     match failed {
         0 if passed > 0 => ExitCode::SUCCESS,

@@ -1,8 +1,11 @@
 //! The simulator's side of `base::hooks`, and the queue through which other threads report to the world.
 
 use std::any::Any;
+use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use base::ids::Zxid;
 use bytes::Bytes;
@@ -30,6 +33,8 @@ pub(super) enum End {
 
 static EVENTS: Mutex<Vec<(usize, Event)>> = Mutex::new(Vec::new());
 static DIVISOR: AtomicUsize = AtomicUsize::new(1);
+static CPU_SLOWDOWN: AtomicU32 = AtomicU32::new(1);
+static REACHED: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
 
 /// The events since the last call, each with its server.
 pub(super) fn take_events() -> Vec<(usize, Event)> {
@@ -59,6 +64,16 @@ pub(super) fn kill(server: usize) {
 /// Sets the divisor of [`base::hooks::scaled`].
 pub(super) fn shrink_by(divisor: usize) {
     DIVISOR.store(divisor, Ordering::Relaxed);
+}
+
+/// Sets the factor of [`base::hooks::charge`].
+pub(super) fn slow_down_by(factor: u32) {
+    CPU_SLOWDOWN.store(factor, Ordering::Relaxed);
+}
+
+/// The names that servers have passed to [`base::hooks::reached`].
+pub(super) fn reached() -> BTreeSet<&'static str> {
+    REACHED.lock().clone()
 }
 
 /// The hooks of real servers.
@@ -93,7 +108,25 @@ impl base::hooks::Simulator for Hooks {
         threads::may_preempt();
     }
 
-    fn charge(&self, _time: std::time::Duration) {}
+    /// The thread sleeps, as if it computed on a core of its own while the other threads run.
+    fn charge(&self, time: Duration) {
+        thread_local! {
+            /// The simulated clock counts microseconds, so the remainder is carried to the next charge.
+            static REMAINDER_NS: Cell<u64> = const { Cell::new(0) };
+        }
+        if threads::server().is_some() {
+            let time = time.saturating_mul(CPU_SLOWDOWN.load(Ordering::Relaxed));
+            let nanos = REMAINDER_NS.get() + time.as_nanos() as u64;
+            REMAINDER_NS.set(nanos % 1000);
+            if nanos >= 1000 {
+                threads::sleep(nanos / 1000);
+            }
+        }
+    }
 
-    fn reached(&self, _name: &'static str) {}
+    fn reached(&self, name: &'static str) {
+        if REACHED.lock().insert(name) {
+            trace!("first to reach: {name}");
+        }
+    }
 }

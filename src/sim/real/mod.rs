@@ -102,6 +102,7 @@ fn run(seed: u64, traces: bool, bug: Option<InjectedBug>) -> ! {
     injected_bug::inject(bug);
     base::hooks::register(&hooks::Hooks);
     hooks::shrink_by(scenario.shrinks_by);
+    hooks::slow_down_by(scenario.cpu_slowdown);
     threads::begin(rng.fork(), scenario.preemptions);
     trace::begin(traces);
     let mut world = World::new(scenario, rng);
@@ -113,7 +114,12 @@ fn run(seed: u64, traces: bool, bug: Option<InjectedBug>) -> ! {
         snapshots: world.snapshots,
     };
     match &verdict {
-        Ok(()) => println!("\n{stats}"),
+        Ok(()) => {
+            for name in hooks::reached() {
+                print!("\n{}{name}", seeds::REACHED);
+            }
+            println!("\n{stats}");
+        }
         Err(violation) => trace::print(violation),
     }
     leave(verdict.is_err().into())

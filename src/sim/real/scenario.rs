@@ -9,6 +9,8 @@ use crate::workload::Behaviour;
 
 /// A request limit that fits any single request, but not the paths of all of a session's ephemerals.
 const SMALL_REQUEST_BYTES: u32 = 4000;
+/// A memory limit that fits the tree, but not the buffers of a flooding client or of a frozen learner.
+const SMALL_MEMORY_BYTES: u64 = 1 << 20;
 
 /// The kind of scenario. In most worlds anything may fail, so servers may stop serving and clients may lose their
 /// sessions. All other kinds are calm: there is a single disturbance, which must not cost any server its role or any
@@ -151,6 +153,11 @@ pub struct Scenario {
     pub checkpoints: u64,
     /// See `threads::may_preempt`.
     pub preemptions: u64,
+    /// How many times longer than its estimated cost a request takes. On a slow CPU the small simulated workloads fill
+    /// time slices and queue at the scheduler.
+    pub cpu_slowdown: u32,
+    /// Each server's memory limit. The default would depend on the machine.
+    pub memory_limit_bytes: u64,
     /// A server without data votes only if the operator marks the server as new (`db.autocreate=false`).
     pub marks_new_servers: bool,
     /// Observers may learn from a follower.
@@ -249,6 +256,13 @@ impl Scenario {
                 _ => *rng.pick(&[5, 5, 50]),
             },
             client_threads: *rng.pick(&[1, 2, 3]),
+            cpu_slowdown: *rng.pick(&[1, 1, 30, 300, if has_faults { 1500 } else { 300 }]),
+            // Evictions close connections and links, which a calm scenario does not allow.
+            memory_limit_bytes: if has_faults && rng.chance(200) {
+                SMALL_MEMORY_BYTES
+            } else {
+                1 << 30
+            },
         }
     }
 

@@ -1,5 +1,6 @@
 //! Runs each seed in its own process, by re-executing this program with the seed in the environment.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
@@ -14,6 +15,8 @@ use super::scenario::Scenario;
 const SEED: &str = "SIM_WORLD_SEED";
 const BUG: &str = "SIM_WORLD_BUG";
 const TRACE: &str = "SIM_WORLD_TRACE";
+/// The prefix of the lines in which a world lists the rare branches that it reached.
+pub(super) const REACHED: &str = "reached: ";
 /// A watchdog timeout, because a world whose threads block in a call that is not simulated would never end.
 const HANGS_AFTER_S: u32 = 300;
 
@@ -35,6 +38,8 @@ pub struct Found {
     /// How many of the passed worlds had reconfigurations.
     pub reconfigured: u64,
     pub stats: RunStats,
+    /// For each name of `base::hooks::reached`, how many of the passed worlds reached that branch.
+    pub reached: BTreeMap<String, u64>,
     /// The failed seeds in ascending order, each with its output.
     pub failures: Vec<(u64, String)>,
 }
@@ -110,6 +115,9 @@ impl Search<'_> {
                         found.passed += 1;
                         found.reconfigured += u64::from(scenario.reconfigures);
                         found.stats.add(output.lines().last().unwrap_or_default());
+                        for name in output.lines().filter_map(|line| line.strip_prefix(REACHED)) {
+                            *found.reached.entry(name.to_owned()).or_default() += 1;
+                        }
                     }
                     Err(what) => {
                         if self.keeps_going {

@@ -155,9 +155,15 @@ impl World {
         let (stop, stopped) = oneshot::channel();
         self.nodes[at].stop = Some(stop);
         let stopped = move || Ok(async { _ = stopped.await });
+        // Set here, because `zoo.cfg` does not accept limits this small.
+        let memory_limit_bytes = Some(self.scenario.memory_limit_bytes);
         threads::spawn(Owner::Server(at), move || {
             let run = |config| server::run_until(&config, stopped).map_err(|e| e.to_string());
-            let ran = load(&dir).and_then(run);
+            let limit = |config| Config {
+                memory_limit_bytes,
+                ..config
+            };
+            let ran = load(&dir).map(limit).and_then(run);
             hooks::end_process(ran.map_or_else(End::Failed, |()| End::Stopped));
         });
     }

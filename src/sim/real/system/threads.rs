@@ -1,6 +1,6 @@
 //! The scheduler. A world's threads are real threads, but only one runs at a time. When that thread blocks, the seed
-//! chooses the next one. When all threads are blocked, the clock jumps to the earliest deadline. So computation takes
-//! no simulated time, and waiting takes no real time.
+//! chooses the next one. When all threads are blocked, the clock jumps to the earliest deadline. So waiting takes no
+//! real time, and computation takes only the simulated time that the server charges (`base::hooks::charge`).
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_long};
