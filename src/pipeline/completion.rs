@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::connection::client::Client;
-use crate::flow::admission::Held;
+use crate::flow::throttle::Held;
 
 /// The connection that waits for a transaction, and the permits of its request. The default has neither: the
 /// transaction came from a leader, from the log, or from the server itself.

@@ -12,8 +12,8 @@ use datatree::ops::keeper::Extensions;
 use datatree::ops::read::MultiReadLimits;
 
 use crate::connection::sasl::SaslSettings;
-use crate::flow::admission::RequestThrottleSettings;
 use crate::flow::connection_throttle::ConnectionThrottleSettings;
+use crate::flow::throttle::RequestThrottleSettings;
 
 /// Group commit settings: how long a group may wait for more transactions.
 #[derive(Clone, Copy, Debug)]

@@ -112,7 +112,7 @@ impl Rig {
     }
 
     pub fn throttled(requests_max: usize) -> Rig {
-        let throttle = crate::flow::admission::RequestThrottleSettings {
+        let throttle = crate::flow::throttle::RequestThrottleSettings {
             requests_max,
             stall: std::time::Duration::from_millis(100),
             drop_stale: false,

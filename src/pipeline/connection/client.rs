@@ -26,13 +26,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::client_stats::ClientStats;
 use super::outbox::Outbox;
-use super::oversized::TooLong;
 use super::sasl::Exchange;
 pub use super::send_buffer::Sink;
 use super::send_buffer::{OUT_BYTES_HIGH, SendBuffer, SendStatus};
-use crate::flow::admission::Held;
 use crate::flow::buffer_budget::BufferCharge;
+use crate::flow::throttle::Held;
 use crate::flow::wait_queue::QueuePosition;
+use crate::intake::oversized::TooLong;
 
 /// A request whose response is pending.
 pub(crate) enum Waiting {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use proto::OpCode;
 
-use super::admission::RequestThrottle;
+use super::throttle::RequestThrottle;
 use crate::Pipeline;
 use crate::connection::client::{Phase, State};
-use crate::connection::frames::Batch;
+use crate::intake::frames::Batch;
 
 /// The throttle's decision for a request.
 pub(crate) enum Entry {

@@ -27,7 +27,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::Pipeline;
 use crate::connection::client::{Phase, State};
-use crate::connection::frames::HELD_MAX;
+use crate::intake::frames::HELD_MAX;
 use crate::prep::GROUP_BYTES_MAX;
 use crate::role::Role;
 

@@ -25,7 +25,7 @@ use crate::clock::wall_ms;
 use crate::connection::client::{Client, Waiting};
 use crate::connection::connections::Watchers;
 use crate::context::Context;
-use crate::flow::admission::{AtLeader, Forwarded};
+use crate::flow::throttle::{AtLeader, Forwarded};
 use crate::role::Role;
 pub(crate) use leader::LearnerRequests;
 use proto::txn::TxnHeader;

@@ -10,7 +10,7 @@ use proto::quorum::{ForwardedRequest, QuorumPacket};
 
 use super::member::{LINK, Server, client_of};
 use super::*;
-use crate::connection::frames::{Batch, HELD_MAX, LOOK_EVERY, Received};
+use crate::intake::frames::{Batch, HELD_MAX, LOOK_EVERY, Received};
 
 fn identify(user: &str) -> Vec<u8> {
     let record = AuthPacket {

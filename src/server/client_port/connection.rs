@@ -16,7 +16,7 @@ use net::{Detection, FourLetterHandler};
 use pipeline::Pipeline;
 use pipeline::connection::client::{Client, Next, Phase};
 use pipeline::connection::outbox::Outbox;
-use pipeline::flow::admission::{RequestThrottle, ThrottlePermit, Waited};
+use pipeline::flow::throttle::{RequestThrottle, ThrottlePermit, Waited};
 use pipeline::flow::wait_queue::{PendingPermit, QueuePermit, QueuePosition};
 use tokio::task::JoinHandle;
 use tokio::time::Sleep;

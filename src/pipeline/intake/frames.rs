@@ -11,12 +11,12 @@ use datatree::tree::Tree;
 use jute::frame::{FrameError, HEADER_LEN};
 use proto::OpCode;
 
-use super::client::{Client, Phase, State};
 use super::handshake::Resumed;
 use super::oversized::{READ_PAST_MAX, SEEN_BYTES};
 use crate::Pipeline;
-use crate::flow::admission::{ThrottlePermit, Waited};
+use crate::connection::client::{Client, Phase, State};
 use crate::flow::entry::Entry;
+use crate::flow::throttle::{ThrottlePermit, Waited};
 use crate::flow::wait_queue::{QueuePosition, are_slow, may_take_long};
 use crate::group::GroupSource;
 use crate::prep::{Prep, Preparing};

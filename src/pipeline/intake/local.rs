@@ -14,8 +14,8 @@ use datatree::session::{Owner, Session};
 use datatree::tree::Tree;
 use proto::{ErrorCode, OpCode};
 
-use super::client::{Client, Phase, State, Waiting};
 use super::frames::Batch;
+use crate::connection::client::{Client, Phase, State, Waiting};
 use crate::prep::Request;
 use crate::role::Role;
 use crate::{Pipeline, wall_ms};

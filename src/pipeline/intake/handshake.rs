@@ -13,11 +13,11 @@ use datatree::session::{Owner, Session, password};
 use proto::OpCode;
 use proto::client::{ConnectRequest, MultiHeader};
 
-use super::client::{Client, Phase, State, Waiting};
 use super::frames::Batch;
-use super::welcome::{refuse_session, welcome};
 use crate::completion::Completion;
-use crate::flow::admission::held;
+use crate::connection::client::{Client, Phase, State, Waiting};
+use crate::connection::welcome::{refuse_session, welcome};
+use crate::flow::throttle::held;
 use crate::forward::Requester;
 use crate::prep::Request;
 use crate::role::Role;

@@ -9,9 +9,9 @@ use datatree::ops;
 use proto::client::{AuthPacket, GetSaslRequest, RequestHeader, SetSaslResponse};
 use proto::{ErrorCode, OpCode};
 
-use super::client::{Client, State};
-use super::reply::header_frame;
-use super::sasl::{Proved, Step};
+use crate::connection::client::{Client, State};
+use crate::connection::reply::header_frame;
+use crate::connection::sasl::{Proved, Step};
 use crate::{Pipeline, wall_ms};
 
 impl Pipeline {

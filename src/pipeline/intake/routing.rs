@@ -9,12 +9,12 @@ use datatree::session::Owner;
 use proto::client::RequestHeader;
 use proto::{ErrorCode, OpCode};
 
-use super::client::{Client, State, Waiting};
 use super::frames::Batch;
 use super::local::NoUpgrade;
-use super::reply::header_frame;
 use crate::completion::Completion;
-use crate::flow::admission::{Held, Large, held, held_forwarded};
+use crate::connection::client::{Client, State, Waiting};
+use crate::connection::reply::header_frame;
+use crate::flow::throttle::{Held, Large, held, held_forwarded};
 use crate::prep::{Preparing, Request};
 use crate::role::Role;
 use crate::{Pipeline, wall_ms};

@@ -9,9 +9,9 @@ use jute::frame::HEADER_LEN;
 use proto::client::{MultiHeader, RequestHeader};
 use proto::{ErrorCode, OpCode};
 
-use super::client::{Client, State};
 use super::frames::Batch;
 use crate::Pipeline;
+use crate::connection::client::{Client, State};
 
 /// A request longer than this closes the connection anyway.
 pub(crate) const READ_PAST_MAX: usize = 128 << 20;
