@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use crate::connection::client::Client;
+use crate::flow::admission::Permit;
 use crate::flow::throttle::Held;
 
 /// The connection that waits for a transaction, and the permits of its request. The default has neither: the
@@ -12,12 +13,22 @@ use crate::flow::throttle::Held;
 pub(crate) struct Completion {
     client: Option<Arc<Client>>,
     held: Held,
+    /// Set on the last transaction of a batch, for the whole batch. Transactions are applied in order.
+    admission: Option<Permit>,
 }
 
 impl Completion {
     pub fn new(client: Arc<Client>, held: Held) -> Completion {
         let client = Some(client);
-        Completion { client, held }
+        Completion {
+            client,
+            held,
+            admission: None,
+        }
+    }
+
+    pub fn hold(&mut self, permit: Permit) {
+        self.admission = Some(permit);
     }
 
     /// The waiting connection. If the handle has none, `find` may supply one.
@@ -33,5 +44,6 @@ impl Completion {
 
     pub fn release_permits(&mut self) {
         self.held = None;
+        self.admission = None;
     }
 }

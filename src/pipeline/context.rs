@@ -5,13 +5,18 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use base::ids::SessionId;
-use base::locks::{RwLock, RwLockReadGuard};
+use base::locks::{Mutex, RwLock, RwLockReadGuard};
+use datatree::auth::Id;
 use datatree::ops::{Rules, TreeLimit};
 use datatree::session::Sessions;
 use datatree::tree::Tree;
 
 use crate::client_log::ClientLog;
 use crate::clock::{SessionClock, wall_ms};
+use crate::flow::admission::Admission;
+use crate::flow::connection_throttle::ConnectionThrottle;
+use crate::flow::pacer::Limits;
+use crate::flow::throttle::{LargeRequests, RequestThrottle};
 use crate::role::{CurrentRole, Role};
 use crate::settings::Settings;
 use crate::stats::Stats;
@@ -23,6 +28,7 @@ pub struct Context {
     pub(crate) rules: Rules,
     pub(crate) settings: Settings,
     pub(crate) clock: SessionClock,
+    pub limits: Limits,
     pub stats: Arc<Stats>,
     pub client_log: ClientLog,
 }
@@ -37,6 +43,7 @@ impl Context {
             sessions.track(id, timeout_ms, 0);
         }
         Context {
+            limits: limits(&settings),
             tree: RwLock::new(tree),
             sessions,
             role: CurrentRole::new(Role::Standalone),
@@ -101,9 +108,34 @@ impl Context {
         matches!(self.role(), Role::Standalone | Role::Leading)
     }
 
+    /// Whether a connection with these identities satisfies `enforce.auth.schemes`.
+    #[inline]
+    pub(crate) fn accepts_identities(&self, ids: &[Id]) -> bool {
+        let schemes = &self.settings.enforced_schemes;
+        schemes.is_empty() || self.rules.providers.satisfies_enforcement(schemes, ids)
+    }
+
     /// On a leader: whether an unknown session may be a local session of another server.
     pub(crate) fn may_be_local_elsewhere(&self, id: SessionId) -> bool {
         let from = id.0.to_be_bytes()[0];
         self.settings.local_sessions && from != self.sessions.server()
+    }
+}
+
+fn limits(settings: &Settings) -> Limits {
+    let admission = Admission::new(
+        settings.outstanding_max,
+        settings.memory.outstanding.clone(),
+    );
+    let connection_throttle = settings.connection_throttle.clone();
+    Limits {
+        admission: Arc::new(admission),
+        throttle: settings.request_throttle.clone().map(RequestThrottle::new),
+        large_requests: LargeRequests::new(
+            settings.large_request_threshold,
+            settings.large_request_bytes_max,
+        ),
+        connection_throttle: connection_throttle
+            .map(|settings| Mutex::new(ConnectionThrottle::new(settings, 0))),
     }
 }

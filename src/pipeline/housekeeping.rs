@@ -142,4 +142,35 @@ impl Pipeline {
             self.heard_of(&session, now_ms);
         }
     }
+
+    /// Removes an expired session and closes its connection without a response.
+    pub(crate) fn local_session_expired(&self, session: &Session) {
+        self.sessions.remove(session.id);
+        if let Some(client) = session.conn().and_then(|conn| self.connections.get(conn)) {
+            client.kill();
+        }
+    }
+
+    pub fn local_session_count(&self) -> usize {
+        if self.settings.local_sessions {
+            self.sessions.local_len()
+        } else {
+            0
+        }
+    }
+
+    /// Touches the session of a client that sent input which cannot be handled yet, so that the delay does not expire
+    /// the session.
+    pub fn heard(&self, client: &Client) {
+        let now_ms = self.now_ms();
+        client.is_heard(now_ms);
+        if let Some(session) = client.session().filter(|session| !session.is_closing()) {
+            self.heard_of(&session, now_ms);
+        }
+    }
+
+    pub(crate) fn heard_of(&self, session: &Arc<Session>, now_ms: i64) {
+        self.sessions.touch(session, now_ms);
+        self.forwarder.touched(session);
+    }
 }

@@ -1,15 +1,15 @@
 //! The request pipeline. Corresponds to Java's `ZooKeeperServer` and its chain of request processors.
 //!
 //! ```text
-//! standalone, leader   connection -> prep -> sync -> commit -> finalize -> connection
-//! learner              connection -> forward -> (the leader) -> sync -> commit -> finalize -> connection
-//! a read               connection -> read -> connection
+//! standalone, leader   intake -> prep -> sync -> commit -> finalize -> connection
+//! learner              intake -> forward -> (the leader) -> sync -> commit -> finalize -> connection
+//! a read               intake -> read -> connection
 //! ```
 //!
 //! Each stage is a folder with one type that owns the stage's state. [`Pipeline::new`] wires the stages, and
 //! `Pipeline::set_role` sets them up for each role. Stages use each other one way: sync takes groups from prep's queue
 //! and passes them to commit, commit calls finalize, and finalize reports to prep and forward what has been applied.
-//! [`checkpoint`] keeps the tree on disk up to date.
+//! [`flow`] decides when intake may take the next request. [`checkpoint`] keeps the tree on disk up to date.
 //!
 //! # Lock order
 //!
@@ -36,7 +36,7 @@ pub mod forward;
 mod group;
 pub mod hot_paths;
 mod housekeeping;
-pub mod intake;
+mod intake;
 pub mod long_nodes;
 mod memory_monitor;
 pub mod prep;
@@ -78,14 +78,14 @@ use connection::client::Client;
 use connection::connections::Connections;
 pub use context::Context;
 use finalize::FinalProcessor;
-use flow::connection_throttle::ConnectionThrottle;
+use flow::pacer::Grants;
 use flow::pauses::PauseDetector;
-use flow::throttle::{LargeRequests, RequestThrottle};
 use forward::{Forward, Forwarder, LearnerRequests};
 use hot_paths::HotPaths;
 pub use intake::frames::Received;
+use intake::{handshake, local};
 use memory_monitor::MemoryMonitor;
-use prep::{GROUP_BYTES_MAX, OUTSTANDING_BYTES_MAX, PrepProcessor};
+use prep::PrepProcessor;
 pub use role::Role;
 pub use settings::Settings;
 use stages::Stages;
@@ -110,10 +110,6 @@ pub struct Pipeline {
     is_expiry_suspended: AtomicBool,
     pauses: Arc<PauseDetector>,
     long_nodes: Mutex<long_nodes::LargeNodeScan>,
-    large: LargeRequests,
-    line: flow::wait_queue::WaitQueue,
-    throttle: Option<Arc<RequestThrottle>>,
-    connection_throttle: Option<Mutex<ConnectionThrottle>>,
 }
 
 impl Deref for Pipeline {
@@ -140,8 +136,12 @@ impl Pipeline {
     /// Wires the stages of a standalone server. A member calls [`Pipeline::join`] next.
     pub fn new(mut tree: Tree, rules: Rules, settings: Settings) -> (Arc<Pipeline>, Pending) {
         remove_orphans(&mut tree);
-        let prep = Arc::new(PrepProcessor::new(tree.last_zxid()));
+        let last_zxid = tree.last_zxid();
         let context = Arc::new(Context::new(tree, rules, settings));
+        let prep = Arc::new(PrepProcessor::new(
+            last_zxid,
+            context.limits.admission.clone(),
+        ));
         let settings = &context.settings;
         let connections = Arc::new(Connections::new(&settings.memory));
         let forwarder = Arc::new(Forwarder::new(context.clone()));
@@ -159,8 +159,6 @@ impl Pipeline {
         let sync = SyncProcessor::new(context.clone(), prep.clone(), commit.clone(), on_pause);
 
         let (checkpoints, pending) = checkpoint::channel(context.stats.clone());
-        let throttle = settings.request_throttle.clone();
-        let connection_throttle = settings.connection_throttle.clone();
         let pipeline = Pipeline {
             connections,
             prep,
@@ -174,14 +172,6 @@ impl Pipeline {
             is_expiry_suspended: AtomicBool::new(false),
             pauses,
             long_nodes: Mutex::default(),
-            large: LargeRequests::new(
-                settings.large_request_threshold,
-                settings.large_request_bytes_max,
-            ),
-            line: Default::default(),
-            throttle: throttle.map(|settings| Arc::new(RequestThrottle::new(settings))),
-            connection_throttle: connection_throttle
-                .map(|settings| Mutex::new(ConnectionThrottle::new(settings, 0))),
             context,
         };
         (Arc::new(pipeline), pending)
@@ -313,6 +303,11 @@ impl Pipeline {
         self.learner_requests().revalidate(link, id, timeout_ms)
     }
 
+    /// Handles the leader's response to a session revalidation. Returns the observer's link if an observer asked.
+    pub fn revalidated(&self, id: SessionId, is_valid: bool) -> Option<LinkId> {
+        handshake::revalidated(self.stages(), id, is_valid)
+    }
+
     fn learner_requests(&self) -> LearnerRequests<'_> {
         LearnerRequests {
             context: &self.context,
@@ -395,12 +390,30 @@ impl Pipeline {
     /// Accepted writes that are not applied yet: prepared transactions plus requests forwarded to the leader.
     #[inline]
     pub fn outstanding(&self) -> usize {
-        self.stages().outstanding()
+        self.limits.admission.requests()
     }
 
-    /// The total size of those writes.
+    /// The total cost of those writes, and the capacity that is reserved or borrowed.
     pub fn outstanding_bytes(&self) -> usize {
-        self.stages().outstanding_bytes()
+        self.limits.admission.bytes()
+    }
+
+    /// Handles one batch: the complete frames at the front of `input`, as far as flow control allows. Without `grants`
+    /// the batch is not subject to the scheduler.
+    #[inline]
+    pub fn receive(
+        &self,
+        client: &Arc<Client>,
+        input: &[u8],
+        grants: Option<&mut Grants>,
+    ) -> Received {
+        let receive = |grants: &mut Grants| {
+            intake::frames::receive(self.stages(), &self.hot_paths, client, input, grants)
+        };
+        match grants {
+            Some(grants) => receive(grants),
+            None => receive(&mut Grants::default()),
+        }
     }
 
     /// Cleans up a closed connection. The session stays alive.
@@ -412,45 +425,22 @@ impl Pipeline {
     /// Closes the connection and detaches it from its session. [`Connections::forget_some`] does the remaining cleanup.
     pub fn leave(&self, client: &Client) {
         client.give_up();
-        self.forwarder.count_abandoned(client);
         if let Some(session) = client.session() {
             session.detach(client.id);
             if session.has_ended_locally() {
                 // The queued close will never be processed now.
                 self.sessions.remove(session.id);
-                self.close_latecomer(&session);
+                local::close_latecomer(&self.connections, &session);
             }
         }
         self.stats.metrics.connection_drop_count.increment();
     }
 
-    pub fn request_throttle(&self) -> Option<&Arc<RequestThrottle>> {
-        self.throttle.as_ref()
-    }
-
     /// Probability that a handshake is rejected before the token bucket is consulted.
     pub fn connection_drop_chance(&self) -> f64 {
-        self.connection_throttle
+        self.limits
+            .connection_throttle
             .as_ref()
             .map_or(0.0, |throttle| throttle.lock().drop_chance())
-    }
-
-    /// Whether backpressure applies: connections that already have an outstanding request are not read.
-    #[inline]
-    pub fn is_busy(&self) -> bool {
-        self.outstanding() > self.settings.outstanding_max
-            || self.has_txn_backlog()
-            || self.has_forward_backlog()
-    }
-
-    /// Whether too many bytes of transactions prepared here are waiting for the disk or the quorum.
-    fn has_txn_backlog(&self) -> bool {
-        self.prep.waiting_bytes() > GROUP_BYTES_MAX
-            || self.prep.outstanding_bytes() > OUTSTANDING_BYTES_MAX
-    }
-
-    /// Whether too many bytes of forwarded requests are waiting for the leader.
-    fn has_forward_backlog(&self) -> bool {
-        self.forwarder.outstanding_bytes() > GROUP_BYTES_MAX
     }
 }

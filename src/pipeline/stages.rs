@@ -25,18 +25,6 @@ pub(crate) struct Stages<'a> {
 }
 
 impl Stages<'_> {
-    /// Accepted writes that are not applied yet: prepared transactions plus requests forwarded to the leader.
-    #[inline]
-    pub fn outstanding(&self) -> usize {
-        self.prep.outstanding() + self.forwarder.outstanding()
-    }
-
-    /// The total size of those writes.
-    #[inline]
-    pub fn outstanding_bytes(&self) -> usize {
-        self.prep.outstanding_bytes() + self.forwarder.outstanding_bytes()
-    }
-
     /// Submits a server-generated request. Returns false if this server is neither leader nor standalone.
     pub fn submit_own(&self, session: SessionId, op: Write, body: &[u8]) -> bool {
         let tree = self.context.tree.read();

@@ -14,7 +14,7 @@ use datatree::ops::put;
 use pipeline::Pipeline;
 use pipeline::connection::client::{Client, Next, Sink};
 use pipeline::connection::outbox::Outbox;
-use pipeline::flow::wait_queue::QueuePosition;
+use pipeline::flow::pacer::Pacer;
 use proto::client::{ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader};
 use proto::{Buffer, ErrorCode, OpCode, Trailing};
 use serde::Serialize;
@@ -22,8 +22,6 @@ use serde::Serialize;
 /// Session timeout, for a call that gets stuck.
 const SESSION_MS: i32 = 10_000;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Retry delay when too many requests are outstanding.
-const PAUSE: Duration = Duration::from_millis(20);
 const XID: i32 = 1;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -164,32 +162,24 @@ impl LocalConnection {
         }
     }
 
+    /// Passes a frame to the pipeline, waiting in the same queues as any other client.
     async fn say(&self, frame: Vec<u8>) {
-        let (mut rest, mut turn) = (frame, None);
+        let (mut rest, mut pacer) = (frame, Pacer::new(self.outbox.scheduler.clone()));
         loop {
             let (pipeline, client) = (self.pipeline.clone(), self.client.clone());
             // Takes locks and may write the log, so it runs on a blocking thread.
             let receive = move || {
-                let received = pipeline.receive(&client, &rest, None);
+                let received = pipeline.receive(&client, &rest, Some(pacer.begin_batch()));
                 rest.drain(..received.consumed);
-                (rest, received)
+                pacer.end_batch(received.took, received.consumed);
+                pacer.wait_for(received.blocked, &pipeline.limits, rest.len());
+                (rest, pacer)
             };
-            let Ok((unread, received)) = tokio::task::spawn_blocking(receive).await else {
-                return;
-            };
-            rest = unread;
-            // A call is not queued in the throttle, so release the permit: other large writes must not wait until this
-            // one is admitted.
-            drop(turn.take());
-            if received.needs_turn {
-                self.client.set_queue_position(QueuePosition::Waits);
-                turn = Some(self.pipeline.clone().join_write_queue().await);
-                self.client.set_queue_position(QueuePosition::HasTurn);
-            } else if received.stalled {
-                tokio::time::sleep(PAUSE).await;
-            } else {
-                return;
+            match tokio::task::spawn_blocking(receive).await {
+                Ok(left) if left.1.is_waiting() => (rest, pacer) = left,
+                _ => return,
             }
+            std::future::poll_fn(|cx| pacer.poll_wait(cx, |_| false)).await;
         }
     }
 
@@ -234,7 +224,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_long_write_waits_for_its_turn() {
+    async fn large_write_waits_for_admission() {
         let rig = Rig::new();
         let line = LocalConnection {
             pipeline: rig.pipeline.clone(),
@@ -247,7 +237,7 @@ mod tests {
             data: Buffer::from(vec![7; 17_000]),
             version: -1,
         };
-        let first = rig.pipeline.clone().join_write_queue().await;
+        let first = rig.pipeline.limits.admission.join(0);
         let (client, write) = (line.client.clone(), request(XID, OpCode::SET_DATA, &record));
         let saying = tokio::spawn(async move { line.say(write).await });
         while !client.is_kept_waiting() && !saying.is_finished() {

@@ -1,12 +1,13 @@
-//! The pipeline's side of a connection: the queue of pending requests, and the output buffers.
+//! The pipeline's side of a connection: what the connection's task and the applying thread share.
 //!
-//! This is where per-session ordering is enforced. A read with no outstanding write before it is served immediately. A
-//! read behind a write is queued, and is served by the thread that applies that write, before any later transaction is
-//! applied.
+//! ```text
+//! receive buffer ---> request queue ---> send buffer ---> socket
+//!  (the task's)   |   (behind a write)   ^
+//!                 +----------------------+  a read with nothing before it
+//! ```
 //!
-//! The crate's documentation gives the lock order.
+//! The tree's lock is taken before a connection's state. No thread holds the states of two connections at once.
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -17,117 +18,17 @@ use base::ids::{ConnId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard};
 use datatree::auth::Id;
-use datatree::ops::{Read, Write};
 use datatree::session::Session;
 use datatree::tree::Tree;
-use proto::ErrorCode;
-use smallvec::SmallVec;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::client_stats::ClientStats;
 use super::outbox::Outbox;
+use super::request_queue::{RequestQueue, Waiting};
 use super::sasl::Exchange;
 pub use super::send_buffer::Sink;
-use super::send_buffer::{OUT_BYTES_HIGH, SendBuffer, SendStatus};
+use super::send_buffer::{SendBuffer, SendStatus};
+use crate::flow::Blocked;
 use crate::flow::buffer_budget::BufferCharge;
-use crate::flow::throttle::Held;
-use crate::flow::wait_queue::QueuePosition;
-use crate::intake::oversized::TooLong;
-
-/// A request whose response is pending.
-pub(crate) enum Waiting {
-    /// The handshake, waiting for its session.
-    Connect { timeout_ms: i32, legacy: bool },
-    Write {
-        xid: i32,
-        op: Write,
-        /// Learner only: the number under which the request was forwarded, and which its transaction carries.
-        number: i32,
-        since: Instant,
-        /// Learner only. Elsewhere the queued transaction holds this.
-        held: Held,
-        /// The error to return if the leader rejects the request, for reasons that only this server knows.
-        refused_as: Option<ErrorCode>,
-        /// The request body, if it is needed to build the response.
-        asked: Option<Box<[u8]>>,
-        /// The length of the request.
-        bytes: usize,
-    },
-    Read {
-        xid: i32,
-        op: Read,
-        /// Most reads are short and fit inline, which avoids an allocation that another thread would have to free.
-        body: SmallVec<[u8; 64]>,
-        ids: Arc<[Id]>,
-        since: Instant,
-        held: Held,
-        /// The estimated cost, counted towards `OUT_BYTES_HIGH`.
-        bytes: usize,
-    },
-    /// Waits for the leader's confirmation, and for all earlier transactions to be delivered here.
-    Sync {
-        xid: i32,
-        body: Box<[u8]>,
-        since: Instant,
-        held: Held,
-        synced: bool,
-    },
-    /// A barrier: an empty transaction ordered after the writes of the session's previous connection. Has no response.
-    EarlierWrites { number: i32 },
-    /// A closeSession for a local session.
-    CloseLocal { xid: i32, since: Instant },
-    /// Rejected without processing. The error is sent in request order.
-    Refused {
-        xid: i32,
-        err: ErrorCode,
-        since: Instant,
-        held: Held,
-    },
-    /// An encoded response that waits for earlier responses.
-    Ready(Box<[u8]>),
-    /// Closes the connection. Later requests get no response.
-    Close,
-}
-
-impl Waiting {
-    /// The bytes that this entry counts towards `OUT_BYTES_HIGH`.
-    fn bytes(&self) -> usize {
-        match self {
-            Waiting::Read { bytes, .. } if !is_enabled(InjectedBug::ReadsPileUp) => *bytes,
-            Waiting::Sync { body, .. } => body.len(),
-            _ => 0,
-        }
-    }
-
-    fn has_its_turn(&self) -> bool {
-        !matches!(
-            self,
-            Waiting::Connect { .. }
-                | Waiting::Write { .. }
-                | Waiting::EarlierWrites { .. }
-                | Waiting::Sync { synced: false, .. }
-        )
-    }
-}
-
-/// By how much reads that were queued at the same time exceeded their estimated cost. Znodes may grow while a read is
-/// queued.
-#[derive(Default)]
-pub(crate) struct Overrun {
-    bytes: usize,
-    since: Option<Instant>,
-}
-
-impl Overrun {
-    /// Adds `more` for a read that arrived at `came`, and returns the total.
-    pub fn add(&mut self, more: usize, came: Instant) -> usize {
-        if self.since.is_none_or(|since| came > since) {
-            (self.bytes, self.since) = (0, Some(Instant::now()));
-        }
-        self.bytes += more;
-        self.bytes
-    }
-}
 
 /// The connection's handshake phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,51 +40,41 @@ pub enum Phase {
     Established,
 }
 
+/// Whether the connection still takes requests and sends responses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lifecycle {
+    Open,
+    /// The connection closes once the output is sent.
+    Finishing,
+    /// No more output and no more responses.
+    Closed,
+}
+
+/// A request longer than `jute.maxbuffer` that is being discarded.
+pub(crate) struct Oversized {
+    pub xid: i32,
+    pub left_bytes: usize,
+}
+
 pub(crate) struct State {
     pub phase: Phase,
+    lifecycle: Lifecycle,
     pub session: Option<Arc<Session>>,
     /// The session's previous connection, until this connection has closed it.
     pub replaces: Option<ConnId>,
-    pub ids: Arc<[Id]>,
     /// The last zxid that the client had seen when it connected.
     pub zxid_seen: Zxid,
-    /// An oversized request that is being discarded.
-    pub too_long: Option<TooLong>,
+    pub ids: Arc<[Id]>,
     /// The SASL exchange in progress, waiting for the next token.
     pub sasl: Option<Exchange>,
-    pub queue: VecDeque<Waiting>,
-    pub queue_position: QueuePosition,
-    /// The connection's last batch of requests was slow.
-    pub was_slow: bool,
-    /// The next request is a read that is too expensive to queue. The read stays in the receive buffer until the queue
-    /// is empty.
-    pub has_long_read: bool,
-    /// One of the few permits that let queued reads cost more than `WAITING_BYTES_LOW`.
-    heavy_reader: Option<OwnedSemaphorePermit>,
-    overrun: Overrun,
-    /// Learner only: the last request number and the total size of the writes that were dropped from the queue.
-    pub abandoned: Option<(i32, usize)>,
-    /// Estimated size of the queued reads with their responses, and of the queued syncs.
-    waiting_bytes: usize,
-    /// Total length of the queued writes, and an upper bound on the length of each.
-    writes_bytes: usize,
-    longest_write_bytes: usize,
+    pub oversized: Option<Oversized>,
+    pub queue: RequestQueue,
     pub output: SendBuffer,
-    /// The connection closes once the output is sent.
-    finishing: bool,
-    /// The connection is closed: no more output and no more responses.
-    dead: bool,
-    /// The task is waiting for something other than its socket, and needs an explicit wake-up.
-    paused: bool,
+    /// Set while the task is waiting for something other than its socket.
+    pub blocked: Option<Blocked>,
     waker: Option<Waker>,
 }
 
-/// Maximum length of a connection's request queue.
-const QUEUE_MAX: usize = 4096;
-/// Any connection may queue reads of this total cost behind its writes.
-const WAITING_BYTES_LOW: usize = 128 << 10;
-/// Queued reads may cost this many times their allowance. Work beyond that is charged to a server-wide limit.
-const OVERRUN_TIMES: usize = 8;
 /// How long to wait for the peer to close after the last response.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -207,12 +98,13 @@ pub struct Client {
 /// What the connection's task must do next.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
+    /// Handle more input, after waiting in a queue if the last batch asked for that.
     Read,
     /// The socket is full and output remains.
     AwaitWritable,
     /// There is more to send, after yielding to other connections.
     SendOn,
-    /// Backpressure: too many pending requests or unsent bytes. The task will be woken.
+    /// The connection is blocked by its own requests or output. The task will be woken.
     Pause,
     /// All output is sent; wait for the peer to close. Closing first with unread input would reset the connection and
     /// could lose the last response.
@@ -241,23 +133,13 @@ impl Client {
             session: None,
             ids,
             zxid_seen: Zxid::ZERO,
-            too_long: None,
             sasl: None,
-            queue: VecDeque::new(),
-            queue_position: QueuePosition::No,
-            was_slow: false,
-            has_long_read: false,
-            heavy_reader: None,
-            overrun: Overrun::default(),
-            abandoned: None,
+            oversized: None,
+            queue: RequestQueue::default(),
             replaces: None,
-            waiting_bytes: 0,
-            writes_bytes: 0,
-            longest_write_bytes: 0,
             output: SendBuffer::new(output_charge),
-            finishing: false,
-            dead: false,
-            paused: false,
+            lifecycle: Lifecycle::Open,
+            blocked: None,
             waker: None,
         };
         Client {
@@ -311,7 +193,7 @@ impl Client {
     /// Closes the connection without sending any more output.
     pub fn kill(&self) {
         let mut state = self.state.lock();
-        state.dead = true;
+        state.lifecycle = Lifecycle::Closed;
         wake(state);
     }
 
@@ -331,7 +213,7 @@ impl Client {
     pub fn finish_with(&self, text: Vec<u8>) {
         let mut state = self.state.lock();
         state.output.push_bytes(text);
-        state.finishing = true;
+        state.close_after_output();
     }
 
     /// Called by the connection's task before it waits. Registers the waker. `has_unread`: the task holds unconsumed
@@ -341,27 +223,23 @@ impl Client {
         if !state.waker.as_ref().is_some_and(|w| w.will_wake(waker)) {
             state.waker = Some(waker.clone());
         }
-        state.paused = false;
-        if state.dead {
-            return Next::Close;
-        }
-        match state.output.status() {
-            SendStatus::Full => return Next::AwaitWritable,
-            SendStatus::Yielded => return Next::SendOn,
-            SendStatus::Idle | SendStatus::Sending | SendStatus::Ended => {}
-        }
-        if state.finishing {
-            return Next::AwaitEnd;
-        }
-        // Clients almost never send while their session is being created, so usually the task need not pause and be
-        // woken.
-        let connecting = state.phase == Phase::Connecting && has_unread;
-        state.paused = !state.takes_requests() || connecting || state.is_backpressured();
-        if state.paused {
-            Next::Pause
-        } else {
-            Next::Read
-        }
+        let pending = state.queue.len();
+        state.blocked = state.blocked.filter(|blocked| blocked.persists(pending));
+        let (next, blocked) = match (state.lifecycle, state.output.status()) {
+            (Lifecycle::Closed, _) => (Next::Close, None),
+            (_, SendStatus::Full) => (Next::AwaitWritable, state.blocked.or(Some(Blocked::Output))),
+            (_, SendStatus::Yielded) => (Next::SendOn, state.blocked),
+            (Lifecycle::Finishing, _) => (Next::AwaitEnd, None),
+            (Lifecycle::Open, _) => {
+                let blocked = state.blocked.or(state.check_backpressure(has_unread).err());
+                match blocked {
+                    Some(Blocked::Output | Blocked::OwnRequests { .. }) => (Next::Pause, blocked),
+                    _ => (Next::Read, blocked),
+                }
+            }
+        };
+        state.blocked = blocked;
+        next
     }
 
     /// Call when the socket becomes writable. Returns false if the socket filled up again.
@@ -376,24 +254,19 @@ impl Client {
     /// remaining responses.
     pub fn is_idle_too_long(&self, now: Instant, patience: Duration) -> bool {
         let mut state = self.state.lock();
-        let patience = match state.output.status() == SendStatus::Ended {
-            _ if state.finishing && is_enabled(InjectedBug::UntakenAnswersStay) => return false,
-            true => LINGER,
-            false if state.finishing || state.phase == Phase::New => patience,
-            false => return false,
+        let is_finishing = state.lifecycle == Lifecycle::Finishing;
+        let patience = match state.output.status() {
+            _ if is_finishing && is_enabled(InjectedBug::UntakenAnswersStay) => return false,
+            SendStatus::Ended => LINGER,
+            _ if is_finishing || state.phase == Phase::New => patience,
+            _ => return false,
         };
         state.output.idle_for(now) >= patience
     }
 
-    /// Pauses reading until the next response, if a request is pending. Returns whether the connection is paused.
-    pub fn pause_if_waiting(&self) -> bool {
-        let mut state = self.state.lock();
-        state.paused = !state.queue.is_empty();
-        state.paused
-    }
-
-    pub fn set_queue_position(&self, queue_position: QueuePosition) {
-        self.state.lock().queue_position = queue_position;
+    /// Why the connection's next request is waiting.
+    pub fn blocked(&self) -> Option<Blocked> {
+        self.state.lock().blocked
     }
 
     /// Whether the server is not reading this connection because its requests are waiting, through no fault of the
@@ -419,7 +292,7 @@ impl Client {
     /// Sends pending output, unless another thread is sending. Wakes the connection's task if output remains.
     pub fn flush(&self) {
         let mut state = self.state.lock();
-        if !state.output.begin_flush() && !state.dead {
+        if !state.output.begin_flush() && !state.is_closed() {
             let unsent_bytes = state.output.len();
             state.kill();
             wake(state);
@@ -427,8 +300,8 @@ impl Client {
             return;
         }
         let mut sends = 0;
-        while !state.dead {
-            let last = state.finishing;
+        while !state.is_closed() {
+            let last = state.lifecycle == Lifecycle::Finishing;
             let Some(mut segments) = state.output.start_send() else {
                 if last && state.output.try_end() {
                     drop(state);
@@ -441,11 +314,13 @@ impl Client {
             state = self.state.lock();
             sends += 1;
             match sent {
-                Ok(progress) if !state.dead => state.output.finish_send(segments, progress, sends),
+                Ok(progress) if !state.is_closed() => {
+                    state.output.finish_send(segments, progress, sends)
+                }
                 _ => state.kill(),
             }
-            let is_drained = state.output.is_empty() && !state.finishing;
-            if state.output.status() != SendStatus::Idle || state.paused && is_drained {
+            let is_drained = state.output.is_empty() && state.lifecycle != Lifecycle::Finishing;
+            if state.output.status() != SendStatus::Idle || state.blocked.is_some() && is_drained {
                 return wake(state);
             }
         }
@@ -468,95 +343,42 @@ impl State {
         tree.applied_zxid().max(self.zxid_seen).0
     }
 
-    /// Marks the oldest pending sync as complete. Returns false if there is none.
-    pub(crate) fn sync_done(&mut self) -> bool {
-        let oldest = self.queue.iter_mut().find_map(|waiting| match waiting {
-            Waiting::Sync { synced, .. } if !*synced => Some(synced),
-            _ => None,
-        });
-        oldest.map(|synced| *synced = true).is_some()
-    }
-
     fn keeps_waiting(&self) -> bool {
-        self.paused && !self.queue.is_empty() || self.queue_position != QueuePosition::No
+        match self.blocked {
+            Some(Blocked::Admission { .. } | Blocked::Cpu) => true,
+            Some(Blocked::OwnRequests { .. }) => !self.queue.is_empty(),
+            // As in Java, the throttle does not stop a session's clock.
+            Some(Blocked::Output | Blocked::Throttle) | None => false,
+        }
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        !self.dead && !self.finishing
+        self.lifecycle == Lifecycle::Open
     }
 
     /// False once a frame that closes the connection has been read: later input is ignored.
     pub(crate) fn takes_requests(&self) -> bool {
-        self.is_open()
-            && !matches!(
-                self.queue.back(),
-                Some(Waiting::Close | Waiting::CloseLocal { .. })
-            )
+        self.is_open() && !self.queue.ends_with_close()
     }
 
-    /// Backpressure: whether to accept no more requests until some have completed or some output has been sent.
-    pub(crate) fn is_backpressured(&self) -> bool {
-        self.output.is_backpressured(self.waiting_bytes)
-            || self.queue.len() >= QUEUE_MAX
-            || self.has_long_read && !self.queue.is_empty()
-    }
-
-    /// Queues a request and accounts for its size. The reads behind a write are all served at once, before any later
-    /// transaction is applied, so the queue holds only as many as there is room for their responses.
-    pub(crate) fn wait_with(&mut self, request: Waiting) {
-        self.waiting_bytes += request.bytes();
-        if let Waiting::Write { bytes, .. } = request {
-            self.writes_bytes += bytes;
-            self.longest_write_bytes = self.longest_write_bytes.max(bytes);
+    /// Whether the connection's own requests and output allow another request. `has_unread`: input is waiting.
+    #[inline]
+    pub(crate) fn check_backpressure(&self, has_unread: bool) -> Result<(), Blocked> {
+        // Clients almost never send while their session is being created, so usually the task need not be woken.
+        let is_connecting = self.phase == Phase::Connecting && has_unread;
+        let is_backpressured = self.output.is_backpressured(self.queue.read_bytes());
+        if is_backpressured && self.queue.is_empty() {
+            Err(Blocked::Output)
+        } else if is_backpressured
+            || is_connecting
+            || self.queue.is_full()
+            || self.queue.ends_with_close()
+        {
+            let pending = self.queue.len().max(1);
+            Err(Blocked::OwnRequests { pending })
+        } else {
+            Ok(())
         }
-        self.queue.push_back(request);
-    }
-
-    /// Whether a read with an estimated cost of `bytes` may be queued. May acquire one of the permits.
-    pub(crate) fn finds_room(&mut self, bytes: usize, permits: &Arc<Semaphore>) -> bool {
-        if self.waiting_bytes + bytes <= WAITING_BYTES_LOW || self.heavy_reader.is_some() {
-            return true;
-        }
-        self.heavy_reader = permits.clone().try_acquire_owned().ok();
-        self.heavy_reader.is_some()
-    }
-
-    /// Records that a read that arrived at `came` cost `more` than estimated. Returns true if the total is now beyond
-    /// this connection's allowance.
-    pub(crate) fn overruns(&mut self, more: usize, came: Instant) -> bool {
-        let room = match self.heavy_reader {
-            Some(_) => OUT_BYTES_HIGH,
-            None => WAITING_BYTES_LOW,
-        };
-        self.overrun.add(more, came) > OVERRUN_TIMES * room
-    }
-
-    /// Accounts for a write of this length leaving the queue.
-    pub(crate) fn write_done(&mut self, bytes: usize) {
-        self.writes_bytes -= bytes;
-        self.longest_write_bytes = self.longest_write_bytes.min(self.writes_bytes);
-    }
-
-    /// Extra cost charged to a read because earlier writes may enlarge its response. That is rare, so only a fraction
-    /// is charged: enough to stay far below `OUT_BYTES_MAX`.
-    pub(crate) fn growth_bytes(&self, op: Read) -> usize {
-        match op {
-            Read::GetChildren | Read::GetChildren2 | Read::FilteredList | Read::MultiRead => {
-                self.writes_bytes / OVERRUN_TIMES
-            }
-            _ => self.longest_write_bytes / OVERRUN_TIMES,
-        }
-    }
-
-    /// Pops the head of the queue, unless it is waiting for a transaction or a sync.
-    pub(crate) fn next_in_turn(&mut self) -> Option<Waiting> {
-        if self.waiting_bytes == 0 {
-            self.heavy_reader = None;
-        }
-        self.queue.front().filter(|next| next.has_its_turn())?;
-        let next = self.queue.pop_front()?;
-        self.waiting_bytes -= next.bytes();
-        Some(next)
     }
 
     /// The output buffer, for appending whole frames.
@@ -573,39 +395,32 @@ impl State {
 
     /// The dropped writes still take effect, and the session's next connection waits for them.
     fn drop_queue(&mut self) {
-        let is_write = |waiting: &Waiting| {
-            matches!(
-                waiting,
-                Waiting::Write { .. } | Waiting::EarlierWrites { .. }
-            )
-        };
         if let Some(session) = &self.session
-            && self.queue.iter().any(is_write)
+            && self.queue.has_writes()
             && !is_enabled(InjectedBug::NumbersOfClients)
         {
             session.mark_orphaned_writes();
         }
-        self.heavy_reader = None;
-        for waiting in self.queue.drain(..) {
-            if let Waiting::Write {
-                number,
-                held: Some(held),
-                ..
-            } = waiting
-            {
-                let before = self.abandoned.map_or(0, |(_, bytes)| bytes);
-                self.abandoned = Some((number, before + held.forwarded_bytes()));
-            }
+        self.queue = RequestQueue::default();
+    }
+
+    fn is_closed(&self) -> bool {
+        self.lifecycle == Lifecycle::Closed
+    }
+
+    fn close_after_output(&mut self) {
+        if self.is_open() {
+            self.lifecycle = Lifecycle::Finishing;
         }
     }
 
     pub(crate) fn finish(&mut self) {
-        self.finishing = true;
+        self.close_after_output();
         self.drop_queue();
     }
 
     pub(crate) fn kill(&mut self) {
-        self.dead = true;
+        self.lifecycle = Lifecycle::Closed;
         self.drop_queue();
         self.output.clear();
     }

@@ -14,10 +14,10 @@ use datatree::auth::{Id, Providers};
 use datatree::ops::WatchTable;
 use datatree::tree::watch::Watches;
 use hashbrown::HashMap;
-use tokio::sync::Semaphore;
 
-use super::client::{Client, Overrun, Sink};
+use super::client::{Client, Sink};
 use super::outbox::Outbox;
+use super::request_queue::Overrun;
 use crate::clock::wall_ms;
 use crate::flow::buffer_budget::BufferBudget;
 
@@ -27,16 +27,12 @@ pub struct Connections {
     output: Arc<BufferBudget>,
     /// Budget for partial requests.
     input: Arc<BufferBudget>,
-    /// Has [`HEAVY_READERS_MAX`] permits.
-    pub(crate) heavy_readers: Arc<Semaphore>,
     /// The work charged against [`OVERRUNS_BYTES_MAX`].
     overruns: Mutex<Overrun>,
     /// The last charge exceeded that limit.
     is_overrun: AtomicBool,
 }
 
-/// How many connections at a time may queue expensive reads behind their writes.
-const HEAVY_READERS_MAX: usize = 32;
 /// Limits the work beyond the estimate for all reads that are queued at the same time. That work blocks applying
 /// transactions.
 const OVERRUNS_BYTES_MAX: usize = 128 << 20;
@@ -49,7 +45,6 @@ impl Connections {
             watchers: Mutex::new(Watchers::new(&memory.watches)),
             output: BufferBudget::new(memory.output.clone()),
             input: BufferBudget::new(memory.input.clone()),
-            heavy_readers: Arc::new(Semaphore::new(HEAVY_READERS_MAX)),
             overruns: Mutex::default(),
             is_overrun: AtomicBool::new(false),
         }
@@ -102,11 +97,9 @@ impl Connections {
         more
     }
 
-    /// The memory used by the client's watches, if that is enough that cleaning up many such connections would delay
-    /// other clients.
-    pub fn watches_much(&self, client: &Client) -> Option<usize> {
-        let bytes = self.watchers.lock().watches.bytes_of(client.id);
-        (bytes > FEW_WATCHES_BYTES).then_some(bytes)
+    /// Whether cleaning up many connections like this one would delay other clients.
+    pub fn has_many_watches(&self, client: &Client) -> bool {
+        self.watchers.lock().watches.bytes_of(client.id) > FEW_WATCHES_BYTES
     }
 
     /// Closes at most one connection, whose watches keep all others from adding any.

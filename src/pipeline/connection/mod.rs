@@ -1,4 +1,4 @@
-//! A client's connection: framing, handshake, authentication, the request queue and the send buffer.
+//! The state of client connections: session, identities, the request queue and the send buffer.
 //! Corresponds to Java's `NIOServerCnxn`, without the socket.
 //!
 //! The crate's documentation gives the lock order.
@@ -9,6 +9,7 @@ pub mod connections;
 pub(crate) mod events;
 pub mod outbox;
 pub mod reply;
+pub(crate) mod request_queue;
 pub mod sasl;
 mod segments;
 pub mod send_buffer;

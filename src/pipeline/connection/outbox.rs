@@ -8,7 +8,7 @@ use base::locks::Mutex;
 
 use super::client::Client;
 use crate::flow::poll_watermark::PollWatermark;
-use crate::flow::wait_queue::{CleanupQueue, Spent, WaitQueue};
+use crate::flow::scheduler::ThreadScheduler;
 
 /// The applying thread flushes up to this many connections itself, which saves a thread hop.
 const DIRECT_SENDS_MAX: usize = 64;
@@ -20,11 +20,7 @@ pub struct Outbox {
     waiting: Mutex<Waiting>,
     /// The thread's poll watermark.
     pub watermark: PollWatermark,
-    /// The thread's queue for potentially slow requests.
-    pub line: WaitQueue,
-    /// The thread's queue for closed connections with many watches.
-    pub leaving: CleanupQueue,
-    pub(crate) spent: Spent,
+    pub scheduler: Arc<ThreadScheduler>,
 }
 
 #[derive(Default)]

@@ -238,7 +238,7 @@ impl FinalProcessor {
         self.connections.enforce_response_budget();
         let tree = self.context.tree.read();
         let mut state = client.state();
-        if state.sync_done() {
+        if state.queue.sync_done() {
             let mut watches = self.connections.watches();
             self.respond_to_waiting(client, &mut state, &tree, &mut watches, &mut None);
         }

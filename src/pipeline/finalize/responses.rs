@@ -13,9 +13,10 @@ use proto::txn::TxnHeader;
 use proto::{ErrorCode, OpCode};
 
 use super::watches::WatchDispatcher;
-use crate::connection::client::{Client, State, Waiting};
+use crate::connection::client::{Client, State};
 use crate::connection::connections::Connections;
 use crate::connection::reply::put_reply;
+use crate::connection::request_queue::Waiting;
 use crate::connection::welcome;
 use crate::context::Context;
 use crate::read;
@@ -74,7 +75,7 @@ impl Responder<'_> {
                 held,
                 refused_as,
                 asked,
-                bytes,
+                bytes: _,
             }) => {
                 // A forwarded write is identified by its number, and a write prepared here by its xid.
                 assert!(
@@ -82,7 +83,6 @@ impl Responder<'_> {
                     "the transaction of request {} found request {xid} at the head of the connection's queue",
                     header.cxid
                 );
-                state.write_done(bytes);
                 drop(held);
                 let body = asked.as_deref();
                 let extended =
@@ -121,7 +121,7 @@ impl Responder<'_> {
         oldest: &mut Option<Instant>,
     ) -> u64 {
         let mut count = 0;
-        while let Some(next) = state.next_in_turn() {
+        while let Some(next) = state.queue.pop_ready() {
             if let Some(since) = self.respond(client, state, tree, watches, next) {
                 count += 1;
                 oldest.get_or_insert(since);
@@ -223,7 +223,7 @@ impl Responder<'_> {
         } = read;
         let may_cost = |state: &mut State, work: usize| {
             work <= estimate
-                || !state.overruns(work - estimate, since)
+                || !state.queue.overruns(work - estimate, since)
                 || self.connections.may_overrun(work - estimate, since)
         };
         let mut execute = |state: &mut State| {

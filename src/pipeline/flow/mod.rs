@@ -1,9 +1,46 @@
-//! Flow control.
+//! Flow control: decides when a connection's next request may run. Corresponds to Java's `RequestThrottler` and
+//! `globalOutstandingLimit`. This module knows neither connections nor stages.
+//!
+//! # Why no queue can grow
+//!
+//! A request that may not run yet stays in its connection's receive buffer, and [`Blocked`] says why. The server reads
+//! 64 KiB ahead of a blocked connection, to notice pings, and then TCP makes the client wait. So the only way into the
+//! server is closed before anything is allocated, and each place where a request can be has a bound:
+//!
+//! 1. **The receive buffer** holds one request and the read-ahead. All receive buffers are charged to the memory budget,
+//!    which evicts the connection with the oldest.
+//! 2. **The wait queues** of [`admission`], [`scheduler`] and [`throttle`] hold connections, not requests, and a
+//!    connection is in at most one. The number of connections is limited.
+//! 3. **The write path** (prep, log, quorum, apply, and a learner's link to the leader) has no limits of its own. Every
+//!    write holds an admission permit until its transaction is applied or dropped, even if its connection closes first.
+//!    Beyond the limit, a connection gets one small write in at a time, and large writes are admitted one by one. The
+//!    total therefore exceeds the limit by at most one batch for each connection. A leader cannot stop reading a
+//!    learner's link, which also carries acknowledgements, so each learner applies the limit to what it forwards.
+//! 4. **A connection's request queue** holds the requests behind its writes, and is limited by count and by the
+//!    estimated [`cost`] of the responses. A read that is too expensive stays in the receive buffer instead.
+//! 5. **The send buffer** blocks its connection above a high-water mark. Only watch events and the queued responses can
+//!    add to it then. All send buffers are charged to the memory budget, which evicts clients that do not read.
+//!
+//! # Why every wait ends
+//!
+//! A request passes admission first, then the scheduler, then Java's throttle, and keeps what it was granted while it
+//! waits for the next. Nothing waits in the opposite order, and a connection that is blocked by its own output or
+//! requests gives up all grants ([`pacer`]). So a client that does not read delays only itself. The queues are FIFO, and
+//! freeing capacity wakes the head. While the server makes a connection wait, the session does not expire.
+//!
+//! Latency is best effort. Cheap requests overtake the queues, so pings and ordinary clients wait for about one slow
+//! request, and not for one from each connection. Slow requests get no fair share: they run in order of arrival.
 
+pub mod admission;
+mod blocked;
 pub mod buffer_budget;
 pub mod connection_throttle;
-pub mod entry;
+pub mod cost;
+pub mod pacer;
 pub mod pauses;
 pub mod poll_watermark;
+pub mod scheduler;
 pub mod throttle;
-pub mod wait_queue;
+mod wait_queue;
+
+pub use blocked::Blocked;

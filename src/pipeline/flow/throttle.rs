@@ -1,19 +1,21 @@
-//! Admission control: the resources that an in-flight request holds, namely a throttle permit and, for a large request,
-//! its bytes. Both are released on drop, so no exit path can leak them. This module knows nothing about request
-//! contents. Corresponds to Java's `RequestThrottler` and the large-request accounting in `ZooKeeperServer`.
+//! Java's optional limits on requests: `request_throttle_max_requests` and `largeRequestMaxBytes`. A request holds its
+//! share of both until its response, and releases them on drop, so no exit path can leak them. Corresponds to Java's
+//! `RequestThrottler` and the large-request accounting in `ZooKeeperServer`.
 //!
-//! Permits are granted in FIFO order. A granted permit is unavailable to others, so a connection that cannot use a
-//! permit right away must drop it or stop waiting for it.
+//! These are separate from [`admission`](super::admission) because clients can see how they react: the throttle also
+//! delays reads and drops stale requests, and too many large requests close a connection.
 
 use std::collections::VecDeque;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use base::metrics::Metrics;
 use proto::OpCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Sleep;
 
 #[derive(Clone, Debug)]
 pub struct RequestThrottleSettings {
@@ -33,35 +35,84 @@ pub struct RequestThrottleSettings {
 pub struct ThrottlePermit(#[expect(dead_code)] OwnedSemaphorePermit);
 
 pub struct RequestThrottle {
-    pub settings: RequestThrottleSettings,
-    places: Arc<Semaphore>,
+    settings: RequestThrottleSettings,
+    permits: Arc<Semaphore>,
+}
+
+/// A request at the throttle.
+pub(crate) struct Arrival {
+    pub op: OpCode,
+    /// The time since the request's last byte was received.
+    pub age: Duration,
+    pub session_timeout: Duration,
+    pub is_peer_gone: bool,
+}
+
+/// The throttle's decision for a request.
+pub(crate) enum Verdict {
+    Run(ThrottlePermit),
+    /// The request gets `ThrottledOp`.
+    TooLate(ThrottlePermit),
+    Wait,
+    /// The connection is closed.
+    Stale,
 }
 
 impl RequestThrottle {
     pub fn new(settings: RequestThrottleSettings) -> RequestThrottle {
-        let places = settings.requests_max.min(Semaphore::MAX_PERMITS);
+        let permits = settings.requests_max.min(Semaphore::MAX_PERMITS);
         RequestThrottle {
-            places: Arc::new(Semaphore::new(places)),
+            permits: Arc::new(Semaphore::new(permits)),
             settings,
         }
     }
 
-    pub fn try_enter(&self) -> Option<ThrottlePermit> {
-        self.places
-            .clone()
-            .try_acquire_owned()
-            .ok()
-            .map(ThrottlePermit)
+    /// `granted`: a permit that the connection already has.
+    pub(crate) fn judge(
+        &self,
+        request: &Arrival,
+        granted: Option<ThrottlePermit>,
+        metrics: &Metrics,
+    ) -> Verdict {
+        let Arrival { op, age, .. } = *request;
+        let is_stale = self.is_stale(op, request.is_peer_gone, age, request.session_timeout);
+        if is_stale && self.settings.drop_stale {
+            metrics.stale_requests_dropped.add(1);
+            return Verdict::Stale;
+        }
+        let Some(permit) = granted.or_else(|| self.try_enter()) else {
+            metrics.request_throttle_wait_count.add(1);
+            return Verdict::Wait;
+        };
+        if is_stale {
+            metrics.stale_requests.add(1);
+        }
+        let queue_time = &metrics.request_throttle_queue_time_ms;
+        queue_time.record(age.as_millis() as i64);
+        if self.is_too_late(op, age) {
+            Verdict::TooLate(permit)
+        } else {
+            Verdict::Run(permit)
+        }
     }
 
-    /// Waits for a permit. Yields `None` if the semaphore is closed.
-    pub fn enter(&self) -> Pin<Box<dyn Future<Output = Option<ThrottlePermit>> + Send>> {
-        let places = self.places.clone();
-        Box::pin(async move { places.acquire_owned().await.ok().map(ThrottlePermit) })
+    pub fn try_enter(&self) -> Option<ThrottlePermit> {
+        let permit = self.permits.clone().try_acquire_owned();
+        permit.ok().map(ThrottlePermit)
+    }
+
+    /// Joins the FIFO queue for permits.
+    pub(super) fn join(&self) -> Waiter {
+        Waiter {
+            permits: self.permits.clone(),
+            acquiring: None,
+            interval: self.settings.stall,
+            next_check: Box::pin(tokio::time::sleep(self.settings.stall)),
+        }
     }
 
     /// A closeSession is never stale: it must take effect even if the client is gone.
-    pub fn is_stale(&self, op: OpCode, peer_gone: bool, age: Duration, timeout: Duration) -> bool {
+    fn is_stale(&self, op: OpCode, peer_gone: bool, age: Duration, timeout: Duration) -> bool {
         let settings = &self.settings;
         op != OpCode::CLOSE_SESSION
             && (settings.stale_connection_check && peer_gone
@@ -69,7 +120,7 @@ impl RequestThrottle {
     }
 
     /// Exempts requests that open, keep alive or close a session, and setWatches, which clients assume to succeed.
-    pub fn is_too_late(&self, op: OpCode, waited: Duration) -> bool {
+    fn is_too_late(&self, op: OpCode, waited: Duration) -> bool {
         self.settings.op_wait.is_some_and(|max| waited > max)
             && !matches!(
                 op,
@@ -82,12 +133,38 @@ impl RequestThrottle {
     }
 }
 
+/// A connection in the throttle's queue. Dropping the waiter returns a permit that was granted but not taken.
+pub(super) struct Waiter {
+    permits: Arc<Semaphore>,
+    acquiring: Option<Pin<Box<dyn Future<Output = Option<ThrottlePermit>> + Send>>>,
+    interval: Duration,
+    next_check: Pin<Box<Sleep>>,
+}
+
+impl Waiter {
+    /// Ready with a permit, or without one when it is time to check whether the request is stale.
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<ThrottlePermit>> {
+        let acquiring = self.acquiring.get_or_insert_with(|| {
+            let permits = self.permits.clone();
+            Box::pin(async move { permits.acquire_owned().await.ok().map(ThrottlePermit) })
+        });
+        if let Poll::Ready(permit) = acquiring.as_mut().poll(cx) {
+            self.acquiring = None;
+            return Poll::Ready(permit);
+        }
+        ready!(self.next_check.as_mut().poll(cx));
+        let next = tokio::time::Instant::now() + self.interval;
+        self.next_check.as_mut().reset(next);
+        Poll::Ready(None)
+    }
+}
+
 /// The wait state of throttled requests, for when they are retried.
 pub struct Waited {
     /// Length and arrival time of each chunk of input, oldest first.
     arrivals: VecDeque<(usize, Instant)>,
-    pub peer_gone: bool,
-    pub place: Option<ThrottlePermit>,
+    pub is_peer_gone: bool,
+    pub permit: Option<ThrottlePermit>,
 }
 
 /// Further chunks are merged into the last one, which underestimates their age.
@@ -97,8 +174,8 @@ impl Waited {
     pub fn new(bytes: usize, now: Instant) -> Waited {
         Waited {
             arrivals: VecDeque::from([(bytes, now)]),
-            peer_gone: false,
-            place: None,
+            is_peer_gone: false,
+            permit: None,
         }
     }
 
@@ -134,7 +211,7 @@ impl Waited {
 }
 
 /// The byte budget for in-flight large requests.
-pub(crate) struct LargeRequests {
+pub struct LargeRequests {
     threshold: usize,
     bytes_max: usize,
     bytes: Arc<AtomicUsize>,
@@ -191,83 +268,30 @@ impl LargeRequests {
     }
 }
 
-/// The permit and budget shares that a request holds until its response.
+/// The throttle permit and the large-request share that a request holds until its response.
 pub(crate) struct Ticket {
-    _place: Option<ThrottlePermit>,
+    _permit: Option<ThrottlePermit>,
     _large: Option<Large>,
-    forwarded: Option<Forwarded>,
-}
-
-/// Counts the requests that are waiting for the leader.
-#[derive(Default)]
-pub(crate) struct AtLeader {
-    pub requests: AtomicUsize,
-    pub bytes: AtomicUsize,
-}
-
-/// Counts one forwarded request until dropped.
-pub(crate) struct Forwarded {
-    bytes: usize,
-    all: Arc<AtLeader>,
-}
-
-impl Forwarded {
-    pub fn new(all: &Arc<AtLeader>, bytes: usize) -> Forwarded {
-        all.requests.fetch_add(1, Ordering::Relaxed);
-        all.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let all = all.clone();
-        Forwarded { bytes, all }
-    }
-}
-
-impl Drop for Forwarded {
-    fn drop(&mut self) {
-        self.all.requests.fetch_sub(1, Ordering::Relaxed);
-        self.all.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
-impl Ticket {
-    /// The bytes that this request counts as forwarded to the leader.
-    pub(crate) fn forwarded_bytes(&self) -> usize {
-        self.forwarded
-            .as_ref()
-            .map_or(0, |forwarded| forwarded.bytes)
-    }
 }
 
 /// `None` in the common case that nothing is held, which avoids an allocation.
 pub(crate) type Held = Option<Box<Ticket>>;
 
 #[inline]
-pub(crate) fn held(place: Option<ThrottlePermit>, large: Option<Large>) -> Held {
-    if place.is_none() && large.is_none() {
+pub(crate) fn held(permit: Option<ThrottlePermit>, large: Option<Large>) -> Held {
+    if permit.is_none() && large.is_none() {
         return None;
     }
     Some(Box::new(Ticket {
-        _place: place,
+        _permit: permit,
         _large: large,
-        forwarded: None,
-    }))
-}
-
-/// For a write that a learner forwards to the leader.
-pub(crate) fn held_forwarded(
-    place: Option<ThrottlePermit>,
-    large: Option<Large>,
-    forwarded: Forwarded,
-) -> Held {
-    Some(Box::new(Ticket {
-        _place: place,
-        _large: large,
-        forwarded: Some(forwarded),
     }))
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use std::task::{Context, Poll, Waker};
+    use std::task::Waker;
 
     use super::*;
 
@@ -294,28 +318,29 @@ mod tests {
         drop(second);
     }
 
-    #[test]
-    fn permits_are_fifo_and_cancelled_waiter_holds_none() {
+    #[tokio::test]
+    async fn permits_are_fifo_and_cancelled_waiter_holds_none() {
         let throttle = RequestThrottle::new(RequestThrottleSettings {
             requests_max: 1,
+            stall: Duration::from_secs(3600),
             ..settings()
         });
         let mut cx = Context::from_waker(Waker::noop());
-        let place = throttle.try_enter();
-        let mut patient = throttle.enter();
-        let mut second = throttle.enter();
-        assert!(patient.as_mut().poll(&mut cx).is_pending());
-        assert!(second.as_mut().poll(&mut cx).is_pending());
-        drop(place);
+        let permit = throttle.try_enter();
+        let mut patient = throttle.join();
+        let mut second = throttle.join();
+        assert!(patient.poll(&mut cx).is_pending());
+        assert!(second.poll(&mut cx).is_pending());
+        drop(permit);
         assert!(throttle.try_enter().is_none());
-        assert!(second.as_mut().poll(&mut cx).is_pending());
+        assert!(second.poll(&mut cx).is_pending());
         // This waiter was granted the permit but never took it.
         drop(patient);
-        let Poll::Ready(Some(place)) = second.as_mut().poll(&mut cx) else {
-            panic!("the place was lost");
+        let Poll::Ready(Some(permit)) = second.poll(&mut cx) else {
+            panic!("the permit was lost");
         };
         assert!(throttle.try_enter().is_none());
-        drop(place);
+        drop(permit);
         assert!(throttle.try_enter().is_some());
     }
 

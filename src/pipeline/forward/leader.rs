@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId};
+use base::time_slice::TimeSlice;
 use datatree::auth::Id;
 use datatree::ops::{self, Route, Write};
 use datatree::session::{Owner, Session};
@@ -20,8 +21,6 @@ use crate::prep::{Prep, PrepProcessor, Request, Wake};
 
 /// Requests prepared per acquisition of the locks.
 const REQUESTS_MAX: usize = 256;
-/// The clock is read after this many cheap requests.
-const CLOCK_READ_EVERY: usize = 8;
 
 #[derive(Clone, Copy)]
 pub(crate) struct LearnerRequests<'a> {
@@ -82,7 +81,8 @@ impl LearnerRequests<'_> {
             return (Ok(packets.len()), Wake::Nobody);
         };
         // Time spent waiting for the locks is not charged, because others caused it.
-        let (began, allowed) = (Instant::now(), *time_left);
+        let began = Instant::now();
+        let mut slice = TimeSlice::new(began, *time_left);
         let (mut submitted, mut decoded) = (0, Ok(()));
         // Consecutive requests from one client share their identities.
         let (mut sent_ids, mut ids) = (&[][..], Vec::new());
@@ -101,13 +101,11 @@ impl LearnerRequests<'_> {
             }
             self.prepare_one(link, &request, &ids, &tree, prep, time);
             submitted += 1;
-            if submitted % CLOCK_READ_EVERY == 0 || ops::route(request.op).may_take_long() {
-                *time_left = allowed.saturating_sub(began.elapsed());
-                if time_left.is_zero() {
-                    break;
-                }
+            if slice.is_over_after_step(ops::route(request.op).may_take_long()) {
+                break;
             }
         }
+        *time_left = time_left.saturating_sub(began.elapsed());
         // A learner that sends several requests at once will have more to read during the write, so do not write
         // inline.
         let source = match packets {

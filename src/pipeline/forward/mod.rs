@@ -9,7 +9,7 @@
 mod leader;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicI32, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use base::hashing::RandomState;
@@ -22,10 +22,11 @@ use hashbrown::HashMap;
 use proto::OpCode;
 
 use crate::clock::wall_ms;
-use crate::connection::client::{Client, Waiting};
+use crate::connection::client::Client;
 use crate::connection::connections::Watchers;
+use crate::connection::request_queue::Waiting;
 use crate::context::Context;
-use crate::flow::throttle::{AtLeader, Forwarded};
+use crate::flow::admission::Permit;
 use crate::role::Role;
 pub(crate) use leader::LearnerRequests;
 use proto::txn::TxnHeader;
@@ -45,10 +46,6 @@ pub struct Forwarder {
     /// Unset on a standalone server.
     forward: OnceLock<Arc<dyn Forward>>,
     numbers: RequestNumbers,
-    /// Writes that are waiting for the leader.
-    writes: Arc<AtLeader>,
-    /// The sum of [`Waiters::weights`], updated under that lock.
-    weight: AtomicUsize,
     waiting: Mutex<Waiters>,
 }
 
@@ -72,16 +69,15 @@ struct Waiters {
     resuming: HashMap<SessionId, VecDeque<Revalidation>, RandomState>,
     /// Syncs that the leader has not acknowledged, oldest first. Those from a learner's clients count as outstanding
     /// even if their connection closes.
-    syncing: VecDeque<(Requester, Option<Forwarded>)>,
+    syncing: VecDeque<(Requester, Option<Permit>)>,
     /// Clients whose sync the leader has acknowledged, waiting for this server to apply all earlier transactions.
     synced: VecDeque<Arc<Client>>,
     /// On a leader: for each sync not yet passed to the quorum, the last zxid prepared before the sync.
     asking: Vec<Zxid>,
     /// Sessions touched since the last report to the leader.
     touched: Vec<Arc<Session>>,
-    /// Number and extra weight of each write that may cost the leader more than its length, or whose connection has
-    /// closed.
-    weights: VecDeque<(i32, usize)>,
+    /// The number and the permit of each write that is not delivered yet, even if its connection has closed.
+    writes: VecDeque<(i32, Permit)>,
 }
 
 /// The origin of a request to the leader.
@@ -143,8 +139,6 @@ impl Forwarder {
                 next: AtomicU32::new(wall_ms as u32),
                 done: AtomicI32::new((wall_ms - 1) as i32),
             },
-            writes: Arc::default(),
-            weight: AtomicUsize::new(0),
             waiting: Mutex::default(),
         }
     }
@@ -158,7 +152,6 @@ impl Forwarder {
     pub(crate) fn forget(&self) {
         let mut waiting = self.waiting.lock();
         *waiting = Waiters::default();
-        self.weight.store(0, Ordering::Relaxed);
         let last = self.numbers.last();
         self.numbers.done.store(last, Ordering::Relaxed);
     }
@@ -195,12 +188,11 @@ impl Forwarder {
         number
     }
 
-    /// Charges `weight` extra bytes for this write until it is delivered, even if its connection closes first.
-    pub(crate) fn weighs(&self, number: i32, weight: usize) {
-        if weight > 0 && self.numbers.is_under_way(number) {
-            let mut waiting = self.waiting.lock();
-            waiting.weights.push_back((number, weight));
-            self.weight.fetch_add(weight, Ordering::Relaxed);
+    /// Keeps a write's permit until the write is delivered. The caller has held the tree's lock since
+    /// [`Forwarder::write`], so the delivery cannot have happened yet.
+    pub(crate) fn hold_until_delivered(&self, number: i32, permit: Permit) {
+        if self.numbers.is_under_way(number) {
+            self.waiting.lock().writes.push_back((number, permit));
         }
     }
 
@@ -228,18 +220,6 @@ impl Forwarder {
         is_head.then(|| client.clone())
     }
 
-    /// A closed connection's forwarded writes are still in flight, and stay charged until they are delivered.
-    pub(crate) fn count_abandoned(&self, client: &Client) {
-        let Some((number, bytes)) = client.state().abandoned.take() else {
-            return;
-        };
-        // The role cannot change while the tree is locked.
-        let _tree = self.context.tree.read();
-        if self.context.role() == Role::Learner {
-            self.weighs(number, bytes);
-        }
-    }
-
     /// Whether a transaction with this number may belong to a local client's write.
     fn may_have_asked(&self, number: i32) -> bool {
         self.numbers.is_ours(number) || is_enabled(InjectedBug::NumbersOfClients)
@@ -251,15 +231,12 @@ impl Forwarder {
             return;
         }
         self.numbers.done.store(number, Ordering::Relaxed);
-        if self.weight.load(Ordering::Relaxed) == 0 {
-            return;
-        }
-        let weights = &mut self.waiting.lock().weights;
-        while let Some(&(oldest, weight)) = weights.front()
-            && RequestNumbers::is_up_to(oldest, number)
+        let writes = &mut self.waiting.lock().writes;
+        while writes
+            .front()
+            .is_some_and(|(oldest, _)| RequestNumbers::is_up_to(*oldest, number))
         {
-            weights.pop_front();
-            self.weight.fetch_sub(weight, Ordering::Relaxed);
+            writes.pop_front();
         }
     }
 
@@ -268,21 +245,6 @@ impl Forwarder {
         if let Some(forward) = self.forward.get() {
             forward.flush();
         }
-    }
-
-    /// Counts a request of this size as waiting for the leader until the guard is dropped.
-    pub(crate) fn is_under_way(&self, bytes: usize) -> Forwarded {
-        Forwarded::new(&self.writes, bytes)
-    }
-
-    #[inline]
-    pub(crate) fn outstanding(&self) -> usize {
-        self.writes.requests.load(Ordering::Relaxed)
-    }
-
-    #[inline]
-    pub(crate) fn outstanding_bytes(&self) -> usize {
-        self.writes.bytes.load(Ordering::Relaxed) + self.weight.load(Ordering::Relaxed)
     }
 
     pub(crate) fn open_session(&self, client: &Arc<Client>, session: SessionId, timeout_ms: i32) {
@@ -353,9 +315,15 @@ impl Forwarder {
         question
     }
 
-    pub(crate) fn sync(&self, client: &Arc<Client>, session: SessionId, xid: i32, body: &[u8]) {
-        let under_way = self.is_under_way(body.len());
-        self.sync_for(Requester::Client(client.clone()), Some(under_way), || {
+    pub(crate) fn sync(
+        &self,
+        client: &Arc<Client>,
+        session: SessionId,
+        xid: i32,
+        body: &[u8],
+        permit: Permit,
+    ) {
+        self.sync_for(Requester::Client(client.clone()), Some(permit), || {
             self.request(session, xid, OpCode::SYNC, body, &[]);
         });
     }
@@ -366,9 +334,9 @@ impl Forwarder {
     }
 
     /// Sends under the lock, so that the queue order matches the order on the wire.
-    fn sync_for(&self, asker: Requester, under_way: Option<Forwarded>, ask: impl FnOnce()) {
+    fn sync_for(&self, asker: Requester, permit: Option<Permit>, ask: impl FnOnce()) {
         let mut waiting = self.waiting.lock();
-        waiting.syncing.push_back((asker, under_way));
+        waiting.syncing.push_back((asker, permit));
         ask();
     }
 

@@ -1,392 +1,357 @@
-//! Splits a connection's input into frames, and handles all frames of a wake-up under one read lock on the tree.
+//! Splits a connection's input into frames, and lets flow control decide which of them run now.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use base::locks::RwLockReadGuard;
-use datatree::ops;
-use datatree::session::Session;
-use datatree::tree::Tree;
+use datatree::ops::{self, Read, Route};
 use jute::frame::{FrameError, HEADER_LEN};
-use proto::OpCode;
+use proto::client::RequestHeader;
+use proto::{ErrorCode, OpCode};
 
-use super::handshake::Resumed;
-use super::oversized::{READ_PAST_MAX, SEEN_BYTES};
-use crate::Pipeline;
-use crate::connection::client::{Client, Phase, State};
-use crate::flow::entry::Entry;
-use crate::flow::throttle::{ThrottlePermit, Waited};
-use crate::flow::wait_queue::{QueuePosition, are_slow, may_take_long};
-use crate::group::GroupSource;
-use crate::prep::{Prep, Preparing};
+use super::batch::Batch;
+use super::handshake::{self, Resumed};
+use super::oversized::{self, SEEN_BYTES, SKIPPED_BYTES_MAX};
+use super::routing::Router;
+use crate::connection::client::{Client, Phase};
+use crate::context::Context;
+use crate::flow::Blocked;
+use crate::flow::cost::Cost;
+use crate::flow::pacer::Grants;
+use crate::flow::scheduler::CpuShare;
+use crate::flow::throttle::{Arrival, RequestThrottle, Verdict};
+use crate::hot_paths::HotPaths;
+use crate::stages::Stages;
 
-/// The result of processing a connection's input.
+/// The result of a batch.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Received {
     /// Bytes consumed. The remainder starts at a frame boundary.
     pub consumed: usize,
     /// Retry once the remainder has this many bytes.
     pub wanted: usize,
-    /// A complete frame remains and is waiting for a throttle permit.
-    pub stalled: bool,
-    /// A large write remains and must join the wait queue: see [`Pipeline::join_write_queue`].
-    pub needs_turn: bool,
-    /// The time slice is used up. Complete frames may remain; retry after yielding.
-    pub took_long: bool,
-    /// A request remains that is potentially slow, or follows slow ones, and must join its thread's wait queue.
-    pub needs_thread: bool,
-    /// Such requests have used up the thread's time slice. No more of them start until the thread has polled its
-    /// sockets.
-    pub held_thread: bool,
+    /// Why the remainder has to wait. If a complete frame remains without a reason, the time slice is over.
+    pub blocked: Option<Blocked>,
+    /// How long the batch held the locks.
+    pub took: Duration,
 }
 
-/// How long one connection's requests may hold the tree's lock before yielding. The clock is read only every
-/// `LOOK_EVERY` requests.
-pub(crate) const HELD_MAX: Duration = Duration::from_millis(5);
-pub(crate) const LOOK_EVERY: usize = 8;
-
-/// The state and locks of a batch of requests. The prep lock is acquired on first use.
-pub(crate) struct Batch<'a> {
-    pub tree: RwLockReadGuard<'a, Tree>,
-    pub preparing: Option<Preparing<'a>>,
-    pub now: Instant,
-    /// Processing time, set once the frames are handled.
-    took: Option<Duration>,
-    /// Wall-clock time for the batch's transactions, read for the first one.
-    pub wall_ms: Option<i64>,
-    pub answered: u64,
-    pub submitted: usize,
-    /// A request was queued for forwarding to the leader.
-    pub forwarded: bool,
-    /// A client of this leader issued a sync.
-    pub syncs_here: bool,
-    /// The throttle permit for the next request.
-    pub place: Option<ThrottlePermit>,
-    /// The batch had a bulk request or a large response.
-    pub takes_long: bool,
-    /// Set if these requests were throttled earlier.
-    pub waited: Option<&'a mut Waited>,
-    /// The current request exceeded the throttle's wait limit.
-    pub too_late: bool,
-    /// The latest opcode and its count not yet added to the metrics: one entry for non-reads, one for reads.
-    pub uncounted: [(OpCode, u64); 2],
-}
-
-impl<'a> Batch<'a> {
-    pub fn new(
-        tree: RwLockReadGuard<'a, Tree>,
-        now: Instant,
-        waited: Option<&'a mut Waited>,
-    ) -> Batch<'a> {
-        Batch {
-            tree,
-            preparing: None,
-            now,
-            took: None,
-            wall_ms: None,
-            answered: 0,
-            submitted: 0,
-            forwarded: false,
-            syncs_here: false,
-            place: None,
-            takes_long: false,
-            waited,
-            too_late: false,
-            uncounted: [(OpCode::ERROR, 0); 2],
-        }
+/// Consumes the complete frames at the front of `input`, responds where possible, and queues the other requests.
+pub(crate) fn receive(
+    stages: Stages<'_>,
+    hot_paths: &HotPaths,
+    client: &Arc<Client>,
+    input: &[u8],
+    grants: &mut Grants,
+) -> Received {
+    stages.connections.enforce_response_budget();
+    let mut batch = Batch::new(stages);
+    let mut state = client.state();
+    let mut reader = FrameReader {
+        hot_paths: hot_paths.is_counting().then_some(hot_paths),
+        context: stages.context,
+        router: Router::new(client, &mut state, &mut batch),
+        grants,
+        input,
+        rest: input,
+        frames: 0,
+        prefetched: 0,
+        is_touched: false,
+        is_admission_contended: stages.context.limits.admission.is_contended(),
+        resumed: None,
+    };
+    let blocked = reader.take_frames().err();
+    let (consumed, wanted) = reader.finish();
+    let resumed = reader.resumed;
+    state.blocked = blocked;
+    drop(state);
+    let took = batch.finish(client);
+    if let Some(resumed) = resumed {
+        handshake::take_over(stages, client, resumed);
+    }
+    Received {
+        consumed,
+        wanted,
+        blocked,
+        took,
     }
 }
 
-impl Pipeline {
-    /// Acquires the prep lock, which is then held for the rest of the batch. `None` unless this server is leader or
-    /// standalone.
-    pub(crate) fn prep<'a, 'b>(
-        &'a self,
-        preparing: &'b mut Option<Preparing<'a>>,
-    ) -> Option<&'b mut Prep> {
-        preparing.get_or_insert_with(|| self.prep.lock()).prep()
-    }
+struct FrameReader<'a, 'b> {
+    /// Set while requests are being sampled.
+    hot_paths: Option<&'b HotPaths>,
+    context: &'a Context,
+    router: Router<'a, 'b>,
+    grants: &'b mut Grants,
+    input: &'b [u8],
+    /// The input that is not consumed yet.
+    rest: &'b [u8],
+    /// The number of frames consumed, and of frames whose znodes were prefetched.
+    frames: usize,
+    prefetched: usize,
+    is_touched: bool,
+    /// While false, no cost has to be estimated for admission.
+    is_admission_contended: bool,
+    resumed: Option<Resumed>,
+}
 
-    /// Consumes the complete frames at the front of `input`, responds where possible, and queues the other requests.
-    pub fn receive(
-        &self,
-        client: &Arc<Client>,
-        input: &[u8],
-        waited: Option<&mut Waited>,
-    ) -> Received {
-        self.stages().connections.enforce_response_budget();
-        let mut resumed = None;
-        let received = {
-            let mut batch = Batch::new(self.tree.read(), Instant::now(), waited);
-            let mut state = client.state();
-            let received = self.take_frames(client, &mut state, &mut batch, input, &mut resumed);
-            drop(state);
-            self.finish_batch(client, batch);
-            received
-        };
-        if let Some(resumed) = resumed {
-            self.take_over(client, resumed);
+impl<'b> FrameReader<'_, 'b> {
+    /// Handles frames until the input or the time slice ends, or the connection is blocked.
+    fn take_frames(&mut self) -> Result<(), Blocked> {
+        let admission = &self.context.limits.admission;
+        let pending = self.router.state.queue.len();
+        // Once for each batch: checked for each request, the limit would shrink batches just when the server is busiest.
+        if pending > 0 && self.grants.admission.is_none() && admission.is_full() {
+            return Err(Blocked::OwnRequests { pending });
         }
-        received
-    }
-
-    pub(crate) fn count_requests(&self, (op, count): &mut (OpCode, u64)) {
-        self.stats.count_requests(*op, std::mem::take(count));
-    }
-
-    pub(crate) fn finish_batch(&self, client: &Client, batch: Batch<'_>) {
-        let Batch {
-            tree,
-            preparing,
-            now,
-            took,
-            answered,
-            submitted,
-            forwarded,
-            syncs_here,
-            ..
-        } = batch;
-        let last = tree.last_zxid();
-        drop(tree);
-        if forwarded {
-            self.forwarder.flush();
-        }
-        let by = GroupSource::One(client.id);
-        let wake = preparing.map(|preparing| preparing.submitted(submitted, by));
-        if syncs_here {
-            self.stages().commit.request_syncs();
-        }
-        if answered > 0 {
-            let took = took.unwrap_or_else(|| now.elapsed());
-            let latency_ms = took.as_millis() as i64;
-            self.stats
-                .stages
-                .read
-                .record_many(took.as_micros() as i64, answered);
-            self.stats.answered(answered, latency_ms);
-            self.stats
-                .metrics
-                .readlatency
-                .record_many(latency_ms, answered);
-            client
-                .stats
-                .answered(answered, latency_ms, last.0, self.ms_at(now + took));
-        }
-        if let Some(wake) = wake {
-            self.sync.schedule_flush(wake);
-        }
-    }
-
-    pub(crate) fn take_frames<'a>(
-        &'a self,
-        client: &Arc<Client>,
-        state: &mut State,
-        batch: &mut Batch<'a>,
-        input: &[u8],
-        resumed: &mut Option<Resumed>,
-    ) -> Received {
-        let mut rest = input;
-        let (mut frames, mut fetched) = (0, 0);
-        let mut is_heard = false;
-        let (mut stalled, mut took_long) = (false, false);
-        let (has_line, mut needs_turn) = (self.has_line(), false);
-        let is_behind =
-            state.queue_position == QueuePosition::No && client.outbox().line.is_taken();
-        let (mut needs_thread, mut is_slow) = (false, false);
-        let is_counting = self.hot_paths.is_counting();
-        while state.takes_requests()
-            && !state.is_backpressured()
-            && state.phase != Phase::Connecting
-        {
-            let looks = batch.takes_long || frames % LOOK_EVERY == LOOK_EVERY - 1;
-            if looks {
-                let time = batch.now.elapsed();
-                if time > HELD_MAX {
-                    took_long = true;
-                    break;
-                }
-                is_slow = are_slow(time, input.len() - rest.len());
-            }
-            if batch.forwarded && self.has_forward_backlog() {
+        let mut slice = self.grants.cpu.time_slice(self.router.batch.now);
+        while !self.rest.is_empty() && self.router.state.takes_requests() {
+            self.router.state.check_backpressure(true)?;
+            let Some((frame, after)) = self.next_frame() else {
                 break;
-            }
-            if state.too_long.is_some() {
-                rest = self.read_past(client, state, batch, rest);
-                if state.too_long.is_some() {
-                    break;
-                }
-                frames += 1;
-                fetched = frames;
-                continue;
-            }
-            let bytes_max = self.settings.frame_bytes_max;
-            let split = jute::frame::split(rest, bytes_max)
-                .or_else(|_| jute::frame::split(rest, self.long_bytes_max(client, rest)));
-            let (frame, after) = match split {
-                Ok(Some(split)) if self.large.has_space(split.0.len()) => split,
-                Ok(None) if !self.announces_too_much(rest) => break,
-                Ok(_) => {
-                    self.reject_large(client, state);
-                    break;
-                }
-                Err(FrameError::TooLong { length, .. })
-                    if state.phase == Phase::Established && length <= READ_PAST_MAX =>
-                {
-                    let beginning = &rest[HEADER_LEN..];
-                    let seen = length.min(SEEN_BYTES);
-                    if beginning.len() < seen {
-                        break;
-                    }
-                    self.begin_too_long(client, state, beginning, length);
-                    rest = beginning;
-                    continue;
-                }
-                Err(e) => {
-                    let hint = wrong_port(rest);
-                    tracing::warn!(remote = %client.remote, "closing a connection: {e}{hint}");
-                    state.close_in_order();
-                    break;
-                }
             };
-            if has_line && self.has_to_wait(state, frame) {
-                needs_turn = true;
+            self.check_cost(frame)?;
+            let Some(is_too_late) = self.check_throttle(frame, after)? else {
+                break;
+            };
+            self.prefetch();
+            self.handle(frame, is_too_late)?;
+            self.rest = after;
+            self.frames += 1;
+            if self.router.batch.forwarded {
+                // Forwarded writes are charged one by one, and may cost a thousand times their length.
+                self.is_admission_contended = admission.is_contended();
+            }
+            if slice.is_over_after_step(self.router.may_be_slow) {
                 break;
             }
-            if is_behind && is_slow && !state.was_slow {
-                // Ordinary requests are occasionally slow too, because of lock contention or other processes.
-                took_long = true;
-                break;
-            }
-            if is_behind && (is_slow || may_take_long(&batch.tree, state, frame)) {
-                needs_thread = true;
-                break;
-            }
-            if let Some(throttle) = &self.throttle {
-                let end = input.len() - after.len();
-                match self.entry(throttle, state, batch, frame, end) {
-                    Entry::Now => {}
-                    Entry::Later => {
-                        stalled = true;
-                        break;
-                    }
-                    Entry::Never => {
-                        tracing::info!(remote = %client.remote, "closing a connection: stale request");
-                        break;
-                    }
-                }
-            }
-            if frames == fetched && batch.tree.is_large() {
-                fetched += batch.tree.fetch(paths_of(rest, bytes_max));
-            }
-            state.queue_position = QueuePosition::No;
-            state.has_long_read = false;
-            let with_frame = std::mem::replace(&mut rest, after);
-            frames += 1;
-            if state.phase == Phase::New {
-                self.handshake(client, state, batch, frame, resumed);
-                continue;
-            }
-            if !is_heard {
-                is_heard = true;
-                let Some(session) = &state.session else { break };
-                if session.is_closing() {
-                    // The session is closing, so further requests get no response.
-                    rest = &[];
-                    break;
-                }
-                let now_ms = self.ms_at(batch.now);
-                client.is_heard(now_ms);
-                self.heard_of(session, now_ms);
-            }
-            if is_counting {
-                self.hot_paths.note(frame);
-            }
-            self.request(client, state, batch, frame);
-            if state.has_long_read {
-                rest = with_frame;
-                frames -= 1;
-            }
         }
-        if frames > 0 {
-            state.was_slow = is_slow;
-            for uncounted in &mut batch.uncounted {
-                self.count_requests(uncounted);
-            }
-            self.stats
-                .metrics
-                .bytes_received_count
-                .add((input.len() - rest.len()) as u64);
-            self.stats.received(frames as u64);
-            client
-                .stats
-                .received
-                .fetch_add(frames as u64, Ordering::Relaxed);
-        }
-        if !state.takes_requests() {
-            // Discard all further input.
-            rest = &[];
-        }
-        let consumed = input.len() - rest.len();
-        let time = *batch.took.insert(batch.now.elapsed());
-        let counts = batch.takes_long || are_slow(time, consumed);
-        Received {
-            consumed,
-            wanted: self.wanted(client, state, rest),
-            stalled,
-            needs_turn,
-            took_long,
-            needs_thread,
-            held_thread: counts && client.outbox().spent.add(time),
-        }
+        Ok(())
     }
 
-    /// How many bytes `rest` needs before it is worth parsing again.
-    fn wanted(&self, client: &Client, state: &State, rest: &[u8]) -> usize {
-        if state.too_long.is_some() {
-            // `rest` starts in the middle of a frame, so it has no length prefix.
-            return 0;
+    /// Splits off the next frame. `None` if more input is needed, or if the input ends the connection.
+    #[inline]
+    fn next_frame(&mut self) -> Option<(&'b [u8], &'b [u8])> {
+        if self.router.state.oversized.is_some() {
+            return self.skip_oversized();
         }
-        let Some(length) = rest.first_chunk::<HEADER_LEN>() else {
-            return HEADER_LEN;
+        let Context {
+            settings, limits, ..
+        } = self.context;
+        let (rest, client) = (self.rest, self.router.client);
+        let split = jute::frame::split(rest, settings.frame_bytes_max)
+            .or_else(|_| jute::frame::split(rest, oversized::limit(self.context, client, rest)));
+        let announced = match split {
+            Ok(Some((frame, _))) => Some(frame.len()),
+            Ok(None) => jute::frame::length(rest, settings.frame_bytes_max).ok()?,
+            Err(error) => return self.reject_frame(&error),
         };
-        let length = u32::from_be_bytes(*length) as usize;
-        let is_too_long =
-            length > self.settings.frame_bytes_max && length > self.long_bytes_max(client, rest);
-        HEADER_LEN
-            + if is_too_long {
-                length.min(SEEN_BYTES)
-            } else {
-                length
-            }
+        if !limits.large_requests.has_space(announced?) {
+            self.router.reject_large();
+            return None;
+        }
+        split.ok()?
     }
 
-    /// Touches the session of a client that sent input which cannot be handled yet, so that the delay does not expire
-    /// the session.
-    pub fn heard(&self, client: &Client) {
-        let now_ms = self.now_ms();
-        client.is_heard(now_ms);
-        if let Some(session) = client.session().filter(|session| !session.is_closing()) {
-            self.heard_of(&session, now_ms);
+    /// Starts skipping an oversized request if possible, and otherwise closes the connection.
+    #[cold]
+    fn reject_frame(&mut self, error: &FrameError) -> Option<(&'b [u8], &'b [u8])> {
+        let (client, state) = (self.router.client, &mut *self.router.state);
+        match *error {
+            FrameError::TooLong { length, .. }
+                if state.phase == Phase::Established && length <= SKIPPED_BYTES_MAX =>
+            {
+                let beginning = &self.rest[HEADER_LEN..];
+                if beginning.len() < length.min(SEEN_BYTES) {
+                    return None;
+                }
+                oversized::begin(self.context, client, state, beginning, length);
+                self.rest = beginning;
+                self.skip_oversized()
+            }
+            _ => {
+                let hint = wrong_port(self.rest);
+                tracing::warn!(remote = %client.remote, "closing a connection: {error}{hint}");
+                state.close_in_order();
+                None
+            }
         }
     }
 
-    pub(crate) fn heard_of(&self, session: &Arc<Session>, now_ms: i64) {
-        self.sessions.touch(session, now_ms);
-        self.forwarder.touched(session);
+    /// Discards the bytes of an oversized request, and responds after the last. Ends the batch.
+    #[cold]
+    fn skip_oversized<T>(&mut self) -> Option<T> {
+        let request = self.router.state.oversized.as_mut()?;
+        let skipped = request.left_bytes.min(self.rest.len());
+        self.rest = &self.rest[skipped..];
+        request.left_bytes -= skipped;
+        if request.left_bytes == 0 {
+            let xid = request.xid;
+            self.router.state.oversized = None;
+            // Clients report this error to the application and do not retry.
+            self.router.refuse(xid, ErrorCode::BAD_ARGUMENTS);
+            self.frames += 1;
+        }
+        self.touch_session();
+        None
     }
 
-    /// Whether the incomplete frame's announced length exceeds the remaining large-request budget.
-    fn announces_too_much(&self, rest: &[u8]) -> bool {
-        jute::frame::length(rest, self.settings.frame_bytes_max)
-            .is_ok_and(|len| len.is_some_and(|len| !self.large.has_space(len)))
+    /// Asks admission, then the scheduler. Estimates the cost only if one of them is contended.
+    #[inline]
+    fn check_cost(&self, frame: &[u8]) -> Result<(), Blocked> {
+        let is_contended = self.is_admission_contended || self.grants.cpu.is_limited();
+        if is_contended && self.router.state.phase == Phase::Established {
+            self.check_cost_when_contended(frame)
+        } else {
+            Ok(())
+        }
     }
 
     #[cold]
-    pub(crate) fn reject_large(&self, client: &Client, state: &mut State) {
-        self.stats.metrics.large_requests_rejected.add(1);
-        tracing::warn!(remote = %client.remote, "closing a connection: too many bytes of large requests in flight");
-        state.close_in_order();
+    fn check_cost_when_contended(&self, mut body: &[u8]) -> Result<(), Blocked> {
+        let Ok(header) = jute::read::<RequestHeader>(&mut body) else {
+            return Ok(());
+        };
+        let (state, route) = (&*self.router.state, ops::route(header.op));
+        let cost = Cost::of(&self.router.batch.tree, route, body, &state.ids);
+        let is_admitted = self.frames == 0 && self.grants.admission.is_some();
+        // A sync is forwarded like a write.
+        if !is_admitted && matches!(route, Route::Write(_) | Route::Read(Read::Sync)) {
+            let admission = &self.context.limits.admission;
+            admission.check(cost.bytes, state.queue.len())?;
+        }
+        match self.grants.cpu {
+            CpuShare::None => Err(Blocked::Cpu),
+            CpuShare::CheapOnly if cost.is_slow() => Err(Blocked::Cpu),
+            CpuShare::CheapOnly | CpuShare::Free | CpuShare::Granted => Ok(()),
+        }
+    }
+
+    /// Returns whether the request has waited too long to be executed, or `None` if its connection was closed.
+    #[inline]
+    fn check_throttle(&mut self, frame: &[u8], after: &[u8]) -> Result<Option<bool>, Blocked> {
+        let Some(throttle) = &self.context.limits.throttle else {
+            return Ok(Some(false));
+        };
+        let (permit, is_too_late) = match self.ask_throttle(throttle, frame, after) {
+            Verdict::Run(permit) => (permit, false),
+            Verdict::TooLate(permit) => (permit, true),
+            Verdict::Wait => return Err(Blocked::Throttle),
+            Verdict::Stale => {
+                tracing::info!(remote = %self.router.client.remote, "closing a connection: stale request");
+                self.router.state.kill();
+                return Ok(None);
+            }
+        };
+        self.router.batch.throttle_permit = Some(permit);
+        Ok(Some(is_too_late))
+    }
+
+    #[cold]
+    fn ask_throttle(&mut self, throttle: &RequestThrottle, frame: &[u8], after: &[u8]) -> Verdict {
+        let (state, batch) = (&*self.router.state, &mut *self.router.batch);
+        let op = match state.phase {
+            Phase::New => OpCode::CREATE_SESSION,
+            _ => jute::from_slice::<RequestHeader>(frame).map_or(OpCode(0), |header| header.op),
+        };
+        let timeout_ms = state.session.as_ref().map_or(i32::MAX, |s| s.timeout_ms());
+        let mut request = Arrival {
+            op,
+            age: Duration::ZERO,
+            session_timeout: Duration::from_millis(timeout_ms.max(0) as u64),
+            is_peer_gone: false,
+        };
+        // A request that was served immediately has left its permit to the next.
+        let mut granted = batch.throttle_permit.take();
+        if let Some(waited) = &mut self.grants.throttled {
+            request.age = waited.age(self.input.len() - after.len(), batch.now);
+            request.is_peer_gone = waited.is_peer_gone;
+            granted = granted.or_else(|| waited.permit.take());
+        }
+        throttle.judge(&request, granted, &self.context.stats.metrics)
+    }
+
+    /// Loads the znodes of the next requests together, so that their cache misses overlap.
+    #[inline]
+    fn prefetch(&mut self) {
+        let tree = &self.router.batch.tree;
+        if self.frames == self.prefetched && tree.is_large() {
+            let bytes_max = self.context.settings.frame_bytes_max;
+            self.prefetched += tree.fetch(paths_of(self.rest, bytes_max));
+        }
+    }
+
+    #[inline]
+    fn handle(&mut self, frame: &[u8], is_too_late: bool) -> Result<(), Blocked> {
+        if self.router.state.phase == Phase::New {
+            let Router {
+                client,
+                state,
+                batch,
+                ..
+            } = &mut self.router;
+            let throttle = self.context.limits.connection_throttle.as_ref();
+            self.resumed = handshake::connect(batch, throttle, client, state, frame);
+            return Ok(());
+        }
+        if !self.is_touched && !self.touch_session() {
+            // The session is closing, so further requests get no response.
+            return Ok(());
+        }
+        if let Some(hot_paths) = self.hot_paths {
+            hot_paths.note(frame);
+        }
+        self.router.route(frame, is_too_late)
+    }
+
+    /// Returns false if the session is closing.
+    fn touch_session(&mut self) -> bool {
+        let session = self.router.state.session.as_ref();
+        if let Some(session) = session.filter(|session| !session.is_closing()) {
+            let now_ms = self.context.ms_at(self.router.batch.now);
+            self.router.client.is_heard(now_ms);
+            self.context.sessions.touch(session, now_ms);
+            self.router.batch.stages.forwarder.touched(session);
+            self.is_touched = true;
+        }
+        self.is_touched
+    }
+
+    /// Records the metrics. Returns the bytes consumed, and the bytes that the remainder needs.
+    fn finish(&mut self) -> (usize, usize) {
+        if self.frames > 0 {
+            self.router.count_requests();
+            let (stats, frames) = (&self.context.stats, self.frames as u64);
+            let bytes = self.input.len() - self.rest.len();
+            stats.metrics.bytes_received_count.add(bytes as u64);
+            stats.received(frames);
+            let received = &self.router.client.stats.received;
+            received.fetch_add(frames, Ordering::Relaxed);
+        }
+        if !self.router.state.takes_requests() {
+            // Discard all further input.
+            self.rest = &[];
+        }
+        (self.input.len() - self.rest.len(), self.wanted())
+    }
+
+    /// How many bytes the remainder needs before it is worth parsing again.
+    fn wanted(&self) -> usize {
+        if self.router.state.oversized.is_some() {
+            // The remainder starts in the middle of a frame, so it has no length prefix.
+            return 0;
+        }
+        let Some(length) = self.rest.first_chunk::<HEADER_LEN>() else {
+            return HEADER_LEN;
+        };
+        let length = u32::from_be_bytes(*length) as usize;
+        let is_oversized = length > self.context.settings.frame_bytes_max
+            && length > oversized::limit(self.context, self.router.client, self.rest);
+        if is_oversized {
+            HEADER_LEN + length.min(SEEN_BYTES)
+        } else {
+            HEADER_LEN + length
+        }
     }
 }
 

@@ -1,391 +1,392 @@
-//! Dispatches a request by opcode: served immediately, prepared as a transaction, or rejected.
+//! Dispatches a request by opcode: served immediately, queued, prepared as a transaction, forwarded, or rejected.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use base::hooks;
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::{self, Read, Route, Write, Written};
 use datatree::session::Owner;
 use proto::client::RequestHeader;
 use proto::{ErrorCode, OpCode};
+use smallvec::SmallVec;
 
-use super::frames::Batch;
-use super::local::NoUpgrade;
+use super::batch::Batch;
+use super::identity;
+use super::local::{self, NoUpgrade};
 use crate::completion::Completion;
-use crate::connection::client::{Client, State, Waiting};
+use crate::connection::client::{Client, State};
 use crate::connection::reply::header_frame;
-use crate::flow::throttle::{Held, Large, held, held_forwarded};
-use crate::prep::{Preparing, Request};
+use crate::connection::request_queue::Waiting;
+use crate::context::Context;
+use crate::flow::Blocked;
+use crate::flow::cost::Cost;
+use crate::flow::throttle::Large;
+use crate::prep::Request;
+use crate::read;
 use crate::role::Role;
-use crate::{Pipeline, wall_ms};
+
+/// Routes the requests of one batch.
+pub(super) struct Router<'a, 'b> {
+    context: &'a Context,
+    pub client: &'b Arc<Client>,
+    pub state: &'b mut State,
+    pub batch: &'b mut Batch<'a>,
+    /// The batch had a bulk request or a large response.
+    pub may_be_slow: bool,
+    /// The latest opcode and its count not yet added to the metrics: one entry for non-reads, one for reads.
+    uncounted: [(OpCode, u64); 2],
+}
+
+/// A request without its opcode.
+struct Incoming<'f> {
+    xid: i32,
+    body: &'f [u8],
+    large: Option<Large>,
+}
+
+impl<'a, 'b> Router<'a, 'b> {
+    pub fn new(client: &'b Arc<Client>, state: &'b mut State, batch: &'b mut Batch<'a>) -> Self {
+        Router {
+            context: batch.stages.context,
+            client,
+            state,
+            batch,
+            may_be_slow: false,
+            uncounted: [(OpCode::ERROR, 0); 2],
+        }
+    }
+
+    /// Handles one request of an established session. After an error the request has had no effect, and must be retried.
+    pub fn route(&mut self, mut body: &[u8], is_too_late: bool) -> Result<(), Blocked> {
+        let Ok(header) = jute::read::<RequestHeader>(&mut body) else {
+            self.state.close_in_order();
+            return Ok(());
+        };
+        let route = self.classify(header, body);
+        let xid = header.xid;
+        if route == Route::Identity {
+            identity::authenticate(self.context, self.client, self.state, header, body);
+        } else if !self.context.accepts_identities(&self.state.ids) {
+            self.close_with(xid, 0, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
+            return Ok(());
+        } else {
+            let Ok(large) = self.context.limits.large_requests.enter(body.len()) else {
+                self.reject_large();
+                return Ok(());
+            };
+            if is_too_late && route != Route::Refused {
+                self.context.stats.metrics.throttled_ops.add(1);
+                self.refuse(xid, ErrorCode::THROTTLED_OP);
+                return Ok(());
+            }
+            self.dispatch(header.op, route, Incoming { xid, body, large })?;
+        }
+        self.count(header.op, route);
+        Ok(())
+    }
+
+    #[inline]
+    fn classify(&mut self, RequestHeader { xid, op }: RequestHeader, body: &[u8]) -> Route {
+        let route = if ops::keeper::covers(op) && !self.context.rules.extensions.are_served() {
+            Route::Refused
+        } else {
+            ops::route(op)
+        };
+        self.may_be_slow |= route.may_take_long();
+        self.client.stats.last_op.store(op.0, Ordering::Relaxed);
+        if xid >= 0 {
+            self.client.stats.last_xid.store(xid, Ordering::Relaxed);
+        }
+        if hooks::SIMULATED {
+            hooks::charge(Cost::of(&self.batch.tree, route, body, &self.state.ids).time);
+        }
+        route
+    }
+
+    #[inline]
+    fn dispatch(&mut self, op: OpCode, route: Route, request: Incoming<'_>) -> Result<(), Blocked> {
+        let role = self.context.role();
+        match route {
+            // Java's leader checks the session owner for reads as well as writes.
+            Route::Read(_) if role == Role::Leading && self.has_moved() => {
+                self.state.close_in_order();
+            }
+            _ if role == Role::ReadOnly && needs_leader(op) => {
+                self.refuse(request.xid, ErrorCode::NOT_READ_ONLY);
+            }
+            Route::Read(Read::Sync) if is_enabled(InjectedBug::SyncIsARead) => {
+                self.read_now(Read::Sync, &request);
+            }
+            // A member without a leader must not serve a sync as a plain read either.
+            Route::Read(Read::Sync) if role != Role::Standalone => self.sync(request),
+            Route::Read(op)
+                if self.state.queue.is_empty() || is_enabled(InjectedBug::ReadOvertakesWrite) =>
+            {
+                self.read_now(op, &request);
+            }
+            Route::Read(op) => self.queue_read(op, request)?,
+            Route::Write(op) => self.submit(op, request),
+            // Only servers may issue this.
+            _ if op == OpCode::DELETE_CONTAINER => self.state.close_in_order(),
+            Route::Refused | Route::Identity => {
+                self.close_with(request.xid, -1, ErrorCode::UNIMPLEMENTED);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the client has moved to another server.
+    fn has_moved(&self) -> bool {
+        let session = self.state.session.as_ref();
+        session.is_some_and(|session| !session.claim(Owner::Here))
+    }
+
+    #[inline]
+    fn read_now(&mut self, op: Read, request: &Incoming<'_>) {
+        let ids = self.state.ids.clone();
+        let mut watches = self.batch.stages.connections.watches();
+        let bytes = read::execute(
+            self.context,
+            self.client,
+            self.state,
+            &self.batch.tree,
+            &mut watches,
+            request.xid,
+            op,
+            request.body,
+            &ids,
+        );
+        self.may_be_slow |= bytes >= ops::LONG_READ_BYTES;
+        self.batch.answered += 1;
+    }
+
+    /// Queues a read behind the connection's writes, unless the read is too expensive for the applying thread.
+    fn queue_read(&mut self, op: Read, request: Incoming<'_>) -> Result<(), Blocked> {
+        let State { queue, ids, .. } = &mut *self.state;
+        let cost = Cost::of_read(&self.batch.tree, op, request.body, ids);
+        let bytes = queue.admit_read(op, cost.bytes, &self.context.limits.admission);
+        queue.push_back(Waiting::Read {
+            bytes: bytes.ok_or(Blocked::UNTIL_IDLE)?,
+            xid: request.xid,
+            op,
+            body: SmallVec::from_slice(request.body),
+            ids: ids.clone(),
+            since: self.batch.now,
+            held: self.batch.take_held(request.large),
+        });
+        Ok(())
+    }
+
+    /// A sync waits on the leader too: other servers may have applied more than this one, and another server may have
+    /// become leader.
+    fn sync(&mut self, Incoming { xid, body, large }: Incoming<'_>) {
+        let Some(session) = &self.state.session else {
+            return;
+        };
+        let forwarder = self.batch.stages.forwarder;
+        if self.context.role() == Role::Learner {
+            let permit = self.context.limits.admission.charge(1, body.len());
+            forwarder.sync(self.client, session.id, xid, body, permit);
+            self.batch.forwarded = true;
+        } else if let Some(prep) = self.batch.prep() {
+            forwarder.sync_here(self.client, prep.last());
+            self.batch.syncs_here = true;
+        } else {
+            // The role has ended, and the connection is about to be closed.
+            return self.state.kill();
+        }
+        self.state.queue.push_back(Waiting::Sync {
+            xid,
+            body: body.into(),
+            since: self.batch.now,
+            held: self.batch.take_held(large),
+            synced: false,
+        });
+    }
+
+    /// Sends a write to prep or to the leader, unless this server can decide on it alone.
+    fn submit(&mut self, op: Write, request: Incoming<'_>) {
+        let (context, Incoming { xid, body, .. }) = (self.context, &request);
+        let Some(session) = &self.state.session else {
+            return;
+        };
+        if op == Write::CloseSession
+            && (session.end_local() || local::forgets_upgrade(context, session, &self.batch.tree))
+        {
+            return local::close(self.batch, self.client, self.state, *xid);
+        }
+        let prep = self.batch.stages.prep;
+        if prep.refuses(op, body, self.batch.waiting_bytes()) {
+            return self.refuse(*xid, ErrorCode::SYSTEM_ERROR);
+        }
+        if context.role() == Role::ReadOnly {
+            // All other writes were rejected earlier.
+            return self.refuse(*xid, ErrorCode::NOT_READ_ONLY);
+        }
+        if let Some(code) = self.eager_acl_error(op, body) {
+            self.batch.answered += 1;
+            return self.state.respond_in_order(&header_frame(*xid, 0, code));
+        }
+        if op == Write::CloseSession && !session.begin_closing() {
+            return;
+        }
+        let upgrade = || local::upgrade_for(self.batch, session, op, body);
+        let ephemeral_error = match session.is_local().then(upgrade) {
+            None | Some(Ok(())) => None,
+            Some(Err(NoUpgrade::Refused(code))) => Some(code),
+            Some(Err(NoUpgrade::Ended)) => return,
+        };
+        if context.role() == Role::Learner {
+            self.forward(op, request, ephemeral_error);
+        } else {
+            self.prepare(op, request, ephemeral_error);
+        }
+    }
+
+    /// With `enableEagerACLCheck`, a member rejects a write locally if the ACL forbids it.
+    fn eager_acl_error(&self, op: Write, body: &[u8]) -> Option<ErrorCode> {
+        let context = self.context;
+        if !context.settings.eager_acl_check || context.role() == Role::Standalone {
+            return None;
+        }
+        ops::early_refusal(&self.batch.tree, &context.rules, &self.state.ids, op, body)
+    }
+
+    /// On a learner: forwards a write to the leader.
+    fn forward(&mut self, op: Write, request: Incoming<'_>, ephemeral_error: Option<ErrorCode>) {
+        let (context, Incoming { xid, body, large }) = (self.context, request);
+        let (Some(session), ids) = (&self.state.session, &self.state.ids) else {
+            return;
+        };
+        let forwarder = self.batch.stages.forwarder;
+        let number = forwarder.write(session.id, xid, op.code(), body, ids);
+        self.batch.forwarded = true;
+        let forwarding = ops::Forwarding::of(op, body, ids);
+        let cost = Cost::of_write(&forwarding, body, ids);
+        forwarder.hold_until_delivered(number, context.limits.admission.charge(1, cost.bytes));
+        if context.settings.audit {
+            let audits = &self.batch.stages.finalize.audits;
+            audits.add((session.id, number.into()), self.client, ids, op, body);
+        }
+        let is_extended = forwarding.is_extended && context.rules.extensions.are_served();
+        self.state.queue.push_back(Waiting::Write {
+            xid,
+            op,
+            number,
+            since: self.batch.now,
+            held: self.batch.take_held(large),
+            // For a multi, the client sees the leader's result for each operation.
+            refused_as: ephemeral_error.filter(|_| op != Write::Multi),
+            asked: is_extended.then(|| body.into()),
+            bytes: body.len(),
+        });
+    }
+
+    /// On a leader or a standalone server: makes a transaction of a write.
+    fn prepare(&mut self, op: Write, request: Incoming<'_>, ephemeral_error: Option<ErrorCode>) {
+        let Incoming { xid, body, large } = request;
+        let (Some(session), ids) = (&self.state.session, &self.state.ids) else {
+            return;
+        };
+        let seemed_open = is_enabled(InjectedBug::ClosingAskedEarly) && !session.is_closing();
+        let Some(prep) = self.batch.prep() else {
+            // The role has ended, and the connection is about to be closed.
+            return self.state.kill();
+        };
+        let is_checked = op != Write::CloseSession && !seemed_open;
+        let session_error = is_checked
+            .then(|| prep.refusal(session, Owner::Here))
+            .flatten();
+        let request = Request {
+            session_error,
+            ephemeral_error: ephemeral_error.or(session_error),
+            // A learner would take a negative cxid for the number of one of its forwarded writes.
+            cxid: xid & i32::MAX,
+            ids,
+            completion: Completion::new(self.client.clone(), self.batch.take_held(large)),
+            ..Request::internal(session.id, op, body)
+        };
+        let written = self.batch.submit(request);
+        if written == Some(Written::Undecodable) {
+            return self.refuse(xid, ErrorCode::MARSHALLING_ERROR);
+        }
+        if self.context.settings.audit
+            && let Some(prep) = self.batch.prep()
+        {
+            let key = (session.id, prep.last().0);
+            let audits = &self.batch.stages.finalize.audits;
+            audits.add(key, self.client, ids, op, body);
+        }
+        self.state.queue.push_back(Waiting::Write {
+            xid,
+            op,
+            number: 0,
+            since: self.batch.now,
+            held: None,
+            refused_as: None,
+            asked: (written == Some(Written::Extended)).then(|| body.into()),
+            bytes: body.len(),
+        });
+    }
+
+    /// Responds, in request order, with an error that needs no transaction.
+    #[cold]
+    pub fn refuse(&mut self, xid: i32, err: ErrorCode) {
+        if self.state.queue.is_empty() {
+            let zxid = self.state.zxid_to_tell(&self.batch.tree);
+            self.state.respond_in_order(&header_frame(xid, zxid, err));
+            self.batch.answered += 1;
+        } else {
+            self.state.queue.push_back(Waiting::Refused {
+                xid,
+                err,
+                since: self.batch.now,
+                held: self.batch.take_held(None),
+            });
+        }
+    }
+
+    #[cold]
+    fn close_with(&mut self, xid: i32, zxid: i64, err: ErrorCode) {
+        self.state.respond_in_order(&header_frame(xid, zxid, err));
+        self.state.close_in_order();
+    }
+
+    #[cold]
+    pub fn reject_large(&mut self) {
+        self.context.stats.metrics.large_requests_rejected.add(1);
+        tracing::warn!(remote = %self.client.remote, "closing a connection: too many bytes of large requests in flight");
+        self.state.close_in_order();
+    }
+
+    /// Counts a request. Consecutive requests with the same opcode share one update of the metrics.
+    #[inline]
+    fn count(&mut self, op: OpCode, route: Route) {
+        let (last, count) = &mut self.uncounted[usize::from(matches!(route, Route::Read(_)))];
+        if *last != op {
+            self.context
+                .stats
+                .count_requests(std::mem::replace(last, op), std::mem::take(count));
+        }
+        *count += u64::from(route != Route::Refused);
+    }
+
+    /// Call at the end of the batch.
+    pub fn count_requests(&mut self) {
+        for (op, count) in &mut self.uncounted {
+            self.context
+                .stats
+                .count_requests(*op, std::mem::take(count));
+        }
+    }
+}
 
 /// Requests that a read-only server rejects. Such a server can still close its own local sessions.
-fn asks_for_a_leader(op: OpCode) -> bool {
+fn needs_leader(op: OpCode) -> bool {
     match op {
         OpCode::SYNC | OpCode::CHECK => true,
         OpCode::CLOSE_SESSION => false,
         op => matches!(ops::route(op), Route::Write(_)),
     }
-}
-
-/// Whether the client has moved to another server.
-fn has_moved(state: &State) -> bool {
-    let session = state.session.as_ref();
-    session.is_some_and(|session| !session.claim(Owner::Here))
-}
-
-impl Pipeline {
-    pub(crate) fn request<'a>(
-        &'a self,
-        client: &Arc<Client>,
-        state: &mut State,
-        batch: &mut Batch<'a>,
-        frame: &[u8],
-    ) {
-        let mut body = frame;
-        let Ok(header) = jute::read::<RequestHeader>(&mut body) else {
-            state.close_in_order();
-            return;
-        };
-        let route = if ops::keeper::covers(header.op) && !self.rules.extensions.are_served() {
-            Route::Refused
-        } else {
-            ops::route(header.op)
-        };
-        batch.takes_long |= route.may_take_long();
-        client.stats.last_op.store(header.op.0, Ordering::Relaxed);
-        if header.xid >= 0 {
-            client.stats.last_xid.store(header.xid, Ordering::Relaxed);
-        }
-        if route != Route::Identity && !self.may_ask(state) {
-            let refusal = header_frame(header.xid, 0, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
-            state.respond_in_order(&refusal);
-            state.close_in_order();
-            return;
-        }
-        let large = match route {
-            Route::Identity => None,
-            _ => match self.large.enter(body.len()) {
-                Ok(large) => large,
-                Err(()) => return self.reject_large(client, state),
-            },
-        };
-        if batch.too_late && matches!(route, Route::Read(_) | Route::Write(_)) {
-            return self.refuse_late(state, batch, header.xid);
-        }
-        let uncounted = &mut batch.uncounted[usize::from(matches!(route, Route::Read(_)))];
-        if uncounted.0 != header.op {
-            self.count_requests(uncounted);
-            uncounted.0 = header.op;
-        }
-        uncounted.1 += u64::from(route != Route::Refused);
-        match route {
-            // Java's leader checks the session owner for reads as well as writes.
-            Route::Read(_) if self.role() == Role::Leading && has_moved(state) => {
-                state.close_in_order();
-            }
-            _ if self.role() == Role::ReadOnly && asks_for_a_leader(header.op) => {
-                self.refuse(state, batch, header.xid, ErrorCode::NOT_READ_ONLY);
-            }
-            Route::Read(op @ Read::Sync) if is_enabled(InjectedBug::SyncIsARead) => {
-                self.respond_now(client, state, batch, (header.xid, op), body);
-            }
-            Route::Read(Read::Sync) if self.role() == Role::Learner => {
-                self.sync_at_leader(client, state, batch, header.xid, body, large);
-            }
-            // A member without a leader must not serve a sync as a plain read either.
-            Route::Read(Read::Sync) if self.role() != Role::Standalone => {
-                self.sync_here(client, state, batch, header.xid, body, large);
-            }
-            Route::Read(op)
-                if state.queue.is_empty() || is_enabled(InjectedBug::ReadOvertakesWrite) =>
-            {
-                self.respond_now(client, state, batch, (header.xid, op), body);
-            }
-            Route::Read(op) => {
-                let bytes = ops::estimate_response_bytes(&batch.tree, op, body, &state.ids);
-                let bytes = body.len() + bytes + state.growth_bytes(op);
-                if bytes >= ops::LONG_READ_BYTES
-                    || !state.finds_room(bytes, &self.connections.heavy_readers)
-                {
-                    // Too expensive for the applying thread, which may be a link's thread.
-                    state.has_long_read = true;
-                    uncounted.1 -= 1;
-                    return;
-                }
-                let ids = state.ids.clone();
-                state.wait_with(Waiting::Read {
-                    xid: header.xid,
-                    op,
-                    body: smallvec::SmallVec::from_slice(body),
-                    ids,
-                    since: batch.now,
-                    held: held(batch.place.take(), large),
-                    bytes,
-                });
-            }
-            Route::Write(op) => {
-                self.submit(client, state, batch, (header.xid, op), body, large);
-            }
-            Route::Identity => self.identify(client, state, header, body),
-            // Only servers may issue this.
-            Route::Refused if header.op == OpCode::DELETE_CONTAINER => state.close_in_order(),
-            Route::Refused => {
-                state.respond_in_order(&header_frame(header.xid, -1, ErrorCode::UNIMPLEMENTED));
-                state.close_in_order();
-            }
-        }
-    }
-
-    #[inline]
-    fn respond_now(
-        &self,
-        client: &Client,
-        state: &mut State,
-        batch: &mut Batch<'_>,
-        (xid, op): (i32, Read),
-        body: &[u8],
-    ) {
-        let ids = state.ids.clone();
-        let mut watches = self.connections.watches();
-        let cost = crate::read::execute(
-            self,
-            client,
-            state,
-            &batch.tree,
-            &mut watches,
-            xid,
-            op,
-            body,
-            &ids,
-        );
-        batch.takes_long |= cost >= ops::LONG_READ_BYTES;
-        batch.answered += 1;
-    }
-
-    pub(crate) fn sync_at_leader(
-        &self,
-        client: &Arc<Client>,
-        state: &mut State,
-        batch: &mut Batch<'_>,
-        xid: i32,
-        body: &[u8],
-        large: Option<Large>,
-    ) {
-        let Some(session) = &state.session else {
-            return;
-        };
-        let held = held(batch.place.take(), large);
-        self.forwarder.sync(client, session.id, xid, body);
-        batch.forwarded = true;
-        wait_for_sync(state, batch, xid, body, held);
-    }
-
-    /// A sync waits on the leader too: other servers may have applied more than this one, and another server may have
-    /// become leader.
-    pub(crate) fn sync_here<'a>(
-        &'a self,
-        client: &Arc<Client>,
-        state: &mut State,
-        batch: &mut Batch<'a>,
-        xid: i32,
-        body: &[u8],
-        large: Option<Large>,
-    ) {
-        let Some(prep) = self.prep(&mut batch.preparing) else {
-            // The role has ended, and the connection is about to be closed.
-            return state.kill();
-        };
-        self.forwarder.sync_here(client, prep.last());
-        batch.syncs_here = true;
-        let held = held(batch.place.take(), large);
-        wait_for_sync(state, batch, xid, body, held);
-    }
-
-    #[cold]
-    fn refuse_late(&self, state: &mut State, batch: &mut Batch<'_>, xid: i32) {
-        self.stats.metrics.throttled_ops.add(1);
-        self.refuse(state, batch, xid, ErrorCode::THROTTLED_OP);
-    }
-
-    /// Responds, in request order, with an error that needs no transaction.
-    #[cold]
-    pub(crate) fn refuse(
-        &self,
-        state: &mut State,
-        batch: &mut Batch<'_>,
-        xid: i32,
-        err: ErrorCode,
-    ) {
-        if state.queue.is_empty() {
-            let zxid = state.zxid_to_tell(&batch.tree);
-            state.respond_in_order(&header_frame(xid, zxid, err));
-            batch.answered += 1;
-        } else {
-            state.queue.push_back(Waiting::Refused {
-                xid,
-                err,
-                since: batch.now,
-                held: held(batch.place.take(), None),
-            });
-        }
-    }
-
-    /// With `enableEagerACLCheck`, a member rejects a write locally if the ACL forbids it.
-    fn refuses_early(
-        &self,
-        state: &State,
-        batch: &Batch<'_>,
-        op: Write,
-        body: &[u8],
-    ) -> Option<ErrorCode> {
-        if !self.settings.eager_acl_check || self.role() == Role::Standalone {
-            return None;
-        }
-        ops::early_refusal(&batch.tree, &self.rules, &state.ids, op, body)
-    }
-
-    pub(crate) fn may_ask(&self, state: &State) -> bool {
-        let schemes = &self.settings.enforced_schemes;
-        schemes.is_empty()
-            || self
-                .rules
-                .providers
-                .satisfies_enforcement(schemes, &state.ids)
-    }
-
-    fn submit<'a>(
-        &'a self,
-        client: &Arc<Client>,
-        state: &mut State,
-        batch: &mut Batch<'a>,
-        (xid, op): (i32, Write),
-        body: &[u8],
-        large: Option<Large>,
-    ) {
-        let Some(session) = &state.session else {
-            return;
-        };
-        if op == Write::CloseSession
-            && (session.end_local() || self.forgets_upgrade(session, &batch.tree))
-        {
-            return self.close_local(client, state, batch, xid);
-        }
-        let preparing = batch.preparing.as_ref();
-        let waiting = preparing.map_or_else(|| self.prep.waiting_bytes(), Preparing::waiting_bytes);
-        if self.prep.refuses(op, body, waiting) {
-            return self.refuse(state, batch, xid, ErrorCode::SYSTEM_ERROR);
-        }
-        if self.role() == Role::ReadOnly {
-            // All other writes were rejected earlier.
-            return self.refuse(state, batch, xid, ErrorCode::NOT_READ_ONLY);
-        }
-        if let Some(code) = self.refuses_early(state, batch, op, body) {
-            state.respond_in_order(&header_frame(xid, 0, code));
-            batch.answered += 1;
-            return;
-        }
-        if op == Write::CloseSession && !session.begin_closing() {
-            return;
-        }
-        let refused_as = if session.is_local() {
-            match self.upgrade_for(session, batch, op, body) {
-                Ok(()) => None,
-                Err(NoUpgrade::Refused(code)) => Some(code),
-                Err(NoUpgrade::Ended) => return,
-            }
-        } else {
-            None
-        };
-        if self.role() == Role::Learner {
-            let number = self
-                .forwarder
-                .write(session.id, xid, op.code(), body, &state.ids);
-            batch.forwarded = true;
-            if self.settings.audit {
-                let key = (session.id, number.into());
-                self.stages()
-                    .finalize
-                    .audits
-                    .add(key, client, &state.ids, op, body);
-            }
-            let forwarding = ops::Forwarding::of(op, body, &state.ids);
-            self.forwarder.weighs(number, forwarding.weight);
-            let is_extended = forwarding.is_extended && self.rules.extensions.are_served();
-            // The identities are forwarded with each request.
-            let ids = state.ids.iter().map(|id| id.scheme.len() + id.id.len());
-            let bytes = body.len() + ids.sum::<usize>();
-            let forwarded = self.forwarder.is_under_way(bytes);
-            state.wait_with(Waiting::Write {
-                xid,
-                op,
-                number,
-                since: batch.now,
-                held: held_forwarded(batch.place.take(), large, forwarded),
-                // For a multi, the client sees the leader's result for each operation.
-                refused_as: refused_as.filter(|_| op != Write::Multi),
-                asked: is_extended.then(|| body.into()),
-                bytes: body.len(),
-            });
-            return;
-        }
-        let time = *batch.wall_ms.get_or_insert_with(wall_ms);
-        let seemed_open = is_enabled(InjectedBug::ClosingAskedEarly) && !session.is_closing();
-        let Some(prep) = self.prep(&mut batch.preparing) else {
-            // The role has ended, and the connection is about to be closed.
-            return state.kill();
-        };
-        let session_error = match op {
-            Write::CloseSession => None,
-            _ if seemed_open => None,
-            _ => prep.refusal(session, Owner::Here),
-        };
-        let request = Request {
-            session: session.id,
-            session_error,
-            ephemeral_error: refused_as.or(session_error),
-            // A learner would mistake a negative cxid for the number of one of its forwarded writes.
-            cxid: xid & i32::MAX,
-            op,
-            body,
-            ids: &state.ids,
-            is_remote: false,
-            completion: Completion::new(client.clone(), held(batch.place.take(), large)),
-        };
-        match prep.submit(&batch.tree, &self.rules, time, request) {
-            written @ (Written::Txn | Written::Extended) => {
-                batch.submitted += 1;
-                if self.settings.audit {
-                    let key = (session.id, prep.last().0);
-                    self.stages()
-                        .finalize
-                        .audits
-                        .add(key, client, &state.ids, op, body);
-                }
-                state.wait_with(Waiting::Write {
-                    xid,
-                    op,
-                    number: 0,
-                    since: batch.now,
-                    held: None,
-                    refused_as: None,
-                    asked: (written == Written::Extended).then(|| body.into()),
-                    bytes: body.len(),
-                });
-            }
-            Written::Undecodable => {
-                self.refuse(state, batch, xid, ErrorCode::MARSHALLING_ERROR);
-            }
-        }
-    }
-}
-
-fn wait_for_sync(state: &mut State, batch: &Batch<'_>, xid: i32, body: &[u8], held: Held) {
-    state.wait_with(Waiting::Sync {
-        xid,
-        body: body.into(),
-        since: batch.now,
-        held,
-        synced: false,
-    });
 }

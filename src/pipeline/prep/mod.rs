@@ -14,6 +14,7 @@ mod disk_space;
 mod queue;
 mod validation;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::ids::{Epoch, Zxid};
@@ -22,6 +23,7 @@ use base::locks::{Mutex, MutexGuard};
 use datatree::ops::Write;
 use datatree::ops::members::Members;
 
+use crate::flow::admission::Admission;
 use crate::group::{Group, GroupSource, Totals};
 use crate::role::Role;
 pub use disk_space::DiskSpace;
@@ -29,17 +31,11 @@ pub use queue::LogJob;
 pub(crate) use queue::{Proposed, Queue, Sealed};
 pub(crate) use validation::{Prep, Request};
 
-pub(crate) use crate::group::GROUP_BYTES_MAX;
-
-/// Backpressure limit on all unapplied transactions: a leader's disk may be faster than its quorum.
-pub(crate) const OUTSTANDING_BYTES_MAX: usize = 4 * GROUP_BYTES_MAX;
-
 pub struct PrepProcessor {
     queue: Mutex<Queue>,
     pub disk_space: DiskSpace,
-    // Copies of what the current `Prep` counts, for readers that do not hold the lock. Written under the lock.
-    outstanding: AtomicUsize,
-    outstanding_bytes: AtomicUsize,
+    admission: Arc<Admission>,
+    /// The size of the open group, for readers that do not hold the lock. Written under the lock.
     waiting_bytes: AtomicUsize,
 }
 
@@ -56,12 +52,11 @@ pub enum Wake {
 
 impl PrepProcessor {
     /// Starts in the standalone role, for a tree whose last zxid is `last`.
-    pub(crate) fn new(last: Zxid) -> PrepProcessor {
+    pub(crate) fn new(last: Zxid, admission: Arc<Admission>) -> PrepProcessor {
         PrepProcessor {
             queue: Mutex::new(Queue::new(Prep::standalone(last))),
             disk_space: DiskSpace::default(),
-            outstanding: AtomicUsize::new(0),
-            outstanding_bytes: AtomicUsize::new(0),
+            admission,
             waiting_bytes: AtomicUsize::new(0),
         }
     }
@@ -85,15 +80,20 @@ impl PrepProcessor {
         if !survives_by_injected_bug(ended) {
             queue.prep = None;
         }
-        self.publish(Totals::default());
         self.waiting_bytes.store(0, Ordering::Relaxed);
     }
 
     /// Takes the prep lock. Acquired after the tree's lock.
     pub(crate) fn lock(&self) -> Preparing<'_> {
+        let queue = self.queue.lock();
         Preparing {
             processor: self,
-            queue: self.queue.lock(),
+            before: queue
+                .prep
+                .as_ref()
+                .map(Prep::outstanding)
+                .unwrap_or_default(),
+            queue,
         }
     }
 
@@ -119,25 +119,7 @@ impl PrepProcessor {
     pub(crate) fn applied(&self, last: Zxid, prepared: Totals) {
         if let Some(prep) = &mut self.queue.lock().prep {
             prep.applied(last, prepared);
-            self.publish(prep.outstanding());
         }
-    }
-
-    fn publish(&self, Totals { txns, bytes }: Totals) {
-        self.outstanding.store(txns, Ordering::Relaxed);
-        self.outstanding_bytes.store(bytes, Ordering::Relaxed);
-    }
-
-    /// Number of transactions that were prepared here and are not applied yet.
-    #[inline]
-    pub fn outstanding(&self) -> usize {
-        self.outstanding.load(Ordering::Relaxed)
-    }
-
-    /// The total size of those transactions.
-    #[inline]
-    pub fn outstanding_bytes(&self) -> usize {
-        self.outstanding_bytes.load(Ordering::Relaxed)
     }
 
     /// The size of the open group.
@@ -173,6 +155,8 @@ fn survives_by_injected_bug(ended: Role) -> bool {
 pub(crate) struct Preparing<'a> {
     processor: &'a PrepProcessor,
     queue: MutexGuard<'a, Queue>,
+    /// What was outstanding when the lock was taken.
+    before: Totals,
 }
 
 impl Preparing<'_> {
@@ -185,14 +169,25 @@ impl Preparing<'_> {
         self.queue.prep.as_ref().map_or(0, Prep::waiting_bytes)
     }
 
-    /// Call after submitting. Returns the flush that the caller must schedule once it has released all locks.
+    /// Call after submitting: charges the new transactions to admission. Returns the flush that the caller must schedule
+    /// once it has released all locks.
     pub fn submitted(mut self, txns: usize, source: GroupSource) -> Wake {
         let (processor, queue) = (self.processor, &mut *self.queue);
         let Some(prep) = queue.prep.as_mut().filter(|_| txns > 0) else {
             return Wake::Nobody;
         };
         prep.group.source.add(source);
-        processor.publish(prep.outstanding());
+        let (before, now) = (self.before, prep.outstanding());
+        if let Some(last) = prep
+            .group
+            .txns
+            .last_mut()
+            .filter(|_| now.txns > before.txns)
+        {
+            let (txns, bytes) = (now.txns - before.txns, now.bytes - before.bytes);
+            last.completion
+                .hold(processor.admission.charge(txns, bytes));
+        }
         let waiting_bytes = &processor.waiting_bytes;
         waiting_bytes.store(prep.waiting_bytes(), Ordering::Relaxed);
         if queue.single_writer.is(prep.group.source) {

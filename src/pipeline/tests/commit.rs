@@ -66,7 +66,7 @@ fn role_end_drops_unproposed_and_keeps_logged_txns() {
     leader.pipeline().stop_serving();
     leader.write();
     assert!(leader.told.proposed.lock().is_empty());
-    assert_eq!(leader.pipeline().outstanding(), 0);
+    assert_eq!(leader.pipeline().outstanding(), 1, "the logged one");
     assert_eq!(leader.pipeline().role(), Role::Looking);
     // Under the next leader, the logged transaction turns out to be committed.
     leader.pipeline().learn(Epoch(2));

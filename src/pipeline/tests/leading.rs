@@ -242,8 +242,8 @@ fn a_leader_does_not_run_far_ahead_of_its_quorum() {
         data: Buffer::from(&data[..]),
         version: -1,
     };
-    for xid in 1..=135 {
-        assert!(!leader.pipeline().is_busy());
+    for xid in 1..=34 {
+        assert!(!leader.pipeline().limits.admission.is_full());
         leader
             .rig
             .send(&peer, &request(xid, OpCode::SET_DATA, &record));
@@ -251,11 +251,11 @@ fn a_leader_does_not_run_far_ahead_of_its_quorum() {
             leader.write();
         }
     }
-    assert!(leader.pipeline().is_busy());
+    assert!(leader.pipeline().limits.admission.is_full());
     // Commit part of a group first.
     let second = leader.told.proposed.lock()[1].clone();
     leader.deliver(&second);
-    assert!(!leader.pipeline().is_busy());
+    assert!(!leader.pipeline().limits.admission.is_full());
     leader.commit();
     assert_eq!(leader.pipeline().outstanding_bytes(), 0);
 }

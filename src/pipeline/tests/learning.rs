@@ -88,7 +88,7 @@ fn syncs_complete_in_order_after_earlier_writes() {
 }
 
 #[test]
-fn forwarded_write_is_outstanding_until_response_or_disconnect() {
+fn forwarded_write_is_outstanding_until_delivered() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let writes = [create(1, "/a", 0), create(2, "/b", 0)];
@@ -99,7 +99,7 @@ fn forwarded_write_is_outstanding_until_response_or_disconnect() {
     learner.follow(&txns[..1]);
     assert_eq!(learner.pipeline().outstanding(), 1);
     learner.pipeline().disconnect(&peer.client);
-    assert_eq!(learner.pipeline().outstanding(), 0);
+    assert_eq!(learner.pipeline().outstanding(), 1);
     learner.follow(&txns[1..]);
     assert_eq!(learner.pipeline().outstanding(), 0);
 }
@@ -269,15 +269,15 @@ fn forwarded_bytes_are_bounded() {
     let frames: Vec<u8> = (1..=40).flat_map(write).collect();
     let pipeline = learner.pipeline();
     let mut taken = 0;
-    while !pipeline.is_busy() {
+    while !pipeline.limits.admission.is_full() {
         let received = pipeline.receive(&peer.client, &frames[taken..], None);
         taken += received.consumed;
     }
     assert!((32 << 20..35 << 20).contains(&taken), "{taken}");
     pipeline.disconnect(&peer.client);
-    assert!(pipeline.is_busy());
+    assert!(pipeline.limits.admission.is_full());
     pipeline.stop_serving();
-    assert!(!pipeline.is_busy());
+    assert!(!pipeline.limits.admission.is_full());
 }
 
 /// The zxid in a read response to a client that reconnects having seen `seen`.

@@ -1,7 +1,5 @@
 //! Limits on the resources that one connection can use.
 
-use std::time::Instant;
-
 use proto::client::{
     AuthPacket, FilteredListRequest, GetAllChildrenNumberRequest, GetEphemeralsRequest,
     MultiHeader, RemoveRecursiveRequest, SetWatches, SyncRequest,
@@ -10,7 +8,9 @@ use proto::quorum::{ForwardedRequest, QuorumPacket};
 
 use super::member::{LINK, Server, client_of};
 use super::*;
-use crate::intake::frames::{Batch, HELD_MAX, LOOK_EVERY, Received};
+use crate::flow::Blocked;
+use crate::flow::pacer::Grants;
+use crate::flow::scheduler::CpuShare;
 
 fn identify(user: &str) -> Vec<u8> {
     let record = AuthPacket {
@@ -50,55 +50,43 @@ fn too_many_identities_close_connection() {
     assert_eq!(packet.authinfo.unwrap().len(), ids.len());
 }
 
-/// Processes `input` with the time slice already used up.
-fn receive_late(rig: &Rig, peer: &Peer, input: &[u8], takes_long: bool) -> Received {
-    let began = Instant::now() - 2 * HELD_MAX;
-    let mut batch = Batch::new(rig.pipeline.tree.read(), began, None);
-    batch.takes_long = takes_long;
-    let state = &mut peer.client.state();
-    let received = rig
-        .pipeline
-        .take_frames(&peer.client, state, &mut batch, input, &mut None);
-    assert!(received.took_long);
-    received
+/// Processes `input` with this share of the thread.
+fn receive_with(rig: &Rig, peer: &Peer, input: &[u8], cpu: CpuShare) -> crate::Received {
+    let mut grants = Grants {
+        cpu,
+        ..Grants::default()
+    };
+    rig.pipeline.receive(&peer.client, input, Some(&mut grants))
+}
+
+/// Whether the request has to wait while other slow work is queued on its thread.
+fn waits_for_cpu(rig: &Rig, peer: &Peer, frame: &[u8]) -> bool {
+    receive_with(rig, peer, frame, CpuShare::CheapOnly).blocked == Some(Blocked::Cpu)
 }
 
 #[test]
 fn connection_yields_after_its_time_slice() {
     let rig = Rig::new();
     let peer = rig.connected();
-    // How many of 20 requests are consumed.
-    let taken = |frame: &[u8], takes_long| {
-        let received = receive_late(&rig, &peer, &frame.repeat(20), takes_long);
-        received.consumed / frame.len()
-    };
-    assert_eq!(taken(&get(1, "/"), false), LOOK_EVERY - 1);
-    // After a potentially slow request, the clock is checked immediately.
-    assert_eq!(taken(&get(1, "/"), true), 0);
+    // On any machine these take longer than a brief slice. Their responses cause no backpressure.
+    let pings = ping().repeat(50_000);
+    let received = receive_with(&rig, &peer, &pings, CpuShare::CheapOnly);
+    assert!((1..pings.len()).contains(&received.consumed));
+    assert_eq!(received.blocked, None);
+}
+
+#[test]
+fn bulk_reads_wait_in_thread_queue() {
+    let rig = Rig::new();
+    let peer = rig.connected();
     let ephemerals = GetEphemeralsRequest {
         prefix_path: Text::from("/"),
     };
     let ephemerals = request(1, OpCode::GET_EPHEMERALS, &ephemerals);
-    assert_eq!(taken(&ephemerals, false), 1);
-}
-
-/// Whether the thread must poll its sockets after this request, if the request takes `time`.
-fn holds_thread(rig: &Rig, peer: &Peer, frame: &[u8], time: std::time::Duration) -> bool {
-    let mut batch = Batch::new(rig.pipeline.tree.read(), Instant::now() - time, None);
-    let state = &mut peer.client.state();
-    let received = rig
-        .pipeline
-        .take_frames(&peer.client, state, &mut batch, frame, &mut None);
-    assert_eq!(received.consumed, frame.len());
-    received.held_thread
-}
-
-#[test]
-fn expensive_requests_share_thread_time_slice() {
-    let rig = Rig::new();
-    let peer = rig.connected();
-    let count = request(1, OpCode::GET_ALL_CHILDREN_NUMBER, &"/");
-    assert!((0..4).any(|_| holds_thread(&rig, &peer, &count, HELD_MAX / 3)));
+    assert!(waits_for_cpu(&rig, &peer, &ephemerals));
+    assert!(!waits_for_cpu(&rig, &peer, &get(1, "/")));
+    let granted = receive_with(&rig, &peer, &ephemerals, CpuShare::Granted);
+    assert_eq!(granted.consumed, ephemerals.len());
 }
 
 /// Creates children of the root with 4000-byte names.
@@ -118,35 +106,20 @@ fn large_child_list_waits_in_thread_queue() {
     let peer = rig.connected();
     create_long_names(&rig, &peer, 300);
     let list = |path| request(1, OpCode::GET_CHILDREN, &(path, false));
-    let turn = peer.client.outbox().line.try_join().unwrap();
-    let waits = |frame: &[u8]| rig.pipeline.receive(&peer.client, frame, None).needs_thread;
-    assert!(!waits(&list("/zookeeper")));
-    assert!(waits(&list("/")));
-    drop(turn);
-    assert!(holds_thread(&rig, &peer, &list("/"), 2 * HELD_MAX));
+    assert!(!waits_for_cpu(&rig, &peer, &list("/zookeeper")));
+    rig.send(&peer, &list("/"));
+    rig.answers(&peer);
+    assert!(waits_for_cpu(&rig, &peer, &list("/")));
 }
 
 #[test]
-fn repeatedly_slow_requests_join_thread_queue() {
+fn connection_with_debt_waits_in_thread_queue() {
     let rig = Rig::new();
-    let peer = rig.connected();
-    assert!(holds_thread(&rig, &peer, &get(1, "/"), 2 * HELD_MAX));
-
-    let _turn = peer.client.outbox().line.try_join().unwrap();
-    let input = get(1, "/").repeat(20);
-    let slowly = || {
-        let began = Instant::now() - HELD_MAX / 5;
-        let mut batch = Batch::new(rig.pipeline.tree.read(), began, None);
-        let state = &mut peer.client.state();
-        rig.pipeline
-            .take_frames(&peer.client, state, &mut batch, &input, &mut None)
-    };
-    let first = slowly();
-    assert!(first.took_long && !first.needs_thread);
-    let received = slowly();
-    assert_eq!(received.consumed, get(1, "/").len() * (LOOK_EVERY - 1));
-    // On a busy machine the whole time slice may be over by then.
-    assert!(received.needs_thread || received.took_long);
+    let received = receive_with(&rig, &rig.connected(), &get(1, "/"), CpuShare::None);
+    assert_eq!(
+        (received.consumed, received.blocked),
+        (0, Some(Blocked::Cpu))
+    );
 }
 
 #[test]
@@ -155,10 +128,7 @@ fn uncached_child_list_waits_in_thread_queue() {
     let peer = rig.connected();
     create_long_names(&rig, &peer, 20);
     let list = request(1, OpCode::GET_CHILDREN, &("/", false));
-    let waits = || {
-        let _turn = peer.client.outbox().line.try_join().unwrap();
-        rig.pipeline.receive(&peer.client, &list, None).needs_thread
-    };
+    let waits = || waits_for_cpu(&rig, &peer, &list);
     assert!(waits());
     rig.send(&peer, &list);
     assert!(!waits());
@@ -171,13 +141,10 @@ fn expanding_auth_acl_waits_in_thread_queue() {
     for user in 0..20 {
         rig.send(&peer, &identify(&format!("user-{user}")));
     }
-    let _turn = peer.client.outbox().line.try_join().unwrap();
     let waits = |entries| {
         let acl: Vec<_> = (1..=entries).map(|perms| (perms, "auth", "")).collect();
         let frame = request(1, OpCode::CREATE, &("/a", "", acl, 0));
-        rig.pipeline
-            .receive(&peer.client, &frame, None)
-            .needs_thread
+        waits_for_cpu(&rig, &peer, &frame)
     };
     assert!(waits(31));
     assert!(!waits(1));
@@ -209,7 +176,7 @@ fn large_syncs_trigger_backpressure() {
     let pipeline = learner.pipeline();
     let received = pipeline.receive(&peer.client, &long.repeat(20), None);
     assert_eq!(received.consumed, 3 * long.len());
-    let under_way = || pipeline.forwarder.outstanding_bytes();
+    let under_way = || pipeline.outstanding_bytes();
     assert!(under_way() > 1_200_000);
     for _ in 0..3 {
         pipeline.forwarder.sync_answered();
@@ -301,11 +268,11 @@ fn discarded_bytes_are_not_parsed_as_a_frame() {
 }
 
 #[test]
-fn oversized_request_is_not_buffered_while_yielding() {
+fn only_the_beginning_of_an_oversized_request_is_buffered() {
     let rig = Rig::new();
     let peer = rig.connected();
     let beginning = (100u32 << 20).to_be_bytes();
-    let received = receive_late(&rig, &peer, &beginning, true);
+    let received = rig.pipeline.receive(&peer.client, &beginning, None);
     assert_eq!(received.consumed, 0);
     assert!(received.wanted < 5000, "{}", received.wanted);
 }
@@ -472,15 +439,15 @@ fn learner_limits_short_but_expensive_requests() {
         learner
             .rig
             .send(&peer, &identify(&format!("{}:secret", "u".repeat(10_000))));
-        while !learner.pipeline().is_busy() {
+        while !learner.pipeline().limits.admission.is_full() {
             learner.rig.send(&peer, &costly);
             assert!(learner.pipeline().outstanding() < 100);
         }
         learner.pipeline().disconnect(&peer.client);
-        assert!(learner.pipeline().forwarder.outstanding_bytes() > 30 << 20);
+        assert!(learner.pipeline().outstanding_bytes() > 30 << 20);
         learner.pass_on(LINK, &leader);
         learner.follow(&leader.commit());
-        assert_eq!(learner.pipeline().forwarder.outstanding_bytes(), 0);
+        assert_eq!(learner.pipeline().outstanding_bytes(), 0);
     }
 }
 
@@ -502,7 +469,7 @@ fn a_filtered_list_behind_a_write_stays_in_the_input() {
 #[test]
 fn forwarded_writes_stay_charged_after_disconnect() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
-    let under_way = |learner: &Server| learner.pipeline().forwarder.outstanding_bytes();
+    let under_way = |learner: &Server| learner.pipeline().outstanding_bytes();
     let peer = client_of(&mut learner, &mut leader);
     learner.rig.send(&peer, &delete(1, "/a").repeat(3));
     let before = under_way(&learner);
@@ -568,7 +535,7 @@ fn a_learner_sends_fewer_multis_if_they_have_many_removals() {
         let (mut leader, mut learner) = (Server::leader(), Server::learner());
         let peer = client_of(&mut learner, &mut leader);
         let mut sent = 0;
-        while !learner.pipeline().is_busy() {
+        while !learner.pipeline().limits.admission.is_full() {
             learner.rig.send(&peer, &multi);
             sent += 1;
         }

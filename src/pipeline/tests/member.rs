@@ -196,7 +196,7 @@ impl Server {
 
     /// Has the leader prepare all of these forwarded requests.
     pub(super) fn hears(&self, link: LinkId, packets: &[QuorumPacket]) {
-        let mut time_left = std::time::Duration::MAX;
+        let mut time_left = std::time::Duration::from_secs(3600);
         let taken = self
             .pipeline()
             .remote_requests(link, packets, &mut time_left);

@@ -465,7 +465,7 @@ fn in_rounds(rig: &Rig, peer: &Peer, mut rest: &[u8]) -> Vec<usize> {
     while !rest.is_empty() {
         let received = rig.pipeline.receive(&peer.client, rest, None);
         rest = &rest[received.consumed..];
-        if !received.took_long || rest.is_empty() {
+        if received.blocked.is_some() || rest.is_empty() {
             rig.disk();
             rounds.push(rig.answers(peer).len());
         }
@@ -592,7 +592,8 @@ fn heavy_readers_are_limited() {
             .consumed
             > 0
     };
-    assert_eq!(peers.iter().filter(waits).count(), 32);
+    // Each borrows a megabyte, and the writes need a little of the sixteen.
+    assert_eq!(peers.iter().filter(waits).count(), 15);
     rig.disk();
     rig.send(&peers[39], &get(4, "/"));
     assert_eq!(

@@ -4,11 +4,11 @@
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
 
 use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::auth::Id;
@@ -16,10 +16,8 @@ use net::{Detection, FourLetterHandler};
 use pipeline::Pipeline;
 use pipeline::connection::client::{Client, Next, Phase};
 use pipeline::connection::outbox::Outbox;
-use pipeline::flow::throttle::{RequestThrottle, ThrottlePermit, Waited};
-use pipeline::flow::wait_queue::{PendingPermit, QueuePermit, QueuePosition};
+use pipeline::flow::pacer::Pacer;
 use tokio::task::JoinHandle;
-use tokio::time::Sleep;
 
 use super::socket::Socket;
 
@@ -27,8 +25,8 @@ use super::socket::Socket;
 const READ_BYTES: usize = 64 << 10;
 /// Read-ahead stops once this many unhandled bytes are buffered.
 const UNREAD_BYTES_MAX: usize = 64 << 10;
-/// After handling this many request bytes from one client, the task yields to the thread's other connections.
-const TURN_BYTES: usize = 128 << 10;
+/// After this many reads or batches, the task yields to the other connections of its thread.
+const STEPS_PER_POLL: usize = 2;
 
 thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into_boxed_slice());
@@ -43,64 +41,9 @@ struct Connection {
     unread: Vec<u8>,
     /// `unread` is handled once this many bytes are buffered.
     wanted: usize,
-    /// Set while the frames in `unread` are blocked by the request throttle.
-    stall: Option<Stall>,
-    /// Set while the first frame in `unread` is queued: a large write in the write queue, or a possibly slow request in
-    /// this thread's queue.
-    line: Option<Box<WaitState>>,
+    pacer: Pacer,
     /// The pending response to a four-letter command that runs on another thread.
     asked: Option<JoinHandle<Option<String>>>,
-    /// Request bytes handled since this task last yielded.
-    handled: usize,
-    /// The latest requests were many or slow, so the task must yield before handling more.
-    must_yield: bool,
-}
-
-/// A connection waits in one queue at a time. Otherwise each waiter in one queue would, in turn, block that queue while
-/// waiting through all of the other.
-enum WaitState {
-    /// Queued. The first field is the position that the connection gets with the permit.
-    Waits(QueuePosition, PendingPermit),
-    First(QueuePosition, #[expect(dead_code)] QueuePermit),
-    /// Has passed its thread's queue and waits for the throttle, without blocking that queue.
-    Through,
-}
-
-/// A connection's wait for a request throttle permit.
-struct Stall {
-    waited: Waited,
-    throttle: Arc<RequestThrottle>,
-    /// The pending permit. Set only while nothing else blocks the connection.
-    turn: Option<Pin<Box<dyn Future<Output = Option<ThrottlePermit>> + Send>>>,
-    next_look: Pin<Box<Sleep>>,
-}
-
-impl Stall {
-    fn new(throttle: &Arc<RequestThrottle>, bytes: usize) -> Stall {
-        Stall {
-            waited: Waited::new(bytes, Instant::now()),
-            throttle: throttle.clone(),
-            turn: None,
-            next_look: Box::pin(tokio::time::sleep(throttle.settings.stall)),
-        }
-    }
-
-    /// Ready when a permit is acquired, or when it is time to check whether the client has disconnected.
-    fn poll(&mut self, socket: &Socket, cx: &mut Context<'_>) -> Poll<()> {
-        let throttle = &self.throttle;
-        let turn = self.turn.get_or_insert_with(|| throttle.enter());
-        if let Poll::Ready(place) = turn.as_mut().poll(cx) {
-            self.turn = None;
-            self.waited.place = place;
-        }
-        if self.waited.place.is_none() {
-            ready!(self.next_look.as_mut().poll(cx));
-            let next = tokio::time::Instant::now() + throttle.settings.stall;
-            self.next_look.as_mut().reset(next);
-        }
-        self.waited.peer_gone = socket.is_peer_gone(cx);
-        Poll::Ready(())
-    }
 }
 
 /// Serves a connection until closed. `proved` holds the client's identities from the TLS handshake.
@@ -126,16 +69,10 @@ pub fn serve(
     }
 }
 
-/// Removes the watches of a closed connection. Thousands may close at once, so for connections with many watches the
-/// thread removes only about one batch between two socket polls.
+/// Removes the watches of a closed connection. Thousands may close at once, so many watches count as slow work.
 async fn remove_watches(pipeline: &Pipeline, client: &Client) {
-    let connections = &pipeline.connections;
-    while let Some(bytes) = connections.watches_much(client) {
-        let _turn = client.outbox().leaving.join(bytes).await;
-        connections.forget_some(client);
-        tokio::task::yield_now().await;
-    }
-    while connections.forget_some(client) {}
+    let (connections, scheduler) = (&pipeline.connections, &client.outbox().scheduler);
+    while scheduler.run(|| connections.forget_some(client)).await {}
 }
 
 impl Connection {
@@ -147,16 +84,13 @@ impl Connection {
     ) -> Connection {
         Connection {
             socket,
+            pacer: Pacer::new(client.outbox().scheduler.clone()),
             client,
             pipeline,
             words,
             unread: Vec::new(),
             wanted: 0,
-            stall: None,
-            line: None,
             asked: None,
-            handled: 0,
-            must_yield: false,
         }
     }
 
@@ -165,7 +99,7 @@ impl Connection {
     fn end(self) -> Option<Pin<Box<impl Future<Output = ()> + Send>>> {
         let (pipeline, client) = (self.pipeline, self.client);
         pipeline.leave(&client);
-        if pipeline.connections.watches_much(&client).is_none() {
+        if !pipeline.connections.has_many_watches(&client) {
             while pipeline.connections.forget_some(&client) {}
             return None;
         }
@@ -175,7 +109,9 @@ impl Connection {
         ))
     }
 
+    /// Sends, waits until flow control lets the next request run, and handles one batch; again and again.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut steps_left = STEPS_PER_POLL;
         loop {
             if let Some(asked) = &mut self.asked {
                 let answer = ready!(Pin::new(asked).poll(cx));
@@ -185,75 +121,77 @@ impl Connection {
                 };
                 self.respond_to_command(answer);
             }
-            self.client.flush();
-            match self.client.next(cx.waker(), !self.unread.is_empty()) {
-                Next::Close => return Poll::Ready(()),
-                Next::Pause => {
-                    self.wait(cx);
-                    return Poll::Pending;
-                }
-                Next::AwaitWritable => {
-                    let client = &self.client;
-                    match self.socket.poll_send(cx, || client.flush_rest()) {
-                        Poll::Ready(Ok(())) => continue,
-                        Poll::Ready(Err(_)) => return Poll::Ready(()),
-                        Poll::Pending => {}
-                    }
-                    self.wait(cx);
-                    return Poll::Pending;
-                }
-                Next::SendOn => {
-                    self.wait(cx);
-                    net::io_thread::wake_after_others(cx);
-                    return Poll::Pending;
-                }
-                Next::AwaitEnd => {
-                    self.release_permits();
-                    return self.drain(cx);
-                }
-                Next::Read => {}
+            if ready!(self.poll_output(cx)).is_break() {
+                return Poll::Ready(());
             }
-            if std::mem::take(&mut self.must_yield) {
+            if steps_left == 0 {
                 net::io_thread::wake_after_others(cx);
                 return Poll::Pending;
             }
-            if self.pipeline.is_busy() && self.client.pause_if_waiting() {
-                self.release_permits();
+            if self.pacer.is_waiting() {
                 self.read_ahead(cx);
-                return Poll::Pending;
+                ready!(self.pacer.poll_wait(cx, |cx| self.socket.is_peer_gone(cx)));
             }
-            if self.stall.is_some() || self.line.is_some() {
-                self.read_ahead(cx);
-            }
-            if let Some(standing) = self.line.as_deref_mut()
-                && let WaitState::Waits(has, turn) = standing
-            {
-                let turn = ready!(turn.as_mut().poll(cx));
-                self.client.set_queue_position(*has);
-                *standing = WaitState::First(*has, turn);
-            }
-            if let Some(stall) = &mut self.stall {
-                ready!(stall.poll(&self.socket, cx));
-                let unread = std::mem::take(&mut self.unread);
-                self.handle(&unread);
-                continue;
-            }
-            if !self.unread.is_empty() && self.unread.len() >= self.wanted {
-                let unread = std::mem::take(&mut self.unread);
-                self.handle(&unread);
-                continue;
-            }
-            if ready!(self.read(cx)).is_break() {
+            if self.has_request() {
+                self.handle_unread();
+            } else if ready!(self.read(cx)).is_break() {
                 return Poll::Ready(());
             }
+            // Requests are left over after a whole time slice, or after large responses. Yield then, because the socket
+            // may accept such responses immediately, again and again.
+            steps_left = if self.has_request() {
+                0
+            } else {
+                steps_left - 1
+            };
         }
     }
 
+    /// Sends what there is. Pending while the connection is blocked by its own output or requests, and `Break` once the
+    /// connection has ended.
+    fn poll_output(&mut self, cx: &mut Context<'_>) -> Poll<ControlFlow<()>> {
+        loop {
+            self.client.flush();
+            match self.client.next(cx.waker(), !self.unread.is_empty()) {
+                Next::Read => return Poll::Ready(Continue(())),
+                Next::Close => return Poll::Ready(Break(())),
+                Next::AwaitEnd => {
+                    self.pacer.cancel();
+                    return self.drain(cx).map(Break);
+                }
+                Next::AwaitWritable => match self.socket.poll_send(cx, || self.client.flush_rest())
+                {
+                    Poll::Ready(Ok(())) => continue,
+                    Poll::Ready(Err(_)) => return Poll::Ready(Break(())),
+                    Poll::Pending => {}
+                },
+                Next::SendOn => net::io_thread::wake_after_others(cx),
+                Next::Pause => {}
+            }
+            // A connection in a queue must take its turn, or it would block that queue. It does not leave early, or a
+            // client with frequent watch events would never reach the front.
+            if self.pacer.is_waiting() {
+                return Poll::Ready(Continue(()));
+            }
+            self.read_ahead(cx);
+            return Poll::Pending;
+        }
+    }
+
+    fn has_request(&self) -> bool {
+        self.unread.len() >= self.wanted.max(1)
+    }
+
+    fn handle_unread(&mut self) {
+        let unread = std::mem::take(&mut self.unread);
+        self.handle(&unread);
+    }
+
     /// Reads once and handles the input. Returns `Break` at EOF.
-    fn read(&mut self, cx: &mut Context<'_>) -> Poll<std::ops::ControlFlow<()>> {
+    fn read(&mut self, cx: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         SCRATCH.with_borrow_mut(|scratch| {
             let Ok(n @ 1..) = ready!(self.socket.poll_read(cx, scratch)) else {
-                return Poll::Ready(std::ops::ControlFlow::Break(()));
+                return Poll::Ready(Break(()));
             };
             net::io_thread::worked();
             let input = &scratch[..n];
@@ -261,9 +199,8 @@ impl Connection {
                 self.handle(input);
             } else {
                 self.unread.extend_from_slice(input);
-                if self.unread.len() >= self.wanted {
-                    let unread = std::mem::take(&mut self.unread);
-                    self.handle(&unread);
+                if self.has_request() {
+                    self.handle_unread();
                 } else {
                     self.note_unread();
                 }
@@ -272,66 +209,8 @@ impl Connection {
                 // A large request may take longer than the session timeout to arrive.
                 self.pipeline.heard(&self.client);
             }
-            Poll::Ready(std::ops::ControlFlow::Continue(()))
+            Poll::Ready(Continue(()))
         })
-    }
-
-    /// Keeps reading ahead while no request can be handled. The connection keeps its position in a queue or at the
-    /// throttle: otherwise a client with frequent watch events would never reach the front.
-    fn wait(&mut self, cx: &mut Context<'_>) {
-        let is_before_its_turn = match (&mut self.stall, self.line.as_deref_mut()) {
-            (Some(stall), _) => {
-                let turn = stall.turn.as_mut();
-                turn.is_some_and(|turn| turn.as_mut().poll(cx).is_pending())
-            }
-            (None, Some(WaitState::Waits(_, turn))) => turn.as_mut().poll(cx).is_pending(),
-            (None, _) => false,
-        };
-        if !is_before_its_turn {
-            self.release_permits();
-        }
-        self.read_ahead(cx);
-    }
-
-    /// Releases a permit or queue position that this connection cannot use now.
-    fn release_permits(&mut self) {
-        if let Some(stall) = &mut self.stall {
-            stall.turn = None;
-        }
-        self.leave_line();
-    }
-
-    fn leave_line(&mut self) {
-        if self.line.take().is_some() {
-            self.client.set_queue_position(QueuePosition::No);
-        }
-    }
-
-    fn join_write_queue(&mut self, is_long_write: bool) {
-        let standing = if is_long_write {
-            WaitState::Waits(
-                QueuePosition::HasTurn,
-                self.pipeline.clone().join_write_queue(),
-            )
-        } else {
-            let outbox = self.client.outbox().clone();
-            let turn = async move { outbox.line.join().await };
-            WaitState::Waits(QueuePosition::HasThread, Box::pin(turn))
-        };
-        self.line = Some(Box::new(standing));
-        self.client.set_queue_position(QueuePosition::Waits);
-    }
-
-    /// Holds this connection's permit and blocks this thread's queue until the thread has polled its sockets and
-    /// handled their input.
-    #[cold]
-    fn let_others_pass(&mut self) {
-        let turns = (self.line.take(), self.client.outbox().line.try_join());
-        self.client.set_queue_position(QueuePosition::No);
-        tokio::spawn(async move {
-            tokio::task::yield_now().await;
-            drop(turns);
-        });
     }
 
     /// Reads ahead, so that pings are noticed while the client waits for responses. This also lets a request's wait
@@ -346,9 +225,7 @@ impl Connection {
                     break;
                 };
                 self.unread.extend_from_slice(&scratch[..n]);
-                if let Some(stall) = &mut self.stall {
-                    stall.waited.arrived(n, Instant::now());
-                }
+                self.pacer.arrived(n);
             }
         });
         if self.unread.len() > before {
@@ -387,40 +264,14 @@ impl Connection {
                 }
             }
         }
-        let waited = self.stall.as_mut().map(|stall| &mut stall.waited);
-        let received = self.pipeline.receive(&self.client, input, waited);
+        let grants = self.pacer.begin_batch();
+        let received = self.pipeline.receive(&self.client, input, Some(grants));
         self.unread.extend_from_slice(&input[received.consumed..]);
         self.wanted = received.wanted;
-        self.handled += received.consumed;
-        // Requests may be left over because the responses were large. Yield then too, since the socket may accept such
-        // responses immediately, again and again.
-        let has_more = self.unread.len() >= self.wanted.max(1);
-        let waits = received.stalled || received.needs_turn || received.needs_thread;
-        self.must_yield = received.took_long || self.handled >= TURN_BYTES || has_more && !waits;
-        if self.must_yield {
-            self.handled = 0;
-        }
-        if received.held_thread {
-            self.let_others_pass();
-        }
-        // A large write keeps its queue permit while waiting for the throttle.
-        if !received.stalled || received.consumed > 0 {
-            self.leave_line();
-        } else if let Some(standing @ WaitState::First(QueuePosition::HasThread, _)) =
-            self.line.as_deref_mut()
-        {
-            *standing = WaitState::Through;
-        }
-        if received.needs_turn || received.needs_thread {
-            self.join_write_queue(received.needs_turn);
-        }
-        if !received.stalled {
-            self.stall = None;
-        } else if let Some(stall) = &mut self.stall {
-            stall.waited.consumed(received.consumed);
-        } else if let Some(throttle) = self.pipeline.request_throttle() {
-            self.stall = Some(Stall::new(throttle, self.unread.len()));
-        }
+        self.pacer.end_batch(received.took, received.consumed);
+        let limits = &self.pipeline.limits;
+        self.pacer
+            .wait_for(received.blocked, limits, self.unread.len());
         self.note_unread();
     }
 

@@ -9,7 +9,8 @@ use std::os::unix::net::UnixStream;
 use base::memory::{Account, MemoryBudget};
 use net::fair_semaphore::FairSemaphore;
 use pipeline::Settings;
-use pipeline::testing::{Rig, connect, get, ping, request, settings};
+use pipeline::flow::Blocked;
+use pipeline::testing::{Rig, connect, create, get, ping, request, settings};
 use proto::client::{ExistsRequest, MultiHeader, SetDataRequest};
 use proto::{Buffer, OpCode, Text};
 
@@ -137,7 +138,10 @@ async fn pipelining_client_yields_to_other_connections() {
         let before = handled();
         tokio::task::yield_now().await;
         let at_once = (handled() - before) * length;
-        assert!(at_once < 2 * TURN_BYTES, "{at_once} bytes at once");
+        assert!(
+            at_once < 2 * STEPS_PER_POLL * READ_BYTES,
+            "{at_once} bytes at once"
+        );
     }
     asking.join().unwrap();
     serving.abort();
@@ -200,60 +204,37 @@ async fn sockets_are_read_between_the_long_requests_of_many_connections() {
     }
 }
 
-/// Closes twenty connections with one watch each. Returns the most watches removed between two socket polls.
-async fn most_forgotten_at_once(path_bytes: usize) -> usize {
-    let (rig, outbox) = (Rig::new(), Arc::<Outbox>::default());
-    let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(path_bytes), 1));
-    let mut all = Vec::new();
-    for _ in 0..20 {
-        all.push(established_at(&rig, outbox.clone()).await);
-    }
-    for (_, client, _) in &all {
-        rig.pipeline.receive(client, &watch, None);
-        client.kill();
-    }
-    let watches = || rig.pipeline.connections.watch_count();
-    assert_eq!(watches(), 20);
-    let mut most = 0;
-    while watches() > 0 {
-        let before = watches();
-        tokio::task::yield_now().await;
-        most = most.max(before - watches());
-    }
-    most
+/// A request that counts as slow.
+fn slow_request(xid: i32) -> Vec<u8> {
+    request(xid, OpCode::GET_ALL_CHILDREN_NUMBER, &"/")
+}
+
+fn received(client: &Client) -> u64 {
+    client.stats.received.load(Ordering::Relaxed)
 }
 
 #[tokio::test]
-async fn sockets_are_polled_between_large_watch_removals() {
-    let most = most_forgotten_at_once(900_000).await;
-    assert!(most <= 2, "{most} at once");
-}
-
-#[tokio::test]
-async fn small_watch_removals_are_batched() {
-    let most = most_forgotten_at_once(20_000).await;
-    assert!(most >= 10, "{most} at once");
-}
-
-#[tokio::test]
-async fn closed_connection_holds_no_permit_during_watch_removal() {
+async fn closed_connection_leaves_its_queue_and_waits_to_remove_many_watches() {
     let rig = Rig::new();
     let (mut other, client, _) = established(&rig).await;
     let watch = request(1, OpCode::ADD_WATCH, &("/".repeat(100_000), 1));
     rig.pipeline.receive(&client, &watch, None);
-    let Outbox { line, leaving, .. } = &**client.outbox();
-    let (turn, _others_leave) = (line.join().await, leaving.join(usize::MAX).await);
-    let multi = request(2, OpCode::MULTI, &MultiHeader::END);
-    other.write_all(&multi).unwrap();
+    let admission = &rig.pipeline.limits.admission;
+    let (large_write, slow_work) = (admission.join(0), client.outbox().scheduler.join());
+    let long = ("/", Buffer::from(vec![7; 17_000]), -1);
+    other
+        .write_all(&request(2, OpCode::SET_DATA, &long))
+        .unwrap();
     until(|| client.is_kept_waiting()).await;
     client.kill();
     settle().await;
-    drop(turn);
-    assert_eq!(rig.pipeline.connections.watch_count(), 1);
-    assert!(!line.is_taken());
-    let patience = std::time::Duration::from_secs(10);
-    other.set_read_timeout(Some(patience)).unwrap();
+    drop(large_write);
+    assert!(!admission.is_contended());
     other.read_to_end(&mut Vec::new()).unwrap();
+    assert_eq!(rig.pipeline.connections.watch_count(), 1);
+    drop(slow_work);
+    until(|| rig.pipeline.connections.count() == 0).await;
+    assert_eq!(rig.pipeline.connections.watch_count(), 0);
 }
 
 /// Runs all tasks until they block on a socket or a timer.
@@ -264,38 +245,52 @@ async fn settle() {
 }
 
 #[tokio::test]
-async fn write_queue_does_not_wait_for_thread_queue() {
-    let rig = Rig::new();
+async fn request_passes_admission_then_scheduler_then_throttle_and_blocks_no_earlier_queue() {
+    let rig = Rig::throttled(1);
     let (mut other, client, _) = established(&rig).await;
-    let _of_thread = client.outbox().line.join().await;
-    let of_writes = rig.pipeline.clone().join_write_queue().await;
-    let long = ("/", Buffer::from(vec![7; 17_000]), -1);
-    let long = request(1, OpCode::SET_DATA, &long);
-    other.write_all(&long).unwrap();
-    until(|| client.is_kept_waiting()).await;
-    drop(of_writes);
+    let (limits, scheduler) = (&rig.pipeline.limits, &client.outbox().scheduler);
+    let (large_write, slow_work) = (limits.admission.join(0), scheduler.join());
+    let throttle_permit = limits.throttle.as_ref().unwrap().try_enter().unwrap();
+    let mut multi = request(1, OpCode::MULTI, &());
+    for _ in 0..100 {
+        datatree::ops::put(&mut multi, &(MultiHeader::request(OpCode::CHECK), "/", -1));
+    }
+    datatree::ops::put(&mut multi, &MultiHeader::END);
+    let length = multi.len() as u32 - 4;
+    multi[..4].copy_from_slice(&length.to_be_bytes());
+    other.write_all(&multi).unwrap();
+    until(|| matches!(client.blocked(), Some(Blocked::Admission { .. }))).await;
+
+    drop(large_write);
+    until(|| client.blocked() == Some(Blocked::Cpu)).await;
+    assert!(!limits.admission.is_contended());
+    assert_ne!(limits.admission.bytes(), 0, "the bytes are reserved");
+
+    drop(slow_work);
+    until(|| client.blocked() == Some(Blocked::Throttle)).await;
     settle().await;
-    assert_eq!(rig.disk(), 1);
+    let next = scheduler.join();
+    assert!(next.poll(std::task::Waker::noop()).is_ready());
+
+    // The request has passed both queues, and is not queued again.
+    let _next_large_write = limits.admission.join(0);
+    drop(throttle_permit);
+    until(|| rig.disk() == 1).await;
+    assert_eq!(limits.admission.bytes(), 0);
 }
 
 #[tokio::test]
-async fn throttled_request_does_not_block_thread_queue() {
-    let rig = Rig::throttled(1);
+async fn cheap_requests_overtake_the_scheduler_queue() {
+    let rig = Rig::new();
     let (mut other, client, _) = established(&rig).await;
-    let line = &client.outbox().line;
-    let place = rig.pipeline.request_throttle().unwrap().enter().await;
-    let turn = line.join().await;
-    let multi = request(1, OpCode::MULTI, &MultiHeader::END);
-    other.write_all(&multi).unwrap();
-    until(|| client.is_kept_waiting()).await;
-    drop(turn);
-    settle().await;
-    let _next = line.try_join().unwrap();
-    // The request has passed the queue, and is not queued again.
-    let before = client.stats.received.load(Ordering::Relaxed);
-    drop(place);
-    settle().await;
-    assert_eq!(client.stats.received.load(Ordering::Relaxed), before + 1);
+    let (slow_work, before) = (client.outbox().scheduler.join(), received(&client));
+    other
+        .write_all(&[ping(), get(1, "/"), slow_request(2)].concat())
+        .unwrap();
+    until(|| client.blocked() == Some(Blocked::Cpu)).await;
+    assert_eq!(received(&client), before + 2);
+    drop(slow_work);
+    until(|| received(&client) == before + 3).await;
 }
 
 /// This happens when a session has moved. The client may take seconds to close.
@@ -303,39 +298,42 @@ async fn throttled_request_does_not_block_thread_queue() {
 async fn closing_connection_releases_throttle_permit() {
     let rig = Rig::throttled(1);
     let (mut other, client, _) = established(&rig).await;
-    let throttle = rig.pipeline.request_throttle().unwrap();
-    let place = throttle.enter().await;
+    let throttle = rig.pipeline.limits.throttle.as_ref().unwrap();
+    let permit = throttle.try_enter().unwrap();
     other.write_all(&get(1, "/")).unwrap();
     let waits = &rig.pipeline.stats.metrics.request_throttle_wait_count;
     until(|| waits.get() > 0).await;
     client.finish_with(Vec::new());
     client.wake();
     settle().await;
-    drop(place);
+    drop(permit);
     assert!(throttle.try_enter().is_some());
 }
 
-/// The socket is briefly full, as during a burst of watch events.
+/// The socket fills up during the wait, as in a burst of watch events.
 #[tokio::test]
 async fn backpressured_connection_stays_queued_without_blocking_the_queue() {
     let rig = Rig::new();
     let (mut other, client, _) = established(&rig).await;
-    let line = &client.outbox().line;
-    let long = ("/", Buffer::from(vec![7; 900_000]), -1);
-    rig.send(&rig.connected(), &request(1, OpCode::SET_DATA, &long));
-    rig.disk();
-    let turn = line.join().await;
-    let multi = request(2, OpCode::MULTI, &MultiHeader::END);
-    other.write_all(&multi).unwrap();
+    let scheduler = &client.outbox().scheduler;
+    let path = &*format!("/{}", "x".repeat(900_000)).leak();
+    rig.pipeline
+        .receive(&client, &request(1, OpCode::ADD_WATCH, &(path, 0)), None);
+    let (slow_work, before) = (scheduler.join(), received(&client));
+    other.write_all(&slow_request(2)).unwrap();
     until(|| client.is_kept_waiting()).await;
-    rig.pipeline.receive(&client, &get(1, "/"), None);
-    client.set_queue_position(QueuePosition::Waits);
-    client.wake();
+    let writer = rig.connected();
+    rig.send(&writer, &create(1, path, 0));
+    rig.send(&writer, &request(2, OpCode::SET_DATA, &(path, "", -1)));
+    rig.disk();
     settle().await;
-    assert!(client.is_kept_waiting());
-    drop(turn);
+    assert_eq!(client.blocked(), Some(Blocked::Cpu));
+    let next = scheduler.join();
+    drop(slow_work);
     settle().await;
-    assert!(!line.is_taken() && !client.is_kept_waiting());
+    assert_eq!(client.blocked(), Some(Blocked::Output));
+    assert!(!client.is_kept_waiting() && received(&client) == before);
+    assert!(next.poll(std::task::Waker::noop()).is_ready());
 }
 
 #[tokio::test]
@@ -479,7 +477,7 @@ async fn small_writes_bypass_queued_large_writes() {
         writers.push(established(&rig).await);
     }
     let (mut short, ..) = established(&rig).await;
-    while !rig.pipeline.is_busy() {
+    while !rig.pipeline.limits.admission.is_full() {
         rig.send(&flooding, &write(1_000_000));
     }
     let before = rig.pipeline.outstanding();
@@ -495,7 +493,7 @@ async fn small_writes_bypass_queued_large_writes() {
     writers[0].1.kill();
     assert_eq!(rig.disk(), before + 1);
     let late = rig.pipeline.receive(&flooding.client, &write(17_000), None);
-    assert!(late.needs_turn, "it overtakes the line");
+    assert!(matches!(late.blocked, Some(Blocked::Admission { .. })));
     until(|| rig.pipeline.outstanding() == 2).await;
     assert!(!writers[2].1.is_kept_waiting());
 }

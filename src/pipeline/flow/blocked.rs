@@ -1,0 +1,32 @@
+//! The reasons for which a connection's next request has to wait.
+
+/// Why a connection's next request stays in the receive buffer. A connection is blocked for one reason at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blocked {
+    /// The client has to read some responses first.
+    Output,
+    /// The connection's earlier requests have to complete, until fewer than `pending` remain.
+    OwnRequests { pending: usize },
+    /// A large write waits until the write path has capacity for this many bytes.
+    Admission { bytes: usize },
+    /// A slow request waits for its share of the I/O thread.
+    Cpu,
+    /// The request waits for a permit of `request_throttle_max_requests`.
+    Throttle,
+}
+
+impl Blocked {
+    /// Blocked until all earlier requests of the connection have completed.
+    pub const UNTIL_IDLE: Blocked = Blocked::OwnRequests { pending: 1 };
+
+    /// Whether the reason still holds for a connection with `pending_now` requests. Output has to be measured again,
+    /// and only the next batch ends the wait in a queue.
+    #[inline]
+    pub fn persists(self, pending_now: usize) -> bool {
+        match self {
+            Blocked::Output => false,
+            Blocked::OwnRequests { pending } => pending_now >= pending,
+            Blocked::Admission { .. } | Blocked::Cpu | Blocked::Throttle => true,
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! One connection's side of flow control: the queue in which the connection waits, and what its next request has been
+//! granted. The connection's task owns the pacer, so nothing here is shared.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use base::locks::Mutex;
+
+use super::admission::{self, Admission, Permit};
+use super::blocked::Blocked;
+use super::connection_throttle::ConnectionThrottle;
+use super::scheduler::{self, CpuShare, Debt, ThreadScheduler};
+use super::throttle::{self, LargeRequests, RequestThrottle, Waited};
+
+/// The limits that all connections of a server share.
+pub struct Limits {
+    pub admission: Arc<Admission>,
+    /// `None`: disabled.
+    pub throttle: Option<RequestThrottle>,
+    pub large_requests: LargeRequests,
+    /// `None`: disabled.
+    pub connection_throttle: Option<Mutex<ConnectionThrottle>>,
+}
+
+/// What the request at the front of the receive buffer has been granted so far.
+#[derive(Default)]
+pub struct Grants {
+    /// The reservation of a large write that has waited for admission.
+    pub admission: Option<Permit>,
+    pub cpu: CpuShare,
+    /// Set while the connection waits for the throttle.
+    pub throttled: Option<Waited>,
+}
+
+enum Wait {
+    Admission(admission::Waiter),
+    Cpu(scheduler::Waiter),
+    Throttle(throttle::Waiter),
+}
+
+pub struct Pacer {
+    scheduler: Arc<ThreadScheduler>,
+    debt: Debt,
+    grants: Grants,
+    wait: Option<Wait>,
+}
+
+impl Pacer {
+    pub fn new(scheduler: Arc<ThreadScheduler>) -> Pacer {
+        Pacer {
+            scheduler,
+            debt: Debt::default(),
+            grants: Grants::default(),
+            wait: None,
+        }
+    }
+
+    #[inline]
+    pub fn begin_batch(&mut self) -> &mut Grants {
+        if self.grants.cpu != CpuShare::Granted {
+            self.grants.cpu = self.scheduler.share(&self.debt);
+        }
+        &mut self.grants
+    }
+
+    /// Charges a batch that consumed this many bytes of input. Follow with [`Pacer::wait_for`].
+    #[inline]
+    pub fn end_batch(&mut self, took: Duration, consumed: usize) {
+        let grants = &mut self.grants;
+        self.scheduler.charge(&mut self.debt, grants.cpu, took);
+        if consumed > 0 {
+            grants.admission = None;
+            grants.cpu = CpuShare::Free;
+            if let Some(waited) = &mut grants.throttled {
+                waited.consumed(consumed);
+            }
+        }
+    }
+
+    /// Joins the queue, if any, that the batch ran into. The request keeps only the grants that precede that queue.
+    #[inline]
+    pub fn wait_for(&mut self, blocked: Option<Blocked>, limits: &Limits, unread_bytes: usize) {
+        match blocked {
+            None | Some(Blocked::Output | Blocked::OwnRequests { .. }) => self.cancel(),
+            Some(Blocked::Admission { bytes }) => {
+                self.cancel();
+                self.wait = Some(Wait::Admission(limits.admission.join(bytes)));
+            }
+            Some(Blocked::Cpu) => {
+                self.grants.throttled = None;
+                self.wait = Some(Wait::Cpu(self.scheduler.join()));
+            }
+            Some(Blocked::Throttle) if self.grants.throttled.is_some() => {}
+            Some(Blocked::Throttle) => {
+                let throttle = limits.throttle.as_ref();
+                let throttle = throttle.expect("only an enabled throttle blocks requests");
+                self.grants.throttled = Some(Waited::new(unread_bytes, Instant::now()));
+                self.wait = Some(Wait::Throttle(throttle.join()));
+            }
+        }
+    }
+
+    /// Leaves the queue and gives up all grants.
+    #[inline]
+    pub fn cancel(&mut self) {
+        self.wait = None;
+        self.grants = Grants::default();
+    }
+
+    #[inline]
+    pub fn is_waiting(&self) -> bool {
+        self.wait.is_some()
+    }
+
+    /// Ready when the next batch must run. The throttle drops the requests of a client for which `is_peer_gone`.
+    pub fn poll_wait(
+        &mut self,
+        cx: &mut Context<'_>,
+        is_peer_gone: impl FnOnce(&mut Context<'_>) -> bool,
+    ) -> Poll<()> {
+        match &mut self.wait {
+            None => {}
+            Some(Wait::Admission(waiter)) => {
+                self.grants.admission = Some(ready!(waiter.poll(cx.waker())));
+                self.wait = None;
+            }
+            Some(Wait::Cpu(waiter)) => {
+                ready!(waiter.poll(cx.waker()));
+                self.grants.cpu = CpuShare::Granted;
+                self.wait = None;
+            }
+            // The waiter stays, so that a periodic check for stale requests does not cost its position.
+            Some(Wait::Throttle(waiter)) => {
+                let permit = ready!(waiter.poll(cx));
+                if let Some(waited) = &mut self.grants.throttled {
+                    waited.permit = permit;
+                    waited.is_peer_gone = is_peer_gone(cx);
+                }
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Records input that arrived during a wait, because the throttle judges requests by their age.
+    pub fn arrived(&mut self, bytes: usize) {
+        if let Some(waited) = &mut self.grants.throttled {
+            waited.arrived(bytes, Instant::now());
+        }
+    }
+}

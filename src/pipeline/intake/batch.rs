@@ -1,0 +1,122 @@
+//! The requests that a connection handles under one acquisition of the locks. Everything that costs an atomic operation
+//! or a wake-up is done once for the batch.
+
+use std::time::{Duration, Instant};
+
+use base::locks::RwLockReadGuard;
+use datatree::ops::Written;
+use datatree::tree::Tree;
+
+use crate::clock::wall_ms;
+use crate::connection::client::Client;
+use crate::flow::throttle::{Held, Large, ThrottlePermit, held};
+use crate::group::GroupSource;
+use crate::prep::{Prep, Preparing, Request};
+use crate::stages::Stages;
+
+pub(crate) struct Batch<'a> {
+    pub stages: Stages<'a>,
+    pub tree: RwLockReadGuard<'a, Tree>,
+    /// The prep lock, acquired on first use.
+    preparing: Option<Preparing<'a>>,
+    /// When the tree's lock was acquired.
+    pub now: Instant,
+    /// Wall-clock time for the batch's transactions, read for the first one.
+    wall_ms: Option<i64>,
+    /// Responses that were sent without waiting.
+    pub answered: u64,
+    submitted: usize,
+    /// A request was queued for forwarding to the leader.
+    pub forwarded: bool,
+    /// A client of this leader issued a sync.
+    pub syncs_here: bool,
+    /// The throttle permit for the current request.
+    pub throttle_permit: Option<ThrottlePermit>,
+}
+
+impl<'a> Batch<'a> {
+    /// Takes the tree's read lock.
+    pub fn new(stages: Stages<'a>) -> Batch<'a> {
+        Batch {
+            stages,
+            tree: stages.context.tree.read(),
+            preparing: None,
+            now: Instant::now(),
+            wall_ms: None,
+            answered: 0,
+            submitted: 0,
+            forwarded: false,
+            syncs_here: false,
+            throttle_permit: None,
+        }
+    }
+
+    /// Acquires the prep lock, which is then held for the rest of the batch. `None` unless this server is leader or
+    /// standalone.
+    pub fn prep(&mut self) -> Option<&mut Prep> {
+        let prep = self.stages.prep;
+        self.preparing.get_or_insert_with(|| prep.lock()).prep()
+    }
+
+    /// Makes a transaction of the request. `None` unless this server is leader or standalone.
+    #[inline]
+    pub fn submit(&mut self, request: Request<'_>) -> Option<Written> {
+        let Stages { context, prep, .. } = self.stages;
+        let time = *self.wall_ms.get_or_insert_with(wall_ms);
+        let prep = self.preparing.get_or_insert_with(|| prep.lock()).prep()?;
+        let written = prep.submit(&self.tree, &context.rules, time, request);
+        self.submitted += usize::from(written != Written::Undecodable);
+        Some(written)
+    }
+
+    /// The size of the open group, including this batch's transactions.
+    pub fn waiting_bytes(&self) -> usize {
+        match &self.preparing {
+            Some(preparing) => preparing.waiting_bytes(),
+            None => self.stages.prep.waiting_bytes(),
+        }
+    }
+
+    /// What the current request holds until its response.
+    #[inline]
+    pub fn take_held(&mut self, large: Option<Large>) -> Held {
+        held(self.throttle_permit.take(), large)
+    }
+
+    /// Releases the locks and passes the batch's writes on. Returns how long the locks were held. The caller must have
+    /// released the connection's state, because the log may be written on this thread.
+    pub fn finish(self, client: &Client) -> Duration {
+        let Stages {
+            context,
+            sync,
+            commit,
+            forwarder,
+            ..
+        } = self.stages;
+        let (took, last_zxid) = (self.now.elapsed(), self.tree.last_zxid());
+        drop(self.tree);
+        if self.forwarded {
+            forwarder.flush();
+        }
+        let source = GroupSource::One(client.id);
+        let wake = (self.preparing).map(|preparing| preparing.submitted(self.submitted, source));
+        if self.syncs_here {
+            commit.request_syncs();
+        }
+        if self.answered > 0 {
+            let (stats, count, took_ms) = (&context.stats, self.answered, took.as_millis() as i64);
+            stats
+                .stages
+                .read
+                .record_many(took.as_micros() as i64, count);
+            stats.answered(count, took_ms);
+            stats.metrics.readlatency.record_many(took_ms, count);
+            let now_ms = context.ms_at(self.now + took);
+            client.stats.answered(count, took_ms, last_zxid.0, now_ms);
+        }
+        if let Some(wake) = wake {
+            sync.schedule_flush(wake);
+        }
+        took
+    }
+}
