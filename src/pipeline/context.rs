@@ -15,6 +15,7 @@ use crate::client_log::ClientLog;
 use crate::clock::{SessionClock, wall_ms};
 use crate::flow::admission::Admission;
 use crate::flow::connection_throttle::ConnectionThrottle;
+use crate::flow::liveness::Liveness;
 use crate::flow::pacer::Limits;
 use crate::flow::throttle::{LargeRequests, RequestThrottle};
 use crate::role::{CurrentRole, Role};
@@ -24,6 +25,7 @@ use crate::stats::Stats;
 pub struct Context {
     pub(crate) tree: RwLock<Tree>,
     pub(crate) sessions: Sessions,
+    pub(crate) liveness: Liveness,
     pub(crate) role: CurrentRole,
     pub(crate) rules: Rules,
     pub(crate) settings: Settings,
@@ -46,6 +48,7 @@ impl Context {
             limits: limits(&settings),
             tree: RwLock::new(tree),
             sessions,
+            liveness: Liveness::new(settings.tick_ms),
             role: CurrentRole::new(Role::Standalone),
             rules,
             settings,
@@ -67,6 +70,14 @@ impl Context {
 
     pub fn sessions(&self) -> &Sessions {
         &self.sessions
+    }
+
+    pub fn local_session_count(&self) -> usize {
+        if self.settings.local_sessions {
+            self.sessions.local_len()
+        } else {
+            0
+        }
     }
 
     pub fn tree(&self) -> RwLockReadGuard<'_, Tree> {

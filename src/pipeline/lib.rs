@@ -35,7 +35,6 @@ pub mod flow;
 pub mod forward;
 mod group;
 pub mod hot_paths;
-mod housekeeping;
 mod intake;
 pub mod long_nodes;
 mod memory_monitor;
@@ -43,6 +42,7 @@ pub mod prep;
 mod read;
 pub mod restore;
 pub mod role;
+pub mod session_tracker;
 pub mod settings;
 mod stages;
 pub mod stats;
@@ -54,7 +54,6 @@ mod tests;
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use base::ids::{Epoch, LinkId, SessionId, Zxid};
@@ -79,7 +78,6 @@ use connection::connections::Connections;
 pub use context::Context;
 use finalize::FinalProcessor;
 use flow::pacer::Grants;
-use flow::pauses::PauseDetector;
 use forward::{Forward, Forwarder, LearnerRequests};
 use hot_paths::HotPaths;
 pub use intake::frames::Received;
@@ -87,6 +85,7 @@ use intake::{handshake, local};
 use memory_monitor::MemoryMonitor;
 use prep::PrepProcessor;
 pub use role::Role;
+use session_tracker::SessionTracker;
 pub use settings::Settings;
 use stages::Stages;
 use sync::SyncProcessor;
@@ -106,9 +105,6 @@ pub struct Pipeline {
     pub checkpoints: Checkpoints,
     pub hot_paths: HotPaths,
     memory_monitor: MemoryMonitor,
-    /// See [`Pipeline::suspend_session_expiry`].
-    is_expiry_suspended: AtomicBool,
-    pauses: Arc<PauseDetector>,
     long_nodes: Mutex<long_nodes::LargeNodeScan>,
 }
 
@@ -152,11 +148,7 @@ impl Pipeline {
             &forwarder,
         ));
         let commit = Arc::new(CommitProcessor::new(context.clone(), finalize.clone()));
-        let pauses = Arc::<PauseDetector>::default();
-        let detector = pauses.clone();
-        let on_pause =
-            Box::new(move |until_ms, length_ms| detector.own_clients(until_ms, length_ms));
-        let sync = SyncProcessor::new(context.clone(), prep.clone(), commit.clone(), on_pause);
+        let sync = SyncProcessor::new(context.clone(), prep.clone(), commit.clone());
 
         let (checkpoints, pending) = checkpoint::channel(context.stats.clone());
         let pipeline = Pipeline {
@@ -169,8 +161,6 @@ impl Pipeline {
             checkpoints,
             hot_paths: HotPaths::default(),
             memory_monitor: MemoryMonitor::new(&settings.memory),
-            is_expiry_suspended: AtomicBool::new(false),
-            pauses,
             long_nodes: Mutex::default(),
             context,
         };
@@ -375,6 +365,11 @@ impl Pipeline {
     pub fn check_memory(&self) {
         self.sample_memory();
         self.memory_monitor.check(self, &self.connections);
+    }
+
+    #[inline]
+    pub fn session_tracker(&self) -> SessionTracker<'_> {
+        SessionTracker(self.stages())
     }
 
     /// Paths of the container and TTL znodes that are due for removal.

@@ -399,7 +399,7 @@ impl QuorumPeer {
         let is_restored = self.epochs.lock().is_restored();
         let is_over =
             |timeout_ms| is_restored || timeout_ms == datatree::session::RESTORED_TIMEOUT_MS;
-        let ending = self.pipeline.end_sessions(is_over);
+        let ending = self.pipeline.session_tracker().end_sessions(is_over);
         if is_restored {
             *self.restored_sessions.lock() = Some(ending);
         }

@@ -539,8 +539,11 @@ impl QuorumPeer {
             PacketKind::PING => {
                 for touch in Touch::decode_all(packet)? {
                     let session = SessionId(touch.session_id);
-                    self.pipeline
-                        .touch_remote(link.id, session, touch.timeout_ms);
+                    self.pipeline.session_tracker().touch_remote(
+                        link.id,
+                        session,
+                        touch.timeout_ms,
+                    );
                 }
             }
             PacketKind::REVALIDATE if !is_learning => {
@@ -630,7 +633,7 @@ impl QuorumPeer {
             PacketKind::PING => {
                 for touch in Touch::decode_all(packet)? {
                     let session = SessionId(touch.session_id);
-                    self.pipeline.touched_at_observer(session);
+                    self.pipeline.session_tracker().relay_touch(session);
                 }
             }
             PacketKind::REVALIDATE => {

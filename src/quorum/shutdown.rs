@@ -32,7 +32,7 @@ impl QuorumPeer {
     /// its leader can drop transactions that are applied but not yet logged (ZOOKEEPER-4409). They are never resent, so
     /// that follower lacks those writes after the next restart.
     pub fn leave(&self) {
-        self.pipeline.suspend_session_expiry();
+        self.pipeline.session_tracker().suspend_expiry();
         self.leaving.store(true, Ordering::Relaxed);
         let began = Instant::now();
         let mut core = self.core.lock();

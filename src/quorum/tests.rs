@@ -338,7 +338,7 @@ async fn follower_sends_touches_when_pings_are_late() {
     let session = SessionId(7);
     pipeline.sessions().track(session, 4000, 0);
     let tells = |follower: &Follower| {
-        pipeline.touched_at_observer(session);
+        pipeline.session_tracker().relay_touch(session);
         follower.member.send_heartbeat_if_due();
     };
     tells(&follower);
@@ -461,11 +461,11 @@ async fn stopping_leader_expires_no_sessions() {
     let pipeline = &member.pipeline;
     let overdue = |id| pipeline.sessions().track(SessionId(id), 4000, -3_600_000);
     let before = overdue(7);
-    pipeline.expire_sessions();
+    pipeline.session_tracker().expire_sessions();
     assert!(before.is_closing());
     member.leave();
     let after = overdue(8);
-    pipeline.expire_sessions();
+    pipeline.session_tracker().expire_sessions();
     assert!(!after.is_closing());
     pipeline.sync.stop();
     disk.join().unwrap().unwrap();

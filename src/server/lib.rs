@@ -464,6 +464,7 @@ impl Housekeeper {
     fn until_due(&self, pipeline: &Pipeline) -> Duration {
         let now = Instant::now();
         let due = pipeline
+            .session_tracker()
             .until_expiry()
             .min(self.next_sweep.saturating_duration_since(now))
             .min(self.containers.next.saturating_duration_since(now));
@@ -471,7 +472,7 @@ impl Housekeeper {
     }
 
     fn act(&mut self, pipeline: &Pipeline, member: Option<&Arc<QuorumPeer>>) {
-        pipeline.expire_sessions();
+        pipeline.session_tracker().expire_sessions();
         let now = Instant::now();
         if now >= self.next_sweep {
             self.next_sweep = now + SWEEP;
@@ -486,7 +487,9 @@ impl Housekeeper {
             self.settled = true;
             footprint::drop_start_code();
         }
-        pipeline.check_connections(self.handshake_timeout);
+        pipeline
+            .session_tracker()
+            .check_connections(self.handshake_timeout);
         if let Some(member) = member {
             member.note_committed();
             member.send_heartbeat_if_due();

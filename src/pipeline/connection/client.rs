@@ -29,6 +29,7 @@ pub use super::send_buffer::Sink;
 use super::send_buffer::{SendBuffer, SendStatus};
 use crate::flow::Blocked;
 use crate::flow::buffer_budget::BufferCharge;
+use crate::flow::liveness::{self, PollWatermark};
 
 /// The connection's handshake phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,11 +170,9 @@ impl Client {
         self.state.lock().ids.clone()
     }
 
-    pub(crate) fn heard_at_ms(&self) -> i64 {
-        self.heard_at_ms.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn is_heard(&self, now_ms: i64) {
+    /// Records that input was read.
+    #[inline]
+    pub(crate) fn mark_heard(&self, now_ms: i64) {
         self.heard_at_ms.store(now_ms, Ordering::Relaxed);
     }
 
@@ -275,16 +274,6 @@ impl Client {
         self.state.lock().keeps_waiting()
     }
 
-    /// Called periodically. A client's pings may be stuck behind more input than the server reads ahead. The client
-    /// counts as alive anyway while it is waiting for responses or making progress reading them.
-    pub fn waits_or_takes(&self) -> bool {
-        let mut state = self.state.lock();
-        if state.output.status() != SendStatus::Full {
-            return state.keeps_waiting();
-        }
-        state.output.made_progress(&*self.sink)
-    }
-
     pub fn phase(&self) -> Phase {
         self.state.lock().phase
     }
@@ -333,6 +322,28 @@ fn wake(mut state: MutexGuard<'_, State>) {
     drop(state);
     if let Some(waker) = waker {
         waker.wake();
+    }
+}
+
+impl liveness::Connection for Client {
+    fn watermark(&self) -> &PollWatermark {
+        &self.outbox.watermark
+    }
+
+    fn heard_at_ms(&self) -> i64 {
+        self.heard_at_ms.load(Ordering::Relaxed)
+    }
+
+    fn is_kept_waiting(&self) -> bool {
+        self.state.lock().keeps_waiting()
+    }
+
+    fn is_waiting_or_reading(&self) -> bool {
+        let mut state = self.state.lock();
+        if state.output.status() != SendStatus::Full {
+            return state.keeps_waiting();
+        }
+        state.output.made_progress(&*self.sink)
     }
 }
 

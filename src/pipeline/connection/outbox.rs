@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use base::locks::Mutex;
 
 use super::client::Client;
-use crate::flow::poll_watermark::PollWatermark;
+use crate::flow::liveness::PollWatermark;
 use crate::flow::scheduler::ThreadScheduler;
 
 /// The applying thread flushes up to this many connections itself, which saves a thread hop.

@@ -42,7 +42,7 @@ pub(crate) fn welcome(
     let read_only = (!legacy).then_some(context.role() == Role::ReadOnly);
     let password = password::password(id);
     put_response(state.out(), id.0, timeout_ms, &password, read_only);
-    client.is_heard(context.now_ms());
+    client.mark_heard(context.now_ms());
     context.client_log.note(id, client.remote, &state.ids);
     count_response(context, client);
 }

@@ -26,7 +26,8 @@
 //! A request passes admission first, then the scheduler, then Java's throttle, and keeps what it was granted while it
 //! waits for the next. Nothing waits in the opposite order, and a connection that is blocked by its own output or
 //! requests gives up all grants ([`pacer`]). So a client that does not read delays only itself. The queues are FIFO, and
-//! freeing capacity wakes the head. While the server makes a connection wait, the session does not expire.
+//! freeing capacity wakes the head. While the server makes a connection wait, the session does not expire
+//! ([`liveness`]).
 //!
 //! Latency is best effort. Cheap requests overtake the queues, so pings and ordinary clients wait for about one slow
 //! request, and not for one from each connection. Slow requests get no fair share: they run in order of arrival.
@@ -36,9 +37,8 @@ mod blocked;
 pub mod buffer_budget;
 pub mod connection_throttle;
 pub mod cost;
+pub mod liveness;
 pub mod pacer;
-pub mod pauses;
-pub mod poll_watermark;
 pub mod scheduler;
 pub mod throttle;
 mod wait_queue;

@@ -21,6 +21,7 @@ use crate::flow::pacer::Grants;
 use crate::flow::scheduler::CpuShare;
 use crate::flow::throttle::{Arrival, RequestThrottle, Verdict};
 use crate::hot_paths::HotPaths;
+use crate::session_tracker::SessionTracker;
 use crate::stages::Stages;
 
 /// The result of a batch.
@@ -309,9 +310,7 @@ impl<'b> FrameReader<'_, 'b> {
         let session = self.router.state.session.as_ref();
         if let Some(session) = session.filter(|session| !session.is_closing()) {
             let now_ms = self.context.ms_at(self.router.batch.now);
-            self.router.client.is_heard(now_ms);
-            self.context.sessions.touch(session, now_ms);
-            self.router.batch.stages.forwarder.touched(session);
+            SessionTracker(self.router.batch.stages).touch(self.router.client, session, now_ms);
             self.is_touched = true;
         }
         self.is_touched

@@ -37,10 +37,6 @@ const SPACE_POLL: Duration = Duration::from_millis(20);
 const IDLE_CHECK: Duration = Duration::from_secs(1);
 const HELPER_STACK_BYTES: usize = 512 << 10;
 
-/// Receives the end (on the session clock) and the length, in milliseconds, of an inline write that kept an I/O thread
-/// from reading its sockets.
-pub(crate) type OnPause = Box<dyn Fn(i64, i64) + Send + Sync>;
-
 type Proposing<'a> = MutexGuard<'a, ()>;
 
 pub struct SyncProcessor {
@@ -59,7 +55,6 @@ pub struct SyncProcessor {
     has_work: Condvar,
     pub(crate) disk: DiskTimer,
     pub(crate) stall_monitor: StallMonitor,
-    on_pause: OnPause,
 }
 
 /// The interface for other stages and for the ensemble's driver.
@@ -68,7 +63,6 @@ impl SyncProcessor {
         context: Arc<Context>,
         prep: Arc<PrepProcessor>,
         commit: Arc<CommitProcessor>,
-        on_pause: OnPause,
     ) -> SyncProcessor {
         SyncProcessor {
             context,
@@ -81,7 +75,6 @@ impl SyncProcessor {
             has_work: Condvar::new(),
             disk: DiskTimer::default(),
             stall_monitor: StallMonitor::default(),
-            on_pause,
         }
     }
 
@@ -383,7 +376,8 @@ impl SyncProcessor {
         self.disk.end_write();
         let took = began.elapsed();
         if took >= PAUSE_MIN && self.disk.is_inline() {
-            (self.on_pause)(self.context.now_ms(), took.as_millis() as i64);
+            let (now_ms, took_ms) = (self.context.now_ms(), took.as_millis() as i64);
+            self.context.liveness.record_disk_stall(now_ms, took_ms);
         }
         (done, took)
     }

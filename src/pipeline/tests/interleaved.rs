@@ -36,7 +36,12 @@ fn no_ephemeral_outlives_its_session() {
             seed,
             vec![
                 Box::new(move || creating.send(&client, &create(1, "/e", EPHEMERAL))),
-                Box::new(move || expiring.pipeline.check_sessions(i64::MAX / 2)),
+                Box::new(move || {
+                    expiring
+                        .pipeline
+                        .session_tracker()
+                        .check_sessions(i64::MAX / 2)
+                }),
                 Box::new(move || {
                     applying.disk();
                 }),
@@ -74,7 +79,7 @@ fn local_session_either_expires_or_is_upgraded() {
                 Box::new(move || {
                     pipeline.receive(&client.client, &create(1, "/e", EPHEMERAL), None);
                 }),
-                Box::new(move || expiring.check_sessions(i64::MAX / 2)),
+                Box::new(move || expiring.session_tracker().check_sessions(i64::MAX / 2)),
             ],
         );
         learner.pass_on(LINK, &leader);
@@ -138,7 +143,7 @@ fn a_local_session_that_expires_while_it_is_resumed_leaves_no_connection() {
                 Box::new(move || {
                     pipeline.receive(&client.client, &shorter, None);
                 }),
-                Box::new(move || expiring.check_sessions(i64::MAX / 2)),
+                Box::new(move || expiring.session_tracker().check_sessions(i64::MAX / 2)),
             ],
         );
         let is_served = peer.client.session().is_some() && peer.client.state().is_open();

@@ -119,7 +119,10 @@ fn late_touch_from_old_server_keeps_new_timeout() {
     let id = before.client.session().unwrap().id;
     let peer = leader.rig.peer();
     leader.rig.send(&peer, &greeting(id, 20_000, false));
-    leader.pipeline().touch_remote(LINK, id, 4000);
+    leader
+        .pipeline()
+        .session_tracker()
+        .touch_remote(LINK, id, 4000);
     assert_eq!(peer.client.session().unwrap().timeout_ms(), 20_000);
 }
 
@@ -203,7 +206,7 @@ fn only_leader_expires_sessions() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let session = peer.client.session().unwrap();
-    learner.pipeline().expire_sessions();
+    learner.pipeline().session_tracker().expire_sessions();
     assert!(!session.is_closing());
     learner.rig.pipeline.remove_outdated("/x");
     assert!(learner.upstream.requests.lock().is_empty());

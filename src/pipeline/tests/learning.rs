@@ -212,7 +212,10 @@ fn a_learner_forgets_sessions_that_ended() {
     learner.pipeline().disconnect(&peer.client);
     drop(peer);
     learner.pipeline().forwarder.take_touched();
-    learner.pipeline().check_sessions(i64::MAX / 2);
+    learner
+        .pipeline()
+        .session_tracker()
+        .check_sessions(i64::MAX / 2);
     assert!(session.upgrade().is_none());
 }
 

@@ -247,7 +247,10 @@ fn local_session_expires_without_txn() {
     let (upgraded, session) = client_of(&learner);
     learner.rig.send(&upgraded, &create(1, "/e", EPHEMERAL));
     pass_through(&mut learner, &mut leader);
-    learner.pipeline().check_sessions(i64::MAX / 2);
+    learner
+        .pipeline()
+        .session_tracker()
+        .check_sessions(i64::MAX / 2);
     assert!(has_ended(&silent));
     assert!(sent_up(&learner).is_empty());
     assert_eq!(learner.pipeline().local_session_count(), 0);

@@ -97,7 +97,10 @@ fn read_only_server_writes_nothing() {
     let peer = greeted(&server, SessionId::NONE, true);
     server.rig.send(&peer, &create(1, "/b", 0));
     // Nor does the server expire a global session, whose liveness it cannot know.
-    server.pipeline().check_sessions(i64::MAX / 2);
+    server
+        .pipeline()
+        .session_tracker()
+        .check_sessions(i64::MAX / 2);
     server.write();
     assert!(server.told.proposed.lock().is_empty());
     assert_eq!(server.pipeline().tree().last_zxid(), zxid);
@@ -154,7 +157,10 @@ fn timed_out_sessions_are_forgotten() {
         server.pipeline().disconnect(&peer.client);
     }
     assert_eq!(server.pipeline().sessions().len(), 10);
-    server.pipeline().check_sessions(i64::MAX / 2);
+    server
+        .pipeline()
+        .session_tracker()
+        .check_sessions(i64::MAX / 2);
     assert_eq!(server.pipeline().sessions().len(), 0);
     server.write();
     assert!(server.told.proposed.lock().is_empty());

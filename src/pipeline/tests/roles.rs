@@ -37,7 +37,9 @@ fn former_leader_prepares_nothing_and_logs_proposals() {
     for txn in &sent {
         old.pipeline().sync.append(std::slice::from_ref(txn));
         assert!(!old.pipeline().remove_outdated("/container"));
-        old.pipeline().check_sessions(i64::MAX / 2);
+        old.pipeline()
+            .session_tracker()
+            .check_sessions(i64::MAX / 2);
     }
     old.write();
     old.deliver(&sent[1]);
@@ -331,22 +333,24 @@ fn server_pause_does_not_expire_sessions() {
     rig.pipeline.disconnect(&gone.client);
     let session = |peer: &Peer| peer.client.session().unwrap();
     let later = rig.pipeline.now_ms() + 10_000;
-    rig.pipeline.pauses.own_clients(later, 10_000);
-    rig.pipeline.check_sessions(later);
+    rig.pipeline.liveness.record_disk_stall(later, 10_000);
+    rig.pipeline.session_tracker().check_sessions(later);
     assert!(!session(&peer).is_closing());
     assert!(session(&gone).is_closing(), "nobody spoke for it");
-    rig.pipeline.check_sessions(later + 10_000);
+    rig.pipeline
+        .session_tracker()
+        .check_sessions(later + 10_000);
     assert!(session(&peer).is_closing(), "once for each time");
 
     // While the whole process is paused, heartbeats from other servers' clients are missed too.
     let (other, last) = (SessionId(7), later + 20_000);
     let other = rig.pipeline.sessions().track(other, 4000, later + 10_000);
-    rig.pipeline.pauses.look(last - 5000);
-    rig.pipeline.pauses.look(last);
-    rig.pipeline.check_sessions(last);
+    rig.pipeline.liveness.detect_process_pause(last - 5000);
+    rig.pipeline.liveness.detect_process_pause(last);
+    rig.pipeline.session_tracker().check_sessions(last);
     assert!(!other.is_closing());
-    rig.pipeline.pauses.look(last + 1000);
-    rig.pipeline.check_sessions(last + 10_000);
+    rig.pipeline.liveness.detect_process_pause(last + 1000);
+    rig.pipeline.session_tracker().check_sessions(last + 10_000);
     assert!(other.is_closing());
 }
 
@@ -358,8 +362,8 @@ fn periodic_disk_stalls_do_not_keep_dead_session_alive() {
     let began = rig.pipeline.now_ms();
     let ended = (1..20).find(|second| {
         let now = began + second * 1000;
-        rig.pipeline.pauses.own_clients(now, 150);
-        rig.pipeline.check_sessions(now);
+        rig.pipeline.liveness.record_disk_stall(now, 150);
+        rig.pipeline.session_tracker().check_sessions(now);
         gone.is_closing()
     });
     // The four-second timeout, plus the lost time, plus a grace period.

@@ -359,13 +359,13 @@ fn waiting_for_slow_disk_does_not_expire_session() {
     rig.pipeline.receive(&client, &burst, None);
     assert_eq!(client.next(Waker::noop(), true), Next::Pause);
     let long = rig.pipeline.now_ms() + 100_000;
-    rig.pipeline.check_sessions(long);
+    rig.pipeline.session_tracker().check_sessions(long);
     assert!(!session.is_closing());
     rig.disk();
     socket.makes_room(usize::MAX);
     client.flush_rest();
     assert_eq!(client.next(Waker::noop(), false), Next::Read);
-    rig.pipeline.check_sessions(2 * long);
+    rig.pipeline.session_tracker().check_sessions(2 * long);
     assert!(session.is_closing());
 }
 
@@ -391,7 +391,7 @@ fn reading_large_response_keeps_session_alive() {
     let is_heard = || {
         let long_ago = rig.pipeline.now_ms() - 100_000;
         rig.pipeline.sessions().touch_with(&session, 4000, long_ago);
-        rig.pipeline.check_connections(PATIENCE);
+        rig.pipeline.session_tracker().check_connections(PATIENCE);
         session.expires_at_ms() > rig.pipeline.now_ms()
     };
     is_heard();
@@ -418,17 +418,21 @@ fn busy_io_thread_does_not_expire_session() {
     let began = rig.pipeline.now_ms();
     listens(began);
     let later = began + 10_000;
-    rig.pipeline.check_sessions(later);
+    rig.pipeline.session_tracker().check_sessions(later);
     assert!(!session.is_closing());
-    rig.pipeline.touch_if_unread(&client, later);
+    rig.pipeline
+        .session_tracker()
+        .touch_if_unread(&client, later);
     assert!(session.expires_at_ms() > later, "its leader is told so");
 
     // The thread is still busy, but has polled since, and nothing had arrived.
     listens(later);
     let last = later + 10_000;
-    rig.pipeline.touch_if_unread(&client, last);
+    rig.pipeline
+        .session_tracker()
+        .touch_if_unread(&client, last);
     assert!(session.expires_at_ms() < last);
-    rig.pipeline.check_sessions(last);
+    rig.pipeline.session_tracker().check_sessions(last);
     assert!(session.is_closing());
 }
 

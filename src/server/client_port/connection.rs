@@ -207,7 +207,9 @@ impl Connection {
             }
             if !self.unread.is_empty() {
                 // A large request may take longer than the session timeout to arrive.
-                self.pipeline.heard(&self.client);
+                self.pipeline
+                    .session_tracker()
+                    .touch_connection(&self.client);
             }
             Poll::Ready(Continue(()))
         })
@@ -229,7 +231,9 @@ impl Connection {
             }
         });
         if self.unread.len() > before {
-            self.pipeline.heard(&self.client);
+            self.pipeline
+                .session_tracker()
+                .touch_connection(&self.client);
             self.note_unread();
         }
     }

@@ -1,0 +1,237 @@
+//! Session liveness: **a session's time runs only while we listen.**
+//!
+//! A session expires when its client has been silent for the session timeout, and with the session go the client's
+//! locks. Silence proves nothing while this server is not reading, so that time does not count. There are five cases:
+//!
+//! | Why the server does not listen | How that is noticed | What the session gets |
+//! |---|---|---|
+//! | The connection is under backpressure. | [`Connection::is_kept_waiting`] | one more tick, again and again |
+//! | The I/O thread is busy with other clients. | [`PollWatermark`] | the same, unless the client was silent up to the watermark |
+//! | An I/O thread is blocked in an inline log write. | [`Liveness::record_disk_stall`] | the lost time, if connected here |
+//! | The whole process is paused. | [`Liveness::detect_process_pause`] | the lost time |
+//! | The leader is shutting down. | [`Liveness::suspend_expiry`] | no expiry here: the next leader decides |
+//!
+//! A session is credited the time that it lost and no more, so frequent pauses cannot keep a dead session alive.
+//!
+//! Global sessions expire on the leader, which knows nothing of a learner's backpressure or threads. In the first two
+//! cases every server therefore also touches the session on behalf of the client: see [`Liveness::must_touch`].
+//!
+//! This module only decides, and `session_tracker` acts. All times are on the session clock. Java has no equivalent: a
+//! Java server that does not read expires its sessions.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use base::locks::Mutex;
+use datatree::session::Session;
+
+use crate::role::Role;
+
+/// More pauses than the disk causes during the lifetime of almost any session.
+const PAUSES_MAX: usize = 1024;
+/// Sessions are checked every second. A gap this long between two checks means that the whole process was paused.
+const PROCESS_PAUSE_MS: i64 = 2000;
+/// A new watermark is requested every second. A thread whose watermark is this old is busy.
+const BUSY_THREAD_MS: i64 = 2000;
+
+/// Decides whether a client's silence counts against its session.
+pub struct Liveness {
+    tick_ms: i32,
+    /// Newest last.
+    pauses: Mutex<VecDeque<Pause>>,
+    /// Time of the last check for a process pause; 0 before the first.
+    checked_at_ms: AtomicI64,
+    is_expiry_suspended: AtomicBool,
+}
+
+struct Pause {
+    until_ms: i64,
+    length_ms: i64,
+    /// False for a disk stall, which affects only the sessions that are connected to this server.
+    is_whole_process: bool,
+}
+
+/// What liveness needs to know about a client connection.
+pub trait Connection {
+    /// The watermark of the connection's I/O thread.
+    fn watermark(&self) -> &PollWatermark;
+    /// When input was last read.
+    fn heard_at_ms(&self) -> i64;
+    /// Whether the server is not reading the connection, through no fault of the client.
+    fn is_kept_waiting(&self) -> bool;
+    /// Whether the connection is kept waiting, or has a full socket from which the client has read since the last call.
+    /// Pings may then be stuck behind more input than the server reads ahead.
+    fn is_waiting_or_reading(&self) -> bool;
+}
+
+/// What becomes of a session whose client was silent although the server listened.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Expiry {
+    /// A local session has ended.
+    EndLocal,
+    /// A read-only server forgets the session, which may still be alive on servers that have a leader.
+    Forget,
+    /// Another server decides.
+    Keep,
+    /// A global session has begun to close, and needs a closeSession transaction.
+    Close,
+    AlreadyClosing,
+}
+
+impl Liveness {
+    pub fn new(tick_ms: i32) -> Liveness {
+        Liveness {
+            tick_ms,
+            pauses: Mutex::default(),
+            checked_at_ms: AtomicI64::new(0),
+            is_expiry_suspended: AtomicBool::new(false),
+        }
+    }
+
+    /// For a session that has reached its deadline: a later deadline, if the server may have missed heartbeats. The
+    /// session gets at least one tick, in which pending input can be read. `disk_stall` is the length so far of a stall
+    /// that has not ended yet.
+    pub fn extended_deadline_ms(
+        &self,
+        session: &Session,
+        connection: Option<&impl Connection>,
+        is_attached: bool,
+        disk_stall: impl FnOnce() -> Duration,
+        now_ms: i64,
+    ) -> Option<i64> {
+        let next_tick_ms = now_ms + i64::from(self.tick_ms);
+        if connection.is_some_and(|connection| {
+            connection.is_kept_waiting() || may_have_unread_ping(connection, session, now_ms)
+        }) {
+            return Some(next_tick_ms);
+        }
+        let mut lost_ms = self.paused_ms_since(session.silent_since_ms(), is_attached);
+        if is_attached {
+            lost_ms += disk_stall().as_millis() as i64;
+        }
+        let owed_ms = lost_ms - session.given_ms();
+        (owed_ms > 0).then(|| next_tick_ms.max(session.expires_at_ms() + owed_ms))
+    }
+
+    /// Expires a session whose deadline is not extended. Only the owner may do that: the leader, or this server for a
+    /// local session.
+    pub fn expire(&self, session: &Session, role: Role) -> Expiry {
+        let owns_sessions = matches!(role, Role::Standalone | Role::Leading);
+        if session.end_local() {
+            Expiry::EndLocal
+        } else if role == Role::ReadOnly {
+            Expiry::Forget
+        } else if !owns_sessions || self.is_expiry_suspended.load(Ordering::Relaxed) {
+            Expiry::Keep
+        } else if session.begin_closing() {
+            Expiry::Close
+        } else {
+            Expiry::AlreadyClosing
+        }
+    }
+
+    /// Whether the server must touch the session on behalf of the client, whose heartbeats may be unread because of
+    /// backpressure or a busy thread. Call every second.
+    pub fn must_touch(connection: &impl Connection, session: &Session, now_ms: i64) -> bool {
+        connection.is_waiting_or_reading() || may_have_unread_ping(connection, session, now_ms)
+    }
+
+    /// Stops expiring global sessions, because this server is shutting down and no longer receives heartbeats.
+    pub fn suspend_expiry(&self) {
+        self.is_expiry_suspended.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that an inline log write kept an I/O thread from its sockets.
+    pub fn record_disk_stall(&self, until_ms: i64, length_ms: i64) {
+        self.record(Pause {
+            until_ms,
+            length_ms,
+            is_whole_process: false,
+        });
+    }
+
+    /// Call before each check of the sessions, and at least every second.
+    pub fn detect_process_pause(&self, now_ms: i64) {
+        let before_ms = self.checked_at_ms.swap(now_ms, Ordering::Relaxed);
+        if before_ms != 0 && now_ms - before_ms >= PROCESS_PAUSE_MS {
+            self.record(Pause {
+                until_ms: now_ms,
+                length_ms: now_ms - before_ms,
+                is_whole_process: true,
+            });
+        }
+    }
+
+    fn record(&self, pause: Pause) {
+        let mut pauses = self.pauses.lock();
+        if pauses.len() >= PAUSES_MAX {
+            pauses.pop_front();
+        }
+        pauses.push_back(pause);
+    }
+
+    fn paused_ms_since(&self, since_ms: i64, is_attached: bool) -> i64 {
+        let pauses = self.pauses.lock();
+        let newest_first = pauses.iter().rev();
+        newest_first
+            .take_while(|pause| pause.until_ms > since_ms)
+            .filter(|pause| pause.is_whole_process || is_attached)
+            .map(|pause| pause.length_ms.min(pause.until_ms - since_ms))
+            .sum()
+    }
+}
+
+/// Whether the client may have sent a heartbeat that its busy thread has not read yet. Silence before the watermark
+/// still counts, so a busy thread also detects dead clients, only later.
+fn may_have_unread_ping(connection: &impl Connection, session: &Session, now_ms: i64) -> bool {
+    let until_ms = connection.watermark().polled_until_ms();
+    until_ms.is_some_and(|until_ms| {
+        let silent_ms = until_ms - connection.heard_at_ms();
+        now_ms - until_ms >= BUSY_THREAD_MS && silent_ms < i64::from(session.timeout_ms())
+    })
+}
+
+/// The time up to which one I/O thread has drained its sockets. The session tracker requests an update every second,
+/// and the thread responds after its next poll. A time of 0 means none.
+#[derive(Default)]
+pub struct PollWatermark {
+    asked_at_ms: AtomicI64,
+    polled_until_ms: AtomicI64,
+    waker: Mutex<Option<Waker>>,
+}
+
+impl PollWatermark {
+    pub fn ask(&self, now_ms: i64) {
+        let (none, now_ms) = (0, now_ms.max(1));
+        let (done, seen) = (Ordering::AcqRel, Ordering::Relaxed);
+        let asked = &self.asked_at_ms;
+        let is_first = asked.compare_exchange(none, now_ms, done, seen).is_ok();
+        let waker = is_first.then(|| self.waker.lock().take()).flatten();
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    /// Ready when an update has been requested.
+    pub fn poll_asked(&self, cx: &mut Context<'_>) -> Poll<()> {
+        *self.waker.lock() = Some(cx.waker().clone());
+        match self.asked_at_ms.load(Ordering::Acquire) {
+            0 => Poll::Pending,
+            _ => Poll::Ready(()),
+        }
+    }
+
+    /// Advances the watermark: all input that had arrived by the time of the request has been read.
+    pub fn mark_polled(&self) {
+        let asked_at_ms = self.asked_at_ms.swap(0, Ordering::AcqRel);
+        self.polled_until_ms.store(asked_at_ms, Ordering::Release);
+    }
+
+    /// `None` if no thread has reported yet.
+    pub fn polled_until_ms(&self) -> Option<i64> {
+        let until_ms = self.polled_until_ms.load(Ordering::Acquire);
+        (until_ms != 0).then_some(until_ms)
+    }
+}

@@ -1,0 +1,178 @@
+//! Touches and expires sessions, as [`Liveness`] decides. Corresponds to Java's `SessionTrackerImpl`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use base::ids::{LinkId, SessionId};
+use datatree::ops::Write;
+use datatree::session::{Owner, Session};
+
+use crate::connection::client::Client;
+use crate::flow::liveness::{Expiry, Liveness};
+use crate::stages::Stages;
+
+#[derive(Clone, Copy)]
+pub struct SessionTracker<'a>(pub(crate) Stages<'a>);
+
+impl SessionTracker<'_> {
+    /// Records that input has arrived on the session's connection.
+    #[inline]
+    pub(crate) fn touch(self, client: &Client, session: &Arc<Session>, now_ms: i64) {
+        client.mark_heard(now_ms);
+        self.touch_session(session, now_ms);
+    }
+
+    /// The same for input that cannot be handled yet, so that the delay does not expire the session.
+    pub fn touch_connection(self, client: &Client) {
+        let now_ms = self.0.context.now_ms();
+        client.mark_heard(now_ms);
+        if let Some(session) = open_session(client) {
+            self.touch_session(&session, now_ms);
+        }
+    }
+
+    #[inline]
+    fn touch_session(self, session: &Arc<Session>, now_ms: i64) {
+        self.0.context.sessions.touch(session, now_ms);
+        self.0.forwarder.touched(session);
+    }
+
+    /// A learner reported a session as alive. If the client has moved since, the timeout of its new connection is kept.
+    pub fn touch_remote(self, link: LinkId, id: SessionId, timeout_ms: i32) {
+        let context = self.0.context;
+        let Some(session) = context.sessions.get(id) else {
+            return;
+        };
+        if session.has_other_owner(Owner::Link(link)) {
+            context.sessions.touch(&session, context.now_ms());
+        } else {
+            let sessions = &context.sessions;
+            sessions.touch_with(&session, timeout_ms, context.now_ms());
+        }
+    }
+
+    /// An observer reported a session as alive to this follower, which relays the report to the leader.
+    pub fn relay_touch(self, id: SessionId) {
+        if let Some(session) = self.0.context.sessions.get(id) {
+            self.0.forwarder.touched(&session);
+        }
+    }
+
+    /// Call every second. Touches the sessions whose heartbeats are unread, and closes idle connections that no session
+    /// timeout covers: those before their handshake or after their last request.
+    pub fn check_connections(self, idle_timeout: Duration) {
+        let (now, now_ms) = (Instant::now(), self.0.context.now_ms());
+        for client in self.0.connections.all() {
+            client.outbox().watermark.ask(now_ms);
+            if client.is_idle_too_long(now, idle_timeout) {
+                client.kill();
+            } else {
+                self.touch_if_unread(&client, now_ms);
+            }
+        }
+    }
+
+    pub(crate) fn touch_if_unread(self, client: &Client, now_ms: i64) {
+        if let Some(session) = open_session(client)
+            && Liveness::must_touch(client, &session, now_ms)
+        {
+            self.touch_session(&session, now_ms);
+        }
+    }
+
+    /// Time until [`SessionTracker::expire_sessions`] may have work.
+    pub fn until_expiry(self) -> Duration {
+        let now_ms = self.0.context.now_ms();
+        let deadline_ms = self.0.context.sessions.next_deadline_ms(now_ms);
+        Duration::from_millis((deadline_ms - now_ms).max(1) as u64)
+    }
+
+    pub fn expire_sessions(self) {
+        let now_ms = self.0.context.now_ms();
+        self.0.context.liveness.detect_process_pause(now_ms);
+        self.check_sessions(now_ms);
+    }
+
+    /// See [`Liveness::suspend_expiry`].
+    pub fn suspend_expiry(self) {
+        self.0.context.liveness.suspend_expiry();
+    }
+
+    pub(crate) fn check_sessions(self, now_ms: i64) {
+        let context = self.0.context;
+        let mut due = Vec::new();
+        context.sessions.expired(now_ms, &mut due);
+        for session in due {
+            if let Some(deadline_ms) = self.extended_deadline_ms(&session, now_ms) {
+                context.sessions.prolong(session, deadline_ms);
+                continue;
+            }
+            match context.liveness.expire(&session, context.role()) {
+                Expiry::EndLocal => {
+                    self.log_expiry(&session);
+                    self.forget(&session);
+                }
+                Expiry::Forget => self.forget(&session),
+                Expiry::Keep => context.sessions.keep(session, now_ms),
+                Expiry::Close => {
+                    self.log_expiry(&session);
+                    self.0.submit_own(session.id, Write::CloseSession, &[]);
+                }
+                Expiry::AlreadyClosing => {}
+            }
+        }
+    }
+
+    /// Closes the sessions whose timeout satisfies `is_over`, on a leader that is starting to serve. Returns their ids.
+    pub fn end_sessions(self, is_over: impl Fn(i32) -> bool) -> Vec<SessionId> {
+        let context = self.0.context;
+        let ending = |(id, timeout_ms)| is_over(timeout_ms).then_some(id);
+        let all: Vec<SessionId> = context.tree().sessions().filter_map(ending).collect();
+        for id in &all {
+            if let Some(session) = context.sessions.get(*id)
+                && session.begin_closing()
+            {
+                self.0.submit_own(*id, Write::CloseSession, &[]);
+            }
+        }
+        all
+    }
+
+    fn extended_deadline_ms(self, session: &Session, now_ms: i64) -> Option<i64> {
+        let conn = session.conn();
+        let client = conn.and_then(|conn| self.0.connections.get(conn));
+        let disk_stall = || self.0.sync.keeps_from_clients_for();
+        let liveness = &self.0.context.liveness;
+        liveness.extended_deadline_ms(
+            session,
+            client.as_deref(),
+            conn.is_some(),
+            disk_stall,
+            now_ms,
+        )
+    }
+
+    /// Removes the session from this server, and closes its connection without a response.
+    fn forget(self, session: &Session) {
+        self.0.context.sessions.remove(session.id);
+        if let Some(client) = session.conn().and_then(|conn| self.0.connections.get(conn)) {
+            client.kill();
+        }
+    }
+
+    fn log_expiry(self, session: &Session) {
+        tracing::info!(
+            "Expiring session {}, timeout of {}ms exceeded",
+            session.id,
+            session.timeout_ms()
+        );
+        let stats = &self.0.context.stats;
+        stats.expired.fetch_add(1, Ordering::Relaxed);
+        stats.metrics.stale_sessions_expired.increment();
+    }
+}
+
+fn open_session(client: &Client) -> Option<Arc<Session>> {
+    client.session().filter(|session| !session.is_closing())
+}
