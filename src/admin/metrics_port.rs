@@ -142,7 +142,7 @@ impl Exporter {
             ),
             (
                 "ferrokeeper_nodes_near_client_limit",
-                pipeline.long_nodes().count as u64,
+                pipeline.large_nodes.found().count as u64,
             ),
             (
                 "ferrokeeper_log_bytes_behind",

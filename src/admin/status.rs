@@ -303,8 +303,8 @@ impl StatusSource for Status {
         Some(member.ensemble_status().peer_state())
     }
 
-    fn long_nodes(&self) -> usize {
-        self.pipeline.long_nodes().count
+    fn large_nodes(&self) -> usize {
+        self.pipeline.large_nodes.found().count
     }
 
     fn memory(&self) -> Option<&MemoryBudget> {

@@ -36,7 +36,7 @@ pub mod forward;
 mod group;
 pub mod hot_paths;
 mod intake;
-pub mod long_nodes;
+pub mod large_nodes;
 mod memory_monitor;
 pub mod prep;
 mod read;
@@ -58,7 +58,6 @@ use std::time::Duration;
 
 use base::ids::{Epoch, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::locks::Mutex;
 use base::memory::MemoryBudget;
 use datatree::ops::keeper::Reach;
 use datatree::ops::{Rules, Write, put};
@@ -82,6 +81,7 @@ use forward::{Forward, Forwarder, LearnerRequests};
 use hot_paths::HotPaths;
 pub use intake::frames::Received;
 use intake::{handshake, local};
+use large_nodes::LargeNodeScan;
 use memory_monitor::MemoryMonitor;
 use prep::PrepProcessor;
 pub use role::Role;
@@ -105,7 +105,7 @@ pub struct Pipeline {
     pub checkpoints: Checkpoints,
     pub hot_paths: HotPaths,
     memory_monitor: MemoryMonitor,
-    long_nodes: Mutex<long_nodes::LargeNodeScan>,
+    pub large_nodes: LargeNodeScan,
 }
 
 impl Deref for Pipeline {
@@ -161,7 +161,7 @@ impl Pipeline {
             checkpoints,
             hot_paths: HotPaths::default(),
             memory_monitor: MemoryMonitor::new(&settings.memory),
-            long_nodes: Mutex::default(),
+            large_nodes: LargeNodeScan::default(),
             context,
         };
         (Arc::new(pipeline), pending)

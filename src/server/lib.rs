@@ -496,7 +496,7 @@ impl Housekeeper {
             member.check_restored_sessions();
         }
         pipeline.sync.poll_free_space_if_idle();
-        pipeline.look_for_long_nodes();
+        pipeline.large_nodes.advance(pipeline);
         pipeline.check_memory();
         if !pipeline.prep.disk_space.is_low() {
             self.last_had_space = now;

@@ -246,7 +246,7 @@ fn overview(asked: &ViewRequest) -> Object {
         .with("sessions", gauges.global_sessions + gauges.local_sessions)
         .with("watches", gauges.watches)
         .with("watched_paths", pipeline.connections.watched_path_count())
-        .with("long_nodes", pipeline.long_nodes().count)
+        .with("long_nodes", pipeline.large_nodes.found().count)
         .with("slow_syncs", status.slow_syncs())
         .with(
             "digest_mismatches",
@@ -288,7 +288,7 @@ fn hot(asked: &ViewRequest) -> Object {
             .with("writes", hot.writes)
             .with("excess", hot.excess)
     });
-    let long = pipeline.long_nodes();
+    let long = pipeline.large_nodes.found();
     let long = long.named.iter().filter(|one| asked.may_find(&one.path));
     let long = long.map(|one| {
         Object::default()

@@ -117,7 +117,7 @@ fn status(
         writeln!(out, "Proposal sizes last/min/max: {last}/{min}/{max}")?;
     }
     // Java has no such line.
-    match source.long_nodes() {
+    match source.large_nodes() {
         0 => Ok(()),
         count => writeln!(out, "{LONG_NODES}: {count}"),
     }

@@ -24,7 +24,7 @@ pub trait StatusSource {
     /// For `stat`, `srvr` and `mntr`.
     fn server(&self) -> ServerView;
     /// The number of znodes that are close to the size limit of clients, for `stat` and `srvr`.
-    fn long_nodes(&self) -> usize {
+    fn large_nodes(&self) -> usize {
         0
     }
     /// For `mntr`.

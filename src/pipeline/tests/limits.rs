@@ -373,8 +373,8 @@ fn znodes_near_client_limit_are_reported() {
         rig.send(&peer, &create(4, path.leak(), 0));
         rig.disk();
     }
-    rig.pipeline.look_for_long_nodes();
-    let found = rig.pipeline.long_nodes();
+    rig.pipeline.large_nodes.advance(&rig.pipeline);
+    let found = rig.pipeline.large_nodes.found();
     let named = found
         .named
         .iter()
@@ -386,8 +386,8 @@ fn znodes_near_client_limit_are_reported() {
     );
     rig.send(&peer, &delete(5, "/data"));
     rig.disk();
-    rig.pipeline.look_for_long_nodes();
-    assert_eq!(rig.pipeline.long_nodes().count, 1);
+    rig.pipeline.large_nodes.advance(&rig.pipeline);
+    assert_eq!(rig.pipeline.large_nodes.found().count, 1);
 }
 
 #[test]

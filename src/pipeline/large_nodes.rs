@@ -3,24 +3,25 @@
 
 use std::sync::Arc;
 
-use datatree::tree::NodeId;
+use base::locks::Mutex;
+use datatree::tree::{NodeId, Tree};
 
-use crate::Pipeline;
+use crate::context::Context;
 
 /// The default `jute.maxbuffer` of Java's clients. Older versions used 4 MB.
 const CLIENT_BYTES_MAX: usize = 0xf_ffff;
 const NEAR_BYTES: usize = CLIENT_BYTES_MAX / 4 * 3;
 /// Node slots scanned per acquisition of the tree's lock, and acquisitions per call.
-const LOOKED_AT_MAX: u32 = 4096;
-const HOLDS: u32 = 4;
+const BATCH_NODES: u32 = 4096;
+const BATCHES: u32 = 4;
 /// The paths of this many of the largest znodes are kept, except for very long paths.
 const NAMED_MAX: usize = 100;
 const PATH_BYTES_MAX: usize = 1024;
 const NAMED_IN_LOG_MAX: usize = 5;
-const TELL_EVERY_MS: i64 = 3_600_000;
+const WARNING_INTERVAL_MS: i64 = 3_600_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LongNode {
+pub struct LargeNode {
     pub path: String,
     /// Approximate size of the response.
     pub bytes: usize,
@@ -29,24 +30,26 @@ pub struct LongNode {
 }
 
 #[derive(Debug, Default)]
-pub struct LongNodes {
+pub struct LargeNodes {
     pub count: usize,
     /// Largest first.
-    pub named: Vec<LongNode>,
+    pub named: Vec<LargeNode>,
 }
 
 /// An incremental scan of all znodes. Takes a minute per million znodes.
 #[derive(Default)]
-pub(crate) struct LargeNodeScan {
+pub struct LargeNodeScan(Mutex<Progress>);
+
+#[derive(Default)]
+struct Progress {
     next: Option<NodeId>,
-    seen: LongNodes,
-    told_at_ms: Option<i64>,
-    /// The result of the last complete scan.
-    found: Arc<LongNodes>,
+    seen: LargeNodes,
+    warned_at_ms: Option<i64>,
+    found: Arc<LargeNodes>,
 }
 
-impl LongNodes {
-    fn add(&mut self, node: LongNode) {
+impl LargeNodes {
+    fn add(&mut self, node: LargeNode) {
         self.count += 1;
         if node.path.len() > PATH_BYTES_MAX {
             return;
@@ -57,49 +60,52 @@ impl LongNodes {
     }
 }
 
-impl Pipeline {
-    pub fn long_nodes(&self) -> Arc<LongNodes> {
-        self.long_nodes.lock().found.clone()
+impl LargeNodeScan {
+    /// The result of the last complete scan.
+    pub fn found(&self) -> Arc<LargeNodes> {
+        self.0.lock().found.clone()
     }
 
     /// Call every second.
-    pub fn look_for_long_nodes(&self) {
-        let mut look = self.long_nodes.lock();
-        for _ in 0..HOLDS {
-            let tree = self.tree.read();
-            let (nodes, next) = tree.some(look.next.unwrap_or(NodeId::ROOT), LOOKED_AT_MAX);
-            for (id, node) in nodes {
-                let (list, data) = (tree.listing_bytes(id), node.data_len());
-                if list.max(data) >= NEAR_BYTES {
-                    look.seen.add(LongNode {
-                        path: tree.path_of(id),
-                        bytes: list.max(data),
-                        has_long_list: list > data,
-                    });
-                }
-            }
-            drop(tree);
-            look.next = next;
-            if next.is_none() {
-                look.found = Arc::new(std::mem::take(&mut look.seen));
+    pub fn advance(&self, context: &Context) {
+        let mut progress = self.0.lock();
+        for _ in 0..BATCHES {
+            progress.scan_batch(&context.tree());
+            if progress.next.is_none() {
+                progress.found = Arc::new(std::mem::take(&mut progress.seen));
                 break;
             }
         }
-        let now_ms = self.now_ms();
-        let is_due = look
-            .told_at_ms
-            .is_none_or(|at_ms| now_ms - at_ms >= TELL_EVERY_MS);
-        if look.found.count > 0 && is_due {
-            look.told_at_ms = Some(now_ms);
-            let found = look.found.clone();
-            drop(look);
-            tell(&found);
+        let now_ms = context.now_ms();
+        let is_due = |at_ms| now_ms - at_ms >= WARNING_INTERVAL_MS;
+        if progress.found.count > 0 && progress.warned_at_ms.is_none_or(is_due) {
+            progress.warned_at_ms = Some(now_ms);
+            let found = progress.found.clone();
+            drop(progress);
+            warn(&found);
         }
     }
 }
 
-fn tell(found: &LongNodes) {
-    let name = |node: &LongNode| {
+impl Progress {
+    fn scan_batch(&mut self, tree: &Tree) {
+        let (nodes, next) = tree.some(self.next.unwrap_or(NodeId::ROOT), BATCH_NODES);
+        for (id, node) in nodes {
+            let (list, data) = (tree.listing_bytes(id), node.data_len());
+            if list.max(data) >= NEAR_BYTES {
+                self.seen.add(LargeNode {
+                    path: tree.path_of(id),
+                    bytes: list.max(data),
+                    has_long_list: list > data,
+                });
+            }
+        }
+        self.next = next;
+    }
+}
+
+fn warn(found: &LargeNodes) {
+    let name = |node: &LargeNode| {
         let what = if node.has_long_list {
             "children"
         } else {
