@@ -371,7 +371,7 @@ pub static KEYS: &[Key] = &[
     prop("admin.dashboard.edit"),
     prop("admin.allowedHosts"),
     prop("clickhouse.extensions"),
-    prop("memory.limit"),
+    direct("memory.limit"),
     direct("metricsProvider.totalSuffix"),
     // Metrics
     direct("metricsProvider.className"),
