@@ -178,6 +178,14 @@ impl Pipeline {
     /// leader's history before it serves.
     fn set_role(&self, new: NewRole) {
         let mut tree = self.tree.write();
+        if tree.is_placeholder() {
+            match new {
+                NewRole::Looking => {}
+                // The request was overtaken by a new leader's snapshot.
+                NewRole::ReadOnly => return,
+                _ => panic!("a server starts serving without its tree"),
+            }
+        }
         let role = match new {
             // prep -> sync -> commit, once durable -> finalize
             NewRole::Standalone => {

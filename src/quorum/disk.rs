@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use base::ids::Zxid;
-use pipeline::checkpoint::write_aside;
 use pipeline::prep::Wake;
-use storage::snapshot::SnapshotReader;
 use storage::{Log, StorageError};
 use zab::{Input, Write};
 
@@ -28,11 +25,7 @@ impl QuorumPeer {
     /// [`QuorumPeer::disk_is_ready`].
     pub(super) fn wait_for_the_disk(&self, core: &mut Core, sync_on_append: bool) {
         if self.settings.observes_lazily {
-            self.append(core);
-            core.has_log_jobs = true;
-            self.pipeline
-                .sync
-                .log_job(Box::new(move |log| log.set_sync_on_append(sync_on_append)));
+            self.log_job(core, move |log| log.set_sync_on_append(sync_on_append));
         }
     }
 
@@ -51,28 +44,29 @@ impl QuorumPeer {
         }
     }
 
-    /// Executes any write other than an append.
-    pub(super) fn persist(self: &Arc<Self>, write: Write) {
-        let snapshot = match &write {
-            // Take the snapshot now: the link may be gone by the time the write runs.
-            Write::Snapshot { link, .. } => self.snapshots.remove(*link),
-            _ => None,
-        };
-        let member = self.clone();
-        self.pipeline.sync.log_job(Box::new(move |log| {
-            let mark = write.mark();
-            member.write(log, write, snapshot)?;
-            member.input(Input::Persisted(mark));
-            Ok(())
-        }));
+    /// Queues a job for the log writer, after this step's earlier appends.
+    pub(crate) fn log_job(
+        &self,
+        core: &mut Core,
+        job: impl FnOnce(&mut Log) -> Result<(), StorageError> + Send + 'static,
+    ) {
+        self.append(core);
+        core.has_log_jobs = true;
+        self.pipeline.sync.log_job(Box::new(job));
     }
 
-    fn write(
-        &self,
-        log: &mut Log,
-        write: Write,
-        snapshot: Option<SnapshotReader>,
-    ) -> Result<(), StorageError> {
+    /// Executes any write other than an append.
+    pub(crate) fn persist(self: &Arc<Self>, core: &mut Core, write: Write) {
+        let member = self.clone();
+        self.log_job(core, move |log| {
+            let mark = write.mark();
+            member.write(log, write)?;
+            member.input(Input::Persisted(mark));
+            Ok(())
+        });
+    }
+
+    fn write(&self, log: &mut Log, write: Write) -> Result<(), StorageError> {
         match write {
             Write::Append(_) => unreachable!("appends are batched and go to the sync thread"),
             Write::AcceptedEpoch(epoch) => self.epochs.lock().set_accepted(epoch.0),
@@ -82,11 +76,8 @@ impl QuorumPeer {
                 self.pipeline.commit.forget_logged_after(zxid);
                 Ok(())
             }
-            Write::Snapshot { zxid, .. } => {
-                let snapshot =
-                    snapshot.expect("a snapshot is installed only after its stream is complete");
-                self.install(log, snapshot, zxid)
-            }
+            Write::Snapshot { zxid, .. } => self.install_snapshot(log, zxid),
+            Write::DropSnapshot(_) => self.drop_snapshot(),
             Write::SeenConfig(members) => self.keep(|files| files.see(&members)),
             Write::CommittedConfig(members) => self.keep(|files| files.commit(&members)),
         }
@@ -101,30 +92,5 @@ impl QuorumPeer {
             Some(files) => write(&mut files.lock()),
             None => Ok(()),
         }
-    }
-
-    /// Replaces tree, state and log with a leader's snapshot.
-    fn install(
-        &self,
-        log: &mut Log,
-        snapshot: SnapshotReader,
-        zxid: Zxid,
-    ) -> Result<(), StorageError> {
-        self.epochs.lock().set_fuzzy(true)?;
-        let snapshot = snapshot.finish(zxid).map_err(|e| StorageError::Restore {
-            place: "the snapshot that the leader sent".into(),
-            why: e.to_string(),
-        })?;
-        let install = write_aside(&snapshot.tree, zxid, &self.places)?;
-        let handle = log.handle();
-        let checkpointer = self.pipeline.checkpointer(&self.state, &handle);
-        let is_newer = zxid.0 > log.last_zxid();
-        checkpointer.install(snapshot.tree, install, log)?;
-        if is_newer {
-            // The sessions now come from the leader, not from a backup. They must survive even if this server leads
-            // next.
-            self.forget_restore();
-        }
-        Ok(())
     }
 }

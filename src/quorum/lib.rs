@@ -116,7 +116,7 @@ pub struct QuorumPeer {
     inbound: quorum::InboundSlots,
     /// The link on which a learner forwards requests.
     upstream: RwLock<Option<Arc<Link>>>,
-    snapshots: receive::Snapshots,
+    snapshot: receive::IncomingSnapshot,
     epochs: Mutex<Epochs>,
     /// Sessions that are being closed because the data was restored from a backup.
     restored_sessions: Mutex<Option<Vec<SessionId>>>,
@@ -506,11 +506,7 @@ impl QuorumPeer {
             // The log's writer already has these transactions, and is waiting for this result.
             Output::Persist(Write::Append(_)) if core.proposing => core.accepted = true,
             Output::Persist(Write::Append(txns)) => core.appended.extend(txns),
-            Output::Persist(write) => {
-                self.append(core);
-                core.has_log_jobs = true;
-                self.persist(write);
-            }
+            Output::Persist(write) => self.persist(core, write),
             Output::Deliver(zxid) => match core.later.back_mut() {
                 Some(DeferredAction::Deliver(last)) => *last = zxid,
                 _ => core.later.push_back(DeferredAction::Deliver(zxid)),
@@ -586,7 +582,7 @@ impl QuorumPeer {
                     .prep
                     .change_members(|members| members.set_synced(servers));
             }
-            Output::DropSnapshot(link) => drop(self.snapshots.remove(link)),
+            Output::ReceiveSnapshot(link) => self.receive_snapshot(core, link),
             Output::Close(link) => {
                 if let Some(link) = self.link(link) {
                     link.close();

@@ -304,7 +304,6 @@ impl QuorumPeer {
             .record(closing);
         self.links.lock().remove(&link.id);
         self.input(Input::Down(link.id));
-        self.snapshots.remove(link.id);
     }
 }
 
@@ -423,10 +422,13 @@ impl Events for Outbound {
     }
 
     fn snapshot(&self, link: &Arc<Link>, bytes: &mut BytesMut) -> Result<bool, String> {
-        self.member.snapshots.take(link.id, bytes)
+        self.member.snapshot.push(link.id, bytes)
     }
 
     fn has_space(&self) -> bool {
+        if self.member.snapshot.awaits_release() {
+            return false;
+        }
         let pipeline = &self.member.pipeline;
         let bytes_max = match pipeline.role() {
             // Sessions depend on this learner's ping responses, so keep reading up to the maximum follower lag.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use base::ids::Zxid;
 use config::Config;
+use pipeline::Role;
 use zab::{Input, Status};
 
 use crate::{Core, DeferredAction, QuorumPeer};
@@ -30,8 +31,11 @@ impl QuorumPeer {
     pub(super) fn begin_read_only(self: &Arc<Self>) {
         let committed = self.epochs.lock().committed();
         let mut core = self.core.lock();
-        // A leader may have just been found.
-        if core.peer.status() == Status::Looking {
+        let status = core.peer.status();
+        if !core.peer.has_tree() {
+            // The tree is still being loaded after an interrupted snapshot, so try again later.
+            self.reset_read_only_timer(&mut core, status);
+        } else if status == Status::Looking {
             if let Some(committed) = committed {
                 self.step(&mut core, Input::WasCommitted(Zxid(committed)));
             }
@@ -58,6 +62,9 @@ impl QuorumPeer {
             return;
         }
         self.pipeline.serve_read_only();
+        if self.pipeline.role() != Role::ReadOnly {
+            return;
+        }
         tracing::info!("Read-only server started");
         self.log_serving("a read-only server, as there is no leader");
     }

@@ -30,7 +30,7 @@ use crate::acks::Acks;
 use crate::combining_lock::CombiningLock;
 use crate::config_files::ConfigFiles;
 use crate::learner_master::Masters;
-use crate::receive::Snapshots;
+use crate::receive::IncomingSnapshot;
 use crate::times::ElectionTimes;
 use crate::{Core, QuorumAdapter, QuorumPeer, QuorumPeerSettings, Stores};
 
@@ -272,7 +272,7 @@ impl QuorumPeer {
             numbers: Links::default(),
             inbound: quorum::InboundSlots::default(),
             upstream: RwLock::new(None),
-            snapshots: Snapshots::new(limits, config.extended_types_enabled),
+            snapshot: IncomingSnapshot::new(limits, config.extended_types_enabled),
             epochs: Mutex::new(stores.epochs),
             restored_sessions: Mutex::default(),
             config_files: config_files.map(Mutex::new),

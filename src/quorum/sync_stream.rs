@@ -96,12 +96,15 @@ impl<P: Chunks, F: Fn(&P) + Send> Chunks for OnComplete<P, F> {
 /// A snapshot of the tree, which starts when the first chunk is requested.
 pub(super) struct SnapshotChunks {
     pipeline: Arc<Pipeline>,
+    /// How often the tree had been replaced when the snapshot was requested.
+    installs: u64,
     writer: Option<SnapshotWriter>,
     piece: Vec<u8>,
 }
 
 pub(super) fn snapshot(pipeline: Arc<Pipeline>) -> SnapshotChunks {
     SnapshotChunks {
+        installs: pipeline.checkpoints.installs(),
         pipeline,
         writer: None,
         piece: Vec::new(),
@@ -120,6 +123,10 @@ impl Chunks for SnapshotChunks {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
         // Lock for one chunk only, to bound how long writes wait.
         let tree = self.pipeline.tree();
+        // A chunk may run long after its link has closed, when this server already learns from another.
+        if self.pipeline.checkpoints.installs() != self.installs {
+            return Err(io::Error::other("the tree was replaced"));
+        }
         let writer = self.writer.get_or_insert_with(|| {
             let writer = SnapshotWriter::packet(&tree);
             QuorumPacket::new(PacketKind::SNAP, writer.zxid().0).encode(out);

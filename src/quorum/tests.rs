@@ -5,6 +5,7 @@
 mod backlog;
 mod extensions;
 mod observers;
+mod snapshots;
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::thread::JoinHandle;
@@ -260,6 +261,18 @@ impl Follower {
         let zxid = Zxid::new(EPOCH, counter).0;
         assert_eq!((ack.kind, ack.zxid), (PacketKind::ACK, zxid));
     }
+}
+
+async fn until(done: impl Fn() -> bool) {
+    while !done() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+fn stop(member: &QuorumPeer, disk: JoinHandle<Result<Log, StorageError>>) {
+    member.leave();
+    member.pipeline.sync.stop();
+    disk.join().unwrap().unwrap();
 }
 
 /// The last zxid on disk. Must not race with a write.

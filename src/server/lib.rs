@@ -403,8 +403,7 @@ fn open_store(config: &Config, storage: &StorageConfig) -> Result<(Storage, Tree
         ));
     }
     let mut tree = restoring.finish();
-    // Until the next checkpoint, the on-disk state is the leader's fuzzy snapshot as received.
-    if store.epochs.is_fuzzy() || store.epochs.exact_from() > Some(tree.applied_zxid().0) {
+    if store.epochs.is_fuzzy_at(store.opened.marker) {
         tree.mark_from_snapshot();
     }
     check_types(&tree).map_err(ServerError::Config)?;

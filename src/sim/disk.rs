@@ -77,6 +77,8 @@ pub enum Write {
     Truncate(Zxid),
     /// A snapshot from the leader. Replaces the checkpoint and empties the log.
     Install(Arc<Image>),
+    /// Loading the tree after a dropped snapshot. Takes time, and changes nothing.
+    Reload,
     SeenConfig(Membership),
     CommittedConfig(Membership),
 }
@@ -106,6 +108,7 @@ impl Stable {
                     txns: VecDeque::new(),
                 };
             }
+            Write::Reload => {}
             Write::SeenConfig(config) => self.seen_config = Some(config.clone()),
             Write::CommittedConfig(config) => {
                 if self

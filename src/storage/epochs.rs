@@ -91,6 +91,11 @@ impl Epochs {
         self.is_fuzzy
     }
 
+    /// Whether a state at this marker is fuzzy. Until the next checkpoint, the state is the snapshot as received.
+    pub fn is_fuzzy_at(&self, marker: i64) -> bool {
+        self.is_fuzzy || self.exact_from > Some(marker)
+    }
+
     /// Durable on return.
     pub fn set_fuzzy(&mut self, is_fuzzy: bool) -> Result<(), StorageError> {
         self.set_flag(FUZZY, is_fuzzy)?;

@@ -75,7 +75,7 @@ struct Store {
     dir: PathBuf,
     /// Where tables are written before ingestion.
     tables_dir: PathBuf,
-    /// The number of snapshot installs in this process that preceded this store.
+    /// How often the tree was replaced in this process: by a snapshot, or by a placeholder for one.
     installs: u64,
 }
 
@@ -354,7 +354,7 @@ impl State {
     }
 
     /// Begins a checkpoint that advances the state to `zxid`, which must be committed and synced in the log. Call from
-    /// a single background thread. `installs` is the number of snapshot installs that preceded the checkpointed tree.
+    /// a single background thread. `installs` is the number of replacements that preceded the checkpointed tree.
     /// If that tree has since been replaced, the checkpoint writes nothing.
     pub fn begin(&self, zxid: i64, installs: u64) -> Result<Checkpoint<'_>, StorageError> {
         self.check_poison()?;
@@ -408,6 +408,12 @@ impl State {
         self.log.in_state(progress.log_bytes_at_tick as i64);
     }
 
+    /// Makes a checkpoint in progress write nothing, because its tree is being replaced. On return, the state does not
+    /// change until the next checkpoint begins.
+    pub fn abandon_checkpoint(&self) {
+        self.store.write().installs += 1;
+    }
+
     /// Frees memory and disk space if the server is idle. Call every few seconds. Returns whether the log should be
     /// purged.
     pub fn flush_if_idle(&self) -> Result<bool, StorageError> {
@@ -425,7 +431,7 @@ impl State {
     }
 
     /// Passes the contents to `into`: ACLs, sessions, nodes (parents first), then the marker.
-    pub(super) fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
+    pub fn restore(&self, into: &mut dyn Restore) -> Result<(), StorageError> {
         let store = self.store.read();
         let bytes = restore((&store.db, &store.dir), self.durable_zxid(), into)?;
         self.progress.lock().stored_bytes = bytes;

@@ -25,6 +25,8 @@ pub(super) struct Disk {
     /// Sync responses for the driver. Each is emitted after its zxid is delivered, and before any later zxid is.
     upward: VecDeque<(Zxid, Output)>,
     may_have_lost_data: bool,
+    /// False from the start of a snapshot until the snapshot is installed or the old tree is loaded again.
+    has_tree: bool,
     /// The last zxid of a history that was restored from a backup.
     restored: Option<Zxid>,
     /// The disk has no space to extend the log.
@@ -54,6 +56,7 @@ impl Disk {
             upward: VecDeque::new(),
             may_have_lost_data: durable.may_have_lost_data,
             restored: durable.is_restored.then_some(last),
+            has_tree: true,
             is_outgrown: false,
             far_behind: None,
             pending: VecDeque::new(),
@@ -178,7 +181,7 @@ impl Disk {
                 self.restored = None;
                 self.far_behind = None;
             }
-            Write::SeenConfig(_) | Write::CommittedConfig(_) => {}
+            Write::DropSnapshot(_) | Write::SeenConfig(_) | Write::CommittedConfig(_) => {}
         }
         self.pending.push_back(write.mark());
         out.push(Output::Persist(write));
@@ -186,6 +189,15 @@ impl Disk {
 
     pub(super) fn append(&mut self, txns: Vec<Txn>, out: &mut Vec<Output>) {
         self.write(Write::Append(txns), out);
+    }
+
+    pub(super) fn has_tree(&self) -> bool {
+        self.has_tree
+    }
+
+    pub(super) fn receive_snapshot(&mut self, link: LinkId, out: &mut Vec<Output>) {
+        self.has_tree = false;
+        out.push(Output::ReceiveSnapshot(link));
     }
 
     pub(super) fn install(&mut self, link: LinkId, zxid: Zxid, out: &mut Vec<Output>) {
@@ -202,6 +214,7 @@ impl Disk {
         let Mark::Log(zxid) = mark else {
             let expected = self.pending.pop_front();
             assert_eq!(Some(mark), expected, "disk writes complete in order");
+            self.has_tree |= matches!(mark, Mark::Snapshot(_) | Mark::DropSnapshot(_));
             return;
         };
         let covered = |pending: &Mark| matches!(pending, Mark::Log(last) if *last <= zxid);
@@ -236,6 +249,7 @@ impl Disk {
             let next = self.upward.front().map(|(after, _)| *after);
             let stop = next.map_or(to, |after| after.min(to));
             if stop > self.delivered {
+                assert!(self.has_tree, "delivery of {stop} without a tree");
                 self.delivered = stop;
                 out.push(Output::Deliver(stop));
             }

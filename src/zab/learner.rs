@@ -20,11 +20,12 @@ use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 use syncing::{Comparison, Sync};
 
+use crate::disk::Disk;
 use crate::follower::Follower;
 use crate::observer::Observer;
 use crate::observer_master::ObserverMaster;
 use crate::role::{Ctx, End, packet_out_of_place, simple};
-use crate::{LearnerStatus, Mark, Output, Timestamp};
+use crate::{LearnerStatus, Mark, Output, Timestamp, Write};
 
 #[derive(Debug)]
 pub(super) struct Learner {
@@ -193,8 +194,9 @@ impl Learner {
         }
     }
 
-    pub(super) fn down(&mut self, link: LinkId) -> Result<(), End> {
+    pub(super) fn down(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
         if self.link == Some(link) {
+            self.drop_snapshot(ctx.disk, ctx.out);
             self.link = None;
             End::look("the connection to the leader is lost")
         } else {
@@ -206,15 +208,19 @@ impl Learner {
     }
 
     /// Closes the links to the leader and to observers.
-    pub(super) fn close(self, out: &mut Vec<Output>) {
+    pub(super) fn close(self, disk: &mut Disk, out: &mut Vec<Output>) {
+        self.drop_snapshot(disk, out);
         if let Some(observers) = self.observers {
             observers.close(out);
         }
-        let Some(link) = self.link else { return };
-        if let Phase::Receiving(..) | Phase::Comparing(_) = self.phase {
-            out.push(Output::DropSnapshot(link));
+        out.extend(self.link.map(Output::Close));
+    }
+
+    /// Brings the old tree back if the role ends during a snapshot. The next role waits for that, as for any write.
+    fn drop_snapshot(&self, disk: &mut Disk, out: &mut Vec<Output>) {
+        if let (Some(link), Phase::Receiving(..) | Phase::Comparing(_)) = (self.link, &self.phase) {
+            disk.write(Write::DropSnapshot(link), out);
         }
-        out.push(Output::Close(link));
     }
 
     pub(super) fn packet(
@@ -248,7 +254,7 @@ impl Learner {
             Phase::Greeting => self.leader_info(link, &packet, ctx),
             Phase::Asking(epoch) => {
                 let epoch = *epoch;
-                self.phase = begin_sync(epoch, self.wants_snapshot, &packet, ctx)?;
+                self.phase = begin_sync(link, epoch, self.wants_snapshot, &packet, ctx)?;
                 Ok(())
             }
             Phase::Syncing(_) | Phase::Entering(_) | Phase::Acknowledged(_) => {

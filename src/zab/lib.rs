@@ -155,7 +155,7 @@ pub enum Input {
     /// Leader: this server rejects writes because its disk is full. It steps down if the others form a quorum.
     OutOfSpace,
     /// Looking: this zxid was known to be committed before a restart, and should be delivered. Ignored if it is not in
-    /// the log.
+    /// the log, or without [`Peer::has_tree`].
     WasCommitted(Zxid),
     /// The log will drop all entries up to this zxid, and continue from the state at this zxid. Must be passed in
     /// before the entries are deleted. Unless the disk is full, only allowed while [`Peer::needs_log`] is false.
@@ -223,8 +223,10 @@ pub enum Output {
     Synced(Vec<ServerId>),
     /// Leader: have prep make a no-op transaction, and pass it in with [`Input::Propose`] like any other.
     ProposeEmpty,
-    /// Discard the snapshot that arrived on this link without installing it.
-    DropSnapshot(LinkId),
+    /// Learner: a snapshot follows on this link. Free the tree to make space for the snapshot, and leave the disk as
+    /// it is. Until a [`Write::Snapshot`] or a [`Write::DropSnapshot`] completes, this server delivers nothing, serves
+    /// nobody and takes no part in an election.
+    ReceiveSnapshot(LinkId),
     Close(LinkId),
     /// Stop the server, because continuing is unsafe.
     Stop(String),
@@ -252,6 +254,9 @@ pub enum Write {
         link: LinkId,
         zxid: Zxid,
     },
+    /// Discard the snapshot from that link, complete or not, and load the tree from the disk again, up to the last
+    /// delivered zxid.
+    DropSnapshot(LinkId),
     /// Write `.dynamic.next`.
     SeenConfig(Membership),
     /// Write the dynamic configuration file, and the reference to it in the static file. Delete `.dynamic.next` unless
@@ -268,6 +273,7 @@ pub enum Mark {
     Log(Zxid),
     Truncate(Zxid),
     Snapshot(Zxid),
+    DropSnapshot(LinkId),
     SeenConfig(i64),
     CommittedConfig(i64),
 }
@@ -281,6 +287,7 @@ impl Write {
             Write::Append(txns) => Mark::Log(txns.last().map_or(Zxid::ZERO, |txn| txn.zxid)),
             Write::Truncate(zxid) => Mark::Truncate(*zxid),
             Write::Snapshot { zxid, .. } => Mark::Snapshot(*zxid),
+            Write::DropSnapshot(link) => Mark::DropSnapshot(*link),
             Write::SeenConfig(config) => Mark::SeenConfig(config.version),
             Write::CommittedConfig(config) => Mark::CommittedConfig(config.version),
         }

@@ -186,7 +186,7 @@ impl Peer {
                 }
             }
             Input::WasCommitted(zxid) => {
-                if self.disk.log().contains(zxid) {
+                if self.disk.has_tree() && self.disk.log().contains(zxid) {
                     self.disk.commit(zxid, out);
                 }
             }
@@ -270,7 +270,7 @@ impl Peer {
             }
             (Role::Learning(learner), Input::Heard(link)) => learner.heard(link, now),
             (Role::Learning(learner), Input::Synced(observer)) => learner.synced(observer, ctx),
-            (Role::Learning(learner), Input::Down(link)) => return learner.down(link),
+            (Role::Learning(learner), Input::Down(link)) => return learner.down(link, ctx),
             (Role::Learning(learner), Input::Accepted(link)) => learner.accepted(link, ctx),
             (Role::Learning(learner), Input::Sent(link)) => learner.sent(link, now),
             (Role::Learning(learner), Input::SentSnapshot(link, of)) => {
@@ -333,6 +333,7 @@ impl Peer {
     }
 
     fn look(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+        assert!(self.disk.has_tree(), "an election without a tree");
         self.role = Role::Looking;
         let lost = self.lost.take();
         self.election.look(now, candidacy(&self.disk), lost, out);
@@ -351,6 +352,7 @@ impl Peer {
         wants_snapshot: bool,
         out: &mut Vec<Output>,
     ) {
+        assert!(self.disk.has_tree(), "a new role without a tree");
         self.status = status;
         out.push(Output::Became(status));
         let (floor, attempts) = (self.accepted_elsewhere, self.attempts);
@@ -410,7 +412,7 @@ impl Peer {
         };
         match role {
             Role::Leading(leader) => leader.close(out),
-            Role::Learning(learner) => learner.close(out),
+            Role::Learning(learner) => learner.close(&mut self.disk, out),
             _ => {}
         }
         self.disk.drop_sync_responses();
@@ -549,6 +551,11 @@ impl Peer {
     /// The zxid of the last [`Output::Deliver`].
     pub fn delivered(&self) -> Zxid {
         self.disk.delivered()
+    }
+
+    /// False while the tree has made way for a snapshot. See [`Output::ReceiveSnapshot`].
+    pub fn has_tree(&self) -> bool {
+        self.disk.has_tree()
     }
 
     pub fn committed_config(&self) -> &Membership {

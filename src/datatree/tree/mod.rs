@@ -101,6 +101,8 @@ pub struct Tree {
     /// this zxid, digest mismatches are ignored until one digest has matched.
     digest_grace_until: i64,
     changes: Changes,
+    /// See [`Tree::placeholder`].
+    is_placeholder: bool,
 }
 
 impl Tree {
@@ -146,6 +148,24 @@ impl Tree {
         self
     }
 
+    /// An empty tree with the same settings, which stands in for the data at `zxid` while that data is only on disk. A
+    /// placeholder must not be served, changed or stored.
+    #[must_use]
+    pub fn placeholder(&self, zxid: Zxid) -> Tree {
+        let mut tree = Tree::new(self.extended_types);
+        tree.digest.take_if(|_| self.digest.is_none());
+        // The root's ACL also guards the AdminServer's access to the data on disk.
+        let nobody = AclList::from([crate::auth::AclEntry::world(0)]);
+        tree.set_acl(NodeId::ROOT, nobody, 0);
+        tree.restored(zxid);
+        tree.is_placeholder = true;
+        tree
+    }
+
+    pub fn is_placeholder(&self) -> bool {
+        self.is_placeholder
+    }
+
     /// A tree with only the root, for loading a stored tree into.
     pub fn bare(extended_types: bool) -> Tree {
         let mut root = Node::new("", Some(b""));
@@ -179,6 +199,7 @@ impl Tree {
             digest_grace_until: 0,
             longest_data: 0,
             changes: Changes::default(),
+            is_placeholder: false,
         };
         root.set_counts();
         root.digest = NodeDigest::of_body("", Some(b""));

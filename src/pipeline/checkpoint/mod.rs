@@ -26,6 +26,7 @@ use datatree::tree::stored::StoredNode;
 pub use full_tree::write_aside;
 use log_age::Ages;
 use proto::Acl;
+use recovery::Restoring;
 use storage::{
     Checkpoint, CheckpointBatch, Install, Log, LogHandle, NodeRecord, Purge, State, StorageError,
     lower_background_priority, release_memory,
@@ -170,6 +171,44 @@ impl Checkpointer<'_> {
         Ok(())
     }
 
+    /// Frees the tree to make space for a snapshot, and leaves a placeholder. The stores keep everything up to
+    /// `committed`. Runs on the log writer, and is followed by [`Checkpointer::install`] or
+    /// [`Checkpointer::reload_tree`].
+    pub fn release_tree(&self, committed: Zxid) {
+        let old = {
+            let _no_delivery = self.commit.no_delivery();
+            let mut tree = self.tree.write();
+            assert!(!tree.is_placeholder() && tree.applied_zxid() <= committed);
+            self.state.abandon_checkpoint();
+            self.checkpoints.installs.fetch_add(1, Ordering::Relaxed);
+            let placeholder = tree.placeholder(committed);
+            std::mem::replace(&mut *tree, placeholder)
+        };
+        drop(old);
+        release_memory();
+    }
+
+    /// Undoes [`Checkpointer::release_tree`] by loading the state and replaying the log, as a restart would.
+    /// `is_fuzzy`: see [`storage::Epochs::is_fuzzy_at`]. After an error the process must stop.
+    pub fn reload_tree(&self, is_fuzzy: bool) -> Result<(), StorageError> {
+        release_memory();
+        let (mut restoring, committed) = {
+            let tree = self.tree.read();
+            assert!(tree.is_placeholder(), "only a released tree is reloaded");
+            let restoring = Restoring::new(tree.extended_types(), tree.digest().is_some());
+            (restoring, tree.applied_zxid())
+        };
+        self.state.restore(&mut restoring)?;
+        let mut tree = restoring.finish();
+        if is_fuzzy {
+            tree.mark_from_snapshot();
+        }
+        recovery::remove_orphans(&mut tree);
+        recovery::replay(&mut tree, self.log, committed)?;
+        *self.tree.write() = tree;
+        Ok(())
+    }
+
     /// The background thread: writes checkpoints, and removes the log that is no longer needed.
     pub fn run(&self, pending: &Pending, retained: Retained) -> Result<(), StorageError> {
         lower_background_priority();
@@ -281,6 +320,10 @@ impl Checkpointer<'_> {
         let began = Instant::now();
         let (mut image, installs, tree_bytes) = {
             let mut tree = self.tree.write();
+            if tree.is_placeholder() {
+                // The log still has everything after the last checkpoint.
+                return Ok(true);
+            }
             let installs = self.checkpoints.installs();
             (tree.begin_image(), installs, stored_bytes(&tree))
         };
@@ -586,7 +629,6 @@ mod tests {
     use storage::testing::SmallDisk;
     use storage::{Headroom, Storage, StorageConfig};
 
-    use super::recovery::Restoring;
     use super::*;
     use crate::Pipeline;
     use crate::testing::{group_of, pipeline_of};
@@ -692,6 +734,52 @@ mod tests {
             disk.join().unwrap().unwrap();
             expected = content(&pipeline.tree());
         }
+    }
+
+    #[test]
+    fn released_tree_is_not_checkpointed_and_comes_back_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = StorageConfig {
+            warm_log: false,
+            ..StorageConfig::new(dir.path())
+        };
+        let store = storage::open(&config, &mut Restoring::new(true, true)).unwrap();
+        let (log, state) = store.split();
+        let (handle, mut log) = (log.handle(), Some(log));
+        let (pipeline, _pending) = pipeline_of(Tree::new(true));
+        let checkpointer = pipeline.checkpointer(&state, &handle);
+        let checkpoint = || {
+            let mut batch = CheckpointBatch::new(0);
+            assert!(checkpointer.checkpoint(&mut batch, Pace::Quick).unwrap());
+            state.durable_zxid()
+        };
+        let mut random = 1;
+        let mut write = || {
+            (0..300).for_each(|_| change(&pipeline, &mut random));
+            pipeline.sync.write_all(&mut log);
+        };
+        write();
+        assert_eq!(checkpoint(), 300);
+        write();
+        let expected = content(&pipeline.tree());
+
+        let in_progress = state.begin(600, pipeline.checkpoints.installs()).unwrap();
+        checkpointer.release_tree(Zxid(600));
+        assert!(!in_progress.finish().unwrap());
+        assert_eq!(checkpoint(), 300);
+        {
+            let tree = pipeline.tree();
+            let root_acl = tree.acl(tree.get("/").unwrap());
+            assert!(!pipeline.rules.providers.check(root_acl, 1, &[]));
+        }
+        checkpointer.reload_tree(false).unwrap();
+        assert_eq!(content(&pipeline.tree()), expected);
+        assert_eq!(checkpoint(), 600);
+
+        drop((log, handle, state));
+        let mut restoring = Restoring::new(true, true);
+        storage::open(&config, &mut restoring).unwrap();
+        assert_eq!(content(&restoring.finish()), expected);
     }
 
     const MIB: usize = 1 << 20;

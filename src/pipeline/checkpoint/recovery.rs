@@ -6,7 +6,7 @@ use datatree::tree::acl::{AclList, from_wire};
 use datatree::tree::stored::StoredNode;
 use datatree::tree::{Kind, Tree};
 use proto::Acl;
-use storage::{NodeRecord, Restore};
+use storage::{LogHandle, NodeRecord, Restore, StorageError};
 
 /// Builds a tree from the records that the storage reads on opening.
 pub struct Restoring {
@@ -85,6 +85,26 @@ impl Restore for Restoring {
         }
         Ok(())
     }
+}
+
+/// Applies the transactions of the log that follow the tree, up to the committed zxid `up_to`.
+pub(super) fn replay(tree: &mut Tree, log: &LogHandle, up_to: Zxid) -> Result<(), StorageError> {
+    let damaged = |why: String| StorageError::Restore {
+        place: "the log".into(),
+        why,
+    };
+    let mut reader = log.read_from(tree.applied_zxid().0 + 1);
+    while tree.applied_zxid() < up_to {
+        let last = tree.applied_zxid();
+        let next = reader.next()?;
+        let Some((_, txn)) = next.filter(|(zxid, _)| Zxid(*zxid).follows(last)) else {
+            return Err(damaged(format!("the transaction after {last} is missing")));
+        };
+        ops::apply(tree, txn, &mut Unwatched)
+            .map_err(|e| damaged(format!("the transaction after {last}: {e}")))?;
+    }
+    assert_eq!(tree.applied_zxid(), up_to, "the log has what was delivered");
+    Ok(())
 }
 
 /// Fails if the tree has TTL znodes while `extendedTypesEnabled` is off. Such a znode looks like an ephemeral of an

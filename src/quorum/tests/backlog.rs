@@ -10,12 +10,6 @@ use super::*;
 
 const SESSION: SessionId = SessionId(7);
 
-async fn until(done: impl Fn() -> bool) {
-    while !done() {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-}
-
 /// A learner that the test plays.
 struct Learner {
     stream: TcpStream,

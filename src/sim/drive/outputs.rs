@@ -64,11 +64,8 @@ impl World {
             Output::Synced(servers) => {
                 self.change_members(node, |members| members.set_synced(servers));
             }
-            Output::DropSnapshot(link) => {
-                if let Some(process) = &mut self.servers[node].process {
-                    process.snapshots.remove(&link);
-                }
-            }
+            // Memory is not simulated here, so the tree stays.
+            Output::ReceiveSnapshot(_) => {}
             Output::Close(link) => {
                 let (wire, side) = WireId::of(link);
                 self.break_wire_end(wire, side);
@@ -161,6 +158,10 @@ impl World {
                 self.oracle.restored(node, zxid);
                 self.oracle.tree_is_at(node, &process.tree);
                 disk::Write::Install(image)
+            }
+            Write::DropSnapshot(link) => {
+                process.snapshots.remove(&link);
+                disk::Write::Reload
             }
             Write::SeenConfig(config) => disk::Write::SeenConfig(config),
             Write::CommittedConfig(config) => disk::Write::CommittedConfig(config),

@@ -50,6 +50,9 @@ impl World {
             let Some(tree) = node.pipeline.and_then(|pipeline| pipeline.try_tree()) else {
                 continue;
             };
+            if tree.is_placeholder() {
+                continue;
+            }
             (node.applied, node.epoch) = (tree.applied_zxid(), tree.last_zxid().epoch());
             self.newest = self.newest.max(node.epoch);
             if compares && node.applied >= self.truth.last() && node.compared != node.applied {

@@ -93,6 +93,7 @@ impl Learner {
 
 /// Handles the leader's response to ACKEPOCH.
 pub(super) fn begin_sync(
+    link: LinkId,
     epoch: Epoch,
     wants_snapshot: bool,
     packet: &QuorumPacket,
@@ -108,7 +109,10 @@ pub(super) fn begin_sync(
         PacketKind::SNAP if zxid < Zxid::ZERO || zxid.epoch() > epoch => {
             return End::look(format!("invalid SNAP zxid {zxid} in epoch {}", epoch.0));
         }
-        PacketKind::SNAP => return Ok(Phase::Receiving(epoch, zxid)),
+        PacketKind::SNAP => {
+            ctx.disk.receive_snapshot(link, ctx.out);
+            return Ok(Phase::Receiving(epoch, zxid));
+        }
         PacketKind::DIFF | PacketKind::TRUNC if wants_snapshot => {
             return End::look("the leader did not send the requested snapshot");
         }

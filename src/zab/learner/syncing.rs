@@ -95,7 +95,7 @@ impl Learner {
             Some(common) => {
                 let committed = log.floor(snapshot).unwrap_or(log.base());
                 let has_tail = common < log.last();
-                ctx.out.push(Output::DropSnapshot(link));
+                ctx.disk.write(Write::DropSnapshot(link), ctx.out);
                 if has_tail {
                     ctx.disk.write(Write::Truncate(common), ctx.out);
                 }

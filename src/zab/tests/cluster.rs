@@ -316,9 +316,7 @@ impl Cluster {
                 self.send(link, QuorumPacket::new(PacketKind::PING, zxid.0));
             }
             Output::Close(link) => self.break_link(link),
-            Output::DropSnapshot(link) => {
-                self.nodes.get_mut(&id).unwrap().snapshots.remove(&link);
-            }
+            Output::ReceiveSnapshot(_) => {}
             output => {
                 let node = self.nodes.get_mut(&id).unwrap();
                 match &output {
@@ -356,6 +354,7 @@ impl Cluster {
                 (store.base, store.tree_zxid, store.tree) = (zxid, zxid, tree);
                 store.log.clear();
             }
+            Write::DropSnapshot(link) => drop(node.snapshots.remove(&link)),
             Write::SeenConfig(config) => store.last_seen = Some(config),
             Write::CommittedConfig(config) => store.committed = config,
         }

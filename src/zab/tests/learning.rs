@@ -215,13 +215,14 @@ fn learner_wanting_snapshot_still_counts_for_new_epoch() {
 #[test]
 fn zookeeper_3642_half_a_snapshot_is_dropped() {
     let mut script = Script::asking(used(3, 3), 2);
-    assert_eq!(script.up(PacketKind::SNAP, z(1, 9)), NONE);
+    assert_eq!(script.up(PacketKind::SNAP, z(1, 9)), ["9 receive snapshot"]);
     assert_eq!(
         script.peer.deadline(),
         None,
         "the bytes are watched by who sees them"
     );
-    assert_eq!(script.step(Input::Down(UP)), ["became Looking"]);
+    let expected = ["9 drop snapshot", "became Looking"];
+    assert_eq!(script.step(Input::Down(UP)), expected);
     assert_eq!(script.peer.log().last(), z(1, 3));
     let mut script = Script::asking(used(3, 3), 2);
     script.up(PacketKind::SNAP, z(1, 9));
@@ -230,6 +231,28 @@ fn zookeeper_3642_half_a_snapshot_is_dropped() {
         script.writes,
         [Mark::Snapshot(z(1, 9)), Mark::CurrentEpoch(Epoch(2))]
     );
+}
+
+#[test]
+fn server_without_its_tree_neither_votes_nor_delivers() {
+    let mut script = Script::asking(used(5, 3), 2);
+    script.up(PacketKind::SNAP, z(1, 9));
+    script.step(Input::Down(UP));
+    assert!(!script.peer.has_tree());
+    let vote = Input::Notification(ServerId(2), said(PeerState::Looking, 1, z(1, 5), 1));
+    let mut out = Vec::new();
+    for input in [Input::Tick, vote, Input::WasCommitted(z(1, 4))] {
+        script.peer.step(script.now.after(60_000), input, &mut out);
+    }
+    assert_eq!(out, []);
+
+    let reloaded = Input::Persisted(Mark::DropSnapshot(UP));
+    script.now = script.now.after(60_000);
+    script.peer.step(script.now, reloaded, &mut out);
+    let is_vote =
+        |output: &Output| matches!(output, Output::Notify(_, vote) if vote.zxid == z(1, 5).0);
+    assert!(out.iter().any(is_vote), "{out:?}");
+    assert_eq!(script.step(Input::WasCommitted(z(1, 4))), ["deliver 1.4"]);
 }
 
 /// The snapshot is older than this server's log, which has the transactions after it. Installing the snapshot would
@@ -623,6 +646,7 @@ fn server_that_may_have_lost_data_does_not_vote_after_interrupted_sync() {
     script.step(Input::Down(UP));
     assert_eq!(script.peer.log().last(), Zxid::ZERO);
 
+    script.persist_all();
     script.find_leader();
     script.ask(3);
     script.up(PacketKind::SNAP, z(1, 3));

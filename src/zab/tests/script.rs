@@ -285,6 +285,7 @@ fn line(output: &Output) -> Option<String> {
             Mark::Log(_) => unreachable!("above"),
             Mark::Truncate(to) => format!("write cut {}", zxid(to.0)),
             Mark::Snapshot(of) => format!("write snapshot {}", zxid(of.0)),
+            Mark::DropSnapshot(link) => format!("{} drop snapshot", link.0),
             Mark::SeenConfig(version) => format!("write seen {}", zxid(version)),
             Mark::CommittedConfig(version) => format!("write config {}", zxid(version)),
         },
@@ -295,7 +296,7 @@ fn line(output: &Output) -> Option<String> {
         Output::AnswerPing(link, of) => format!("{} <- touches {}", link.0, zxid(of.0)),
         Output::Became(status) => format!("became {status:?}"),
         Output::Serve { epoch, .. } => format!("serve {}", epoch.0),
-        Output::DropSnapshot(link) => format!("{} drop snapshot", link.0),
+        Output::ReceiveSnapshot(link) => format!("{} receive snapshot", link.0),
         Output::Close(link) => format!("{} close", link.0),
         Output::Stop(reason) => format!("stop: {reason}"),
     })
