@@ -2,10 +2,11 @@
 //!
 //! The sending thread writes directly as long as the socket accepts data. The link's own task writes the rest. Data too
 //! large to queue (a snapshot, a history) is generated chunk by chunk as the socket drains. Must not know what a packet
-//! means, except that a snapshot stream follows SNAP. Corresponds to Java's `LearnerHandler`, `LearnerSender` and the
-//! sockets of `Learner`.
+//! means, except that a snapshot stream follows SNAP, and which packets carry a logged transaction. Corresponds to Java's
+//! `LearnerHandler`, `LearnerSender` and the sockets of `Learner`.
 
-use std::collections::VecDeque;
+mod send_queue;
+
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -13,9 +14,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use base::ids::{LinkId, ServerId};
+use base::ids::{LinkId, ServerId, Zxid};
 use base::locks::Mutex;
 use base::logging::RepeatFilter;
+use base::memory::Account;
 use bytes::{Buf, BytesMut};
 use proto::quorum::{PacketKind, Progress, QuorumPacket};
 use socket2::SockRef;
@@ -27,19 +29,16 @@ use crate::fair_semaphore::FairSemaphore;
 use crate::peer_stream::{PeerSecurity, PeerStream};
 use crate::reach::Tries;
 use crate::slots::{ConnectionSlot, ConnectionSlots};
+use send_queue::{Batch, Item, SendQueue};
+pub use send_queue::{Chunks, is_stub};
 
-/// Limit on bytes queued for a slow learner, on top of [`Link::allow`]. Beyond that, the learner is disconnected and
-/// has to resync.
-const UNSENT_BYTES_MAX: usize = 256 << 20;
 const READ_BYTES: usize = 64 << 10;
 /// After reading this many bytes from a link, the task yields to the thread's other connections.
-const TURN_BYTES: usize = 64 << 10;
-/// Forwarded requests are sent in batches of about this size, so that other packets can go in between.
-const REQUEST_BATCH_BYTES: usize = 64 << 10;
+const YIELD_BYTES: usize = 64 << 10;
 /// Limit on unsent data in the kernel, so that other packets do not wait behind requests there either.
 const NOT_SENT_BYTES: u32 = 256 << 10;
-/// How often a link under backpressure checks whether reading may resume.
-const ROOM_PAUSE: Duration = Duration::from_millis(5);
+/// How often a link checks whether reading may resume under backpressure, or whether a missing chunk is available.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How often progress on a partial packet is reported.
 const PART_PAUSE: Duration = Duration::from_millis(250);
 /// Limit on quorum port connections that have sent something: more than any ensemble has learners. At the limit, a new
@@ -84,80 +83,14 @@ pub trait QueueMetrics: Send + Sync {
     fn sent(&self, packets: usize, waited: Duration);
 }
 
-/// Data that is too large to queue as bytes, and is generated in chunks.
-pub trait Chunks: Send {
-    /// Appends the next chunk. Returns `false` after the last one. May block: runs on a blocking thread.
-    fn next(&mut self, out: &mut BytesMut) -> io::Result<bool>;
-}
-
-enum Item {
-    Packets(Packets),
-    Chunks(Box<dyn Chunks>),
-}
-
-/// A batch of encoded packets.
-#[derive(Default)]
-struct Packets {
-    bytes: BytesMut,
-    count: usize,
-    /// When the batch began to wait. `None` if there was no wait.
-    since: Option<Instant>,
-}
-
-#[derive(Default)]
-struct Queue {
-    items: VecDeque<Item>,
-    /// Forwarded client requests. Sent only when `items` is empty.
-    requests: VecDeque<Packets>,
-    /// How many batches have left `requests`.
-    request_batches_dequeued: i64,
-    /// Bytes of all packets in both queues.
-    bytes: usize,
-    /// The link's task is writing, so no other thread may.
-    busy: bool,
-    closed: bool,
-}
-
-impl Packets {
-    /// Adds a packet. Returns its length.
-    fn add(&mut self, put: impl FnOnce(&mut BytesMut)) -> usize {
-        let before = self.bytes.len();
-        put(&mut self.bytes);
-        self.count += 1;
-        self.bytes.len() - before
-    }
-}
-
-impl Queue {
-    /// Returns the next item to send, first moving it to the front of `items` if necessary.
-    fn next(&mut self) -> Option<&mut Item> {
-        if self.items.is_empty() {
-            let requests = self.requests.pop_front().map(Item::Packets);
-            self.request_batches_dequeued += i64::from(requests.is_some());
-            self.items.extend(requests);
-        }
-        self.items.front_mut()
-    }
-
-    fn packets(&self) -> usize {
-        let packets = self.items.iter().map(|item| match item {
-            Item::Packets(packets) => packets.count,
-            Item::Chunks(_) => 0,
-        });
-        let requests = self.requests.iter().map(|packets| packets.count);
-        packets.chain(requests).sum()
-    }
-}
-
 pub struct Link {
     pub id: LinkId,
     pub remote: SocketAddr,
     stream: PeerStream,
-    queue: Mutex<Queue>,
+    queue: Mutex<SendQueue>,
     more: Notify,
     close: Notify,
     waits: OnceLock<Box<dyn QueueMetrics>>,
-    allowed: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
     /// The server at the other end, once it is known.
     server: OnceLock<ServerId>,
     /// The connection slot, if a learner dialled this server.
@@ -200,103 +133,54 @@ impl Link {
         let _ = self.waits.set(waits);
     }
 
-    /// Raises the limit on queued bytes by `bytes()`, for data that is bounded elsewhere. `bytes` must not take a lock.
-    /// Call once.
-    pub fn allow(&self, bytes: impl Fn() -> usize + Send + Sync + 'static) {
-        let _ = self.allowed.set(Box::new(bytes));
-    }
-
-    /// Queues a packet. [`Link::flush`] sends it.
+    /// Queues a packet. [`Link::flush`] sends it. The transaction of a PROPOSAL or INFORM must be in the log, or on its
+    /// way there, because the queue may keep only a stub.
     pub fn send(&self, packet: &QuorumPacket) {
-        self.put(|out| packet.encode(out));
+        self.queue.lock().push(packet);
     }
 
-    /// Like [`Link::send`], but `put` encodes the packet.
-    pub fn put(&self, put: impl FnOnce(&mut BytesMut)) {
-        let mut queue = self.queue.lock();
-        if queue.closed {
-            return;
-        }
-        if !matches!(queue.items.back(), Some(Item::Packets(_))) {
-            queue.items.push_back(Item::Packets(Packets::default()));
-        }
-        let Some(Item::Packets(packets)) = queue.items.back_mut() else {
-            unreachable!("a packet batch was just pushed");
-        };
-        queue.bytes += packets.add(put);
-        self.check_unsent(&mut queue);
-    }
-
-    /// Like [`Link::put`], but at low priority, for client requests forwarded to the leader. There may be many, and
-    /// they must not delay the pings and acknowledgements. Requests keep their order.
+    /// Queues the packet that `put` encodes at low priority, for client requests forwarded to the leader. There may be
+    /// many, and they must not delay the pings and acknowledgements. Requests keep their order.
     pub fn ask(&self, put: impl FnOnce(&mut BytesMut)) {
-        let mut queue = self.queue.lock();
-        if queue.closed {
-            return;
-        }
-        let last = queue.requests.back();
-        if last.is_none_or(|last| last.bytes.len() >= REQUEST_BATCH_BYTES) {
-            queue.requests.push_back(Packets::default());
-        }
-        let last = queue.requests.back_mut();
-        queue.bytes += last.map_or(0, |last| last.add(put));
-        self.check_unsent(&mut queue);
+        self.queue.lock().push_request(put);
+    }
+
+    pub fn send_chunks(&self, chunks: Box<dyn Chunks>) {
+        self.queue.lock().push_chunks(chunks);
     }
 
     pub fn unsent_bytes(&self) -> usize {
-        self.queue.lock().bytes
+        self.queue.lock().bytes()
+    }
+
+    /// The oldest transaction that this link has yet to read from the log for a stub.
+    pub fn first_stub(&self) -> Option<Zxid> {
+        self.queue.lock().first_stub()
     }
 
     /// The sequence numbers of the last request batch dequeued for sending, and of the last one queued. Both only grow.
     pub fn request_positions(&self) -> (i64, i64) {
-        let queue = self.queue.lock();
-        let before = queue.request_batches_dequeued;
-        (before, before + queue.requests.len() as i64)
-    }
-
-    fn check_unsent(&self, queue: &mut Queue) {
-        let allowed = || self.allowed.get().map_or(0, |bytes| bytes());
-        if queue.bytes > UNSENT_BYTES_MAX && queue.bytes - UNSENT_BYTES_MAX > allowed() {
-            tracing::warn!(
-                "closing the connection to {self}: {} bytes unsent, send queue limit exceeded",
-                queue.bytes
-            );
-            self.shut(queue);
-        }
-    }
-
-    pub fn send_chunks(&self, chunks: Box<dyn Chunks>) {
-        let mut queue = self.queue.lock();
-        if !queue.closed {
-            queue.items.push_back(Item::Chunks(chunks));
-        }
+        self.queue.lock().request_positions()
     }
 
     /// Writes what the socket accepts now, and leaves the rest to the link's task. Returns how many packets were
     /// queued.
     pub fn flush(&self) -> usize {
         let mut queue = self.queue.lock();
-        if queue.closed {
-            return 0;
-        }
-        let packets = queue.packets();
-        if queue.busy {
+        let packets = queue.packet_count();
+        if queue.is_busy {
             self.start_wait_timer(&mut queue);
             return packets;
         }
-        while let Some(Item::Packets(packets)) = queue.next() {
-            match self.stream.try_write(&packets.bytes) {
+        while let Some(Item::Packets(batch)) = queue.front() {
+            match self.stream.try_write(&batch.bytes) {
                 Ok(sent) => {
-                    packets.bytes.advance(sent);
-                    let count = packets.count;
-                    let empty = packets.bytes.is_empty();
-                    queue.bytes -= sent;
-                    if empty {
-                        queue.items.pop_front();
-                        if let Some(waits) = self.waits.get() {
-                            waits.sent(count, Duration::ZERO);
-                        }
+                    batch.bytes.advance(sent);
+                    if batch.bytes.is_empty() {
+                        self.record_wait(batch);
+                        queue.pop();
                     }
+                    queue.sent(sent);
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
                 // The reading task also sees and logs the error.
@@ -306,79 +190,40 @@ impl Link {
                 }
             }
         }
-        if !queue.items.is_empty() {
-            queue.busy = true;
+        if !queue.is_drained() {
+            queue.is_busy = true;
             self.start_wait_timer(&mut queue);
             self.more.notify_one();
         }
         packets
     }
 
-    /// Timestamps the last batch. The clock is read only when packets have to wait.
-    fn start_wait_timer(&self, queue: &mut Queue) {
-        if self.waits.get().is_some()
-            && let Some(Item::Packets(last)) = queue.items.back_mut()
-        {
-            last.since.get_or_insert_with(Instant::now);
+    /// The clock is read only when packets have to wait.
+    fn start_wait_timer(&self, queue: &mut SendQueue) {
+        if self.waits.get().is_some() {
+            queue.start_wait_timer();
         }
     }
 
-    pub fn close(&self) {
-        self.shut(&mut self.queue.lock());
+    fn record_wait(&self, sent: &Batch) {
+        if let Some(waits) = self.waits.get() {
+            let waited = sent.since.map_or(Duration::ZERO, |at| at.elapsed());
+            waits.sent(sent.count, waited);
+        }
     }
 
-    fn shut(&self, queue: &mut Queue) {
-        queue.closed = true;
-        queue.items.clear();
-        queue.requests.clear();
-        queue.bytes = 0;
+    /// Closes the link. Returns false if the link was closed already.
+    pub fn close(&self) -> bool {
+        let mut queue = self.queue.lock();
+        let was_open = !queue.is_closed();
+        self.shut(&mut queue);
+        was_open
+    }
+
+    fn shut(&self, queue: &mut SendQueue) {
+        queue.close();
         self.close.notify_one();
         self.more.notify_one();
-    }
-
-    /// The link's write loop.
-    async fn write(
-        &self,
-        mut output: impl AsyncWriteExt + Unpin,
-        chunk_permits: &FairSemaphore,
-        silence: Duration,
-    ) {
-        loop {
-            let item = {
-                let mut queue = self.queue.lock();
-                if queue.closed {
-                    return;
-                }
-                queue.next();
-                let item = queue.items.pop_front();
-                if let Some(Item::Packets(packets)) = &item {
-                    queue.bytes -= packets.bytes.len();
-                }
-                queue.busy = item.is_some();
-                item
-            };
-            let written = match item {
-                None => {
-                    self.more.notified().await;
-                    continue;
-                }
-                Some(Item::Packets(packets)) => {
-                    let written = output.write_all(&packets.bytes).await;
-                    if let Some(waits) = self.waits.get() {
-                        let waited = packets.since.map_or(Duration::ZERO, |at| at.elapsed());
-                        waits.sent(packets.count, waited);
-                    }
-                    written
-                }
-                Some(Item::Chunks(chunks)) => {
-                    write_chunks(&mut output, self.remote, chunks, chunk_permits, silence).await
-                }
-            };
-            if let Err(e) = written {
-                tracing::warn!("{self} left: {e}");
-                return self.close();
-            }
-        }
     }
 }
 
@@ -388,36 +233,6 @@ impl fmt::Display for Link {
         match self.server.get() {
             Some(server) => write!(f, "server {server}"),
             None => self.remote.fmt(f),
-        }
-    }
-}
-
-async fn write_chunks(
-    output: &mut (impl AsyncWriteExt + Unpin),
-    remote: SocketAddr,
-    mut chunks: Box<dyn Chunks>,
-    chunk_permits: &FairSemaphore,
-    silence: Duration,
-) -> io::Result<()> {
-    let mut buffer = BytesMut::new();
-    loop {
-        let made = chunk_permits.run(remote.ip(), move || {
-            buffer.clear();
-            let more = chunks.next(&mut buffer);
-            (chunks, buffer, more)
-        });
-        let (back, filled, more) = made.await?;
-        chunks = back;
-        buffer = filled;
-        let more = more?;
-        while buffer.has_remaining() {
-            // A slow receiver is fine as long as there is progress.
-            if within(silence, output.write_buf(&mut buffer)).await? == 0 {
-                return Err(io::ErrorKind::WriteZero.into());
-            }
-        }
-        if !more {
-            return Ok(());
         }
     }
 }
@@ -442,23 +257,56 @@ async fn within<T>(limit: Duration, done: impl Future<Output = io::Result<T>>) -
     }
 }
 
-/// Creates links with unique ids.
+/// Turns a batch of encoded packets with stubs into the complete packets.
+type FillStubs = Box<dyn Fn(BytesMut) -> Box<dyn Chunks> + Send + Sync>;
+
+/// Runs links, and holds what they share.
 pub struct Links {
-    next: AtomicU64,
+    next_id: AtomicU64,
     /// Limits concurrent chunk generation.
     chunk_permits: FairSemaphore,
-}
-
-impl Default for Links {
-    fn default() -> Links {
-        Links {
-            next: AtomicU64::default(),
-            chunk_permits: FairSemaphore::new(CONCURRENT_CHUNKS_MAX, CONCURRENT_CHUNKS_MAX),
-        }
-    }
+    /// Pays for the send queues.
+    account: Account,
+    fill_stubs: FillStubs,
 }
 
 impl Links {
+    pub fn new(
+        account: Account,
+        fill_stubs: impl Fn(BytesMut) -> Box<dyn Chunks> + Send + Sync + 'static,
+    ) -> Links {
+        Links {
+            next_id: AtomicU64::default(),
+            chunk_permits: FairSemaphore::new(CONCURRENT_CHUNKS_MAX, CONCURRENT_CHUNKS_MAX),
+            account,
+            fill_stubs: Box::new(fill_stubs),
+        }
+    }
+
+    /// Whether it is worth calling [`Links::close_largest`].
+    #[inline]
+    pub fn is_over_budget(&self) -> bool {
+        self.account.is_exceeded()
+    }
+
+    /// Closes the learner's link with the largest send queue, if the learners' queues alone exceed the account. The
+    /// rest of the account, such as the requests on the link to this server's own leader, is bounded by admission.
+    pub fn close_largest<'a>(&self, links: impl Iterator<Item = &'a Arc<Link>>) {
+        let learners = links.filter(|link| link.slot.is_some());
+        let queues: Vec<_> = learners.map(|link| (link.unsent_bytes(), link)).collect();
+        let total: usize = queues.iter().map(|(bytes, _)| bytes).sum();
+        let largest = queues.iter().max_by_key(|(bytes, link)| (*bytes, link.id));
+        if total > self.account.limit()
+            && let Some((bytes, link)) = largest
+            && link.close()
+        {
+            self.account.count_refusal();
+            tracing::warn!(
+                "closing the connection to {link}: {bytes} bytes unsent, memory budget for links exhausted"
+            );
+        }
+    }
+
     /// Runs both directions of a connection until closed. `received` holds bytes that were already read.
     pub async fn run(
         &self,
@@ -475,14 +323,13 @@ impl Links {
         }
         let input = stream.clone();
         let link = Arc::new(Link {
-            id: LinkId(self.next.fetch_add(1, Ordering::Relaxed)),
+            id: LinkId(self.next_id.fetch_add(1, Ordering::Relaxed)),
             remote,
             stream,
-            queue: Mutex::default(),
+            queue: Mutex::new(SendQueue::new(&self.account)),
             more: Notify::new(),
             close: Notify::new(),
             waits: OnceLock::new(),
-            allowed: OnceLock::new(),
             server: OnceLock::new(),
             slot,
             is_served: AtomicBool::new(false),
@@ -497,11 +344,7 @@ impl Links {
                 }
             }
         };
-        let write = link.write(
-            link.stream.clone(),
-            &self.chunk_permits,
-            limits.snapshot_silence,
-        );
+        let write = self.write(&link, limits.snapshot_silence);
         let ended = tokio::select! {
             ended = read => ended,
             () = write => Ok(()),
@@ -516,6 +359,82 @@ impl Links {
         // Other threads may still hold the link.
         link.stream.close();
         events.down(&link, closing.elapsed());
+    }
+
+    /// A link's write loop.
+    async fn write(&self, link: &Link, silence: Duration) {
+        let mut output = link.stream.clone();
+        loop {
+            let item = {
+                let mut queue = link.queue.lock();
+                if queue.is_closed() {
+                    return;
+                }
+                queue.is_busy = !queue.is_drained();
+                queue.pop()
+            };
+            let (written, sent) = match item {
+                None => {
+                    link.more.notified().await;
+                    continue;
+                }
+                Some(Item::Packets(batch)) => {
+                    let written = output.write_all(&batch.bytes).await;
+                    link.record_wait(&batch);
+                    (written, batch.bytes.len())
+                }
+                Some(Item::Stubs(mut batch, _)) => {
+                    let bytes = batch.bytes.len();
+                    let chunks = (self.fill_stubs)(batch.bytes.split());
+                    let writing = self.write_chunks(&mut output, link.remote, chunks, silence);
+                    let written = writing.await;
+                    link.record_wait(&batch);
+                    (written, bytes)
+                }
+                Some(Item::Chunks(chunks)) => {
+                    let writing = self.write_chunks(&mut output, link.remote, chunks, silence);
+                    (writing.await, 0)
+                }
+            };
+            if let Err(e) = written {
+                tracing::warn!("{link} left: {e}");
+                link.close();
+            }
+            link.queue.lock().sent(sent);
+        }
+    }
+
+    async fn write_chunks(
+        &self,
+        output: &mut (impl AsyncWriteExt + Unpin),
+        remote: SocketAddr,
+        mut chunks: Box<dyn Chunks>,
+        silence: Duration,
+    ) -> io::Result<()> {
+        let mut buffer = BytesMut::new();
+        loop {
+            let made = self.chunk_permits.run(remote.ip(), move || {
+                buffer.clear();
+                let more = chunks.next(&mut buffer);
+                (chunks, buffer, more)
+            });
+            let more;
+            (chunks, buffer, more) = made.await?;
+            let more = more?;
+            if more && buffer.is_empty() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            let _charge = self.account.reserve(buffer.len());
+            while buffer.has_remaining() {
+                // A slow receiver is fine as long as there is progress.
+                if within(silence, output.write_buf(&mut buffer)).await? == 0 {
+                    return Err(io::ErrorKind::WriteZero.into());
+                }
+            }
+            if !more {
+                return Ok(());
+            }
+        }
     }
 }
 
@@ -545,7 +464,7 @@ async fn read(
     let mut in_snapshot = false;
     // The consumer of the packets applies no timeout until the packet after that stream, so this loop does.
     let mut limit = None;
-    let mut told = Instant::now();
+    let mut reported_at = Instant::now();
     let mut handled = 0;
     loop {
         let mut is_part = !buffer.is_empty();
@@ -569,15 +488,15 @@ async fn read(
                 break;
             }
         }
-        if is_part && told.elapsed() >= PART_PAUSE {
-            told = Instant::now();
+        if is_part && reported_at.elapsed() >= PART_PAUSE {
+            reported_at = Instant::now();
             events.part(link);
         }
-        if handled >= TURN_BYTES {
+        if handled >= YIELD_BYTES {
             handled = 0;
             tokio::task::yield_now().await;
             while !events.has_space() {
-                tokio::time::sleep(ROOM_PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         buffer.reserve(READ_BYTES);
@@ -651,7 +570,7 @@ impl InboundSlots {
 /// Accepts connections forever.
 pub async fn accept(
     listener: TcpListener,
-    room: &InboundSlots,
+    slots: &InboundSlots,
     begin: impl Fn(TcpStream, SocketAddr, ConnectionSlot),
 ) {
     let mut trouble = RepeatFilter::default();
@@ -659,7 +578,7 @@ pub async fn accept(
         match crate::descriptors::accept(&listener).await {
             Ok((stream, mut remote)) => {
                 remote.set_ip(remote.ip().to_canonical());
-                if let Some(slot) = room.silent.enter(remote.ip()) {
+                if let Some(slot) = slots.silent.enter(remote.ip()) {
                     begin(stream, remote, slot);
                 }
             }

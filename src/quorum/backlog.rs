@@ -3,7 +3,9 @@
 //! validating the previous ones.
 //!
 //! The link is still read, because ACKs and pings arrive behind the requests. Each learner has a separate in-flight
-//! budget, so none waits for another's backlog. All of this runs as [`DeferredAction`] work, one action at a time.
+//! budget, so none waits for another's backlog. The queued requests are charged to the memory budget; when their account
+//! is exhausted, the learner with the largest backlog is disconnected. All of this runs as [`DeferredAction`] work, one
+//! action at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use base::hooks;
 use base::ids::{LinkId, SessionId};
+use base::memory::Reservation;
 use net::quorum::Link;
 use proto::client::DeleteRequest;
 use proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
@@ -19,10 +22,6 @@ use tokio::task::AbortHandle;
 
 use crate::{DeferredAction, QuorumPeer};
 
-/// Below this many bytes in flight, requests bypass the backlog.
-const LOADED_BYTES: usize = 32 << 20;
-/// A learner's in-flight budget on the leader. This is more than a Ferrokeeper learner sends for local clients.
-const PREPARED_BYTES_MAX: usize = 48 << 20;
 /// An observer's budget in a follower's send queue to the leader.
 const PASSED_ON_BYTES_MAX: usize = 1 << 20;
 /// Bytes dequeued at a time before yielding to other work.
@@ -36,12 +35,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) struct Backlog {
     waiting: VecDeque<QuorumPacket>,
     waiting_bytes: usize,
+    /// Pays for `waiting`.
+    charge: Reservation,
     /// For each batch in flight: the completion position and the size. See [`QuorumPeer::positions`].
     in_flight: VecDeque<(i64, usize)>,
     in_flight_bytes: usize,
     /// When this learner last exhausted a time slice.
     stopped_at: Option<Instant>,
-    looking: AbortHandle,
+    poller: AbortHandle,
 }
 
 impl Backlog {
@@ -74,6 +75,12 @@ impl Backlog {
         taken
     }
 
+    fn update_charge(&mut self) {
+        assert_eq!(self.waiting.is_empty(), self.waiting_bytes == 0);
+        assert!(!self.in_flight.is_empty() || self.in_flight_bytes == 0);
+        self.charge.resize(self.waiting_bytes);
+    }
+
     /// Requeues requests that were dequeued but not handled before the time slice ended.
     fn stop(&mut self, left: Vec<QuorumPacket>) {
         self.stopped_at = Some(Instant::now());
@@ -88,7 +95,7 @@ impl Backlog {
 
 impl Drop for Backlog {
     fn drop(&mut self) {
-        self.looking.abort();
+        self.poller.abort();
     }
 }
 
@@ -131,6 +138,7 @@ impl QuorumPeer {
                 cancel(packet, session);
             }
             backlog.waiting_bytes = backlog.waiting.iter().map(bytes_of).sum();
+            backlog.update_charge();
         }
     }
 
@@ -140,16 +148,20 @@ impl QuorumPeer {
         let Some(link) = self.link(id) else { return };
         let upstream = self.upstream.read().clone();
         let upstream = upstream.as_deref();
+        // A learner with the same memory forwards at most this much for its own clients, and so never waits for its
+        // share. Below this load, requests bypass the backlog.
+        let outstanding = &self.pipeline.settings().memory.outstanding;
+        let window = hooks::scaled((outstanding.limit() / 3).min(32 << 20));
         let (load, share) = match upstream {
-            None => (self.pipeline.outstanding_bytes(), PREPARED_BYTES_MAX),
+            None => (self.pipeline.outstanding_bytes(), window + window / 2),
             Some(leader) if leader.id == id => {
                 self.handle_forwarded_now(&link, &packets, upstream);
                 return;
             }
-            Some(leader) => (leader.unsent_bytes(), PASSED_ON_BYTES_MAX),
+            Some(leader) => (leader.unsent_bytes(), hooks::scaled(PASSED_ON_BYTES_MAX)),
         };
         let new: usize = packets.iter().map(|p| p.data_or_empty().len()).sum();
-        let is_loaded = load + new > hooks::scaled(LOADED_BYTES);
+        let is_loaded = load + new > window;
         let mut backlog = match backlog {
             Some(backlog) => backlog,
             None if is_loaded => self.new_backlog(id),
@@ -170,7 +182,7 @@ impl QuorumPeer {
         backlog.waiting.extend(requests);
 
         let (done, _) = self.positions(upstream);
-        let mut taken = backlog.take(done, hooks::scaled(share));
+        let mut taken = backlog.take(done, share);
         if !taken.is_empty() {
             if let Some(handled) = self.handle_forwarded_now(&link, &taken, upstream) {
                 backlog.stop(taken.split_off(handled));
@@ -179,6 +191,7 @@ impl QuorumPeer {
             let bytes = taken.iter().map(bytes_of).sum();
             backlog.in_flight.push_back((last, bytes));
         }
+        backlog.update_charge();
         if is_loaded || backlog.is_paused() || !backlog.waiting.is_empty() {
             self.backlogs.lock().insert(id, backlog);
             self.limit_backlogs();
@@ -197,12 +210,12 @@ impl QuorumPeer {
 
     fn new_backlog(self: &Arc<Self>, id: LinkId) -> Backlog {
         let member = self.clone();
-        let is_look = move |later: &DeferredAction| matches!(later, DeferredAction::Forwarded(of, _) if *of == id);
-        let looking = self.runtime.spawn(async move {
+        let is_poll = move |later: &DeferredAction| matches!(later, DeferredAction::Forwarded(of, _) if *of == id);
+        let poller = self.runtime.spawn(async move {
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let mut core = member.core.lock();
-                if !core.later.iter().any(is_look) {
+                if !core.later.iter().any(is_poll) {
                     core.later
                         .push_back(DeferredAction::Forwarded(id, Vec::new()));
                 }
@@ -212,29 +225,34 @@ impl QuorumPeer {
         Backlog {
             waiting: VecDeque::new(),
             waiting_bytes: 0,
+            charge: self.pipeline.settings().memory.backlogs.reserve(0),
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             stopped_at: None,
-            looking: looking.abort_handle(),
+            poller: poller.abort_handle(),
         }
     }
 
-    /// Closes the link with the largest backlog if the total exceeds the limit. The backlog is kept until the link is
-    /// gone, so that no later request overtakes the queued ones.
+    /// Closes the link with the largest backlog if the account is exhausted. The backlog is kept until the link is gone,
+    /// so that no later request overtakes the queued ones.
     fn limit_backlogs(&self) {
+        let account = &self.pipeline.settings().memory.backlogs;
+        if !account.is_exceeded() {
+            return;
+        }
         let backlogs = self.backlogs.lock();
-        let lengths = backlogs.iter().map(|(id, one)| (one.waiting_bytes, *id));
-        let all: usize = lengths.clone().map(|(bytes, _)| bytes).sum();
-        let longest = lengths.max();
+        // A single request may be larger than the account.
+        let candidates = backlogs.iter().filter(|(_, one)| one.waiting.len() > 1);
+        let largest = candidates.map(|(id, one)| (one.waiting_bytes, *id)).max();
         drop(backlogs);
-        if all > self.pipeline.settings().memory_share_bytes
-            && let Some((bytes, id)) = longest
+        if let Some((bytes, id)) = largest
             && let Some(link) = self.link(id)
+            && link.close()
         {
+            account.count_refusal();
             tracing::warn!(
                 "closing the connection to {link}: {bytes} bytes of its requests queued, memory budget exhausted"
             );
-            link.close();
         }
     }
 }

@@ -34,6 +34,7 @@ use acks::Acks;
 use base::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, RwLock};
+use base::memory::Reservation;
 use base::metrics::DetailedSummary;
 use combining_lock::CombiningLock;
 use config_files::ConfigFiles;
@@ -111,7 +112,7 @@ pub struct QuorumPeer {
     places: StoreDirs,
     links: Mutex<HashMap<LinkId, Arc<Link>>>,
     backlogs: Mutex<BTreeMap<LinkId, backlog::Backlog>>,
-    numbers: Links,
+    transport: Links,
     /// Connection slots for learners.
     inbound: quorum::InboundSlots,
     /// The link on which a learner forwards requests.
@@ -135,6 +136,8 @@ pub struct QuorumPeer {
 
 struct Core {
     peer: Peer,
+    /// Pays for [`Peer::proposal_bytes`] from the account of the links.
+    proposals_charge: Reservation,
     out: Vec<Output>,
     later: VecDeque<DeferredAction>,
     /// Transactions that this step appends to a learner's log, as one batch.
@@ -306,6 +309,8 @@ impl QuorumPeer {
     /// Releases the core lock, flushes the links, and runs the deferred actions.
     fn finish(self: &Arc<Self>, mut core: base::locks::MutexGuard<'_, Core>) {
         self.append(&mut core);
+        let proposal_bytes = core.peer.proposal_bytes();
+        core.proposals_charge.resize_in_steps(proposal_bytes);
         let wake = std::mem::take(&mut core.wake);
         let unflushed = std::mem::take(&mut core.unflushed);
         let deadline = core.peer.deadline();
@@ -320,6 +325,9 @@ impl QuorumPeer {
         }
         for link in &unflushed {
             link.flush();
+        }
+        if self.transport.is_over_budget() {
+            self.transport.close_largest(self.links.lock().values());
         }
         if sooner {
             self.timer.notify_one();
@@ -602,18 +610,18 @@ impl QuorumPeer {
         }
     }
 
-    /// Streams `pieces` to the link. After the last chunk, feeds the input that `sent` returns to the state machine.
+    /// Streams `chunks` to the link. After the last chunk, feeds the input that `sent` returns to the state machine.
     fn send_stream<P: Chunks + 'static>(
         self: &Arc<Self>,
         core: &mut Core,
         link: LinkId,
-        pieces: P,
+        chunks: P,
         sent: impl Fn(&P) -> Input + Send + 'static,
     ) {
         if let Some(link) = self.unflushed(core, link) {
             let member = self.clone();
-            let tell = move |pieces: &P| member.input(sent(pieces));
-            link.send_chunks(Box::new(sync_stream::OnComplete::new(pieces, tell)));
+            let tell = move |chunks: &P| member.input(sent(chunks));
+            link.send_chunks(Box::new(sync_stream::OnComplete::new(chunks, tell)));
         }
     }
 
@@ -681,9 +689,11 @@ impl Quorum for QuorumAdapter {
 
     fn may_purge(&self, purge: Purge) -> bool {
         let mut core = self.0.core.lock();
-        let may = purge.is_pressing
-            || !core.peer.needs_log()
-            || is_enabled(InjectedBug::PurgedLogSkipped);
+        let has_stub_in_range =
+            |link: &Arc<Link>| link.first_stub().is_some_and(|zxid| zxid <= purge.up_to);
+        let is_needed =
+            core.peer.needs_log() || self.0.links.lock().values().any(has_stub_in_range);
+        let may = purge.is_pressing || !is_needed || is_enabled(InjectedBug::PurgedLogSkipped);
         if may {
             self.0.step(&mut core, Input::Purged(purge.up_to));
         }

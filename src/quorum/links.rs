@@ -38,7 +38,7 @@ const LISTEN_PAUSE: Duration = Duration::from_millis(100);
 pub(super) const HISTORY_BYTES_MAX: u64 = 64 << 20;
 
 /// Backpressure for a syncing learner: the link is not read while more bytes than this wait for the disk.
-pub(super) const JOINING_BYTES_MAX: u64 = 16 << 20;
+pub(super) const JOINING_BYTES_MAX: usize = 16 << 20;
 
 /// The task that accepts learners, and its addresses.
 pub(super) struct Accepting {
@@ -160,7 +160,7 @@ impl QuorumPeer {
         drop(place);
         let events = Arc::new(Inbound(self.clone()));
         let limits = settings.link_limits;
-        self.numbers
+        self.transport
             .run(stream, received, remote, events, limits, Some(learner))
             .await;
         Ok(())
@@ -258,7 +258,7 @@ impl QuorumPeer {
                         let limits = member.settings.link_limits;
                         let received = BytesMut::new();
                         member
-                            .numbers
+                            .transport
                             .run(stream, received, remote, events, limits, None)
                             .await;
                     });
@@ -273,9 +273,6 @@ impl QuorumPeer {
     }
 
     fn up(self: &Arc<Self>, link: &Arc<Link>, input: Input) {
-        // In-flight writes are bounded elsewhere, and do not indicate that the other server is slow.
-        let pipeline = self.pipeline.clone();
-        link.allow(move || pipeline.outstanding_bytes());
         self.links.lock().insert(link.id, link.clone());
         self.close_if_leaving(link);
         self.input(input);
@@ -426,16 +423,15 @@ impl Events for Outbound {
     }
 
     fn has_space(&self) -> bool {
-        if self.member.snapshot.awaits_release() {
-            return false;
-        }
         let pipeline = &self.member.pipeline;
+        // The other half is for the groups that are being written and applied.
+        let budget = pipeline.settings().memory.outstanding.limit() / 2;
         let bytes_max = match pipeline.role() {
-            // Sessions depend on this learner's ping responses, so keep reading up to the maximum follower lag.
-            Role::Learner => start::BYTES_IN_FLIGHT_MAX,
-            _ => JOINING_BYTES_MAX,
+            // The leader's pings arrive behind the proposals, so a serving learner reads as far as its memory allows.
+            Role::Learner => budget,
+            _ => budget.min(JOINING_BYTES_MAX),
         };
-        pipeline.sync.received_bytes() as u64 <= bytes_max
+        pipeline.sync.received_bytes() <= bytes_max && !self.member.snapshot.awaits_release()
     }
 
     fn down(&self, link: &Arc<Link>, closing: Duration) {

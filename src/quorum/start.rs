@@ -31,6 +31,7 @@ use crate::combining_lock::CombiningLock;
 use crate::config_files::ConfigFiles;
 use crate::learner_master::Masters;
 use crate::receive::IncomingSnapshot;
+use crate::sync_stream::fill_stubs;
 use crate::times::ElectionTimes;
 use crate::{Core, QuorumAdapter, QuorumPeer, QuorumPeerSettings, Stores};
 
@@ -38,8 +39,6 @@ use crate::{Core, QuorumAdapter, QuorumPeer, QuorumPeerSettings, Stores};
 const FINALIZE_WAIT_MS: u64 = 200;
 /// A learner that is missing more transactions than this gets a snapshot, which is faster.
 const HISTORY_SENT_MAX: u64 = 100_000;
-/// Bytes of committed proposals that a follower may leave unacknowledged.
-pub(super) const BYTES_IN_FLIGHT_MAX: u64 = 256 << 20;
 
 /// The settings of the ZAB state machine.
 pub(super) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
@@ -65,7 +64,6 @@ pub(super) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
         snapshot_syncs_max: u64::from(ensemble.snapshot_syncs_max),
         diff_syncs_max: u64::from(ensemble.diff_syncs_max),
         epoch_wait_ms_max: ensemble.epoch_wait_ms_max.map(u64::from),
-        bytes_in_flight_max: BYTES_IN_FLIGHT_MAX,
     }
 }
 
@@ -238,10 +236,15 @@ impl QuorumPeer {
         if stores.ran_out_of_space {
             peer.log_is_outgrown();
         }
+        let (account, log) = (&pipeline.settings().memory.links, stores.log.clone());
+        let transport = Links::new(account.clone(), move |packets| {
+            Box::new(fill_stubs(log.clone(), packets))
+        });
         let member = Arc::new(QuorumPeer {
             settings,
             core: Mutex::new(Core {
                 peer,
+                proposals_charge: account.reserve(0),
                 out: Vec::new(),
                 later: VecDeque::new(),
                 appended: Vec::new(),
@@ -269,7 +272,7 @@ impl QuorumPeer {
             places: stores.places,
             links: Mutex::default(),
             backlogs: Mutex::default(),
-            numbers: Links::default(),
+            transport,
             inbound: quorum::InboundSlots::default(),
             upstream: RwLock::new(None),
             snapshot: IncomingSnapshot::new(limits, config.extended_types_enabled),

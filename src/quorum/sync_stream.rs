@@ -1,5 +1,5 @@
-//! Sync streams, which are too large for a link's send queue: a range of the log, or the whole tree. They are generated
-//! in chunks as the socket drains.
+//! Sync streams, which are too large for a link's send queue: a range of the log, the transactions of stubs, or the
+//! whole tree. They are generated in chunks as the socket drains.
 
 use std::io;
 use std::sync::Arc;
@@ -8,15 +8,14 @@ use base::hooks;
 use base::ids::Zxid;
 use base::injected_bug::{InjectedBug, is_enabled};
 use bytes::BytesMut;
-use net::quorum::Chunks;
+use net::quorum::{Chunks, is_stub};
 use pipeline::Pipeline;
 use proto::quorum::{PacketKind, QuorumPacket};
-use storage::LogHandle;
 use storage::snapshot::SnapshotWriter;
+use storage::{LogHandle, LogReader};
 use zab::HistoryForm;
 
-/// The chunk size.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// The transactions (after, up_to] of the log, as packets for a learner.
 pub(super) struct History {
@@ -63,7 +62,7 @@ impl Chunks for History {
                 HistoryForm::Inform => QuorumPacket::put(out, PacketKind::INFORM, zxid, bytes),
             }
             self.after = Zxid(zxid);
-            if out.len() >= hooks::scaled(PIECE_BYTES) {
+            if out.len() >= hooks::scaled(CHUNK_BYTES) {
                 break;
             }
         }
@@ -71,23 +70,88 @@ impl Chunks for History {
     }
 }
 
+/// A batch of packets from a send queue, with the transaction of each stub read from the log.
+pub(crate) struct FilledStubs {
+    log: LogHandle,
+    encoded: BytesMut,
+    /// A stub whose transaction was not in the log yet: a leader proposes a transaction before logging it.
+    waiting: Option<QuorumPacket>,
+}
+
+pub(crate) fn fill_stubs(log: LogHandle, encoded: BytesMut) -> FilledStubs {
+    FilledStubs {
+        log,
+        encoded,
+        waiting: None,
+    }
+}
+
+impl Chunks for FilledStubs {
+    fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
+        // Read before the reader is created, which sees the log as of then.
+        let logged = self.log.last_zxid();
+        let mut reader = None;
+        while out.len() < hooks::scaled(CHUNK_BYTES) {
+            let packet = match self.waiting.take() {
+                Some(stub) => stub,
+                None if self.encoded.is_empty() => return Ok(false),
+                None => {
+                    let decoded = QuorumPacket::decode(&mut self.encoded, usize::MAX);
+                    let decoded = decoded.map_err(io::Error::other)?;
+                    decoded.expect("a batch holds whole packets")
+                }
+            };
+            if !is_stub(&packet) {
+                packet.encode(out);
+            } else if packet.zxid <= logged {
+                let reader = reader.get_or_insert_with(|| self.log.read_from(packet.zxid));
+                put_filled(reader, &packet, out)?;
+            } else {
+                self.waiting = Some(packet);
+                break;
+            }
+        }
+        Ok(true)
+    }
+}
+
+fn put_filled(
+    reader: &mut LogReader<'_>,
+    stub: &QuorumPacket,
+    out: &mut BytesMut,
+) -> io::Result<()> {
+    while let Some((zxid, txn)) = reader.next().map_err(io::Error::other)?
+        && zxid <= stub.zxid
+    {
+        // Earlier transactions were sent in full, such as a reconfiguration.
+        if zxid == stub.zxid {
+            QuorumPacket::put(out, stub.kind, zxid, txn);
+            return Ok(());
+        }
+    }
+    Err(io::Error::other(format!(
+        "transaction {} was purged from the log; the learner must reconnect",
+        Zxid(stub.zxid)
+    )))
+}
+
 /// Wraps a stream, and calls `done` after the last chunk is generated.
 pub(super) struct OnComplete<P, F> {
-    pieces: P,
+    chunks: P,
     done: F,
 }
 
 impl<P, F> OnComplete<P, F> {
-    pub(super) fn new(pieces: P, done: F) -> OnComplete<P, F> {
-        OnComplete { pieces, done }
+    pub(super) fn new(chunks: P, done: F) -> OnComplete<P, F> {
+        OnComplete { chunks, done }
     }
 }
 
 impl<P: Chunks, F: Fn(&P) + Send> Chunks for OnComplete<P, F> {
     fn next(&mut self, out: &mut BytesMut) -> io::Result<bool> {
-        let more = self.pieces.next(out)?;
+        let more = self.chunks.next(out)?;
         if !more {
-            (self.done)(&self.pieces);
+            (self.done)(&self.chunks);
         }
         Ok(more)
     }
@@ -99,7 +163,7 @@ pub(super) struct SnapshotChunks {
     /// How often the tree had been replaced when the snapshot was requested.
     installs: u64,
     writer: Option<SnapshotWriter>,
-    piece: Vec<u8>,
+    chunk: Vec<u8>,
 }
 
 pub(super) fn snapshot(pipeline: Arc<Pipeline>) -> SnapshotChunks {
@@ -107,7 +171,7 @@ pub(super) fn snapshot(pipeline: Arc<Pipeline>) -> SnapshotChunks {
         installs: pipeline.checkpoints.installs(),
         pipeline,
         writer: None,
-        piece: Vec::new(),
+        chunk: Vec::new(),
     }
 }
 
@@ -132,9 +196,9 @@ impl Chunks for SnapshotChunks {
             QuorumPacket::new(PacketKind::SNAP, writer.zxid().0).encode(out);
             writer
         });
-        self.piece.clear();
-        let more = writer.fill(&tree, hooks::scaled(PIECE_BYTES / 4), &mut self.piece);
-        out.extend_from_slice(&self.piece);
+        self.chunk.clear();
+        let more = writer.fill(&tree, hooks::scaled(CHUNK_BYTES / 4), &mut self.chunk);
+        out.extend_from_slice(&self.chunk);
         Ok(more)
     }
 }
@@ -148,6 +212,48 @@ mod tests {
 
     use super::*;
     use crate::links::tests::txn;
+
+    #[test]
+    fn stubs_wait_for_the_log_and_fail_without_their_transaction() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = StorageConfig {
+            warm_log: false,
+            ..StorageConfig::new(dir.path())
+        };
+        let opened = storage::open(&config, &mut Restoring::new(true, false));
+        let mut log = opened.unwrap().log;
+        let handle = log.handle();
+        let mut append = |zxid: i64| {
+            let mut bytes = Vec::new();
+            group::push(&mut bytes, &txn(zxid));
+            log.append(zxid, &bytes).unwrap();
+        };
+        let encode = |packets: &[QuorumPacket]| {
+            let mut bytes = BytesMut::new();
+            packets.iter().for_each(|packet| packet.encode(&mut bytes));
+            bytes
+        };
+        let stub = |zxid| QuorumPacket::new(PacketKind::INFORM, zxid);
+        let full = |zxid| QuorumPacket::with_data(PacketKind::INFORM, zxid, txn(zxid));
+        let ping = QuorumPacket::with_data(PacketKind::PING, 1, vec![1, 2]);
+        let next = |chunks: &mut FilledStubs| {
+            let mut out = BytesMut::new();
+            chunks.next(&mut out).map(|more| (out, more))
+        };
+
+        (1..=3).for_each(&mut append);
+        let batch = encode(&[stub(1), ping.clone(), stub(3), stub(4)]);
+        let mut chunks = fill_stubs(handle.clone(), batch);
+        let logged = encode(&[full(1), ping, full(3)]);
+        assert_eq!(next(&mut chunks).unwrap(), (logged, true));
+        assert_eq!(next(&mut chunks).unwrap(), (BytesMut::new(), true));
+        append(4);
+        assert_eq!(next(&mut chunks).unwrap(), (encode(&[full(4)]), false));
+
+        append(Zxid::new(Epoch(1), 1).0);
+        let error = next(&mut fill_stubs(handle, encode(&[stub(5)]))).unwrap_err();
+        assert!(error.to_string().contains("purged"), "{error}");
+    }
 
     /// Zxids jump between epochs, so a learner could not detect a gap there.
     #[test]

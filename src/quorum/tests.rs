@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::thread::JoinHandle;
 
 use base::ids::{ServerId, SessionId};
+use base::memory::{Account, MemoryBudget};
 use bytes::BytesMut;
 use config::{Config, SystemProperties};
 use net::peer_stream::PeerSecurity;
@@ -48,6 +49,9 @@ const LEADER: ServerId = ServerId(2);
 const EPOCH: Epoch = Epoch(2);
 /// Only a failing test waits this long.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The account for links of a member whose configuration has a `memory.limit`.
+const SMALL_LINKS_BYTES: usize = 256 << 10;
 
 /// Server 1 of three, which follows server 2.
 struct Follower {
@@ -120,7 +124,15 @@ async fn member_of(
         restoring.finish(),
         rules(&config).unwrap(),
         pipeline::Settings {
-            memory_share_bytes: 128 << 20,
+            memory: MemoryBudget {
+                backlogs: Account::with_limit(128 << 20),
+                links: Account::with_limit(
+                    config
+                        .memory_limit_bytes
+                        .map_or(1 << 30, |_| SMALL_LINKS_BYTES),
+                ),
+                ..MemoryBudget::unlimited()
+            },
             ..settings(&config)
         },
     );
@@ -823,7 +835,7 @@ async fn a_learner_that_joins_reads_no_faster_than_its_disk_writes() {
         let _ = hang.recv();
         Ok(())
     }));
-    let bytes_max = links::JOINING_BYTES_MAX as usize;
+    let bytes_max = links::JOINING_BYTES_MAX;
     let (mut packets, txns) = (vec![QuorumPacket::new(PacketKind::DIFF, 0)], 48);
     for zxid in begin + 1..=begin + txns {
         let long = [txn(zxid), vec![0; bytes_max / 32]].concat();

@@ -58,7 +58,6 @@ impl World {
             snapshot_syncs_max: scenario.syncs_max,
             diff_syncs_max: scenario.syncs_max,
             epoch_wait_ms_max: scenario.epoch_wait_ms_max,
-            bytes_in_flight_max: 1 << 20,
         };
         let durable = Durable {
             accepted_epoch: stable.accepted,

@@ -109,6 +109,11 @@ impl Learner {
         observers.is_some_and(ObserverMaster::needs_log)
     }
 
+    pub(super) fn proposal_bytes(&self) -> usize {
+        let observers = self.observers.as_ref();
+        observers.map_or(0, ObserverMaster::proposal_bytes)
+    }
+
     pub(super) fn heard(&mut self, link: LinkId, now: Timestamp) {
         match &mut self.observers {
             _ if self.link == Some(link) => self.heard_at = now,

@@ -88,8 +88,6 @@ pub struct PeerConfig {
     /// A leader that has waited longer than this for epochs gives up when one of its voters is LOOKING again. With
     /// `None` the leader waits until `init_limit`.
     pub epoch_wait_ms_max: Option<u64>,
-    /// A follower is disconnected when more bytes than this are committed without its acknowledgement.
-    pub bytes_in_flight_max: u64,
 }
 
 /// The on-disk state at startup.

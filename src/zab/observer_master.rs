@@ -390,6 +390,10 @@ impl ObserverMaster {
         self.links.values().any(LearnerLink::needs_log)
     }
 
+    pub(super) fn proposal_bytes(&self) -> usize {
+        self.recent.bytes()
+    }
+
     fn synced(
         &mut self,
         link: LinkId,

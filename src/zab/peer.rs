@@ -589,6 +589,15 @@ impl Peer {
         }
     }
 
+    /// The size of the proposals that a leader or an observer master holds in memory for its learners.
+    pub fn proposal_bytes(&self) -> usize {
+        match &self.role {
+            Role::Leading(leader) => leader.proposal_bytes(),
+            Role::Learning(learner) => learner.proposal_bytes(),
+            _ => 0,
+        }
+    }
+
     /// How many sync requests are pending at this leader.
     pub fn pending_sync_count(&self) -> usize {
         match &self.role {

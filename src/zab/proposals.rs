@@ -1,6 +1,6 @@
 //! The proposals that a leader still needs in memory, and how far its followers lag.
 //!
-//! Works on batches for efficiency: an ACK covers everything up to a zxid, and times and sizes are tracked per batch.
+//! Works on batches for efficiency: an ACK covers everything up to a zxid, and times are tracked per batch.
 //! Corresponds to Java's `Leader.outstandingProposals`, `toBeApplied` and `SyncLimitCheck`.
 
 use std::collections::VecDeque;
@@ -15,19 +15,17 @@ pub(super) struct Proposals {
     /// Proposals of this epoch that are not yet both committed and locally durable, so they cannot be read from the
     /// log.
     kept: VecDeque<Txn>,
+    kept_bytes: usize,
     last: Zxid,
     committed: Zxid,
     /// Batches that some follower may not have acknowledged.
     batches: VecDeque<Batch>,
-    bytes_total: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Batch {
     last: Zxid,
     at: Timestamp,
-    /// Bytes of all batches before this one.
-    bytes_before: u64,
 }
 
 impl Proposals {
@@ -38,7 +36,7 @@ impl Proposals {
             last: history,
             committed: history,
             batches: VecDeque::new(),
-            bytes_total: 0,
+            kept_bytes: 0,
         }
     }
 
@@ -50,6 +48,11 @@ impl Proposals {
         self.committed
     }
 
+    /// The size of the proposals that are in memory.
+    pub(super) fn bytes(&self) -> usize {
+        self.kept_bytes
+    }
+
     pub(super) fn propose(&mut self, now: Timestamp, txns: &[Txn]) {
         let Some(last) = txns.last() else { return };
         assert!(txns[0].zxid > self.last, "proposals are in zxid order");
@@ -57,9 +60,8 @@ impl Proposals {
         self.batches.push_back(Batch {
             last: last.zxid,
             at: now,
-            bytes_before: self.bytes_total,
         });
-        self.bytes_total += txns.iter().map(|txn| txn.bytes.len() as u64).sum::<u64>();
+        self.kept_bytes += txns.iter().map(|txn| txn.bytes.len()).sum::<usize>();
         self.kept.extend(txns.iter().cloned());
     }
 
@@ -78,7 +80,9 @@ impl Proposals {
     /// Drops what is committed and durable, because it can be read from the log.
     pub(super) fn forget(&mut self, durable: Zxid) {
         let end = self.committed.min(durable);
-        while pop_if(&mut self.kept, |txn| txn.zxid <= end).is_some() {}
+        while let Some(txn) = pop_if(&mut self.kept, |txn| txn.zxid <= end) {
+            self.kept_bytes -= txn.bytes.len();
+        }
     }
 
     /// Every follower has acknowledged everything up to here.
@@ -90,17 +94,6 @@ impl Proposals {
     pub(super) fn waits_since(&self, acked: Zxid) -> Option<Timestamp> {
         let first = self.batches.partition_point(|batch| batch.last <= acked);
         self.batches.get(first).map(|batch| batch.at)
-    }
-
-    /// Committed bytes that a follower at `acked` has not acknowledged. Only whole batches count. Uncommitted bytes do
-    /// not count, because the quorum lacks them as well.
-    pub(super) fn bytes_behind(&self, acked: Zxid) -> u64 {
-        let after = |zxid| self.batches.partition_point(|batch| batch.last <= zxid);
-        let bytes_before = |at| {
-            let batch = self.batches.get(at);
-            batch.map_or(self.bytes_total, |batch| batch.bytes_before)
-        };
-        bytes_before(after(self.committed)).saturating_sub(bytes_before(after(acked) + 1))
     }
 }
 
@@ -144,6 +137,7 @@ mod tests {
         proposals.commit(z(3));
         proposals.forget(z(2));
         assert_eq!(between(&proposals, z(0), z(9)), [3, 4]);
+        assert_eq!(proposals.bytes(), 20);
         proposals.forget(z(4));
         assert_eq!(between(&proposals, z(0), z(9)), [4]);
     }
@@ -155,16 +149,8 @@ mod tests {
         assert_eq!(proposals.waits_since(z(2)), Some(Timestamp(0)));
         assert_eq!(proposals.waits_since(z(3)), Some(Timestamp(1)));
         assert_eq!(proposals.waits_since(z(6)), None);
-        assert_eq!(proposals.bytes_behind(z(0)), 0);
-        proposals.commit(z(5));
-        assert_eq!(proposals.bytes_behind(z(2)), 10);
-        proposals.commit(z(6));
-        assert_eq!(proposals.bytes_behind(z(2)), 30);
-        assert_eq!(proposals.bytes_behind(z(6)), 0);
         proposals.acked_by_all(z(4));
         assert_eq!(proposals.waits_since(z(4)), Some(Timestamp(2)));
-        assert_eq!(proposals.bytes_behind(z(4)), 0);
         proposals.acked_by_all(z(6));
-        assert_eq!(proposals.bytes_behind(z(6)), 0);
     }
 }

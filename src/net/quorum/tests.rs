@@ -69,6 +69,10 @@ struct Pair {
     link: Pin<Box<dyn Future<Output = ()>>>,
 }
 
+fn links_with(bytes_max: usize) -> Links {
+    Links::new(Account::with_limit(bytes_max), |_| Box::new(Zeros))
+}
+
 async fn pair(heard: Recorder) -> Pair {
     pair_in(heard, None).await
 }
@@ -81,7 +85,7 @@ async fn pair_in(heard: Recorder, slot: Option<ConnectionSlot>) -> Pair {
     let heard = Arc::new(heard);
     let events = heard.clone();
     let link = Box::pin(async move {
-        Links::default()
+        links_with(usize::MAX)
             .run(
                 PeerStream::plain(near),
                 BytesMut::new(),
@@ -344,13 +348,13 @@ impl Chunks for Slow {
 
 #[tokio::test]
 async fn chunks_for_disconnected_learners_are_bounded() {
-    let links = Links::default();
+    let links = links_with(usize::MAX);
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
     let mut come_and_leave = |host: u8| {
         let (end, ended) = std::sync::mpsc::channel();
         let (mut output, remote) = (Vec::new(), SocketAddr::from(([10, 0, 0, host], 1)));
         let (pieces, silence) = (Box::new(Slow(ended)), LIMITS.snapshot_silence);
-        let writing = write_chunks(&mut output, remote, pieces, &links.chunk_permits, silence);
+        let writing = links.write_chunks(&mut output, remote, pieces, silence);
         assert!(std::pin::pin!(writing).poll(&mut cx).is_pending());
         end
     };
@@ -588,22 +592,43 @@ fn wildcard_listener_accepts_ipv4_and_ipv6() {
     });
 }
 
-#[test]
-fn allowance_raises_the_unsent_limit() {
-    test(async {
-        let mut pair = pair(Recorder::default()).await;
-        tokio::select! {
-            biased;
-            () = &mut pair.link => panic!("it ended"),
-            () = async {} => {}
+#[tokio::test]
+async fn exhausted_account_closes_only_the_largest_learner() {
+    let links = Arc::new(links_with(1 << 20));
+    let (heard, slots) = (Arc::new(Recorder::default()), InboundSlots::default());
+    let listener = listen("127.0.0.1", 0, false).await.unwrap();
+    let mut far_ends = Vec::new();
+    for is_learner in [true, true, false] {
+        let address = listener.local_addr().unwrap();
+        far_ends.push(TcpStream::connect(address).await.unwrap());
+        let (near, remote) = listener.accept().await.unwrap();
+        let slot = is_learner.then(|| slots.enter(remote).unwrap());
+        let (links, events, near) = (links.clone(), heard.clone(), PeerStream::plain(near));
+        tokio::spawn(async move {
+            let run = links.run(near, BytesMut::new(), remote, events, LIMITS, slot);
+            run.await;
+        });
+        while heard.ups.lock().len() < far_ends.len() {
+            tokio::task::yield_now().await;
         }
-        let link = pair.heard.ups.lock()[0].clone();
-        link.allow(|| 100);
-        link.queue.lock().bytes = UNSENT_BYTES_MAX;
-        link.put(|out| out.put_bytes(0, 50));
-        link.ask(|out| out.put_bytes(0, 50));
-        assert!(!link.queue.lock().closed);
-        link.put(|out| out.put_u8(0));
-        assert!(link.queue.lock().closed);
-    });
+    }
+    // The links' tasks run on this thread, so nothing is sent from here on.
+    let all = heard.ups.lock().clone();
+    let queue_kib = |link: &Link, kib: usize| {
+        let ping = QuorumPacket::with_data(PacketKind::PING, 0, vec![0; kib << 10]);
+        link.send(&ping);
+    };
+    let closed_after_check = || {
+        assert!(links.is_over_budget());
+        links.close_largest(all.iter());
+        let closed = all.iter().map(|link| link.queue.lock().is_closed());
+        (closed.collect::<Vec<_>>(), links.account.refusals())
+    };
+    for (link, kib) in all.iter().zip([300, 500, 2000]) {
+        queue_kib(link, kib);
+    }
+    assert_eq!(closed_after_check(), (vec![false; 3], 0));
+    queue_kib(&all[1], 300);
+    assert_eq!(closed_after_check(), (vec![false, true, false], 1));
+    assert_eq!(closed_after_check(), (vec![false, true, false], 1));
 }

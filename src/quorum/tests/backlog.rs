@@ -1,4 +1,4 @@
-//! Tests with learners that overload a member.
+//! Tests with learners that overload a member, or fall behind it.
 
 use datatree::auth::perm;
 use datatree::ops;
@@ -65,6 +65,22 @@ impl Learner {
         }
     }
 
+    /// Forwards the writes, and acknowledges them. Returns their proposals.
+    async fn commit(&mut self, writes: Vec<QuorumPacket>) -> Vec<QuorumPacket> {
+        let count = writes.len();
+        for write in writes {
+            assert!(self.say(write).await);
+        }
+        let mut proposals = Vec::new();
+        while proposals.len() < count {
+            proposals.push(self.hears(PacketKind::PROPOSAL).await);
+        }
+        let last = proposals[count - 1].zxid;
+        self.say(QuorumPacket::new(PacketKind::ACK, last)).await;
+        while self.hears(PacketKind::COMMIT).await.zxid < last {}
+        proposals
+    }
+
     /// Sends large writes and a ping, and waits until the member has handled the ping.
     async fn flood(&mut self, member: &QuorumPeer, writes: i32, is_heard: impl Fn() -> bool) {
         member.pipeline.sessions().track(SESSION, 4000, 0);
@@ -110,7 +126,9 @@ async fn follower_keeps_its_leader_when_an_observer_floods_it() {
         assert_eq!(request.unwrap().cxid, cxid);
     }
     while observer.say(long_write(0)).await {}
-    until(|| member.backlogs.lock().is_empty()).await;
+    let account = &member.pipeline.settings().memory.backlogs;
+    until(|| account.used() == 0).await;
+    assert_eq!(account.refusals(), 1);
     assert_eq!(member.pipeline.role(), Role::Learner);
     member.leave();
     member.pipeline.sync.stop();
@@ -210,6 +228,7 @@ async fn a_follower_reports_a_new_session_of_its_observer_before_it_is_applied()
 /// Server 1 leads, and the test plays its only follower.
 async fn leader(
     dir: &std::path::Path,
+    lines: &str,
 ) -> (
     Arc<QuorumPeer>,
     Learner,
@@ -217,7 +236,7 @@ async fn leader(
 ) {
     let zoo_cfg = format!(
         "dataDir={}\nclientPort=2181\ninitLimit=1000\nsyncLimit=1000\n\
-         server.1={}:9888:9889\nserver.2=127.0.0.1:10:11\n",
+         server.1={}:9888:9889\nserver.2=127.0.0.1:10:11\n{lines}",
         dir.display(),
         own_host(),
     );
@@ -235,7 +254,7 @@ async fn leader(
 #[tokio::test]
 async fn leader_handles_pings_while_requests_are_backlogged() {
     let dir = tempfile::tempdir().unwrap();
-    let (member, mut follower, disk) = leader(dir.path()).await;
+    let (member, mut follower, disk) = leader(dir.path(), "").await;
     let is_heard = || {
         member
             .pipeline
@@ -266,7 +285,7 @@ async fn leader_handles_pings_while_requests_are_backlogged() {
 async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
     const REMOVALS: i32 = 40;
     let dir = tempfile::tempdir().unwrap();
-    let (member, mut follower, disk) = leader(dir.path()).await;
+    let (member, mut follower, disk) = leader(dir.path(), "").await;
     let session = member.pipeline.sessions().track(SESSION, 4000, 0);
     let anyone = Acl {
         perms: perm::ALL,
@@ -320,4 +339,50 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
     member.leave();
     member.pipeline.sync.stop();
     disk.join().unwrap().unwrap();
+}
+
+/// Each transaction is larger than the account, and the observer falls behind by far more than its socket holds.
+#[tokio::test]
+async fn lagging_learner_gets_everything_from_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, mut follower, disk) = leader(dir.path(), "memory.limit=64m").await;
+    let mut observer = Learner::join(&member, 9888, PacketKind::OBSERVERINFO, 9).await;
+    member.pipeline.sessions().track(SESSION, 4000, 0);
+    let account = &member.pipeline.settings().memory.links;
+    let proposals = follower.commit((0..60).map(long_write).collect()).await;
+    until(|| account.used() < 8 << 20).await;
+    let purge = Purge {
+        up_to: Zxid(proposals[59].zxid),
+        is_pressing: false,
+    };
+    let may_purge = || QuorumAdapter(member.clone()).may_purge(purge);
+    assert!(!may_purge());
+
+    for proposal in &proposals {
+        let inform = observer.hears(PacketKind::INFORM).await;
+        assert!((inform.zxid, &inform.data) == (proposal.zxid, &proposal.data));
+    }
+    until(|| account.used() == 0 && may_purge()).await;
+    assert_eq!(account.refusals(), 0);
+    stop(&member, disk);
+}
+
+#[tokio::test]
+async fn frozen_learner_is_closed_when_its_stubs_exhaust_the_account() {
+    let dir = tempfile::tempdir().unwrap();
+    let (member, mut follower, disk) = leader(dir.path(), "memory.limit=64m").await;
+    let _frozen = Learner::join(&member, 9888, PacketKind::OBSERVERINFO, 9).await;
+    member.pipeline.sessions().track(SESSION, 4000, 0);
+    let account = &member.pipeline.settings().memory.links;
+    // Fill the observer's socket.
+    follower.commit((0..20).map(long_write).collect()).await;
+    let short_write = |cxid| write(cxid, OpCode::SET_DATA, Vec::new());
+    // A stub has 20 bytes.
+    for _ in 0..SMALL_LINKS_BYTES / 20 / 1000 + 2 {
+        follower.commit((0..1000).map(short_write).collect()).await;
+    }
+    assert_eq!(account.refusals(), 1);
+    until(|| member.core.lock().peer.learners().len() == 1 && account.used() == 0).await;
+    follower.commit(vec![long_write(0)]).await;
+    stop(&member, disk);
 }

@@ -42,6 +42,10 @@ impl Leader {
         }
     }
 
+    pub(crate) fn proposal_bytes(&self) -> usize {
+        self.proposals.bytes()
+    }
+
     /// Handles an ACK. One with counter 0 is not for a proposal. ACKs are cumulative, because zxids increase.
     pub(super) fn acked_proposal(
         &mut self,

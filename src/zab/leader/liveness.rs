@@ -53,7 +53,7 @@ impl Leader {
         }
     }
 
-    /// Disconnects followers whose ACKs lag by too much time or too many bytes.
+    /// Disconnects followers whose ACKs are overdue by `syncLimit`.
     pub(super) fn disconnect_laggards(&mut self, ctx: &mut Ctx<'_>) {
         let mut all_acked = self.proposals.last().min(ctx.disk.durable());
         let mut laggards = Vec::new();
@@ -65,8 +65,7 @@ impl Leader {
                 continue;
             }
             all_acked = all_acked.min(acked);
-            let is_late = ack_due.is_some_and(|(_, since)| ctx.now > since.after(ctx.sync_ms()));
-            if is_late || self.proposals.bytes_behind(acked) > ctx.config.bytes_in_flight_max {
+            if ack_due.is_some_and(|(_, since)| ctx.now > since.after(ctx.sync_ms())) {
                 laggards.push(*link);
             }
         }

@@ -691,29 +691,6 @@ fn leader_with_full_disk_steps_down_if_followers_form_quorum() {
 }
 
 #[test]
-fn follower_too_far_behind_quorum_is_disconnected() {
-    let mut config = config(3, members(3, 0));
-    // A test transaction has 11 bytes.
-    config.bytes_in_flight_max = 30;
-    let mut script = Script::elected(config, fresh());
-    for id in [1, 2] {
-        script.greet(id, 0);
-        script.persist_all();
-        script.ack_epoch(id, 0, Zxid::ZERO);
-        script.persist_all();
-        script.from(id, PacketKind::ACK, z(1, 0));
-    }
-    for counter in 1..=4 {
-        script.propose([z(1, counter)]);
-    }
-    script.persist_all();
-    assert_eq!(script.peer.learners().len(), 2, "only the leader is ahead");
-    script.from(2, PacketKind::ACK, z(1, 4));
-    let out = script.propose([z(1, 5)]);
-    assert_eq!(out.last().map(String::as_str), Some("1 close"));
-}
-
-#[test]
 fn invalid_learner_info_is_rejected() {
     use proto::quorum::LearnerInfo;
     let greeting = |serverid, protocol_version, config_version| {

@@ -63,7 +63,6 @@ pub(super) fn config(id: i64, committed: Membership) -> PeerConfig {
         snapshot_syncs_max: 10,
         diff_syncs_max: 100,
         epoch_wait_ms_max: None,
-        bytes_in_flight_max: 1 << 20,
     }
 }
 

@@ -1,0 +1,331 @@
+//! The packets that wait for one link's socket, and their charge to the memory budget.
+//!
+//! A quorum commits without its slowest member, so no backpressure slows a leader down for one learner, and that
+//! learner's queue grows as fast as clients write. Closing the link at the limit is not enough: a healthy follower that
+//! pauses for a moment, or that is catching up, would be disconnected too. Therefore a queue that has outgrown its share
+//! of the account takes **stubs**: proposals without their transaction, which is read from the log when the stub is
+//! sent. The learner receives the same bytes in the same order. Only if the stubs themselves exhaust the account is the
+//! largest queue closed.
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Instant;
+
+use base::hooks;
+use base::ids::Zxid;
+use base::memory::{Account, Reservation, STEP_BYTES};
+use bytes::BytesMut;
+use proto::quorum::{PacketKind, QuorumPacket};
+
+/// Packets are queued in batches of about this size, so that memory is returned as the socket drains.
+const BATCH_BYTES: usize = 1 << 20;
+/// Forwarded requests are sent in batches of about this size, so that other packets can go in between.
+const REQUEST_BATCH_BYTES: usize = 64 << 10;
+
+/// Data that is too large to queue as bytes, and is generated in chunks.
+pub trait Chunks: Send {
+    /// Appends the next chunk, or nothing if the data is not available yet. Returns `false` after the last chunk. May
+    /// block: runs on a blocking thread.
+    fn next(&mut self, out: &mut BytesMut) -> io::Result<bool>;
+}
+
+pub(super) enum Item {
+    Packets(Batch),
+    /// Packets among which are stubs, and the zxid of the first stub.
+    Stubs(Batch, Zxid),
+    Chunks(Box<dyn Chunks>),
+}
+
+/// Encoded packets.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) bytes: BytesMut,
+    pub(super) count: usize,
+    /// When the batch began to wait. `None` if there was no wait.
+    pub(super) since: Option<Instant>,
+}
+
+pub(super) struct SendQueue {
+    items: VecDeque<Item>,
+    /// Forwarded client requests. Sent only when `items` is empty.
+    requests: VecDeque<Batch>,
+    /// How many batches have left `requests`.
+    request_batches_dequeued: i64,
+    /// Bytes of all unsent packets, including those that the link's task is writing.
+    bytes: usize,
+    charge: Reservation,
+    /// The first stub of the batch that the link's task is writing.
+    stub_in_progress: Option<Zxid>,
+    /// The link's task is writing, so no other thread may.
+    pub(super) is_busy: bool,
+    is_closed: bool,
+}
+
+/// Whether a packet of a stub batch lacks its transaction.
+pub fn is_stub(packet: &QuorumPacket) -> bool {
+    has_logged_txn(packet.kind) && packet.data.is_none()
+}
+
+/// Whether the data of such a packet is exactly the log's entry at the packet's zxid.
+fn has_logged_txn(kind: PacketKind) -> bool {
+    matches!(kind, PacketKind::PROPOSAL | PacketKind::INFORM)
+}
+
+impl SendQueue {
+    pub(super) fn new(account: &Account) -> SendQueue {
+        SendQueue {
+            items: VecDeque::new(),
+            requests: VecDeque::new(),
+            request_batches_dequeued: 0,
+            bytes: 0,
+            charge: account.reserve(0),
+            stub_in_progress: None,
+            is_busy: false,
+            is_closed: false,
+        }
+    }
+
+    pub(super) fn push(&mut self, packet: &QuorumPacket) {
+        if self.is_closed {
+            return;
+        }
+        let has_space = |batch: &Batch| batch.bytes.len() < BATCH_BYTES;
+        let is_txn = has_logged_txn(packet.kind);
+        match self.items.back() {
+            // Stubs stay together even if memory is available again, because each batch costs a seek in the log.
+            Some(Item::Stubs(batch, _)) if has_space(batch) => {}
+            _ if is_txn && self.exceeds_share(packet.data_or_empty().len()) => {
+                hooks::reached("link stub");
+                let stubs = Item::Stubs(Batch::default(), Zxid(packet.zxid));
+                self.items.push_back(stubs);
+            }
+            Some(Item::Packets(batch)) if has_space(batch) => {}
+            _ => self.items.push_back(Item::Packets(Batch::default())),
+        }
+        let added = match self.items.back_mut() {
+            Some(Item::Stubs(batch, _)) if is_txn => {
+                batch.add(|out| QuorumPacket::new(packet.kind, packet.zxid).encode(out))
+            }
+            Some(Item::Stubs(batch, _) | Item::Packets(batch)) => {
+                batch.add(|out| packet.encode(out))
+            }
+            _ => unreachable!("the last item is a batch"),
+        };
+        self.set_bytes(self.bytes + added);
+    }
+
+    /// A queue's share is half of what is free in the account. One stalled learner thus takes a third of the account,
+    /// two take a quarter each, and memory always remains for the other learners and for stubs.
+    fn exceeds_share(&self, added: usize) -> bool {
+        let (bytes, account) = (self.bytes + added, self.charge.account());
+        let share = || account.limit().saturating_sub(account.used()) / 2;
+        bytes >= hooks::scaled(STEP_BYTES) && bytes > hooks::scaled(share())
+    }
+
+    pub(super) fn push_request(&mut self, put: impl FnOnce(&mut BytesMut)) {
+        if self.is_closed {
+            return;
+        }
+        let last = self.requests.back();
+        if last.is_none_or(|last| last.bytes.len() >= REQUEST_BATCH_BYTES) {
+            self.requests.push_back(Batch::default());
+        }
+        let added = self.requests.back_mut().map_or(0, |last| last.add(put));
+        self.set_bytes(self.bytes + added);
+    }
+
+    pub(super) fn push_chunks(&mut self, chunks: Box<dyn Chunks>) {
+        if !self.is_closed {
+            self.items.push_back(Item::Chunks(chunks));
+        }
+    }
+
+    /// Returns the next item to send, first moving it to the front of `items` if necessary.
+    pub(super) fn front(&mut self) -> Option<&mut Item> {
+        if self.items.is_empty() {
+            let requests = self.requests.pop_front().map(Item::Packets);
+            self.request_batches_dequeued += i64::from(requests.is_some());
+            self.items.extend(requests);
+        }
+        self.items.front_mut()
+    }
+
+    /// Dequeues the next item. Its bytes stay charged until [`SendQueue::sent`].
+    pub(super) fn pop(&mut self) -> Option<Item> {
+        self.front();
+        let item = self.items.pop_front();
+        self.stub_in_progress = item.as_ref().and_then(Item::first_stub);
+        item
+    }
+
+    /// Returns the charge for bytes that the socket has accepted.
+    pub(super) fn sent(&mut self, bytes: usize) {
+        if !self.is_closed {
+            let left = self.bytes.checked_sub(bytes);
+            self.set_bytes(left.expect("a link sends no more than was queued"));
+        }
+    }
+
+    /// Whether nothing is left to send. Call while no item is being written.
+    pub(super) fn is_drained(&self) -> bool {
+        let is_drained = self.items.is_empty() && self.requests.is_empty();
+        assert!(
+            !is_drained || self.bytes == 0,
+            "an empty send queue is charged for {} bytes",
+            self.bytes
+        );
+        is_drained
+    }
+
+    fn set_bytes(&mut self, bytes: usize) {
+        self.bytes = bytes;
+        self.charge.resize_in_steps(bytes);
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn packet_count(&self) -> usize {
+        let counts = self.items.iter().map(|item| match item {
+            Item::Packets(batch) | Item::Stubs(batch, _) => batch.count,
+            Item::Chunks(_) => 0,
+        });
+        let requests = self.requests.iter().map(|batch| batch.count);
+        counts.chain(requests).sum()
+    }
+
+    pub(super) fn first_stub(&self) -> Option<Zxid> {
+        let queued = || self.items.iter().find_map(Item::first_stub);
+        self.stub_in_progress.or_else(queued)
+    }
+
+    pub(super) fn request_positions(&self) -> (i64, i64) {
+        let before = self.request_batches_dequeued;
+        (before, before + self.requests.len() as i64)
+    }
+
+    /// Timestamps the last batch.
+    pub(super) fn start_wait_timer(&mut self) {
+        if let Some(Item::Packets(last) | Item::Stubs(last, _)) = self.items.back_mut() {
+            last.since.get_or_insert_with(Instant::now);
+        }
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// Drops everything that is queued now or later.
+    pub(super) fn close(&mut self) {
+        self.is_closed = true;
+        self.items.clear();
+        self.requests.clear();
+        self.stub_in_progress = None;
+        self.set_bytes(0);
+    }
+}
+
+impl Item {
+    fn first_stub(&self) -> Option<Zxid> {
+        match self {
+            Item::Stubs(_, first) => Some(*first),
+            Item::Packets(_) | Item::Chunks(_) => None,
+        }
+    }
+}
+
+impl Batch {
+    /// Adds a packet. Returns its length.
+    fn add(&mut self, put: impl FnOnce(&mut BytesMut)) -> usize {
+        let before = self.bytes.len();
+        put(&mut self.bytes);
+        self.count += 1;
+        self.bytes.len() - before
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    const LIMIT: usize = 12 << 20;
+
+    fn proposal(zxid: i64, bytes: usize) -> QuorumPacket {
+        QuorumPacket::with_data(PacketKind::PROPOSAL, zxid, vec![7; bytes])
+    }
+
+    /// Sends everything, and returns the packets.
+    fn drain(queue: &mut SendQueue) -> Vec<QuorumPacket> {
+        let mut packets = Vec::new();
+        while let Some(Item::Packets(mut batch) | Item::Stubs(mut batch, _)) = queue.pop() {
+            queue.sent(batch.bytes.len());
+            while let Some(packet) = QuorumPacket::decode(&mut batch.bytes, LIMIT).unwrap() {
+                packets.push(packet);
+            }
+        }
+        assert!(queue.is_drained());
+        packets
+    }
+
+    #[test]
+    fn stalled_queue_takes_stubs_and_keeps_the_order() {
+        let account = Account::with_limit(LIMIT);
+        let mut queue = SendQueue::new(&account);
+        for zxid in 1..=1000 {
+            queue.push(&proposal(zxid, 100_000));
+            queue.push(&QuorumPacket::new(PacketKind::COMMIT, zxid));
+        }
+        assert!((LIMIT / 4..LIMIT / 2).contains(&account.used()));
+        let first_stub = queue.first_stub().unwrap();
+
+        let packets = drain(&mut queue);
+        assert_eq!(packets.len(), 2000);
+        for (pair, zxid) in packets.chunks(2).zip(1..) {
+            assert_eq!((pair[0].kind, pair[0].zxid), (PacketKind::PROPOSAL, zxid));
+            assert_eq!(is_stub(&pair[0]), zxid >= first_stub.0);
+            assert_eq!(pair[1], QuorumPacket::new(PacketKind::COMMIT, zxid));
+        }
+        assert_eq!((account.used(), queue.first_stub()), (0, None));
+        queue.push(&proposal(1001, 100_000));
+        assert_eq!(drain(&mut queue), [proposal(1001, 100_000)]);
+    }
+
+    #[test]
+    fn stalled_queues_leave_memory_for_a_healthy_one() {
+        let account = Account::with_limit(LIMIT);
+        let mut stalled = [(); 3].map(|()| SendQueue::new(&account));
+        let mut healthy = SendQueue::new(&account);
+        for zxid in 1..=200 {
+            let packet = proposal(zxid, 500_000);
+            stalled.iter_mut().for_each(|queue| queue.push(&packet));
+            healthy.push(&packet);
+            assert_eq!(drain(&mut healthy), [packet]);
+            assert!(!account.is_exceeded());
+        }
+    }
+
+    #[test]
+    fn transaction_larger_than_the_account_becomes_a_stub() {
+        let account = Account::with_limit(1 << 20);
+        let mut queue = SendQueue::new(&account);
+        queue.push(&proposal(5, 2 << 20));
+        assert_eq!((account.used(), queue.first_stub()), (0, Some(Zxid(5))));
+        let _writing = queue.pop();
+        assert_eq!(queue.first_stub(), Some(Zxid(5)), "until it is sent");
+    }
+
+    #[test]
+    fn batch_in_progress_stays_charged_until_the_queue_closes() {
+        let account = Account::with_limit(LIMIT);
+        let mut queue = SendQueue::new(&account);
+        queue.push(&proposal(1, 1 << 20));
+        let _writing = queue.pop();
+        assert_eq!(account.used(), 1 << 20);
+        queue.close();
+        queue.sent(1 << 20);
+        queue.push(&proposal(2, 1 << 20));
+        assert_eq!(account.used(), 0);
+    }
+}
