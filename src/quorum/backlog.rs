@@ -26,9 +26,6 @@ use crate::{DeferredAction, QuorumPeer};
 const PASSED_ON_BYTES_MAX: usize = 1 << 20;
 /// Bytes dequeued at a time before yielding to other work.
 const SLICE_BYTES: usize = 4 << 20;
-/// After the leader has validated one learner's writes for this long, the rest wait for [`POLL_INTERVAL`]. Meanwhile the
-/// leader applies committed transactions and validates other writes.
-pub(super) const TIME_SLICE: Duration = Duration::from_millis(20);
 /// Backlogs are polled at this interval, so freeing budget needs no wakeup.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -210,13 +207,13 @@ impl QuorumPeer {
 
     fn new_backlog(self: &Arc<Self>, id: LinkId) -> Backlog {
         let member = self.clone();
-        let is_poll = move |later: &DeferredAction| matches!(later, DeferredAction::Forwarded(of, _) if *of == id);
+        let is_poll = move |action: &DeferredAction| matches!(action, DeferredAction::Forwarded(of, _) if *of == id);
         let poller = self.runtime.spawn(async move {
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let mut core = member.core.lock();
-                if !core.later.iter().any(is_poll) {
-                    core.later
+                if !core.deferred.iter().any(is_poll) {
+                    core.deferred
                         .push_back(DeferredAction::Forwarded(id, Vec::new()));
                 }
                 member.finish(core);

@@ -116,7 +116,7 @@ fn learners(core: &Core) -> impl Iterator<Item = Learner> {
 
 fn set_served(core: &mut Core, served: Served) {
     if std::mem::replace(&mut core.extended.served, served) != served {
-        core.later.push_back(DeferredAction::Extensions(served));
+        core.deferred.push_back(DeferredAction::Extensions(served));
     }
 }
 

@@ -18,7 +18,7 @@ use base::ids::ServerId;
 use net::peer_stream::PeerStream;
 use proto::membership::{Membership, Role};
 
-use crate::start::random_below;
+use crate::jitter::random_below;
 use crate::{Core, QuorumPeer};
 
 /// Delay between rounds: a follower may not be serving yet.

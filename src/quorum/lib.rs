@@ -12,6 +12,8 @@ mod config_files;
 mod disk;
 mod error;
 mod extensions;
+mod forwarded;
+mod jitter;
 mod learner_master;
 mod links;
 mod listeners;
@@ -104,7 +106,7 @@ pub struct QuorumPeer {
     settings: QuorumPeerSettings,
     core: Mutex<Core>,
     /// Runs deferred actions outside the core lock.
-    later: CombiningLock<DeferredAction>,
+    deferred: CombiningLock<DeferredAction>,
     pipeline: Arc<Pipeline>,
     election: ElectionNet,
     log: LogHandle,
@@ -139,7 +141,7 @@ struct Core {
     /// Pays for [`Peer::proposal_bytes`] from the account of the links.
     proposals_charge: Reservation,
     out: Vec<Output>,
-    later: VecDeque<DeferredAction>,
+    deferred: VecDeque<DeferredAction>,
     /// Transactions that this step appends to a learner's log, as one batch.
     appended: Vec<Txn>,
     /// Which thread must write them.
@@ -318,7 +320,7 @@ impl QuorumPeer {
             (Some(deadline), Some(wake_at)) => deadline < wake_at,
             (deadline, _) => deadline.is_some(),
         };
-        let has_later = !core.later.is_empty();
+        let has_deferred = !core.deferred.is_empty();
         drop(core);
         if wake == Wake::Disk {
             self.pipeline.sync.schedule_flush(wake);
@@ -332,7 +334,7 @@ impl QuorumPeer {
         if sooner {
             self.timer.notify_one();
         }
-        if has_later {
+        if has_deferred {
             self.run_deferred();
         }
         if wake == Wake::WriteHere {
@@ -341,17 +343,17 @@ impl QuorumPeer {
     }
 
     fn run_deferred(self: &Arc<Self>) {
-        let swap = |doing: &mut _| std::mem::swap(&mut self.core.lock().later, doing);
-        let is_more_left = || !self.core.lock().later.is_empty();
-        let do_one = |later| self.do_one(later);
-        if self.later.run(swap, is_more_left, do_one) {
+        let swap = |doing: &mut _| std::mem::swap(&mut self.core.lock().deferred, doing);
+        let is_more_left = || !self.core.lock().deferred.is_empty();
+        let do_one = |action| self.do_one(action);
+        if self.deferred.run(swap, is_more_left, do_one) {
             let member = self.clone();
             self.runtime.spawn(async move { member.run_deferred() });
         }
     }
 
-    fn do_one(self: &Arc<Self>, later: DeferredAction) {
-        match later {
+    fn do_one(self: &Arc<Self>, action: DeferredAction) {
+        match action {
             DeferredAction::Deliver(zxid) => {
                 if let Err(e) = self.pipeline.commit.deliver(zxid) {
                     storage::fatal(&e);
@@ -515,22 +517,22 @@ impl QuorumPeer {
             Output::Persist(Write::Append(_)) if core.proposing => core.accepted = true,
             Output::Persist(Write::Append(txns)) => core.appended.extend(txns),
             Output::Persist(write) => self.persist(core, write),
-            Output::Deliver(zxid) => match core.later.back_mut() {
+            Output::Deliver(zxid) => match core.deferred.back_mut() {
                 Some(DeferredAction::Deliver(last)) => *last = zxid,
-                _ => core.later.push_back(DeferredAction::Deliver(zxid)),
+                _ => core.deferred.push_back(DeferredAction::Deliver(zxid)),
             },
-            Output::Forwarded(link, packet) => match core.later.back_mut() {
+            Output::Forwarded(link, packet) => match core.deferred.back_mut() {
                 Some(DeferredAction::Forwarded(of, packets)) if *of == link => packets.push(packet),
                 _ => core
-                    .later
+                    .deferred
                     .push_back(DeferredAction::Forwarded(link, vec![packet])),
             },
-            Output::SyncedHere => core.later.push_back(DeferredAction::SyncedHere),
-            Output::ProposeEmpty => core.later.push_back(DeferredAction::ProposeEmpty),
+            Output::SyncedHere => core.deferred.push_back(DeferredAction::SyncedHere),
+            Output::ProposeEmpty => core.deferred.push_back(DeferredAction::ProposeEmpty),
             Output::AnswerPing(link, zxid) => {
                 core.pinged_at = Some(Instant::now());
                 let touched = self.pipeline.forwarder.take_touched();
-                let mut answer = links::ping_response(zxid, &touched);
+                let mut answer = forwarded::ping_response(zxid, &touched);
                 self.report_observers(core, &mut answer);
                 self.send(core, link, &answer);
             }
@@ -551,7 +553,7 @@ impl QuorumPeer {
                 self.forget_extensions(core);
                 self.change_role(core);
                 self.reset_read_only_timer(core, status);
-                core.later.push_back(DeferredAction::Became(status));
+                core.deferred.push_back(DeferredAction::Became(status));
             }
             Output::Serve {
                 upstream: Some(link),
@@ -569,7 +571,8 @@ impl QuorumPeer {
                 }
                 self.update_extensions(core);
                 self.listen(core);
-                core.later.push_back(DeferredAction::Serve(epoch, upstream));
+                core.deferred
+                    .push_back(DeferredAction::Serve(epoch, upstream));
             }
             Output::Configure {
                 committed,
@@ -583,7 +586,7 @@ impl QuorumPeer {
                     self.listen(core);
                 }
                 self.update_extensions(core);
-                core.later.push_back(DeferredAction::Configure);
+                core.deferred.push_back(DeferredAction::Configure);
             }
             Output::Synced(servers) => {
                 self.pipeline

@@ -1,35 +1,28 @@
-//! The member's side of quorum connections: accepted as a leader, opened as a learner. Also handles their non-ZAB
-//! traffic: requests, sessions and syncs.
+//! The member's side of quorum connections: accepted as a leader, opened as a learner.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::ids::{LinkId, ServerId, SessionId, Zxid};
+use base::ids::{ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
 use bytes::BytesMut;
-use datatree::auth::Id;
 use datatree::ops;
 use net::peer_stream::{PeerStream, is_probe};
 use net::quorum::{self, Events, Link};
 use net::slots::ConnectionSlot;
-use pipeline::forward::Forward;
 use pipeline::role::Role;
 use pipeline::wall_ms;
-use proto::OpCode;
-use proto::quorum::{
-    ForwardedRequest, NO_ZXID, PacketError, PacketKind, QuorumPacket, Revalidated, Touch,
-};
-use smallvec::SmallVec;
+use proto::quorum::{PacketKind, QuorumPacket};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use zab::{Input, Status};
 
-use crate::backlog::TIME_SLICE;
+use crate::jitter::random_below;
 use crate::metrics::Heard;
-use crate::{Core, DeferredAction, QuorumPeer, start};
+use crate::{Core, DeferredAction, QuorumPeer};
 
 /// Retry delay for binding the port.
 const LISTEN_PAUSE: Duration = Duration::from_millis(100);
@@ -124,10 +117,10 @@ impl QuorumPeer {
     }
 
     async fn accept(self: Arc<Self>, listener: TcpListener) {
-        quorum::accept(listener, &self.inbound, |stream, remote, place| {
+        quorum::accept(listener, &self.inbound, |stream, remote, slot| {
             let member = self.clone();
             self.runtime.spawn(async move {
-                if let Err(e) = member.serve(stream, remote, place).await {
+                if let Err(e) = member.serve(stream, remote, slot).await {
                     tracing::warn!("closing the connection of a learner at {remote}: {e}");
                 }
             });
@@ -140,7 +133,7 @@ impl QuorumPeer {
         self: &Arc<Self>,
         stream: TcpStream,
         remote: SocketAddr,
-        place: ConnectionSlot,
+        slot: ConnectionSlot,
     ) -> io::Result<()> {
         let settings = &self.settings;
         let hear = async {
@@ -150,14 +143,14 @@ impl QuorumPeer {
                 self.hear(stream, remote).await.map(Some)
             }
         };
-        let Some((stream, received)) = place.wait(settings.handshake_limit, hear).await? else {
+        let Some((stream, received)) = slot.wait(settings.handshake_limit, hear).await? else {
             tracing::debug!(
                 "{remote} connected to the quorum port and disconnected without sending data"
             );
             return Ok(());
         };
         let learner = self.inbound.enter(remote)?;
-        drop(place);
+        drop(slot);
         let events = Arc::new(Inbound(self.clone()));
         let limits = settings.link_limits;
         self.transport
@@ -225,12 +218,12 @@ impl QuorumPeer {
         // The previous role may still have much to apply. A snapshot must not overtake that work: the old clients would
         // see the new tree, and their watches would miss the changes in between.
         let (done, last_role_ends) = tokio::sync::oneshot::channel();
-        core.later.push_back(DeferredAction::Report(done));
+        core.deferred.push_back(DeferredAction::Report(done));
         let task = self.runtime.spawn(async move {
             let settings = &member.settings;
             // Add jitter: many observers may have lost the same leader at once.
             let pause = if is_observer {
-                start::random_below(settings.observer_reconnect_ms_max)
+                random_below(settings.observer_reconnect_ms_max)
             } else {
                 0
             };
@@ -467,273 +460,10 @@ fn check(packet: &QuorumPacket) -> Result<(), String> {
     ops::validate(Zxid(packet.zxid), txn).map_err(|e| e.to_string())
 }
 
-/// The response to a leader's ping, listing the sessions touched since the previous one.
-pub(super) fn ping_response(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
-    let touches: Vec<Touch> = touched
-        .iter()
-        .map(|(session, timeout_ms)| Touch {
-            session_id: session.0,
-            timeout_ms: *timeout_ms,
-        })
-        .collect();
-    QuorumPacket::with_data(PacketKind::PING, zxid.0, Touch::encode_all(&touches))
-}
-
-/// Non-ZAB traffic in both directions: requests, sessions and syncs.
-impl QuorumPeer {
-    /// Returns the number of packets handled if the learner's writes exhausted [`TIME_SLICE`], or `None` if all were
-    /// handled.
-    pub(super) fn handle_forwarded_now(
-        self: &Arc<Self>,
-        link: &Arc<Link>,
-        packets: &[QuorumPacket],
-        upstream: Option<&Link>,
-    ) -> Option<usize> {
-        let taken = match upstream {
-            Some(upstream) if upstream.id != link.id => {
-                self.pass_all_on(link, packets, upstream).map(|()| None)
-            }
-            _ => self.process_all_forwarded(link, packets, upstream.is_some()),
-        };
-        taken.unwrap_or_else(|e| {
-            tracing::warn!("closing the connection to {link}: {e}");
-            link.close();
-            None
-        })
-    }
-
-    fn process_all_forwarded(
-        self: &Arc<Self>,
-        link: &Arc<Link>,
-        packets: &[QuorumPacket],
-        is_learning: bool,
-    ) -> Result<Option<usize>, PacketError> {
-        let (mut taken, mut time_left) = (0, TIME_SLICE);
-        while let rest @ [first, ..] = &packets[taken..] {
-            // Consecutive writes go through prep as one batch.
-            let writes = &rest[..rest.iter().take_while(|packet| is_write(packet)).count()];
-            if writes.is_empty() {
-                self.process_forwarded(link, first, is_learning)?;
-                taken += 1;
-                continue;
-            }
-            taken += self
-                .pipeline
-                .remote_requests(link.id, writes, &mut time_left)?;
-            if time_left.is_zero() {
-                return Ok(Some(taken));
-            }
-        }
-        Ok(None)
-    }
-
-    fn process_forwarded(
-        self: &Arc<Self>,
-        link: &Arc<Link>,
-        packet: &QuorumPacket,
-        is_learning: bool,
-    ) -> Result<(), PacketError> {
-        match packet.kind {
-            PacketKind::PING => {
-                for touch in Touch::decode_all(packet)? {
-                    let session = SessionId(touch.session_id);
-                    self.pipeline.session_tracker().touch_remote(
-                        link.id,
-                        session,
-                        touch.timeout_ms,
-                    );
-                }
-            }
-            PacketKind::REVALIDATE if !is_learning => {
-                self.pipeline.stats.metrics.revalidate_count.increment();
-                let touch = Touch::decode_one(packet)?;
-                let session = SessionId(touch.session_id);
-                let is_valid = self
-                    .pipeline
-                    .revalidate_remote(link.id, session, touch.timeout_ms);
-                let answer = Revalidated {
-                    session_id: touch.session_id,
-                    is_valid,
-                };
-                link.send(&QuorumPacket::with_data(
-                    PacketKind::REVALIDATE,
-                    packet.zxid,
-                    answer.encode(),
-                ));
-                link.flush();
-            }
-            PacketKind::REVALIDATE => {
-                let answer = Revalidated::decode(packet)?;
-                let session = SessionId(answer.session_id);
-                let observer = self.pipeline.revalidated(session, answer.is_valid);
-                if answer.is_valid {
-                    self.cancel_writes_left_behind(session, observer);
-                }
-                if let Some(observer) = observer {
-                    self.send_down(observer, packet);
-                }
-            }
-            PacketKind::REQUEST => {
-                let request = ForwardedRequest::decode(packet)?;
-                // The sync must not overtake this learner's earlier writes, or writes that are still waiting for the
-                // log.
-                if request.op == OpCode::SYNC
-                    && let Some(last) = self.pipeline.prep.prepared()
-                {
-                    self.input(Input::Sync(link.id, last));
-                }
-            }
-            PacketKind::SYNC => self.pipeline.synced(),
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// Called periodically. If no ping has arrived for a tick, sends an unsolicited ping response to keep this server
-    /// and its sessions alive. The leader's pings may be stuck behind other traffic.
-    pub fn send_heartbeat_if_due(&self) {
-        let tick = Duration::from_millis(self.pipeline.settings().tick_ms as u64);
-        let pinged_at = self.core.lock().pinged_at;
-        if pinged_at.is_some_and(|at| at.elapsed() < tick)
-            || is_enabled(InjectedBug::LinkWaitsForDisk)
-        {
-            return;
-        }
-        let touched = self.pipeline.forwarder.take_touched();
-        self.with_upstream(|link| {
-            link.send(&ping_response(Zxid(NO_ZXID), &touched));
-            link.flush();
-        });
-    }
-
-    /// Relays an observer's packets to the leader.
-    fn pass_all_on(
-        &self,
-        observer: &Link,
-        packets: &[QuorumPacket],
-        upstream: &Link,
-    ) -> Result<(), PacketError> {
-        let passed = packets
-            .iter()
-            .try_for_each(|packet| self.pass_on(observer, packet, upstream));
-        upstream.flush();
-        passed
-    }
-
-    fn pass_on(
-        &self,
-        observer: &Link,
-        packet: &QuorumPacket,
-        upstream: &Link,
-    ) -> Result<(), PacketError> {
-        let up = || upstream.ask(|out| packet.encode(out));
-        match packet.kind {
-            PacketKind::PING => {
-                for touch in Touch::decode_all(packet)? {
-                    let session = SessionId(touch.session_id);
-                    self.pipeline.session_tracker().relay_touch(session);
-                }
-            }
-            PacketKind::REVALIDATE => {
-                self.pipeline.stats.metrics.revalidate_count.increment();
-                let touch = Touch::decode_one(packet)?;
-                let session = SessionId(touch.session_id);
-                self.pipeline.forwarder.revalidate_for_observer(
-                    observer.id,
-                    session,
-                    touch.timeout_ms,
-                    up,
-                );
-            }
-            PacketKind::REQUEST => {
-                let request = ForwardedRequest::decode(packet)?;
-                if request.op == OpCode::CREATE_SESSION {
-                    self.pipeline.track_requested(&request);
-                }
-                match request.op {
-                    OpCode::SYNC => self.pipeline.forwarder.sync_for_observer(observer.id, up),
-                    _ => up(),
-                }
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// The leader responds to syncs in order. If a response belongs to an observer that this follower serves, replaces
-    /// the input with one for that observer.
-    pub(super) fn addressed(&self, input: Input) -> Input {
-        let is_response = match &input {
-            Input::Packet(link, packet) if packet.kind == PacketKind::SYNC => {
-                let upstream = self.upstream.read();
-                upstream.as_ref().is_some_and(|leader| leader.id == *link)
-            }
-            _ => false,
-        };
-        let observer = is_response
-            .then(|| self.pipeline.forwarder.sync_answered())
-            .flatten();
-        observer.map_or(input, Input::Synced)
-    }
-
-    /// Relays the leader's response to an observer, if still connected.
-    fn send_down(&self, observer: LinkId, packet: &QuorumPacket) {
-        if let Some(link) = self.link(observer) {
-            link.send(packet);
-            link.flush();
-        }
-    }
-
-    fn with_upstream(&self, send: impl FnOnce(&Link)) {
-        // Without a leader, drop the packet: the requesting clients are being disconnected.
-        if let Some(link) = &*self.upstream.read() {
-            send(link);
-        }
-    }
-}
-
-/// Whether the packet is a request that becomes a transaction.
-fn is_write(packet: &QuorumPacket) -> bool {
-    packet.kind == PacketKind::REQUEST && ForwardedRequest::op_of(packet) != Some(OpCode::SYNC)
-}
-
-/// Forwards the requests of a learner's clients to the leader.
-impl Forward for QuorumPeer {
-    fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]) {
-        let ids: SmallVec<[proto::Id<'_>; 4]> = ids.iter().map(|id| id.to_wire()).collect();
-        self.with_upstream(|link| {
-            link.ask(|out| ForwardedRequest::put(out, session.0, cxid, op, body, &ids));
-        });
-    }
-
-    fn revalidate(&self, session: SessionId, timeout_ms: i32) {
-        let touch = Touch {
-            session_id: session.0,
-            timeout_ms,
-        };
-        let data = Touch::encode_all(&[touch]);
-        let packet = QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
-        self.with_upstream(|link| link.ask(|out| packet.encode(out)));
-    }
-
-    fn flush(&self) {
-        let link = self.upstream.read().clone();
-        // As in Java, the size excludes the packet being dequeued.
-        if let Some(link) = link
-            && let Some(waiting) = link.flush().checked_sub(1)
-        {
-            let metrics = &self.pipeline.stats.metrics;
-            metrics
-                .learner_request_processor_queue_size
-                .record(waiting as i64);
-        }
-    }
-}
-
 #[cfg(test)]
 pub(super) mod tests {
-    use proto::ErrorCode;
     use proto::txn::{ErrorTxn, TxnHeader};
+    use proto::{ErrorCode, OpCode};
 
     use super::*;
 

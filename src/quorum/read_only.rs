@@ -39,7 +39,7 @@ impl QuorumPeer {
             if let Some(committed) = committed {
                 self.step(&mut core, Input::WasCommitted(Zxid(committed)));
             }
-            core.later.push_back(DeferredAction::ServeReadOnly);
+            core.deferred.push_back(DeferredAction::ServeReadOnly);
         }
         self.finish(core);
     }

@@ -1,7 +1,6 @@
 //! Builds a member from the configuration and on-disk state, and opens the sockets.
 
 use std::collections::VecDeque;
-use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -24,12 +23,13 @@ use storage::{Epochs, LogHandle};
 use tokio::sync::Notify;
 use zab::{Durable, Input, LogShape, Peer, PeerConfig, Status, Timestamp};
 
-use crate::JoinError;
-use crate::Listeners;
 use crate::acks::Acks;
 use crate::combining_lock::CombiningLock;
 use crate::config_files::ConfigFiles;
+use crate::error::JoinError;
+use crate::jitter::random_below;
 use crate::learner_master::Masters;
+use crate::listeners::Listeners;
 use crate::receive::IncomingSnapshot;
 use crate::sync_stream::fill_stubs;
 use crate::times::ElectionTimes;
@@ -246,7 +246,7 @@ impl QuorumPeer {
                 peer,
                 proposals_charge: account.reserve(0),
                 out: Vec::new(),
-                later: VecDeque::new(),
+                deferred: VecDeque::new(),
                 appended: Vec::new(),
                 wake: Wake::Nobody,
                 unflushed: Vec::new(),
@@ -265,7 +265,7 @@ impl QuorumPeer {
                 extended: Default::default(),
                 read_only_timer: None,
             }),
-            later: CombiningLock::default(),
+            deferred: CombiningLock::default(),
             election,
             log: stores.log.clone(),
             state: stores.state,
@@ -322,13 +322,6 @@ impl QuorumPeer {
         let committed = self.epochs.lock().committed();
         self.inputs(committed.map(|zxid| Input::WasCommitted(Zxid(zxid))));
     }
-}
-
-/// A random number below `bound`, so that observers that lost the same leader do not all reconnect at once.
-pub(super) fn random_below(bound: u64) -> u64 {
-    // Each `RandomState` has different keys.
-    let drawn = RandomState::new().hash_one(());
-    drawn.checked_rem(bound).unwrap_or(0)
 }
 
 fn ticks(config: &Config, ticks: u32) -> Duration {

@@ -703,7 +703,7 @@ async fn member_joins_a_leader_only_after_its_previous_role_ends() {
             begin.send(()).unwrap();
             ended.recv().unwrap_err();
         };
-        same.later.run(take_long, || false, drop);
+        same.deferred.run(take_long, || false, drop);
         same.run_deferred();
     });
     began.recv().unwrap();

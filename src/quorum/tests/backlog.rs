@@ -87,7 +87,7 @@ impl Learner {
         for cxid in 0..writes {
             assert!(self.say(long_write(cxid)).await);
         }
-        self.say(links::ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]))
+        self.say(forwarded::ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]))
             .await;
         until(is_heard).await;
     }
@@ -325,7 +325,7 @@ async fn a_leader_does_other_work_between_costly_requests_of_a_follower() {
         let record = jute::to_vec(&removal).unwrap();
         write(cxid, OpCode::REMOVE_RECURSIVE, record).encode(&mut bytes);
     }
-    links::ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]).encode(&mut bytes);
+    forwarded::ping_response(Zxid(NO_ZXID), &[(SESSION, 5000)]).encode(&mut bytes);
     follower.stream.write_all(&bytes).await.unwrap();
     until(|| session.timeout_ms() == 5000).await;
     let prepared = member.pipeline.prep.prepared().unwrap();

@@ -1,0 +1,9 @@
+//! Random delays, so that observers that lost the same leader do not all reconnect at once.
+
+use std::hash::{BuildHasher, RandomState};
+
+pub(super) fn random_below(bound: u64) -> u64 {
+    // Each `RandomState` has different keys.
+    let drawn = RandomState::new().hash_one(());
+    drawn.checked_rem(bound).unwrap_or(0)
+}
