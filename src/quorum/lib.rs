@@ -18,6 +18,7 @@ mod learner_master;
 mod links;
 mod listeners;
 mod metrics;
+mod order;
 mod read_only;
 mod receive;
 mod shutdown;
@@ -50,6 +51,7 @@ use net::election::ElectionNet;
 use net::peer_auth::PeerAuth;
 use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Chunks, Dialling, Link, LinkLimits, Links};
+use order::ZxidOrder;
 use pipeline::commit::Quorum;
 use pipeline::prep::{LogJob, Wake};
 use pipeline::role::Role;
@@ -140,6 +142,7 @@ struct Core {
     peer: Peer,
     /// Pays for [`Peer::proposal_bytes`] from the account of the links.
     proposals_charge: Reservation,
+    order: ZxidOrder,
     out: Vec<Output>,
     deferred: VecDeque<DeferredAction>,
     /// Transactions that this step appends to a learner's log, as one batch.
@@ -237,6 +240,7 @@ impl QuorumPeer {
             self.update_extensions(core);
         }
         for output in out.drain(..) {
+            core.order.check(&output);
             self.execute(core, output);
         }
         core.out = out;
@@ -252,7 +256,10 @@ impl QuorumPeer {
     /// Updates metrics and the driver's bookkeeping. Returns the link if the input is a learner's greeting.
     fn look_at(&self, core: &mut Core, input: &Input) -> Option<LinkId> {
         match input {
-            Input::Persisted(Mark::Log(zxid)) => core.acks.durable(*zxid, wall_ms),
+            Input::Persisted(Mark::Log(zxid)) => {
+                core.order.durable(*zxid);
+                core.acks.durable(*zxid, wall_ms);
+            }
             Input::Down(link) => {
                 core.acks.left(*link);
                 self.left(core, *link);

@@ -30,6 +30,7 @@ use crate::error::JoinError;
 use crate::jitter::random_below;
 use crate::learner_master::Masters;
 use crate::listeners::Listeners;
+use crate::order::ZxidOrder;
 use crate::receive::IncomingSnapshot;
 use crate::sync_stream::fill_stubs;
 use crate::times::ElectionTimes;
@@ -245,6 +246,7 @@ impl QuorumPeer {
             core: Mutex::new(Core {
                 peer,
                 proposals_charge: account.reserve(0),
+                order: ZxidOrder::new(delivered, shape.last()),
                 out: Vec::new(),
                 deferred: VecDeque::new(),
                 appended: Vec::new(),
