@@ -17,7 +17,7 @@ use security::kerberos::principal::Principal;
 use security::sasl::jaas::{Jaas, KeytabLogin, Offer, Section, SectionError};
 use security::sasl::{Accounts, Password};
 
-use crate::ServerError;
+use crate::error::ServerError;
 use crate::keytab::KeytabFile;
 
 /// The user whose password can be overridden in the configuration.

@@ -2,10 +2,13 @@
 
 #![allow(clippy::unwrap_used)]
 use std::path::Path;
+use std::time::Duration;
 
-use base::child_process;
+use base::{child_process, process};
+use storage::StorageError;
 
 use super::*;
+use crate::data::open_store;
 
 #[test]
 fn unwritable_directory_error_gives_advice() {

@@ -15,8 +15,8 @@ use rustls::pki_types::ServerName;
 use security::tls::context::{Context, Current};
 use tokio::net::TcpStream;
 
-use crate::ServerError;
 use crate::client_port::transport::{CHECKS_MAX, ClientSecurity};
+use crate::error::ServerError;
 
 /// Interval for polling the store files. Symlinks to the files and their directories are resolved each time.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -144,7 +144,7 @@ impl TlsContexts {
                 }
             }
         };
-        crate::thread("tls-reload", run).map(Some)
+        base::process::thread("tls-reload", run).map(Some)
     }
 }
 

@@ -1,0 +1,92 @@
+//! Why a server cannot start, or a tool cannot do its work.
+
+use std::net::SocketAddr;
+
+use net::resolve::Unresolved;
+use quorum::JoinError;
+use storage::StorageError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ServerError {
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error("invalid configuration: {0}")]
+    Config(String),
+    /// A tool cannot perform the requested operation.
+    #[error("{0}")]
+    Refused(String),
+    #[error("cannot listen on {address}: {error}")]
+    Listen {
+        address: SocketAddr,
+        error: std::io::Error,
+    },
+    #[error(transparent)]
+    Admin(admin::OpenError),
+    #[error("cannot join the ensemble: {0}")]
+    Ensemble(String),
+    #[error("cannot start: {0}")]
+    Start(#[from] std::io::Error),
+}
+
+impl From<JoinError> for ServerError {
+    fn from(error: JoinError) -> ServerError {
+        match error {
+            JoinError::Storage(error) => ServerError::Storage(error),
+            JoinError::Config(why) => ServerError::Config(why),
+            JoinError::Ensemble(why) => ServerError::Ensemble(why),
+            JoinError::Start(error) => ServerError::Start(error),
+        }
+    }
+}
+
+impl From<Unresolved> for ServerError {
+    fn from(error: Unresolved) -> ServerError {
+        ServerError::Config(error.to_string())
+    }
+}
+
+impl From<admin::OpenError> for ServerError {
+    fn from(error: admin::OpenError) -> ServerError {
+        match error {
+            admin::OpenError::Unresolved(error) => error.into(),
+            error => ServerError::Admin(error),
+        }
+    }
+}
+
+impl ServerError {
+    /// Advice for the operator, if the error alone does not say what to do.
+    pub fn advice(&self) -> &'static str {
+        use std::io::ErrorKind;
+        let (error, is_port) = match self {
+            ServerError::Listen { error, .. }
+            | ServerError::Admin(
+                admin::OpenError::Admin { error, .. } | admin::OpenError::Metrics { error, .. },
+            ) => (error, true),
+            ServerError::Storage(
+                StorageError::CannotCreateDirectory { source, .. }
+                | StorageError::CannotWriteDirectory { source, .. },
+            ) => (source, false),
+            _ => return "",
+        };
+        match (error.kind(), is_port) {
+            (ErrorKind::AddrInUse, _) => {
+                ". Another program has this port: stop it, or configure another port."
+            }
+            (ErrorKind::AddrNotAvailable, _) => {
+                ". This machine does not have that address: correct it in the configuration."
+            }
+            (ErrorKind::PermissionDenied, true) => {
+                ". The server's user may not open this port: configure one above 1023."
+            }
+            (ErrorKind::PermissionDenied, false) => {
+                ". Give the server's user the right to write there, or configure another directory."
+            }
+            (ErrorKind::ReadOnlyFilesystem, false) => {
+                ". If systemd runs this server, name the directory in ReadWritePaths of its unit (systemctl edit)."
+            }
+            (_, true) => "",
+            (_, false) => ". Correct dataDir or dataLogDir in the configuration.",
+        }
+    }
+}

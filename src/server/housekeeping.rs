@@ -1,0 +1,107 @@
+//! The thread for periodic work. Corresponds to the threads of Java's `SessionTrackerImpl` and `ContainerManager`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use base::hooks;
+use pipeline::{Pipeline, Role};
+use quorum::QuorumPeer;
+
+use crate::containers::Containers;
+use crate::footprint;
+
+/// Interval of housekeeping, such as closing connections that have not completed a handshake.
+const SWEEP: Duration = Duration::from_secs(1);
+
+/// How long a leader rejects writes on a nearly full disk before stepping down. A checkpoint may free space in the
+/// meantime.
+const DISK_FULL_GRACE: Duration = Duration::from_secs(3);
+
+/// Runs until `stop` is set and the thread is unparked.
+pub(crate) fn run(
+    pipeline: &Pipeline,
+    member: Option<&Arc<QuorumPeer>>,
+    stop: &AtomicBool,
+    handshake_timeout: Duration,
+) {
+    let mut housekeeper = Housekeeper::new(pipeline, handshake_timeout);
+    while !stop.load(Ordering::Relaxed) {
+        std::thread::park_timeout(housekeeper.until_due(pipeline));
+        housekeeper.act(pipeline, member);
+    }
+}
+
+/// Periodic work: expires sessions, closes connections without a handshake, and deletes empty containers and expired
+/// TTL znodes.
+struct Housekeeper {
+    containers: Containers,
+    handshake_timeout: Duration,
+    next_sweep: Instant,
+    /// Whether the startup code has been dropped from memory.
+    settled: bool,
+    last_had_space: Instant,
+}
+
+impl Housekeeper {
+    fn new(pipeline: &Pipeline, handshake_timeout: Duration) -> Housekeeper {
+        let now = Instant::now();
+        Housekeeper {
+            containers: Containers::new(pipeline.settings(), now),
+            handshake_timeout,
+            next_sweep: now + SWEEP,
+            settled: false,
+            last_had_space: now,
+        }
+    }
+
+    fn until_due(&self, pipeline: &Pipeline) -> Duration {
+        let now = Instant::now();
+        let due = pipeline
+            .session_tracker()
+            .until_expiry()
+            .min(self.next_sweep.saturating_duration_since(now))
+            .min(self.containers.next.saturating_duration_since(now));
+        due.max(Duration::from_millis(1))
+    }
+
+    fn act(&mut self, pipeline: &Pipeline, member: Option<&Arc<QuorumPeer>>) {
+        pipeline.session_tracker().expire_sessions();
+        let now = Instant::now();
+        if now >= self.next_sweep {
+            self.next_sweep = now + SWEEP;
+            self.sweep(pipeline, member, now);
+        }
+        self.containers.act(pipeline, now);
+    }
+
+    fn sweep(&mut self, pipeline: &Pipeline, member: Option<&Arc<QuorumPeer>>, now: Instant) {
+        if !self.settled && !hooks::shares_process() {
+            // Deferred until now, because each thread first runs its own startup code.
+            self.settled = true;
+            footprint::drop_start_code();
+        }
+        pipeline
+            .session_tracker()
+            .check_connections(self.handshake_timeout);
+        if let Some(member) = member {
+            member.note_committed();
+            member.send_heartbeat_if_due();
+            member.check_restored_sessions();
+        }
+        pipeline.sync.poll_free_space_if_idle();
+        pipeline.large_nodes.advance(pipeline);
+        pipeline.check_memory();
+        if !pipeline.prep.disk_space.is_low() {
+            self.last_had_space = now;
+        }
+        let full_for = now - self.last_had_space;
+        if let Some(member) = member
+            && full_for >= DISK_FULL_GRACE
+            && pipeline.role() == Role::Leading
+        {
+            // Another leader may have space. If all members are full, they still serve reads.
+            member.is_out_of_space();
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The threads of a server, and the order in which they stop.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use base::hooks;
+use base::process::thread;
+use config::Config;
+use pipeline::Pipeline;
+use pipeline::checkpoint::Retained;
+use quorum::QuorumPeer;
+use storage::fatal;
+
+use crate::client_port::loops::Loops;
+use crate::data::Writers;
+use crate::tls::TlsContexts;
+use crate::{client_log, housekeeping};
+
+pub(crate) struct Threads {
+    pipeline: Arc<Pipeline>,
+    member: Option<Arc<QuorumPeer>>,
+    /// The event loops of the I/O threads, which serve clients.
+    pub loops: Arc<Loops>,
+    io: Vec<JoinHandle<()>>,
+    sync: JoinHandle<()>,
+    checkpoint: JoinHandle<()>,
+    /// These threads park between their rounds, and end once `stop` is set.
+    periodic: Vec<JoinHandle<()>>,
+    stop: Arc<AtomicBool>,
+}
+
+impl Threads {
+    pub fn start(
+        config: &Config,
+        pipeline: &Arc<Pipeline>,
+        member: Option<&Arc<QuorumPeer>>,
+        writers: Writers,
+        tls: &TlsContexts,
+    ) -> io::Result<Threads> {
+        let stop = Arc::new(AtomicBool::new(false));
+        let (sync, checkpoint) = start_writers(config, pipeline, writers)?;
+        let housekeeping = {
+            let (pipeline, member, stop) = (pipeline.clone(), member.cloned(), stop.clone());
+            let handshake_timeout = Duration::from_millis(config.sessionless_timeout_ms.into());
+            thread("clock", move || {
+                housekeeping::run(&pipeline, member.as_ref(), &stop, handshake_timeout)
+            })?
+        };
+        let client_log =
+            client_log::spawn_writer(&config.data_dir, pipeline.clone(), stop.clone())?;
+        let (loops, io) = Loops::start(net::io_thread::count(config.client_threads_min))?;
+        let mut periodic = vec![housekeeping, client_log];
+        periodic.extend(tls.watch(stop.clone())?);
+        Ok(Threads {
+            pipeline: pipeline.clone(),
+            member: member.cloned(),
+            loops,
+            io,
+            sync,
+            checkpoint,
+            periodic,
+            stop,
+        })
+    }
+
+    /// Stops reading client requests, finishes the accepted ones, and writes a final checkpoint.
+    pub fn stop(self) {
+        self.loops.stop();
+        for thread in self.io {
+            let _ = thread.join();
+        }
+        if let Some(member) = self.member {
+            member.leave();
+        }
+        self.pipeline.sync.stop();
+        let _ = self.sync.join();
+        self.pipeline.checkpoints.make_last();
+        let _ = self.checkpoint.join();
+        self.stop.store(true, Ordering::Relaxed);
+        for thread in self.periodic {
+            thread.thread().unpark();
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Starts the threads that write the log and the checkpoints.
+fn start_writers(
+    config: &Config,
+    pipeline: &Arc<Pipeline>,
+    writers: Writers,
+) -> io::Result<(JoinHandle<()>, JoinHandle<()>)> {
+    let Writers {
+        log,
+        state,
+        checkpoints,
+    } = writers;
+    let log_handle = log.handle();
+    let sync = {
+        let pipeline = pipeline.clone();
+        thread("disk", move || match pipeline.sync.run(log) {
+            Ok(log) => drop(log),
+            Err(e) => fatal(&e),
+        })?
+    };
+    let checkpoint = {
+        let pipeline = pipeline.clone();
+        let retained = Retained {
+            txns_min: hooks::scaled(config.retained_txns_min as usize) as u64,
+            ms_min: config.autopurge.interval_ms,
+        };
+        thread("checkpoint", move || {
+            let checkpointer = pipeline.checkpointer(&state, &log_handle);
+            if let Err(e) = checkpointer.run(&checkpoints, retained) {
+                fatal(&e);
+            }
+        })?
+    };
+    Ok((sync, checkpoint))
+}
