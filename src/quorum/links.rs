@@ -417,7 +417,7 @@ impl Events for Outbound {
 
     fn has_space(&self) -> bool {
         let pipeline = &self.member.pipeline;
-        // The other half is for the groups that are being written and applied.
+        // The other half is for the groups that are logged but not yet applied.
         let budget = pipeline.settings().memory.outstanding.limit() / 2;
         let bytes_max = match pipeline.role() {
             // The leader's pings arrive behind the proposals, so a serving learner reads as far as its memory allows.

@@ -124,7 +124,8 @@ impl CommitProcessor {
         if let Some(member) = self.member.get() {
             self.measure_ack(&group, &*member.quorum);
             let last = group.last;
-            member.uncommitted.push(after, group);
+            let memory = &self.context.settings.memory.outstanding;
+            member.uncommitted.push(after, group, memory);
             return member.quorum.durable(last);
         }
         let is_worth_a_handoff = is_more_waiting && group.bytes.len() >= HANDOFF_BYTES_MIN;

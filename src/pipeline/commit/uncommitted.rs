@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use base::hooks;
 use base::ids::Zxid;
 use base::locks::Mutex;
+use base::memory::Account;
 use storage::{LogHandle, StorageError};
 
 use crate::group::{GROUP_BYTES_MAX, Group};
@@ -36,8 +37,8 @@ impl Uncommitted {
     }
 
     /// Caches the group that was just written behind `after`, if the group fits. A group prepared here is always kept,
-    /// because it carries the completion handles.
-    pub fn push(&self, after: Zxid, group: Group) {
+    /// because it carries the completion handles. The cache takes at most half of `memory`.
+    pub fn push(&self, after: Zxid, group: Group, memory: &Account) {
         let end = self.log.appended_bytes();
         let mut cached = self.cached.lock();
         if let Some(previous) = cached.back().map(|logged| logged.group.last) {
@@ -47,7 +48,8 @@ impl Uncommitted {
             );
         }
         let bytes = cached.front().map_or(0, |first| end - first.position);
-        if group.is_prepared || bytes <= hooks::scaled(CACHED_BYTES_MAX) as u64 {
+        let bytes_max = || hooks::scaled(CACHED_BYTES_MAX.min(memory.limit() / 2));
+        if group.is_prepared || bytes == 0 || bytes <= bytes_max() as u64 {
             cached.push_back(Logged {
                 after,
                 position: end.saturating_sub(group.bytes.len() as u64),
