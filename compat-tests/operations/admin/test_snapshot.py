@@ -1,5 +1,6 @@
 """The AdminServer's commands `snapshot` and `restore`, also between Ferrokeeper and Java."""
 
+import contextlib
 import os
 import time
 
@@ -132,3 +133,19 @@ def test_chunked_restore_and_corrupt_snapshot(start_server):
     assert server.http("POST", "/commands/restore", bytes(corrupt), BY_IP).status == 500
     assert len(open_session(server).children("/")) == 201
     assert command(server, "mntr")["restore_error_count"] == 1
+
+
+def test_restore_that_does_not_fit_beside_the_tree_changes_nothing(start_server):
+    full, empty = (start_server({"memory.limit": "64m"}, "ferrokeeper", admin=True) for _ in range(2))
+    for number in range(60):
+        create(full, f"/large{number}", bytes(500_000))
+    snapshot = get(full, "/commands/snapshot", BY_IP).body
+    create(full, "/later")
+    # The server stops reading the upload.
+    with contextlib.suppress(OSError):
+        assert full.http("POST", "/commands/restore", snapshot, BY_IP).status == 500
+    full.wait_log("restore it on a server with an empty data directory")
+    create(full, "/writable", bytes(500_000))
+    assert len(read_tree(full)) == 62
+    assert empty.http("POST", "/commands/restore", snapshot, BY_IP).status == 200
+    assert len(read_tree(empty)) == 60

@@ -130,7 +130,8 @@ impl Backup {
         )
     }
 
-    /// Reads a snapshot and replaces the tree with it.
+    /// Reads a snapshot and replaces the tree with it. The old tree is served until the upload has proved valid, so both
+    /// trees are charged to the memory budget. Fails with [`io::ErrorKind::OutOfMemory`] if they do not fit.
     pub async fn restore(&self, body: &mut Body<'_>) -> io::Result<Zxid> {
         let _busy = self.begin()?;
         let tree = Tree::bare(self.extended_types);
@@ -140,8 +141,16 @@ impl Backup {
             tree.without_digest()
         };
         let mut reader = SnapshotReader::file(tree, self.limits);
-        while let Some(piece) = body.next().await? {
-            reader.push(&piece).map_err(io::Error::other)?;
+        let account = &self.pipeline.settings().memory.tree;
+        while let Some(chunk) = body.next().await? {
+            reader.push(&chunk).map_err(io::Error::other)?;
+            reader.tree().charge_to(account);
+            if account.is_exceeded() {
+                account.count_refusal();
+                let why = "the snapshot does not fit into the memory beside the current data: restore it on a \
+                           server with an empty data directory, or give this server more memory";
+                return Err(io::Error::new(io::ErrorKind::OutOfMemory, why));
+            }
         }
         let (pipeline, state) = (self.pipeline.clone(), self.state.clone());
         let places = self.places.clone();

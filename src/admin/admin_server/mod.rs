@@ -329,6 +329,9 @@ impl AdminServer {
             Err(e) => {
                 metrics.restore_error_count.increment();
                 tracing::error!("cannot restore the snapshot uploaded to the AdminServer: {e}");
+                if e.kind() == std::io::ErrorKind::OutOfMemory {
+                    return json(500, &commands::bare(command.name(), Some(&e.to_string())));
+                }
                 without_members(500)
             }
         }

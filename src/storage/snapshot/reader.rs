@@ -143,6 +143,11 @@ impl SnapshotReader {
         Ok(bytes.len())
     }
 
+    /// The part of the tree that has been read.
+    pub fn tree(&self) -> &Tree {
+        &self.tree
+    }
+
     /// Whether a SNAP stream has been read completely. Never true for a file: see [`SnapshotReader::finish`].
     pub fn is_complete(&self) -> bool {
         self.stage == Stage::Complete
