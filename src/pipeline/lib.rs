@@ -401,6 +401,11 @@ impl Pipeline {
         self.limits.admission.bytes()
     }
 
+    /// Beyond this many [`Pipeline::outstanding_bytes`], the writes of this server's clients wait.
+    pub fn outstanding_bytes_max(&self) -> usize {
+        self.limits.admission.bytes_max()
+    }
+
     /// Handles one batch: the complete frames at the front of `input`, as far as flow control allows. Without `grants`
     /// the batch is not subject to the scheduler.
     #[inline]

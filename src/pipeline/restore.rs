@@ -1,5 +1,5 @@
-//! Online restore for a standalone server: an operator's backup redirs the tree, on disk and in memory. Corresponds
-//! to Java's `ZooKeeperServer.restoreFromSnapshot`, which only redirs the in-memory tree.
+//! Online restore for a standalone server: an operator's backup replaces the tree, on disk and in memory. Corresponds
+//! to Java's `ZooKeeperServer.restoreFromSnapshot`, which only replaces the in-memory tree.
 
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;

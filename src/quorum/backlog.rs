@@ -147,8 +147,7 @@ impl QuorumPeer {
         let upstream = upstream.as_deref();
         // A learner with the same memory forwards at most this much for its own clients, and so never waits for its
         // share. Below this load, requests bypass the backlog.
-        let outstanding = &self.pipeline.settings().memory.outstanding;
-        let window = hooks::scaled((outstanding.limit() / 3).min(32 << 20));
+        let window = self.pipeline.outstanding_bytes_max();
         let (load, share) = match upstream {
             None => (self.pipeline.outstanding_bytes(), window + window / 2),
             Some(leader) if leader.id == id => {

@@ -78,7 +78,7 @@ impl Admission {
     }
 
     #[inline]
-    fn bytes_max(&self) -> usize {
+    pub fn bytes_max(&self) -> usize {
         hooks::scaled(BYTES_MAX).min(self.memory.limit() / COPIES)
     }
 
