@@ -31,6 +31,10 @@ pub(super) enum End {
     Failed(String),
 }
 
+/// The longest that one request takes: several time slices. Estimates for bulk requests are upper bounds, and on a slow
+/// CPU one of them would otherwise hold the tree's lock for longer than `syncLimit`.
+const CHARGE_MAX: Duration = Duration::from_millis(20);
+
 static EVENTS: Mutex<Vec<(usize, Event)>> = Mutex::new(Vec::new());
 static DIVISOR: AtomicUsize = AtomicUsize::new(1);
 static CPU_SLOWDOWN: AtomicU32 = AtomicU32::new(1);
@@ -116,7 +120,7 @@ impl base::hooks::Simulator for Hooks {
         }
         if threads::server().is_some() {
             let time = time.saturating_mul(CPU_SLOWDOWN.load(Ordering::Relaxed));
-            let nanos = REMAINDER_NS.get() + time.as_nanos() as u64;
+            let nanos = REMAINDER_NS.get() + time.min(CHARGE_MAX).as_nanos() as u64;
             REMAINDER_NS.set(nanos % 1000);
             if nanos >= 1000 {
                 threads::sleep(nanos / 1000);
