@@ -6,7 +6,7 @@
 //!
 //! A request counts as slow if its estimated [`Cost`](super::cost::Cost) says so, or if its connection has [`Debt`].
 //!
-//! [`Scheduler`] makes the decisions and knows no clock: measured time is an argument. [`ThreadScheduler`] connects it to
+//! `Scheduler` makes the decisions and knows no clock: measured time is an argument. [`ThreadScheduler`] is the link to
 //! the runtime.
 
 use std::future::poll_fn;
