@@ -2,12 +2,10 @@
 //! queued, so none of them blocks. Must not know what the work is.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base::locks::Mutex;
-
-/// How long a thread runs other threads' work. Meanwhile the thread reads no links or clients.
-const FOR_OTHERS_MAX: Duration = Duration::from_millis(5);
+use base::time_slice::TimeSlice;
 
 pub(super) struct CombiningLock<T> {
     /// Locked by the combining thread, and empty otherwise.
@@ -31,7 +29,7 @@ impl<T> CombiningLock<T> {
         is_more_left: impl Fn() -> bool,
         do_one: impl Fn(T),
     ) -> bool {
-        let (mut is_own, mut since) = (true, None);
+        let (mut is_own, mut slice) = (true, None);
         loop {
             let Some(mut doing) = self.doing.try_lock() else {
                 return false;
@@ -43,12 +41,13 @@ impl<T> CombiningLock<T> {
                 }
                 // Most threads find only their own work, and need not read the clock.
                 if !std::mem::take(&mut is_own) {
-                    since.get_or_insert_with(Instant::now);
+                    slice
+                        .get_or_insert_with(|| TimeSlice::new(Instant::now(), TimeSlice::STANDARD));
                 }
                 while let Some(next) = doing.pop_front() {
                     do_one(next);
                 }
-                if since.is_some_and(|since| since.elapsed() > FOR_OTHERS_MAX) {
+                if slice.is_some_and(|slice| slice.is_over()) {
                     return true;
                 }
             }

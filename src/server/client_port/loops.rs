@@ -6,15 +6,14 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
+use base::time_slice::TimeSlice;
 use net::io_thread;
 use pipeline::connection::outbox::Outbox;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
-
-/// How many connections are flushed before yielding to other tasks.
-const SENDS_AT_ONCE: usize = 64;
 
 pub struct Loops {
     loops: Vec<(Handle, Arc<Outbox>)>,
@@ -85,9 +84,14 @@ async fn flush_outbox(outbox: Arc<Outbox>) {
     let mut clients = Vec::new();
     loop {
         poll_fn(|cx| outbox.poll_take(cx, &mut clients)).await;
-        for some in clients.chunks(SENDS_AT_ONCE) {
-            for client in some {
+        let mut rest = clients.iter().peekable();
+        while rest.peek().is_some() {
+            let mut slice = TimeSlice::new(Instant::now(), TimeSlice::BRIEF);
+            for client in rest.by_ref() {
                 client.flush();
+                if slice.is_over_after_step(false) {
+                    break;
+                }
             }
             tokio::task::yield_now().await;
         }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::json::{Json, Object};
+use base::time_slice::TimeSlice;
 use datatree::tree::first_names::FirstNames;
 use datatree::tree::{Node, NodeId, Tree, path};
 use net::fair_semaphore::FairSemaphore;
@@ -25,8 +26,6 @@ const CHILDREN_SHOWN: usize = 200;
 const NAMES_BYTES_MAX: usize = 128 << 10;
 /// Limit on attempts. The scan restarts if the last child of the previous chunk was deleted.
 const LOOKS_MAX: usize = 5;
-/// After this long a scan yields the permit to other addresses.
-const TIME_SLICE: Duration = Duration::from_millis(100);
 
 /// The state of a scan between chunks.
 struct Search {
@@ -67,7 +66,7 @@ pub(super) async fn children(
                     arguments,
                     may_read,
                     search,
-                    TIME_SLICE,
+                    TimeSlice::LONG,
                 )
             };
             match pool.run(remote, go_on).await? {
@@ -90,7 +89,7 @@ fn look(
     mut search: Search,
     time: Duration,
 ) -> Option<ControlFlow<Object, Search>> {
-    let (began, find) = (Instant::now(), find.to_lowercase());
+    let (slice, find) = (TimeSlice::new(Instant::now(), time), find.to_lowercase());
     loop {
         let tree = pipeline.tree();
         let parent = Some(wanted).filter(|wanted| path::is_valid(wanted));
@@ -127,7 +126,7 @@ fn look(
         }
         if !is_last {
             search.seen = piece.pop().map(|name| (name, czxid));
-            if began.elapsed() >= time {
+            if slice.is_over() {
                 return Some(Continue(search));
             }
             continue;
