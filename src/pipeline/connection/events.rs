@@ -43,7 +43,7 @@ struct Audience {
     /// The znode's ACL, unless the znode is world-readable.
     acl: Option<AclList>,
     /// The connections in `watching` that may read the znode.
-    hearing: Vec<ConnId>,
+    recipients: Vec<ConnId>,
     first: u32,
     last: u32,
     events: u64,
@@ -81,17 +81,17 @@ impl EventCollector {
 
     /// Finds an existing audience.
     pub fn find(&self, watching: &[ConnId], acl: Option<&AclList>) -> Option<usize> {
-        let is_it = |(_, number): &(u64, usize)| self.audiences[*number].is(watching, acl);
-        let found = self.numbers.find(self.hash(watching, acl), is_it);
+        let is_match = |(_, number): &(u64, usize)| self.audiences[*number].is(watching, acl);
+        let found = self.numbers.find(self.hash(watching, acl), is_match);
         found.map(|(_, number)| *number)
     }
 
-    /// Adds an audience. `hearing` are the connections that `acl` allows to read the znode.
+    /// Adds an audience. `recipients` are the connections that `acl` allows to read the znode.
     pub fn add(
         &mut self,
         watching: &[ConnId],
         acl: Option<&AclList>,
-        hearing: Vec<ConnId>,
+        recipients: Vec<ConnId>,
     ) -> usize {
         let (hash, number) = (self.hash(watching, acl), self.audiences.len());
         self.numbers
@@ -99,7 +99,7 @@ impl EventCollector {
         self.audiences.push(Audience {
             watching: watching.to_vec(),
             acl: acl.cloned(),
-            hearing,
+            recipients,
             first: 0,
             last: 0,
             events: 0,
@@ -110,7 +110,7 @@ impl EventCollector {
 
     pub fn push(&mut self, audience: usize, put_event: impl FnOnce(&mut Vec<u8>)) {
         let audience = &mut self.audiences[audience];
-        if audience.hearing.is_empty() {
+        if audience.recipients.is_empty() {
             return;
         }
         let (number, start) = (self.list.len() as u32, self.frames.len());
@@ -129,28 +129,25 @@ impl EventCollector {
         audience.bytes += self.frames.len() - start;
     }
 
-    /// All connections that receive an event, sorted by id.
-    pub fn heard(&self) -> Vec<(ConnId, EventSelection)> {
-        let mut all = HashMap::<ConnId, EventSelection, RandomState>::default();
+    /// Returns the events, and the selection of each connection that receives any, sorted by id.
+    pub fn finish(self) -> (Arc<Events>, Vec<(ConnId, EventSelection)>) {
+        let mut selections = HashMap::<ConnId, EventSelection, RandomState>::default();
         for audience in &self.audiences {
-            for conn in &audience.hearing {
-                let heard = all.entry(*conn).or_default();
-                heard.next.push(Reverse(audience.first));
-                heard.events += audience.events;
-                heard.bytes += audience.bytes;
+            for conn in &audience.recipients {
+                let selection = selections.entry(*conn).or_default();
+                selection.next.push(Reverse(audience.first));
+                selection.events += audience.events;
+                selection.bytes += audience.bytes;
             }
         }
-        let mut all: Vec<_> = all.into_iter().collect();
-        all.sort_unstable_by_key(|(conn, _)| *conn);
-        all
-    }
-
-    pub fn finish(self) -> Arc<Events> {
-        Arc::new(Events {
+        let mut selections: Vec<_> = selections.into_iter().collect();
+        selections.sort_unstable_by_key(|(conn, _)| *conn);
+        let events = Events {
             frames: self.frames,
             list: self.list,
             charge: OnceLock::new(),
-        })
+        };
+        (Arc::new(events), selections)
     }
 }
 
@@ -175,13 +172,13 @@ impl Events {
 /// The shared events that one connection has not consumed yet.
 pub struct EventCursor {
     pub events: Arc<Events>,
-    pub heard: EventSelection,
+    pub selection: EventSelection,
 }
 
 impl EventCursor {
     /// The length of the remaining events.
     pub(crate) fn len(&self) -> usize {
-        self.heard.bytes
+        self.selection.bytes
     }
 
     /// Copies out the next events.
@@ -189,7 +186,7 @@ impl EventCursor {
         let events = &*self.events;
         let mut out = Vec::with_capacity(self.len().min(CHUNK_BYTES));
         while out.len() < CHUNK_BYTES
-            && let Some(mut next) = self.heard.next.peek_mut()
+            && let Some(mut next) = self.selection.next.peek_mut()
         {
             let event = &events.list[next.0 as usize];
             let frame = &events.frames[event.start as usize..event.end as usize];
@@ -200,13 +197,13 @@ impl EventCursor {
                 later => next.0 = later,
             }
         }
-        self.heard.bytes -= out.len();
+        self.selection.bytes -= out.len();
         out
     }
 
     /// Memory used by this connection only.
     pub fn own_bytes(&self) -> usize {
-        self.heard.next.capacity() * size_of::<u32>()
+        self.selection.next.capacity() * size_of::<u32>()
     }
 }
 
@@ -218,18 +215,17 @@ mod tests {
     #[test]
     fn connection_does_not_scan_events_of_others() {
         const CONNS: u32 = 300_000;
-        let mut gathered = EventCollector::default();
+        let mut collector = EventCollector::default();
         for conn in (0..CONNS).map(ConnId) {
-            assert_eq!(gathered.find(&[conn], None), None);
-            let audience = gathered.add(&[conn], None, vec![conn]);
-            gathered.push(audience, |out| out.extend(conn.0.to_be_bytes()));
+            assert_eq!(collector.find(&[conn], None), None);
+            let audience = collector.add(&[conn], None, vec![conn]);
+            collector.push(audience, |out| out.extend(conn.0.to_be_bytes()));
         }
-        let heard = gathered.heard();
-        assert_eq!(heard.len(), CONNS as usize);
-        let events = gathered.finish();
-        for (conn, heard) in heard {
+        let (events, selections) = collector.finish();
+        assert_eq!(selections.len(), CONNS as usize);
+        for (conn, selection) in selections {
             let events = events.clone();
-            let mut cursor = EventCursor { events, heard };
+            let mut cursor = EventCursor { events, selection };
             assert_eq!(cursor.next_chunk(), conn.0.to_be_bytes());
         }
     }

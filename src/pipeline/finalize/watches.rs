@@ -1,5 +1,9 @@
 //! Fires watches while transactions are applied, and queues the events for the connections that may read the znode.
 //! Corresponds to Java's `WatchManager.triggerWatch` and `NIOServerCnxn.process`.
+//!
+//! All of this runs under the tree's write lock, where no time slice applies. One transaction can multiply znodes,
+//! watchers, ACL entries and identities into minutes of work, during which no ping is served. The caches and limits in
+//! this file prevent that.
 
 use std::sync::Arc;
 
@@ -18,6 +22,7 @@ use proto::EventType;
 use crate::connection::client::{Client, State};
 use crate::connection::connections::Watchers;
 use crate::connection::events::{EventCollector, EventCursor};
+use crate::connection::send_buffer::SendBuffer;
 
 /// Sends watch notifications while transactions are applied.
 pub(super) struct WatchDispatcher<'a> {
@@ -47,10 +52,10 @@ pub(super) struct WatchDispatcher<'a> {
 struct Readers<'a> {
     providers: &'a Providers,
     /// Cached lookups for connections with many identities.
-    askers: HashMap<ConnId, IndexedIds<Arc<[Id]>>, RandomState>,
+    indexed_ids: HashMap<ConnId, IndexedIds<Arc<[Id]>>, RandomState>,
     /// Caches whether a long ACL is world-readable, keyed by its address. Holding the ACL keeps the address from being
     /// reused.
-    long_lists: HashMap<usize, (AclList, bool), RandomState>,
+    long_acls: HashMap<usize, (AclList, bool), RandomState>,
     /// Work done so far, in watches and ACL entries.
     work: usize,
 }
@@ -62,7 +67,7 @@ impl Readers<'_> {
         if acl.len() <= FEW_ENTRIES {
             return check();
         }
-        let known = self.long_lists.entry(acl.as_ptr().addr());
+        let known = self.long_acls.entry(acl.as_ptr().addr());
         let (_, all_may) = known.or_insert_with(|| {
             self.work += acl.len();
             (acl.clone(), check())
@@ -76,7 +81,7 @@ impl Readers<'_> {
             return self.providers.check(acl, perm::READ, ids);
         }
         let new = || self.providers.indexed_ids(ids.clone());
-        let indexed_ids = self.askers.entry(conn).or_insert_with(new);
+        let indexed_ids = self.indexed_ids.entry(conn).or_insert_with(new);
         if !Arc::ptr_eq(indexed_ids.ids(), ids) {
             *indexed_ids = new();
         }
@@ -119,8 +124,8 @@ impl<'a> WatchDispatcher<'a> {
             output_bytes: 0,
             readers: Readers {
                 providers: &rules.providers,
-                askers: HashMap::default(),
-                long_lists: HashMap::default(),
+                indexed_ids: HashMap::default(),
+                long_acls: HashMap::default(),
                 work: 0,
             },
             here: Vec::new(),
@@ -160,18 +165,15 @@ impl<'a> WatchDispatcher<'a> {
         self.distribute();
         put_event(&mut self.frames, zxid, kind, path);
         for conn in to {
-            let Some(client) = self.watchers.clients.get(conn) else {
+            let Some((client, mut state)) = lock_if_open(self.watchers, *conn) else {
                 continue;
             };
-            let mut state = client.state();
-            if !state.is_open() || !self.readers.may_read(*conn, &state.ids, acl) {
-                continue;
-            }
-            state.out().extend_from_slice(&self.frames);
-            self.sent += 1;
-            self.output_bytes += self.frames.len();
-            if state.output.schedule_flush() {
-                self.to_flush.push(client.clone());
+            if self.readers.may_read(*conn, &state.ids, acl) {
+                output(client, &mut state, self.to_flush)
+                    .tail()
+                    .extend_from_slice(&self.frames);
+                self.sent += 1;
+                self.output_bytes += self.frames.len();
             }
         }
         self.frames.clear();
@@ -197,9 +199,9 @@ impl<'a> WatchDispatcher<'a> {
                     (None, Some(_)) => true,
                     (_, None) => false,
                 };
-                let hearing = to.iter().copied().filter(|conn| may_read(conn));
-                let hearing = hearing.collect();
-                self.shared.add(to, acl, hearing)
+                let recipients = to.iter().copied().filter(|conn| may_read(conn));
+                let recipients = recipients.collect();
+                self.shared.add(to, acl, recipients)
             }
         };
         self.shared.push(audience, put);
@@ -246,44 +248,28 @@ impl<'a> WatchDispatcher<'a> {
     fn distribute_shared(&mut self) {
         self.grouping_work = 0;
         let shared = std::mem::take(&mut self.shared);
-        let heard = shared.heard();
-        let clients = &self.watchers.clients;
-        let events = shared.finish();
-        for (conn, heard) in heard {
-            let Some(client) = clients.get(&conn) else {
-                continue;
-            };
-            let mut state = client.state();
-            if !state.is_open() {
-                continue;
-            }
-            self.sent += heard.events;
-            state.output.push_events(EventCursor {
-                events: events.clone(),
-                heard,
-            });
-            if state.output.schedule_flush() {
-                self.to_flush.push(client.clone());
+        let (events, selections) = shared.finish();
+        for (conn, selection) in selections {
+            if let Some((client, mut state)) = lock_if_open(self.watchers, conn) {
+                self.sent += selection.events;
+                let events = events.clone();
+                output(client, &mut state, self.to_flush)
+                    .push_events(EventCursor { events, selection });
             }
         }
     }
 
+    /// Copies the batched events to their recipients.
     fn distribute(&mut self) {
         if self.events == 0 {
             return;
         }
         for conn in &self.watchers.recipients {
-            let Some(client) = self.watchers.clients.get(conn) else {
-                continue;
-            };
-            let mut state = client.state();
-            if !state.is_open() {
-                continue;
-            }
-            state.out().extend_from_slice(&self.frames);
-            self.sent += self.events;
-            if state.output.schedule_flush() {
-                self.to_flush.push(client.clone());
+            if let Some((client, mut state)) = lock_if_open(self.watchers, *conn) {
+                output(client, &mut state, self.to_flush)
+                    .tail()
+                    .extend_from_slice(&self.frames);
+                self.sent += self.events;
             }
         }
         self.watchers.recipients.clear();
@@ -319,6 +305,27 @@ impl<'a> WatchDispatcher<'a> {
         self.here = here;
         self.above = above;
     }
+}
+
+fn lock_if_open(
+    watchers: &Watchers,
+    conn: ConnId,
+) -> Option<(&Arc<Client>, MutexGuard<'_, State>)> {
+    let client = watchers.clients.get(&conn)?;
+    let state = client.state();
+    state.is_open().then_some((client, state))
+}
+
+/// The connection's send buffer. Adds the connection to `to_flush`, unless a flush is already scheduled.
+fn output<'s>(
+    client: &Arc<Client>,
+    state: &'s mut State,
+    to_flush: &mut Vec<Arc<Client>>,
+) -> &'s mut SendBuffer {
+    if state.output.schedule_flush() {
+        to_flush.push(client.clone());
+    }
+    &mut state.output
 }
 
 impl ChangeListener for WatchDispatcher<'_> {
