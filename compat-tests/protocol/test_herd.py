@@ -1,0 +1,110 @@
+"""Many clients read one large znode faster than the network carries the responses, on a server with little memory."""
+
+import os
+import select
+import socket
+
+import pytest
+
+from harness import wire
+from harness.ports import free_port
+from harness.waiting import PATIENCE, eventually
+from harness.wire import CHILDREN2, GET, Lost, text
+from security.tls.stores import NETTY, client_context, store_settings
+
+SMALL_MEMORY = {"memory.limit": "64m", "maxSessionTimeout": 600_000}
+READERS, VALUE_BYTES = 200, 900_000
+
+
+def ethernet(address, patience):
+    """With the large segments of the loopback interface, the kernel would accept a whole response at once."""
+    connection = socket.socket()
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1460)
+    connection.settimeout(patience)
+    connection.connect(address)
+    return connection
+
+
+def ethernet_with_tls(address, patience):
+    return client_context("bob").wrap_socket(ethernet(address, patience), server_hostname="localhost")
+
+
+def start_read(sandbox, port, opcode, path, transport=ethernet):
+    """Returns a connection whose response has begun to arrive."""
+    reader = wire.Connection(port, 600_000, transport=transport)
+    sandbox.on_close(reader.drop)
+    reader.send(opcode, text(path) + b"\0")
+    poll = select.poll()
+    poll.register(reader.socket, select.POLLIN)
+    assert poll.poll(PATIENCE * 1000)
+    return reader
+
+
+def finish_read(reader):
+    error, response = reader.receive(reader.xid)
+    assert error == 0
+    return response
+
+
+def evictions(server):
+    return int(server.mntr()["memory_output_refusals"])
+
+
+@pytest.mark.parametrize("tls", [False, pytest.param(True, marks=[pytest.mark.java, pytest.mark.openssl])])
+def test_herd_gets_a_large_znode_that_changes_meanwhile(start_server, sandbox, tls):
+    port, settings = None, SMALL_MEMORY
+    if tls:
+        port = free_port()
+        secure = {"secureClientPort": port, "secureClientPortAddress": "127.0.0.1"}
+        settings = settings | secure | NETTY | store_settings("server.jks", "ca.jks")
+    server = start_server(kind="ferrokeeper", settings=settings)
+    writer, data = server.session(), os.urandom(VALUE_BYTES)
+    writer.create("/config", data)
+    before_kib = server.memory_kib()
+
+    transport = ethernet_with_tls if tls else ethernet
+    herd = [start_read(sandbox, port or server.port, GET, "/config", transport) for _ in range(READERS)]
+    writer.set("/config", bytes(VALUE_BYTES))
+
+    assert (server.memory_kib() - before_kib) * 1024 < READERS * VALUE_BYTES / 4
+    for reader in herd:
+        response = finish_read(reader)
+        assert response.blob() == data
+        assert response.stat().version == 0
+    assert evictions(server) == 0
+
+
+def test_herd_gets_a_large_child_list(start_server, sandbox):
+    server = start_server(kind="ferrokeeper", settings=SMALL_MEMORY)
+    writer, names = server.session(), [f"{n:02}" * 50_000 for n in range(30)]
+    writer.create("/members")
+    for name in names:
+        writer.create(f"/members/{name}")
+
+    herd = [start_read(sandbox, server.port, CHILDREN2, "/members") for _ in range(50)]
+    writer.delete(f"/members/{names[0]}")
+
+    for reader in herd:
+        response = finish_read(reader)
+        assert sorted(response.text() for _ in range(response.take(">i"))) == names
+        assert response.stat().children == len(names)
+    assert evictions(server) == 0
+
+
+def test_clients_that_keep_old_values_alive_are_evicted_oldest_first(start_server, sandbox):
+    server = start_server(kind="ferrokeeper", settings=SMALL_MEMORY)
+    writer = server.session()
+    writer.create("/config", bytes(VALUE_BYTES))
+    writer.create("/stable", bytes(VALUE_BYTES))
+    bystander = start_read(sandbox, server.port, GET, "/stable")
+    readers = []
+    for version in range(40):
+        readers.append(start_read(sandbox, server.port, GET, "/config"))
+        writer.set("/config", bytes([version + 1]) * VALUE_BYTES)
+
+    eventually("an eviction", lambda: evictions(server) > 0)
+    server.wait_log(f"127.0.0.1:{readers[0].socket.getsockname()[1]}")
+    with pytest.raises(Lost):
+        finish_read(readers[0])
+    assert finish_read(readers[-1]).blob() == bytes([39]) * VALUE_BYTES
+    assert finish_read(bystander).blob() == bytes(VALUE_BYTES)
