@@ -140,7 +140,7 @@ pub fn fills_the_disk(mut context: ScriptContext) -> Outcome {
     let mut count = 0;
     let mut create = || {
         count += 1;
-        let create = requests::create(&format!("/large{count}"), &data, PERSISTENT);
+        let create = requests::create(&format!("/filler{count}"), &data, PERSISTENT);
         session.try_ask(OpCode::CREATE, create)
     };
     while create()?.err == ErrorCode::OK {}
