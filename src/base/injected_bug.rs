@@ -37,13 +37,13 @@ injected_bugs! {
         /// A new leader offers only delivered transactions, and forgets the tail of the log (2845).
         LeaderForgetsTail,
         /// A vote carries the last applied zxid instead of the last logged one (2845, 4712).
-        VoteOfTheTree,
+        VoteByAppliedZxid,
         /// TRUNC is treated as DIFF.
         TruncIgnored,
         /// A snapshot is installed before its stream is complete (3642).
         SnapshotInPart,
         /// The leader serves as soon as the history is durable locally, without waiting for a quorum.
-        LeadsAlone,
+        LeadsWithoutQuorum,
         /// The response to a sync overtakes earlier transactions.
         SyncOvertakes,
         /// A new configuration takes effect with a quorum of the old members only.
@@ -60,7 +60,7 @@ injected_bugs! {
         /// A read does not wait for earlier writes of its session.
         ReadOvertakesWrite,
         /// The server accepts a client that has seen a later zxid.
-        WelcomeFromTheFuture,
+        ClientAheadAccepted,
         /// Responses are sent before the watch events of the same transactions.
         EventsLate,
         /// The watches of a reconnecting client are not restored.
@@ -76,7 +76,7 @@ injected_bugs! {
         /// Transactions are reported as durable before they are written.
         DurableTooSoon,
         /// A learner matches transactions to forwarded writes by the client's xid, which can restart.
-        NumbersOfClients,
+        ForwardedByXid,
         /// The `initialize` file is never removed, so a member that lost its disk votes.
         InitializeStays,
         /// A closeSession transaction can exceed the size that members accept.
@@ -101,7 +101,7 @@ injected_bugs! {
         /// A leader that stays leader does not check whether the quorum port changed.
         LeaderKeepsOldPort,
         /// Idle connections keep their slots on the election port.
-        SilenceKeepsPlaces,
+        IdleConnectionsKeepSlots,
         /// The zxid after counter 0xffffffff is treated as a gap.
         CounterMayNotWrap,
         /// A transaction can exceed the size that members accept.
@@ -111,11 +111,11 @@ injected_bugs! {
         /// Any number of reads can queue behind a write, and all are executed at once.
         ReadsPileUp,
         /// A client's pings are not read while responses are unsent.
-        SlowReaderUnheard,
+        SlowReaderPingsIgnored,
         /// After the session ends, a connection stays open until the client closes it.
-        UntakenAnswersStay,
+        ConnectionOutlivesSession,
         /// Free space is checked only once a second, regardless of the write rate.
-        SpaceLookedAtRarely,
+        SpaceCheckedRarely,
         /// A new session is refused like a write when the disk is nearly full.
         SessionsNeedSpace,
         /// No disk space is reserved for a restart.
@@ -132,7 +132,7 @@ injected_bugs! {
     // Only tests that control the interleaving of two threads detect these.
     OF_THREADS {
         /// Whether a session is closing is checked before its request takes the prep lock.
-        ClosingAskedEarly,
+        ClosingCheckedEarly,
     }
 }
 

@@ -56,7 +56,7 @@ impl ConnectionSlots {
     pub fn enter(self: &Arc<Self>, source: IpAddr) -> Option<ConnectionSlot> {
         let mut taken = self.taken.lock();
         if taken.by_number.len() >= self.max {
-            if is_enabled(InjectedBug::SilenceKeepsPlaces) {
+            if is_enabled(InjectedBug::IdleConnectionsKeepSlots) {
                 return None;
             }
             let number = taken.next_to_evict()?;

@@ -620,7 +620,7 @@ fn candidacy(disk: &Disk) -> Candidacy {
     Candidacy {
         zxid: match disk.may_have_lost_data() {
             true => Vote::LOST_DATA,
-            false if is_enabled(InjectedBug::VoteOfTheTree) => disk.delivered(),
+            false if is_enabled(InjectedBug::VoteByAppliedZxid) => disk.delivered(),
             false => disk.log().last(),
         },
         current_epoch: disk.current_epoch(),

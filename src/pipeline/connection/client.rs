@@ -255,7 +255,9 @@ impl Client {
         let mut state = self.state.lock();
         let is_finishing = state.lifecycle == Lifecycle::Finishing;
         let patience = match state.output.status() {
-            _ if is_finishing && is_enabled(InjectedBug::UntakenAnswersStay) => return false,
+            _ if is_finishing && is_enabled(InjectedBug::ConnectionOutlivesSession) => {
+                return false;
+            }
             SendStatus::Ended => LINGER,
             _ if is_finishing || state.phase == Phase::New => patience,
             _ => return false,
@@ -408,7 +410,7 @@ impl State {
     fn drop_queue(&mut self) {
         if let Some(session) = &self.session
             && self.queue.has_writes()
-            && !is_enabled(InjectedBug::NumbersOfClients)
+            && !is_enabled(InjectedBug::ForwardedByXid)
         {
             session.mark_orphaned_writes();
         }

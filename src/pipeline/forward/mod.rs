@@ -179,7 +179,7 @@ impl Forwarder {
         body: &[u8],
         ids: &[Id],
     ) -> i32 {
-        let number = if is_enabled(InjectedBug::NumbersOfClients) {
+        let number = if is_enabled(InjectedBug::ForwardedByXid) {
             xid
         } else {
             self.numbers.next()
@@ -222,7 +222,7 @@ impl Forwarder {
 
     /// Whether a transaction with this number may belong to a local client's write.
     fn may_have_asked(&self, number: i32) -> bool {
-        self.numbers.is_ours(number) || is_enabled(InjectedBug::NumbersOfClients)
+        self.numbers.is_ours(number) || is_enabled(InjectedBug::ForwardedByXid)
     }
 
     /// Call when the transaction with this number is applied. That implies that all earlier writes are done too.

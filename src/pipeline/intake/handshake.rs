@@ -117,7 +117,7 @@ fn can_serve(
         );
         return false;
     }
-    if request.last_zxid_seen > last_zxid.0 && !is_enabled(InjectedBug::WelcomeFromTheFuture) {
+    if request.last_zxid_seen > last_zxid.0 && !is_enabled(InjectedBug::ClientAheadAccepted) {
         tracing::info!(
             remote = %client.remote,
             "refusing a client that has seen zxid 0x{:x}: this server is at {last_zxid}",

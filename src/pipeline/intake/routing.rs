@@ -289,7 +289,7 @@ impl<'a, 'b> Router<'a, 'b> {
         let (Some(session), ids) = (&self.state.session, &self.state.ids) else {
             return;
         };
-        let seemed_open = is_enabled(InjectedBug::ClosingAskedEarly) && !session.is_closing();
+        let seemed_open = is_enabled(InjectedBug::ClosingCheckedEarly) && !session.is_closing();
         let Some(prep) = self.batch.prep() else {
             // The role has ended, and the connection is about to be closed.
             return self.state.kill();

@@ -54,7 +54,7 @@ impl Default for DiskSpace {
 impl DiskSpace {
     /// Subtracts what is about to be written.
     pub(crate) fn take(&self, bytes: usize) {
-        if !is_enabled(InjectedBug::SpaceLookedAtRarely) {
+        if !is_enabled(InjectedBug::SpaceCheckedRarely) {
             self.left.fetch_sub(bytes as i64, Ordering::Relaxed);
         }
     }
@@ -103,7 +103,7 @@ impl DiskSpace {
     }
 
     pub(crate) fn is_poll_due(&self, now_us: u64) -> bool {
-        if is_enabled(InjectedBug::SpaceLookedAtRarely) {
+        if is_enabled(InjectedBug::SpaceCheckedRarely) {
             return false;
         }
         now_us >= self.poll_at_us.load(Ordering::Relaxed)

@@ -20,7 +20,7 @@ fn without_owner(pipeline: &Pipeline) -> usize {
 #[test]
 #[should_panic = "an ephemeral node has no owner"]
 fn checking_session_too_early_orphans_an_ephemeral() {
-    injected_bug::inject(Some(InjectedBug::ClosingAskedEarly));
+    injected_bug::inject(Some(InjectedBug::ClosingCheckedEarly));
     no_ephemeral_outlives_its_session();
 }
 

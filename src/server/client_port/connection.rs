@@ -221,7 +221,7 @@ impl Connection {
         let before = self.unread.len();
         SCRATCH.with_borrow_mut(|scratch| {
             while self.unread.len() < UNREAD_BYTES_MAX
-                && !is_enabled(InjectedBug::SlowReaderUnheard)
+                && !is_enabled(InjectedBug::SlowReaderPingsIgnored)
             {
                 let Poll::Ready(Ok(n @ 1..)) = self.socket.poll_read(cx, scratch) else {
                     break;

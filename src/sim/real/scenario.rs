@@ -315,7 +315,7 @@ impl Scenario {
                     && self.has(Fault::LagThenWipe)
                     && self.voters == 3
             }
-            Bug::NumbersOfClients => is(Kind::HostileClients) && is_ensemble,
+            Bug::ForwardedByXid => is(Kind::HostileClients) && is_ensemble,
             Bug::StaleUpgrade => is(Kind::HostileClients) && self.local_sessions && is_ensemble,
             Bug::SessionEndsTooLong => self.behaviour.many_ephemerals && has_short_requests,
             Bug::RemovedMemberRefused => self.reconfigures,
@@ -325,7 +325,7 @@ impl Scenario {
             }
             Bug::TouchesLost | Bug::ManyIdentities => is(Kind::HostileClients) && is_ensemble,
             Bug::TxnTooLong => is(Kind::HostileClients) && is_ensemble && has_short_requests,
-            Bug::ReadsPileUp | Bug::SlowReaderUnheard | Bug::UntakenAnswersStay => {
+            Bug::ReadsPileUp | Bug::SlowReaderPingsIgnored | Bug::ConnectionOutlivesSession => {
                 is(Kind::HostileClients) && is_shrunk
             }
             Bug::ObserverSyncLate => {
@@ -337,11 +337,11 @@ impl Scenario {
                 is(Kind::Backups)
             }
             Bug::WritesDuringRestore => is(Kind::Restore),
-            Bug::SpaceLookedAtRarely | Bug::SessionsNeedSpace | Bug::NoBallast => {
+            Bug::SpaceCheckedRarely | Bug::SessionsNeedSpace | Bug::NoBallast => {
                 is(Kind::SmallDisk)
             }
             Bug::HalfMadeStoreRefused => self.has(Fault::KillAtSync),
-            Bug::SilenceKeepsPlaces => is_ensemble && self.has(Fault::ElectionPortFlood),
+            Bug::IdleConnectionsKeepSlots => is_ensemble && self.has(Fault::ElectionPortFlood),
             Bug::CounterMayNotWrap => self.first_zxid > Zxid::ZERO,
             _ => is(Kind::Faults) && is_ensemble,
         }

@@ -41,7 +41,9 @@ impl Leader {
                 self.credentials.1 = ctx.disk.delivered();
                 self.proposals = Proposals::after(ctx.disk.delivered());
             }
-            InjectedBug::LeadsAlone if self.phase == Phase::Synchronising => self.activate(ctx),
+            InjectedBug::LeadsWithoutQuorum if self.phase == Phase::Synchronising => {
+                self.activate(ctx)
+            }
             InjectedBug::DiffSkipsOne => skip_first_of_diff(ctx),
             InjectedBug::OverlapByNewQuorum => {
                 self.overlap = None;
