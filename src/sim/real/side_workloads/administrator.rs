@@ -149,7 +149,7 @@ pub fn fills_the_disk(mut context: ScriptContext) -> Outcome {
         "writes are refused while the disk is nearly empty",
     )?;
     let mut session = Session::open(&context, "the client that deletes")?;
-    session.ask(OpCode::DELETE, requests::delete("/large1", -1))?;
+    session.ask(OpCode::DELETE, requests::delete("/filler1", -1))?;
     hooks::kill(context.server);
     disks::of(context.server).fill(0);
     // The world restarts the server, and reports a violation if the start fails.
