@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::memory::{self, MemoryBudget};
-use base::process::Usage;
 use config::Config;
 use datatree::auth::{AuthSettings, Providers};
 use datatree::ops::Rules;
@@ -62,8 +61,6 @@ pub struct Settings {
     pub eager_acl_check: bool,
     /// Shared by all parts of this server.
     pub memory: MemoryBudget,
-    /// Size of each of three server-wide memory budgets: unsent responses, partial requests, and watches.
-    pub memory_share_bytes: usize,
 }
 
 /// The rules by which operations are validated. Fails if the authentication settings are invalid.
@@ -144,7 +141,6 @@ pub fn settings(config: &Config) -> Settings {
         leader_serves: config.ensemble.leader_serves,
         eager_acl_check: config.eager_acl_check,
         memory: memory_budget(config),
-        memory_share_bytes: memory_share_bytes(),
     }
 }
 
@@ -153,12 +149,6 @@ fn memory_budget(config: &Config) -> MemoryBudget {
     total.map_or_else(MemoryBudget::unlimited, |bytes| {
         MemoryBudget::new(bytes as usize)
     })
-}
-
-/// A quarter of the memory, but at least 128 MiB.
-fn memory_share_bytes() -> usize {
-    const BYTES_MIN: u64 = 128 << 20;
-    (Usage::read().memory_bytes_max / 4).max(BYTES_MIN) as usize
 }
 
 /// The top byte of session ids: the low byte of the server id, as in Java. A standalone server ignores its id.

@@ -102,7 +102,6 @@ pub fn settings() -> Settings {
         leader_serves: true,
         eager_acl_check: false,
         memory: base::memory::MemoryBudget::unlimited(),
-        memory_share_bytes: usize::MAX,
     }
 }
 
