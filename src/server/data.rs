@@ -30,6 +30,9 @@ pub(crate) fn load(
     settings: Settings,
 ) -> Result<(Arc<Pipeline>, Stores, Writers), ServerError> {
     let began = Instant::now();
+    let total_bytes = settings.memory.total_bytes;
+    tracing::info!("memory limit: {} MiB", total_bytes >> 20);
+    crate::footprint::avoid_huge_pages_if_small(total_bytes);
     let storage = storage_config(config).within_memory(settings.memory.rocksdb.limit());
     let (store, tree) = open_store(config, &storage)?;
     let opened = store.opened;

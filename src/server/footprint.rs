@@ -1,4 +1,16 @@
-//! Reduces the resident memory of an idle server.
+//! Reduces the resident memory of an idle or small server.
+
+use base::hooks;
+
+/// Partly used huge pages waste tens of megabytes under load, which is more than a small budget leaves to the allocator.
+pub(super) fn avoid_huge_pages_if_small(total_bytes: usize) {
+    const SMALL_BYTES_MAX: usize = 512 << 20;
+    if total_bytes <= SMALL_BYTES_MAX && !hooks::shares_process() {
+        let (on, unused): (libc::c_ulong, libc::c_ulong) = (1, 0);
+        // SAFETY: the call takes only integers, and sets a flag of this process. A failure changes nothing.
+        unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, on, unused, unused, unused) };
+    }
+}
 
 /// Opening the store touches megabytes of code that is not needed afterwards. This drops all resident code pages. They
 /// are file-backed, and are faulted in again on demand.
