@@ -42,6 +42,7 @@ pub mod prep;
 mod read;
 pub mod restore;
 pub mod role;
+pub mod sasl;
 pub mod session_tracker;
 pub mod settings;
 mod stages;

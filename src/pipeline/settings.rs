@@ -10,9 +10,9 @@ use datatree::ops::Rules;
 use datatree::ops::keeper::Extensions;
 use datatree::ops::read::MultiReadLimits;
 
-use crate::connection::sasl::SaslSettings;
 use crate::flow::connection_throttle::ConnectionThrottleSettings;
 use crate::flow::throttle::RequestThrottleSettings;
+use crate::sasl::SaslSettings;
 
 /// Group commit settings: how long a group may wait for more transactions.
 #[derive(Clone, Copy, Debug)]

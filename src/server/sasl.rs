@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use config::{Kerberos, QuorumSasl, Sasl};
 use net::peer_auth::PeerAuth;
-use pipeline::connection::sasl::Mechanism;
+use pipeline::sasl::Mechanism;
 use security::kerberos::accept::{Acceptor, Keys};
 use security::kerberos::krb5_conf::Krb5Conf;
 use security::kerberos::local_name::LocalNames;

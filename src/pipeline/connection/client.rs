@@ -24,12 +24,12 @@ use datatree::tree::Tree;
 use super::client_stats::ClientStats;
 use super::outbox::Outbox;
 use super::request_queue::{RequestQueue, Waiting};
-use super::sasl::Exchange;
-pub use super::send_buffer::Sink;
 use super::send_buffer::{SendBuffer, SendStatus};
+pub use super::sink::Sink;
 use crate::flow::Blocked;
 use crate::flow::buffer_budget::BufferCharge;
 use crate::flow::liveness::{self, PollWatermark};
+use crate::sasl::Exchange;
 
 /// The connection's handshake phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ pub(crate) mod events;
 pub mod outbox;
 pub mod reply;
 pub(crate) mod request_queue;
-pub mod sasl;
 mod segments;
 pub mod send_buffer;
+mod sink;
 pub(crate) mod welcome;

@@ -9,7 +9,7 @@ use std::io::{self, IoSlice};
 
 use datatree::tree::value::SharedValue;
 
-use super::send_buffer::Sink;
+use super::sink::Sink;
 use crate::connection::events::EventCursor;
 
 /// A buffer that has grown beyond this is freed instead of reused.

@@ -7,7 +7,6 @@
 //! Output is charged to the memory budget only once a socket has refused some of it, so a client that keeps up costs no
 //! atomic operation. Corresponds to `outgoingBuffers` of Java's `NIOServerCnxn`.
 
-use std::io::{self, IoSlice};
 use std::time::{Duration, Instant};
 
 use base::hooks;
@@ -15,6 +14,7 @@ use datatree::ops::SharedValues;
 use jute::frame::HEADER_LEN;
 
 use super::segments::{Progress, Segments};
+use super::sink::Sink;
 use crate::connection::events::EventCursor;
 use crate::flow::buffer_budget::BufferCharge;
 
@@ -25,30 +25,6 @@ pub const OUT_BYTES_HIGH: usize = 1 << 20;
 const OUT_BYTES_MAX: usize = 64 << 20;
 /// Maximum sends per flush. The connection's task may add responses as fast as another thread sends them.
 const SENDS_MAX: usize = 4;
-
-/// A non-blocking output that any thread may write to. After `WouldBlock` the same bytes are offered again.
-pub trait Sink: Send + Sync {
-    /// `last`: these are the final bytes, and [`Sink::end`] follows.
-    fn try_send(&self, bytes: &[u8], last: bool) -> io::Result<usize>;
-
-    /// Like [`Sink::try_send`], for the concatenation of `slices`. No slice is empty.
-    fn try_send_vectored(&self, slices: &[IoSlice<'_>], last: bool) -> io::Result<usize> {
-        self.try_send(&slices[0], last && slices.len() == 1)
-    }
-
-    /// Shuts down the sending side.
-    fn end(&self);
-
-    /// Bytes that were sent but that the peer has not received yet.
-    fn under_way(&self) -> usize {
-        0
-    }
-
-    /// Whether the transport is protected against eavesdropping.
-    fn is_secure(&self) -> bool {
-        false
-    }
-}
 
 /// The state of the socket's sending side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,8 +12,8 @@ use proto::{ErrorCode, OpCode};
 use crate::clock::wall_ms;
 use crate::connection::client::{Client, State};
 use crate::connection::reply::header_frame;
-use crate::connection::sasl::{Proved, Step};
 use crate::context::Context;
+use crate::sasl::{Proved, Step};
 
 /// Handles an auth or sasl request. Requests read after it are checked against the new identities.
 pub(crate) fn authenticate(

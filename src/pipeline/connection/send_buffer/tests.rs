@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base::ids::ConnId;
