@@ -8,8 +8,8 @@ use bytes::Bytes;
 use proto::Txn;
 use proto::txn::TxnHeader;
 
-/// The size at which a group from the leader is closed. Also a backpressure limit: above this size of the open group,
-/// clients are not read until the log writer takes the group.
+/// The size at which a group from the leader is closed, and the limit on what is proposed while the log is stalled.
+/// Admission bounds the groups that are prepared here.
 pub(crate) const GROUP_BYTES_MAX: usize = 32 << 20;
 /// Limits on the number and the size of the groups that are kept for reuse.
 const SPARE_GROUPS_MAX: usize = 4;

@@ -135,19 +135,13 @@ impl Pipeline {
         remove_orphans(&mut tree);
         let last_zxid = tree.last_zxid();
         let context = Arc::new(Context::new(tree, rules, settings));
-        let prep = Arc::new(PrepProcessor::new(
-            last_zxid,
-            context.limits.admission.clone(),
-        ));
+        let admission = context.limits.admission.clone();
+        let prep = Arc::new(PrepProcessor::new(last_zxid, admission));
         let settings = &context.settings;
         let connections = Arc::new(Connections::new(&settings.memory));
         let forwarder = Arc::new(Forwarder::new(context.clone()));
-        let finalize = Arc::new(FinalProcessor::new(
-            &context,
-            &connections,
-            &prep,
-            &forwarder,
-        ));
+        let finalize = FinalProcessor::new(&context, &connections, &prep, &forwarder);
+        let finalize = Arc::new(finalize);
         let commit = Arc::new(CommitProcessor::new(context.clone(), finalize.clone()));
         let sync = SyncProcessor::new(context.clone(), prep.clone(), commit.clone());
 

@@ -169,8 +169,14 @@ impl PendingAudits {
             return;
         };
         let (session, _) = key;
-        let asker = (session.0, &*asked.ids);
-        completed(asked.address, asker, (asked.op, &asked.body), done, records);
+        let requester = (session.0, &*asked.ids);
+        completed(
+            asked.address,
+            requester,
+            (asked.op, &asked.body),
+            done,
+            records,
+        );
     }
 
     /// Call when the role ends.
@@ -545,7 +551,7 @@ mod tests {
             jute::write(&mut body, &DeleteRequest { path, version: -1 }).unwrap();
         }
         jute::write(&mut body, &MultiHeader::END).unwrap();
-        let told = |results: &[(OpCode, Applied<'_>)]| {
+        let logged = |results: &[(OpCode, Applied<'_>)]| {
             let mut records = Vec::new();
             multi(&common(), &body, results, &mut records);
             let operations = records.iter().map(|record| {
@@ -556,7 +562,7 @@ mod tests {
         };
         let done = || (OpCode::DELETE, Applied::Nothing);
         assert_eq!(
-            told(&[done(), done()]),
+            logged(&[done(), done()]),
             [
                 "operation=delete znode=/a result=success",
                 "operation=delete znode=/b result=success"
@@ -564,7 +570,7 @@ mod tests {
         );
         let failed = (OpCode::ERROR, Applied::Error(ErrorCode::NO_NODE));
         assert_eq!(
-            told(&[done(), failed]),
+            logged(&[done(), failed]),
             ["operation=multiOperation result=failure"]
         );
     }

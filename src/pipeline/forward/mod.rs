@@ -73,7 +73,7 @@ struct Waiters {
     /// Clients whose sync the leader has acknowledged, waiting for this server to apply all earlier transactions.
     synced: VecDeque<Arc<Client>>,
     /// On a leader: for each sync not yet passed to the quorum, the last zxid prepared before the sync.
-    asking: Vec<Zxid>,
+    unreported_syncs: Vec<Zxid>,
     /// Sessions touched since the last report to the leader.
     touched: Vec<Arc<Session>>,
     /// The number and the permit of each write that is not delivered yet, even if its connection has closed.
@@ -89,7 +89,7 @@ pub(crate) enum Requester {
 
 /// A pending session revalidation.
 pub(crate) struct Revalidation {
-    pub asker: Requester,
+    pub requester: Requester,
     pub timeout_ms: i32,
     /// The session's close was applied here in the meantime, which overrides the leader's response.
     pub has_ended: bool,
@@ -115,7 +115,7 @@ impl RequestNumbers {
     }
 
     /// Whether this server assigned the number and the leader has not processed it yet.
-    fn is_under_way(&self, number: i32) -> bool {
+    fn is_in_flight(&self, number: i32) -> bool {
         self.is_ours(number)
             && Self::is_up_to(number, self.last())
             && !Self::is_up_to(number, self.done.load(Ordering::Relaxed))
@@ -191,7 +191,7 @@ impl Forwarder {
     /// Keeps a write's permit until the write is delivered. The caller has held the tree's lock since
     /// [`Forwarder::write`], so the delivery cannot have happened yet.
     pub(crate) fn hold_until_delivered(&self, number: i32, permit: Permit) {
-        if self.numbers.is_under_way(number) {
+        if self.numbers.is_in_flight(number) {
             self.waiting.lock().writes.push_back((number, permit));
         }
     }
@@ -207,7 +207,7 @@ impl Forwarder {
         if header.op == OpCode::CREATE_SESSION {
             return self.opened(id);
         }
-        if !self.may_have_asked(header.cxid) {
+        if !self.may_be_ours(header.cxid) {
             return None;
         }
         let conn = self.context.sessions.get(id)?.conn()?;
@@ -221,13 +221,13 @@ impl Forwarder {
     }
 
     /// Whether a transaction with this number may belong to a local client's write.
-    fn may_have_asked(&self, number: i32) -> bool {
+    fn may_be_ours(&self, number: i32) -> bool {
         self.numbers.is_ours(number) || is_enabled(InjectedBug::ForwardedByXid)
     }
 
     /// Call when the transaction with this number is applied. That implies that all earlier writes are done too.
     fn release(&self, number: i32) {
-        if !self.numbers.is_under_way(number) {
+        if !self.numbers.is_in_flight(number) {
             return;
         }
         self.numbers.done.store(number, Ordering::Relaxed);
@@ -285,34 +285,44 @@ impl Forwarder {
     }
 
     /// Sends under the lock, so that the queue order matches the order on the wire.
-    fn revalidate(&self, asker: Requester, id: SessionId, timeout_ms: i32, ask: impl FnOnce()) {
-        let question = Revalidation {
-            asker,
+    fn revalidate(
+        &self,
+        requester: Requester,
+        id: SessionId,
+        timeout_ms: i32,
+        send: impl FnOnce(),
+    ) {
+        let revalidation = Revalidation {
+            requester,
             timeout_ms,
             has_ended: false,
         };
         let mut waiting = self.waiting.lock();
-        waiting.resuming.entry(id).or_default().push_back(question);
-        ask();
+        waiting
+            .resuming
+            .entry(id)
+            .or_default()
+            .push_back(revalidation);
+        send();
     }
 
     /// Call when a closeSession is applied. The close may overtake the leader's response that the session is valid.
     pub(crate) fn session_ended(&self, id: SessionId) {
         let mut waiting = self.waiting.lock();
-        for question in waiting.resuming.get_mut(&id).into_iter().flatten() {
-            question.has_ended = true;
+        for revalidation in waiting.resuming.get_mut(&id).into_iter().flatten() {
+            revalidation.has_ended = true;
         }
     }
 
     /// Takes the oldest pending revalidation for this session.
     pub(crate) fn revalidated(&self, id: SessionId) -> Option<Revalidation> {
         let mut waiting = self.waiting.lock();
-        let asked = waiting.resuming.get_mut(&id)?;
-        let question = asked.pop_front();
-        if asked.is_empty() {
+        let pending = waiting.resuming.get_mut(&id)?;
+        let revalidation = pending.pop_front();
+        if pending.is_empty() {
             waiting.resuming.remove(&id);
         }
-        question
+        revalidation
     }
 
     pub(crate) fn sync(
@@ -334,10 +344,10 @@ impl Forwarder {
     }
 
     /// Sends under the lock, so that the queue order matches the order on the wire.
-    fn sync_for(&self, asker: Requester, permit: Option<Permit>, ask: impl FnOnce()) {
+    fn sync_for(&self, requester: Requester, permit: Option<Permit>, send: impl FnOnce()) {
         let mut waiting = self.waiting.lock();
-        waiting.syncing.push_back((asker, permit));
-        ask();
+        waiting.syncing.push_back((requester, permit));
+        send();
     }
 
     /// Registers a sync on a leader, which must confirm it with the quorum. `last` is the last zxid prepared before the
@@ -347,13 +357,13 @@ impl Forwarder {
         waiting
             .syncing
             .push_back((Requester::Client(client.clone()), None));
-        waiting.asking.push(last);
+        waiting.unreported_syncs.push(last);
     }
 
     /// Takes, for each new sync from a leader's own clients, the last zxid prepared before that sync. The quorum must
     /// learn of a sync before any later transaction is proposed.
     pub fn take_syncs(&self) -> Vec<Zxid> {
-        std::mem::take(&mut self.waiting.lock().asking)
+        std::mem::take(&mut self.waiting.lock().unreported_syncs)
     }
 
     /// Handles the leader's response to the oldest sync. Returns the observer's link if an observer asked. For a

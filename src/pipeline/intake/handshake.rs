@@ -281,7 +281,7 @@ pub(crate) fn revalidated(stages: Stages<'_>, id: SessionId, is_valid: bool) -> 
         // A ping response with the old timeout may have been sent after the revalidation request.
         stages.forwarder.touched(session);
     }
-    let client = match question.asker {
+    let client = match question.requester {
         Requester::Client(client) => client,
         Requester::Observer(link) => return Some(link),
     };
