@@ -14,6 +14,7 @@ MIB = 1 << 20
 LIMIT = 128 * MIB
 SMALL = {"memory.limit": "128m"}
 DATA = os.urandom(10_000)
+TOO_MANY = LIMIT // len(DATA)
 SYSTEM_ERROR, QUOTA_EXCEEDED = -1, -125
 ACCOUNTS = "tree watches input output outstanding backlogs links rocksdb".split()
 
@@ -31,7 +32,7 @@ def errors(connection, *requests):
     return [connection.receive(xid)[0] for xid in xids]
 
 
-def fill(server, prefix="/", count=LIMIT // len(DATA)):
+def fill(server, prefix="/", count=TOO_MANY):
     """Creates znodes until one is refused, or `count` exist. Returns how many were created."""
     connection, created = server.connect(), 0
     for first in range(0, count, 100):
