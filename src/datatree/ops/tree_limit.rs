@@ -53,7 +53,7 @@ impl TreeLimit {
         bytes - bytes / RESERVED_PART
     }
 
-    /// Whose memory sets the limit, for log messages.
+    /// Names the server that sets the limit, for log messages.
     pub fn owner(&self) -> &'static str {
         if self.memory_bytes_max() < self.account.guaranteed() {
             "the voter with the least memory"
