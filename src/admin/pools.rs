@@ -3,8 +3,8 @@
 //!
 //! The work runs on blocking threads, never on a thread that serves clients or members. Requests wait for a permit, one
 //! request per connection, and waiting addresses are served round-robin. There are two pools so that monitoring keeps
-//! working while a listing is built or a disk hangs. Probes bypass both: `/live`, `/ready`, and the four-letter commands
-//! that take constant time.
+//! working while a listing is built or a disk hangs. Probes bypass both: `/live`, `/ready`, and the four-letter
+//! commands that take constant time.
 //!
 //! Clients determine the size of a listing, and its reader may be slow. Large listings are therefore charged to the
 //! memory budget for output, and refused if there is no space.

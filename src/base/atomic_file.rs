@@ -1,6 +1,6 @@
 //! Atomic replacement of small files: a crash leaves either the old content or the new.
 //!
-//! `replace` writes a temporary file, syncs it, renames it over the old file and syncs the directory. On return, the
+//! `replace` writes and syncs a temporary file, renames that over the old file and syncs the directory. On return, the
 //! new content survives a power failure. Corresponds to Java's `AtomicFileOutputStream`.
 
 use std::fs::{self, File};

@@ -1,5 +1,4 @@
-//! Output-only JSON: values and their compact form. [`admin::json`](admin::json) pretty-prints them as Java
-//! does.
+//! Output-only JSON: values and their compact form. `admin::json` pretty-prints them as Java does.
 
 use std::borrow::Cow;
 use std::fmt::{self, Write};

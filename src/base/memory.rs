@@ -1,14 +1,14 @@
 //! The memory budget of one server: one total, divided into accounts for everything that can be large.
 //!
 //! Each account has a guaranteed share of the total. Most trees are far smaller than their share, so the accounts for
-//! buffers also divide the share that the tree does not use, and their limits shrink as the tree grows. At every size of
-//! the tree the limits add up to 90 % of the total. The rest is for code, stacks, small objects and allocator slack.
+//! buffers also divide the share that the tree does not use, and their limits shrink as the tree grows. At every size
+//! of the tree the limits add up to 90 % of the total. The rest is for code, stacks, small objects and allocator slack.
 //!
 //! An account only counts. Its owner reacts when the account is exhausted, and records that with
 //! [`Account::count_refusal`]: writes and watches are refused, connections and links are closed, requests wait.
 //!
-//! Decisions rest on counted bytes, never on the resident set, which depends on the allocator and shrinks late. Java has
-//! no such budget: its heap overflows.
+//! Decisions rest on counted bytes, never on the resident set, which depends on the allocator and shrinks late. Java
+//! has no such budget: its heap overflows.
 
 use std::fs;
 use std::path::Path;
@@ -145,7 +145,7 @@ impl Account {
         self.0.used.load(Ordering::Relaxed)
     }
 
-    /// The current limit. It shrinks as the tree grows, so do not cache it.
+    /// The current limit, which shrinks as the tree grows. Do not cache the result.
     #[inline]
     pub fn limit(&self) -> usize {
         let borrowed = self.0.lender.as_ref().map_or(0, |(lender, percent)| {
@@ -188,7 +188,8 @@ impl Account {
 
 /// Bytes that are charged to an account until the reservation is dropped.
 ///
-/// Creating a reservation costs atomic operations. On the request path, keep one with the buffer and resize it in steps.
+/// Creating a reservation costs atomic operations. On the request path, keep one with the buffer and resize it in
+/// steps.
 #[derive(Debug)]
 #[must_use = "the bytes are returned when the reservation is dropped"]
 pub struct Reservation {
@@ -242,7 +243,8 @@ impl Drop for Reservation {
     }
 }
 
-/// The memory that this process may use: the machine's, or the cgroup limit if that is lower. `None` if both are unknown.
+/// The memory that this process may use: the machine's, or the cgroup limit if that is lower. `None` if both are
+/// unknown.
 pub fn available_bytes() -> Option<u64> {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     let machine = machine_bytes(&read("/proc/meminfo"));

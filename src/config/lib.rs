@@ -122,7 +122,7 @@ pub struct Config {
     /// From `myid`.
     pub server_id: Option<i64>,
     pub membership: Membership,
-    /// If `membership` omits this server: its line from the last configuration that listed it.
+    /// If `membership` omits this server: the server's line from the last configuration that had one.
     pub unlisted: Option<ServerLine>,
     /// The membership that was proposed when the server stopped. The proposal may have been committed since, so it
     /// counts if its version is higher.

@@ -24,7 +24,8 @@ pub struct Sources {
     pub dynamic: Option<SourceFile>,
     /// `dynamic` was found in dataDir because zoo.cfg could not be replaced. The membership in zoo.cfg is stale.
     pub is_dynamic_in_data_dir: bool,
-    /// If `is_dynamic_in_data_dir`, the other dynamic files: the one that zoo.cfg names, and the rest of those in dataDir.
+    /// If `is_dynamic_in_data_dir`, the other dynamic files: the one that zoo.cfg names, and the rest of those in
+    /// dataDir.
     pub earlier: Vec<SourceFile>,
     /// The last proposed membership, `<zoo.cfg>.dynamic.next`. Only used together with a dynamic file.
     pub next: Option<SourceFile>,

@@ -122,7 +122,7 @@ impl Iterator for LogicalLines<'_> {
     }
 }
 
-/// The line without its last backslash, if it ends with an odd number of them.
+/// The line without the last backslash, if the number of trailing backslashes is odd.
 fn continued(line: &str) -> Option<&str> {
     let backslashes = line.len() - line.trim_end_matches('\\').len();
     (backslashes % 2 == 1).then(|| &line[..line.len() - 1])

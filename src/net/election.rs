@@ -4,7 +4,8 @@
 //! lost: if several are pending for a server, only the newest is kept. Corresponds to Java's `QuorumCnxManager`.
 //!
 //! Only the server with the larger id may open the connection that a pair uses. The smaller server dials too, because
-//! it may be the one that noticed the connection loss. It sends its id, and the larger server dials back.
+//! it may be the one that noticed the connection loss. The smaller server sends its id, and the larger server dials
+//! back.
 
 mod address;
 mod ask;

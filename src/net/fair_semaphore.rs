@@ -146,7 +146,7 @@ impl Drop for Permit {
     }
 }
 
-/// Maps an address to its source. An IPv6 host can use any address in its /64, so the whole network is one source.
+/// Maps an address to a source. An IPv6 host can use any address in a /64, so the whole network is one source.
 pub fn network(source: IpAddr) -> IpAddr {
     match source.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -2,8 +2,8 @@
 //!
 //! The sending thread writes directly as long as the socket accepts data. The link's own task writes the rest. Data too
 //! large to queue (a snapshot, a history) is generated chunk by chunk as the socket drains. Must not know what a packet
-//! means, except that a snapshot stream follows SNAP, and which packets carry a logged transaction. Corresponds to Java's
-//! `LearnerHandler`, `LearnerSender` and the sockets of `Learner`.
+//! means, except that a snapshot stream follows SNAP, and which packets carry a logged transaction. Corresponds to
+//! Java's `LearnerHandler`, `LearnerSender` and the sockets of `Learner`.
 
 mod send_queue;
 
@@ -133,8 +133,8 @@ impl Link {
         let _ = self.waits.set(waits);
     }
 
-    /// Queues a packet. [`Link::flush`] sends it. The transaction of a PROPOSAL or INFORM must be in the log, or on its
-    /// way there, because the queue may keep only a stub.
+    /// Queues a packet for the next [`Link::flush`]. The transaction of a PROPOSAL or INFORM must be in the log, or on
+    /// its way there, because the queue may keep only a stub.
     pub fn send(&self, packet: &QuorumPacket) {
         self.queue.lock().push(packet);
     }

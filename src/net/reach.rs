@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 /// that closes immediately.
 const HEAD_START: Duration = Duration::from_millis(30);
 
-/// Something to connect to.
+/// The address of a server to connect to.
 pub trait Address {
     fn connect(&self) -> Connecting<'_>;
 }
@@ -46,7 +46,8 @@ pub struct Tries<'a, A> {
 }
 
 impl<'a, A: Address> Tries<'a, A> {
-    /// `check` is how long the addresses are tried in parallel. `connect_timeout` is the connect timeout for a single address.
+    /// `check` is how long the addresses are tried in parallel. `connect_timeout` is the connect timeout for a single
+    /// address.
     pub async fn begin(
         addresses: &'a [A],
         check: Option<Duration>,

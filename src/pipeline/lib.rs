@@ -19,8 +19,8 @@
 //! 4. Under the tree's read lock: a connection's state, then the watchers (the table of connections and watches).
 //!    Under the write lock, finalize takes these two in the opposite order; the tree's lock keeps the two cases apart.
 //!    No thread holds the states of two connections at once.
-//! 5. The prep lock, or the forwarder's lock. A batch of requests keeps the prep lock while it takes the watchers, which
-//!    is safe because no thread takes the prep lock while holding the watchers.
+//! 5. The prep lock, or the forwarder's lock. A batch of requests keeps the prep lock while it takes the watchers,
+//!    which is safe because no thread takes the prep lock while holding the watchers.
 
 pub mod checkpoint;
 pub mod client_log;
@@ -221,7 +221,7 @@ impl Pipeline {
         self.role.set(role, &mut tree);
     }
 
-    /// It is unknown which clients are alive when a term begins, so each session gets its whole timeout.
+    /// A new term has no record of which clients are alive, so each session gets a full timeout.
     fn begin_term(&self, tree: &mut Tree, at: Zxid) {
         tree.begin_epoch(at);
         let now_ms = self.now_ms();
@@ -425,7 +425,7 @@ impl Pipeline {
         while self.connections.forget_some(client) {}
     }
 
-    /// Closes the connection and detaches it from its session. [`Connections::forget_some`] does the remaining cleanup.
+    /// Closes the connection and detaches the session. [`Connections::forget_some`] does the remaining cleanup.
     pub fn leave(&self, client: &Client) {
         client.give_up();
         if let Some(session) = client.session() {

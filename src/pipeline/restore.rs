@@ -101,7 +101,7 @@ impl Pipeline {
 /// transactions for this go to the new log; the first is a no-op. Returns the zxid of the last one.
 ///
 /// Without the new epoch, every server would reject clients that have seen a later zxid. And if such a client resumed
-/// its session, it would assume that it still holds locks that are gone.
+/// its session, the client would rely on locks that are gone.
 pub fn begin_epoch(
     tree: &mut Tree,
     rules: &Rules,

@@ -3,9 +3,9 @@
 //! validating the previous ones.
 //!
 //! The link is still read, because ACKs and pings arrive behind the requests. Each learner has a separate in-flight
-//! budget, so none waits for another's backlog. The queued requests are charged to the memory budget; when their account
-//! is exhausted, the learner with the largest backlog is disconnected. All of this runs as [`DeferredAction`] work, one
-//! action at a time.
+//! budget, so none waits for another's backlog. The queued requests are charged to the memory budget; when their
+//! account is exhausted, the learner with the largest backlog is disconnected. All of this runs as [`DeferredAction`]
+//! work, one action at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -229,8 +229,8 @@ impl QuorumPeer {
         }
     }
 
-    /// Closes the link with the largest backlog if the account is exhausted. The backlog is kept until the link is gone,
-    /// so that no later request overtakes the queued ones.
+    /// Closes the link with the largest backlog if the account is exhausted. The backlog is kept until the link is
+    /// gone, so that no later request overtakes the queued ones.
     fn limit_backlogs(&self) {
         let account = &self.pipeline.settings().memory.backlogs;
         if !account.is_exceeded() {

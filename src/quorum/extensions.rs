@@ -1,5 +1,5 @@
 //! Determines whether the whole ensemble supports ClickHouse Keeper's extensions. Members announce support in trailing
-//! bytes of packets, which Java members ignore: a learner announces its own in its greeting (FOLLOWERINFO or
+//! bytes of packets, which Java members ignore: a learner announces its own in the greeting (FOLLOWERINFO or
 //! OBSERVERINFO), and the leader announces the ensemble's in UPTODATE and PING. A second byte does the same for TTL
 //! znodes (`extendedTypesEnabled`).
 //!
@@ -72,7 +72,7 @@ pub(super) struct ExtensionState {
     links: BTreeMap<LinkId, bool>,
     /// The observers that the follower on each link serves.
     observers: BTreeMap<LinkId, Vec<Learner>>,
-    /// Each member's last known support.
+    /// The extensions that each member was last known to support.
     last_heard: BTreeMap<ServerId, Support>,
     /// Members seen during the current role. Any other member may have been rolled back to Java.
     known: BTreeSet<ServerId>,

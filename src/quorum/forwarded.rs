@@ -1,5 +1,5 @@
-//! The traffic on links that is not part of ZAB, in both directions: requests, session touches and syncs. Corresponds to
-//! the parts of Java's `LearnerHandler`, `Learner` and `ObserverMaster` that handle these packets.
+//! The traffic on links that is not part of ZAB, in both directions: requests, session touches and syncs. Corresponds
+//! to the parts of Java's `LearnerHandler`, `Learner` and `ObserverMaster` that handle these packets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use zab::Input;
 
 use crate::QuorumPeer;
 
-/// After the leader has validated one learner's writes for this long, the rest wait in the backlog. Meanwhile the leader
-/// applies committed transactions and validates other writes.
+/// After the leader has validated one learner's writes for this long, the rest wait in the backlog. Meanwhile the
+/// leader applies committed transactions and validates other writes.
 const TIME_SLICE: Duration = TimeSlice::LONG;
 
 /// The response to a leader's ping, listing the sessions touched since the previous one.

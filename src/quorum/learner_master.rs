@@ -28,7 +28,8 @@ const ROUND_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Masters {
     /// The order of the current attempt.
     order: Vec<ServerId>,
-    /// The next attempt goes to the leader: no follower accepted this observer, or the last visit ended without a quorum.
+    /// The next attempt goes to the leader: no follower accepted this observer, or the last visit ended without a
+    /// quorum.
     visits_next: bool,
     /// The current attempt goes to the leader.
     visits_leader: bool,

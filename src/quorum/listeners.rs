@@ -4,7 +4,8 @@ use std::fmt::Display;
 
 use proto::membership::ServerLine;
 
-/// The client ports of this server. A reconfiguration can move them. Displayed when the member begins to serve.
+/// The client ports of this server. A reconfiguration can move them. `Display` gives the text for the log line at the
+/// start of serving.
 pub trait Listeners: Display + Send + Sync {
     /// The numbers of the plain port and of the TLS port.
     fn numbers(&self) -> [Option<u16>; 2];

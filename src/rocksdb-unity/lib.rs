@@ -14,8 +14,8 @@
 //!    ROCKSDB_LIB_DIR = "rocksdb-unity"
 //!    ```
 //!
-//! The feature `core-only` leaves out transactions, backups, checkpoints, repair and other utilities. If a program uses one
-//! of them, the linker names the missing function.
+//! The feature `core-only` leaves out transactions, backups, checkpoints, repair and other utilities. If a program uses
+//! one of them, the linker names the missing function.
 //!
 //! The feature `hot-only` optimises only the code that runs for every write, and for every key of a scan, flush or
 //! compaction: a third of the sources. Point lookups become slow, so avoid the feature if the program does many of

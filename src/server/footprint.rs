@@ -2,7 +2,8 @@
 
 use base::hooks;
 
-/// Partly used huge pages waste tens of megabytes under load, which is more than a small budget leaves to the allocator.
+/// Partly used huge pages waste tens of megabytes under load, which is more than a small budget leaves to the
+/// allocator.
 pub(super) fn avoid_huge_pages_if_small(total_bytes: usize) {
     const SMALL_BYTES_MAX: usize = 512 << 20;
     if total_bytes <= SMALL_BYTES_MAX && !hooks::shares_process() {

@@ -2,9 +2,9 @@
 //! the space.
 //!
 //! After a failed write RocksDB does not recover while open, and reopening needs space too, because recovery flushes
-//! the WAL to a table. So writes are rejected long before the disk is full. `DiskBudget::left` reports how many more bytes of
-//! transactions fit, after subtracting all the space that they and earlier transactions will still need. The ballast
-//! file next to the log covers the case where something else fills the disk.
+//! the WAL to a table. So writes are rejected long before the disk is full. `DiskBudget::left` reports how many more
+//! bytes of transactions fit, after subtracting all the space that they and earlier transactions will still need. The
+//! ballast file next to the log covers the case where something else fills the disk.
 //!
 //! All sizes are multiples of the log file size, which shrinks on a small disk. Java has no such guard.
 
@@ -36,7 +36,7 @@ const RESERVED_FILES: u64 = 4;
 const BALLAST_FILES: u64 = 4;
 /// An empty marker file that tells later startups that the log ran out of space.
 const OUTGROWN: &str = "outgrown";
-/// A purge writes its mark and a RocksDB manifest record before it frees any space.
+/// A purge writes the purge mark and a RocksDB manifest record before freeing any space.
 const PURGE_BYTES: u64 = 256 << 10;
 /// Write amplification: a transaction is written to the WAL, to a log table and to the state.
 const TIMES_WRITTEN: i64 = 3;

@@ -183,7 +183,7 @@ impl Install {
             self.zxid,
             "the new state is at the snapshot's zxid"
         );
-        // The state was opened without a rate limit. Reopen it with one, so that it leaves disk bandwidth for the log.
+        // The state was opened without a rate limit. Reopen with a limit, to leave disk bandwidth for the log.
         drop(new_state);
         let new_state = self
             .places

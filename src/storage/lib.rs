@@ -5,7 +5,8 @@
 //! **marker**, and is updated by background checkpoints. A restart loads the state, then replays the log after the
 //! marker. Invariants:
 //!
-//! - A successful `Log::append` survives a power failure (with `force_sync`, and while `Log::set_sync_on_append` is on).
+//! - A successful `Log::append` survives a power failure (with `force_sync`, and while `Log::set_sync_on_append` is
+//!   on).
 //! - The state is never ahead of the log, and the log has no gap after the marker.
 //! - Lost or corrupt data is reported as an error, never as a shorter log or a partial tree.
 //! - A snapshot install replaces both stores atomically: see `install`.

@@ -93,7 +93,7 @@ pub fn of_files(
         match log.next() {
             Ok(Some((_, txn))) => tell_of(&txn, wanted, tell)?,
             Ok(None) => return Ok(first),
-            // The server purged its log between two backups, or got a snapshot from its leader.
+            // The server purged the log between two backups, or got a snapshot from the leader.
             Err(gap @ JavaError::Gap { next, .. }) => {
                 tracing::warn!("{gap}");
                 log = java::logs_after(dir, next - 1, limits).map_err(refused)?;

@@ -75,7 +75,8 @@ pub struct RestoreArgs {
     /// Restore up to this transaction, and including it: 0x100000007
     #[arg(long, value_parser = zxid)]
     zxid: Option<i64>,
-    /// Restore the state at this time: 2026-11-21T15:04:05, with Z or +01:00 if it is not local time; or 15m, 2h, 3d ago
+    /// Restore the state at this time: 2026-11-21T15:04:05, with Z or +01:00 if it is not local time; or 15m, 2h, 3d
+    /// ago
     #[arg(long, value_parser = time::parse, conflicts_with = "zxid")]
     time: Option<i64>,
     /// Only check every file of the backup, and show what it holds

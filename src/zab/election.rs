@@ -453,7 +453,7 @@ impl Election {
         if round.initial.zxid == Vote::LOST_DATA || vote.zxid == Vote::LOST_DATA {
             return;
         }
-        // A server without a candidate does not announce its round, so it adopts the round of any server that has one.
+        // A server without a candidate announces no round, and so adopts the round of any server that has one.
         if vote.round < self.clock && round.proposal.leader != Vote::NOBODY {
             return;
         }

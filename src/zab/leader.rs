@@ -388,8 +388,8 @@ impl Leader {
     }
 
     /// Hands over to the successor once no learner is connected and everything committed is applied locally. The other
-    /// servers may have committed the reconfiguration before it is durable here, and a local client that requested it
-    /// must still get its response.
+    /// servers may have committed the reconfiguration before the transaction is durable here, and a local client that
+    /// sent the request must still get its response.
     fn end(&self, ctx: &Ctx<'_>) -> Result<(), End> {
         let is_done = self.links.is_empty() && ctx.disk.delivered() >= ctx.disk.committed();
         match self.successor {

@@ -54,8 +54,8 @@ enum Phase {
     /// A snapshot is being received. The next packet means that it is complete.
     Receiving(Epoch, Zxid),
     /// The snapshot is complete, but the local log reaches at least as far, or may have before data was lost. With only
-    /// the snapshot, this server would vote without transactions whose commit may depend on its ACK. So it first waits
-    /// for the transactions that follow the snapshot.
+    /// the snapshot, this server would vote without transactions whose commit may depend on its ACK. So the server
+    /// first waits for the transactions that follow the snapshot.
     Comparing(Comparison),
     Syncing(Sync),
     /// NEWLEADER arrived. The history and the current epoch are being written.

@@ -153,7 +153,7 @@ impl LearnerLink {
         now <= lately || (!self.is_live() && now <= at_first)
     }
 
-    /// When the learner times out if it stays silent. `None` while it waits for this server, or for a transfer to
+    /// When a silent learner times out. `None` while the learner waits for this server, or for a transfer to
     /// finish.
     pub(super) fn silent_at(&self, config: &PeerConfig) -> Option<Timestamp> {
         let ticks = match self.phase {

@@ -24,7 +24,7 @@ pub(super) fn take(txn: Txn, epoch: Epoch, ctx: &mut Ctx<'_>) -> Result<(), Stri
     let log = ctx.disk.log();
     let (last, next) = (log.last(), txn.zxid);
     if next.epoch() > epoch {
-        // Logging it would wrongly prove that its epoch was entered.
+        // Logging the transaction would wrongly prove that its epoch was entered.
         return Err(format!("a proposal {next} in epoch {}", epoch.0));
     }
     if log.continues_with(next) {

@@ -150,7 +150,7 @@ pub enum Input {
     /// An [`Output::Persist`] has completed. Writes complete in order. Of consecutive appends, the last one's mark is
     /// enough.
     Persisted(Mark),
-    /// Leader: this server rejects writes because its disk is full. It steps down if the others form a quorum.
+    /// Leader: this server rejects writes because the disk is full. The leader steps down if the others form a quorum.
     OutOfSpace,
     /// Looking: this zxid was known to be committed before a restart, and should be delivered. Ignored if it is not in
     /// the log, or without [`Peer::has_tree`].

@@ -1,5 +1,5 @@
-//! A follower that serves observers to take load off the leader. It synchronises them from its own log and forwards the
-//! leader's commits.
+//! A follower that serves observers to take load off the leader. The follower synchronises them from its own log and
+//! forwards the leader's commits.
 //!
 //! Only committed transactions are forwarded, so no quorum is needed. Must not know who the leader is or how the link
 //! to the leader works. Requests go to the driver, which forwards them. Corresponds to Java's `ObserverMaster`.

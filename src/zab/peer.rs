@@ -36,7 +36,7 @@ pub struct Peer {
     lost: Option<ServerId>,
     /// The highest epoch that another server is known to have accepted.
     accepted_elsewhere: Epoch,
-    /// When this server last stepped down because its disk was full, and the cooldown before it may do so again.
+    /// When this server last stepped down because of a full disk, and the cooldown before the next step-down.
     stepped_down: Option<(Timestamp, u64)>,
     /// How often this server gave up leading because a voter that had elected it went back to LOOKING.
     deserted: u64,

@@ -80,8 +80,8 @@ impl Quorum {
             Groups::Weighted(groups) => {
                 let mut of_groups = Vec::with_capacity(groups.len());
                 for group in groups {
-                    // A group whose voters cannot exceed half of its weight never agrees. It still counts, as a group
-                    // that has reached nothing.
+                    // A group whose voters cannot exceed half of the group's weight never agrees. The group still
+                    // counts, as a group that has reached nothing.
                     of_groups.push(group.highest_reached(&reached));
                 }
                 return enough_groups(of_groups);

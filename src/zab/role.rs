@@ -69,7 +69,7 @@ impl Ctx<'_> {
         }
     }
 
-    /// If the transaction proposes a configuration, records it as the last seen one and returns it.
+    /// If the transaction proposes a configuration, returns that configuration and records it as the last seen.
     pub(super) fn see(&mut self, txn: &Txn) -> Option<Membership> {
         let config = reconfig_of(txn)?;
         self.configs.see(config.clone(), self.disk, self.out);

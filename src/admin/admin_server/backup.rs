@@ -130,8 +130,8 @@ impl Backup {
         )
     }
 
-    /// Reads a snapshot and replaces the tree with it. The old tree is served until the upload has proved valid, so both
-    /// trees are charged to the memory budget. Fails with [`io::ErrorKind::OutOfMemory`] if they do not fit.
+    /// Reads a snapshot and replaces the tree with it. The old tree is served until the upload has proved valid, so
+    /// both trees are charged to the memory budget. Fails with [`io::ErrorKind::OutOfMemory`] if they do not fit.
     pub async fn restore(&self, body: &mut Body<'_>) -> io::Result<Zxid> {
         let _busy = self.begin()?;
         let tree = Tree::bare(self.extended_types);

@@ -45,7 +45,8 @@ pub trait StatusSource {
     /// For `dirs` and `conf`: the size of the data directory and of the log directory in bytes.
     fn directory_sizes(&self) -> (u64, u64);
 
-    /// The size at which a listing is truncated: a server may have millions of watches, and anyone may request the list.
+    /// The size at which a listing is truncated: a server may have millions of watches, and anyone may request the
+    /// list.
     fn listing_bytes_max(&self) -> usize;
     /// The connections on the same listener, including the one that sent the command.
     fn connections(&self, each: &mut dyn FnMut(ConnectionView));

@@ -70,8 +70,9 @@ pub(super) fn for_clients(
     only: Option<&ServerLine>,
     r: &mut Reader<'_>,
 ) -> (Option<ListenAddress>, Option<ListenAddress>) {
-    // `clientPort=0` means no port up to ZooKeeper 3.8, and any free port since. The older meaning applies wherever another
-    // port is configured, or a reconfiguration can add one: a server meant for TLS only must not open a plaintext port.
+    // `clientPort=0` means no port up to ZooKeeper 3.8, and any free port since. The older meaning applies wherever
+    // another port is configured, or a reconfiguration can add one: a server meant for TLS only must not open a
+    // plaintext port.
     let has_other_port = r
         .setting("secureClientPort")
         .is_some_and(|port| values::integer(&port.value) != Some(0))
@@ -96,7 +97,8 @@ pub(super) fn for_clients(
         if from_file.is_some() {
             return from_file;
         }
-        // Java would start without listening on any port, because without myid it cannot identify its own line.
+        // Java would start without listening on any port, because without myid no `server.N` line is known to be this
+        // server's.
         let (id, line) = (only?.id, part(only?)?);
         let text = format!("no {key} and no myid; {line} is taken from server.{id}, the only one");
         r.diagnostics.general(Level::Warn, text);

@@ -275,7 +275,7 @@ fn prometheus(settings: &str) -> String {
 #[test]
 fn metrics_have_one_port() {
     let stores = "ssl.keyStore.location=/k.pem ssl.trustStore.location=/t.jks";
-    // Expected: the port, whether it accepts HTTP, whether it accepts HTTPS, and the number of warnings.
+    // Expected: the port, whether HTTP and HTTPS are accepted, and the number of warnings.
     for (ports, expected) in [
         ("", (7000, true, false, 0)),
         ("httpPort=1 httpsPort=-1", (1, true, false, 0)),
@@ -318,7 +318,7 @@ fn metrics_ask_for_a_certificate_by_default() {
     assert!(only_warning(&slip).contains("counts as false"));
 }
 
-/// Server 1 of two, with these ports in its line.
+/// Server 1 of two, with these ports in the `server.1` line.
 fn member(ports: &str, text: &str) -> Sources {
     let mut sources = sources(&format!(
         "dataDir=/d\ninitLimit=5\nsyncLimit=2\nserver.1=a:1:2{ports}\nserver.2=b:1:2\n{text}"

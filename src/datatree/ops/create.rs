@@ -50,7 +50,7 @@ impl<'a> From<&'a CreateTtlRequest<'_>> for Request<'a> {
 pub(super) const FLAG_CONTAINER: i32 = 4;
 
 /// Per-session limits on ephemerals. One transaction deletes all of them, and blocks other requests meanwhile. A Java
-/// ensemble fails earlier: its transaction lists every path, and exceeds the size that its members accept.
+/// ensemble fails earlier: the transaction lists every path, and exceeds the size that the members accept.
 const EPHEMERALS_MAX: usize = 200_000;
 const EPHEMERAL_PATH_BYTES_MAX: usize = 8 << 20;
 

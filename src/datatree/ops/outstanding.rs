@@ -187,7 +187,7 @@ impl Pending {
         Some(self.outstanding(*number))
     }
 
-    /// The znode as later requests see it; `None` if it does not exist.
+    /// The znode as seen by later requests; `None` if the znode does not exist.
     pub fn get(&self, tree: &Tree, path: &str) -> Option<ChangeRecord> {
         let path = path::shown(path);
         if !self.is_empty()
@@ -432,8 +432,8 @@ impl Pending {
         paths
     }
 
-    /// Fast path for [`Pending::subtree_paths`] that does not scan the queue. Also returns `None` if an outstanding change
-    /// touches the subtree. That includes creates, because each create also records a change to the parent.
+    /// Fast path for [`Pending::subtree_paths`] that does not scan the queue. Also returns `None` if an outstanding
+    /// change touches the subtree. That includes creates, because each create also records a change to the parent.
     pub fn unchanged_subtree_paths(
         &self,
         tree: &Tree,

@@ -24,7 +24,7 @@ pub struct WriteContext<'a> {
     pub zxid: i64,
     /// Wall clock; the same for every part of a multi.
     pub time: i64,
-    /// Forwarded by a learner, which waits for a transaction even if the request is malformed.
+    /// The request was forwarded by a learner, which waits for a transaction even if the request is malformed.
     pub is_remote: bool,
     /// Set only on a leader; `None` when standalone.
     pub members: Option<&'a mut Members>,

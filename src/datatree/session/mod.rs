@@ -112,7 +112,7 @@ impl Session {
         self.leave_local(Scope::Global)
     }
 
-    /// Ends the session if it is local. Returns true for the caller that ended it. No other server needs to be
+    /// Ends the session if local. Returns true for the one caller that did so. No other server needs to be
     /// notified.
     pub fn end_local(&self) -> bool {
         let ended = self.leave_local(Scope::Ended);

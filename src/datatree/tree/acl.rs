@@ -96,7 +96,7 @@ impl AclTable {
             .map(|s| &s.list)
     }
 
-    /// Interns the ACL, increments its reference count and returns its id.
+    /// Interns the ACL, increments the reference count and returns the id.
     pub(super) fn take(&mut self, list: AclList) -> u32 {
         if let Some(id) = self.id_of(&list) {
             if let Some(Some(slot)) = self.slots.get_mut(id as usize) {

@@ -125,7 +125,8 @@ impl Tree {
         self.changes.list_bytes() + self.changes.image_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether copies wait for [`Tree::take_nodes`]. The checkpoint is then slower than the writes.
+    /// Whether saved copies of changed znodes are waiting for [`Tree::take_nodes`]. The checkpoint is then slower than
+    /// the writes.
     pub fn has_saved_nodes(&self) -> bool {
         !self.changes.saved.lock().is_empty()
     }

@@ -1,6 +1,6 @@
 //! An incremental traversal of a tree that may change between steps.
 //!
-//! A node keeps its slab slot for its lifetime, so the cursor scans the slots and keeps a visited bit for each. A node
+//! A node never moves to another slab slot, so the cursor scans the slots and keeps a visited bit for each. A node
 //! that exists from the start of the traversal until the cursor reaches it is visited exactly once, after its parent.
 //! Nodes created later are skipped: the consumer also applies the transactions after the cursor's zxid, which recreate
 //! them.

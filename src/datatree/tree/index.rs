@@ -106,8 +106,8 @@ impl Entry {
     }
 }
 
-/// An open-addressing hash table: an entry is in its home slot or after it, with no empty slot in between. Home slots
-/// are ordered by tag, so a table can have any length, and resizing reads and writes sequentially.
+/// An open-addressing hash table: an entry is in its home slot or a later one, with no empty slot in between. Home
+/// slots are ordered by tag, so a table can have any length, and resizing reads and writes sequentially.
 #[derive(Default)]
 struct Table {
     entries: Box<[Entry]>,

@@ -80,8 +80,8 @@ impl<T, S: BuildHasher> PrefixIndex<T, S> {
         })
     }
 
-    /// The last item of [`PrefixIndex::over`]. Avoids string comparisons for the other items, since there may be one at each
-    /// level.
+    /// The last item of [`PrefixIndex::over`]. Avoids string comparisons for the other items, since there may be one at
+    /// each level.
     pub fn nearest<'a>(&self, path: &'a str) -> Option<&'a str> {
         let is_likely = |(hash, end): &(u64, usize)| {
             let found = self.entries.find(*hash, |top| top.path.len() == *end);

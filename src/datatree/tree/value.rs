@@ -1,11 +1,13 @@
 //! Byte strings that responses can refer to instead of copying them: the data of znodes, and cached child lists.
 //!
-//! When a large znode changes, all its watchers read it at once, faster than the network can carry the responses. With
-//! a copy for each reader, the responses would need a thousand times the memory of the znode. So a large value is
-//! immutable and reference-counted. A small value is a plain allocation, because a copy is cheaper than the count.
+//! When a large znode changes, all watchers read the new value at once, faster than the network can carry the
+//! responses. With a copy for each reader, the responses would need a thousand times the memory of the znode. So a
+//! large value is immutable and reference-counted. A small value is a plain allocation, because a copy is cheaper than
+//! the count.
 //!
-//! While the tree has a value, the value counts as part of the tree. If the znode changes before all responses are sent,
-//! the value becomes an **orphan**, and is charged to the account of the responses until the last of them is sent.
+//! While the tree has a value, the value counts as part of the tree. If the znode changes before all responses are
+//! sent, the value becomes an **orphan**, and is charged to the account of the responses until the last of them is
+//! sent.
 
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};

@@ -432,8 +432,8 @@ impl Watches {
         self.charge.account().limit().saturating_sub(self.bytes)
     }
 
-    /// The connection to close and its bytes, if the budget is exhausted and that connection holds far more than it
-    /// could get now. A growing tree lowers the limit, and would otherwise leave no watches for anybody else.
+    /// The connection to close and the bytes held, if the budget is exhausted and that connection holds far more than
+    /// it could get now. A growing tree lowers the limit, and would otherwise leave no watches for anybody else.
     pub fn next_to_evict(&self) -> Option<(ConnId, usize)> {
         let free = self.free_bytes();
         if free >= self.charge.account().limit() / EXHAUSTED_PART {

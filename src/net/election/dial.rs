@@ -176,9 +176,9 @@ async fn greet(
     greeting.encode(&mut bytes);
     // A single write, because Java reads the greeting with one call.
     within(shared.config.handshake_timeout, stream.write_all(&bytes)).await?;
-    // An unlisted peer is dialled only at the address in its own greeting. If that greeting may have been unauthenticated,
-    // the address could be a stranger's, who must not get a response derived from the password. Java never authenticates
-    // to an unlisted peer, so a member that missed the peer's reconfiguration stays out for good.
+    // An unlisted peer is dialled only at the address in its own greeting. If that greeting may have been
+    // unauthenticated, the address could be a stranger's, who must not get a response derived from the password. Java
+    // never authenticates to an unlisted peer, so a member that missed the peer's reconfiguration stays out for good.
     if let Some(auth) = &shared.config.auth
         && (auth.is_required || shared.configs.lock().is_listed(peer))
     {

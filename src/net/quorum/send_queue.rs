@@ -2,10 +2,10 @@
 //!
 //! A quorum commits without its slowest member, so no backpressure slows a leader down for one learner, and that
 //! learner's queue grows as fast as clients write. Closing the link at the limit is not enough: a healthy follower that
-//! pauses for a moment, or that is catching up, would be disconnected too. Therefore a queue that has outgrown its share
-//! of the account takes **stubs**: proposals without their transaction, which is read from the log when the stub is
-//! sent. The learner receives the same bytes in the same order. Only if the stubs themselves exhaust the account is the
-//! largest queue closed.
+//! pauses for a moment, or that is catching up, would be disconnected too. Therefore a queue that has outgrown its
+//! share of the account takes **stubs**: proposals without their transaction, which is read from the log when the stub
+//! is sent. The learner receives the same bytes in the same order. Only if the stubs themselves exhaust the account is
+//! the largest queue closed.
 
 use std::collections::VecDeque;
 use std::io;

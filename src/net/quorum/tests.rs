@@ -237,7 +237,7 @@ fn snapshot_timeout_ends_with_the_next_packet() {
     });
 }
 
-/// For each batch sent: its packet count, and whether it had to wait.
+/// For each batch sent: the packet count, and whether the batch had to wait.
 #[derive(Clone, Default)]
 struct Sent(Arc<Mutex<Vec<(usize, bool)>>>);
 

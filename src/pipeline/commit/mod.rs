@@ -1,11 +1,12 @@
-//! The commit stage: holds logged transactions until they are committed, and then passes them to finalize in zxid order.
-//! Corresponds to Java's `ProposalRequestProcessor`, `AckRequestProcessor` and `CommitProcessor`.
+//! The commit stage: holds logged transactions until they are committed, and then passes them to finalize in zxid
+//! order. Corresponds to Java's `ProposalRequestProcessor`, `AckRequestProcessor` and `CommitProcessor`.
 //!
-//! On a standalone server a durable group is committed. If nothing else is waiting to be written, the log writer applies
-//! the group itself, which saves a thread wake-up. Otherwise the apply thread does, in parallel with the next fsync.
+//! On a standalone server a durable group is committed. If nothing else is waiting to be written, the log writer
+//! applies the group itself, which saves a thread wake-up. Otherwise the apply thread does, in parallel with the next
+//! fsync.
 //!
-//! On a member the [`Quorum`] is notified before and after each group is written, and the thread that learns of a commit
-//! calls [`CommitProcessor::deliver`].
+//! On a member the [`Quorum`] is notified before and after each group is written, and the thread that learns of a
+//! commit calls [`CommitProcessor::deliver`].
 //!
 //! This stage knows neither connections nor what a transaction does.
 
@@ -117,7 +118,7 @@ impl CommitProcessor {
         }
     }
 
-    /// Takes a group that has just become durable behind zxid `after`. The caller must hold the log's lock.
+    /// Takes a group that has just become durable, and that follows zxid `after`. The caller must hold the log's lock.
     /// `is_more_waiting`: the log writer has another group to write.
     pub(crate) fn logged(&self, after: Zxid, group: Group, is_more_waiting: bool) {
         group.assert_follows(after);

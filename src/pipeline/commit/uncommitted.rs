@@ -1,5 +1,5 @@
-//! On a member: the transactions that are logged but not delivered yet. Their groups stay in memory up to a limit. Those
-//! that are not in memory (after a restart, or during a long synchronisation) are read back from the log.
+//! On a member: the transactions that are logged but not delivered yet. Their groups stay in memory up to a limit.
+//! Those that are not in memory (after a restart, or during a long synchronisation) are read back from the log.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,6 @@
 //! Shared watch events, for a transaction that fires thousands of events at thousands of connections. A copy per
 //! connection would take gigabytes, and reads would be blocked during the copying. So the events are stored once, and
-//! each connection copies out its own in chunks as its socket drains.
+//! each connection copies out its own in chunks as the socket drains.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

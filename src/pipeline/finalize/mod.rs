@@ -1,5 +1,5 @@
-//! The last stage: applies committed transactions in zxid order, fires watches and sends responses. Corresponds to Java's
-//! `FinalRequestProcessor`.
+//! The last stage: applies committed transactions in zxid order, fires watches and sends responses. Corresponds to
+//! Java's `FinalRequestProcessor`.
 //!
 //! This stage has no thread, and commit calls it for one group at a time. A group is applied in chunks, each under one
 //! acquisition of the tree's write lock. Sockets are written only after the lock is released.
@@ -42,7 +42,7 @@ const OUTPUT_BYTES_MAX: usize = 32 << 20;
 pub(crate) struct FinalProcessor {
     context: Arc<Context>,
     connections: Arc<Connections>,
-    /// Learns which outstanding changes the tree now contains.
+    /// Finalize reports each applied zxid, so that prep can drop the outstanding changes.
     prep: Arc<PrepProcessor>,
     /// On a learner, knows which connection waits for a transaction.
     forwarder: Arc<Forwarder>,

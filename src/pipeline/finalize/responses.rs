@@ -34,7 +34,7 @@ pub(super) struct Responses {
     oldest: Option<Instant>,
 }
 
-/// A transaction's header, its bytes, and the result of applying it.
+/// A transaction's header and bytes, and the result of the apply.
 type Done<'a> = (&'a TxnHeader, &'a [u8], &'a Applied<'a>);
 
 impl Responder<'_> {
@@ -77,7 +77,7 @@ impl Responder<'_> {
                 asked,
                 bytes: _,
             }) => {
-                // A forwarded write is identified by its number, and a write prepared here by its xid.
+                // A forwarded write is identified by request number, and a write prepared here by xid.
                 assert!(
                     header.cxid == number || header.cxid == xid & i32::MAX,
                     "the transaction of request {} found request {xid} at the head of the connection's queue",

@@ -105,7 +105,8 @@ impl Admission {
         }
     }
 
-    /// Lends capacity to work that could also wait. Half of the capacity is always left to writes.
+    /// Lends capacity for the responses of reads that are queued behind writes. Half of the capacity is always left to
+    /// writes.
     pub fn try_borrow(self: &Arc<Self>, bytes: usize) -> Option<Permit> {
         (self.bytes() + bytes <= self.bytes_max() / 2).then(|| self.charge(0, bytes))
     }

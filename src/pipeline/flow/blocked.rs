@@ -19,8 +19,8 @@ impl Blocked {
     /// Blocked until all earlier requests of the connection have completed.
     pub const UNTIL_IDLE: Blocked = Blocked::OwnRequests { pending: 1 };
 
-    /// Whether the reason still holds for a connection with `pending_now` requests. Output has to be measured again,
-    /// and only the next batch ends the wait in a queue.
+    /// Whether the reason still holds for a connection with `pending_now` requests. `Output` never does, because the
+    /// caller measures the send buffer again. A wait in a queue always does, until the next batch runs.
     #[inline]
     pub fn persists(self, pending_now: usize) -> bool {
         match self {

@@ -1,6 +1,6 @@
 //! Charges the buffers of connections to an account of the memory budget, and chooses the connections to evict when
-//! the account is exceeded. There is one [`BufferBudget`] for input and one for output. Each connection also has its own
-//! limits, but there may be thousands of connections.
+//! the account is exceeded. There is one [`BufferBudget`] for input and one for output. Each connection also has its
+//! own limits, but there may be thousands of connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

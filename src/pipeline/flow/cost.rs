@@ -1,5 +1,5 @@
-//! Estimates what a request costs before it runs. Measurement is more accurate, but a new connection has no history, and
-//! memory has to be granted in advance.
+//! Estimates what a request costs before it runs. Measurement is more accurate, but a new connection has no history,
+//! and memory has to be granted in advance.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use datatree::tree::Tree;
 const REQUEST_NANOS: u64 = 1000;
 /// A read of [`ops::LONG_READ_BYTES`] counts as slow.
 const READ_BYTES_PER_NANO: usize = 4;
-/// Building a child list, or a byte of a write's weight, visits znodes and ACL entries instead of copying memory.
+/// Child lists and writes take longer per byte, because they visit znodes and ACL entries instead of copying memory.
 const NEW_LIST_NANOS_PER_BYTE: usize = 4;
 const WEIGHT_NANOS_PER_BYTE: usize = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cost {
-    /// The memory that the request and its response or transaction may take, and work converted to bytes.
+    /// The memory that the request and its response or transaction may take, plus CPU work expressed in bytes.
     pub bytes: usize,
     /// The time for which the request may occupy its thread.
     pub time: Duration,

@@ -4,15 +4,15 @@
 //! # Why no queue can grow
 //!
 //! A request that may not run yet stays in its connection's receive buffer, and [`Blocked`] says why. The server reads
-//! 64 KiB ahead of a blocked connection, to notice pings, and then TCP makes the client wait. So the only way into the
-//! server is closed before anything is allocated, and each place where a request can be has a bound:
+//! 64 KiB ahead of a blocked connection, to notice pings, and then TCP makes the client wait. So a blocked request
+//! allocates nothing beyond that buffer, and each place where a request can be has a bound:
 //!
-//! 1. **The receive buffer** holds one request and the read-ahead. All receive buffers are charged to the memory budget,
-//!    which evicts the connection with the oldest.
+//! 1. **The receive buffer** holds one request and the read-ahead. All receive buffers are charged to the memory
+//!    budget, which evicts the connection with the oldest buffer.
 //! 2. **The wait queues** of [`admission`], [`scheduler`] and [`throttle`] hold connections, not requests, and a
 //!    connection is in at most one. The number of connections is limited.
 //! 3. **The write path** (prep, log, quorum, apply, and a learner's link to the leader) has no limits of its own. Every
-//!    write holds an admission permit until its transaction is applied or dropped, even if its connection closes first.
+//!    write holds an admission permit until the transaction is applied or dropped, even if the connection closes first.
 //!    Beyond the limit, a connection gets one small write in at a time, and large writes are admitted one by one. The
 //!    total therefore exceeds the limit by at most one batch for each connection. A leader cannot stop reading a
 //!    learner's link, which also carries acknowledgements, so each learner applies the limit to what it forwards.
@@ -23,10 +23,10 @@
 //!
 //! # Why every wait ends
 //!
-//! A request passes admission first, then the scheduler, then Java's throttle, and keeps what it was granted while it
-//! waits for the next. Nothing waits in the opposite order, and a connection that is blocked by its own output or
-//! requests gives up all grants ([`pacer`]). So a client that does not read delays only itself. The queues are FIFO, and
-//! freeing capacity wakes the head. While the server makes a connection wait, the session does not expire
+//! A request passes admission first, then the scheduler, then Java's throttle, and keeps each grant while
+//! waiting for the next. Nothing waits in the opposite order, and a connection that is blocked by its own output or
+//! requests gives up all grants ([`pacer`]). So a client that does not read delays only itself. The queues are FIFO,
+//! and freeing capacity wakes the head. While the server makes a connection wait, the session does not expire
 //! ([`liveness`]).
 //!
 //! Latency is best effort. Cheap requests overtake the queues, so pings and ordinary clients wait for about one slow

@@ -113,7 +113,7 @@ impl Pacer {
         self.wait.is_some()
     }
 
-    /// Ready when the next batch must run. The throttle drops the requests of a client for which `is_peer_gone`.
+    /// Ready when the next batch must run. `is_peer_gone` lets the throttle drop the requests of a disconnected client.
     pub fn poll_wait(
         &mut self,
         cx: &mut Context<'_>,

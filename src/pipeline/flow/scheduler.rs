@@ -1,10 +1,11 @@
-//! Shares an I/O thread between slow work and everything else. Java has no equivalent: a slow request delays all others.
+//! Shares an I/O thread between slow work and everything else. Java has no equivalent: a slow request delays all
+//! others.
 //!
 //! A **round** is the time between two polls of the thread's sockets. Slow work gets one time slice in each round. Once
 //! the slice is used up, further slow work waits in one FIFO queue, and cheap requests overtake that queue. So a ping
 //! waits for one slice and one slow request, however many connections send slow requests.
 //!
-//! A request counts as slow if its estimated [`Cost`](super::cost::Cost) says so, or if its connection has [`Debt`].
+//! A request counts as slow if the estimated [`Cost`](super::cost::Cost) says so, or if the connection has [`Debt`].
 //!
 //! `Scheduler` makes the decisions and knows no clock: measured time is an argument. [`ThreadScheduler`] is the link to
 //! the runtime.

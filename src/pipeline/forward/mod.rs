@@ -1,7 +1,7 @@
-//! The forward stage: sends a learner's writes, syncs and session revalidations to the leader, and matches the results to
-//! their connections. Corresponds to Java's `FollowerRequestProcessor`, `LearnerSessionTracker` and the sync and
-//! revalidation queues of `Follower`. Syncs from a leader's own clients wait here too. All of this state is cleared when
-//! the role ends.
+//! The forward stage: sends a learner's writes, syncs and session revalidations to the leader, and matches the results
+//! to their connections. Corresponds to Java's `FollowerRequestProcessor`, `LearnerSessionTracker` and the sync and
+//! revalidation queues of `Follower`. Syncs from a leader's own clients wait here too. All of this state is cleared
+//! when the role ends.
 //!
 //! The leader commits a learner's requests in the order sent, one transaction each. So a transaction for a connection
 //! always belongs to the request at the head of that connection's queue, identified by the request number.
@@ -49,7 +49,7 @@ pub struct Forwarder {
     waiting: Mutex<Waiters>,
 }
 
-/// Numbers for forwarded requests. A transaction carries the number, which matches it to its request.
+/// Numbers for forwarded requests. A transaction carries the number of the request that caused the transaction.
 ///
 /// Client xids cannot be used: they may restart on a new connection while requests from the previous connection are
 /// still in flight, through this server or another. No two servers assign the same number, and none collides with a

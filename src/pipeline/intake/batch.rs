@@ -77,7 +77,7 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// What the current request holds until its response.
+    /// The permits that the current request holds until the response.
     #[inline]
     pub fn take_held(&mut self, large: Option<Large>) -> Held {
         held(self.throttle_permit.take(), large)

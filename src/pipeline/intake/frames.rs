@@ -31,7 +31,7 @@ pub struct Received {
     pub consumed: usize,
     /// Retry once the remainder has this many bytes.
     pub wanted: usize,
-    /// Why the remainder has to wait. If a complete frame remains without a reason, the time slice is over.
+    /// Why the remainder has to wait. `None` with a complete frame left means that the time slice is over.
     pub blocked: Option<Blocked>,
     /// How long the batch held the locks.
     pub took: Duration,
@@ -101,7 +101,7 @@ impl<'b> FrameReader<'_, 'b> {
     fn take_frames(&mut self) -> Result<(), Blocked> {
         let admission = &self.context.limits.admission;
         let pending = self.router.state.queue.len();
-        // Once for each batch: checked for each request, the limit would shrink batches just when the server is busiest.
+        // Checked once per batch. A check per request would shrink batches just when the server is busiest.
         if pending > 0 && self.grants.admission.is_none() && admission.is_full() {
             return Err(Blocked::OwnRequests { pending });
         }
@@ -262,7 +262,7 @@ impl<'b> FrameReader<'_, 'b> {
             session_timeout: Duration::from_millis(timeout_ms.max(0) as u64),
             is_peer_gone: false,
         };
-        // A request that was served immediately has left its permit to the next.
+        // Reuse the permit of the previous request, if that request was served immediately.
         let mut granted = batch.throttle_permit.take();
         if let Some(waited) = &mut self.grants.throttled {
             request.age = waited.age(self.input.len() - after.len(), batch.now);

@@ -99,7 +99,7 @@ fn random() -> f64 {
     (bits >> 11) as f64 / (1u64 << 53) as f64
 }
 
-/// Whether this server, in its current role and with its current tree, can serve the client.
+/// Whether this server, given the current role and tree, can serve the client.
 fn can_serve(
     context: &Context,
     client: &Client,

@@ -57,7 +57,8 @@ impl<'a, 'b> Router<'a, 'b> {
         }
     }
 
-    /// Handles one request of an established session. After an error the request has had no effect, and must be retried.
+    /// Handles one request of an established session. After an error the request has had no effect, and must be
+    /// retried.
     pub fn route(&mut self, mut body: &[u8], is_too_late: bool) -> Result<(), Blocked> {
         let Ok(header) = jute::read::<RequestHeader>(&mut body) else {
             self.state.close_in_order();
@@ -205,7 +206,7 @@ impl<'a, 'b> Router<'a, 'b> {
         });
     }
 
-    /// Sends a write to prep or to the leader, unless this server can decide on it alone.
+    /// Sends a write to prep or to the leader, unless this server can respond without a transaction.
     fn submit(&mut self, op: Write, request: Incoming<'_>) {
         let (context, Incoming { xid, body, .. }) = (self.context, &request);
         let Some(session) = &self.state.session else {

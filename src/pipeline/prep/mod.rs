@@ -155,7 +155,7 @@ fn survives_by_injected_bug(ended: Role) -> bool {
 pub(crate) struct Preparing<'a> {
     processor: &'a PrepProcessor,
     queue: MutexGuard<'a, Queue>,
-    /// What was outstanding when the lock was taken.
+    /// The outstanding transactions when the lock was taken.
     before: Totals,
 }
 
@@ -169,8 +169,8 @@ impl Preparing<'_> {
         self.queue.prep.as_ref().map_or(0, Prep::waiting_bytes)
     }
 
-    /// Call after submitting: charges the new transactions to admission. Returns the flush that the caller must schedule
-    /// once it has released all locks.
+    /// Call after submitting: charges the new transactions to admission. Returns the flush that the caller must
+    /// schedule once it has released all locks.
     pub fn submitted(mut self, txns: usize, source: GroupSource) -> Wake {
         let (processor, queue) = (self.processor, &mut *self.queue);
         let Some(prep) = queue.prep.as_mut().filter(|_| txns > 0) else {

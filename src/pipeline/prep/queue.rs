@@ -152,7 +152,8 @@ impl Queue {
         }
     }
 
-    /// Returns the epoch's last zxid, once, if a request has found all other zxids used. The leader must then step down.
+    /// Returns the epoch's last zxid, once, if a request has found all other zxids used. The leader must then step
+    /// down.
     pub fn take_epoch_end(&mut self) -> Option<Zxid> {
         self.prep.as_mut().and_then(Prep::take_end)
     }

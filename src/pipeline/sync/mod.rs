@@ -78,8 +78,8 @@ impl SyncProcessor {
         }
     }
 
-    /// The sync thread. Runs until [`SyncProcessor::stop`] is called and everything submitted before that is done. After
-    /// an error nothing may be acknowledged any more, and the process must exit.
+    /// The sync thread. Runs until [`SyncProcessor::stop`] is called and everything submitted before that is done.
+    /// After an error nothing may be acknowledged any more, and the process must exit.
     pub fn run(&self, log: Log) -> Result<Log, StorageError> {
         *self.log.lock() = Some(log);
         let written = std::thread::scope(|scope| {

@@ -73,7 +73,7 @@ async fn interrupted_or_damaged_snapshot_brings_the_old_tree_back() {
         let member = follower.member.clone();
         follower.leader.write_all(stream).await.unwrap();
         follower.leader.shutdown().await.unwrap();
-        // The member looks for a leader only when it has its tree.
+        // The member looks for a leader only once the tree is loaded.
         accept(&follower.listener, &member).await;
         assert_eq!(root_data(&member), b"committed");
         assert_eq!(member.pipeline.tree().applied_zxid(), Zxid::new(EPOCH, 1));

@@ -3,7 +3,7 @@
 //! ```text
 //! 05 02, then entries: length (i32; negative: a hole of that many bytes),
 //!   number of components (u16), realm, components (each: u16 length, bytes), type of name (u32),
-//!   time (u32), version of the key (u8), its type (u16), its bytes (u16 length), version again (u32, may be missing)
+//!   time (u32), version of the key (u8), key type (u16), key bytes (u16 length), version again (u32, may be missing)
 //! ```
 //!
 //! 0x0502 is big-endian. 0x0501 uses the writer's native byte order, counts the realm as a component, and has no name

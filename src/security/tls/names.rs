@@ -154,7 +154,7 @@ fn comparable(part: &[Attribute<'_>]) -> Vec<(String, String)> {
     attributes
 }
 
-/// Checks that a certificate is valid for a host: by its alternative names, or by its common name if it has none.
+/// Checks that a certificate is valid for a host: by the alternative names or, if there are none, by the common name.
 pub fn check_host(certificate: &[u8], host: &str) -> Result<(), String> {
     let certificate = parse(certificate)?;
     let host = host.trim_start_matches('[').trim_end_matches(']');

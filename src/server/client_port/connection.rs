@@ -109,7 +109,7 @@ impl Connection {
         ))
     }
 
-    /// Sends, waits until flow control lets the next request run, and handles one batch; again and again.
+    /// The task's loop: flush the output, wait until flow control lets the next request run, and handle one batch.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut steps_left = STEPS_PER_POLL;
         loop {
@@ -147,8 +147,8 @@ impl Connection {
         }
     }
 
-    /// Sends what there is. Pending while the connection is blocked by its own output or requests, and `Break` once the
-    /// connection has ended.
+    /// Flushes the send buffer. Pending while the connection is blocked by its own output or requests, and `Break` once
+    /// the connection has ended.
     fn poll_output(&mut self, cx: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         loop {
             self.client.flush();
@@ -168,8 +168,8 @@ impl Connection {
                 Next::SendOn => net::io_thread::wake_after_others(cx),
                 Next::Pause => {}
             }
-            // A connection in a queue must take its turn, or it would block that queue. It does not leave early, or a
-            // client with frequent watch events would never reach the front.
+            // A connection in a wait queue must keep polling that queue, or the waiters behind would stall. Leaving the
+            // queue is no option: a client with frequent watch events would never reach the front.
             if self.pacer.is_waiting() {
                 return Poll::Ready(Continue(()));
             }

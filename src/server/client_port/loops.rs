@@ -1,4 +1,4 @@
-//! The I/O threads. Each polls only its own connections, and a connection stays on its thread. With work stealing,
+//! The I/O threads. Each polls only its own connections, and a connection never changes threads. With work stealing,
 //! threads would wake each other for work that one of them would have finished sooner.
 
 use std::future::{Future, poll_fn};

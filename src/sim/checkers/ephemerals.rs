@@ -1,5 +1,5 @@
 //! Ephemeral znodes live exactly as long as their session: every ephemeral has a live session, closing a session
-//! deletes all of its ephemerals, and no session expires while its client is in contact.
+//! deletes all of its ephemerals, and no session expires while the client is in contact.
 
 use base::ids::SessionId;
 use proto::OpCode;

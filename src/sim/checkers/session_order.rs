@@ -1,4 +1,4 @@
-//! Ordering within a session, across all of its connections: response zxids never decrease, so the client reads its own
+//! Ordering within a session, across reconnects: response zxids never decrease, so the client reads its own
 //! writes and never goes back in time. Responses arrive in request order.
 
 use base::ids::{SessionId, Zxid};

@@ -112,7 +112,7 @@ impl base::hooks::Simulator for Hooks {
         threads::may_preempt();
     }
 
-    /// The thread sleeps, as if it computed on a core of its own while the other threads run.
+    /// The thread sleeps, as if computing on a separate core while the other threads run.
     fn charge(&self, time: Duration) {
         thread_local! {
             /// The simulated clock counts microseconds, so the remainder is carried to the next charge.

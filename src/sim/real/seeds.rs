@@ -144,7 +144,8 @@ impl Search<'_> {
         if !self.traces {
             command.stdout(Stdio::piped());
         }
-        // SAFETY: a plain system call. parking_lot and RocksDB derive some choices from addresses, so those must not be random.
+        // SAFETY: a plain system call. parking_lot and RocksDB derive some choices from addresses, so those must not be
+        // random.
         unsafe {
             command.pre_exec(|| {
                 libc::personality(libc::ADDR_NO_RANDOMIZE as libc::c_ulong);

@@ -147,7 +147,8 @@ impl Client {
                 if watch && error == ErrorCode::OK {
                     self.watches.set(&path, Kind::Data, zxid);
                 }
-                // A deposed leader that does not know of its successor responds to a sync from stale state, as Java does.
+                // A deposed leader that does not know of its successor responds to a sync from stale state, as Java
+                // does.
                 if let Some(at) = counts
                     && !reply.stale
                 {

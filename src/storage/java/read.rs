@@ -77,7 +77,7 @@ pub fn read(
 }
 
 /// Whether `first` is the first transaction of a history. Servers before 3.5 write their first snapshot only after
-/// 100,000 transactions. An ensemble that started as a standalone server has data in its snapshots that predates its
+/// 100,000 transactions. An ensemble that started as a standalone server has data in the snapshots that predates the
 /// first epoch.
 fn is_the_beginning(first: Zxid, had_snapshots: bool) -> bool {
     first == Zxid(1) || (first == Zxid::new(Epoch(1), 1) && !had_snapshots)

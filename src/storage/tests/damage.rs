@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A store with `groups` acknowledged groups in its WAL, as a crash would leave it.
+/// A store with `groups` acknowledged groups in the WAL, as after a crash.
 fn image_of(groups: i64) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let (mut storage, _) = open_at(dir.path()).unwrap();

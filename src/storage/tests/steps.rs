@@ -123,7 +123,8 @@ fn trace(process: i32, at: usize, fault: Fault) -> bool {
             libc::SIGTRAP | libc::SIGSTOP => 0,
             signal => signal as usize,
         };
-        // SAFETY: the thread is stopped. If it was killed meanwhile the call fails, and the next `waitpid` reports it.
+        // SAFETY: the thread is stopped. If the thread was killed meanwhile the call fails, and the next `waitpid`
+        // reports the exit.
         unsafe { libc::ptrace(libc::PTRACE_SYSCALL, thread, 0usize, signal) };
     }
 }
@@ -136,7 +137,7 @@ const BEFORE_A_CALL: i64 = -(libc::ENOSYS as i64);
 fn registers(thread: i32) -> libc::user_regs_struct {
     // SAFETY: all zeros are valid registers.
     let mut now: libc::user_regs_struct = unsafe { std::mem::zeroed() };
-    // SAFETY: the call fills the struct, or leaves it as it is for a thread that was killed.
+    // SAFETY: the call fills the struct, or writes nothing for a thread that was killed.
     unsafe { libc::ptrace(libc::PTRACE_GETREGS, thread, 0usize, &raw mut now) };
     now
 }

@@ -515,7 +515,7 @@ mod tests {
         }
     }
 
-    /// After a restart, a member does not know how much of its log is committed until it has a leader.
+    /// After a restart, a member does not know how much of the log is committed until there is a leader.
     #[test]
     fn restarted_member_with_lower_commit_point_adds_nothing() {
         let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();

@@ -192,8 +192,8 @@ impl Leader {
         Ok(())
     }
 
-    /// The snapshot was sent. It is fuzzy and contains parts of later transactions, so a learner serving from it could
-    /// expose half of a multi. Those transactions therefore follow before NEWLEADER.
+    /// The snapshot was sent. A fuzzy snapshot contains parts of later transactions, so a learner serving from that
+    /// state could expose half of a multi. Those transactions therefore follow before NEWLEADER.
     pub(crate) fn sent_snapshot(&mut self, link: LinkId, of: Zxid, ctx: &mut Ctx<'_>) {
         let is_receiving = |learner: &&LearnerLink| learner.phase == LinkPhase::Receiving;
         if self.links.get(&link).filter(is_receiving).is_some() {

@@ -38,8 +38,9 @@ impl Leader {
         }
     }
 
-    /// A learner answered a ping, so it has received everything proposed before the ping. Its ACK timeout starts now
-    /// and no earlier, because a proposal may be queued behind everything else that the follower was missing.
+    /// A learner answered a ping, and so has received everything proposed before the ping. The learner's ACK timeout
+    /// starts now and no earlier, because a proposal may be queued behind everything else that the follower was
+    /// missing.
     pub(super) fn received(&mut self, link: LinkId, pinged: Zxid, now: Timestamp) {
         let received = pinged.min(self.proposals.last());
         if let Some(learner) = self.links.get_mut(&link)

@@ -1,6 +1,6 @@
 //! Sync requests: after a sync, a client sees everything that any client was told before.
 //!
-//! So the leader has to be sure that it was still the leader when the sync arrived. It may have been paused or
+//! So the leader has to be sure that it was still the leader when the sync arrived. The leader may have been paused or
 //! partitioned while the others elected a new one. Leadership is confirmed when a quorum answers a ping sent after the
 //! sync arrived, or acknowledges a proposal made after it. Java's leader responds immediately (ZOOKEEPER-2136). One
 //! ping at a time serves all pending syncs. Corresponds to Java's `Leader.processSync`.
@@ -93,8 +93,8 @@ impl Leader {
         self.respond_to_syncs(ctx);
     }
 
-    /// A follower went live. It may have sent its ACK before the pending syncs arrived, so it only counts for them once
-    /// it answers a new ping.
+    /// A follower went live. The ACK may have been sent before the pending syncs arrived, so the follower only counts
+    /// for them once it answers a new ping.
     pub(super) fn require_new_ping(&mut self) {
         for sync in self.syncs.0.iter_mut().flatten() {
             sync.ping = self.pinged + 1;

@@ -72,8 +72,8 @@ impl Learner {
         ctx: &mut Ctx<'_>,
     ) {
         // A new leader needs a quorum of ACKEPOCHs, and one that requests a snapshot does not count. If this server
-        // cannot use the DIFF or TRUNC that it gets instead, it reconnects in the same epoch and requests the snapshot
-        // then.
+        // cannot use the DIFF or TRUNC that arrives instead, the learner reconnects in the same epoch and requests the
+        // snapshot then.
         let may_count = current != -1;
         let last = ctx.disk.log().last();
         self.wants_snapshot = if may_count {

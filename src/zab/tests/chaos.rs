@@ -80,7 +80,7 @@ fn recover(cluster: &mut Cluster) {
     cluster.assert_trees_equal(&all);
 }
 
-/// As many as run in about a second. A failure prints its seed, which can then be run on its own.
+/// As many as run in about a second. A failure prints the seed, which can then be run alone.
 const SEEDS: u64 = 40;
 
 #[test]

@@ -466,7 +466,7 @@ fn joining_follower_does_not_confirm_earlier_syncs() {
     assert_eq!(out, ["synced here", "synced here", "2 upward PING"]);
 }
 
-/// The client may have pipelined a write after its sync, and gets its responses in order.
+/// The client may have pipelined a write after the sync, and gets the responses in order.
 #[test]
 fn later_commit_releases_pending_sync_first() {
     let mut script = Script::leading_two(used(3, 3));

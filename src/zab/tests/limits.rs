@@ -195,7 +195,7 @@ fn a_leader_that_gave_up_early_waits_longer_the_next_time() {
     }
 }
 
-/// A Java leader keeps proposing after it has designated its successor, so its log is the longer one.
+/// A Java leader keeps proposing after designating a successor, so the old leader's log is the longer one.
 #[test]
 fn a_leader_whose_voter_is_ahead_does_not_wait_for_long() {
     let leads_on_ms = |ahead: i64, is_joined: bool| {

@@ -1,4 +1,4 @@
-//! One peer. The test plays its disk, its network and all other servers. Outputs are compared as text.
+//! One peer. The test plays the disk, the network and all other servers. Outputs are compared as text.
 
 use proto::election::PeerState;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};

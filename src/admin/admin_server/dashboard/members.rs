@@ -41,7 +41,7 @@ pub(super) struct StatusReport {
     version: Option<String>,
     /// Free and total bytes of its disk.
     disk: Option<(i64, i64)>,
-    /// The address of its dashboard, and whether it uses TLS.
+    /// The address of the member's dashboard, and whether the dashboard uses TLS.
     dashboard: Option<(SocketAddr, bool)>,
 }
 

@@ -17,7 +17,7 @@ const BYTES: &str = "bytes";
 const COUNT_HARD: &str = "countHardLimit";
 const BYTES_HARD: &str = "byteHardLimit";
 
-/// Each option, the limit that it sets, and its description.
+/// For each quota limit: the option, the limit and the description.
 const OPTIONS: [(&str, &str, &str); 4] = [
     ("n", COUNT, "num soft quota"),
     ("b", BYTES, "bytes soft quota"),

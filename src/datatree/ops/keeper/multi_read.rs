@@ -59,8 +59,8 @@ pub fn multi_read(
     }
 }
 
-/// The sum of [`estimate_response_bytes`] over a multiRead's operations, or `None` if there are too many or one is malformed. Also
-/// handles ZooKeeper's multiRead, which has the same records.
+/// The sum of [`estimate_response_bytes`] over a multiRead's operations, or `None` if there are too many or one is
+/// malformed. Also handles ZooKeeper's multiRead, which has the same records.
 pub fn multi_read_bytes(tree: &Tree, mut rest: &[u8], ids: &[Id]) -> Option<usize> {
     const PARTS_MAX: usize = 128;
     let mut bytes = 0;
