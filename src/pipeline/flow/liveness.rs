@@ -5,9 +5,9 @@
 //!
 //! | Why the server does not listen | How that is noticed | What the session gets |
 //! |---|---|---|
-//! | The connection is under backpressure. | [`Connection::is_kept_waiting`] | one more tick, again and again |
-//! | The I/O thread is busy with other clients. | [`PollWatermark`] | the same, unless the client was silent up to the watermark |
-//! | An I/O thread is blocked in an inline log write. | [`Liveness::record_disk_stall`] | the lost time, if connected here |
+//! | The connection is under backpressure. | [`Connection::is_kept_waiting`] | one more tick at each expiry check |
+//! | The I/O thread is busy. | [`PollWatermark`] | the same, unless the client was silent up to that mark |
+//! | An inline log write blocks an I/O thread. | [`Liveness::record_disk_stall`] | the lost time, if connected here |
 //! | The whole process is paused. | [`Liveness::detect_process_pause`] | the lost time |
 //! | The leader is shutting down. | [`Liveness::suspend_expiry`] | no expiry here: the next leader decides |
 //!
