@@ -66,6 +66,33 @@ impl TreeLimit {
         tree.content_bytes().saturating_add_signed(growth) <= self.content_bytes_max()
             && tree.memory_bytes().saturating_add_signed(growth) <= self.memory_bytes_max()
     }
+
+    /// For a write that does not fit: what takes the memory, and what the operator can do.
+    pub(super) fn explain_refusal(&self, tree: &Tree, growth: isize) -> String {
+        let (free_slots, checkpoint) = (tree.free_slot_bytes(), tree.checkpoint_bytes());
+        let content = tree.content_bytes().saturating_add_signed(growth);
+        let (bytes_max, advice) = if content > self.content_bytes_max() {
+            (self.content_bytes_max(), "delete znodes".to_owned())
+        } else if free_slots > checkpoint {
+            let advice = format!(
+                "deleted znodes left {} MiB of free slots between the remaining znodes: restart the servers one at a \
+                 time to release the slots",
+                free_slots >> 20
+            );
+            (tree.content_bytes(), advice)
+        } else {
+            let advice = format!(
+                "{} MiB are held for a checkpoint: wait for the checkpoint",
+                checkpoint >> 20
+            );
+            (tree.content_bytes(), advice)
+        };
+        format!(
+            "refusing writes that grow the tree beyond {} MiB; {advice}, or give {} more memory",
+            bytes_max >> 20,
+            self.owner()
+        )
+    }
 }
 
 /// Call once a request is validated. `record` is the transaction's record. For a multi, the net effect counts.
@@ -80,10 +107,8 @@ pub(super) fn check(ctx: &mut WriteContext<'_>, record: &[u8]) -> Result<(), Err
         tracing::error!(
             session = %ctx.session,
             path = ?leading_path(record),
-            "the memory is nearly full: refusing writes that grow the tree beyond {} MiB; delete znodes, or give {} \
-             more memory",
-            limit.content_bytes_max() >> 20,
-            limit.owner()
+            "the memory is nearly full: {}",
+            limit.explain_refusal(ctx.tree, ctx.pending.tree_growth(ctx.tree))
         );
     }
     Err(ErrorCode::SYSTEM_ERROR)

@@ -119,6 +119,8 @@ const LOAD_FACTOR_MAX: (usize, usize) = (3, 4);
 /// A table grows by only 25% to save memory, because all tables grow at about the same time.
 const GROWTH: (usize, usize) = (5, 4);
 const LENGTH_MIN: usize = 4;
+/// A longer table shrinks to a load factor of 1/2 when the load factor falls below 1/3.
+const SHRUNK_LENGTH_MIN: usize = 64;
 
 impl Table {
     fn home(&self, tag: u32) -> usize {
@@ -174,6 +176,10 @@ impl Table {
     fn grow(&mut self) {
         let length =
             (self.entries.len() * GROWTH.0 / GROWTH.1).max(self.entries.len() + LENGTH_MIN);
+        self.resize(length);
+    }
+
+    fn resize(&mut self, length: usize) {
         let empty = vec![Entry::EMPTY; length].into_boxed_slice();
         for entry in std::mem::replace(&mut self.entries, empty) {
             if entry != Entry::EMPTY {
@@ -195,6 +201,9 @@ impl Table {
             next = self.next_slot(next);
         }
         self.entries[hole] = Entry::EMPTY;
+        if self.entries.len() > SHRUNK_LENGTH_MIN.max(self.used * 3) {
+            self.resize(SHRUNK_LENGTH_MIN.max(self.used * 2));
+        }
     }
 }
 
@@ -262,6 +271,11 @@ mod tests {
             let length = table.entries.len();
             assert!(table.used * LOAD_FACTOR_MAX.1 <= length * LOAD_FACTOR_MAX.0);
             assert!(n < 100 || table.used * 2 > length);
+        }
+        for n in 0..10_000u32 {
+            let found = table.find(n.wrapping_mul(0x9e37_79b9), |id| id == NodeId(n));
+            table.remove(found.expect("it was inserted").0);
+            assert!(table.entries.len() <= SHRUNK_LENGTH_MIN.max(table.used * 3));
         }
     }
 }

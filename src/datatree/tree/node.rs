@@ -5,6 +5,8 @@
 //! which is allocated with the first child and then kept. Most nodes are leaves, and pay only for an eight-byte
 //! pointer.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -171,6 +173,13 @@ impl Node {
         node
     }
 
+    fn free_slot(next_free: NodeId) -> Node {
+        let mut slot = Node::new("", None);
+        slot.flags.set(LIVE, false);
+        slot.next = next_free;
+        slot
+    }
+
     fn fill(&mut self, name: &[u8], data: Option<&[u8]>) {
         let bytes = data.unwrap_or_default();
         let mut buf = Vec::with_capacity(name.len() + bytes.len());
@@ -310,65 +319,178 @@ impl Node {
 
 const CHUNK: usize = 4096;
 
-/// Nodes by id. A chunk never moves.
-#[derive(Debug, Default)]
+/// The slots of [`CHUNK`] consecutive ids. A chunk without live nodes has no slots.
+#[derive(Debug)]
+struct Chunk {
+    slots: Vec<Node>,
+    /// The most recently freed slot. Free slots are linked through [`Node::next`].
+    first_free: NodeId,
+    live: u32,
+}
+
+impl Chunk {
+    const EMPTY: Chunk = Chunk {
+        slots: Vec::new(),
+        first_free: NodeId::NONE,
+        live: 0,
+    };
+}
+
+/// Nodes by id. A node never moves, so a chunk is released only with its last node. Checkpoints and cursors keep ids of
+/// deleted nodes, so an id in a released chunk still reads as a free slot.
+#[derive(Debug)]
 pub(super) struct Slab {
-    chunks: Vec<Vec<Node>>,
-    free: Vec<NodeId>,
+    chunks: Vec<Chunk>,
+    /// The indexes of chunks that are not full. The lowest is filled first, so that the higher ones can drain.
+    not_full: BinaryHeap<Reverse<usize>>,
+    /// The buffer of one released chunk, so that creating and deleting a node at a chunk boundary does not allocate.
+    spare: Vec<Node>,
+    /// Stands in for every slot of a released chunk.
+    released: Node,
     live: usize,
+    free: usize,
+    id_bound: u32,
+}
+
+impl Default for Slab {
+    fn default() -> Slab {
+        Slab {
+            chunks: Vec::new(),
+            not_full: BinaryHeap::new(),
+            spare: Vec::new(),
+            released: Node::free_slot(NodeId::NONE),
+            live: 0,
+            free: 0,
+            id_bound: 0,
+        }
+    }
 }
 
 impl Slab {
     pub(super) fn insert(&mut self, node: Node) -> NodeId {
+        let index = self.not_full.peek().map_or(self.chunks.len(), |at| at.0);
+        if index == self.chunks.len() {
+            self.chunks.push(Chunk::EMPTY);
+            self.not_full.push(Reverse(index));
+        }
+        let chunk = &mut self.chunks[index];
+        if chunk.live == 0 {
+            chunk.slots = std::mem::take(&mut self.spare);
+            chunk.slots.reserve_exact(CHUNK);
+        }
         self.live += 1;
-        if let Some(id) = self.free.pop() {
-            *self.get_mut(id) = node;
+        chunk.live += 1;
+        if chunk.live as usize == CHUNK {
+            self.not_full.pop();
+        }
+        if chunk.first_free != NodeId::NONE {
+            let id = chunk.first_free;
+            let slot = std::mem::replace(&mut chunk.slots[id.0 as usize % CHUNK], node);
+            assert!(!slot.is_live(), "a slot is used twice");
+            chunk.first_free = slot.next;
+            self.free -= 1;
             return id;
         }
-        if self.chunks.last().is_none_or(|c| c.len() == CHUNK) {
-            self.chunks.push(Vec::with_capacity(CHUNK));
-        }
-        let chunk_index = self.chunks.len() - 1;
-        let chunk = &mut self.chunks[chunk_index];
-        let id = chunk_index * CHUNK + chunk.len();
+        let id = index * CHUNK + chunk.slots.len();
         assert!(id < u32::MAX as usize, "more than 2^32 - 1 nodes");
-        chunk.push(node);
+        chunk.slots.push(node);
+        self.id_bound = self.id_bound.max(id as u32 + 1);
         NodeId(id as u32)
     }
 
     pub(super) fn remove(&mut self, id: NodeId) -> Node {
         assert!(self.get(id).is_live(), "a slot is freed twice");
+        let index = id.0 as usize / CHUNK;
+        let chunk = &mut self.chunks[index];
+        if chunk.live as usize == CHUNK {
+            self.not_full.push(Reverse(index));
+        }
+        let free_slot = Node::free_slot(std::mem::replace(&mut chunk.first_free, id));
+        let node = std::mem::replace(&mut chunk.slots[id.0 as usize % CHUNK], free_slot);
+        chunk.live -= 1;
         self.live -= 1;
-        self.free.push(id);
-        let mut gone = Node::new("", None);
-        gone.flags.set(LIVE, false);
-        std::mem::replace(self.get_mut(id), gone)
+        self.free += 1;
+        if chunk.live == 0 {
+            self.free -= chunk.slots.len();
+            self.spare = std::mem::replace(chunk, Chunk::EMPTY).slots;
+            self.spare.clear();
+        }
+        node
     }
 
+    #[inline]
     pub(super) fn get(&self, id: NodeId) -> &Node {
-        &self.chunks[id.0 as usize / CHUNK][id.0 as usize % CHUNK]
+        let slots = &self.chunks[id.0 as usize / CHUNK].slots;
+        slots.get(id.0 as usize % CHUNK).unwrap_or(&self.released)
     }
 
+    /// The node must be live.
     pub(super) fn get_mut(&mut self, id: NodeId) -> &mut Node {
-        &mut self.chunks[id.0 as usize / CHUNK][id.0 as usize % CHUNK]
+        &mut self.chunks[id.0 as usize / CHUNK].slots[id.0 as usize % CHUNK]
     }
 
     pub(super) fn len(&self) -> usize {
         self.live
     }
 
-    /// The number of slots, including free ones. All ids are below this.
+    /// The number of free slots that still take memory.
+    #[inline]
+    pub(super) fn free_count(&self) -> usize {
+        self.free
+    }
+
+    /// The number of slots, including free and released ones. All ids ever returned are below this.
     pub(super) fn slot_count(&self) -> u32 {
-        let last = self.chunks.last().map_or(0, |chunk| chunk.len());
-        (self.chunks.len().saturating_sub(1) * CHUNK + last) as u32
+        self.id_bound
     }
 
     pub(super) fn live(&self) -> impl Iterator<Item = (NodeId, &Node)> {
-        self.chunks
-            .iter()
-            .flatten()
-            .enumerate()
-            .filter(|(_, n)| n.is_live())
-            .map(|(i, n)| (NodeId(i as u32), n))
+        let chunks = self.chunks.iter().enumerate();
+        chunks
+            .flat_map(|(index, chunk)| (index * CHUNK..).zip(&chunk.slots))
+            .filter(|(_, node)| node.is_live())
+            .map(|(id, node)| (NodeId(id as u32), node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn slab_matches_a_model_while_chunks_are_released_and_refilled() {
+        let (mut slab, mut model) = (Slab::default(), BTreeMap::new());
+        let mut serial = 0;
+        // Each round inserts nodes, and then removes a range of ids. The last number is the free slots that remain.
+        for (inserts, removed, free) in [
+            (3 * CHUNK + 5, CHUNK - 2..2 * CHUNK + 3, 5),
+            (3, 3 * CHUNK..4 * CHUNK, 3),
+            (10, 0..CHUNK + 4, 7),
+            (3 * CHUNK, 1..2, 1),
+            (1, 0..9 * CHUNK, 0),
+            (2, 0..1, 1),
+        ] {
+            for _ in 0..inserts {
+                serial += 1;
+                let mut node = Node::new("", None);
+                node.czxid = serial;
+                assert_eq!(model.insert(slab.insert(node), serial), None);
+            }
+            for id in removed.map(|id| NodeId(id as u32)) {
+                if let Some(serial) = model.remove(&id) {
+                    assert_eq!(slab.remove(id).czxid, serial);
+                }
+            }
+            let live = slab.live().map(|(id, node)| (id, node.czxid));
+            assert!(live.eq(model.clone()));
+            for id in (0..slab.slot_count()).map(NodeId) {
+                assert_eq!(slab.get(id).is_live(), model.contains_key(&id));
+            }
+            let slots: usize = slab.chunks.iter().map(|chunk| chunk.slots.len()).sum();
+            assert_eq!((slab.len(), slab.free_count()), (model.len(), free));
+            assert_eq!(slots, model.len() + free);
+        }
     }
 }

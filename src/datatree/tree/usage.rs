@@ -8,11 +8,11 @@ use base::memory::Account;
 
 use super::Tree;
 use super::acl::AclList;
-use super::node::{Dir, Kind, Node, NodeId};
+use super::node::{Dir, Kind, Node};
 use crate::auth::AclEntry;
 
-/// A znode's slot in the slab, and its entry in the path index at the average load factor. Both outlive the znode, and
-/// are reused.
+/// A znode's slot in the slab, and its entry in the path index at the average load factor. Both may outlive the znode,
+/// and are then reused.
 const SLOT_BYTES: usize = size_of::<Node>() + 12;
 /// An entry in the set of a session's ephemerals, of containers or of TTL znodes.
 const SET_ENTRY_BYTES: usize = 10;
@@ -56,9 +56,13 @@ impl Tree {
     /// The content and the overhead.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
-        let free_slots = self.slab.slot_count() as usize - self.slab.len();
-        let for_reuse = free_slots * (SLOT_BYTES + size_of::<NodeId>());
-        self.content_bytes() + for_reuse + self.checkpoint_bytes()
+        self.content_bytes() + self.free_slot_bytes() + self.checkpoint_bytes()
+    }
+
+    /// The slots of deleted znodes that share a chunk with live znodes. Only new znodes can use that memory.
+    #[inline]
+    pub(crate) fn free_slot_bytes(&self) -> usize {
+        self.slab.free_count() * SLOT_BYTES
     }
 
     /// The memory that one more znode with this ACL adds to the ACL table.
@@ -100,7 +104,8 @@ mod tests {
     use base::ids::{SessionId, Zxid};
     use proptest::prelude::*;
 
-    use super::super::NewNode;
+    use super::super::cursor::Cursor;
+    use super::super::{NewNode, NodeId};
     use super::*;
 
     fn create(tree: &mut Tree, path: &str, data_len: usize, kind: Kind) -> Option<NodeId> {
@@ -186,6 +191,51 @@ mod tests {
         );
         checkpoint(&mut tree);
         assert_eq!(tree.checkpoint_bytes(), 0);
+    }
+
+    fn create_many(tree: &mut Tree, prefix: &str) -> Vec<NodeId> {
+        let paths = (0..20_000).map(|n| format!("/{prefix}{n}"));
+        paths
+            .map(|path| create(tree, &path, 0, Kind::Persistent).unwrap())
+            .collect()
+    }
+
+    #[test]
+    fn deleting_znodes_gives_their_slots_back() {
+        let mut tree = Tree::new(true);
+        let ids = create_many(&mut tree, "a");
+        checkpoint(&mut tree);
+        let full = tree.memory_bytes();
+        ids.into_iter().for_each(|id| tree.delete(id, 2));
+        checkpoint(&mut tree);
+        assert!(tree.memory_bytes() < full / 4, "{}", tree.memory_bytes());
+        create_many(&mut tree, "b");
+        checkpoint(&mut tree);
+        assert_eq!(tree.memory_bytes(), full);
+    }
+
+    #[test]
+    fn ids_of_released_slots_read_as_deleted() {
+        let mut tree = Tree::bare(true);
+        let mut ids = create_many(&mut tree, "a");
+        tree.set_last_zxid(Zxid(1));
+        let (mut image, mut cursor) = (tree.begin_image(), Cursor::new(&tree));
+        let last = ids.pop().unwrap();
+        ids.iter().for_each(|id| tree.delete(*id, 2));
+        assert!(ids.iter().all(|id| tree.live_node(*id).is_none()));
+        tree.fetch_nodes(&ids);
+        let mut taken = 0;
+        while tree.take_nodes(&mut image, 1000, |_, _| taken += 1) {}
+        assert_eq!(taken, 20_001);
+        let mut visited = Vec::new();
+        cursor.advance(&tree, |path, _| {
+            visited.push(path.to_owned());
+            true
+        });
+        assert_eq!(visited, ["", "/a19999"]);
+        let all: Vec<_> = tree.all().map(|(id, _)| id).collect();
+        assert_eq!(all, [NodeId::ROOT, last]);
+        assert_eq!(tree.some(NodeId::ROOT, u32::MAX).0.count(), 2);
     }
 
     #[test]

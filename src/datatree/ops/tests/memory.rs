@@ -142,3 +142,37 @@ fn smaller_voter_lowers_the_limit() {
         ErrorCode::OK
     );
 }
+
+#[test]
+fn refusal_names_what_takes_the_memory() {
+    let (mut server, _) = small_server();
+    let explain = |server: &Server| {
+        let growth = DATA.len() as isize;
+        server
+            .rules
+            .tree_limit
+            .explain_refusal(&server.tree, growth)
+    };
+    let paths: Vec<_> = (0..4000).map(|n| format!("/empty{n}")).collect();
+    for path in &paths {
+        server.submit(1, OpCode::CREATE, &create(path, b"", 0));
+    }
+    server.apply(usize::MAX);
+    // The root keeps the chunk of these znodes.
+    for path in &paths {
+        server.submit(1, OpCode::DELETE, &delete(path));
+    }
+    server.apply(usize::MAX);
+    fill(&mut server);
+    assert!(explain(&server).contains("restart the servers"));
+
+    let (mut server, _) = small_server();
+    fill(&mut server);
+    assert!(explain(&server).contains("delete znodes"));
+    let _image = server.tree.begin_image();
+    for n in 0..50 {
+        server.submit(1, OpCode::DELETE, &delete(&format!("/{n}")));
+    }
+    server.apply(usize::MAX);
+    assert!(explain(&server).contains("wait for the checkpoint"));
+}
