@@ -7,6 +7,7 @@ use base::time_slice::TimeSlice;
 use datatree::auth::Id;
 use datatree::ops::{self, Read, Route};
 use datatree::tree::Tree;
+use proto::quorum::QuorumPacket;
 
 /// The time for a request of negligible size.
 const REQUEST_NANOS: u64 = 1000;
@@ -15,6 +16,8 @@ const READ_BYTES_PER_NANO: usize = 4;
 /// Child lists and writes take longer per byte, because they visit znodes and ACL entries instead of copying memory.
 const NEW_LIST_NANOS_PER_BYTE: usize = 4;
 const WEIGHT_NANOS_PER_BYTE: usize = 12;
+/// A packet, and the session id, cxid and type that precede the request's body.
+const FORWARDED_BYTES: usize = size_of::<QuorumPacket>() + 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cost {
@@ -47,6 +50,13 @@ impl Cost {
         let ids: usize = ids.iter().map(|id| id.scheme.len() + id.id.len()).sum();
         let nanos = body.len() + forwarding.weight * WEIGHT_NANOS_PER_BYTE;
         Cost::new(body.len() + ids + forwarding.weight, nanos)
+    }
+
+    /// What a learner charges for a forwarded write. At least what the leader charges for the packet in a backlog, or a
+    /// learner within its own limit could exhaust the leader's account with small writes.
+    #[inline]
+    pub fn forwarded_bytes(self, ids: &[Id]) -> usize {
+        self.bytes + FORWARDED_BYTES + ids.len() * size_of::<proto::Id<'_>>()
     }
 
     #[inline]

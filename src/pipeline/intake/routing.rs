@@ -264,8 +264,8 @@ impl<'a, 'b> Router<'a, 'b> {
         let number = forwarder.write(session.id, xid, op.code(), body, ids);
         self.batch.forwarded = true;
         let forwarding = ops::Forwarding::of(op, body, ids);
-        let cost = Cost::of_write(&forwarding, body, ids);
-        forwarder.hold_until_delivered(number, context.limits.admission.charge(1, cost.bytes));
+        let bytes = Cost::of_write(&forwarding, body, ids).forwarded_bytes(ids);
+        forwarder.hold_until_delivered(number, context.limits.admission.charge(1, bytes));
         if context.settings.audit {
             let audits = &self.batch.stages.finalize.audits;
             audits.add((session.id, number.into()), self.client, ids, op, body);

@@ -36,6 +36,16 @@ fn forwarded_write_completes_when_its_txn_is_delivered() {
 }
 
 #[test]
+fn small_forwarded_write_is_charged_with_its_packet() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    let frame = create(1, "/a", 0);
+    learner.rig.send(&peer, &frame);
+    let packet = size_of::<proto::quorum::QuorumPacket>() + size_of::<proto::Id<'_>>();
+    assert!(learner.pipeline().outstanding_bytes() >= frame.len() + packet);
+}
+
+#[test]
 fn txns_of_other_sessions_complete_no_request() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
