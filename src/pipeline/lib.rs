@@ -401,6 +401,11 @@ impl Pipeline {
         self.limits.admission.bytes_max()
     }
 
+    /// Lowers [`Pipeline::outstanding_bytes_max`] to what the leader can queue for this learner, if known.
+    pub fn set_forwarding_window(&self, bytes: Option<usize>) {
+        self.limits.admission.set_window(bytes);
+    }
+
     /// Handles one batch: the complete frames at the front of `input`, as far as flow control allows. Without `grants`
     /// the batch is not subject to the scheduler.
     #[inline]

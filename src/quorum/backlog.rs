@@ -6,6 +6,9 @@
 //! budget, so none waits for another's backlog. The queued requests are charged to the memory budget; when their
 //! account is exhausted, the learner with the largest backlog is disconnected. All of this runs as [`DeferredAction`]
 //! work, one action at a time.
+//!
+//! So that ordinary load does not exhaust the account, each learner is given a window, and makes its own clients wait
+//! beyond that. A Java learner knows no window.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -125,6 +128,13 @@ fn cancel(packet: &mut QuorumPacket, session: SessionId) {
 }
 
 impl QuorumPeer {
+    /// The bytes that each of `learners` may have in flight. All windows together take half of the account. The other
+    /// half is for Java learners, for what admission lets in beyond a window, and for windows that have just shrunk.
+    pub(super) fn learner_window(&self, learners: usize) -> usize {
+        let share = self.pipeline.settings().memory.backlogs.limit() / 2 / learners;
+        share.min(self.pipeline.outstanding_bytes_max())
+    }
+
     /// Called when a session has moved to this follower, or to its observer `to`. The session's writes that are still
     /// queued from other observers must not take effect after its newer writes. The leader cannot reject them, because
     /// they all arrive on the same link.
@@ -145,8 +155,8 @@ impl QuorumPeer {
         let Some(link) = self.link(id) else { return };
         let upstream = self.upstream.read().clone();
         let upstream = upstream.as_deref();
-        // A learner with the same memory forwards at most this much for its own clients, and so never waits for its
-        // share. Below this load, requests bypass the backlog.
+        // No learner's window is larger, so a learner within its window never waits for its share on a leader. Below
+        // this load, requests bypass the backlog.
         let window = self.pipeline.outstanding_bytes_max();
         let (load, share) = match upstream {
             None => (self.pipeline.outstanding_bytes(), window + window / 2),

@@ -6,6 +6,9 @@
 //! A greeting then has eight bytes with the limit of the learner's memory account for the tree. The leader refuses
 //! writes that would not fit on the smallest voter, because followers cannot refuse what is committed.
 //!
+//! To a learner that sent this limit, UPTODATE and PING have eight bytes in the same position with the learner's
+//! window: the bytes of requests that the learner may have in flight. See [`crate::backlog`].
+//!
 //! The leader cannot see observers that a follower serves. The follower lists them in the `authinfo` of each ping
 //! response, which is otherwise unused there.
 
@@ -23,7 +26,7 @@ use crate::{Core, DeferredAction, QuorumPeer};
 
 /// The trailing byte in the greeting of a learner that supports the extensions.
 const SUPPORTS_EXTENSIONS: u8 = 1;
-/// The bytes for the extensions and for TTL znodes, which precede the tree limit in a greeting.
+/// The bytes for the extensions and for TTL znodes, which precede the tree limit or the window.
 const FLAG_BYTES: usize = 2;
 
 /// What a learner supports. The discriminants appear on the wire, in a follower's list of observers.
@@ -76,7 +79,7 @@ pub(super) struct ExtensionState {
     last_heard: BTreeMap<ServerId, Support>,
     /// Members seen during the current role. Any other member may have been rolled back to Java.
     known: BTreeSet<ServerId>,
-    /// The tree limits that the learners of the current role have announced.
+    /// The tree limits that the learners of the current role have announced. These learners also obey a window.
     link_limits: BTreeMap<LinkId, usize>,
     /// Each member's last known tree limit. It applies while the member is down too, so that the member can return.
     member_limits: BTreeMap<ServerId, usize>,
@@ -125,6 +128,12 @@ fn has_ttl(trailer: &[u8]) -> bool {
     trailer.get(1) == Some(&1)
 }
 
+/// Reads the tree limit or the window.
+fn byte_count(trailer: &[u8]) -> Option<usize> {
+    let bytes = trailer.get(FLAG_BYTES..)?.first_chunk()?;
+    Some(u64::from_be_bytes(*bytes) as usize)
+}
+
 impl QuorumPeer {
     fn has_extensions(&self) -> bool {
         self.pipeline.rules().extensions.is_enabled()
@@ -146,6 +155,7 @@ impl QuorumPeer {
         core.extended.known.clear();
         core.extended.link_limits.clear();
         core.extended.served = Served::default();
+        self.pipeline.set_forwarding_window(None);
     }
 
     /// Records the support and the tree limit announced in a learner's greeting.
@@ -156,11 +166,8 @@ impl QuorumPeer {
             }
             _ => core.extended.links.remove(&link),
         };
-        let limit = greeting
-            .data_or_empty()
-            .get(LearnerInfo::LEN + FLAG_BYTES..);
-        if let Some(bytes) = limit.and_then(<[u8]>::first_chunk) {
-            let bytes = u64::from_be_bytes(*bytes) as usize;
+        let trailer = greeting.data_or_empty().get(LearnerInfo::LEN..);
+        if let Some(bytes) = trailer.and_then(byte_count) {
             core.extended.link_limits.insert(link, bytes);
         }
     }
@@ -250,12 +257,18 @@ impl QuorumPeer {
                 let limit = self.pipeline.settings().memory.tree.limit() as u64;
                 append(&[&flags[..], &limit.to_be_bytes()].concat());
             }
-            PacketKind::UPTODATE | PacketKind::PING
-                if self.has_extensions() && core.extended.links.contains_key(&link) =>
-            {
-                let served = core.extended.served;
-                let all_have_ttl = rules.extended_types && served.others_have_ttl;
-                append(&[served.reach as u8, all_have_ttl.into()]);
+            PacketKind::UPTODATE | PacketKind::PING => {
+                let state = &core.extended;
+                let flags = (self.has_extensions() && state.links.contains_key(&link)).then(|| {
+                    let all_have_ttl = rules.extended_types && state.served.others_have_ttl;
+                    [state.served.reach as u8, all_have_ttl.into()]
+                });
+                if state.link_limits.contains_key(&link) {
+                    let window = self.learner_window(state.link_limits.len()) as u64;
+                    append(&[&flags.unwrap_or_default()[..], &window.to_be_bytes()].concat());
+                } else if let Some(flags) = flags {
+                    append(&flags);
+                }
             }
             _ => {}
         }
@@ -282,8 +295,12 @@ impl QuorumPeer {
                 set_served(&mut core, served);
             }
             Status::Observing(_) => set_served(&mut core, served),
-            Status::Looking | Status::Leading => {}
+            Status::Looking | Status::Leading => return self.finish(core),
         }
+        // The requests of this follower's observers reach the leader on the same link.
+        let sharers = 1 + core.extended.link_limits.len();
+        let window = byte_count(last.data_or_empty()).map(|bytes| bytes / sharers);
+        self.pipeline.set_forwarding_window(window);
         self.finish(core);
     }
 }

@@ -26,6 +26,8 @@ const SMALL_BYTES_MAX: usize = 16 << 10;
 pub struct Admission {
     requests_max: usize,
     memory: Account,
+    /// On a learner, the bytes that the leader can queue for this server.
+    window_bytes: AtomicUsize,
     requests: AtomicUsize,
     /// Running totals, so that a waiter can tell when the bytes that were ahead of it have been released.
     charged_bytes: AtomicU64,
@@ -40,6 +42,7 @@ impl Admission {
         Admission {
             requests_max,
             memory,
+            window_bytes: AtomicUsize::new(usize::MAX),
             requests: AtomicUsize::new(0),
             charged_bytes: AtomicU64::new(0),
             released_bytes: AtomicU64::new(0),
@@ -79,7 +82,15 @@ impl Admission {
 
     #[inline]
     pub fn bytes_max(&self) -> usize {
-        hooks::scaled(BYTES_MAX).min(self.memory.limit() / COPIES)
+        let own = hooks::scaled(BYTES_MAX).min(self.memory.limit() / COPIES);
+        own.min(self.window_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Applies a leader's limit on top of this server's own. A larger window wakes nobody: a write waits only while
+    /// permits are held, and the next release wakes the head.
+    pub fn set_window(&self, bytes: Option<usize>) {
+        let bytes = bytes.unwrap_or(usize::MAX);
+        self.window_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Decides on a write of this cost, from a connection with `pending` earlier requests.

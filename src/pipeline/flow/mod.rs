@@ -15,7 +15,9 @@
 //!    write holds an admission permit until the transaction is applied or dropped, even if the connection closes first.
 //!    Beyond the limit, a connection gets one small write in at a time, and large writes are admitted one by one. The
 //!    total therefore exceeds the limit by at most one batch for each connection. A leader cannot stop reading a
-//!    learner's link, which also carries acknowledgements, so each learner applies the limit to what it forwards.
+//!    learner's link, which also carries acknowledgements, so each learner applies the limit to what it forwards,
+//!    lowered to the window that the leader announces. A Java learner ignores the window, and is disconnected if its
+//!    requests exhaust the leader's account for backlogs.
 //! 4. **A connection's request queue** holds the requests behind its writes, and is limited by count and by the
 //!    estimated [`cost`] of the responses. A read that is too expensive stays in the receive buffer instead.
 //! 5. **The send buffer** blocks its connection above a high-water mark. Only watch events and the queued responses can

@@ -18,6 +18,17 @@ struct Learner {
 
 impl Learner {
     async fn join(member: &QuorumPeer, port: u16, kind: PacketKind, serverid: i64) -> Learner {
+        Learner::join_with(member, port, kind, serverid, &[]).await
+    }
+
+    /// `trailer` follows Java's part of the greeting.
+    async fn join_with(
+        member: &QuorumPeer,
+        port: u16,
+        kind: PacketKind,
+        serverid: i64,
+        trailer: &[u8],
+    ) -> Learner {
         let members = member.core.lock().peer.committed_config().clone();
         let host = &members.servers[&ServerId(1)].addresses[0].host;
         let stream = loop {
@@ -33,8 +44,9 @@ impl Learner {
             protocol_version: PROTOCOL_VERSION,
             config_version: 0,
         };
+        let greeting = [&info.encode()[..], trailer].concat();
         learner
-            .say(QuorumPacket::with_data(kind, 0, info.encode()))
+            .say(QuorumPacket::with_data(kind, 0, greeting))
             .await;
         learner.hears(PacketKind::LEADERINFO).await;
         learner
@@ -63,6 +75,13 @@ impl Learner {
                 None => assert_ne!(self.stream.read_buf(&mut self.received).await.unwrap(), 0),
             }
         }
+    }
+
+    /// The window in the next ping.
+    async fn window(&mut self) -> Option<usize> {
+        let ping = self.hears(PacketKind::PING).await;
+        let bytes = ping.data_or_empty().get(2..)?.first_chunk()?;
+        Some(u64::from_be_bytes(*bytes) as usize)
     }
 
     /// Forwards the writes, and acknowledges them. Returns their proposals.
@@ -384,5 +403,72 @@ async fn frozen_learner_is_closed_when_its_stubs_exhaust_the_account() {
     assert_eq!(account.refusals(), 1);
     until(|| member.core.lock().peer.learners().len() == 1 && account.used() == 0).await;
     follower.commit(vec![long_write(0)]).await;
+    stop(&member, disk);
+}
+
+/// The trailer of a learner with plenty of memory and without the extensions.
+const LARGE_LEARNER: [u8; 10] = [0, 0, 0, 0, 1, 0, 0, 0, 0, 0];
+
+/// Pings the follower as a leader that announces `window`, and returns the follower's limit.
+async fn announce(follower: &mut Follower, window: Option<u64>) -> usize {
+    let trailer = window.map(|bytes| [&[0, 0][..], &bytes.to_be_bytes()].concat());
+    let ping = QuorumPacket::with_data(PacketKind::PING, 0, trailer.unwrap_or_default());
+    follower.say(&[ping]).await;
+    while follower.hears().await.kind != PacketKind::PING {}
+    follower.member.pipeline.outstanding_bytes_max()
+}
+
+#[tokio::test]
+async fn follower_admits_no_more_than_the_window_of_its_current_leader() {
+    let mut follower = Follower::serving().await;
+    let member = follower.member.clone();
+    let own = member.pipeline.outstanding_bytes_max();
+    assert_eq!(announce(&mut follower, Some(5000)).await, 5000);
+    assert_eq!(announce(&mut follower, Some(u64::MAX)).await, own);
+    assert_eq!(announce(&mut follower, Some(6000)).await, 6000);
+    let link = *member.links.lock().keys().next().unwrap();
+    member.input(Input::Down(link));
+    assert_eq!(member.pipeline.outstanding_bytes_max(), own);
+    stop(&member, follower.disk);
+}
+
+#[tokio::test]
+async fn follower_shares_its_window_with_its_observers() {
+    let mut follower = Follower::serving_with("observerMasterPort=9891\n").await;
+    let member = follower.member.clone();
+    assert_eq!(announce(&mut follower, Some(6000)).await, 6000);
+    let kind = PacketKind::OBSERVERINFO;
+    let mut observer = Learner::join_with(&member, 9891, kind, 9, &LARGE_LEARNER).await;
+    assert_eq!(announce(&mut follower, Some(6000)).await, 3000);
+    // A ping may have been sent before the announcement.
+    let shared = async { while observer.window().await != Some(3000) {} };
+    tokio::time::timeout(PATIENCE, shared).await.unwrap();
+    stop(&member, follower.disk);
+}
+
+#[tokio::test]
+async fn windows_of_all_learners_fit_in_the_backlogs_of_the_leader() {
+    let dir = tempfile::tempdir().unwrap();
+    let zoo_cfg = format!(
+        "dataDir={}\ntickTime=200\ninitLimit=1000\nsyncLimit=1000\nstandaloneEnabled=false\n\
+         server.1={}:9888:9889:participant;2181\n",
+        dir.path().display(),
+        own_host(),
+    );
+    let (member, inbox, disk) = member_of(dir.path(), &zoo_cfg).await;
+    member.begin(inbox, NoListeners);
+    until(|| member.pipeline.role() == Role::Leading).await;
+    let kind = PacketKind::OBSERVERINFO;
+    let account = &member.pipeline.settings().memory.backlogs;
+    let mut learners = Vec::new();
+    for id in 10..16 {
+        let mut learner = Learner::join_with(&member, 9888, kind, id, &LARGE_LEARNER).await;
+        let window = learner.window().await.expect("a window is announced");
+        learners.push(learner);
+        assert!((1..=member.pipeline.outstanding_bytes_max()).contains(&window));
+        assert!(window * learners.len() <= account.limit());
+    }
+    let mut java = Learner::join(&member, 9888, kind, 20).await;
+    assert_eq!(java.hears(PacketKind::PING).await.data_or_empty(), [0; 0]);
     stop(&member, disk);
 }
