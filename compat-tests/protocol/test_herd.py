@@ -1,13 +1,16 @@
-"""Many clients read one large znode faster than the network carries the responses, on a server with little memory."""
+"""Many clients read or write large values at once, on a server with little memory."""
 
 import os
 import select
 import socket
+import struct
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from harness import wire
 from harness.ports import free_port
+from harness.session import set_body
 from harness.waiting import PATIENCE, eventually
 from harness.wire import CHILDREN2, GET, Lost, text
 from security.tls.stores import NETTY, client_context, store_settings
@@ -108,3 +111,59 @@ def test_clients_that_keep_old_values_alive_are_evicted_oldest_first(start_serve
         finish_read(readers[0])
     assert finish_read(readers[-1]).blob() == bytes([39]) * VALUE_BYTES
     assert finish_read(bystander).blob() == bytes(VALUE_BYTES)
+
+
+def test_readers_take_turns_with_a_changing_list_that_exceeds_the_account(start_server, sandbox):
+    server = start_server(kind="ferrokeeper", settings=SMALL_MEMORY)
+    writer, names = server.session(), [f"{n:03}" * 30_000 for n in range(150)]
+    writer.create("/queue")
+    for name in names:
+        writer.create(f"/queue/{name}")
+    assert sum(map(len, names)) > int(server.mntr()["memory_output_limit_bytes"])
+
+    first = start_read(sandbox, server.port, CHILDREN2, "/queue")
+    writer.delete(f"/queue/{names[0]}")
+    second = server.connect()
+    second.send(CHILDREN2, text("/queue") + b"\0")
+    writer.delete(f"/queue/{names[1]}")
+
+    assert finish_read(first).take(">i") == len(names)
+    assert finish_read(second).take(">i") < len(names)
+    assert evictions(server) == 0
+
+
+def start_write(sandbox, server, timeout_ms):
+    """Returns a connection that has sent the beginning of a large write, and the rest of that write."""
+    writer = wire.Connection(server.port, timeout_ms)
+    sandbox.on_close(writer.drop)
+    request = wire.blob(struct.pack(">ii", 1, wire.SET) + set_body("/config", bytes(VALUE_BYTES), -1))
+    writer.socket.sendall(request[:1000])
+    return writer, request[1000:]
+
+
+def finish_write(writer, rest):
+    writer.socket.sendall(rest)
+    return writer.receive(1)[0]
+
+
+def test_herd_of_large_writes_waits_for_memory(start_server, sandbox):
+    server = start_server(kind="ferrokeeper", settings=SMALL_MEMORY)
+    server.session().create("/config")
+    herd = [start_write(sandbox, server, 600_000) for _ in range(50)]
+    with ThreadPoolExecutor(len(herd)) as pool:
+        assert list(pool.map(lambda write: finish_write(*write), herd)) == [0] * len(herd)
+    assert server.mntr()["memory_input_refusals"] == "0"
+
+
+def test_stalled_writers_are_evicted_for_a_waiting_writer_whose_session_survives(start_server, sandbox):
+    settings = SMALL_MEMORY | {"tickTime": 500, "minSessionTimeout": 1000}
+    server = start_server(kind="ferrokeeper", settings=settings)
+    server.session().create("/config")
+    fitting = int(server.mntr()["memory_input_limit_bytes"]) // VALUE_BYTES
+    stalled = [start_write(sandbox, server, 600_000) for _ in range(fitting)]
+    eventually("the reservations", lambda: int(server.mntr()["memory_input_bytes"]) > fitting * VALUE_BYTES)
+
+    # The session timeout is shorter than the wait.
+    assert finish_write(*start_write(sandbox, server, 2000)) == 0
+    server.wait_log("client does not complete its request")
+    assert 0 < int(server.mntr()["memory_input_refusals"]) <= len(stalled)

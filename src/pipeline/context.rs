@@ -15,6 +15,7 @@ use crate::client_log::ClientLog;
 use crate::clock::{SessionClock, wall_ms};
 use crate::flow::admission::Admission;
 use crate::flow::connection_throttle::ConnectionThrottle;
+use crate::flow::input_budget::InputBudget;
 use crate::flow::liveness::Liveness;
 use crate::flow::pacer::Limits;
 use crate::flow::throttle::{LargeRequests, RequestThrottle};
@@ -140,6 +141,7 @@ fn limits(settings: &Settings) -> Limits {
     );
     let connection_throttle = settings.connection_throttle.clone();
     Limits {
+        input: InputBudget::new(settings.memory.input.clone()),
         admission: Arc::new(admission),
         throttle: settings.request_throttle.clone().map(RequestThrottle::new),
         large_requests: LargeRequests::new(

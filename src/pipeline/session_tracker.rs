@@ -60,13 +60,19 @@ impl SessionTracker<'_> {
     }
 
     /// Call every second. Touches the sessions whose heartbeats are unread, and closes idle connections that no session
-    /// timeout covers: those before their handshake or after their last request.
+    /// timeout covers: those before their handshake or after their last request. Also ends the waits for memory that
+    /// stalled clients cause.
     pub fn check_connections(self, idle_timeout: Duration) {
         let (now, now_ms) = (Instant::now(), self.0.context.now_ms());
+        let input = &self.0.context.limits.input;
+        self.0.connections.output.check();
         for client in self.0.connections.all() {
             client.outbox().watermark.ask(now_ms);
             if client.is_idle_too_long(now, idle_timeout) {
                 client.kill();
+            } else if client.is_transfer_stalled(now_ms) && input.is_contended() {
+                input.account().count_refusal();
+                client.evict("client does not complete its request");
             } else {
                 self.touch_if_unread(&client, now_ms);
             }

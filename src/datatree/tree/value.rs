@@ -7,7 +7,7 @@
 //!
 //! While the tree has a value, the value counts as part of the tree. If the znode changes before all responses are
 //! sent, the value becomes an **orphan**, and is charged to the account of the responses until the last of them is
-//! sent.
+//! sent. One value never exhausts that account alone, or a very long child list could not be read while it changes.
 
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
@@ -97,13 +97,18 @@ impl Deref for Value {
     }
 }
 
+/// The most that one response is charged, whatever its size.
+pub fn response_charge_max(account: &Account) -> usize {
+    account.limit() / 4 * 3
+}
+
 impl Drop for TreeRef {
     fn drop(&mut self) {
         let large = &self.0;
         if Arc::strong_count(large) > 1
             && let Some(account) = large.account.get()
         {
-            let charge = account.reserve(large.bytes.len());
+            let charge = account.reserve(large.bytes.len().min(response_charge_max(account)));
             let is_first = large.orphan_charge.set(charge).is_ok();
             assert!(is_first, "the tree has one reference to a value");
         }
@@ -123,7 +128,7 @@ impl SharedValue {
         self.large.account.get_or_init(|| account.clone());
     }
 
-    /// The size of the whole value if it is an orphan, otherwise 0.
+    /// The charge for the whole value if it is an orphan, otherwise 0.
     pub fn charged_bytes(&self) -> usize {
         self.large.orphan_charge.get().map_or(0, Reservation::bytes)
     }
@@ -170,7 +175,7 @@ mod tests {
 
     #[test]
     fn orphan_is_charged_once_until_its_last_reader_is_done() {
-        let account = Account::with_limit(0);
+        let account = Account::with_limit(2 * LARGE);
         let value = Value::new(vec![1; LARGE]);
         let [first, second] = [(); 2].map(|()| value.share(0).expect("the value is large"));
         first.charge_when_orphaned(&account);

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use base::ids::{ConnId, Zxid};
+use base::ids::{ConnId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::{Mutex, MutexGuard};
 use datatree::auth::Id;
@@ -28,6 +28,7 @@ use super::send_buffer::{SendBuffer, SendStatus};
 pub use super::sink::Sink;
 use crate::flow::Blocked;
 use crate::flow::buffer_budget::BufferCharge;
+use crate::flow::input_budget::Transfer;
 use crate::flow::liveness::{self, PollWatermark};
 use crate::sasl::Exchange;
 
@@ -73,6 +74,8 @@ pub(crate) struct State {
     pub output: SendBuffer,
     /// Set while the task is waiting for something other than its socket.
     pub blocked: Option<Blocked>,
+    /// Set while memory is reserved for a large request.
+    transfer: Option<Transfer>,
     waker: Option<Waker>,
 }
 
@@ -91,8 +94,6 @@ pub struct Client {
     pub is_extended: AtomicBool,
     sink: Box<dyn Sink>,
     outbox: Arc<Outbox>,
-    /// The charge for the receive buffer. The task owns that buffer, but an eviction must release the charge at once.
-    pub(crate) input_charge: BufferCharge,
     state: Mutex<State>,
 }
 
@@ -105,7 +106,7 @@ pub enum Next {
     AwaitWritable,
     /// There is more to send, after yielding to other connections.
     SendOn,
-    /// The connection is blocked by its own requests or output. The task will be woken.
+    /// The connection is blocked by its own requests, or by unsent output. The task will be woken.
     Pause,
     /// All output is sent; wait for the peer to close. Closing first with unread input would reset the connection and
     /// could lose the last response.
@@ -121,7 +122,7 @@ impl Client {
         ids: Arc<[Id]>,
         sink: Box<dyn Sink>,
         outbox: Arc<Outbox>,
-        [input_charge, output_charge]: [BufferCharge; 2],
+        output_charge: BufferCharge,
     ) -> Client {
         let stats = ClientStats {
             min_latency_ms: AtomicI64::new(i64::MAX),
@@ -141,6 +142,7 @@ impl Client {
             output: SendBuffer::new(output_charge),
             lifecycle: Lifecycle::Open,
             blocked: None,
+            transfer: None,
             waker: None,
         };
         Client {
@@ -152,7 +154,6 @@ impl Client {
             is_extended: AtomicBool::new(false),
             sink,
             outbox,
-            input_charge,
             state: Mutex::new(state),
         }
     }
@@ -201,7 +202,13 @@ impl Client {
         let mut state = self.state.lock();
         state.kill();
         wake(state);
-        self.input_charge.set(0);
+    }
+
+    /// Closes the connection to free its memory, and tells the operator why.
+    pub(crate) fn evict(&self, why: &str) {
+        let session = self.session().map_or(SessionId::NONE, |session| session.id);
+        tracing::warn!(remote = %self.remote, %session, "closing a connection: {why}, memory budget exhausted");
+        self.give_up();
     }
 
     pub fn wake(&self) {
@@ -224,6 +231,11 @@ impl Client {
         }
         let pending = state.queue.len();
         state.blocked = state.blocked.filter(|blocked| blocked.persists(pending));
+        if state.blocked == Some(Blocked::OutputMemory)
+            && state.output.poll_memory(waker).is_ready()
+        {
+            state.blocked = None;
+        }
         let (next, blocked) = match (state.lifecycle, state.output.status()) {
             (Lifecycle::Closed, _) => (Next::Close, None),
             (_, SendStatus::Full) => (Next::AwaitWritable, state.blocked.or(Some(Blocked::Output))),
@@ -232,7 +244,9 @@ impl Client {
             (Lifecycle::Open, _) => {
                 let blocked = state.blocked.or(state.check_backpressure(has_unread).err());
                 match blocked {
-                    Some(Blocked::Output | Blocked::OwnRequests { .. }) => (Next::Pause, blocked),
+                    Some(Blocked::Output | Blocked::OutputMemory | Blocked::OwnRequests { .. }) => {
+                        (Next::Pause, blocked)
+                    }
                     _ => (Next::Read, blocked),
                 }
             }
@@ -263,6 +277,46 @@ impl Client {
             _ => return false,
         };
         state.output.idle_for(now) >= patience
+    }
+
+    /// Records a wait that no batch has run into.
+    pub fn set_blocked(&self, blocked: Blocked) {
+        self.state.lock().blocked = Some(blocked);
+    }
+
+    /// Records that memory is reserved for a large request, and that the client must now send the body.
+    pub fn begin_transfer(&self) {
+        let mut state = self.state.lock();
+        state.blocked = None;
+        state.transfer = Some(Transfer::default());
+    }
+
+    /// Records that a part of the large request has arrived.
+    pub fn advance_transfer(&self, bytes: usize) {
+        if let Some(transfer) = &mut self.state.lock().transfer {
+            transfer.received_bytes += bytes as u64;
+        }
+    }
+
+    /// Records that the large request is consumed.
+    pub fn end_transfer(&self) {
+        self.state.lock().transfer = None;
+    }
+
+    /// Whether the client holds input memory and makes no progress, through its own fault. Called periodically.
+    pub(crate) fn is_transfer_stalled(&self, now_ms: i64) -> bool {
+        let state = &mut *self.state.lock();
+        let is_excused = state.is_closed()
+            || state.output.status() != SendStatus::Full
+                && (state.keeps_waiting() || state.blocked == Some(Blocked::Throttle));
+        let Some(transfer) = &mut state.transfer else {
+            return false;
+        };
+        if is_excused {
+            *transfer = Transfer::default();
+        }
+        let polled_until_ms = self.outbox.watermark.polled_until_ms().unwrap_or(now_ms);
+        transfer.is_stalled(state.output.sent_bytes(), now_ms, polled_until_ms)
     }
 
     /// Why the connection's next request is waiting.
@@ -358,7 +412,12 @@ impl State {
 
     fn keeps_waiting(&self) -> bool {
         match self.blocked {
-            Some(Blocked::Admission { .. } | Blocked::Cpu) => true,
+            Some(
+                Blocked::InputMemory { .. }
+                | Blocked::OutputMemory
+                | Blocked::Admission { .. }
+                | Blocked::Cpu,
+            ) => true,
             Some(Blocked::OwnRequests { .. }) => !self.queue.is_empty(),
             // As in Java, the throttle does not stop a session's clock.
             Some(Blocked::Output | Blocked::Throttle) | None => false,

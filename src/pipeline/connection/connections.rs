@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use base::hashing::RandomState;
-use base::ids::{ConnId, SessionId};
+use base::ids::ConnId;
 use base::locks::{Mutex, MutexGuard};
 use base::memory::{Account, MemoryBudget};
 use datatree::auth::{Id, Providers};
@@ -24,9 +24,7 @@ use crate::flow::buffer_budget::BufferBudget;
 pub struct Connections {
     watchers: Mutex<Watchers>,
     /// Budget for unsent responses.
-    output: Arc<BufferBudget>,
-    /// Budget for partial requests.
-    input: Arc<BufferBudget>,
+    pub(crate) output: Arc<BufferBudget>,
     /// The work charged against [`OVERRUNS_BYTES_MAX`].
     overruns: Mutex<Overrun>,
     /// The last charge exceeded that limit.
@@ -44,7 +42,6 @@ impl Connections {
         Connections {
             watchers: Mutex::new(Watchers::new(&memory.watches)),
             output: BufferBudget::new(memory.output.clone()),
-            input: BufferBudget::new(memory.input.clone()),
             overruns: Mutex::default(),
             is_overrun: AtomicBool::new(false),
         }
@@ -79,7 +76,7 @@ impl Connections {
             ids,
             sink,
             outbox,
-            [self.input.charge_for(id), self.output.charge_for(id)],
+            self.output.charge_for(id),
         ));
         watchers.clients.insert(id, client.clone());
         client
@@ -191,41 +188,23 @@ impl Connections {
     #[inline]
     pub fn enforce_response_budget(&self) {
         if self.output.is_exceeded() {
-            let retained = |client: &Client| client.state().output.retained_bytes();
-            self.evict(
-                &self.output,
-                retained,
-                "client is not reading its responses",
-            );
-        }
-    }
-
-    /// Call when a client's input is buffered for later. Charges the buffer's capacity, not only its length.
-    #[inline]
-    pub fn charge_receive_buffer(&self, client: &Client, buffer: &Vec<u8>) {
-        if client.input_charge.set_in_steps(buffer.capacity()) && self.input.is_exceeded() {
-            let retained = |client: &Client| client.input_charge.bytes();
-            self.evict(
-                &self.input,
-                retained,
-                "client has an incomplete or throttled request",
-            );
+            self.evict_slow_readers();
         }
     }
 
     #[cold]
-    fn evict(&self, budget: &BufferBudget, retained: fn(&Client) -> usize, why: &str) {
-        budget.evict(|conn, bytes_min| {
+    fn evict_slow_readers(&self) {
+        self.output.evict(|conn, bytes_min| {
             let Some(client) = self.get(conn) else {
                 return false;
             };
-            let bytes = retained(&client);
+            let bytes = client.state().output.retained_bytes();
             if bytes < bytes_min {
                 return false;
             }
-            let session = client.session().map_or(SessionId::NONE, |session| session.id);
-            tracing::warn!(remote = %client.remote, %session, bytes, "closing a connection: {why}, memory budget exhausted");
-            client.give_up();
+            client.evict(&format!(
+                "client is not reading its responses ({bytes} bytes)"
+            ));
             true
         });
     }

@@ -110,8 +110,8 @@ mod tests {
             let remote = "127.0.0.1:1000".parse().expect("it is an address");
             let (sink, outbox) = (Box::new(sends.clone()), outbox.clone());
             let budget = BufferBudget::new(Account::with_limit(usize::MAX));
-            let charges = [(); 2].map(|()| budget.charge_for(ConnId(n)));
-            let client = Client::new(ConnId(n), remote, 0, Arc::from([]), sink, outbox, charges);
+            let charge = budget.charge_for(ConnId(n));
+            let client = Client::new(ConnId(n), remote, 0, Arc::from([]), sink, outbox, charge);
             client.state().out().push(1);
             Arc::new(client)
         };

@@ -7,10 +7,12 @@
 //! Output is charged to the memory budget only once a socket has refused some of it, so a client that keeps up costs no
 //! atomic operation. Corresponds to `outgoingBuffers` of Java's `NIOServerCnxn`.
 
+use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use base::hooks;
 use datatree::ops::SharedValues;
+use datatree::tree::value::response_charge_max;
 use jute::frame::HEADER_LEN;
 
 use super::segments::{Progress, Segments};
@@ -213,6 +215,15 @@ impl SendBuffer {
         is_done
     }
 
+    pub fn sent_bytes(&self) -> u64 {
+        self.sent_bytes
+    }
+
+    /// Ready when a large read need no longer wait for memory.
+    pub fn poll_memory(&self, waker: &Waker) -> Poll<()> {
+        self.charge.poll_uncontended(waker)
+    }
+
     /// Whether the client has received anything since the last call.
     pub fn made_progress(&mut self, sink: &dyn Sink) -> bool {
         let now = (self.sent_bytes, sink.under_way());
@@ -226,7 +237,10 @@ impl SendBuffer {
 
     fn update_charge(&self) {
         let bytes = if self.is_empty() { 0 } else { self.own_bytes() };
-        self.charge.set(bytes);
+        // A buffer that has grown by doubling takes up to twice the length of its response.
+        let response = bytes.min(2 * self.response_bytes);
+        let charged = response.min(response_charge_max(self.charge.account()));
+        self.charge.set(bytes - response + charged);
     }
 }
 

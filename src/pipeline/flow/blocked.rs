@@ -7,6 +7,10 @@ pub enum Blocked {
     Output,
     /// The connection's earlier requests have to complete, until fewer than `pending` remain.
     OwnRequests { pending: usize },
+    /// The body of a large request is not read until this many bytes are reserved for the request.
+    InputMemory { bytes: usize },
+    /// A large read waits until other clients have received their responses.
+    OutputMemory,
     /// A large write waits until the write path has capacity for this many bytes.
     Admission { bytes: usize },
     /// A slow request waits for its share of the I/O thread.
@@ -26,7 +30,11 @@ impl Blocked {
         match self {
             Blocked::Output => false,
             Blocked::OwnRequests { pending } => pending_now >= pending,
-            Blocked::Admission { .. } | Blocked::Cpu | Blocked::Throttle => true,
+            Blocked::InputMemory { .. }
+            | Blocked::OutputMemory
+            | Blocked::Admission { .. }
+            | Blocked::Cpu
+            | Blocked::Throttle => true,
         }
     }
 }

@@ -1,18 +1,30 @@
-//! Charges the buffers of connections to an account of the memory budget, and chooses the connections to evict when
-//! the account is exceeded. There is one [`BufferBudget`] for input and one for output. Each connection also has its
-//! own limits, but there may be thousands of connections.
+//! Charges the send buffers of connections to the `output` account. Each connection also has its own limits, but there
+//! may be thousands of connections.
+//!
+//! Large reads wait while half of the account is in use, so that clients that read promptly take turns. That alone is
+//! no bound: watch events cannot wait, and a value that is being sent is charged only when its znode changes. So if the
+//! account is exceeded anyway, the connections with the oldest output are evicted. Reads do not wait long for clients
+//! that have stalled: after [`SCARCE_CHECKS_MAX`] the reads run, and eviction frees the memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Poll, Waker};
 
 use base::hashing::RandomState;
 use base::ids::ConnId;
-use base::locks::Mutex;
-use base::memory::{Account, Reservation, STEP_BYTES};
+use base::locks::{Mutex, MutexGuard};
+use base::memory::{Account, Reservation};
 use hashbrown::HashMap;
+
+/// A read that costs at most this never waits for memory.
+pub const SMALL_READ_BYTES_MAX: usize = 64 << 10;
+/// Large reads stop waiting once this many consecutive checks have found half of the account in use.
+pub const SCARCE_CHECKS_MAX: usize = 3;
 
 pub struct BufferBudget {
     account: Account,
+    /// The number of checks since less than half of the account was in use.
+    scarce_checks: AtomicUsize,
     /// No other lock is taken while this one is held.
     holders: Mutex<Holders>,
 }
@@ -22,6 +34,8 @@ pub struct BufferBudget {
 struct Holders {
     by_conn: HashMap<ConnId, Holder, RandomState>,
     next_ticket: u64,
+    /// The connections whose large read waits. All are woken together, because a herd shares one value.
+    waiters: HashMap<ConnId, Waker, RandomState>,
 }
 
 struct Holder {
@@ -34,6 +48,7 @@ impl BufferBudget {
     pub fn new(account: Account) -> Arc<BufferBudget> {
         Arc::new(BufferBudget {
             account,
+            scarce_checks: AtomicUsize::new(0),
             holders: Mutex::default(),
         })
     }
@@ -50,6 +65,36 @@ impl BufferBudget {
     #[inline]
     pub fn is_exceeded(&self) -> bool {
         self.account.is_exceeded()
+    }
+
+    /// Whether large reads must wait.
+    #[inline]
+    pub fn is_contended(&self) -> bool {
+        self.is_scarce() && self.scarce_checks.load(Ordering::Relaxed) < SCARCE_CHECKS_MAX
+    }
+
+    #[inline]
+    fn is_scarce(&self) -> bool {
+        let used = self.account.used();
+        used > self.account.guaranteed() / 2 && used > self.account.limit() / 2
+    }
+
+    /// Call every second.
+    pub fn check(&self) {
+        let holders = self.holders.lock();
+        self.scarce_checks.fetch_add(1, Ordering::Relaxed);
+        self.wake_waiters(holders);
+    }
+
+    fn wake_waiters(&self, mut holders: MutexGuard<'_, Holders>) {
+        if !self.is_scarce() {
+            self.scarce_checks.store(0, Ordering::Relaxed);
+        }
+        if !holders.waiters.is_empty() && !self.is_contended() {
+            let waiters = std::mem::take(&mut holders.waiters);
+            drop(holders);
+            waiters.into_values().for_each(Waker::wake);
+        }
     }
 
     /// Offers connections to `try_evict`, oldest charge first, until the account is within its limit.
@@ -76,7 +121,7 @@ impl BufferBudget {
     }
 }
 
-/// The charge for one buffer of one connection. Released when dropped.
+/// The charge for the send buffer of one connection. Released when dropped.
 pub struct BufferCharge {
     budget: Arc<BufferBudget>,
     conn: ConnId,
@@ -102,32 +147,32 @@ impl BufferCharge {
         }
     }
 
-    /// Like [`BufferCharge::set`], but rounds down to a multiple of [`STEP_BYTES`], so that most calls change nothing.
-    /// One buffer never exhausts the account alone: otherwise a server with little memory could not receive a request
-    /// that `jute.maxbuffer` allows. Returns true if the charge has grown.
-    #[inline]
-    pub fn set_in_steps(&self, bytes: usize) -> bool {
-        let (before, mut bytes) = (self.bytes(), bytes - bytes % STEP_BYTES);
-        if bytes > 0 {
-            bytes = bytes.min(self.account().limit() / 4 * 3);
+    /// Ready when the connection may try its large read again.
+    #[cold]
+    pub fn poll_uncontended(&self, waker: &Waker) -> Poll<()> {
+        let mut holders = self.budget.holders.lock();
+        if !self.budget.is_contended() {
+            return Poll::Ready(());
         }
-        self.set(bytes);
-        bytes > before
+        holders.waiters.insert(self.conn, waker.clone());
+        Poll::Pending
     }
 
     fn change(&self, bytes: usize) {
-        let holders = &mut *self.budget.holders.lock();
+        let mut guard = self.budget.holders.lock();
+        let holders = &mut *guard;
         self.bytes.store(bytes, Ordering::Relaxed);
         if bytes == 0 {
             holders.by_conn.remove(&self.conn);
-            return;
+        } else {
+            holders.next_ticket += 1;
+            let holder = holders.by_conn.entry(self.conn).or_insert_with(|| Holder {
+                ticket: holders.next_ticket,
+                reservation: self.account().reserve(0),
+            });
+            holder.reservation.resize(bytes);
         }
-        holders.next_ticket += 1;
-        let holder = holders.by_conn.entry(self.conn).or_insert_with(|| Holder {
-            ticket: holders.next_ticket,
-            reservation: self.account().reserve(0),
-        });
-        holder.reservation.resize(bytes);
+        self.budget.wake_waiters(guard);
     }
 }
 
@@ -168,15 +213,6 @@ mod tests {
         assert_eq!(remaining, [0, 0, 50, 45]);
         assert_eq!(account.refusals(), 2);
         assert_eq!(account.used(), 0, "the charges were dropped");
-    }
-
-    #[test]
-    fn one_oversized_buffer_fits_but_two_do_not() {
-        let budget = BufferBudget::new(Account::with_limit(10 * STEP_BYTES));
-        let [first, second] = [1, 2].map(|conn| budget.charge_for(ConnId(conn)));
-        assert!(!first.set_in_steps(STEP_BYTES - 1));
-        assert!(first.set_in_steps(100 * STEP_BYTES) && !budget.is_exceeded());
-        assert!(second.set_in_steps(100 * STEP_BYTES) && budget.is_exceeded());
     }
 
     #[test]

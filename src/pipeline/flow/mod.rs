@@ -7,10 +7,10 @@
 //! 64 KiB ahead of a blocked connection, to notice pings, and then TCP makes the client wait. So a blocked request
 //! allocates nothing beyond that buffer, and each place where a request can be has a bound:
 //!
-//! 1. **The receive buffer** holds one request and the read-ahead. All receive buffers are charged to the memory
-//!    budget, which evicts the connection with the oldest buffer.
-//! 2. **The wait queues** of [`admission`], [`scheduler`] and [`throttle`] hold connections, not requests, and a
-//!    connection is in at most one. The number of connections is limited.
+//! 1. **The receive buffer** holds the read-ahead, or one larger request. Such a request waits until the
+//!    [`input_budget`] has reserved its length. The read-ahead shrinks while that budget is exhausted.
+//! 2. **The wait queues** of [`input_budget`], [`admission`], [`scheduler`] and [`throttle`] hold connections, not
+//!    requests, and a connection is in at most one. The number of connections is limited.
 //! 3. **The write path** (prep, log, quorum, apply, and a learner's link to the leader) has no limits of its own. Every
 //!    write holds an admission permit until the transaction is applied or dropped, even if the connection closes first.
 //!    Beyond the limit, a connection gets one small write in at a time, and large writes are admitted one by one. The
@@ -21,7 +21,8 @@
 //! 4. **A connection's request queue** holds the requests behind its writes, and is limited by count and by the
 //!    estimated [`cost`] of the responses. A read that is too expensive stays in the receive buffer instead.
 //! 5. **The send buffer** blocks its connection above a high-water mark. Only watch events and the queued responses can
-//!    add to it then. All send buffers are charged to the memory budget, which evicts clients that do not read.
+//!    add to it then. All send buffers are charged to the [`buffer_budget`]. Large reads wait while half of that
+//!    budget is in use, and the connections with the oldest output are evicted if the budget is exceeded anyway.
 //!
 //! # Why every wait ends
 //!
@@ -31,6 +32,9 @@
 //! and freeing capacity wakes the head. While the server makes a connection wait, the session does not expire
 //! ([`liveness`]).
 //!
+//! A large request reserves its input memory before all that, and keeps the reservation until handled. A holder that
+//! stalls while others wait is evicted. A large read waits for output memory without any grant, and for a limited time.
+//!
 //! Latency is best effort. Cheap requests overtake the queues, so pings and ordinary clients wait for about one slow
 //! request, and not for one from each connection. Slow requests get no fair share: they run in order of arrival.
 
@@ -39,6 +43,7 @@ mod blocked;
 pub mod buffer_budget;
 pub mod connection_throttle;
 pub mod cost;
+pub mod input_budget;
 pub mod liveness;
 pub mod pacer;
 pub mod scheduler;

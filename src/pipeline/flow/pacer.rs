@@ -10,11 +10,13 @@ use base::locks::Mutex;
 use super::admission::{self, Admission, Permit};
 use super::blocked::Blocked;
 use super::connection_throttle::ConnectionThrottle;
+use super::input_budget::{self, InputBudget};
 use super::scheduler::{self, CpuShare, Debt, ThreadScheduler};
 use super::throttle::{self, LargeRequests, RequestThrottle, Waited};
 
 /// The limits that all connections of a server share.
 pub struct Limits {
+    pub input: Arc<InputBudget>,
     pub admission: Arc<Admission>,
     /// `None`: disabled.
     pub throttle: Option<RequestThrottle>,
@@ -34,6 +36,7 @@ pub struct Grants {
 }
 
 enum Wait {
+    Input(input_budget::Waiter),
     Admission(admission::Waiter),
     Cpu(scheduler::Waiter),
     Throttle(throttle::Waiter),
@@ -44,6 +47,8 @@ pub struct Pacer {
     debt: Debt,
     grants: Grants,
     wait: Option<Wait>,
+    /// Unlike the grants, kept until the request is consumed: the request occupies the memory.
+    input: Option<input_budget::Permit>,
 }
 
 impl Pacer {
@@ -53,6 +58,7 @@ impl Pacer {
             debt: Debt::default(),
             grants: Grants::default(),
             wait: None,
+            input: None,
         }
     }
 
@@ -70,6 +76,7 @@ impl Pacer {
         let grants = &mut self.grants;
         self.scheduler.charge(&mut self.debt, grants.cpu, took);
         if consumed > 0 {
+            self.input = None;
             grants.admission = None;
             grants.cpu = CpuShare::Free;
             if let Some(waited) = &mut grants.throttled {
@@ -82,7 +89,13 @@ impl Pacer {
     #[inline]
     pub fn wait_for(&mut self, blocked: Option<Blocked>, limits: &Limits, unread_bytes: usize) {
         match blocked {
-            None | Some(Blocked::Output | Blocked::OwnRequests { .. }) => self.cancel(),
+            None | Some(Blocked::Output | Blocked::OutputMemory | Blocked::OwnRequests { .. }) => {
+                self.cancel()
+            }
+            Some(Blocked::InputMemory { bytes }) => {
+                self.cancel();
+                self.wait = Some(Wait::Input(limits.input.join(bytes)));
+            }
             Some(Blocked::Admission { bytes }) => {
                 self.cancel();
                 self.wait = Some(Wait::Admission(limits.admission.join(bytes)));
@@ -113,6 +126,12 @@ impl Pacer {
         self.wait.is_some()
     }
 
+    /// Whether memory is reserved for the request at the front of the receive buffer.
+    #[inline]
+    pub fn has_input_permit(&self) -> bool {
+        self.input.is_some()
+    }
+
     /// Ready when the next batch must run. `is_peer_gone` lets the throttle drop the requests of a disconnected client.
     pub fn poll_wait(
         &mut self,
@@ -121,6 +140,10 @@ impl Pacer {
     ) -> Poll<()> {
         match &mut self.wait {
             None => {}
+            Some(Wait::Input(waiter)) => {
+                self.input = Some(ready!(waiter.poll(cx.waker())));
+                self.wait = None;
+            }
             Some(Wait::Admission(waiter)) => {
                 self.grants.admission = Some(ready!(waiter.poll(cx.waker())));
                 self.wait = None;

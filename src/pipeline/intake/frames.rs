@@ -16,6 +16,7 @@ use super::routing::Router;
 use crate::connection::client::{Client, Phase};
 use crate::context::Context;
 use crate::flow::Blocked;
+use crate::flow::buffer_budget::SMALL_READ_BYTES_MAX;
 use crate::flow::cost::Cost;
 use crate::flow::pacer::Grants;
 use crate::flow::scheduler::CpuShare;
@@ -59,6 +60,7 @@ pub(crate) fn receive(
         prefetched: 0,
         is_touched: false,
         is_admission_contended: stages.context.limits.admission.is_contended(),
+        is_output_contended: stages.connections.output.is_contended(),
         resumed: None,
     };
     let blocked = reader.take_frames().err();
@@ -93,6 +95,8 @@ struct FrameReader<'a, 'b> {
     is_touched: bool,
     /// While false, no cost has to be estimated for admission.
     is_admission_contended: bool,
+    /// Read under the tree's lock, so no value becomes an orphan between this check and the batch's first read.
+    is_output_contended: bool,
     resumed: Option<Resumed>,
 }
 
@@ -197,10 +201,11 @@ impl<'b> FrameReader<'_, 'b> {
         None
     }
 
-    /// Asks admission, then the scheduler. Estimates the cost only if one of them is contended.
+    /// Asks the output budget or admission, then the scheduler. Estimates the cost only if one of them is contended.
     #[inline]
     fn check_cost(&self, frame: &[u8]) -> Result<(), Blocked> {
-        let is_contended = self.is_admission_contended || self.grants.cpu.is_limited();
+        let is_contended =
+            self.is_admission_contended || self.is_output_contended || self.grants.cpu.is_limited();
         if is_contended && self.router.state.phase == Phase::Established {
             self.check_cost_when_contended(frame)
         } else {
@@ -215,6 +220,12 @@ impl<'b> FrameReader<'_, 'b> {
         };
         let (state, route) = (&*self.router.state, ops::route(header.op));
         let cost = Cost::of(&self.router.batch.tree, route, body, &state.ids);
+        if self.is_output_contended
+            && matches!(route, Route::Read(_))
+            && cost.bytes - body.len() > SMALL_READ_BYTES_MAX
+        {
+            return Err(Blocked::OutputMemory);
+        }
         let is_admitted = self.frames == 0 && self.grants.admission.is_some();
         // A sync is forwarded like a write.
         if !is_admitted && matches!(route, Route::Write(_) | Route::Read(Read::Sync)) {

@@ -8,6 +8,8 @@ use base::memory::{Account, MemoryBudget};
 use proto::client::{AddWatchRequest, GetAclRequest, MultiHeader};
 
 use super::*;
+use crate::flow::Blocked;
+use crate::flow::buffer_budget::SCARCE_CHECKS_MAX;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -98,8 +100,9 @@ fn crowd(clients: usize) -> (Rig, Vec<(Arc<Client>, Narrow)>) {
     (rig, clients)
 }
 
-/// Leaves the client with an unsent megabyte that the tree no longer has.
+/// Leaves the client with an unsent megabyte that the tree no longer has. The read has waited for memory in vain.
 fn ask(rig: &Rig, client: &Arc<Client>) {
+    (0..SCARCE_CHECKS_MAX).for_each(|_| rig.pipeline.connections.output.check());
     rig.pipeline.receive(client, &get(1, "/big"), None);
     client.flush();
     rig.send(&rig.connected(), &set(1, "/big", 1_000_000));
@@ -437,30 +440,26 @@ fn busy_io_thread_does_not_expire_session() {
 }
 
 #[test]
-fn oldest_partial_request_is_evicted_first() {
-    let rig = Rig::of(Settings {
-        memory: MemoryBudget {
-            input: Account::with_limit(2_500_000),
-            ..MemoryBudget::unlimited()
-        },
-        ..settings()
-    });
-    let clients = [(); 3].map(|()| rig.connected().client);
-    let says = |client: &Client, room| {
-        let unread = Vec::with_capacity(room);
-        rig.pipeline
-            .connections
-            .charge_receive_buffer(client, &unread);
-    };
-    says(&clients[0], 1_000_000);
-    says(&clients[1], 1_000_000);
-    // The request is complete. The next one moves to the back of the eviction order.
-    says(&clients[0], 0);
-    says(&clients[0], 900_000);
-    assert!(clients.iter().all(|client| client.state().is_open()));
-    says(&clients[2], 900_000);
-    let open = clients.each_ref().map(|client| client.state().is_open());
-    assert_eq!(open, [true, false, true]);
+fn large_read_waits_until_others_have_received_their_responses() {
+    let (rig, clients) = crowd(3);
+    clients[..2]
+        .iter()
+        .for_each(|(client, _)| ask(&rig, client));
+    let (late, wakes) = (&clients[2].0, Arc::new(Wakes::default()));
+    let reads = [get(1, "/"), get(2, "/big")];
+    let received = rig.pipeline.receive(late, &reads.concat(), None);
+    assert_eq!(received.consumed, reads[0].len());
+    assert_eq!(received.blocked, Some(Blocked::OutputMemory));
+    clients[2].1.makes_room(usize::MAX);
+    late.flush_rest();
+    assert_eq!(late.next(&wakes.clone().into(), true), Next::Pause);
+    assert!(late.is_kept_waiting());
+
+    clients[0].1.makes_room(usize::MAX);
+    assert!(clients[0].0.flush_rest());
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
+    assert_eq!(late.next(Waker::noop(), true), Next::Read);
+    assert_eq!(rig.pipeline.receive(late, &reads[1], None).blocked, None);
 }
 
 /// Sends requests as the connection's task would. Returns the number of responses per group of transactions.

@@ -11,11 +11,14 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use base::injected_bug::{InjectedBug, is_enabled};
+use base::memory::Reservation;
 use datatree::auth::Id;
 use net::{Detection, FourLetterHandler};
 use pipeline::Pipeline;
 use pipeline::connection::client::{Client, Next, Phase};
 use pipeline::connection::outbox::Outbox;
+use pipeline::flow::Blocked;
+use pipeline::flow::input_budget::READ_AHEAD_BYTES;
 use pipeline::flow::pacer::Pacer;
 use tokio::task::JoinHandle;
 
@@ -23,8 +26,6 @@ use super::socket::Socket;
 
 /// Maximum size of one socket read.
 const READ_BYTES: usize = 64 << 10;
-/// Read-ahead stops once this many unhandled bytes are buffered.
-const UNREAD_BYTES_MAX: usize = 64 << 10;
 /// After this many reads or batches, the task yields to the other connections of its thread.
 const STEPS_PER_POLL: usize = 2;
 
@@ -41,6 +42,8 @@ struct Connection {
     unread: Vec<u8>,
     /// `unread` is handled once this many bytes are buffered.
     wanted: usize,
+    /// The charge for `unread`, except while the pacer has a permit for a large request.
+    charge: Reservation,
     pacer: Pacer,
     /// The pending response to a four-letter command that runs on another thread.
     asked: Option<JoinHandle<Option<String>>>,
@@ -85,6 +88,7 @@ impl Connection {
         Connection {
             socket,
             pacer: Pacer::new(client.outbox().scheduler.clone()),
+            charge: pipeline.limits.input.account().reserve(0),
             client,
             pipeline,
             words,
@@ -130,10 +134,17 @@ impl Connection {
             }
             if self.pacer.is_waiting() {
                 self.read_ahead(cx);
+                let needed_memory = self.needs_memory();
                 ready!(self.pacer.poll_wait(cx, |cx| self.socket.is_peer_gone(cx)));
+                if needed_memory {
+                    self.begin_transfer();
+                }
             }
             if self.has_request() {
                 self.handle_unread();
+            } else if self.needs_memory() {
+                self.wait_for_memory();
+                continue;
             } else if ready!(self.read(cx)).is_break() {
                 return Poll::Ready(());
             }
@@ -182,6 +193,25 @@ impl Connection {
         self.unread.len() >= self.wanted.max(1)
     }
 
+    /// Whether the next request is large, and has no memory reserved yet.
+    fn needs_memory(&self) -> bool {
+        self.wanted > READ_AHEAD_BYTES && !self.pacer.has_input_permit()
+    }
+
+    fn wait_for_memory(&mut self) {
+        let blocked = Blocked::InputMemory { bytes: self.wanted };
+        self.client.set_blocked(blocked);
+        let limits = &self.pipeline.limits;
+        self.pacer
+            .wait_for(Some(blocked), limits, self.unread.len());
+    }
+
+    fn begin_transfer(&mut self) {
+        self.client.begin_transfer();
+        self.unread.reserve_exact(self.wanted - self.unread.len());
+        self.charge_unread();
+    }
+
     fn handle_unread(&mut self) {
         let unread = std::mem::take(&mut self.unread);
         self.handle(&unread);
@@ -190,6 +220,10 @@ impl Connection {
     /// Reads once and handles the input. Returns `Break` at EOF.
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         SCRATCH.with_borrow_mut(|scratch| {
+            let bytes_max = self
+                .wanted
+                .max(self.pipeline.limits.input.read_ahead_bytes());
+            let scratch = &mut scratch[..READ_BYTES.min(bytes_max - self.unread.len())];
             let Ok(n @ 1..) = ready!(self.socket.poll_read(cx, scratch)) else {
                 return Poll::Ready(Break(()));
             };
@@ -199,10 +233,13 @@ impl Connection {
                 self.handle(input);
             } else {
                 self.unread.extend_from_slice(input);
+                if self.pacer.has_input_permit() {
+                    self.client.advance_transfer(n);
+                }
                 if self.has_request() {
                     self.handle_unread();
                 } else {
-                    self.note_unread();
+                    self.charge_unread();
                 }
             }
             if !self.unread.is_empty() {
@@ -219,10 +256,11 @@ impl Connection {
     /// time count from its arrival, not from the end of the previous request.
     fn read_ahead(&mut self, cx: &mut Context<'_>) {
         let before = self.unread.len();
+        let bytes_max = self.pipeline.limits.input.read_ahead_bytes();
         SCRATCH.with_borrow_mut(|scratch| {
-            while self.unread.len() < UNREAD_BYTES_MAX
-                && !is_enabled(InjectedBug::SlowReaderPingsIgnored)
+            while self.unread.len() < bytes_max && !is_enabled(InjectedBug::SlowReaderPingsIgnored)
             {
+                let scratch = &mut scratch[..READ_BYTES.min(bytes_max - self.unread.len())];
                 let Poll::Ready(Ok(n @ 1..)) = self.socket.poll_read(cx, scratch) else {
                     break;
                 };
@@ -234,14 +272,18 @@ impl Connection {
             self.pipeline
                 .session_tracker()
                 .touch_connection(&self.client);
-            self.note_unread();
+            self.charge_unread();
         }
     }
 
-    fn note_unread(&self) {
-        self.pipeline
-            .connections
-            .charge_receive_buffer(&self.client, &self.unread);
+    fn charge_unread(&mut self) {
+        let is_reserved = self.pacer.has_input_permit();
+        let bytes = if is_reserved {
+            0
+        } else {
+            self.unread.capacity()
+        };
+        self.charge.resize_in_steps(bytes);
     }
 
     fn handle(&mut self, input: &[u8]) {
@@ -272,11 +314,14 @@ impl Connection {
         let received = self.pipeline.receive(&self.client, input, Some(grants));
         self.unread.extend_from_slice(&input[received.consumed..]);
         self.wanted = received.wanted;
+        if received.consumed > 0 && self.pacer.has_input_permit() {
+            self.client.end_transfer();
+        }
         self.pacer.end_batch(received.took, received.consumed);
         let limits = &self.pipeline.limits;
         self.pacer
             .wait_for(received.blocked, limits, self.unread.len());
-        self.note_unread();
+        self.charge_unread();
     }
 
     fn respond_to_command(&mut self, text: String) {
