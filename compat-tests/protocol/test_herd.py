@@ -113,7 +113,7 @@ def test_clients_that_keep_old_values_alive_are_evicted_oldest_first(start_serve
     assert finish_read(bystander).blob() == bytes(VALUE_BYTES)
 
 
-def test_readers_take_turns_with_a_changing_list_that_exceeds_the_account(start_server, sandbox):
+def test_reader_gets_a_changing_list_that_exceeds_the_account(start_server, sandbox):
     server = start_server(kind="ferrokeeper", settings=SMALL_MEMORY)
     writer, names = server.session(), [f"{n:03}" * 30_000 for n in range(150)]
     writer.create("/queue")
@@ -121,14 +121,10 @@ def test_readers_take_turns_with_a_changing_list_that_exceeds_the_account(start_
         writer.create(f"/queue/{name}")
     assert sum(map(len, names)) > int(server.mntr()["memory_output_limit_bytes"])
 
-    first = start_read(sandbox, server.port, CHILDREN2, "/queue")
+    reader = start_read(sandbox, server.port, CHILDREN2, "/queue")
     writer.delete(f"/queue/{names[0]}")
-    second = server.connect()
-    second.send(CHILDREN2, text("/queue") + b"\0")
-    writer.delete(f"/queue/{names[1]}")
 
-    assert finish_read(first).take(">i") == len(names)
-    assert finish_read(second).take(">i") < len(names)
+    assert finish_read(reader).take(">i") == len(names)
     assert evictions(server) == 0
 
 

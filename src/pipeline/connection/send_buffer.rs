@@ -22,6 +22,8 @@ use crate::flow::buffer_budget::BufferCharge;
 
 /// Backpressure limit: no further requests are handled while unsent output plus queued reads exceed this.
 pub const OUT_BYTES_HIGH: usize = 1 << 20;
+/// Replaces [`OUT_BYTES_HIGH`] while the memory for output is scarce.
+const OUT_BYTES_LOW: usize = 16 << 10;
 /// A client is disconnected when its unsent output exceeds this, not counting one response of any size. Backpressure
 /// does not stop watch events.
 const OUT_BYTES_MAX: usize = 64 << 20;
@@ -87,7 +89,8 @@ impl SendBuffer {
 
     /// Whether to accept no more requests, given the estimated size of the responses to the queued requests.
     pub fn is_backpressured(&self, queued_bytes: usize) -> bool {
-        self.len() + queued_bytes > hooks::scaled(OUT_BYTES_HIGH)
+        let bytes = self.len() + queued_bytes;
+        bytes > hooks::scaled(OUT_BYTES_HIGH) || bytes > OUT_BYTES_LOW && self.charge.is_scarce()
     }
 
     /// The memory that only this connection uses. A response that ends as an error still leaves its buffer grown.

@@ -1,10 +1,11 @@
 //! Charges the send buffers of connections to the `output` account. Each connection also has its own limits, but there
 //! may be thousands of connections.
 //!
-//! Large reads wait while half of the account is in use, so that clients that read promptly take turns. That alone is
-//! no bound: watch events cannot wait, and a value that is being sent is charged only when its znode changes. So if the
-//! account is exceeded anyway, the connections with the oldest output are evicted. Reads do not wait long for clients
-//! that have stalled: after [`SCARCE_CHECKS_MAX`] the reads run, and eviction frees the memory.
+//! While half of the account is in use, large reads wait and send buffers take only a few responses, so that clients
+//! that read promptly are served one after another. That alone is no bound: watch events cannot wait, and a value that
+//! is being sent is charged only when its znode changes. So if the account is exceeded anyway, the connections with the
+//! oldest output are evicted. Reads do not wait long for clients that have stalled: after [`SCARCE_CHECKS_MAX`] the
+//! reads run, and eviction frees the memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -73,6 +74,7 @@ impl BufferBudget {
         self.is_scarce() && self.scarce_checks.load(Ordering::Relaxed) < SCARCE_CHECKS_MAX
     }
 
+    /// Whether half of the account is in use.
     #[inline]
     fn is_scarce(&self) -> bool {
         let used = self.account.used();
@@ -145,6 +147,11 @@ impl BufferCharge {
         if bytes != self.bytes() {
             self.change(bytes);
         }
+    }
+
+    #[inline]
+    pub fn is_scarce(&self) -> bool {
+        self.budget.is_scarce()
     }
 
     /// Ready when the connection may try its large read again.

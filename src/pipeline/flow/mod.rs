@@ -21,8 +21,8 @@
 //! 4. **A connection's request queue** holds the requests behind its writes, and is limited by count and by the
 //!    estimated [`cost`] of the responses. A read that is too expensive stays in the receive buffer instead.
 //! 5. **The send buffer** blocks its connection above a high-water mark. Only watch events and the queued responses can
-//!    add to it then. All send buffers are charged to the [`buffer_budget`]. Large reads wait while half of that
-//!    budget is in use, and the connections with the oldest output are evicted if the budget is exceeded anyway.
+//!    add to it then. All send buffers are charged to the [`buffer_budget`]. While half of that budget is in use, the
+//!    mark is lower and large reads wait. If the budget is exceeded anyway, the oldest output is evicted.
 //!
 //! # Why every wait ends
 //!

@@ -462,6 +462,18 @@ fn large_read_waits_until_others_have_received_their_responses() {
     assert_eq!(rig.pipeline.receive(late, &reads[1], None).blocked, None);
 }
 
+#[test]
+fn pipelined_reads_are_slowed_down_before_anybody_is_evicted() {
+    let (rig, clients) = crowd(10);
+    let reads = copied_reads(&rig).repeat(5);
+    for (client, _) in &clients {
+        assert!(rig.pipeline.receive(client, &reads, None).consumed > 0);
+        client.flush();
+    }
+    assert!(clients.iter().all(|(client, _)| client.state().is_open()));
+    assert!(kept_bytes(&clients) < 2_500_000);
+}
+
 /// Sends requests as the connection's task would. Returns the number of responses per group of transactions.
 fn in_rounds(rig: &Rig, peer: &Peer, mut rest: &[u8]) -> Vec<usize> {
     let mut rounds = Vec::new();
