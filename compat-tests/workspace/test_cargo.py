@@ -18,7 +18,9 @@ cargo_lock = pytest.mark.xdist_group("cargo")
 # Optimising the server's unit tests takes three times as long as running them unoptimised. So only its crates are
 # compiled as for debugging, with assertions and overflow checks; their dependencies are those of the release.
 UNOPTIMISED = ("opt-level=0", "codegen-units=256", "incremental=true", "debug-assertions=true", "overflow-checks=true")
-SERVER_CRATES = sorted(f"ferrokeeper-{lib.parent.name}" for lib in ROOT.glob("src/*/lib.rs") if "-" not in lib.parent.name)
+SERVER_CRATES = sorted(
+    f"ferrokeeper-{lib.parent.name}" for lib in ROOT.glob("src/*/lib.rs") if "-" not in lib.parent.name
+)
 SERVER_TESTS = [
     *(f"--package={crate}" for crate in SERVER_CRATES),
     *(f"--config=profile.release.package.{crate}.{setting}" for crate in SERVER_CRATES for setting in UNOPTIMISED),

@@ -8,11 +8,11 @@ impl Rng {
     pub fn new(seed: u64) -> Rng {
         // Keeps adjacent seeds from starting with similar output.
         let mut rng = Rng(seed ^ 0x5851_f42d_4c95_7f2d);
-        rng.next();
+        rng.next_u64();
         rng
     }
 
-    pub fn next(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -22,7 +22,7 @@ impl Rng {
 
     /// A number in `0..n`, or 0 if `n` is 0.
     pub fn below(&mut self, n: u64) -> u64 {
-        ((u128::from(self.next()) * u128::from(n)) >> 64) as u64
+        ((u128::from(self.next_u64()) * u128::from(n)) >> 64) as u64
     }
 
     pub fn index(&mut self, len: usize) -> usize {
@@ -55,7 +55,7 @@ impl Rng {
 
     /// An independent generator, so that one part of the world does not influence another.
     pub fn fork(&mut self) -> Rng {
-        Rng::new(self.next())
+        Rng::new(self.next_u64())
     }
 }
 
@@ -66,9 +66,9 @@ mod tests {
     #[test]
     fn the_same_seed_gives_the_same_numbers() {
         let (mut a, mut b, mut c) = (Rng::new(7), Rng::new(7), Rng::new(8));
-        let first: Vec<u64> = (0..50).map(|_| a.next()).collect();
-        assert_eq!(first, (0..50).map(|_| b.next()).collect::<Vec<_>>());
-        assert_ne!(first, (0..50).map(|_| c.next()).collect::<Vec<_>>());
+        let first: Vec<u64> = (0..50).map(|_| a.next_u64()).collect();
+        assert_eq!(first, (0..50).map(|_| b.next_u64()).collect::<Vec<_>>());
+        assert_ne!(first, (0..50).map(|_| c.next_u64()).collect::<Vec<_>>());
     }
 
     #[test]

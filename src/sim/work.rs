@@ -105,7 +105,7 @@ impl Leader {
 /// A random write to one of a few znodes. Some writes fail, and become error transactions.
 fn random_write(rng: &mut Rng) -> (ops::Write, Vec<u8>) {
     let path = format!("/{}", rng.below(20));
-    let data = rng.next().to_be_bytes();
+    let data = rng.next_u64().to_be_bytes();
     match rng.below(10) {
         0..4 => {
             let body = requests::create(&path, &data, requests::PERSISTENT);

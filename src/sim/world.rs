@@ -170,7 +170,7 @@ impl World {
             oracle: Oracle::new(nodes, membership.clone()),
             membership,
             lines,
-            operator: Rng::new(rng.clone().next()),
+            operator: Rng::new(rng.clone().next_u64()),
             servers,
             network: Network::new(nodes),
             next_dial: 0,

@@ -20,7 +20,6 @@ impl Modes {
     pub const DATA: Modes = Modes(1);
     pub const CHILD: Modes = Modes(2);
     pub const DATA_PERSISTENT: Modes = Modes(4);
-    pub const CHILD_PERSISTENT: Modes = Modes(8);
     pub const PERSISTENT: Modes = Modes(4 | 8);
     pub const RECURSIVE: Modes = Modes(16);
     pub const ANY: Modes = Modes(31);

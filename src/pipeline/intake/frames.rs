@@ -38,6 +38,15 @@ pub struct Received {
     pub took: Duration,
 }
 
+/// What Java's request throttle has done with a request that no longer waits.
+enum Throttled {
+    No,
+    /// The request has waited too long, and gets an error.
+    TooLate,
+    /// The request was stale, and its connection was closed.
+    Closed,
+}
+
 /// Consumes the complete frames at the front of `input`, responds where possible, and queues the other requests.
 pub(crate) fn receive(
     stages: Stages<'_>,
@@ -116,8 +125,10 @@ impl<'b> FrameReader<'_, 'b> {
                 break;
             };
             self.check_cost(frame)?;
-            let Some(is_too_late) = self.check_throttle(frame, after)? else {
-                break;
+            let is_too_late = match self.check_throttle(frame, after)? {
+                Throttled::No => false,
+                Throttled::TooLate => true,
+                Throttled::Closed => break,
             };
             self.prefetch();
             self.handle(frame, is_too_late)?;
@@ -239,24 +250,23 @@ impl<'b> FrameReader<'_, 'b> {
         }
     }
 
-    /// Returns whether the request has waited too long to be executed, or `None` if its connection was closed.
     #[inline]
-    fn check_throttle(&mut self, frame: &[u8], after: &[u8]) -> Result<Option<bool>, Blocked> {
+    fn check_throttle(&mut self, frame: &[u8], after: &[u8]) -> Result<Throttled, Blocked> {
         let Some(throttle) = &self.context.limits.throttle else {
-            return Ok(Some(false));
+            return Ok(Throttled::No);
         };
-        let (permit, is_too_late) = match self.ask_throttle(throttle, frame, after) {
-            Verdict::Run(permit) => (permit, false),
-            Verdict::TooLate(permit) => (permit, true),
+        let (permit, throttled) = match self.ask_throttle(throttle, frame, after) {
+            Verdict::Run(permit) => (permit, Throttled::No),
+            Verdict::TooLate(permit) => (permit, Throttled::TooLate),
             Verdict::Wait => return Err(Blocked::Throttle),
             Verdict::Stale => {
                 tracing::info!(remote = %self.router.client.remote, "closing a connection: stale request");
                 self.router.state.kill();
-                return Ok(None);
+                return Ok(Throttled::Closed);
             }
         };
         self.router.batch.throttle_permit = Some(permit);
-        Ok(Some(is_too_late))
+        Ok(throttled)
     }
 
     #[cold]

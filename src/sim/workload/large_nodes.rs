@@ -58,7 +58,7 @@ impl Client {
 
     fn large_node_write(&mut self) -> Asked {
         let (directory, node) = self.large_node_paths();
-        let data = [self.rng.next() as u8; LARGE_BYTES];
+        let data = [self.rng.next_u64() as u8; LARGE_BYTES];
         let large = format!("{LARGE_NODES_ROOT}/l{}", self.rng.below(16));
         let (op, body) = match self.rng.below(20) {
             0 => (

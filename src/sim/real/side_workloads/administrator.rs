@@ -136,7 +136,7 @@ fn http(context: &ScriptContext, request: &str, body: &[u8]) -> Outcome<Vec<u8>>
 /// completely, and the server must still start.
 pub fn fills_the_disk(mut context: ScriptContext) -> Outcome {
     let mut session = Session::open(&context, "the client that fills the disk")?;
-    let data: Vec<u8> = (0..200_000).map(|_| context.rng.next() as u8).collect();
+    let data: Vec<u8> = (0..200_000).map(|_| context.rng.next_u64() as u8).collect();
     let mut count = 0;
     let mut create = || {
         count += 1;

@@ -60,7 +60,7 @@ replace! {
 
     fn getrandom(buffer: *mut c_void, length: usize, _flags: c_uint) -> isize {
         for at in 0..length {
-            buffer.cast::<u8>().add(at).write(threads::with_rng(|rng| rng.next()) as u8);
+            buffer.cast::<u8>().add(at).write(threads::with_rng(|rng| rng.next_u64()) as u8);
         }
         length as isize
     }
