@@ -9,7 +9,7 @@ use hashbrown::HashTable;
 use jute::Text;
 use proto::{Acl, Id};
 
-use super::usage;
+use super::size_class::allocated;
 use crate::auth::AclEntry;
 
 pub type AclList = Arc<[AclEntry]>;
@@ -127,7 +127,7 @@ impl AclTable {
         let known = HashedId { hash, id };
         self.by_list.insert_unique(hash, known, |known| known.hash);
         self.bytes += encoded_bytes(&list);
-        self.memory_bytes += usage::acl_bytes(&list);
+        self.memory_bytes += acl_bytes(&list);
         self.heaviest = self.heaviest.max(crate::auth::weight(&list));
         self.slots[id as usize] = Some(Slot { list, nodes });
     }
@@ -136,7 +136,7 @@ impl AclTable {
     fn drop_list(&mut self, id: u32) {
         if let Some(slot) = self.slots[id as usize].take() {
             self.bytes -= encoded_bytes(&slot.list);
-            self.memory_bytes -= usage::acl_bytes(&slot.list);
+            self.memory_bytes -= acl_bytes(&slot.list);
             let hash = self.seed.hash_one(&slot.list);
             if let Ok(known) = self.by_list.find_entry(hash, |known| known.id == id) {
                 known.remove();
@@ -216,6 +216,14 @@ impl AclTable {
     pub fn is_empty(&self) -> bool {
         false
     }
+}
+
+/// An ACL's slot, index entry and reference counts.
+const ACL_BYTES: usize = 80;
+
+pub(super) fn acl_bytes(list: &AclList) -> usize {
+    let strings = |entry: &AclEntry| allocated(entry.scheme.len()) + allocated(entry.id.len());
+    ACL_BYTES + allocated(size_of_val(&**list)) + list.iter().map(strings).sum::<usize>()
 }
 
 #[cfg(test)]

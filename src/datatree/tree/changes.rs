@@ -10,8 +10,8 @@ use base::ids::{SessionId, Zxid};
 use base::locks::Mutex;
 
 use super::acl::AclList;
+use super::size_class::allocated;
 use super::stored::StoredNode;
-use super::usage::allocated;
 use super::{NodeId, Set, Tree};
 
 /// [`Tree::take_nodes`] returns early once it has visited this many bytes of paths and data. That bounds the time under

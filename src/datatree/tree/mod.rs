@@ -17,6 +17,7 @@ pub mod path;
 mod prefetch;
 mod prefix_index;
 pub mod quota;
+mod size_class;
 pub mod stored;
 pub mod usage;
 pub mod value;
@@ -659,8 +660,8 @@ impl Tree {
         let (new, parent) = (node.data_len(), node.parent);
         if new != old {
             let name_len = node.name().len();
-            self.node_bytes += usage::allocated(name_len + new);
-            self.node_bytes -= usage::allocated(name_len + old);
+            self.node_bytes += size_class::allocated(name_len + new);
+            self.node_bytes -= size_class::allocated(name_len + old);
             self.longest_data = self.longest_data.max(new);
             self.bytes = self.bytes + new as u64 - old as u64;
             self.resize(parent, 0, new as i64 - old as i64);

@@ -7,9 +7,9 @@
 use base::memory::Account;
 
 use super::Tree;
-use super::acl::AclList;
+use super::acl::{AclList, acl_bytes};
 use super::node::{Dir, Kind, Node};
-use crate::auth::AclEntry;
+use super::size_class::allocated;
 
 /// A znode's slot in the slab, and its entry in the path index at the average load factor. Both may outlive the znode,
 /// and are then reused.
@@ -18,15 +18,6 @@ const SLOT_BYTES: usize = size_of::<Node>() + 12;
 const SET_ENTRY_BYTES: usize = 10;
 /// A global session here, in the session tracker and in its expiry bucket, with an empty set of ephemerals.
 const SESSION_BYTES: usize = 256;
-/// An ACL's slot, index entry and reference counts.
-const ACL_BYTES: usize = 80;
-
-/// The size of the block that mimalloc uses for an allocation: four size classes per power of two, up to 64 KiB apart.
-#[inline]
-pub(super) fn allocated(bytes: usize) -> usize {
-    let step = (bytes.next_power_of_two() / 8).clamp(8, 64 << 10);
-    (bytes + step - 1) & !(step - 1)
-}
 
 /// The memory of a znode without children, excluding its ACL. The name counts a second time, with a length prefix,
 /// because any read may cache the parent's child list.
@@ -39,11 +30,6 @@ pub fn node_bytes(name_len: usize, data_len: usize, kind: Kind) -> usize {
 /// The memory that a znode's first child adds to the znode.
 pub fn dir_bytes(path_len: usize) -> usize {
     allocated(size_of::<Dir>()) + allocated(path_len)
-}
-
-pub(super) fn acl_bytes(list: &AclList) -> usize {
-    let strings = |entry: &AclEntry| allocated(entry.scheme.len()) + allocated(entry.id.len());
-    ACL_BYTES + allocated(size_of_val(&**list)) + list.iter().map(strings).sum::<usize>()
 }
 
 impl Tree {
@@ -107,6 +93,7 @@ mod tests {
     use super::super::cursor::Cursor;
     use super::super::{NewNode, NodeId};
     use super::*;
+    use crate::auth::AclEntry;
 
     fn create(tree: &mut Tree, path: &str, data_len: usize, kind: Kind) -> Option<NodeId> {
         let new = NewNode {
