@@ -90,7 +90,7 @@ pub async fn run(
     counts: Arc<Counts>,
     loops: Arc<Loops>,
     pipeline: Arc<Pipeline>,
-    words: Arc<dyn FourLetterHandler>,
+    commands: Arc<dyn FourLetterHandler>,
     security: Security,
 ) {
     let listener = match watch(listener, Interest::READABLE) {
@@ -123,16 +123,18 @@ pub async fn run(
         });
         match admitted {
             Ok(place) => {
-                let (pipeline, words) = (pipeline.clone(), words.clone());
+                let (pipeline, commands) = (pipeline.clone(), commands.clone());
                 let security = security.clone();
                 loops.serve(|outbox| async move {
                     match Socket::new(socket) {
                         Ok(socket) => {
-                            if let Some((socket, proved)) =
+                            if let Some((socket, tls_ids)) =
                                 security.begin(socket, remote, &pipeline).await
                             {
-                                connection::serve(socket, remote, proved, outbox, pipeline, words)
-                                    .await;
+                                connection::serve(
+                                    socket, remote, tls_ids, outbox, pipeline, commands,
+                                )
+                                .await;
                             }
                         }
                         Err(e) => tracing::warn!(%remote, "cannot wait for a connection: {e}"),

@@ -37,33 +37,33 @@ struct Connection {
     socket: Socket,
     client: Arc<Client>,
     pipeline: Arc<Pipeline>,
-    words: Arc<dyn FourLetterHandler>,
+    commands: Arc<dyn FourLetterHandler>,
     /// Receive buffer: a partial frame, or complete frames that cannot be handled yet, as after a handshake.
-    unread: Vec<u8>,
-    /// `unread` is handled once this many bytes are buffered.
+    receive_buffer: Vec<u8>,
+    /// `receive_buffer` is handled once this many bytes are buffered.
     wanted: usize,
-    /// The charge for `unread`, except while the pacer has a permit for a large request.
+    /// The charge for `receive_buffer`, except while the pacer has a permit for a large request.
     charge: Reservation,
     pacer: Pacer,
     /// The pending response to a four-letter command that runs on another thread.
-    asked: Option<JoinHandle<Option<String>>>,
+    pending_command: Option<JoinHandle<Option<String>>>,
 }
 
-/// Serves a connection until closed. `proved` holds the client's identities from the TLS handshake.
+/// Serves a connection until closed. `tls_ids` holds the client's identities from the TLS handshake.
 ///
 /// Not an `async fn`: that future would store each argument twice, and there are many idle connections.
 pub fn serve(
     socket: Socket,
     remote: SocketAddr,
-    proved: Vec<Id>,
+    tls_ids: Vec<Id>,
     outbox: Arc<Outbox>,
     pipeline: Arc<Pipeline>,
-    words: Arc<dyn FourLetterHandler>,
+    commands: Arc<dyn FourLetterHandler>,
 ) -> impl Future<Output = ()> + Send {
     let client = pipeline
         .connections
-        .add(remote, proved, socket.output(), outbox);
-    let mut connection = Connection::new(socket, client, pipeline, words);
+        .add(remote, tls_ids, socket.output(), outbox);
+    let mut connection = Connection::new(socket, client, pipeline, commands);
     async move {
         poll_fn(|cx| connection.poll(cx)).await;
         if let Some(forgetting) = connection.end() {
@@ -83,7 +83,7 @@ impl Connection {
         socket: Socket,
         client: Arc<Client>,
         pipeline: Arc<Pipeline>,
-        words: Arc<dyn FourLetterHandler>,
+        commands: Arc<dyn FourLetterHandler>,
     ) -> Connection {
         Connection {
             socket,
@@ -91,10 +91,10 @@ impl Connection {
             charge: pipeline.limits.input.account().reserve(0),
             client,
             pipeline,
-            words,
-            unread: Vec::new(),
+            commands,
+            receive_buffer: Vec::new(),
             wanted: 0,
-            asked: None,
+            pending_command: None,
         }
     }
 
@@ -117,9 +117,9 @@ impl Connection {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut steps_left = STEPS_PER_POLL;
         loop {
-            if let Some(asked) = &mut self.asked {
-                let answer = ready!(Pin::new(asked).poll(cx));
-                self.asked = None;
+            if let Some(pending_command) = &mut self.pending_command {
+                let answer = ready!(Pin::new(pending_command).poll(cx));
+                self.pending_command = None;
                 let Ok(Some(answer)) = answer else {
                     return Poll::Ready(());
                 };
@@ -163,7 +163,10 @@ impl Connection {
     fn poll_output(&mut self, cx: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         loop {
             self.client.flush();
-            match self.client.next(cx.waker(), !self.unread.is_empty()) {
+            match self
+                .client
+                .next(cx.waker(), !self.receive_buffer.is_empty())
+            {
                 Next::Read => return Poll::Ready(Continue(())),
                 Next::Close => return Poll::Ready(Break(())),
                 Next::AwaitEnd => {
@@ -190,7 +193,7 @@ impl Connection {
     }
 
     fn has_request(&self) -> bool {
-        self.unread.len() >= self.wanted.max(1)
+        self.receive_buffer.len() >= self.wanted.max(1)
     }
 
     /// Whether the next request is large, and has no memory reserved yet.
@@ -203,18 +206,19 @@ impl Connection {
         self.client.set_blocked(blocked);
         let limits = &self.pipeline.limits;
         self.pacer
-            .wait_for(Some(blocked), limits, self.unread.len());
+            .wait_for(Some(blocked), limits, self.receive_buffer.len());
     }
 
     fn begin_transfer(&mut self) {
         self.client.begin_transfer();
-        self.unread.reserve_exact(self.wanted - self.unread.len());
+        self.receive_buffer
+            .reserve_exact(self.wanted - self.receive_buffer.len());
         self.charge_unread();
     }
 
     fn handle_unread(&mut self) {
-        let unread = std::mem::take(&mut self.unread);
-        self.handle(&unread);
+        let receive_buffer = std::mem::take(&mut self.receive_buffer);
+        self.handle(&receive_buffer);
     }
 
     /// Reads once and handles the input. Returns `Break` at EOF.
@@ -223,16 +227,16 @@ impl Connection {
             let bytes_max = self
                 .wanted
                 .max(self.pipeline.limits.input.read_ahead_bytes());
-            let scratch = &mut scratch[..READ_BYTES.min(bytes_max - self.unread.len())];
+            let scratch = &mut scratch[..READ_BYTES.min(bytes_max - self.receive_buffer.len())];
             let Ok(n @ 1..) = ready!(self.socket.poll_read(cx, scratch)) else {
                 return Poll::Ready(Break(()));
             };
             net::io_thread::worked();
             let input = &scratch[..n];
-            if self.unread.is_empty() {
+            if self.receive_buffer.is_empty() {
                 self.handle(input);
             } else {
-                self.unread.extend_from_slice(input);
+                self.receive_buffer.extend_from_slice(input);
                 if self.pacer.has_input_permit() {
                     self.client.advance_transfer(n);
                 }
@@ -242,7 +246,7 @@ impl Connection {
                     self.charge_unread();
                 }
             }
-            if !self.unread.is_empty() {
+            if !self.receive_buffer.is_empty() {
                 // A large request may take longer than the session timeout to arrive.
                 self.pipeline
                     .session_tracker()
@@ -255,20 +259,21 @@ impl Connection {
     /// Reads ahead, so that pings are noticed while the client waits for responses. This also lets a request's wait
     /// time count from its arrival, not from the end of the previous request.
     fn read_ahead(&mut self, cx: &mut Context<'_>) {
-        let before = self.unread.len();
+        let before = self.receive_buffer.len();
         let bytes_max = self.pipeline.limits.input.read_ahead_bytes();
         SCRATCH.with_borrow_mut(|scratch| {
-            while self.unread.len() < bytes_max && !is_enabled(InjectedBug::SlowReaderPingsIgnored)
+            while self.receive_buffer.len() < bytes_max
+                && !is_enabled(InjectedBug::SlowReaderPingsIgnored)
             {
-                let scratch = &mut scratch[..READ_BYTES.min(bytes_max - self.unread.len())];
+                let scratch = &mut scratch[..READ_BYTES.min(bytes_max - self.receive_buffer.len())];
                 let Poll::Ready(Ok(n @ 1..)) = self.socket.poll_read(cx, scratch) else {
                     break;
                 };
-                self.unread.extend_from_slice(&scratch[..n]);
+                self.receive_buffer.extend_from_slice(&scratch[..n]);
                 self.pacer.arrived(n);
             }
         });
-        if self.unread.len() > before {
+        if self.receive_buffer.len() > before {
             self.pipeline
                 .session_tracker()
                 .touch_connection(&self.client);
@@ -281,38 +286,39 @@ impl Connection {
         let bytes = if is_reserved {
             0
         } else {
-            self.unread.capacity()
+            self.receive_buffer.capacity()
         };
         self.charge.resize_in_steps(bytes);
     }
 
     fn handle(&mut self, input: &[u8]) {
         if self.client.phase() == Phase::New {
-            match self.words.detect(input) {
+            match self.commands.detect(input) {
                 Detection::NoWord => {}
                 Detection::More(wanted) => {
-                    self.unread.extend_from_slice(input);
+                    self.receive_buffer.extend_from_slice(input);
                     self.wanted = wanted;
                     return;
                 }
                 Detection::Word => {
                     self.pipeline.stats.received(1);
                     self.client.stats.received.fetch_add(1, Ordering::Relaxed);
-                    let (words, remote) = (self.words.clone(), self.client.remote);
-                    if let Some(pool) = words.pool(input) {
+                    let (commands, remote) = (self.commands.clone(), self.client.remote);
+                    if let Some(pool) = commands.pool(input) {
                         let command = input.to_vec();
-                        let respond = move || words.respond(&command, remote);
+                        let respond = move || commands.respond(&command, remote);
                         let run = async move { pool.run(remote.ip(), respond).await.ok() };
-                        self.asked = Some(tokio::spawn(run));
+                        self.pending_command = Some(tokio::spawn(run));
                         return;
                     }
-                    return self.respond_to_command(words.respond(input, remote));
+                    return self.respond_to_command(commands.respond(input, remote));
                 }
             }
         }
         let grants = self.pacer.begin_batch();
         let received = self.pipeline.receive(&self.client, input, Some(grants));
-        self.unread.extend_from_slice(&input[received.consumed..]);
+        self.receive_buffer
+            .extend_from_slice(&input[received.consumed..]);
         self.wanted = received.wanted;
         if received.consumed > 0 && self.pacer.has_input_permit() {
             self.client.end_transfer();
@@ -320,7 +326,7 @@ impl Connection {
         self.pacer.end_batch(received.took, received.consumed);
         let limits = &self.pipeline.limits;
         self.pacer
-            .wait_for(received.blocked, limits, self.unread.len());
+            .wait_for(received.blocked, limits, self.receive_buffer.len());
         self.charge_unread();
     }
 

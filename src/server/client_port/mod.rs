@@ -37,7 +37,7 @@ pub struct ClientPort {
     counts: Arc<Counts>,
     loops: Arc<Loops>,
     pipeline: Arc<Pipeline>,
-    words: Arc<dyn FourLetterHandler>,
+    commands: Arc<dyn FourLetterHandler>,
     state: Mutex<State>,
 }
 
@@ -110,7 +110,7 @@ impl ClientPort {
         security: Security,
         loops: Arc<Loops>,
         pipeline: Arc<Pipeline>,
-        words: Arc<dyn FourLetterHandler>,
+        commands: Arc<dyn FourLetterHandler>,
     ) -> io::Result<Arc<ClientPort>> {
         let port = Arc::new(ClientPort {
             settings,
@@ -118,7 +118,7 @@ impl ClientPort {
             counts: Arc::default(),
             loops,
             pipeline,
-            words,
+            commands,
             state: Mutex::default(),
         });
         if address.is_some() {
@@ -207,16 +207,18 @@ impl ClientPort {
             self.counts.clone(),
             self.loops.clone(),
             self.pipeline.clone(),
-            self.words.clone(),
+            self.commands.clone(),
             self.security.clone(),
         )
         .await;
     }
 }
 
-fn log_binding(listener: &Socket, asked: SocketAddr, security: &Security) {
+fn log_binding(listener: &Socket, pending_command: SocketAddr, security: &Security) {
     let local = listener.local_addr().ok();
-    let address = local.and_then(|local| local.as_socket()).unwrap_or(asked);
+    let address = local
+        .and_then(|local| local.as_socket())
+        .unwrap_or(pending_command);
     match security {
         Security::Tls(_) => tracing::info!("binding to port {address} (TLS)"),
         _ => tracing::info!("binding to port {address}"),

@@ -51,8 +51,8 @@ fn served(rig: &Rig, outbox: Arc<Outbox>) -> (TcpStream, impl Future<Output = ()
     let pipeline = rig.pipeline.clone();
     let serve = async move {
         let socket = Socket::new(raw).unwrap();
-        let words = Arc::new(ThreadWords);
-        serve(socket, remote, Vec::new(), outbox, pipeline, words).await;
+        let commands = Arc::new(ThreadWords);
+        serve(socket, remote, Vec::new(), outbox, pipeline, commands).await;
     };
     (other, serve)
 }
@@ -70,11 +70,18 @@ fn says(
     rig: &Rig,
     remote: SocketAddr,
     word: &[u8],
-    words: Arc<dyn FourLetterHandler>,
+    commands: Arc<dyn FourLetterHandler>,
 ) -> UnixStream {
     let (socket, far) = socket_with(word);
     let (outbox, pipeline) = (Arc::default(), rig.pipeline.clone());
-    tokio::spawn(serve(socket, remote, Vec::new(), outbox, pipeline, words));
+    tokio::spawn(serve(
+        socket,
+        remote,
+        Vec::new(),
+        outbox,
+        pipeline,
+        commands,
+    ));
     far
 }
 
@@ -380,11 +387,11 @@ async fn unsent_four_letter_responses_are_bounded_without_sessions() {
         ..settings()
     });
     let mut others = Vec::new();
-    for asked in 1..=10 {
-        let remote = SocketAddr::from(([10, 0, 0, 1], asked));
+    for pending_command in 1..=10 {
+        let remote = SocketAddr::from(([10, 0, 0, 1], pending_command));
         others.push(says(&rig, remote, b"long", Arc::new(LongWords)));
         let sent = || rig.pipeline.stats.sent.load(Ordering::Relaxed);
-        until(|| sent() == u64::from(asked)).await;
+        until(|| sent() == u64::from(pending_command)).await;
         settle().await;
     }
     assert_eq!(rig.pipeline.connections.count(), 3);
@@ -411,20 +418,20 @@ impl FourLetterHandler for NotedWords {
 #[tokio::test]
 async fn queued_four_letter_commands_alternate_between_addresses() {
     let rig = Rig::new();
-    let words = Arc::new(NotedWords(
+    let commands = Arc::new(NotedWords(
         Arc::new(FairSemaphore::new(1, 0)),
         Default::default(),
     ));
     let [many, one] = [1, 2].map(|n| SocketAddr::from(([10, 0, 0, n], 1)));
-    let taken = words.0.take(many.ip());
+    let taken = commands.0.take(many.ip());
     let mut others = Vec::new();
     for remote in [many, many, many, one] {
         others.push(says(&rig, remote, b"much", words.clone()));
         settle().await;
     }
     drop(taken);
-    until(|| words.1.lock().len() == others.len()).await;
-    assert_eq!(*words.1.lock(), [many, one, many, many]);
+    until(|| commands.1.lock().len() == others.len()).await;
+    assert_eq!(*commands.1.lock(), [many, one, many, many]);
 }
 
 #[tokio::test]
