@@ -266,7 +266,9 @@ fn explain(error: ServerError) -> u8 {
     }
     let (what, code) = match &error {
         ServerError::Storage(error) => ("Unable to access datadir", error.exit_code() as u8),
-        ServerError::Admin { .. } => ("Unable to start AdminServer", ADMIN_SERVER),
+        ServerError::Admin(server::OpenError::Admin { .. }) => {
+            ("Unable to start AdminServer", ADMIN_SERVER)
+        }
         _ => ("Unexpected exception", UNEXPECTED),
     };
     report_fatal(what, &format!("{error}{}", error.advice()));

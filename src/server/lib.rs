@@ -32,6 +32,8 @@ use pipeline::{Pipeline, Settings};
 use quorum::{JoinError, QuorumPeer, Stores};
 use tokio::runtime::{Builder, Runtime};
 
+pub use admin::OpenError;
+
 pub use crate::data::storage_config;
 pub use crate::error::ServerError;
 use crate::threads::Threads;
