@@ -14,8 +14,9 @@ from harness.waiting import eventually
 COMMANDS = ("mntr", "srvr", "stat", "conf", "cons", "dump", "isro", "ruok", "wchs", "wchc", "wchp", "gtmk")
 # Metrics that Java names after a znode or a learner, or registers only on first use.
 DYNAMIC_METRICS = re.compile(r"_write_per_namespace$|_\d+_learner_handler_qp_|^zk_fsync_threshold_exceed_count$")
-# The name from before 3.6 that some tools still read, and a metric that Java omits on a follower without observers.
-EXTRA_METRICS = {"zk_followers", "zk_synced_observers"}
+# The name from before 3.6 that some tools still read, a metric that Java omits on a follower without observers, and the
+# accounts of the memory budget.
+EXTRA_METRICS = re.compile(r"zk_followers|zk_synced_observers|zk_memory_\w+")
 VOLATILE_LINE = re.compile(
     r"Zookeeper version: |dataDir=|dataLogDir=|\s*\d+ expire at |\s+ip: |(Session|Connections) Sets| /127"
 )
@@ -122,5 +123,5 @@ def normalize(command, response):
     lines = filter(None, response.splitlines())
     if command == "mntr":
         names = {line.split("\t")[0] for line in lines}
-        return {name for name in names if not DYNAMIC_METRICS.search(name)} - EXTRA_METRICS
+        return {name for name in names if not (DYNAMIC_METRICS.search(name) or EXTRA_METRICS.fullmatch(name))}
     return {re.sub(r"-?\b(0x[0-9a-f]+|\d+(\.\d+)?)\b", "N", line) for line in lines if not VOLATILE_LINE.match(line)}

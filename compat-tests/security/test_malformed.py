@@ -140,6 +140,7 @@ def fuzz(servers, new_case, deliver, check_serving):
 def write_and_read(server):
     caller = Caller(server.port)
     caller.request("create", calls.create("/alive"))
+    caller.do("setData", calls.set_data("/alive"))
     caller.do("getData", calls.watched("/alive"))
     caller.close()
 
@@ -163,6 +164,8 @@ def fuzz_standalone(sandbox, subtests):
         }
         flags = [jaas.flag(sandbox.path, Server=jaas.digest(user_bob="secret"))]
         server = start_standalone(sandbox, settings | SASL_PROVIDER | (more_settings or {}), "ferrokeeper", flags=flags)
+        # Now, because a mutated request may change the ACL of the root.
+        write_and_read(server)
         Caller(server.port).do("create", calls.create("/f"))
         with subtests.test("survives"):
             fuzz([server], new_case, lambda rng, data: deliver(rng, server, data), check_serving)

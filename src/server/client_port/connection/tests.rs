@@ -165,10 +165,10 @@ async fn fast_reader_of_large_responses_yields_to_other_connections() {
     let (socket, _far) = socket_with(b"");
     let (client, pipeline) = (peer.client.clone(), rig.pipeline.clone());
     let mut connection = Connection::new(socket, client, pipeline, Arc::new(ThreadWords));
-    connection.unread = get(2, "/").repeat(20);
+    connection.receive_buffer = get(2, "/").repeat(20);
     let polled = poll_fn(|cx| Poll::Ready(connection.poll(cx))).await;
     assert!(polled.is_pending());
-    assert_eq!(connection.unread, get(2, "/").repeat(18));
+    assert_eq!(connection.receive_buffer, get(2, "/").repeat(18));
 }
 
 #[tokio::test]
@@ -426,7 +426,7 @@ async fn queued_four_letter_commands_alternate_between_addresses() {
     let taken = commands.0.take(many.ip());
     let mut others = Vec::new();
     for remote in [many, many, many, one] {
-        others.push(says(&rig, remote, b"much", words.clone()));
+        others.push(says(&rig, remote, b"much", commands.clone()));
         settle().await;
     }
     drop(taken);
