@@ -54,6 +54,10 @@ injected_bugs! {
         MembersForgotten,
         /// A quorum of the new members alone commits proposals made while a reconfiguration is pending.
         OverlapByNewQuorum,
+        /// Members do not compare identities, so the data of another ensemble counts like their own.
+        IdentityIgnored,
+        /// Members forget who has had data, so a member that lost its data votes like a new one.
+        LostDataForgotten,
     }
     // Only the whole-server simulator detects these.
     OF_SERVERS {
