@@ -304,6 +304,20 @@ class Server:
     def zxid(self):
         return int(self.status().get("Zxid", "-1"), 16)
 
+    def alarms(self):
+        """The texts of Ferrokeeper's alarms by name. Alarms of one name share a text, with a line each."""
+        alarms = {}
+        for line in (self.four_letter("alrm") or "").splitlines():
+            if line.startswith("Alarm: "):
+                _, head, text = line.split(": ", 2)
+                name = head.split()[0]
+                alarms[name] = f"{alarms[name]}\n{text}" if name in alarms else text
+        return alarms
+
+    def wait_alarm(self, name):
+        """Waits until the alarm is raised, and returns the text."""
+        return eventually(lambda: f"the alarm {name} of {self}", lambda: self.alarms().get(name))
+
     def mntr(self):
         """The metrics of mntr, without the prefix zk_."""
         pairs = (line.split("\t", 1) for line in (self.four_letter("mntr") or "").splitlines() if "\t" in line)

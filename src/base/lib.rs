@@ -1,6 +1,7 @@
 //! What every other crate may use: identifiers, locks, logging, metrics, and the simulator's hooks. Knows nothing of
 //! requests or transactions.
 
+pub mod alarms;
 pub mod atomic_file;
 pub mod hashing;
 pub mod hooks;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use base::alarms::Alarms;
 use base::ids::SessionId;
 use base::locks::{Mutex, RwLock, RwLockReadGuard};
 use datatree::auth::Id;
@@ -34,6 +35,7 @@ pub struct Context {
     pub limits: Limits,
     pub stats: Arc<Stats>,
     pub client_log: ClientLog,
+    pub alarms: Alarms,
 }
 
 impl Context {
@@ -56,6 +58,7 @@ impl Context {
             clock: SessionClock::start(),
             stats: Arc::default(),
             client_log: ClientLog::default(),
+            alarms: Alarms::default(),
         }
     }
 
