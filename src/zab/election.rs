@@ -13,12 +13,15 @@
 //!    +-- pause ----------+------------------- look -------------------------- +
 //! ```
 
+mod yielding;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::{Epoch, ServerId, Zxid};
 use bytes::Bytes;
 use proto::election::{Notification, PeerState};
 use proto::membership::{Membership, Role};
+use yielding::Yielding;
 
 use crate::quorum::Quorum;
 use crate::vote::{Received, Vote};
@@ -65,6 +68,8 @@ pub struct Election {
     vote: Vote,
     /// The servers that agreed with that vote when it won. Empty if there was no election.
     decided_by: BTreeSet<ServerId>,
+    /// For how long this server is no candidate in its next election.
+    yield_ms: Option<u64>,
     phase: Phase,
 }
 
@@ -143,6 +148,7 @@ struct Round {
     established: BTreeMap<ServerId, Received>,
     /// The leader that this server lost before this election. The election does not wait for its vote.
     lost: Option<ServerId>,
+    yielding: Option<Yielding>,
     /// The proposal is resent after this long without a notification.
     resend_ms: u64,
     wake: Wake,
@@ -175,6 +181,7 @@ impl Election {
                 peer_epoch: candidacy.current_epoch,
             },
             decided_by: BTreeSet::new(),
+            yield_ms: None,
             phase: Phase::Waiting,
         }
     }
@@ -207,7 +214,8 @@ impl Election {
         self.clock = self.clock.saturating_add(1);
         let id = self.settings.id;
         let is_observer = self.configs.role(id) == Role::Observer;
-        let is_candidate = self.configs.quorums[0].is_voter(id);
+        let yielding = self.yield_ms.take().map(|ms| Yielding::new(candidacy, ms));
+        let is_candidate = self.configs.quorums[0].is_voter(id) && yielding.is_none();
         let initial = Vote {
             leader: if is_candidate { id } else { Vote::NOBODY },
             zxid: if is_observer {
@@ -229,6 +237,7 @@ impl Election {
             received: BTreeMap::new(),
             established: BTreeMap::new(),
             lost,
+            yielding,
             resend_ms,
             wake: Wake::Repeat(now.after(resend_ms)),
         };
@@ -263,7 +272,11 @@ impl Election {
     pub fn deadline(&self) -> Option<Timestamp> {
         match &self.phase {
             Phase::Looking(round) => match round.wake {
-                Wake::Repeat(at) | Wake::Settle(at) => Some(at),
+                Wake::Repeat(at) => {
+                    let stands_at = round.yielding.and_then(|yielding| yielding.until);
+                    Some(stands_at.map_or(at, |stands_at| stands_at.min(at)))
+                }
+                Wake::Settle(at) => Some(at),
             },
             Phase::Waiting | Phase::Settled(_) => None,
         }
@@ -271,6 +284,12 @@ impl Election {
 
     /// To be called when [`Election::deadline`] is reached.
     pub fn on_time(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Option<Outcome> {
+        if let Phase::Looking(round) = &self.phase
+            && let (Wake::Repeat(_), Some(yielding)) = (round.wake, round.yielding)
+            && yielding.until.is_some_and(|until| until <= now)
+        {
+            self.look(now, yielding.own, None, out);
+        }
         self.with_round(|election, round| match round.wake {
             Wake::Settle(at) if now >= at => Some(round.proposal),
             Wake::Repeat(at) if now >= at => {
@@ -421,6 +440,14 @@ impl Election {
         out: &mut Vec<Output>,
     ) -> Option<Vote> {
         let vote = Vote::of(notification);
+        if let Some(yielding) = &mut round.yielding
+            && notification.state == PeerState::Looking
+        {
+            yielding.voter_looks(now);
+            if vote.leader == self.settings.id || !yielding.accepts(&vote) {
+                return None;
+            }
+        }
         if !self.configs.is_voter(vote.leader) {
             return None;
         }

@@ -379,6 +379,9 @@ impl Peer {
             Role::Learning(learner) if learner.serving().is_some() => Some(learner.leader()),
             _ => None,
         };
+        if let (Role::Leading(_), End::Look(_)) = (&role, &end) {
+            self.election.failed_to_lead(self.attempts, &self.config);
+        }
         let next = match (&role, end) {
             (Role::Learning(learner), End::Resync(reason)) => {
                 tracing::warn!("a snapshot is needed: {reason}");

@@ -81,6 +81,8 @@ pub(super) struct Cluster {
     links: BTreeMap<LinkId, (i64, LinkId)>,
     dials: Vec<(i64, ServerId)>,
     cut_off: BTreeSet<i64>,
+    /// Servers whose quorum port drops all packets.
+    pub(super) firewalled: BTreeSet<i64>,
     next_link: u64,
 }
 
@@ -95,6 +97,7 @@ impl Cluster {
             links: BTreeMap::new(),
             dials: Vec::new(),
             cut_off: BTreeSet::new(),
+            firewalled: BTreeSet::new(),
             next_link: 1,
         };
         for id in members.servers.keys() {
@@ -391,7 +394,8 @@ impl Cluster {
                     .and_then(|node| Some(node.peer.as_ref()?.status()))
             };
             let reachable = !self.cut_off.contains(&from) && !self.cut_off.contains(&to.0);
-            if status(to.0) != Some(Status::Leading) || !reachable {
+            let is_open = status(to.0) == Some(Status::Leading) && !self.firewalled.contains(&to.0);
+            if !is_open || !reachable {
                 self.dials.push((from, to));
                 continue;
             }

@@ -184,13 +184,18 @@ fn a_leader_that_gave_up_early_waits_longer_the_next_time() {
         Input::Notification(ServerId(1), vote)
     };
     for round in 2..10 {
-        script.step(vote(1, round));
+        script.step(vote(1, 2 * round));
         let began = script.now;
         while script.peer.status() == Status::Leading {
             script.pass(script.peer.deadline().unwrap().0 - script.now.0);
         }
         assert_eq!(script.now.0 - began.0, long.min(short << (round - 2)));
-        script.step(vote(3, round));
+        if round > 2 {
+            // The server yields, and stands again because no other candidate appears.
+            script.step(vote(3, 2 * round));
+            script.pass(2 * long);
+        }
+        script.step(vote(3, 2 * round));
         assert_eq!(script.pass(200), ["became Leading"]);
     }
 }

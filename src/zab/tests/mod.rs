@@ -11,6 +11,7 @@ mod limits;
 mod observers;
 mod reconfiguring;
 mod script;
+mod yielding;
 
 use bytes::Bytes;
 

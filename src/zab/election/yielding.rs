@@ -1,0 +1,57 @@
+//! A candidate that wins elections and then finds no followers leaves the next election to the others.
+//!
+//! The election port says nothing about the quorum port, so a candidate behind a firewall would win for ever, as in
+//! Java. A yielding server proposes nobody, but still votes for any history that is as recent as its own, because the
+//! others may need that vote. If no such candidate exists, the server stands again after a while.
+
+use super::{Candidacy, Election};
+use crate::vote::Vote;
+use crate::{PeerConfig, Timestamp};
+
+/// One failure is usually a voter that died or changed its vote.
+const FAILURES_TOLERATED: u32 = 1;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Yielding {
+    pub(super) own: Candidacy,
+    duration_ms: u64,
+    /// The time starts when another voter is LOOKING. Until then the others may still be dialling this server.
+    pub(super) until: Option<Timestamp>,
+}
+
+impl Yielding {
+    pub(super) fn new(own: Candidacy, duration_ms: u64) -> Yielding {
+        Yielding {
+            own,
+            duration_ms,
+            until: None,
+        }
+    }
+
+    pub(super) fn voter_looks(&mut self, now: Timestamp) {
+        self.until.get_or_insert(now.after(self.duration_ms));
+    }
+
+    /// Whether the candidate lacks nothing that this server has.
+    pub(super) fn accepts(&self, vote: &Vote) -> bool {
+        (vote.peer_epoch, vote.zxid) >= (self.own.current_epoch, self.own.zxid)
+    }
+}
+
+impl Election {
+    /// This server has won `failures` elections in a row without a quorum joining. The time of yielding doubles with
+    /// each failure, up to twice the time for which a voter may be stuck dialling this server.
+    pub(crate) fn failed_to_lead(&mut self, failures: u32, config: &PeerConfig) {
+        let is_quorum_alone = self.configs.enough(|id| id == config.id);
+        if failures <= FAILURES_TOLERATED || is_quorum_alone {
+            return;
+        }
+        let ticks_max = 2 * config.init_limit.max(config.connect_limit);
+        let ticks = ticks_max.min(1 << (failures - FAILURES_TOLERATED).min(16));
+        tracing::warn!(
+            "this server won {failures} elections in a row, and no quorum joined: leaving the next election to the \
+             others. Check that they can reach this server's quorum port"
+        );
+        self.yield_ms = Some(ticks * config.tick_ms);
+    }
+}
