@@ -14,6 +14,7 @@ mod data;
 pub mod election;
 pub mod membership;
 pub mod quorum;
+pub mod tree_check;
 pub mod txn;
 
 pub use codes::{ErrorCode, EventType, KeeperState, OpCode};

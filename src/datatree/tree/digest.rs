@@ -119,7 +119,7 @@ impl TreeDigest {
     }
 
     /// Compares the sum with a transaction's digest. A mismatch indicates a bug, on this server or on the one that
-    /// created the transaction. Remediation is left to the operator.
+    /// created the transaction. The mismatch alone cannot tell which, so the members of an ensemble compare their sums.
     pub(super) fn compare(&mut self, zxid: i64, expected: TxnDigest) {
         if self.agrees(expected) {
             return;
