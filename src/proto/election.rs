@@ -5,6 +5,8 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+use crate::identity::Trailer;
+
 /// Longer frames close the connection, as in Java.
 pub const FRAME_LEN_MAX: usize = 524_288;
 
@@ -160,6 +162,8 @@ pub struct Notification {
     pub version: i32,
     /// The sender's committed configuration as text; `None` if the sender's version does not send it.
     pub config: Option<Bytes>,
+    /// Follows the configuration, where Java stops reading. `None` if the sender does not know this extension.
+    pub trailer: Option<Box<Trailer>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -194,6 +198,7 @@ impl Notification {
             peer_epoch: zxid >> 32,
             version: 0,
             config: None,
+            trailer: None,
         };
         if length == 28 {
             return Ok(notification);
@@ -217,8 +222,12 @@ impl Notification {
         };
         let config = usize::try_from(claimed)
             .ok()
-            .and_then(|length| rest.get(..length));
-        notification.config = Some(Bytes::copy_from_slice(config.ok_or(wrong)?));
+            .and_then(|length| rest.split_at_checked(length));
+        let (config, rest) = config.ok_or(wrong)?;
+        notification.config = Some(Bytes::copy_from_slice(config));
+        let trailer = std::str::from_utf8(rest).ok();
+        let trailer = trailer.and_then(|text| text.strip_prefix(Trailer::NAME));
+        notification.trailer = trailer.and_then(Trailer::decode).map(Box::new);
         Ok(notification)
     }
 
@@ -233,6 +242,10 @@ impl Notification {
         if let Some(config) = &self.config {
             out.put_i32(i32::try_from(config.len()).expect("a configuration is far below 2 GiB"));
             out.put_slice(config);
+            if let Some(trailer) = &self.trailer {
+                out.put_slice(Trailer::NAME.as_bytes());
+                out.put_slice(trailer.encode().as_bytes());
+            }
         }
     }
 }
@@ -285,7 +298,7 @@ mod tests {
         ) {
             let state = PeerState::from_number(state).unwrap();
             let (version, config) = if legacy { (1, None) } else { (Notification::VERSION, Some(config.into())) };
-            let mut notification = Notification { state, leader, zxid, election_epoch, peer_epoch, version, config };
+            let mut notification = Notification { state, leader, zxid, election_epoch, peer_epoch, version, config, trailer: None };
             let mut payload = BytesMut::new();
             notification.encode(&mut payload);
             if legacy {
@@ -382,6 +395,7 @@ mod tests {
             peer_epoch: 4,
             version: Notification::VERSION,
             config: Some(Bytes::copy_from_slice(text.as_bytes())),
+            trailer: None,
         };
         let mut payload = BytesMut::new();
         notification.encode(&mut payload);

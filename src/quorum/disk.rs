@@ -80,6 +80,7 @@ impl QuorumPeer {
             Write::DropSnapshot(_) => self.drop_snapshot(),
             Write::SeenConfig(members) => self.keep(|files| files.see(&members)),
             Write::CommittedConfig(members) => self.keep(|files| files.commit(&members)),
+            Write::Record(record) => self.epochs.lock().set_record(*record),
         }
     }
 

@@ -17,6 +17,7 @@ use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Dialling, LinkLimits, Links};
 use pipeline::Pipeline;
 use pipeline::prep::Wake;
+use proto::identity::EnsembleId;
 use proto::membership::change;
 use storage::snapshot::Limits;
 use storage::{Epochs, LogHandle};
@@ -65,6 +66,7 @@ pub(super) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
         snapshot_syncs_max: u64::from(ensemble.snapshot_syncs_max),
         diff_syncs_max: u64::from(ensemble.diff_syncs_max),
         epoch_wait_ms_max: ensemble.epoch_wait_ms_max.map(u64::from),
+        fresh_identity: EnsembleId(random_below(u64::MAX)),
     }
 }
 
@@ -145,6 +147,7 @@ pub(super) fn durable(epochs: &Epochs, shape: LogShape, delivered: Zxid) -> Dura
         delivered,
         may_have_lost_data: false,
         is_restored: epochs.is_restored(),
+        record: epochs.record().clone(),
     }
 }
 

@@ -161,6 +161,7 @@ fn said(state: PeerState) -> Notification {
         peer_epoch: 0,
         version: Notification::VERSION,
         config: None,
+        trailer: None,
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use base::ids::{Epoch, Zxid};
 use base::rng::Rng;
+use proto::identity::MemberRecord;
 use proto::membership::Membership;
 use zab::{LogShape, Txn};
 
@@ -81,6 +82,7 @@ pub enum Write {
     Reload,
     SeenConfig(Membership),
     CommittedConfig(Membership),
+    Record(Box<MemberRecord>),
 }
 
 /// The state that survives a crash.
@@ -92,6 +94,7 @@ pub struct Stable {
     pub checkpoint: Arc<Image>,
     pub seen_config: Option<Membership>,
     pub committed_config: Option<Membership>,
+    pub record: MemberRecord,
 }
 
 impl Stable {
@@ -109,6 +112,7 @@ impl Stable {
                 };
             }
             Write::Reload => {}
+            Write::Record(record) => self.record.clone_from(record),
             Write::SeenConfig(config) => self.seen_config = Some(config.clone()),
             Write::CommittedConfig(config) => {
                 if self
@@ -152,6 +156,7 @@ impl<M: Clone> Disk<M> {
             checkpoint: empty,
             seen_config: None,
             committed_config: None,
+            record: MemberRecord::default(),
         };
         Disk {
             stable,

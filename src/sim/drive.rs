@@ -32,6 +32,7 @@ impl World {
         self.oracle.note(verdict);
         let scenario = &self.scenario;
         let observer_election_delay_ms = self.rng.below(200);
+        let fresh_identity = proto::identity::EnsembleId(self.rng.below(u64::MAX));
         let server = &mut self.servers[node];
         server.incarnation += 1;
         server.crash_in = None;
@@ -58,6 +59,7 @@ impl World {
             snapshot_syncs_max: scenario.syncs_max,
             diff_syncs_max: scenario.syncs_max,
             epoch_wait_ms_max: scenario.epoch_wait_ms_max,
+            fresh_identity,
         };
         let durable = Durable {
             accepted_epoch: stable.accepted,
@@ -66,6 +68,7 @@ impl World {
             delivered: tree.last_zxid(),
             may_have_lost_data: false,
             is_restored: false,
+            record: stable.record.clone(),
         };
         let log = stable.log.clone();
         let now = Timestamp(server.clock_ms(self.now));

@@ -8,9 +8,10 @@
 use std::path::{Path, PathBuf};
 
 use base::atomic_file;
+use proto::identity::MemberRecord;
 
 use crate::error::{ADVICE_DAMAGED, StorageError};
-use crate::mark;
+use crate::{identity, mark};
 
 /// This server's accepted and current epochs, with related marks and flags.
 #[derive(Debug)]
@@ -22,6 +23,7 @@ pub struct Epochs {
     exact_from: Option<i64>,
     is_restored: bool,
     is_fuzzy: bool,
+    record: MemberRecord,
 }
 
 impl Epochs {
@@ -36,6 +38,7 @@ impl Epochs {
             exact_from: mark::read_hint(&dir.join(EXACT)),
             committed: mark::read_hint(&dir.join(COMMITTED)),
             is_restored: dir.join(RESTORED).exists(),
+            record: identity::read(dir)?,
         };
         if let (Some(accepted), Some(current)) = (epochs.accepted, epochs.current)
             && current > accepted
@@ -56,6 +59,18 @@ impl Epochs {
 
     pub fn current(&self) -> Option<i64> {
         self.current
+    }
+
+    /// What this member knows about its ensemble.
+    pub fn record(&self) -> &MemberRecord {
+        &self.record
+    }
+
+    /// Durable on return.
+    pub fn set_record(&mut self, record: MemberRecord) -> Result<(), StorageError> {
+        identity::write(&self.dir, &record)?;
+        self.record = record;
+        Ok(())
     }
 
     /// The last zxid known to be committed, if any was recorded. Later zxids may be committed too.

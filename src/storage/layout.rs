@@ -1,7 +1,7 @@
 //! The on-disk layout, and checks that both data directories belong to this program.
 //!
 //! ```text
-//! <dataDir>/ferrokeeper/state/     FORMAT LOCK acceptedEpoch currentEpoch db/
+//! <dataDir>/ferrokeeper/state/     FORMAT LOCK acceptedEpoch currentEpoch identity db/
 //! <dataLogDir>/ferrokeeper/log/    FORMAT LOCK ack-mark purge-mark ballast outgrown db/
 //! <dataDir>/ferrokeeper/taken-over the Java server's files that were read once, and how far
 //! ```

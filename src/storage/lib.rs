@@ -28,6 +28,7 @@ mod disk_budget;
 mod epochs;
 mod error;
 pub mod group;
+mod identity;
 mod install;
 pub mod java;
 mod layout;

@@ -179,6 +179,7 @@ mod tests {
             delivered: Zxid::ZERO,
             may_have_lost_data: false,
             is_restored: false,
+            record: Default::default(),
         })
     }
 

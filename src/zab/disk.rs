@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, Zxid};
+use proto::identity::{MemberRecord, Trailer};
 
 use super::pop_if;
 use crate::{Durable, LogShape, Mark, Output, Txn, Write};
@@ -33,6 +34,10 @@ pub(super) struct Disk {
     is_outgrown: bool,
     /// The log after this zxid is too large for a DIFF.
     far_behind: Option<Zxid>,
+    /// Like the epochs, the record may not be durable yet.
+    record: MemberRecord,
+    /// How often the record has changed since startup.
+    record_changes: u64,
     /// Marks of the writes in flight, in order.
     pending: VecDeque<Mark>,
 }
@@ -59,6 +64,8 @@ impl Disk {
             has_tree: true,
             is_outgrown: false,
             far_behind: None,
+            record: durable.record,
+            record_changes: 0,
             pending: VecDeque::new(),
         }
     }
@@ -69,6 +76,36 @@ impl Disk {
 
     pub(super) fn current_epoch(&self) -> Epoch {
         self.current_epoch
+    }
+
+    pub(super) fn record(&self) -> &MemberRecord {
+        &self.record
+    }
+
+    pub(super) fn record_changes(&self) -> u64 {
+        self.record_changes
+    }
+
+    /// Writes the record if `change` changes it.
+    pub(super) fn update_record(
+        &mut self,
+        change: impl FnOnce(&mut MemberRecord),
+        out: &mut Vec<Output>,
+    ) {
+        let mut record = self.record.clone();
+        change(&mut record);
+        if record != self.record {
+            self.write(Write::Record(Box::new(record)), out);
+        }
+    }
+
+    /// What this server tells other Ferrokeeper members about itself.
+    pub(super) fn trailer(&self) -> Trailer {
+        Trailer {
+            record: self.record.clone(),
+            is_empty: self.current_epoch == Epoch(0) && self.log.last() == Zxid::ZERO,
+            ..Trailer::default()
+        }
     }
 
     pub(super) fn log(&self) -> &LogShape {
@@ -180,6 +217,10 @@ impl Disk {
                 self.is_outgrown = false;
                 self.restored = None;
                 self.far_behind = None;
+            }
+            Write::Record(record) => {
+                self.record.clone_from(record);
+                self.record_changes += 1;
             }
             Write::DropSnapshot(_) | Write::SeenConfig(_) | Write::CommittedConfig(_) => {}
         }

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::ids::{Epoch, ServerId, Zxid};
 use bytes::Bytes;
 use proto::election::{Notification, PeerState};
+use proto::identity::Trailer;
 use proto::membership::{Membership, Role};
 use yielding::Yielding;
 
@@ -71,6 +72,8 @@ pub struct Election {
     /// For how long this server is no candidate in its next election.
     yield_ms: Option<u64>,
     phase: Phase,
+    /// Sent with each notification.
+    trailer: Option<Box<Trailer>>,
 }
 
 #[derive(Debug)]
@@ -183,7 +186,13 @@ impl Election {
             decided_by: BTreeSet::new(),
             yield_ms: None,
             phase: Phase::Waiting,
+            trailer: None,
         }
+    }
+
+    /// Sets what later notifications say about this server.
+    pub fn set_trailer(&mut self, trailer: Trailer) {
+        self.trailer = Some(Box::new(trailer));
     }
 
     /// Sets the configurations. If the members changed, a running election has to be restarted.
@@ -411,6 +420,7 @@ impl Election {
             peer_epoch: vote.peer_epoch.0,
             version: Notification::VERSION,
             config: Some(self.configs.text.clone()),
+            trailer: self.trailer.clone(),
         };
         out.push(Output::Notify(to, notification));
     }

@@ -25,7 +25,7 @@ use crate::follower::Follower;
 use crate::observer::Observer;
 use crate::observer_master::ObserverMaster;
 use crate::role::{Ctx, End, packet_out_of_place, simple};
-use crate::{LearnerStatus, Mark, Output, Timestamp, Write};
+use crate::{LearnerStatus, Mark, Output, Timestamp, Write, identity};
 
 #[derive(Debug)]
 pub(super) struct Learner {
@@ -243,6 +243,15 @@ impl Learner {
         self.heard_at = ctx.now;
         if let Phase::Receiving(epoch, snapshot) = self.phase {
             self.received(link, epoch, snapshot, ctx);
+        }
+        if matches!(packet.kind, PacketKind::UPTODATE | PacketKind::PING)
+            && matches!(
+                self.phase,
+                Phase::Entering(_) | Phase::Acknowledged(_) | Phase::Serving(_)
+            )
+            && let Some(trailer) = packet.trailer()
+        {
+            identity::learn(Some(&trailer), ctx);
         }
         match &mut self.phase {
             Phase::Dialling | Phase::Promising(_) | Phase::Receiving(..) => {

@@ -15,8 +15,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use base::ids::{LinkId, ServerId, Zxid};
-use proto::quorum::QuorumPacket;
+use proto::identity::Trailer;
+use proto::quorum::{PacketKind, QuorumPacket};
 
+use crate::disk::Disk;
 use crate::sync_plan::SyncPlan;
 use crate::{PeerConfig, Timestamp};
 
@@ -38,6 +40,10 @@ pub(super) struct LearnerLink {
     /// The learner's FOLLOWERINFO or OBSERVERINFO and its arrival time, held while an older connection with the same
     /// server id may be alive.
     pub(super) conflict_since: Option<(Timestamp, QuorumPacket)>,
+    /// From the learner's greeting. `None` for a Java server.
+    pub(super) trailer: Option<Trailer>,
+    /// [`Disk::record_changes`] when the learner was last sent this server's trailer.
+    record_sent: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +84,19 @@ impl LearnerLink {
             answered: 0,
             phase: Phase::Connected,
             conflict_since: None,
+            trailer: None,
+            record_sent: 0,
         }
+    }
+
+    /// Adds this server's trailer to a packet for a Ferrokeeper learner. A ping gets the trailer only after a change.
+    pub(super) fn stamped(&mut self, packet: QuorumPacket, disk: &Disk) -> QuorumPacket {
+        let is_known = packet.kind == PacketKind::PING && self.record_sent == disk.record_changes();
+        if self.trailer.is_none() || is_known {
+            return packet;
+        }
+        self.record_sent = disk.record_changes();
+        packet.with_trailer(&disk.trailer())
     }
 
     /// Whether the learner is being synchronised, with or without a snapshot as given.

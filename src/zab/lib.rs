@@ -15,6 +15,7 @@ mod configs;
 mod disk;
 pub mod election;
 mod follower;
+pub mod identity;
 mod leader;
 mod learner;
 mod learner_link;
@@ -36,6 +37,7 @@ pub use log_shape::LogShape;
 pub use peer::Peer;
 pub use proto::Txn;
 use proto::election::Notification;
+use proto::identity::{EnsembleId, MemberRecord};
 use proto::membership::Membership;
 use proto::quorum::QuorumPacket;
 
@@ -88,6 +90,8 @@ pub struct PeerConfig {
     /// A leader that has waited longer than this for epochs gives up when one of its voters is LOOKING again. With
     /// `None` the leader waits until `init_limit`.
     pub epoch_wait_ms_max: Option<u64>,
+    /// A random number from the driver. Becomes the identity of an ensemble that has none when this server leads.
+    pub fresh_identity: EnsembleId,
 }
 
 /// The on-disk state at startup.
@@ -105,6 +109,7 @@ pub struct Durable {
     /// The data was restored from a backup and has not been served since. Other servers may have used the same zxids
     /// for different transactions.
     pub is_restored: bool,
+    pub record: MemberRecord,
 }
 
 /// An event for the peer, which handles every input immediately. The driver must not hold an input back because earlier
@@ -260,6 +265,8 @@ pub enum Write {
     /// Write the dynamic configuration file, and the reference to it in the static file. Delete `.dynamic.next` unless
     /// its version is above this one's.
     CommittedConfig(Membership),
+    /// Replace the record that [`Durable`] has at the next start.
+    Record(Box<MemberRecord>),
 }
 
 /// Identifies a write that has become durable.
@@ -274,6 +281,7 @@ pub enum Mark {
     DropSnapshot(LinkId),
     SeenConfig(i64),
     CommittedConfig(i64),
+    Record,
 }
 
 impl Write {
@@ -288,6 +296,7 @@ impl Write {
             Write::DropSnapshot(link) => Mark::DropSnapshot(*link),
             Write::SeenConfig(config) => Mark::SeenConfig(config.version),
             Write::CommittedConfig(config) => Mark::CommittedConfig(config.version),
+            Write::Record(_) => Mark::Record,
         }
     }
 }

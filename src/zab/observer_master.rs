@@ -292,11 +292,18 @@ impl ObserverMaster {
             observer.is_observer = true;
             observer.phase = Phase::Promising;
             observer.conflict_since = None;
+            observer.trailer = packet.trailer();
         }
         let zxid = Zxid::new(self.epoch, 0);
         let packet = QuorumPacket::with_number(PacketKind::LEADERINFO, zxid.0, PROTOCOL_VERSION);
-        ctx.send(link, packet);
+        self.send_stamped(link, packet, ctx);
         Ok(())
+    }
+
+    fn send_stamped(&mut self, link: LinkId, packet: QuorumPacket, ctx: &mut Ctx<'_>) {
+        if let Some(observer) = self.links.get_mut(&link) {
+            ctx.send(link, observer.stamped(packet, ctx.disk));
+        }
     }
 
     /// Resolves conflicts where a new observer has the same server id as an older connection.
@@ -367,11 +374,9 @@ impl ObserverMaster {
         // Java observers activate this configuration. One that is only proposed follows when it is committed.
         let config = ctx.configs.committed().to_string().into_bytes();
         let zxid = Zxid::new(self.epoch, 0);
-        ctx.send(
-            link,
-            QuorumPacket::with_data(PacketKind::NEWLEADER, zxid.0, config),
-        );
+        let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, zxid.0, config);
         if let Some(observer) = self.links.get_mut(&link) {
+            ctx.send(link, observer.stamped(packet, ctx.disk));
             observer.phase = Phase::Syncing {
                 position: end,
                 by_snapshot,
@@ -404,7 +409,7 @@ impl ObserverMaster {
         if packet.kind != PacketKind::ACK || Zxid(packet.zxid) != Zxid::new(self.epoch, 0) {
             return Err(format!("{} instead of the ACK of NEWLEADER", packet.kind));
         }
-        ctx.send(link, QuorumPacket::new(PacketKind::UPTODATE, -1));
+        self.send_stamped(link, QuorumPacket::new(PacketKind::UPTODATE, -1), ctx);
         self.inform(link, position, self.told, ctx);
         if let Some(observer) = self.links.get_mut(&link) {
             observer.phase = Phase::Live {
@@ -430,7 +435,7 @@ impl ObserverMaster {
         }
         self.resolve_id_conflicts(ctx);
         for link in self.links_where(LearnerLink::is_pinged) {
-            ctx.send(link, simple(PacketKind::PING, self.told));
+            self.send_stamped(link, simple(PacketKind::PING, self.told), ctx);
         }
     }
 

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, injected, is_enabled};
 use proto::election::{Notification, PeerState};
+use proto::identity::MemberRecord;
 use proto::membership::Membership;
 
 use crate::configs::Configs;
@@ -220,6 +221,7 @@ impl Peer {
             Role::Leading(leader) => leader.tick(&mut ctx),
             Role::Learning(learner) => learner.tick(&mut ctx),
             Role::Looking => {
+                self.election.set_trailer(self.disk.trailer());
                 let outcome = self.election.on_time(now, out);
                 self.decide(now, outcome, out);
                 Ok(())
@@ -305,6 +307,7 @@ impl Peer {
             }
             return;
         }
+        self.election.set_trailer(self.disk.trailer());
         let mut outcome = self.election.on_notification(now, from, &said, out);
         if let Some(Outcome::NewerConfig(config)) = outcome {
             let before = self.configs.committed().clone();
@@ -336,6 +339,7 @@ impl Peer {
         assert!(self.disk.has_tree(), "an election without a tree");
         self.role = Role::Looking;
         let lost = self.lost.take();
+        self.election.set_trailer(self.disk.trailer());
         self.election.look(now, candidacy(&self.disk), lost, out);
     }
 
@@ -545,6 +549,11 @@ impl Peer {
 
     pub fn current_epoch(&self) -> Epoch {
         self.disk.current_epoch()
+    }
+
+    /// What this server knows about its ensemble, which may not be durable yet.
+    pub fn record(&self) -> &MemberRecord {
+        self.disk.record()
     }
 
     pub fn log(&self) -> &LogShape {

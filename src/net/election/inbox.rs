@@ -102,6 +102,7 @@ mod tests {
             peer_epoch: 3,
             version: 0,
             config: None,
+            trailer: None,
         }
     }
 

@@ -17,6 +17,7 @@ fn notification(round: i64) -> Notification {
         peer_epoch: 3,
         version: Notification::VERSION,
         config: Some("version=0".into()),
+        trailer: None,
     }
 }
 

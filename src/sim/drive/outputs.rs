@@ -163,6 +163,7 @@ impl World {
                 process.snapshots.remove(&link);
                 disk::Write::Reload
             }
+            Write::Record(record) => disk::Write::Record(record),
             Write::SeenConfig(config) => disk::Write::SeenConfig(config),
             Write::CommittedConfig(config) => disk::Write::CommittedConfig(config),
         };

@@ -90,6 +90,7 @@ fn told(state: PeerState, leader: i64, zxid: i64, round: i64, epoch: i64) -> Not
         peer_epoch: epoch,
         version: Notification::VERSION,
         config: Some(three().to_string().into()),
+        trailer: None,
     }
 }
 

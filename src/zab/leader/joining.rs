@@ -59,6 +59,7 @@ impl Leader {
             learner.is_observer = is_observer;
             learner.phase = LinkPhase::Greeted;
             learner.conflict_since = None;
+            learner.trailer = packet.trailer();
         }
         if self.phase == Phase::CollectingEpochs {
             self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
@@ -119,7 +120,7 @@ impl Leader {
         learner.heard = ctx.now;
         let zxid = Zxid::new(self.epoch, 0);
         let packet = QuorumPacket::with_number(PacketKind::LEADERINFO, zxid.0, PROTOCOL_VERSION);
-        ctx.send(link, packet);
+        ctx.send(link, learner.stamped(packet, ctx.disk));
     }
 
     pub(super) fn promised(
@@ -225,11 +226,9 @@ impl Leader {
         };
         let config = config.to_string().into_bytes();
         let zxid = Zxid::new(self.epoch, 0);
-        ctx.send(
-            link,
-            QuorumPacket::with_data(PacketKind::NEWLEADER, zxid.0, config),
-        );
+        let packet = QuorumPacket::with_data(PacketKind::NEWLEADER, zxid.0, config);
         if let Some(learner) = self.links.get_mut(&link) {
+            ctx.send(link, learner.stamped(packet, ctx.disk));
             learner.heard = ctx.now;
             learner.receiving = receiving;
             learner.phase = LinkPhase::Syncing {
@@ -302,7 +301,8 @@ impl Leader {
         learner.heard = ctx.now;
         learner.answered = self.pinged;
         let is_observer = learner.is_observer;
-        ctx.send(link, QuorumPacket::new(PacketKind::UPTODATE, -1));
+        let packet = QuorumPacket::new(PacketKind::UPTODATE, -1);
+        ctx.send(link, learner.stamped(packet, ctx.disk));
         if position < readable {
             learner.receiving += 1;
             ctx.out.push(Output::SendHistory {

@@ -17,14 +17,17 @@ impl Leader {
             Phase::Serving => last.max(Zxid::new(self.epoch, 0)),
             _ => last,
         };
-        for (link, learner) in self.links.iter().filter(|(_, learner)| whom(learner)) {
+        for (link, learner) in self.links.iter_mut().filter(|(_, learner)| whom(learner)) {
             // The learner's response confirms that it has received everything up to this zxid.
             let sent = match learner.phase {
                 LinkPhase::Syncing { position, .. } | LinkPhase::Synced { position } => position,
                 LinkPhase::Live { .. } => last,
                 _ => continue,
             };
-            ctx.send(*link, simple(PacketKind::PING, sent));
+            ctx.send(
+                *link,
+                learner.stamped(simple(PacketKind::PING, sent), ctx.disk),
+            );
         }
     }
 

@@ -30,10 +30,8 @@ impl Learner {
             PacketKind::FOLLOWERINFO
         };
         let accepted = Zxid::new(ctx.disk.accepted_epoch(), 0);
-        ctx.send(
-            link,
-            QuorumPacket::with_data(kind, accepted.0, info.encode()),
-        );
+        let greeting = QuorumPacket::with_data(kind, accepted.0, info.encode());
+        ctx.send(link, greeting.with_trailer(&ctx.disk.trailer()));
     }
 
     pub(super) fn leader_info(

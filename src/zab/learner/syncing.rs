@@ -15,7 +15,7 @@ use crate::learning::{next_committed, take, txn_of};
 use crate::observer::Observer;
 use crate::observer_master::ObserverMaster;
 use crate::role::{Ctx, End, membership, packet_out_of_place, simple};
-use crate::{Output, Write};
+use crate::{Output, Write, identity};
 
 /// Limit on the bytes of transactions beyond the local log that a [`Comparison`] buffers in memory.
 const COMPARED_BYTES_MAX: usize = 16 << 20;
@@ -179,6 +179,7 @@ impl Learner {
             ctx.configs.learn(config.clone(), ctx.disk, ctx.out);
             sync.config = Some(config);
         }
+        identity::learn(packet.trailer().as_ref(), ctx);
         // Writes complete in order, so once the epoch is durable, so is the history before it (ZOOKEEPER-4643).
         let epoch = sync.epoch;
         ctx.disk.write(Write::CurrentEpoch(epoch), ctx.out);

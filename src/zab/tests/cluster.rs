@@ -19,6 +19,7 @@ pub(super) struct Store {
     pub(super) tree_zxid: Zxid,
     pub(super) committed: Membership,
     pub(super) last_seen: Option<Membership>,
+    pub(super) record: MemberRecord,
 }
 
 impl Store {
@@ -34,6 +35,7 @@ impl Store {
             delivered: self.tree_zxid,
             may_have_lost_data: false,
             is_restored: false,
+            record: self.record.clone(),
         }
     }
 
@@ -118,6 +120,7 @@ impl Cluster {
                 tree_zxid: Zxid::ZERO,
                 committed: members.clone(),
                 last_seen: None,
+                record: MemberRecord::default(),
             },
             serving: None,
             snapshots: BTreeMap::new(),
@@ -360,6 +363,7 @@ impl Cluster {
             Write::DropSnapshot(link) => drop(node.snapshots.remove(&link)),
             Write::SeenConfig(config) => store.last_seen = Some(config),
             Write::CommittedConfig(config) => store.committed = config,
+            Write::Record(record) => store.record = *record,
         }
     }
 

@@ -64,6 +64,7 @@ pub(super) fn config(id: i64, committed: Membership) -> PeerConfig {
         snapshot_syncs_max: 10,
         diff_syncs_max: 100,
         epoch_wait_ms_max: None,
+        fresh_identity: EnsembleId(id as u64),
     }
 }
 

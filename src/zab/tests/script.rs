@@ -14,6 +14,11 @@ pub(super) struct Script {
     pub(super) writes: Vec<Mark>,
 }
 
+/// The other servers of a script send no trailers, like Java's. Among them an identity stays tentative.
+fn tentative() -> MemberRecord {
+    MemberRecord::decode("identity=7").unwrap()
+}
+
 pub(super) fn fresh() -> Durable {
     Durable {
         accepted_epoch: Epoch(0),
@@ -22,6 +27,7 @@ pub(super) fn fresh() -> Durable {
         delivered: Zxid::ZERO,
         may_have_lost_data: false,
         is_restored: false,
+        record: tentative(),
     }
 }
 
@@ -34,6 +40,7 @@ pub(super) fn used(last: u32, delivered: u32) -> Durable {
         delivered: z(1, delivered),
         may_have_lost_data: false,
         is_restored: false,
+        record: tentative(),
     }
 }
 
@@ -54,6 +61,7 @@ pub(super) fn said(state: PeerState, leader: i64, zxid: Zxid, peer_epoch: i64) -
         peer_epoch,
         version: 2,
         config: None,
+        trailer: None,
     }
 }
 
@@ -288,6 +296,7 @@ fn line(output: &Output) -> Option<String> {
             Mark::DropSnapshot(link) => format!("{} drop snapshot", link.0),
             Mark::SeenConfig(version) => format!("write seen {}", zxid(version)),
             Mark::CommittedConfig(version) => format!("write config {}", zxid(version)),
+            Mark::Record => "write record".to_owned(),
         },
         Output::Deliver(to) => format!("deliver {}", zxid(to.0)),
         Output::Forwarded(link, packet) => format!("{} upward {}", link.0, packet.kind),

@@ -93,6 +93,7 @@ fn notifications() {
         peer_epoch: 4,
         version: Notification::VERSION,
         config: Some("server.1=h:1:2:participant\nversion=0".into()),
+        trailer: None,
     };
     let mut compared = 0;
     for words in lines("notification") {
@@ -104,7 +105,7 @@ fn notifications() {
                 state: PeerState::Leading,
                 version: 0,
                 config: None,
-                ..current
+                ..current.clone()
             },
             _ => Notification {
                 state: PeerState::Looking,
@@ -113,7 +114,7 @@ fn notifications() {
                 election_epoch: 1,
                 peer_epoch: i64::MIN,
                 config: Some("".into()),
-                ..current
+                ..current.clone()
             },
         };
         assert_eq!(

@@ -1,0 +1,262 @@
+//! What a member remembers about its ensemble, and tells other Ferrokeeper members in bytes that Java ignores.
+//!
+//! Records only; `zab` decides what they mean. The encoding is `key=value` lines, on disk and on the wire. Unknown keys
+//! are skipped and missing keys have their default, so that releases can add fields. Java has no counterpart.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
+
+use base::ids::{ServerId, Zxid};
+
+/// A random number that distinguishes one ensemble's history from all others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EnsembleId(pub u64);
+
+impl fmt::Display for EnsembleId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl FromStr for EnsembleId {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<EnsembleId, ParseIntError> {
+        u64::from_str_radix(text, 16).map(EnsembleId)
+    }
+}
+
+/// The ensemble that a member's data belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    pub id: EnsembleId,
+    /// A quorum has stored this identity. Until then it is tentative: it excludes nobody, and can be replaced.
+    pub is_confirmed: bool,
+    /// The ensemble that this one was recovered from.
+    pub predecessor: Option<EnsembleId>,
+}
+
+/// Notes that the data was last used by a standalone server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StandaloneRun {
+    /// The identity of whatever the standalone server has written.
+    pub id: EnsembleId,
+    /// The end of the log when the server first started standalone.
+    pub began_at: Zxid,
+}
+
+/// A member's durable knowledge about its ensemble. Outlives snapshots and repairs, and is not part of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberRecord {
+    pub identity: Option<Identity>,
+    /// The ensemble that was recovered from this member's ensemble, and replaces it.
+    pub superseded_by: Option<EnsembleId>,
+    pub standalone: Option<StandaloneRun>,
+    /// The members that are known to have had data.
+    pub had_data: BTreeSet<ServerId>,
+    /// This member has lost data, and has not been synchronised with a leader since.
+    pub has_lost_data: bool,
+    /// The ensemble was recovered from this member's data, and this member has not served since.
+    pub is_recovering: bool,
+}
+
+/// What a member appends to notifications and to some quorum packets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Trailer {
+    pub record: MemberRecord,
+    /// The sender has no history.
+    pub is_empty: bool,
+    /// The sender lets voters that have lost data take part in this election.
+    pub counts_lost_voters: bool,
+    /// The notification only tells the receiver that the sender takes no part in the receiver's elections.
+    pub is_refusal: bool,
+}
+
+impl MemberRecord {
+    pub fn encode(&self) -> String {
+        let mut lines = Lines::default();
+        self.write(&mut lines);
+        lines.0
+    }
+
+    /// `None` if the text is malformed.
+    pub fn decode(text: &str) -> Option<MemberRecord> {
+        decode(text, MemberRecord::read)
+    }
+
+    fn write(&self, lines: &mut Lines) {
+        if let Some(identity) = self.identity {
+            lines.value("identity", Some(identity.id));
+            lines.flag("confirmed", identity.is_confirmed);
+            lines.value("predecessor", identity.predecessor);
+        }
+        lines.value("superseded-by", self.superseded_by);
+        let standalone = |run: StandaloneRun| format!("{},{}", run.id, run.began_at.0);
+        lines.value("standalone", self.standalone.map(standalone));
+        lines.servers("had-data", &self.had_data);
+        lines.flag("lost-data", self.has_lost_data);
+        lines.flag("recovering", self.is_recovering);
+    }
+
+    fn read(&mut self, key: &str, value: &str) -> Option<()> {
+        match key {
+            "identity" => {
+                self.identity = Some(Identity {
+                    id: value.parse().ok()?,
+                    is_confirmed: false,
+                    predecessor: None,
+                });
+            }
+            "confirmed" => self.identity.as_mut()?.is_confirmed = value.parse().ok()?,
+            "predecessor" => self.identity.as_mut()?.predecessor = Some(value.parse().ok()?),
+            "superseded-by" => self.superseded_by = Some(value.parse().ok()?),
+            "standalone" => {
+                let (id, began_at) = value.split_once(',')?;
+                self.standalone = Some(StandaloneRun {
+                    id: id.parse().ok()?,
+                    began_at: Zxid(began_at.parse().ok()?),
+                });
+            }
+            "had-data" => self.had_data = servers(value)?,
+            "lost-data" => self.has_lost_data = value.parse().ok()?,
+            "recovering" => self.is_recovering = value.parse().ok()?,
+            _ => {}
+        }
+        Some(())
+    }
+}
+
+impl Trailer {
+    /// Marks a trailer, in case another implementation uses the same bytes.
+    pub(crate) const NAME: &str = "ferrokeeper";
+
+    pub fn encode(&self) -> String {
+        let mut lines = Lines::default();
+        self.record.write(&mut lines);
+        lines.flag("empty", self.is_empty);
+        lines.flag("counts-lost", self.counts_lost_voters);
+        lines.flag("refusal", self.is_refusal);
+        lines.0
+    }
+
+    /// `None` if the text is malformed.
+    pub fn decode(text: &str) -> Option<Trailer> {
+        decode(text, Trailer::read)
+    }
+
+    fn read(&mut self, key: &str, value: &str) -> Option<()> {
+        match key {
+            "empty" => self.is_empty = value.parse().ok()?,
+            "counts-lost" => self.counts_lost_voters = value.parse().ok()?,
+            "refusal" => self.is_refusal = value.parse().ok()?,
+            _ => self.record.read(key, value)?,
+        }
+        Some(())
+    }
+}
+
+/// The text of a record. Fields that have their default are left out.
+#[derive(Default)]
+struct Lines(String);
+
+impl Lines {
+    fn value(&mut self, key: &str, value: Option<impl fmt::Display>) {
+        if let Some(value) = value {
+            self.0.push_str(&format!("{key}={value}\n"));
+        }
+    }
+
+    fn flag(&mut self, key: &str, is_set: bool) {
+        self.value(key, is_set.then_some(true));
+    }
+
+    fn servers(&mut self, key: &str, servers: &BTreeSet<ServerId>) {
+        let ids: Vec<String> = servers.iter().map(|id| id.0.to_string()).collect();
+        self.value(key, (!ids.is_empty()).then(|| ids.join(",")));
+    }
+}
+
+fn decode<T: Default>(text: &str, read: fn(&mut T, &str, &str) -> Option<()>) -> Option<T> {
+    let mut decoded = T::default();
+    for line in text.lines() {
+        let (key, value) = line.split_once('=')?;
+        read(&mut decoded, key, value)?;
+    }
+    Some(decoded)
+}
+
+fn servers(list: &str) -> Option<BTreeSet<ServerId>> {
+    let ids = list.split(',');
+    ids.map(|id| id.parse().ok().map(ServerId)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use bytes::BytesMut;
+
+    use super::*;
+    use crate::election::{Notification, PeerState};
+    use crate::quorum::{PacketKind, QuorumPacket};
+
+    /// Data directories and other releases depend on this text.
+    const FULL: &str = "identity=00000000000000ab\nconfirmed=true\npredecessor=ffffffffffffffff\n\
+        superseded-by=0000000000000001\nstandalone=0000000000000002,7\nhad-data=-1,3\nlost-data=true\n\
+        recovering=true\nempty=true\ncounts-lost=true\nrefusal=true\n";
+
+    #[test]
+    fn all_fields_round_trip() {
+        let trailer = Trailer::decode(FULL).unwrap();
+        assert_eq!(trailer.encode(), FULL);
+        let record = MemberRecord::decode(&trailer.record.encode());
+        assert_eq!(record, Some(trailer.record));
+        assert_eq!(Trailer::default().encode(), "");
+    }
+
+    #[test]
+    fn unknown_keys_are_skipped_and_bad_values_are_rejected() {
+        assert_eq!(Trailer::decode("later=1\n"), Some(Trailer::default()));
+        for text in ["identity", "identity=x", "confirmed=true", "had-data=1,"] {
+            assert_eq!(Trailer::decode(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn trailer_follows_the_bytes_that_java_reads() {
+        let plain = Notification {
+            state: PeerState::Looking,
+            leader: 1,
+            zxid: 2,
+            election_epoch: 3,
+            peer_epoch: 4,
+            version: Notification::VERSION,
+            config: Some("version=0".into()),
+            trailer: None,
+        };
+        let encoded = |notification: &Notification| {
+            let mut payload = BytesMut::new();
+            notification.encode(&mut payload);
+            payload
+        };
+        for trailer in [Trailer::default(), Trailer::decode(FULL).unwrap()] {
+            let extended = Notification {
+                trailer: Some(Box::new(trailer.clone())),
+                ..plain.clone()
+            };
+            assert!(encoded(&extended).starts_with(&encoded(&plain)));
+            assert_eq!(Notification::decode(&encoded(&extended)), Ok(extended));
+
+            let packet = QuorumPacket::new(PacketKind::UPTODATE, -1);
+            assert_eq!(packet.trailer(), None);
+            let mut wire = BytesMut::new();
+            packet.with_trailer(&trailer).encode(&mut wire);
+            let packet = QuorumPacket::decode(&mut wire, 1024).unwrap().unwrap();
+            assert_eq!((packet.trailer(), packet.data), (Some(trailer), None));
+        }
+        let mut other = encoded(&plain);
+        other.extend_from_slice(b"\xff something else");
+        assert_eq!(Notification::decode(&other), Ok(plain));
+    }
+}
