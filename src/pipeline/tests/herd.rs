@@ -6,6 +6,7 @@ use base::memory::{Account, MemoryBudget};
 use proto::client::MultiHeader;
 
 use super::*;
+use crate::flow::Blocked;
 
 const VALUE_BYTES: usize = 100_000;
 
@@ -59,6 +60,10 @@ impl Reader {
                 .receive(&reader.client, requests, None)
                 .consumed;
             requests = &requests[consumed..];
+            if reader.client.blocked() == Some(Blocked::OutputMemory) {
+                // A second passes.
+                connections.output.check();
+            }
         }
         reader.client.flush();
         reader
