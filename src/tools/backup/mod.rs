@@ -23,10 +23,10 @@ use pipeline::checkpoint::recovery::Restoring;
 use pipeline::checkpoint::stored_bytes;
 use proto::txn::TxnHeader;
 use server::ServerError;
-use storage::check_no_newer_java_data;
 use storage::java::{self, LogWriter};
 use storage::snapshot::Limits;
 use storage::view::View;
+use storage::{LogHandle, check_no_newer_java_data};
 
 use crate::migrate::{replay, replay_until_exact, storage_config};
 use crate::progress::Progress;
@@ -46,6 +46,9 @@ pub struct BackupSummary {
     pub last: Zxid,
     /// A new snapshot was needed, because the server has purged part of the log since the last backup.
     pub gap: bool,
+    /// The number of transactions at the end of the log that are left out, because a member that is not serving does not
+    /// know whether they are committed. A serving member will know in a moment, so the next backup adds them.
+    pub left_out: u64,
 }
 
 impl std::fmt::Display for BackupSummary {
@@ -56,7 +59,17 @@ impl std::fmt::Display for BackupSummary {
         if let Some((zxid, nodes)) = self.base {
             write!(f, "{nodes} nodes at zxid {zxid}, and ")?;
         }
-        write!(f, "{} transactions up to {}", self.txns, self.last)
+        write!(f, "{} transactions up to {}", self.txns, self.last)?;
+        if self.left_out > 0 {
+            write!(
+                f,
+                "\nleft out: the last {} transactions of the log, which are not known to be committed but may have \
+                 been acknowledged. Back up again when this member serves. If the quorum is lost for good, do not \
+                 replace this member's data by the backup: `ferrokeeper ensemble recover` keeps these transactions",
+                self.left_out
+            )?;
+        }
+        Ok(())
     }
 }
 
@@ -128,12 +141,27 @@ pub fn take(config: &Config, dir: &Path, whole: bool) -> Result<BackupSummary, S
     manifest
         .write(dir)
         .map_err(|e| refused(format!("{}: {e}", dir.display())))?;
+    let left_out = if served.is_some_and(|served| served.has_leader) {
+        0
+    } else {
+        count_after(&view.log, manifest.last_zxid())?
+    };
     Ok(BackupSummary {
         base,
         txns,
         last: Zxid(manifest.last_zxid()),
         gap,
+        left_out,
     })
+}
+
+/// The number of transactions in the log after `zxid`.
+pub(crate) fn count_after(log: &LogHandle, zxid: i64) -> Result<u64, ServerError> {
+    let (mut reader, mut count) = (log.read_from(zxid + 1), 0);
+    while reader.next()?.is_some() {
+        count += 1;
+    }
+    Ok(count)
 }
 
 /// Rejects the server's own data directory as a target. The server would mistake backup files there for those of a Java
@@ -299,7 +327,7 @@ fn write_base(
     manifest.put_base(Base {
         zxid: zxid.0,
         // The local clock may be behind. The timestamp must not precede the snapshot's last transaction.
-        taken_ms: taken_ms.max(logged_ms(view, zxid)?),
+        taken_ms: taken_ms.max(logged_ms(&view.log, zxid)?),
         file,
     });
     Ok((zxid, tree.node_count()))
@@ -318,8 +346,8 @@ fn check_space(view: &View, dir: &Path, bytes: u64, what: &str) -> Result<(), Se
 }
 
 /// The transaction's timestamp, or 0 if the transaction is no longer in the log.
-fn logged_ms(view: &View, zxid: Zxid) -> Result<i64, ServerError> {
-    match view.log.read_from(zxid.0).next()? {
+pub(crate) fn logged_ms(log: &LogHandle, zxid: Zxid) -> Result<i64, ServerError> {
+    match log.read_from(zxid.0).next()? {
         Some((found, txn)) if found == zxid.0 => {
             let header: TxnHeader = jute::from_slice(txn).map_err(refused)?;
             Ok(header.time)
@@ -539,7 +567,7 @@ mod tests {
         };
         let taken = take(&member(5, 9), to, false).unwrap();
         assert_eq!((taken.base, taken.txns), (None, 0));
-        assert_eq!(taken.last, Zxid(txns[7].0));
+        assert_eq!((taken.last, taken.left_out), (Zxid(txns[7].0), 1));
         let refused = take(&member(5, 7), to, false).unwrap_err().to_string();
         assert!(refused.contains("caught up"), "{refused}");
     }
