@@ -422,6 +422,7 @@ mod tests {
             "status",
             "status a:1 --output json",
             "backup z.cfg to --full",
+            "ensemble recover z.cfg --keep 3,4 --yes",
             "restore from --verify",
             "restore from z.cfg --zxid 0x100000007",
             "restore from z.cfg --time 2h",
@@ -431,6 +432,7 @@ mod tests {
         }
         for line in [
             "backup z.cfg",
+            "ensemble recover z.cfg --keep all",
             "restore from",
             "restore from z.cfg --zxid 1 --time 1h",
             "log z.cfg --since yesterday",

@@ -55,6 +55,13 @@ pub(super) fn is_moved(key: &str, own: &[ServerLine]) -> bool {
         })
 }
 
+/// zoo.cfg with `members` in place of the members from `entries`. Comments are lost.
+pub fn with_members(entries: &[Entry], members: &Membership) -> String {
+    let kept = entries.iter().filter(|entry| !is_moved(&entry.key, &[]));
+    let kept = kept.map(|entry| (entry.key.as_str(), entry.value.as_str()));
+    format!("{}{}\n", properties::write(kept), committed_text(members))
+}
+
 /// The version in a file name: `zoo.cfg.dynamic.100000000` -> 0x100000000. Other names have version 0.
 pub(super) fn version_of(file_name: &str) -> i64 {
     let suffix = file_name.rsplit_once('.').map(|(_, suffix)| suffix);

@@ -70,6 +70,33 @@ pub(super) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
     }
 }
 
+/// The settings of the election port.
+pub fn election_config(
+    config: &Config,
+    id: ServerId,
+    security: PeerSecurity,
+    auth: Option<Arc<PeerAuth>>,
+) -> ElectionNetConfig {
+    let port = &config.ensemble.election;
+    let reachability_check = config.ensemble.reachability_check_ms;
+    let reachability_check = reachability_check.map(|ms| Duration::from_millis(ms.into()));
+    ElectionNetConfig {
+        id,
+        committed: config.membership.clone(),
+        last_seen: config.last_seen.clone(),
+        unlisted: config.unlisted.clone(),
+        listen_on_all_addresses: config.ensemble.listen_on_all_addresses,
+        connect_timeout: Duration::from_millis(port.connect_timeout_ms.into()),
+        handshake_timeout: Duration::from_millis(port.handshake_timeout_ms),
+        tcp_keepalive: port.tcp_keepalive,
+        bind_attempts_max: port.bind_attempts_max,
+        multiple_addresses: config.ensemble.multiple_addresses,
+        reachability_check,
+        security,
+        auth,
+    }
+}
+
 /// The zxid ranges in the log.
 fn shape(log: &LogHandle) -> Result<LogShape, JoinError> {
     let runs = log.runs()?;
@@ -161,24 +188,8 @@ impl QuorumPeer {
         security: PeerSecurity,
         auth: Option<Arc<PeerAuth>>,
     ) -> Result<(Arc<QuorumPeer>, ElectionInbox), JoinError> {
-        let port = &config.ensemble.election;
-        let reachability_check = config.ensemble.reachability_check_ms;
-        let reachability_check = reachability_check.map(|ms| Duration::from_millis(ms.into()));
-        let net = ElectionNetConfig {
-            id,
-            committed: config.membership.clone(),
-            last_seen: config.last_seen.clone(),
-            unlisted: config.unlisted.clone(),
-            listen_on_all_addresses: config.ensemble.listen_on_all_addresses,
-            connect_timeout: Duration::from_millis(port.connect_timeout_ms.into()),
-            handshake_timeout: Duration::from_millis(port.handshake_timeout_ms),
-            tcp_keepalive: port.tcp_keepalive,
-            bind_attempts_max: port.bind_attempts_max,
-            multiple_addresses: config.ensemble.multiple_addresses,
-            reachability_check,
-            security: security.clone(),
-            auth: auth.clone(),
-        };
+        let net = election_config(config, id, security.clone(), auth.clone());
+        let reachability_check = net.reachability_check;
         let (election, inbox) = ElectionNet::start(net)
             .await
             .map_err(|e| JoinError::Ensemble(e.to_string()))?;
@@ -309,6 +320,7 @@ impl QuorumPeer {
         self.runtime.spawn(async move {
             loop {
                 let (from, notification) = inbox.recv().await;
+                member.yield_if_unused(&notification);
                 member.input(Input::Notification(from, notification));
             }
         });

@@ -10,6 +10,7 @@ pub mod files;
 mod footprint;
 mod housekeeping;
 mod keytab;
+pub mod members;
 mod ports;
 mod sasl;
 mod threads;

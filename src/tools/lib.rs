@@ -1,5 +1,5 @@
-//! Operator tools: import and export, status, backup and restore, and the change log. Each tool takes arguments, prints
-//! lines and returns an exit code.
+//! Operator tools: import and export, status, backup and restore, recovery, and the change log. Each tool takes
+//! arguments, prints lines and returns an exit code.
 //!
 //! Corresponds to Java's `zkServer.sh status` and `zkTxnLogToolkit.sh`. Java has no backup tool.
 
@@ -8,6 +8,7 @@ mod chown;
 mod history;
 pub mod migrate;
 mod progress;
+pub mod recover;
 mod staging;
 mod status;
 mod time;
@@ -17,7 +18,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use backup::restore;
-use base::ids::Zxid;
+use base::ids::{ServerId, Zxid};
 use base::json::Json;
 use base::logging;
 use base::timestamp;
@@ -29,6 +30,7 @@ use net::descriptors;
 use proto::txn::TxnHeader;
 use server::ServerError;
 use server::client_log::{self, ClientLogEntry};
+use storage::StorageError;
 
 const FAILED: u8 = 1;
 const WRONG: u8 = 2;
@@ -43,6 +45,33 @@ pub enum Tool {
     Restore(RestoreArgs),
     /// Show who changed what and when, from the log of a server, a backup or a Java server
     Log(LogArgs),
+    /// Commands for an ensemble
+    #[command(subcommand)]
+    Ensemble(EnsembleTool),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
+pub enum EnsembleTool {
+    /// Continue from this member's data after the quorum is lost for good. Stop this member first: see `help recovery`
+    Recover(RecoverArgs),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct RecoverArgs {
+    /// The member's configuration file
+    file: PathBuf,
+    /// Shrink the ensemble to these members, and make them voters: 3,4
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    keep: Vec<i64>,
+    /// Only show what would happen. The member may be running
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Recover even if a quorum seems to live or another member is ahead. This can lose data, or split the ensemble
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -152,6 +181,7 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
         Tool::Backup(arguments) => save(arguments, properties),
         Tool::Restore(arguments) => run_restore(arguments, properties),
         Tool::Log(arguments) => tell(arguments, properties),
+        Tool::Ensemble(EnsembleTool::Recover(arguments)) => run_recover(arguments, properties),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -223,6 +253,37 @@ fn run_restore(arguments: &RestoreArgs, properties: &SystemProperties) -> Result
     };
     let restored = restore::restore(&config, &arguments.from, target)?;
     writeln!(io::stdout(), "restored: {restored}")?;
+    Ok(())
+}
+
+fn run_recover(arguments: &RecoverArgs, properties: &SystemProperties) -> Result<(), Stopped> {
+    let (config, _) = Config::load(&arguments.file, properties)?;
+    let options = recover::Options {
+        keep: arguments.keep.iter().copied().map(ServerId).collect(),
+        force: arguments.force,
+    };
+    let mut out = io::stdout();
+    if arguments.dry_run {
+        return Ok(write!(out, "{}", recover::preview(&config, &options)?)?);
+    }
+    let plan = recover::plan(&config, &options).map_err(|error| match error {
+        ServerError::Storage(StorageError::InUse { holder, .. }) => refused(format!(
+            "this server is running ({holder}): stop it first, or add --dry-run"
+        )),
+        error => error,
+    })?;
+    write!(out, "{plan}")?;
+    if !arguments.yes {
+        write!(out, "Type yes to go on: ")?;
+        out.flush()?;
+        let mut answer = String::new();
+        io::stdin().read_line(&mut answer)?;
+        if answer.trim() != "yes" {
+            return Err(refused("not confirmed: nothing was changed").into());
+        }
+    }
+    plan.execute()?;
+    writeln!(out, "recovered: now start this server")?;
     Ok(())
 }
 

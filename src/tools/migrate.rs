@@ -305,7 +305,7 @@ fn is_voter(config: &Config) -> bool {
 
 /// Picks an epoch that no client has seen. Elections and earlier restores of the same backup may have used epochs
 /// beyond the backup's end, so the epoch also grows with wall-clock time, faster than servers elect leaders.
-fn unseen_epoch(seen: Zxid, now_ms: i64) -> Epoch {
+pub(super) fn unseen_epoch(seen: Zxid, now_ms: i64) -> Epoch {
     /// No ensemble sustains a higher election rate.
     const MS_PER_EPOCH: i64 = 1000;
     const YEAR_2020_MS: i64 = 1_577_836_800_000;

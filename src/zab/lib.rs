@@ -26,6 +26,7 @@ mod observer_master;
 pub mod peer;
 mod proposals;
 pub mod quorum;
+pub mod recovery;
 mod role;
 pub mod sync_plan;
 pub mod vote;
@@ -37,7 +38,7 @@ pub use log_shape::LogShape;
 pub use peer::Peer;
 pub use proto::Txn;
 use proto::election::Notification;
-use proto::identity::{EnsembleId, MemberRecord};
+use proto::identity::{EnsembleId, Identity, MemberRecord};
 use proto::membership::Membership;
 use proto::quorum::QuorumPacket;
 
@@ -157,6 +158,9 @@ pub enum Input {
     Persisted(Mark),
     /// Leader: this server rejects writes because the disk is full. The leader steps down if the others form a quorum.
     OutOfSpace,
+    /// Another member was recovered with this identity and has not served yet, and no client has changed a znode of
+    /// this server's tree up to this zxid. If the log has no more, this server gives up its own ensemble.
+    Recovered(Identity, Zxid),
     /// Looking: this zxid was known to be committed before a restart, and should be delivered. Ignored if it is not in
     /// the log, or without [`Peer::has_tree`].
     WasCommitted(Zxid),

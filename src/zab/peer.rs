@@ -18,6 +18,7 @@ use crate::disk::Disk;
 use crate::election::{Candidacy, Election, ElectionSettings, Outcome};
 use crate::leader::Leader;
 use crate::learner::Learner;
+use crate::recovery;
 use crate::role::{Ctx, End};
 use crate::vote::Vote;
 use crate::{
@@ -189,6 +190,11 @@ impl Peer {
             Input::WasCommitted(zxid) => {
                 if self.disk.has_tree() && self.disk.log().contains(zxid) {
                     self.disk.commit(zxid, out);
+                }
+            }
+            Input::Recovered(identity, unused_at) => {
+                if !matches!(self.role, Role::Stopped) {
+                    return recovery::yield_to(identity, unused_at, &mut self.disk, out);
                 }
             }
             Input::Purged(zxid) => self.disk.purge(zxid),

@@ -10,7 +10,7 @@ use bytes::{Buf, BytesMut};
 use proto::election::QUESTION;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{ElectionNet, Shared, dial};
+use super::{ElectionNet, ElectionNetConfig, Shared, address, dial};
 use crate::peer_stream::PeerStream;
 use crate::reach::Tries;
 
@@ -37,30 +37,41 @@ impl ElectionNet {
     /// Queries a member's status. The response is empty if the member does not understand the query. Dials only
     /// configured addresses. The caller must apply a timeout.
     pub async fn ask(&self, member: ServerId) -> io::Result<String> {
-        let config = &self.shared.config;
         let addresses = self.shared.configs.lock().addresses(member);
-        let check = config.reachability_check;
-        let mut tries = Tries::begin(&addresses, check, config.connect_timeout).await;
-        let mut last = io::Error::from(io::ErrorKind::NotFound);
-        while let Some((address, connected)) = tries.next().await {
-            let answer = async {
-                let mut stream = dial::secured(config, address, connected?).await?;
-                stream.write_all(&QUESTION).await?;
-                if let Some(auth) = &config.auth {
-                    auth.prove(&mut stream, address).await?;
-                }
-                let mut answer = String::new();
-                let mut stream = stream.take(RESPONSE_BYTES_MAX);
-                stream.read_to_string(&mut answer).await?;
-                Ok(answer)
-            };
-            match answer.await {
-                Ok(answer) => return Ok(answer),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+        ask_at(&self.shared.config, &addresses).await
     }
+}
+
+impl ElectionNetConfig {
+    /// Like [`ElectionNet::ask`], for a process that has no election port.
+    pub async fn ask(&self, member: ServerId) -> io::Result<String> {
+        let addresses = address::of(&self.committed, self.last_seen.as_ref(), member);
+        ask_at(self, &addresses).await
+    }
+}
+
+async fn ask_at(config: &ElectionNetConfig, addresses: &[String]) -> io::Result<String> {
+    let check = config.reachability_check;
+    let mut tries = Tries::begin(addresses, check, config.connect_timeout).await;
+    let mut last = io::Error::from(io::ErrorKind::NotFound);
+    while let Some((address, connected)) = tries.next().await {
+        let answer = async {
+            let mut stream = dial::secured(config, address, connected?).await?;
+            stream.write_all(&QUESTION).await?;
+            if let Some(auth) = &config.auth {
+                auth.prove(&mut stream, address).await?;
+            }
+            let mut answer = String::new();
+            let mut stream = stream.take(RESPONSE_BYTES_MAX);
+            stream.read_to_string(&mut answer).await?;
+            Ok(answer)
+        };
+        match answer.await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
 }
 
 /// Responds to the status query at the start of `read`.

@@ -154,6 +154,9 @@ pub fn about(status: &Status) -> String {
     if let Some(address) = status.dashboard.get() {
         text += &format!("Dashboard: {address}\n");
     }
+    if let Some(member) = status.member() {
+        text += &member.history_report().to_string();
+    }
     text
 }
 

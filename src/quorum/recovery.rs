@@ -1,0 +1,136 @@
+//! A running member's part in `ferrokeeper ensemble recover`: reports the member's history to that command, and lets an
+//! unused ensemble yield to a recovered member.
+//!
+//! Empty members that start before the recovered one may form a new ensemble. As long as no client has changed a znode
+//! there, nothing is lost by giving that ensemble up.
+
+use std::fmt;
+use std::sync::Arc;
+
+use base::ids::{Epoch, ServerId, Zxid};
+use datatree::tree::quota::QUOTA_ROOT;
+use proto::election::Notification;
+use proto::identity::MemberRecord;
+use zab::Input;
+
+use crate::QuorumPeer;
+
+/// What a member tells about its history, as `key=value` lines in the response to a status query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryReport {
+    pub is_serving: bool,
+    /// No client has ever changed a znode.
+    pub is_unused: bool,
+    pub accepted_epoch: Epoch,
+    pub current_epoch: Epoch,
+    /// The end of the log, committed or not.
+    pub last: Zxid,
+    pub voters: Vec<ServerId>,
+    pub record: MemberRecord,
+}
+
+impl fmt::Display for HistoryReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let voters: Vec<String> = self.voters.iter().map(ServerId::to_string).collect();
+        writeln!(f, "serving={}", self.is_serving)?;
+        writeln!(f, "unused={}", self.is_unused)?;
+        writeln!(f, "accepted-epoch={}", self.accepted_epoch.0)?;
+        writeln!(f, "current-epoch={}", self.current_epoch.0)?;
+        writeln!(f, "last-zxid={}", self.last.0)?;
+        writeln!(f, "voters={}", voters.join(","))?;
+        f.write_str(&self.record.encode())
+    }
+}
+
+impl HistoryReport {
+    /// `None` if the response to a status query has no valid report.
+    pub fn find(response: &str) -> Option<HistoryReport> {
+        let is_pair = |line: &&str| line.contains('=') && !line.contains(' ');
+        let lines: Vec<&str> = response.lines().filter(is_pair).collect();
+        let value = |key: &str| {
+            let mut lines = lines.iter();
+            lines.find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
+        };
+        let epoch = |key| Some(Epoch(value(key)?.parse::<i32>().ok()?.into()));
+        let voters = value("voters")?.split_terminator(',');
+        let voters = voters.map(|id| id.parse().ok().map(ServerId));
+        Some(HistoryReport {
+            is_serving: value("serving")?.parse().ok()?,
+            is_unused: value("unused")?.parse().ok()?,
+            accepted_epoch: epoch("accepted-epoch")?,
+            current_epoch: epoch("current-epoch")?,
+            last: Zxid(value("last-zxid")?.parse().ok()?),
+            voters: voters.collect::<Option<_>>()?,
+            record: MemberRecord::decode(&lines.join("\n"))?,
+        })
+    }
+}
+
+impl QuorumPeer {
+    pub fn history_report(&self) -> HistoryReport {
+        let unused_at = self.unused_at();
+        let peer = &self.core.lock().peer;
+        let voters = peer.committed_config().voters();
+        HistoryReport {
+            is_serving: peer.serving().is_some(),
+            is_unused: unused_at >= Some(peer.log().last()),
+            accepted_epoch: peer.accepted_epoch(),
+            current_epoch: peer.current_epoch(),
+            last: peer.log().last(),
+            voters: voters.map(|voter| voter.id).collect(),
+            record: peer.record().clone(),
+        }
+    }
+
+    /// Call before the state machine gets the notification. The state machine does not know the tree.
+    pub(crate) fn yield_if_unused(self: &Arc<Self>, notification: &Notification) {
+        if let Some(trailer) = &notification.trailer
+            && trailer.record.is_recovering
+            && let Some(recovered) = trailer.record.identity
+            && let Some(unused_at) = self.unused_at()
+        {
+            self.input(Input::Recovered(recovered, unused_at));
+        }
+    }
+
+    /// The zxid of the tree, if no client has changed a znode up to that zxid. Sessions do not count.
+    fn unused_at(&self) -> Option<Zxid> {
+        let tree = self.pipeline.tree();
+        // Any other change needs a znode below one of these, and creating or deleting a child sets the pzxid.
+        let is_unchanged = |path| {
+            let stat = tree.get(path).map(|node| tree.stat(node));
+            stat.is_some_and(|stat| (stat.mzxid, stat.pzxid, stat.aversion) == (0, 0, 0))
+        };
+        let is_unused = ["/", "/zookeeper", QUOTA_ROOT]
+            .into_iter()
+            .all(is_unchanged);
+        (is_unused && !tree.is_placeholder()).then(|| tree.applied_zxid())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn report_is_found_among_other_lines() {
+        let report = HistoryReport {
+            is_serving: false,
+            is_unused: true,
+            accepted_epoch: Epoch(3),
+            current_epoch: Epoch(2),
+            last: Zxid::new(Epoch(2), 7),
+            voters: vec![ServerId(1), ServerId(4)],
+            record: MemberRecord {
+                is_recovering: true,
+                ..MemberRecord::default()
+            },
+        };
+        let response = format!("Mode: looking\n{report}Dashboard: http://a/?b=c\n");
+        assert_eq!(HistoryReport::find(&response), Some(report));
+        let huge_epoch = response.replace("epoch=3", "epoch=9223372036854775807");
+        for text in ["", "Mode: looking\n", &huge_epoch] {
+            assert_eq!(HistoryReport::find(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! `ferrokeeper ensemble recover`: starts a new ensemble from the data of one stopped member, after the quorum is lost.
+//!
+//! The whole log is kept, because its uncommitted end may have been acknowledged. The command only changes the member's
+//! record (`zab::recovery`), the epochs and, for `--keep`, the list of members. The next start does the rest. On a
+//! second survivor the same command joins the recovered ensemble. Every step can be repeated after a crash.
+
+mod members;
+mod verdict;
+
+use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, ErrorKind};
+
+use base::ids::{Epoch, ServerId, Zxid};
+use base::timestamp::iso_date;
+use config::Config;
+use pipeline::wall_ms;
+use proto::identity::{EnsembleId, Identity};
+use proto::membership::Membership;
+use quorum::recovery::HistoryReport;
+use server::ServerError;
+use storage::view::View;
+use storage::{Epochs, Importing, LogHandle, NodeRecord, Restore, Storage};
+use verdict::{Response, Survey};
+use zab::quorum::Quorum;
+
+use crate::backup::{count_after, logged_ms};
+use crate::chown::ChownGuard;
+use crate::migrate::{chown_guards, storage_config, unseen_epoch};
+use crate::refused;
+
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The members of the new ensemble. Empty: the same as before.
+    pub keep: Vec<ServerId>,
+    /// Recover even if the other members' reports speak against it.
+    pub force: bool,
+}
+
+/// A recovery that has been checked. `Display` tells the operator what the recovery does. The data stays locked.
+pub struct Plan<'a> {
+    config: &'a Config,
+    proposal: Proposal,
+    store: Storage,
+    /// Dropped after the stores, which create files until they are closed.
+    _chown_guards: [Option<ChownGuard>; 2],
+}
+
+struct Proposal {
+    survey: Survey,
+    /// The recovered ensemble to join. `None`: this server's data starts one.
+    joins: Option<(ServerId, Identity)>,
+    kept: Option<Membership>,
+    /// When the last transaction was made, or 0.
+    last_ms: i64,
+    uncommitted: u64,
+    is_fuzzy: bool,
+}
+
+/// Asks the other members, and refuses a recovery that is unnecessary or would discard newer data. Changes nothing.
+pub fn plan<'a>(config: &'a Config, options: &Options) -> Result<Plan<'a>, ServerError> {
+    let id = check_member(config)?;
+    let chown_guards = chown_guards(config);
+    let store = storage::open(&storage_config(config), &mut Discard)?;
+    let (log, marker) = (store.log.handle(), store.opened.marker);
+    Ok(Plan {
+        config,
+        proposal: propose(config, id, options, &store.epochs, &log, marker)?,
+        store,
+        _chown_guards: chown_guards,
+    })
+}
+
+/// The text of [`plan`], also while the server is running.
+pub(crate) fn preview(config: &Config, options: &Options) -> Result<String, ServerError> {
+    let id = check_member(config)?;
+    let view = View::open(&storage_config(config))?;
+    let proposal = propose(config, id, options, &view.epochs, &view.log, view.marker())?;
+    Ok(proposal.to_string())
+}
+
+impl Plan<'_> {
+    pub fn execute(mut self) -> Result<(), ServerError> {
+        let (survey, epochs) = (&self.proposal.survey, &mut self.store.epochs);
+        let mut kept = self.proposal.kept;
+        if let Some((_, identity)) = self.proposal.joins {
+            epochs.set_record(zab::recovery::joined(identity))?;
+        } else {
+            // Clients may have seen zxids that are lost, and refuse a server that is behind those.
+            let epoch = unseen_epoch(Zxid::new(survey.highest_epoch(), 0), wall_ms());
+            // Each `RandomState` has different keys.
+            let fresh = EnsembleId(RandomState::new().hash_one(()));
+            let record = zab::recovery::recovered(epochs.record(), fresh, survey.old_identity());
+            epochs.set_accepted(epoch.0)?;
+            // As after a restore, all sessions end: a lock may have changed hands in a transaction that is lost.
+            epochs.set_restored(true)?;
+            epochs.set_record(record)?;
+            // After the record, because with this epoch the server would win an election in the old ensemble.
+            epochs.set_current(epoch.0)?;
+            if let Some(kept) = kept.as_mut().filter(|_| self.config.reconfig_enabled) {
+                kept.version = Zxid::new(epoch, 1).0;
+            }
+        }
+        kept.map_or(Ok(()), |kept| members::write(self.config, survey.id, &kept))
+    }
+}
+
+fn check_member(config: &Config) -> Result<ServerId, ServerError> {
+    let Some(id) = config.server_id.filter(|_| config.is_distributed()) else {
+        return Err(refused(
+            "this is a standalone server, which needs no quorum: start the server, or restore a backup",
+        ));
+    };
+    // Opening the stores would create new, empty ones.
+    if !storage::is_any_there(&storage_config(config)) {
+        return Err(no_data(config));
+    }
+    Importing::check_ended(&config.data_dir)?;
+    storage::check_no_newer_java_data(&storage_config(config))?;
+    Ok(ServerId(id))
+}
+
+fn no_data(config: &Config) -> ServerError {
+    refused(format!(
+        "this server has no data in {}. Recover on a member that has, or restore a backup here first",
+        config.data_dir.display()
+    ))
+}
+
+fn propose(
+    config: &Config,
+    id: ServerId,
+    options: &Options,
+    epochs: &Epochs,
+    log: &LogHandle,
+    marker: i64,
+) -> Result<Proposal, ServerError> {
+    let last = Zxid(log.last_zxid());
+    if last == Zxid::ZERO {
+        return Err(no_data(config));
+    }
+    let mut kept = match options.keep.as_slice() {
+        [] => None,
+        keep if keep.contains(&id) => Some(members::shrink(config, keep)?),
+        _ => return Err(refused(format!("--keep must name this server, {id}"))),
+    };
+    let current_epoch = Epoch(epochs.current().unwrap_or(0)).max(last.epoch());
+    let own = HistoryReport {
+        is_serving: false,
+        is_unused: false,
+        accepted_epoch: Epoch(epochs.accepted().unwrap_or(0)).max(current_epoch),
+        current_epoch,
+        last,
+        voters: config.membership.voters().map(|voter| voter.id).collect(),
+        record: epochs.record().clone(),
+    };
+    let others = server::members::ask_all(config, id)?.into_iter();
+    let others = others
+        .map(|(id, response)| (id, classify(response)))
+        .collect();
+    let survey = Survey { id, own, others };
+
+    let successor = survey.successor();
+    if let Some((_, _, report)) = successor {
+        // With reconfiguration, the recovered members send their list.
+        let has_shrunk = report.voters != survey.own.voters && report.voters.contains(&id);
+        let voters = (has_shrunk && !config.reconfig_enabled).then_some(&report.voters);
+        kept = voters
+            .map(|voters| members::shrink(config, voters))
+            .transpose()?;
+    } else {
+        let objection = survey.objection(&config.membership, kept.as_ref());
+        if let Some(objection) = objection.filter(|_| !options.force) {
+            return Err(refused(format!("{survey}refused: {objection}")));
+        }
+        let quorum = Quorum::new(kept.as_ref().unwrap_or(&config.membership));
+        if !quorum.is_voter(id) || !quorum.has_weight(id) {
+            return Err(refused(format!(
+                "this server has no vote, and so cannot lead: name the new voters, as in --keep {id}"
+            )));
+        }
+    }
+    Ok(Proposal {
+        joins: successor.map(|(id, identity, _)| (id, identity)),
+        kept,
+        last_ms: logged_ms(log, last)?,
+        uncommitted: count_after(log, epochs.committed().unwrap_or(0).max(marker))?,
+        is_fuzzy: epochs.is_fuzzy(),
+        survey,
+    })
+}
+
+fn classify(response: io::Result<String>) -> Response {
+    match response {
+        Ok(text) => match HistoryReport::find(&text) {
+            Some(report) => Response::Report(report),
+            None => Response::Opaque("a Java server, or an older release".to_owned()),
+        },
+        Err(e) => match e.kind() {
+            ErrorKind::ConnectionReset
+            | ErrorKind::BrokenPipe
+            | ErrorKind::UnexpectedEof
+            | ErrorKind::InvalidData
+            | ErrorKind::PermissionDenied => Response::Opaque(e.to_string()),
+            _ => Response::Unreachable(e.to_string()),
+        },
+    }
+}
+
+impl fmt::Display for Survey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "server {} (this one): data up to zxid {}",
+            self.id, self.own.last
+        )?;
+        for (id, response) in &self.others {
+            let state = match response {
+                Response::Unreachable(why) => format!("unreachable ({why})"),
+                Response::Opaque(why) => format!("running, but sends no report ({why})"),
+                Response::Report(report) if report.is_unused => "empty".to_owned(),
+                Response::Report(report) if self.is_foreign(report) => {
+                    format!("data of another ensemble, up to zxid {}", report.last)
+                }
+                Response::Report(report) => format!("data up to zxid {}", report.last),
+            };
+            writeln!(f, "server {id}: {state}")?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let last = self.survey.own.last;
+        writeln!(f, "{}", self.survey)?;
+        if let Some((id, identity)) = self.joins {
+            writeln!(
+                f,
+                "Server {id} has been recovered already, as ensemble {}. This server will join that ensemble.\n\
+                 Lost: whatever this server has and that ensemble lacks. To keep a copy, make a backup first.",
+                identity.id
+            )?;
+        } else {
+            write!(f, "The ensemble will continue from zxid {last}")?;
+            if self.last_ms > 0 {
+                write!(f, ", written at {}", iso_date(self.last_ms))?;
+            }
+            writeln!(
+                f,
+                ". All sessions end.\n\
+                 Kept: {} transactions at the end of the log that are not known to be committed.\n\
+                 Lost: every write after zxid {last}, even if acknowledged, that only other members have.",
+                self.uncommitted
+            )?;
+            if self.is_fuzzy {
+                writeln!(
+                    f,
+                    "Warning: this server has not served since receiving a snapshot, and may lack the transactions \
+                     that make the snapshot consistent. Prefer another survivor, or a backup."
+                )?;
+            }
+        }
+        if let Some(kept) = &self.kept {
+            let ids: Vec<String> = kept.servers.keys().map(ServerId::to_string).collect();
+            writeln!(
+                f,
+                "The only members will be {}. The others must not start again with their data: they could form a \
+                 quorum of their own.",
+                ids.join(", ")
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Plan<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.proposal.fmt(f)
+    }
+}
+
+/// Reading the state checks the state for damage. The tree is not needed.
+struct Discard;
+
+impl Restore for Discard {
+    fn acl(&mut self, _: u32, _: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn session(&mut self, _: i64, _: i32) {}
+
+    fn node(&mut self, _: &str, _: NodeRecord<'_>) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn marker(&mut self, _: i64) {}
+
+    fn txn(&mut self, _: i64, _: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+}
