@@ -9,6 +9,7 @@ macro_rules! links {
          [migration]: crate::handbook::migration\n\
          [monitoring]: crate::handbook::monitoring\n\
          [operations]: crate::handbook::operations\n\
+         [recovery]: crate::handbook::recovery\n\
          [tools]: crate::handbook::tools\n\n"
     };
 }
@@ -28,7 +29,7 @@ macro_rules! pages {
     };
 }
 
-pages!(compatibility migration operations security containers monitoring tools performance);
+pages!(compatibility migration operations recovery security containers monitoring tools performance);
 
 pub fn names() -> Vec<&'static str> {
     PAGES.iter().map(|(name, _)| *name).collect()
