@@ -4,6 +4,7 @@
 #
 #   ensemble.sh start          becomes the server of this pod
 #   ensemble.sh shrink COUNT   takes the members behind the first COUNT out of the ensemble, before their pods go
+#   ensemble.sh recover        after the quorum is lost: makes this pod the only member, which the others then join
 #
 #   POD_NAME           ENSEMBLE_NAME-0 for the first pod, and so on
 #   ENSEMBLE_DOMAIN    follows that in the pods' addresses
@@ -13,6 +14,8 @@
 #   ENSEMBLE_PASSWORD  of the user `super`, who changes the members
 set -euo pipefail
 port=$ZOO_PORT_NUMBER
+# A recovery that the operator has confirmed. Not on the volume, so that the request does not outlive the pod.
+confirmed=/tmp/recover
 
 address() { echo "$ENSEMBLE_NAME-$1.$ENSEMBLE_DOMAIN"; }
 ask() { echo "$2" | timeout 5 nc -w 2 "$1" "$port" 2> /dev/null || true; }
@@ -100,10 +103,32 @@ start() {
   # A member without data has no vote until it has been sent some.
   export ZOO_CFG_db_autocreate=false "ZOO_CFG_DigestAuthenticationProvider_superDigest=super:$digest"
   export ZOO_4LW_COMMANDS_WHITELIST="${ZOO_4LW_COMMANDS_WHITELIST:-srvr, mntr, ruok}, conf"
+  # Counts for one start. If the recovery is refused, the server starts as before.
+  if rm "$confirmed" 2> /dev/null; then
+    /docker-entrypoint.sh "$0" run_recover --yes || true
+  fi
   join &
   # The server does not wait for children, so the kernel must not keep them.
   trap '' CHLD
   exec /docker-entrypoint.sh zkServer.sh start-foreground
+}
+
+run_recover() {
+  # shellcheck source=/dev/null
+  [ ! -f "$ZOO_CONF_DIR/java.env" ] || . "$ZOO_CONF_DIR/java.env"
+  JVMFLAGS=${JVMFLAGS:-} ferrokeeper ensemble recover "$ZOO_CONF_DIR/zoo.cfg" \
+    --keep $((ENSEMBLE_FIRST_ID + ${POD_NAME##*-})) "$@"
+}
+
+# The server must be stopped for a recovery, and the container ends with the server. So the next start recovers.
+recover() {
+  local answer=yes
+  run_recover --dry-run
+  [ "${1:-}" = --yes ] || read -rp "Type yes to go on: " answer
+  [ "$answer" = yes ] || { echo "not confirmed: nothing was changed" >&2; exit 1; }
+  touch "$confirmed"
+  echo "restarting the container: its log has the result"
+  kill 1
 }
 
 shrink() {

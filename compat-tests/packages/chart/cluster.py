@@ -150,6 +150,11 @@ class Kubelet:
         pod = self.pods.get(name)
         return pod and self.containers.get(pod["metadata"]["uid"])
 
+    def lose_volumes(self, *claims):
+        """The next pod of each claim gets an empty volume. A running container keeps the old one."""
+        for claim in claims:
+            (self.volumes / claim).rename(self.volumes / f"lost-{claim}")
+
     def stop(self):
         self.stopped.set()
         self.thread.join()

@@ -208,6 +208,27 @@ def test_rollback_shrinks_the_ensemble(release):
     release.uninstall()
 
 
+def test_recovers_after_most_volumes_are_lost(release):
+    release.install(3)
+    survivor = release.kubelet.container("zk-2")
+    survivor.exec("zkCli.sh", "create", "/kept")
+    assert not survivor.succeeds("ensemble.sh", "recover", "--yes"), "the quorum lives"
+
+    lost = release.containers()[:2]
+    release.kubelet.lose_volumes("data-zk-0", "data-zk-1")
+    release.kubectl("delete", "pod", "zk-0", "zk-1")
+    eventually("new pods", lambda: all(release.kubelet.container(f"zk-{i}") not in (None, *lost) for i in (0, 1)))
+    eventually("the quorum to be lost", lambda: not survivor.mode())
+    # The exit status is that of a process in a container that ends.
+    survivor.succeeds("ensemble.sh", "recover", "--yes")
+
+    wait_modes(release.containers(), ONE_LEADER)
+    release.wait_size(3)
+    for container in release.containers():
+        assert container.exec("zkCli.sh", "ls", "/").endswith("[kept, zookeeper]")
+    release.uninstall()
+
+
 def test_starts_on_the_volumes_of_bitnamis_chart(sandbox, release):
     """Those claims have the same names as this chart's, and hold the files of a Java server."""
     server = sandbox.server(kind="ferrokeeper")
