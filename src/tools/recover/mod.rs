@@ -249,7 +249,7 @@ impl fmt::Display for Proposal {
             writeln!(
                 f,
                 ". All sessions end.\n\
-                 Kept: {} transactions at the end of the log that are not known to be committed.\n\
+                 Included: {} transactions at the end of the log that are not known to be committed.\n\
                  Lost: every write after zxid {last}, even if acknowledged, that only other members have.",
                 self.uncommitted
             )?;
