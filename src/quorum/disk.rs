@@ -57,6 +57,9 @@ impl QuorumPeer {
 
     /// Executes any write other than an append.
     pub(crate) fn persist(self: &Arc<Self>, core: &mut Core, write: Write) {
+        if let Write::Record(_) = write {
+            self.report_lost_data(&core.peer);
+        }
         let member = self.clone();
         self.log_job(core, move |log| {
             let mark = write.mark();

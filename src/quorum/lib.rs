@@ -28,6 +28,7 @@ mod status;
 mod sync_stream;
 mod times;
 pub mod view;
+mod voters;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -574,6 +575,7 @@ impl QuorumPeer {
             Output::Serve { epoch, upstream } => {
                 let status = core.peer.status();
                 core.times.serves(status, &self.pipeline.stats.metrics);
+                self.report_lost_writes(&core.peer);
                 if matches!(status, Status::Observing(_)) {
                     self.wait_for_the_disk(core, false);
                 }

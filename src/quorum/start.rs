@@ -315,6 +315,7 @@ impl QuorumPeer {
     pub fn begin(self: &Arc<Self>, mut inbox: ElectionInbox, listeners: impl Listeners + 'static) {
         let first = self.listeners.set(Box::new(listeners)).is_ok();
         assert!(first, "a quorum peer is started only once");
+        self.report_lost_data(&self.core.lock().peer);
         self.apply_committed();
         let member = self.clone();
         self.runtime.spawn(async move {

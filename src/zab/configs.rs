@@ -79,6 +79,12 @@ impl Configs {
         self.quorum().met(&agrees) && newer.is_none_or(|quorum| quorum.met(&agrees))
     }
 
+    /// Whether `agrees` holds for every voter of the committed configuration and of any newer one.
+    pub(super) fn all_voters(&self, agrees: impl Fn(ServerId) -> bool) -> bool {
+        let quorums = std::iter::once(self.quorum()).chain(self.newer_quorum());
+        quorums.flat_map(Quorum::voters).all(|id| agrees(*id))
+    }
+
     /// Whether the server is in the committed or in the last seen configuration.
     pub(super) fn lists(&self, id: ServerId) -> bool {
         [self.committed(), self.last_seen()]

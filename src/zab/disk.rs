@@ -26,6 +26,8 @@ pub(super) struct Disk {
     /// Sync responses for the driver. Each is emitted after its zxid is delivered, and before any later zxid is.
     upward: VecDeque<(Zxid, Output)>,
     may_have_lost_data: bool,
+    /// The server started without a history, and no current epoch has become durable since.
+    is_empty: bool,
     /// False from the start of a snapshot until the snapshot is installed or the old tree is loaded again.
     has_tree: bool,
     /// The last zxid of a history that was restored from a backup.
@@ -59,7 +61,8 @@ impl Disk {
             committed: durable.delivered,
             delivered: durable.delivered,
             upward: VecDeque::new(),
-            may_have_lost_data: durable.may_have_lost_data,
+            may_have_lost_data: durable.may_have_lost_data || durable.record.has_lost_data,
+            is_empty: durable.current_epoch == Epoch(0) && last == Zxid::ZERO,
             restored: durable.is_restored.then_some(last),
             has_tree: true,
             is_outgrown: false,
@@ -103,7 +106,7 @@ impl Disk {
     pub(super) fn trailer(&self) -> Trailer {
         Trailer {
             record: self.record.clone(),
-            is_empty: self.current_epoch == Epoch(0) && self.log.last() == Zxid::ZERO,
+            is_empty: self.is_empty,
             ..Trailer::default()
         }
     }
@@ -122,6 +125,10 @@ impl Disk {
 
     pub(super) fn delivered(&self) -> Zxid {
         self.delivered
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.is_empty
     }
 
     pub(super) fn may_have_lost_data(&self) -> bool {
@@ -221,6 +228,7 @@ impl Disk {
             Write::Record(record) => {
                 self.record.clone_from(record);
                 self.record_changes += 1;
+                self.may_have_lost_data |= record.has_lost_data;
             }
             Write::DropSnapshot(_) | Write::SeenConfig(_) | Write::CommittedConfig(_) => {}
         }
@@ -255,6 +263,7 @@ impl Disk {
         let Mark::Log(zxid) = mark else {
             let expected = self.pending.pop_front();
             assert_eq!(Some(mark), expected, "disk writes complete in order");
+            self.is_empty &= !matches!(mark, Mark::CurrentEpoch(_));
             self.has_tree |= matches!(mark, Mark::Snapshot(_) | Mark::DropSnapshot(_));
             return;
         };

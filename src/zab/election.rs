@@ -13,12 +13,15 @@
 //!    +-- pause ----------+------------------- look -------------------------- +
 //! ```
 
+mod lost_voters;
 mod yielding;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::{Epoch, ServerId, Zxid};
 use bytes::Bytes;
+pub(crate) use lost_voters::Counting;
+use lost_voters::{LostVoters, invitation};
 use proto::election::{Notification, PeerState};
 use proto::identity::Trailer;
 use proto::membership::{Membership, Role};
@@ -69,6 +72,11 @@ pub struct Election {
     vote: Vote,
     /// The servers that agreed with that vote when it won. Empty if there was no election.
     decided_by: BTreeSet<ServerId>,
+    counting: Counting,
+    /// Voters that have lost data were waiting when that vote won.
+    has_lost_voters: bool,
+    /// This server leads with the help of such voters, and does not serve yet.
+    invites: bool,
     /// For how long this server is no candidate in its next election.
     yield_ms: Option<u64>,
     phase: Phase,
@@ -151,6 +159,7 @@ struct Round {
     established: BTreeMap<ServerId, Received>,
     /// The leader that this server lost before this election. The election does not wait for its vote.
     lost: Option<ServerId>,
+    lost_voters: LostVoters,
     yielding: Option<Yielding>,
     /// The proposal is resent after this long without a notification.
     resend_ms: u64,
@@ -184,6 +193,9 @@ impl Election {
                 peer_epoch: candidacy.current_epoch,
             },
             decided_by: BTreeSet::new(),
+            counting: Counting::IntactVoters,
+            has_lost_voters: false,
+            invites: false,
             yield_ms: None,
             phase: Phase::Waiting,
             trailer: None,
@@ -221,6 +233,7 @@ impl Election {
         out: &mut Vec<Output>,
     ) {
         self.clock = self.clock.saturating_add(1);
+        self.counting = Counting::IntactVoters;
         let id = self.settings.id;
         let is_observer = self.configs.role(id) == Role::Observer;
         let yielding = self.yield_ms.take().map(|ms| Yielding::new(candidacy, ms));
@@ -246,6 +259,7 @@ impl Election {
             received: BTreeMap::new(),
             established: BTreeMap::new(),
             lost,
+            lost_voters: LostVoters::default(),
             yielding,
             resend_ms,
             wake: Wake::Repeat(now.after(resend_ms)),
@@ -259,6 +273,7 @@ impl Election {
     pub fn designate(&mut self, vote: Vote, out_of: Status) {
         self.vote = vote;
         self.decided_by.clear();
+        (self.counting, self.invites) = (Counting::IntactVoters, false);
         self.phase = Phase::Settled(peer_state(out_of));
     }
 
@@ -271,6 +286,7 @@ impl Election {
     /// members report.
     pub fn joined(&mut self, epoch: Epoch) {
         self.vote.peer_epoch = epoch;
+        self.invites = false;
     }
 
     /// The vote that this server reports to LOOKING servers.
@@ -300,7 +316,10 @@ impl Election {
             self.look(now, yielding.own, None, out);
         }
         self.with_round(|election, round| match round.wake {
-            Wake::Settle(at) if now >= at => Some(round.proposal),
+            Wake::Settle(at) if now >= at => {
+                election.counting = election.support(round).unwrap_or(Counting::IntactVoters);
+                Some(round.proposal)
+            }
             Wake::Repeat(at) if now >= at => {
                 round.resend_ms = (round.resend_ms * 2).min(election.settings.max_notification_ms);
                 round.wake = Wake::Repeat(now.after(round.resend_ms));
@@ -341,7 +360,8 @@ impl Election {
             Phase::Looking(_) => self.with_round(|election, round| {
                 // A non-voter must not respond here: the sender would respond in turn, forever.
                 if notification.state == PeerState::Looking
-                    && notification.election_epoch < election.clock
+                    && (election.must_report_loss(round, from, notification)
+                        || notification.election_epoch < election.clock)
                     && election.configs.is_voter(election.settings.id)
                 {
                     election.tell(from, round.proposal, PeerState::Looking, out);
@@ -389,6 +409,8 @@ impl Election {
         let agreeing = all.filter(|(_, said)| said.vote.leader == vote.leader);
         self.decided_by = agreeing.map(|(voter, _)| *voter).collect();
         self.vote = vote;
+        self.invites = self.counting != Counting::IntactVoters;
+        self.has_lost_voters = self.invites || !round.lost_voters.present.is_empty();
         self.phase = Phase::Settled(peer_state(status));
         Some(Outcome::Decided(status))
     }
@@ -412,6 +434,10 @@ impl Election {
     }
 
     fn tell(&self, to: ServerId, vote: Vote, state: PeerState, out: &mut Vec<Output>) {
+        let mut trailer = self.trailer.clone();
+        if let Some(trailer) = &mut trailer {
+            trailer.counts_lost_voters = self.invites && state == PeerState::Leading;
+        }
         let notification = Notification {
             state,
             leader: vote.leader.0,
@@ -420,7 +446,7 @@ impl Election {
             peer_epoch: vote.peer_epoch.0,
             version: Notification::VERSION,
             config: Some(self.configs.text.clone()),
-            trailer: self.trailer.clone(),
+            trailer,
         };
         out.push(Output::Notify(to, notification));
     }
@@ -450,16 +476,24 @@ impl Election {
         out: &mut Vec<Output>,
     ) -> Option<Vote> {
         let vote = Vote::of(notification);
+        let mut is_refused = false;
         if let Some(yielding) = &mut round.yielding
             && notification.state == PeerState::Looking
         {
             yielding.voter_looks(now);
-            if vote.leader == self.settings.id || !yielding.accepts(&vote) {
-                return None;
-            }
+            is_refused = vote.leader == self.settings.id || !yielding.accepts(&vote);
         }
-        if !self.configs.is_voter(vote.leader) {
+        if self.has_lost_data(from, notification) {
+            self.note_lost_voter(now, round, from, vote, out);
             return None;
+        }
+        round.lost_voters.present.remove(&from);
+        if is_refused || !self.configs.is_voter(vote.leader) {
+            return None;
+        }
+        if let Some(counting) = invitation(from, notification) {
+            (self.clock, self.counting) = (vote.round, counting);
+            return Some(vote);
         }
         if let Wake::Settle(_) = round.wake
             && !self.configs.is_better(&vote, &round.proposal)
@@ -487,7 +521,7 @@ impl Election {
 
     /// Counts the vote of another LOOKING server.
     fn count(&mut self, round: &mut Round, from: ServerId, vote: Vote, out: &mut Vec<Output>) {
-        if round.initial.zxid == Vote::LOST_DATA || vote.zxid == Vote::LOST_DATA {
+        if round.initial.zxid == Vote::LOST_DATA {
             return;
         }
         // A server without a candidate announces no round, and so adopts the round of any server that has one.
@@ -538,8 +572,7 @@ impl Election {
     /// leader. In Java the sender waits until the proposal is resent. Each vote gets only one response, because servers
     /// with different configurations may disagree about which vote is better.
     fn correct(&self, round: &mut Round, from: ServerId, vote: Vote, out: &mut Vec<Output>) {
-        let counts = vote.zxid != Vote::LOST_DATA && vote.round == self.clock;
-        if !counts {
+        if vote.round != self.clock {
             return;
         }
         let before = round.received.insert(from, looking(vote));
@@ -601,7 +634,7 @@ impl Election {
     }
 
     fn settle_if_enough(&self, now: Timestamp, round: &mut Round) {
-        if self.supported(&round.received, &looking(round.proposal)) {
+        if self.support(round).is_some() {
             round.wake = Wake::Settle(now.after(self.finalize_delay_ms(round)));
         }
     }
@@ -613,6 +646,7 @@ impl Election {
         let agrees = |id: &ServerId| {
             let said = round.received.get(id);
             said.is_some_and(|said| said.vote == round.proposal)
+                || round.lost_voters.present.contains(id)
         };
         let voters = self.configs.voters();
         if voters

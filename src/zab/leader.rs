@@ -28,6 +28,7 @@ use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
 use reconfig::Overlap;
 use syncs::Syncs;
 
+use crate::election::Counting;
 use crate::learner_link::{LearnerLink, Phase as LinkPhase, syncs_under_way};
 use crate::proposals::Proposals;
 use crate::role::{Ctx, End};
@@ -43,6 +44,7 @@ pub(super) struct Leader {
     epoch: Epoch,
     /// The current epoch and last zxid when this leader started. A learner that is ahead of them should lead instead.
     credentials: (Epoch, Zxid),
+    counting: Counting,
     /// Voters that reported their accepted epoch, that accepted the new epoch, and that have the initial history. Each
     /// set can include this server.
     epochs_from: BTreeSet<ServerId>,
@@ -85,20 +87,35 @@ enum Phase {
 
 type CloseReason = String;
 
+/// Voters that have lost data may have formed a quorum in later epochs that no voter remembers. A leader that needs
+/// them skips this many epochs, so as not to reuse zxids that observers and clients have seen.
+const FORGOTTEN_EPOCHS_MAX: i64 = 1000;
+
 impl Leader {
     /// `floor` is the highest epoch that another server is known to have accepted. `attempts` counts how often this
     /// server started leading since it last served. The grace period doubles with each attempt, so that voters on a
     /// slow network eventually join in time.
-    pub(super) fn new(floor: Epoch, attempts: u32, ctx: &mut Ctx<'_>) -> Leader {
+    pub(super) fn new(
+        floor: Epoch,
+        attempts: u32,
+        counting: Counting,
+        ctx: &mut Ctx<'_>,
+    ) -> Leader {
         let id = ctx.config.id;
         let history = ctx.disk.log().last();
         let own = BTreeSet::from([id]);
+        let skipped = if counting == Counting::AllVoters {
+            FORGOTTEN_EPOCHS_MAX
+        } else {
+            0
+        };
         Leader {
             id,
             phase: Phase::CollectingEpochs,
             since: ctx.now,
-            epoch: Epoch(ctx.disk.accepted_epoch().max(floor).0 + 1),
+            epoch: Epoch(ctx.disk.accepted_epoch().max(floor).0 + 1 + skipped),
             credentials: (ctx.disk.current_epoch(), history),
+            counting,
             epochs_from: own.clone(),
             promises_from: own,
             history_at: BTreeSet::new(),
@@ -317,8 +334,12 @@ impl Leader {
 
     /// Enters the next phase if a quorum has agreed. A sole voter does so immediately.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) {
-        let enough = |set: &BTreeSet<ServerId>, ctx: &Ctx<'_>| {
-            ctx.configs.quorum().met(|id| set.contains(&id))
+        let counting = self.counting;
+        let enough = |set: &BTreeSet<ServerId>, ctx: &Ctx<'_>| match counting {
+            Counting::AllVoters => ctx.configs.all_voters(|id| set.contains(&id)),
+            Counting::IntactVoters | Counting::AnyQuorum => {
+                ctx.configs.quorum().met(|id| set.contains(&id))
+            }
         };
         match self.phase {
             Phase::CollectingEpochs if enough(&self.epochs_from, ctx) => {

@@ -105,7 +105,7 @@ pub struct Durable {
     /// The zxid of the tree: that of the on-disk state, or the last one delivered during startup.
     pub delivered: Zxid,
     /// The log may lack transactions that this server has acknowledged. Until it gets a snapshot, the server neither
-    /// votes nor counts towards a quorum.
+    /// votes nor counts towards a quorum. [`MemberRecord::has_lost_data`] has the same effect.
     pub may_have_lost_data: bool,
     /// The data was restored from a backup and has not been served since. Other servers may have used the same zxids
     /// for different transactions.

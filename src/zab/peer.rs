@@ -4,6 +4,7 @@
 //! writes to complete, so that each role starts with a stable log (ZOOKEEPER-4712). Corresponds to Java's `QuorumPeer`.
 
 mod injected_bugs;
+mod voters;
 
 use std::collections::BTreeMap;
 
@@ -164,6 +165,10 @@ impl Peer {
         if let Some(epoch) = serving {
             self.election.joined(epoch);
             self.attempts = 0;
+            if self.disk.record().is_recovering {
+                self.disk
+                    .update_record(|record| record.is_recovering = false, out);
+            }
         }
     }
 
@@ -237,7 +242,9 @@ impl Peer {
     }
 
     fn persisted(&mut self, now: Timestamp, mark: Mark, out: &mut Vec<Output>) -> Result<(), End> {
+        let was_empty = self.disk.is_empty();
         self.disk.persisted(mark, out);
+        self.spread_who_had_data(mark, was_empty, out);
         let (role, mut ctx) = self.role(now, out);
         match role {
             Role::Leading(leader) => leader.persisted(mark, &mut ctx),
@@ -313,6 +320,7 @@ impl Peer {
             }
             return;
         }
+        self.hear_who_had_data(now, from, &said, out);
         self.election.set_trailer(self.disk.trailer());
         let mut outcome = self.election.on_notification(now, from, &said, out);
         if let Some(Outcome::NewerConfig(config)) = outcome {
@@ -352,6 +360,7 @@ impl Peer {
     fn decide(&mut self, now: Timestamp, outcome: Option<Outcome>, out: &mut Vec<Output>) {
         if let Some(Outcome::Decided(status)) = outcome {
             self.become_role(now, status, false, out);
+            self.election.announce_to_lost_voters(out);
         }
     }
 
@@ -366,11 +375,12 @@ impl Peer {
         self.status = status;
         out.push(Output::Became(status));
         let (floor, attempts) = (self.accepted_elsewhere, self.attempts);
+        let counting = self.election.counting();
         self.attempts = attempts.saturating_add(u32::from(status == Status::Leading));
         let (_, mut ctx) = self.role(now, out);
         let role = match status {
             Status::Leading => {
-                let mut leader = Leader::new(floor, attempts, &mut ctx);
+                let mut leader = Leader::new(floor, attempts, counting, &mut ctx);
                 leader.advance(&mut ctx);
                 Role::Leading(leader)
             }

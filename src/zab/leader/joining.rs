@@ -5,6 +5,7 @@ use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use super::{CloseReason, Leader, Phase, with_txn};
+use crate::election::Counting;
 use crate::learner_link::{
     IdConflict, LearnerLink, Phase as LinkPhase, decided_id_conflicts, may_sync, of_server,
 };
@@ -139,7 +140,9 @@ impl Leader {
         };
         learner.phase = LinkPhase::Promised(zxid);
         if self.phase == Phase::CollectingPromises && current != -1 {
-            if (Epoch(current.into()), zxid) > self.credentials {
+            // The current epoch of a voter that has lost data stands for no history.
+            let is_excused = zxid == Zxid(-1) && self.counting != Counting::IntactVoters;
+            if !is_excused && (Epoch(current.into()), zxid) > self.credentials {
                 // This learner will never count towards this epoch, and would win an election.
                 let (quorum, id) = (ctx.configs.quorum(), learner.server);
                 if zxid != Zxid(-1) && quorum.is_voter(id) && quorum.has_weight(id) {
@@ -149,7 +152,7 @@ impl Leader {
                     "its history, {current} {zxid}, is more recent than the leader's"
                 ));
             }
-            if !learner.is_observer && zxid != Zxid(-1) {
+            if !learner.is_observer && (is_excused || zxid != Zxid(-1)) {
                 self.promises_from.insert(learner.server);
             }
         }

@@ -129,6 +129,13 @@ impl Cluster {
         self.nodes.insert(id, node);
     }
 
+    /// Kills the server, and empties its data directory.
+    pub(super) fn wipe(&mut self, id: i64) {
+        self.crash(id);
+        let members = self.nodes[&id].store.committed.clone();
+        self.add(id, &members);
+    }
+
     pub(super) fn start(&mut self, id: i64) {
         let node = self.nodes.get_mut(&id).unwrap();
         let config = PeerConfig {
@@ -160,6 +167,11 @@ impl Cluster {
         let links: Vec<LinkId> = self.links.keys().copied().collect();
         for link in links {
             if self.links.get(&link).is_some_and(|(peer, _)| *peer == id) {
+                // During a snapshot the peer has no timeout: the driver notices that the transfer stalls.
+                let owner = self.links[&self.links[&link].1].0;
+                if self.nodes[&owner].snapshots.contains_key(&link) {
+                    self.push(owner, Channel::Link(link), Input::Down(link));
+                }
                 self.break_link(link);
             }
         }

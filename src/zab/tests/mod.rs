@@ -8,6 +8,7 @@ mod ensembles;
 mod leading;
 mod learning;
 mod limits;
+mod lost_data;
 mod observers;
 mod reconfiguring;
 mod script;

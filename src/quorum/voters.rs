@@ -1,0 +1,42 @@
+//! The alarms about lost data. `zab` decides who votes.
+
+use std::time::Duration;
+
+use base::alarms::{Alarm, AlarmKind};
+use base::hooks::reached;
+use zab::Peer;
+
+use crate::QuorumPeer;
+
+const LOST_DATA: &str = "this member has lost its data, and does not vote until a leader has brought it up to date. \
+    If there is no leader, start all other voters; if one of them is gone for good, or none has data, see `ferrokeeper \
+    help recovery`";
+
+const DATA_MAY_BE_LOST: &str = "too few voters had kept their data to form a quorum, so all voters went on with the \
+    best history that was left. The latest acknowledged writes may be missing: check the applications' data";
+
+/// Long enough for somebody to notice after a night.
+const DATA_MAY_BE_LOST_SHOWN: Duration = Duration::from_secs(24 * 3600);
+
+impl QuorumPeer {
+    /// Called at startup, and whenever the member record changes.
+    pub(crate) fn report_lost_data(&self, peer: &Peer) {
+        let has_lost_data = peer.record().has_lost_data;
+        if has_lost_data {
+            reached("lost data");
+        }
+        let text = has_lost_data.then(|| LOST_DATA.to_owned());
+        self.pipeline.alarms.set(AlarmKind::LostData, text);
+    }
+
+    /// Called when this member starts to serve.
+    pub(crate) fn report_lost_writes(&self, peer: &Peer) {
+        if peer.may_have_lost_writes() {
+            reached("all voters present");
+            let alarm = Alarm::new(AlarmKind::DataMayBeLost, DATA_MAY_BE_LOST);
+            self.pipeline
+                .alarms
+                .raise(alarm.lasting(DATA_MAY_BE_LOST_SHOWN));
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Voters that have lost their data: their votes do not count, unless nothing better can come.
+//!
+//! Such a voter may have acknowledged what only an absent voter still has. So the others need a quorum among
+//! themselves, with the two exceptions in [`Counting`]. Only the winning candidate decides on an exception. Its
+//! notifications then invite the others to follow without a quorum, and discovery checks the same condition again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base::ids::{Epoch, ServerId, Zxid};
+use proto::election::{Notification, PeerState};
+
+use super::{Election, Phase, Round, Wake, looking, supporters};
+use crate::vote::Vote;
+use crate::{Output, Timestamp};
+
+/// Whose support a new leader needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Counting {
+    /// A quorum of voters that have their data.
+    IntactVoters,
+    /// Every voter, with or without data. The leader then has the best history that is left.
+    AllVoters,
+    /// Any quorum, because the operator has recovered the ensemble from the leader's data.
+    AnyQuorum,
+}
+
+/// What one election knows about lost data.
+#[derive(Debug, Default)]
+pub(super) struct LostVoters {
+    /// The other voters that are LOOKING and have lost data.
+    pub(super) present: BTreeSet<ServerId>,
+    /// If this server has lost data: the round in which each other voter was last told so.
+    told: BTreeMap<ServerId, i64>,
+}
+
+impl Election {
+    /// How the last election was decided.
+    pub(crate) fn counting(&self) -> Counting {
+        self.counting
+    }
+
+    /// Tells all voters, unasked, which leader this server has.
+    pub(crate) fn announce(&self, out: &mut Vec<Output>) {
+        let Phase::Settled(state) = self.phase else {
+            return;
+        };
+        let voters = self.configs.voters().into_iter();
+        for voter in voters.filter(|voter| *voter != self.settings.id) {
+            self.tell(voter, self.vote, state, out);
+        }
+    }
+
+    /// Voters that have lost data cannot see the end of an election coming, and would ask only after their backoff.
+    pub(crate) fn announce_to_lost_voters(&self, out: &mut Vec<Output>) {
+        if self.has_lost_voters {
+            self.announce(out);
+        }
+    }
+
+    /// Whether a LOOKING server says that it has lost data, or is empty and has had data.
+    pub(super) fn has_lost_data(&self, from: ServerId, said: &Notification) -> bool {
+        let is_empty = said.trailer.as_ref().is_some_and(|theirs| theirs.is_empty);
+        let own = self.trailer.as_ref();
+        let had_data = own.is_some_and(|own| own.record.had_data.contains(&from));
+        said.state == PeerState::Looking
+            && (Zxid(said.zxid) == Vote::LOST_DATA || (is_empty && had_data))
+    }
+
+    /// A voter that has lost data takes no part in the rounds, but has to be known to be present. Responding once for
+    /// each round cannot start an endless exchange.
+    pub(super) fn must_report_loss(
+        &self,
+        round: &mut Round,
+        from: ServerId,
+        said: &Notification,
+    ) -> bool {
+        let their_round = said.election_epoch;
+        round.initial.zxid == Vote::LOST_DATA
+            && Zxid(said.zxid) != Vote::LOST_DATA
+            && round.lost_voters.told.insert(from, their_round) != Some(their_round)
+    }
+
+    /// Notes that the voter is present, and discards any vote that it cast before.
+    pub(super) fn note_lost_voter(
+        &self,
+        now: Timestamp,
+        round: &mut Round,
+        from: ServerId,
+        vote: Vote,
+        out: &mut Vec<Output>,
+    ) {
+        if !round.lost_voters.present.insert(from) {
+            return;
+        }
+        if vote.zxid != Vote::LOST_DATA {
+            // The voter does not know yet, and learns of the loss from any notification.
+            self.tell(from, round.proposal, PeerState::Looking, out);
+        }
+        round.received.remove(&from);
+        round.established.remove(&from);
+        round.wake = Wake::Repeat(now.after(round.resend_ms));
+        self.settle_if_enough(now, round);
+    }
+
+    /// The rule by which the proposal has enough support, if any.
+    pub(super) fn support(&self, round: &Round) -> Option<Counting> {
+        let proposal = looking(round.proposal);
+        let agrees = supporters(&round.received, &proposal);
+        let is_present = |id| agrees(id) || round.lost_voters.present.contains(&id);
+        let (id, vote) = (self.settings.id, round.proposal);
+        let has_history =
+            vote.zxid != Vote::LOST_DATA && (vote.peer_epoch > Epoch(0) || vote.zxid > Zxid::ZERO);
+        let can_lead = vote.leader == id && has_history && self.configs.quorums[0].has_weight(id);
+        let own = self.trailer.as_ref();
+        if can_lead && own.is_some_and(|own| own.record.is_recovering) {
+            self.configs
+                .enough(is_present)
+                .then_some(Counting::AnyQuorum)
+        } else if self.configs.enough(&agrees) {
+            Some(Counting::IntactVoters)
+        } else {
+            let has_all = can_lead && self.configs.voters().into_iter().all(is_present);
+            has_all.then_some(Counting::AllVoters)
+        }
+    }
+}
+
+/// The rule of a leader that invites servers to follow without a quorum.
+pub(super) fn invitation(from: ServerId, said: &Notification) -> Option<Counting> {
+    let trailer = said.trailer.as_ref()?;
+    let leads = said.state == PeerState::Leading && said.leader == from.0;
+    (leads && trailer.counts_lost_voters).then_some(if trailer.record.is_recovering {
+        Counting::AnyQuorum
+    } else {
+        Counting::AllVoters
+    })
+}

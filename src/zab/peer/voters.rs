@@ -1,0 +1,97 @@
+//! Members remember who has had data, so that a member that comes back empty does not vote.
+//!
+//! An empty member cannot tell a lost volume from a first start, but the others can. Every notification says whether
+//! its sender is empty, and lists the members that the sender knows to have had data. An empty member that finds its
+//! id in such a list stores that it has lost data, and is from then on treated like one under `db.autocreate=false`.
+//! `election::lost_voters` has the rules for the election. The list travels at the election port, because the leader
+//! may be a Java server.
+//!
+//! An id enters a list only after that member's history is durable, so a crash during the first synchronisation keeps
+//! nobody out. The price: a member that was down throughout another's life takes that other for new, and so does a
+//! Java server.
+
+use base::ids::{Epoch, ServerId};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::election::Notification;
+
+use super::{Peer, Role};
+use crate::election::Counting;
+use crate::role::End;
+use crate::{Mark, Output, Timestamp};
+
+impl Peer {
+    /// Takes over what another member knows about who has had data.
+    pub(super) fn hear_who_had_data(
+        &mut self,
+        now: Timestamp,
+        from: ServerId,
+        said: &Notification,
+        out: &mut Vec<Output>,
+    ) {
+        let Some(trailer) = &said.trailer else { return };
+        if !self.configs.lists(from) || is_enabled(InjectedBug::LostDataForgotten) {
+            return;
+        }
+        let known = &trailer.record.had_data;
+        // A current epoch that is being written follows a leader's complete history.
+        let is_empty = self.disk.is_empty() && self.disk.current_epoch() == Epoch(0);
+        let has_lost_data = is_empty && known.contains(&self.config.id);
+        let has_voted = !self.disk.may_have_lost_data();
+        let sender = (!trailer.is_empty).then_some(from);
+        let configs = &self.configs;
+        self.disk.update_record(
+            |record| {
+                record.has_lost_data |= has_lost_data;
+                record.had_data.extend(known.iter().copied().chain(sender));
+                record.had_data.retain(|id| configs.lists(*id));
+            },
+            out,
+        );
+        if has_voted && self.disk.may_have_lost_data() {
+            self.withdraw_vote(now, from, out);
+        }
+    }
+
+    fn withdraw_vote(&mut self, now: Timestamp, witness: ServerId, out: &mut Vec<Output>) {
+        let reason = format!("server {witness} knows that this empty server has had data");
+        match self.role {
+            Role::Looking => {
+                tracing::warn!("not voting: {reason}");
+                self.look(now, out);
+            }
+            Role::Leading(_) | Role::Learning(_) => self.end_role(End::Look(reason), out),
+            Role::Settling(..) | Role::Pausing(..) | Role::Stopped => {}
+        }
+    }
+
+    /// Spreads what a completed write has changed. Members that have a leader send no notifications otherwise.
+    /// `was_empty` applies to the time before the write.
+    pub(super) fn spread_who_had_data(
+        &mut self,
+        mark: Mark,
+        was_empty: bool,
+        out: &mut Vec<Output>,
+    ) {
+        match mark {
+            Mark::Record => {}
+            Mark::CurrentEpoch(_) if was_empty => {}
+            // A removed member's id is free for a new server, and an added member was ignored until now.
+            Mark::CommittedConfig(_) => {
+                let configs = &self.configs;
+                self.disk.update_record(
+                    |record| record.had_data.retain(|id| configs.lists(*id)),
+                    out,
+                );
+            }
+            _ => return,
+        }
+        self.election.set_trailer(self.disk.trailer());
+        self.election.announce(out);
+    }
+
+    /// Whether the current leader was elected by all voters, because those that had kept their data were no quorum.
+    /// Acknowledged writes may then be gone.
+    pub fn may_have_lost_writes(&self) -> bool {
+        self.election.counting() == Counting::AllVoters
+    }
+}

@@ -1,0 +1,231 @@
+//! Members that come back without their data.
+
+use super::cluster::Cluster;
+use super::*;
+
+/// Longer than every timeout, and than the election's backoff.
+const LONG_MS: u64 = 200_000;
+
+/// Server `voters` leads, and all have three transactions.
+fn running(voters: i64, observers: i64) -> Cluster {
+    let mut cluster = Cluster::new(&members(voters, observers));
+    cluster.start_all();
+    cluster.until_served_by(&Vec::from_iter(1..=voters + observers));
+    cluster.commit(3);
+    cluster
+}
+
+fn had_data(cluster: &Cluster, id: i64) -> Vec<i64> {
+    let ids = cluster.nodes[&id].store.record.had_data.iter();
+    ids.map(|id| id.0).collect()
+}
+
+fn has_lost_data(cluster: &Cluster, id: i64) -> bool {
+    cluster.nodes[&id].store.record.has_lost_data
+}
+
+fn assert_no_leader(cluster: &mut Cluster) {
+    let before = cluster.established.len();
+    cluster.pass(LONG_MS);
+    assert_eq!(
+        (cluster.leader(), cluster.established.len()),
+        (None, before)
+    );
+}
+
+/// Nobody may wait for a timeout or a backoff.
+fn assert_served_at_once(cluster: &mut Cluster, ids: &[i64]) {
+    let began = cluster.now;
+    cluster.until_served_by(ids);
+    assert!(
+        cluster.now < began.after(1000),
+        "{began:?} {:?}",
+        cluster.now
+    );
+    cluster.assert_trees_equal(ids);
+}
+
+#[test]
+fn wiped_member_does_not_help_a_lagging_member_to_lead() {
+    let mut cluster = running(3, 0);
+    cluster.crash(1);
+    cluster.commit(2);
+    cluster.crash(3);
+    cluster.wipe(2);
+    cluster.start(1);
+    cluster.start(2);
+    assert_no_leader(&mut cluster);
+    assert!(has_lost_data(&cluster, 2));
+
+    cluster.start(3);
+    assert_served_at_once(&mut cluster, &[1, 2, 3]);
+    assert_eq!(cluster.nodes[&2].store.tree.len(), 5);
+    assert!(!cluster.peer(3).may_have_lost_writes());
+
+    cluster.crash(3);
+    cluster.crash(2);
+    cluster.start(2);
+    cluster.until_served_by(&[1, 2]);
+}
+
+#[test]
+fn member_that_starts_for_the_first_time_votes() {
+    let mut cluster = Cluster::new(&members(3, 0));
+    cluster.start(1);
+    cluster.start(2);
+    cluster.until_served_by(&[1, 2]);
+    cluster.commit(3);
+    cluster.crash(2);
+    cluster.start(3);
+    cluster.until_served_by(&[1, 3]);
+}
+
+#[test]
+fn crash_during_the_first_sync_is_no_loss_of_data() {
+    for events in 0..80 {
+        let mut cluster = Cluster::new(&members(3, 0));
+        cluster.start(1);
+        cluster.start(2);
+        cluster.until_served_by(&[1, 2]);
+        cluster.commit(3);
+        cluster.start(3);
+        for _ in 0..events {
+            cluster.happen(0);
+        }
+        cluster.crash(3);
+        cluster.run();
+        cluster.crash(2);
+        cluster.start(3);
+        cluster.until_served_by(&[1, 3]);
+    }
+}
+
+#[test]
+fn members_that_were_told_of_their_loss_form_no_new_ensemble() {
+    let mut cluster = running(3, 0);
+    cluster.wipe(2);
+    cluster.wipe(3);
+    for id in [2, 3] {
+        cluster.start(id);
+        assert_no_leader(&mut cluster);
+        cluster.crash(id);
+    }
+    cluster.crash(1);
+    cluster.start(2);
+    cluster.start(3);
+    assert_no_leader(&mut cluster);
+
+    cluster.start(1);
+    assert_served_at_once(&mut cluster, &[1, 2, 3]);
+    assert_eq!(cluster.nodes[&3].store.tree.len(), 3);
+}
+
+#[test]
+fn all_voters_go_on_with_the_best_history() {
+    let mut cluster = running(5, 0);
+    cluster.crash(2);
+    cluster.commit(2);
+    cluster.crash(1);
+    for id in [3, 4, 5] {
+        cluster.wipe(id);
+    }
+    for id in [2, 3, 4, 5] {
+        cluster.start(id);
+    }
+    assert_no_leader(&mut cluster);
+
+    cluster.start(1);
+    assert_served_at_once(&mut cluster, &[1, 2, 3, 4, 5]);
+    assert_eq!(cluster.leader(), Some(1));
+    assert_eq!(cluster.nodes[&2].store.tree.len(), 5);
+    assert!((1..=5).all(|id| cluster.peer(id).may_have_lost_writes()));
+    assert!(cluster.peer(1).current_epoch() > Epoch(1000));
+
+    cluster.crash(1);
+    cluster.pass(LONG_MS);
+    assert!(cluster.serves(&[2, 3, 4, 5]));
+    assert!(!cluster.peer(2).may_have_lost_writes());
+}
+
+#[test]
+fn one_of_two_voters_comes_back_empty() {
+    for id in [1, 2] {
+        let mut cluster = running(2, 0);
+        cluster.wipe(id);
+        cluster.start(id);
+        cluster.run();
+        cluster.until_served_by(&[1, 2]);
+        assert_eq!(cluster.nodes[&id].store.tree.len(), 3);
+    }
+}
+
+/// The absent voter might have been brought up to date by somebody else since the election.
+#[test]
+fn discovery_needs_all_voters_again() {
+    let mut cluster = running(3, 0);
+    for id in [2, 3] {
+        cluster.wipe(id);
+    }
+    cluster.run();
+    cluster.firewalled.insert(1);
+    cluster.start(2);
+    cluster.start(3);
+    cluster.until("an election", |cluster| {
+        cluster.peer(3).status() == Status::Following(ServerId(1))
+    });
+    cluster.crash(3);
+    cluster.firewalled.clear();
+    assert_no_leader(&mut cluster);
+}
+
+#[test]
+fn voters_without_any_history_do_not_go_on() {
+    let mut cluster = running(3, 1);
+    for id in [1, 2, 3] {
+        cluster.wipe(id);
+    }
+    for id in [1, 2, 3] {
+        cluster.start(id);
+        cluster.pass(LONG_MS);
+        assert!(has_lost_data(&cluster, id), "the observer knows");
+    }
+    assert_no_leader(&mut cluster);
+}
+
+#[test]
+fn recovered_member_needs_only_a_quorum_and_only_once() {
+    let mut cluster = running(3, 0);
+    cluster.crash(1);
+    cluster.wipe(2);
+    cluster.wipe(3);
+    let survivor = &mut cluster.nodes.get_mut(&1).unwrap().store;
+    survivor.record.is_recovering = true;
+    cluster.start(1);
+    cluster.start(2);
+    assert_served_at_once(&mut cluster, &[1, 2]);
+    assert!(!cluster.peer(2).may_have_lost_writes());
+
+    cluster.crash(1);
+    cluster.crash(2);
+    cluster.start(1);
+    cluster.start(3);
+    assert_no_leader(&mut cluster);
+}
+
+#[test]
+fn reconfiguration_forgets_removed_members_and_notes_added_ones() {
+    let mut cluster = running(4, 0);
+    let reconfigure = |cluster: &mut Cluster, without: Option<i64>| {
+        let zxid = Zxid(cluster.peer(4).log().last().0 + 1);
+        let mut config = members(4, 0);
+        config.servers.retain(|id, _| Some(id.0) != without);
+        config.version = zxid.0;
+        cluster.input(4, Input::Propose(vec![reconfig_txn(zxid, &config)]));
+        cluster.pass(20_000);
+    };
+    assert_eq!(had_data(&cluster, 2), [1, 2, 3, 4]);
+    reconfigure(&mut cluster, Some(1));
+    assert_eq!(had_data(&cluster, 2), [2, 3, 4]);
+    reconfigure(&mut cluster, None);
+    assert_eq!(had_data(&cluster, 2), [1, 2, 3, 4]);
+}
