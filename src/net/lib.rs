@@ -8,6 +8,7 @@ pub mod handshakes;
 pub mod http;
 pub mod io_thread;
 pub mod listener;
+mod names;
 mod park;
 pub mod peer_auth;
 pub mod peer_stream;

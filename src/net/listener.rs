@@ -4,7 +4,7 @@ use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
 
 use socket2::{Domain, Protocol, Socket as Raw, TcpKeepalive, Type};
-use tokio::net::{TcpListener, ToSocketAddrs};
+use tokio::net::TcpListener;
 
 #[derive(Clone, Debug)]
 pub struct ListenSettings {
@@ -45,9 +45,8 @@ pub fn bind(settings: &ListenSettings) -> io::Result<Raw> {
 }
 
 /// Binds an election port or a quorum port. As in Java, a wildcard address covers both IPv4 and IPv6.
-pub(super) async fn for_members(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
-    let found = tokio::net::lookup_host(address).await?.next();
-    let mut address = found.ok_or(io::ErrorKind::NotFound)?;
+pub(super) fn for_members(resolved: &[SocketAddr]) -> io::Result<TcpListener> {
+    let mut address = *resolved.first().ok_or(io::ErrorKind::NotFound)?;
     if address.ip().is_unspecified() && has_ipv6() {
         address.set_ip(Ipv6Addr::UNSPECIFIED.into());
     }

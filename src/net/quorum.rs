@@ -541,7 +541,7 @@ fn decode_up_to_snapshot(
 /// Listens on `host`, or on all addresses if `on_all` is set.
 pub async fn listen(host: &str, port: u16, on_all: bool) -> io::Result<TcpListener> {
     let host = if on_all { "0.0.0.0" } else { host };
-    crate::listener::for_members((host, port)).await
+    crate::listener::for_members(&crate::names::look_up(host, port).await?)
 }
 
 /// Connection limits shared by all quorum listeners.

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
+use crate::names;
+
 /// Each address gets this head start over the next. So if the first one connects, the others do not see a connection
 /// that closes immediately.
 const HEAD_START: Duration = Duration::from_millis(30);
@@ -27,13 +29,13 @@ pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<TcpStream>> + S
 
 impl Address for String {
     fn connect(&self) -> Connecting<'_> {
-        Box::pin(TcpStream::connect(self.clone()))
+        Box::pin(async { TcpStream::connect(&names::look_up_address(self).await?[..]).await })
     }
 }
 
 impl Address for (String, u16) {
     fn connect(&self) -> Connecting<'_> {
-        Box::pin(TcpStream::connect(self.clone()))
+        Box::pin(async { TcpStream::connect(&names::look_up(&self.0, self.1).await?[..]).await })
     }
 }
 

@@ -11,6 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::peers::Worker;
 use super::{Shared, dial};
+use crate::names;
 use crate::peer_stream::PeerStream;
 
 /// After this many messages in a second, reading pauses until the next second. A server sends about ten in an election.
@@ -52,6 +53,7 @@ pub(super) async fn run(
     let ended = tokio::select! {
         ended = read(&shared, peer, stream.clone(), read_ahead) => Some(ended),
         ended = write(&shared, peer, &worker, stream.clone()) => Some(ended),
+        never = names::keep_resolved(|| shared.configs.lock().addresses(peer)) => never,
         () = worker.stop.notified() => None,
     };
     match &ended {

@@ -17,8 +17,8 @@ use tokio::sync::Notify;
 
 use super::peers::Tie;
 use super::{ElectionNetConfig, ElectionNetError, Shared, address, ask, dial};
-use crate::listener;
 use crate::peer_stream::is_probe;
+use crate::{listener, names};
 
 /// Delay between bind attempts: the port of a server that has just exited may stay in use for a while.
 const BIND_RETRY: Duration = Duration::from_secs(1);
@@ -47,7 +47,8 @@ async fn bind(address: &str, config: &ElectionNetConfig) -> Result<TcpListener, 
     let mut attempts = 0;
     let mut trouble = RepeatFilter::default();
     loop {
-        let error = match listener::for_members(address).await {
+        let resolved = names::look_up_address(address).await;
+        let error = match resolved.and_then(|resolved| listener::for_members(&resolved)) {
             Ok(listener) => {
                 tracing::info!("listening for elections on {address}");
                 return Ok(listener);
