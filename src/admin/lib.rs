@@ -6,6 +6,7 @@
 
 pub mod admin_server;
 pub mod commands;
+pub mod duplicate;
 mod error;
 pub mod four_letter;
 pub mod json;

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base::alarms::{AlarmKind, Alarms};
 use base::locks::Mutex;
 use base::memory::{Account, MemoryBudget};
 use base::metrics::{Value, Windows};
@@ -126,6 +127,7 @@ impl Exporter {
         ];
         out.sample(build, &labels, 1.0);
         let pipeline = &self.status.pipeline;
+        expose_alarms(&pipeline.alarms, out);
         pipeline.stats.stages.expose(out);
         expose_memory(pipeline.sample_memory(), out);
         let queued: usize = pipeline
@@ -159,6 +161,16 @@ impl Exporter {
             out.sample(&name, &[("db", "log")], of_log as f64);
             out.sample(&name, &[("db", "state")], of_state as f64);
         }
+    }
+}
+
+/// Every kind has a sample, so that a rule can tell "no alarm" from "no data".
+fn expose_alarms(alarms: &Alarms, out: &mut Exposition) {
+    let name = "ferrokeeper_alarm";
+    out.family(name, Kind::Gauge);
+    for kind in AlarmKind::ALL {
+        let labels = [("name", kind.name()), ("severity", kind.severity().name())];
+        out.sample(name, &labels, f64::from(u8::from(alarms.is_raised(*kind))));
     }
 }
 

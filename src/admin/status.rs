@@ -5,7 +5,9 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::UNIX_EPOCH;
 
+use base::alarms::{Alarm, AlarmKind};
 use base::ids::ConnId;
 use base::java_text::average;
 use base::memory::MemoryBudget;
@@ -23,6 +25,7 @@ use proto::OpCode;
 use quorum::QuorumPeer;
 use storage::{LogHandle, disk_space};
 
+use crate::admin_server::dashboard::is_public;
 use crate::commands::{AdminSource, LeaderView, LearnerView, SnapshotView, VoterView, ZabView};
 use crate::four_letter::{
     self, ConfigView, ConnectionBucket, ConnectionSession, ConnectionView, ExpiryBucket, Gauges,
@@ -58,6 +61,8 @@ pub struct Status {
     mismatches: AtomicU64,
     /// The dashboard's URL, if enabled.
     pub dashboard: OnceLock<String>,
+    /// Tells this process from another with the same server id.
+    pub(crate) instance: u32,
 }
 
 /// Further arguments of [`Status::new`].
@@ -172,6 +177,7 @@ impl Status {
             trace_mask: AtomicI64::new(TRACE_MASK),
             mismatches: AtomicU64::new(0),
             dashboard: OnceLock::new(),
+            instance: UNIX_EPOCH.elapsed().map_or(0, |now| now.subsec_nanos()),
         }
     }
 
@@ -257,7 +263,9 @@ impl FourLetterHandler for Status {
         let word = Word::from_bytes(*first.first_chunk()?);
         match word.filter(|word| self.whitelist.allows(*word))? {
             // `mntr` counts the connections' file descriptors.
-            Word::Cons | Word::Crst | Word::Stat | Word::Mntr => Some(self.pools.cheap.clone()),
+            Word::Alrm | Word::Cons | Word::Crst | Word::Stat | Word::Mntr => {
+                Some(self.pools.cheap.clone())
+            }
             Word::Conf | Word::Dirs | Word::Dump | Word::Wchc | Word::Wchp | Word::Wchs => {
                 Some(self.pools.expensive.clone())
             }
@@ -305,6 +313,29 @@ impl StatusSource for Status {
 
     fn large_nodes(&self) -> usize {
         self.pipeline.large_nodes.found().count
+    }
+
+    fn alarms(&self) -> Vec<(Alarm, String)> {
+        let described = |alarm: Alarm| {
+            let text = alarm.describe(|path| is_public(&self.pipeline, path));
+            (alarm, text)
+        };
+        let alarms = self.pipeline.alarms.list();
+        alarms.into_iter().map(described).collect()
+    }
+
+    fn outage(&self) -> Option<String> {
+        match self.pipeline.role() {
+            _ if self.serves_clients() => None,
+            Role::Leading => {
+                Some("the server leads, and leaves clients to the other members".to_owned())
+            }
+            _ => match self.member.as_ref()?.outage() {
+                Some(outage) => Some(outage.text),
+                None => (self.pipeline.alarms.is_raised(AlarmKind::TreesDiffer))
+                    .then(|| "the server's tree differs from that of the other members".to_owned()),
+            },
+        }
     }
 
     fn memory(&self) -> Option<&MemoryBudget> {

@@ -14,7 +14,7 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// The start of the TLS alert that a TLS-only port sends in response to plaintext.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 /// Java's response while a server has no leader or is still loading its data.
-const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
+pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 const NO_QUORUM: &str = "the server is running but has no quorum: start more members. If they are already running, the \
                          server's log lists the unreachable ones";
@@ -82,18 +82,27 @@ pub fn remedy(error: &io::Error) -> Option<&'static str> {
 
 /// Explains why a server accepted the connection but granted no session, and what to do about it. Returns `None` if the
 /// cause is unknown. `by_tls` is whether the failed attempt used TLS.
-pub fn diagnose(address: (&str, u16), by_tls: bool) -> Option<&'static str> {
+pub fn diagnose(address: (&str, u16), by_tls: bool) -> Option<String> {
     let answer = ask_for_bytes(address, "srvr").ok()?;
     if answer.starts_with(&TLS_ALERT) {
-        return (!by_tls).then_some(WANTS_TLS);
+        return (!by_tls).then(|| WANTS_TLS.to_owned());
     }
     if by_tls {
-        (!answer.is_empty()).then_some(KNOWS_NO_TLS)
-    } else {
-        answer
-            .starts_with(NOT_SERVING.as_bytes())
-            .then_some(NO_QUORUM)
+        return (!answer.is_empty()).then(|| KNOWS_NO_TLS.to_owned());
     }
+    let is_out = answer.starts_with(NOT_SERVING.as_bytes());
+    is_out.then(|| outage(&ask(address, "alrm").unwrap_or_default()).to_owned())
+}
+
+/// Why a server is not serving, from its response to `alrm`. Java does not know that command.
+pub fn outage(alarms: &str) -> &str {
+    let mut lines = alarms.lines();
+    let reason = lines.find_map(|line| line.strip_prefix("Not serving: "));
+    reason.unwrap_or(if alarms.starts_with("Alarms: ") {
+        "the server is only just beginning to serve: try again"
+    } else {
+        NO_QUORUM
+    })
 }
 
 #[cfg(test)]
@@ -102,7 +111,7 @@ mod tests {
     use super::*;
 
     /// The diagnosis for a server that sends this response.
-    fn made_of(answer: &'static [u8], by_tls: bool) -> Option<&'static str> {
+    fn made_of(answer: &'static [u8], by_tls: bool) -> Option<String> {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = std::thread::spawn(move || {
@@ -139,11 +148,14 @@ mod tests {
     fn srvr_response_identifies_the_problem() {
         let alert = b"\x15\x03\x03\x00\x02\x02\x32";
         let serving = b"Zookeeper version: 3.9.5\nMode: standalone\n";
-        assert_eq!(made_of(alert, false), Some(WANTS_TLS));
+        assert_eq!(made_of(alert, false).as_deref(), Some(WANTS_TLS));
         assert_eq!(made_of(alert, true), None);
-        assert_eq!(made_of(serving, true), Some(KNOWS_NO_TLS));
+        assert_eq!(made_of(serving, true).as_deref(), Some(KNOWS_NO_TLS));
         assert_eq!(made_of(serving, false), None);
-        assert_eq!(made_of(NOT_SERVING.as_bytes(), false), Some(NO_QUORUM));
+        assert_eq!(
+            made_of(NOT_SERVING.as_bytes(), false).as_deref(),
+            Some(NO_QUORUM)
+        );
         assert_eq!(made_of(b"", false), None);
     }
 }

@@ -1,8 +1,10 @@
 //! Warns about znodes whose data or child list is approaching the largest response that clients accept. A client that
-//! gets a larger response drops its connection, reconnects and retries forever. Java has no equivalent.
+//! gets a larger response drops its connection, reconnects and retries forever. The same scan warns about
+//! parents whose counter for sequential names is approaching its end. Java has no equivalent.
 
 use std::sync::Arc;
 
+use base::alarms::{Alarm, AlarmKind, Alarms};
 use base::locks::Mutex;
 use datatree::tree::{NodeId, Tree};
 
@@ -17,8 +19,9 @@ const BATCHES: u32 = 4;
 /// The paths of this many of the largest znodes are kept, except for very long paths.
 const NAMED_MAX: usize = 100;
 const PATH_BYTES_MAX: usize = 1024;
-const NAMED_IN_LOG_MAX: usize = 5;
-const WARNING_INTERVAL_MS: i64 = 3_600_000;
+const NAMED_IN_ALARM_MAX: usize = 5;
+/// Half of the counter's range, which leaves the operator as much time as the first half took.
+const COUNTER_HIGH: i32 = 1 << 30;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LargeNode {
@@ -44,7 +47,8 @@ pub struct LargeNodeScan(Mutex<Progress>);
 struct Progress {
     next: Option<NodeId>,
     seen: LargeNodes,
-    warned_at_ms: Option<i64>,
+    /// The highest counters seen in this scan, highest first, each with the path of its znode.
+    counters: Vec<(i32, String)>,
     found: Arc<LargeNodes>,
 }
 
@@ -73,16 +77,10 @@ impl LargeNodeScan {
             progress.scan_batch(&context.tree());
             if progress.next.is_none() {
                 progress.found = Arc::new(std::mem::take(&mut progress.seen));
+                report_sizes(&progress.found, &context.alarms);
+                report_counters(std::mem::take(&mut progress.counters), &context.alarms);
                 break;
             }
-        }
-        let now_ms = context.now_ms();
-        let is_due = |at_ms| now_ms - at_ms >= WARNING_INTERVAL_MS;
-        if progress.found.count > 0 && progress.warned_at_ms.is_none_or(is_due) {
-            progress.warned_at_ms = Some(now_ms);
-            let found = progress.found.clone();
-            drop(progress);
-            warn(&found);
         }
     }
 }
@@ -99,26 +97,47 @@ impl Progress {
                     has_long_list: list > data,
                 });
             }
+            if node.cversion() >= COUNTER_HIGH {
+                self.add_counter(node.cversion(), tree.path_of(id));
+            }
         }
         self.next = next;
     }
+
+    fn add_counter(&mut self, counter: i32, mut path: String) {
+        path.truncate(path.floor_char_boundary(PATH_BYTES_MAX));
+        let at = self
+            .counters
+            .partition_point(|(other, _)| *other >= counter);
+        self.counters.insert(at, (counter, path));
+        self.counters.truncate(NAMED_IN_ALARM_MAX);
+    }
 }
 
-fn warn(found: &LargeNodes) {
-    let name = |node: &LargeNode| {
-        let what = if node.has_long_list {
-            "children"
-        } else {
-            "data"
-        };
-        format!("{:?} ({what}, {} KB)", node.path, node.bytes >> 10)
-    };
-    let named = found.named.iter().take(NAMED_IN_LOG_MAX).map(name);
-    tracing::warn!(
-        "znodes that are nearly too long for clients: {}, {}. A client accepts responses up to its jute.maxbuffer, \
-         1 MB by default (4 MB before ZooKeeper 3.6), and disconnects on larger ones. Split the children or data of \
-         these znodes, or raise jute.maxbuffer on the clients",
-        found.count,
-        named.collect::<Vec<_>>().join(", ")
+fn report_sizes(found: &LargeNodes, alarms: &Alarms) {
+    if found.count == 0 {
+        return alarms.clear(AlarmKind::LargeNode);
+    }
+    let text = format!(
+        "znodes that are nearly too long for clients: {}. A client accepts responses up to its jute.maxbuffer, 1 MB by \
+         default (4 MB before ZooKeeper 3.6), and disconnects on larger ones. Raise jute.maxbuffer on the clients, or \
+         split the children or data of these znodes",
+        found.count
     );
+    let named = found.named.iter().take(NAMED_IN_ALARM_MAX);
+    let paths = named.map(|node| node.path.clone()).collect();
+    alarms.raise(Alarm::new(AlarmKind::LargeNode, text).with_paths(paths));
+}
+
+fn report_counters(counters: Vec<(i32, String)>, alarms: &Alarms) {
+    let Some((highest, _)) = counters.first() else {
+        return alarms.clear(AlarmKind::SequenceCounter);
+    };
+    let text = format!(
+        "a parent's counter for sequential names is past 2^30, and the names repeat after {} more creates. While their \
+         clients are stopped, delete these parents and create them again",
+        i32::MAX - highest
+    );
+    let paths = counters.into_iter().map(|(_, path)| path).collect();
+    alarms.raise(Alarm::new(AlarmKind::SequenceCounter, text).with_paths(paths));
 }

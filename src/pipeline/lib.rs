@@ -370,6 +370,11 @@ impl Pipeline {
         self.memory_monitor.check(self, &self.connections);
     }
 
+    /// Why writes are being refused for lack of memory, if they are. Call about once a second.
+    pub fn memory_refusal(&self) -> Option<String> {
+        self.memory_monitor.refusal(self)
+    }
+
     #[inline]
     pub fn session_tracker(&self) -> SessionTracker<'_> {
         SessionTracker(self.stages())

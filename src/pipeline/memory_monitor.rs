@@ -1,25 +1,29 @@
 //! The periodic part of the memory budget (`base::memory`): charges what is cheaper to sample than to track, warns of a
 //! tree that approaches its limit, and evicts watches whose memory the tree has taken back.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use base::alarms::AlarmKind;
 use base::locks::Mutex;
 use base::memory::{MemoryBudget, Reservation};
 
 use crate::connection::connections::Connections;
 use crate::context::Context;
 
-/// The first warning is logged at this many tenths of the tree's limit, and another at each further tenth.
+/// The alarm is raised at this many tenths of the tree's limit.
 const WARNING_TENTHS: usize = 7;
 
 pub(crate) struct MemoryMonitor {
     outstanding: Mutex<Reservation>,
-    warnings: Mutex<Warnings>,
+    /// The number of refused writes when the tree last had space.
+    old_refusals: AtomicU64,
 }
 
 impl MemoryMonitor {
     pub(crate) fn new(budget: &MemoryBudget) -> MemoryMonitor {
         MemoryMonitor {
             outstanding: Mutex::new(budget.outstanding.reserve(0)),
-            warnings: Mutex::default(),
+            old_refusals: AtomicU64::new(0),
         }
     }
 
@@ -32,31 +36,35 @@ impl MemoryMonitor {
     pub(crate) fn check(&self, context: &Context, connections: &Connections) {
         let limit = &context.rules.tree_limit;
         let (bytes, bytes_max) = (context.tree().content_bytes(), limit.content_bytes_max());
-        if self.warnings.lock().is_due(bytes / (bytes_max / 10).max(1)) {
-            tracing::warn!(
+        let was_low = context.alarms.is_raised(AlarmKind::MemoryLow);
+        let warning = is_low(bytes / (bytes_max / 10).max(1), was_low).then(|| {
+            format!(
                 "the memory is filling up: the tree takes {} MiB, and {} has memory for {} MiB; delete znodes, or give \
                  that server more memory. Writes that grow the tree beyond that size are refused",
                 bytes >> 20,
                 limit.owner(),
                 bytes_max >> 20
-            );
-        }
+            )
+        });
+        context.alarms.set(AlarmKind::MemoryLow, warning);
         connections.enforce_watch_budget();
     }
-}
 
-#[derive(Default)]
-struct Warnings {
-    highest_tenths: usize,
-}
-
-impl Warnings {
-    /// The tree must shrink by more than a tenth before a warning is repeated, so that the log does not flap.
-    fn is_due(&mut self, tenths: usize) -> bool {
-        let is_due = tenths >= WARNING_TENTHS && tenths > self.highest_tenths;
-        self.highest_tenths = self.highest_tenths.clamp(tenths, tenths + 1);
-        is_due
+    /// Explains the refusals from the first refused write until the tree has shrunk.
+    pub(crate) fn refusal(&self, context: &Context) -> Option<String> {
+        let refusals = context.settings.memory.tree.refusals();
+        let limit = &context.rules.tree_limit;
+        let why = limit.explain_if_nearly_full(&context.tree());
+        if why.is_none() {
+            self.old_refusals.store(refusals, Ordering::Relaxed);
+        }
+        why.filter(|_| refusals > self.old_refusals.load(Ordering::Relaxed))
     }
+}
+
+/// The tree must shrink by a tenth before the alarm ends, so that the alarm does not flap.
+fn is_low(tenths: usize, was_low: bool) -> bool {
+    tenths + usize::from(was_low) >= WARNING_TENTHS
 }
 
 #[cfg(test)]
@@ -64,13 +72,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_tenth_is_logged_once_until_the_tree_has_shrunk() {
-        let mut warnings = Warnings::default();
-        let sizes = [6, 7, 7, 6, 7, 9, 8, 9, 2, 7];
-        let logged: Vec<_> = sizes
-            .into_iter()
-            .filter(|size| warnings.is_due(*size))
-            .collect();
-        assert_eq!(logged, [7, 9, 7]);
+    fn alarm_lasts_until_the_tree_has_shrunk() {
+        let mut was_low = false;
+        let lows = [6, 7, 6, 9, 5, 6].map(|tenths| {
+            was_low = is_low(tenths, was_low);
+            was_low
+        });
+        assert_eq!(lows, [false, true, true, true, false, false]);
     }
 }

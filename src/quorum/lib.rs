@@ -10,9 +10,11 @@ mod backlog;
 mod combining_lock;
 mod config_files;
 mod disk;
+mod duplicates;
 mod error;
 mod extensions;
 mod forwarded;
+pub mod health;
 mod jitter;
 mod learner_master;
 mod links;
@@ -79,6 +81,8 @@ pub struct QuorumPeerSettings {
     pub observer_reconnect_ms_max: u64,
     /// How long either side of a connection may take to authenticate.
     pub handshake_limit: Duration,
+    /// `syncLimit`
+    pub sync_limit: Duration,
     /// How long a stopping leader waits for lagging followers.
     pub leaving_limit: Duration,
     /// `None`: members do not authenticate.

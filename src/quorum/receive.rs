@@ -7,7 +7,7 @@
 //! All three steps are jobs of the log writer, which orders them with each other and with the state machine's writes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use base::hooks;
 use base::ids::{LinkId, Zxid};
@@ -26,6 +26,7 @@ pub(super) struct IncomingSnapshot {
     /// Present only while the state machine expects a snapshot.
     reader: Mutex<Option<(LinkId, SnapshotReader)>>,
     awaits_release: AtomicBool,
+    received_bytes: AtomicUsize,
 }
 
 impl IncomingSnapshot {
@@ -35,6 +36,7 @@ impl IncomingSnapshot {
             extended_types,
             reader: Mutex::default(),
             awaits_release: AtomicBool::new(false),
+            received_bytes: AtomicUsize::new(0),
         }
     }
 
@@ -43,6 +45,12 @@ impl IncomingSnapshot {
         let previous = self.reader.lock().replace((link, reader));
         assert!(previous.is_none(), "two snapshots at once");
         self.awaits_release.store(true, Ordering::Relaxed);
+        self.received_bytes.store(0, Ordering::Relaxed);
+    }
+
+    /// How much of the latest snapshot has arrived.
+    pub fn received_bytes(&self) -> usize {
+        self.received_bytes.load(Ordering::Relaxed)
     }
 
     /// Whether the old tree still occupies the memory. Meanwhile the link must not be read.
@@ -58,6 +66,7 @@ impl IncomingSnapshot {
         };
         let used = reader.push(bytes).map_err(|e| e.to_string())?;
         bytes.advance(used);
+        self.received_bytes.fetch_add(used, Ordering::Relaxed);
         Ok(reader.is_complete())
     }
 

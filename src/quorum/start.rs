@@ -27,6 +27,7 @@ use zab::{Durable, Input, LogShape, Peer, PeerConfig, Status, Timestamp};
 use crate::acks::Acks;
 use crate::combining_lock::CombiningLock;
 use crate::config_files::ConfigFiles;
+use crate::duplicates::Duplicates;
 use crate::error::JoinError;
 use crate::jitter::random_below;
 use crate::learner_master::Masters;
@@ -214,6 +215,7 @@ impl QuorumPeer {
                 snapshot_silence: ticks(config, config.ensemble.init_limit_ticks),
             },
             handshake_limit: ticks(config, config.ensemble.init_limit_ticks),
+            sync_limit: ticks(config, config.ensemble.sync_limit_ticks),
             leaving_limit: ticks(config, 1) / 2,
             auth,
             observer_master_port: config.ensemble.observer_master_port,
@@ -319,9 +321,11 @@ impl QuorumPeer {
         self.apply_committed();
         let member = self.clone();
         self.runtime.spawn(async move {
+            let mut duplicates = Duplicates::new(member.settings.sync_limit);
             loop {
                 let (from, notification) = inbox.recv().await;
                 member.yield_if_unused(&notification);
+                duplicates.check(&member, from, &notification);
                 member.input(Input::Notification(from, notification));
             }
         });

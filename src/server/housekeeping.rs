@@ -8,6 +8,7 @@ use base::hooks;
 use pipeline::{Pipeline, Role};
 use quorum::QuorumPeer;
 
+use crate::alarms::AlarmMonitor;
 use crate::containers::Containers;
 use crate::footprint;
 
@@ -24,18 +25,20 @@ pub(crate) fn run(
     member: Option<&Arc<QuorumPeer>>,
     stop: &AtomicBool,
     handshake_timeout: Duration,
+    alarms: AlarmMonitor,
 ) {
-    let mut housekeeper = Housekeeper::new(pipeline, handshake_timeout);
+    let mut housekeeper = Housekeeper::new(pipeline, handshake_timeout, alarms);
     while !stop.load(Ordering::Relaxed) {
         std::thread::park_timeout(housekeeper.until_due(pipeline));
         housekeeper.act(pipeline, member);
     }
 }
 
-/// Periodic work: expires sessions, closes connections without a handshake, and deletes empty containers and expired
-/// TTL znodes.
+/// Periodic work: expires sessions, closes connections without a handshake, deletes empty containers and expired
+/// TTL znodes, and polls for alarms.
 struct Housekeeper {
     containers: Containers,
+    alarms: AlarmMonitor,
     handshake_timeout: Duration,
     next_sweep: Instant,
     /// Whether the startup code has been dropped from memory.
@@ -44,10 +47,11 @@ struct Housekeeper {
 }
 
 impl Housekeeper {
-    fn new(pipeline: &Pipeline, handshake_timeout: Duration) -> Housekeeper {
+    fn new(pipeline: &Pipeline, handshake_timeout: Duration, alarms: AlarmMonitor) -> Housekeeper {
         let now = Instant::now();
         Housekeeper {
             containers: Containers::new(pipeline.settings(), now),
+            alarms,
             handshake_timeout,
             next_sweep: now + SWEEP,
             settled: false,
@@ -92,6 +96,7 @@ impl Housekeeper {
         pipeline.sync.poll_free_space_if_idle();
         pipeline.large_nodes.advance(pipeline);
         pipeline.check_memory();
+        self.alarms.poll(pipeline, member.map(Arc::as_ref), now);
         if !pipeline.prep.disk_space.is_low() {
             self.last_had_space = now;
         }

@@ -1,6 +1,7 @@
 //! Server lifecycle: opens the store, starts the threads and listeners, and shuts them down in order. Corresponds to
 //! Java's `ZooKeeperServerMain`.
 
+mod alarms;
 pub mod client_log;
 mod client_port;
 mod containers;
@@ -13,6 +14,7 @@ mod keytab;
 pub mod members;
 mod ports;
 mod sasl;
+mod signals;
 mod threads;
 mod tls;
 
@@ -38,12 +40,13 @@ pub use admin::OpenError;
 pub use crate::data::storage_config;
 pub use crate::error::ServerError;
 use crate::threads::Threads;
-use crate::tls::TlsContexts;
+use crate::tls::{Certificates, TlsContexts};
 
 /// Runs a server until a stop signal arrives, then exits the process. If startup fails, `explain` reports the error and
 /// returns the exit code.
 pub fn run(config: &Config, explain: impl FnOnce(ServerError) -> u8) -> ! {
-    let code = run_until(config, catch_signals).map_or_else(explain, |()| 0);
+    signals::ignore_until_started();
+    let code = serve(config, signals::catch).map_or_else(explain, |()| 0);
     // The stores may still be open: a member and its pipeline form a reference cycle, and a failed start leaves threads
     // running.
     end_process(code.into())
@@ -54,6 +57,13 @@ pub fn run(config: &Config, explain: impl FnOnce(ServerError) -> u8) -> ! {
 pub fn run_until<Stop: Future<Output = ()>>(
     config: &Config,
     listen_for_stop: impl FnOnce() -> Result<Stop, ServerError>,
+) -> Result<(), ServerError> {
+    serve(config, |_| listen_for_stop())
+}
+
+fn serve<Stop: Future<Output = ()>>(
+    config: &Config,
+    listen_for_stop: impl FnOnce(Arc<Certificates>) -> Result<Stop, ServerError>,
 ) -> Result<(), ServerError> {
     raise_descriptor_limit();
     // Errors in the configuration come first, because loading the data takes long.
@@ -69,7 +79,7 @@ pub fn run_until<Stop: Future<Output = ()>>(
     let joining = join(config, &pipeline, stores, &tls, sasl.members);
     let (member, inbox) = runtime.block_on(joining)?.unzip();
     let in_runtime = runtime.enter();
-    let stop_signal = listen_for_stop()?;
+    let stop_signal = listen_for_stop(tls.certificates.clone())?;
     hooks::started(&pipeline);
     let status = ports::open_admin(config, &tls, backup, member.as_ref(), writers.log.handle())?;
     drop(in_runtime);
@@ -152,20 +162,6 @@ fn audit_start(config: &Config) {
     } else {
         tracing::info!("ZooKeeper audit is disabled.")
     }
-}
-
-/// Installs handlers for SIGTERM and SIGINT. The future completes when either arrives.
-fn catch_signals() -> Result<impl Future<Output = ()>, ServerError> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    Ok(async move {
-        let name = tokio::select! {
-            _ = terminate.recv() => "SIGTERM",
-            _ = interrupt.recv() => "SIGINT",
-        };
-        tracing::info!("{name}: stopping");
-    })
 }
 
 #[cfg(test)]

@@ -44,6 +44,9 @@ pub(crate) fn open_admin(
         };
         member.respond_with(Arc::new(about));
     }
+    if config.ensemble.listen_on_all_addresses {
+        tokio::spawn(admin::duplicate::watch(status.clone()));
+    }
     let state = backup.state.clone();
     if let Some(port) = AdminServer::open(config, tls.admin.clone(), status.clone(), backup)? {
         tokio::spawn(port.with_users(tls.admin_users.clone()).run());

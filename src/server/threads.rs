@@ -14,6 +14,7 @@ use pipeline::checkpoint::Retained;
 use quorum::QuorumPeer;
 use storage::fatal;
 
+use crate::alarms::AlarmMonitor;
 use crate::client_port::loops::Loops;
 use crate::data::Writers;
 use crate::tls::TlsContexts;
@@ -41,12 +42,13 @@ impl Threads {
         tls: &TlsContexts,
     ) -> io::Result<Threads> {
         let stop = Arc::new(AtomicBool::new(false));
+        let alarms = AlarmMonitor::new(config, writers.log.handle(), tls.certificates.clone());
         let (sync, checkpoint) = start_writers(config, pipeline, writers)?;
         let housekeeping = {
             let (pipeline, member, stop) = (pipeline.clone(), member.cloned(), stop.clone());
             let handshake_timeout = Duration::from_millis(config.sessionless_timeout_ms.into());
             thread("clock", move || {
-                housekeeping::run(&pipeline, member.as_ref(), &stop, handshake_timeout)
+                housekeeping::run(&pipeline, member.as_ref(), &stop, handshake_timeout, alarms)
             })?
         };
         let client_log =

@@ -1,7 +1,9 @@
-//! Sets up TLS for client and quorum connections, and reloads the contexts when a key store or trust store changes.
+//! Sets up TLS for client and quorum connections, and reloads the contexts when a key store or trust store changes,
+//! or on SIGHUP.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -33,20 +35,47 @@ pub struct TlsContexts {
     pub admin_users: Option<Arc<Context>>,
     /// `None`: the Prometheus port speaks plaintext.
     pub metrics: Option<Arc<Context>>,
-    /// Contexts to reload when their files change, each with a name for the log.
-    reloaded: Vec<(&'static str, Arc<Context>)>,
+    pub certificates: Arc<Certificates>,
+}
+
+/// The contexts of all ports, each with a name for the log.
+pub struct Certificates(Vec<(&'static str, Arc<Context>)>);
+
+impl Certificates {
+    /// For SIGHUP. Blocks.
+    pub fn reload_all(&self) {
+        if self.0.is_empty() {
+            tracing::info!("SIGHUP: there are no certificates to reload");
+        }
+        for (what, context) in &self.0 {
+            match context.force_reload() {
+                Ok(()) => tracing::info!(
+                    "SIGHUP: the key and trust stores for {what} are reloaded: new connections use them"
+                ),
+                Err(e) => tracing::error!(
+                    "SIGHUP: the key and trust stores for {what} cannot be used, so the previous ones stay in use: {e}"
+                ),
+            }
+        }
+    }
+
+    /// The validity of each of this server's certificates, in Unix seconds.
+    pub fn validities(&self) -> impl Iterator<Item = (&'static str, RangeInclusive<i64>)> {
+        self.0.iter().flat_map(|(what, context)| {
+            let validities = context.current().validities.clone();
+            validities.into_iter().map(|validity| (*what, validity))
+        })
+    }
 }
 
 impl TlsContexts {
     pub fn new(config: &Config) -> Result<TlsContexts, ServerError> {
-        let mut reloaded = Vec::new();
+        let mut all = Vec::new();
         let mut context = |what, tls: &config::Tls| {
             let context =
                 Context::new(tls.clone()).map_err(|e| ServerError::Config(e.to_string()))?;
             let context = Arc::new(context);
-            if tls.reload {
-                reloaded.push((what, context.clone()));
-            }
+            all.push((what, context.clone()));
             Ok::<_, ServerError>(context)
         };
         let clients = match &config.client_tls {
@@ -117,13 +146,14 @@ impl TlsContexts {
             admin,
             admin_users,
             metrics,
-            reloaded,
+            certificates: Arc::new(Certificates(all)),
         })
     }
 
     /// Starts a thread that polls for changes until `stop` is set. Returns `None` if no context has reloading enabled.
     pub fn watch(&self, stop: Arc<AtomicBool>) -> io::Result<Option<JoinHandle<()>>> {
-        let contexts = self.reloaded.clone();
+        let mut contexts = self.certificates.0.clone();
+        contexts.retain(|(_, context)| context.settings().reload);
         if contexts.is_empty() {
             return Ok(None);
         }

@@ -1,4 +1,5 @@
-//! `ferrokeeper status`: queries a server as `zkServer.sh status` does, and prints the same messages.
+//! `ferrokeeper status`: queries a server as `zkServer.sh status` does, and prints the same messages, followed by
+//! the server's alarms.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -50,6 +51,20 @@ pub(super) fn run(
 }
 
 const MODE: &str = "Mode:";
+const ALARM: &str = "Alarm: ";
+
+/// Parses `Alarm: NAME SEVERITY since TIME: TEXT`.
+fn alarm_as_json(line: &str) -> Option<Json> {
+    let (head, text) = line.strip_prefix(ALARM)?.split_once(": ")?;
+    let (name, rest) = head.split_once(' ')?;
+    let (severity, since) = rest.split_once(" since ")?;
+    Some(Json::object(vec![
+        ("name", name.into()),
+        ("severity", severity.into()),
+        ("since", since.into()),
+        ("text", text.into()),
+    ]))
+}
 
 fn stopped(text: impl Into<String>, exit_code: u8) -> Stopped {
     Stopped {
@@ -119,9 +134,18 @@ impl Server {
                 "Client port found: {port}. Client address: {host}. Client SSL: {is_secure}."
             )?;
         }
-        let answer = match self.ask() {
+        let answer = self.ask("srvr");
+        // Java logs a warning about a command that it does not know.
+        let may_have_alarms = answer.as_ref().is_ok_and(|answer| {
+            answer.contains("-ferrokeeper-") || answer.starts_with(four_letter::NOT_SERVING)
+        });
+        let report = may_have_alarms.then(|| self.ask("alrm").ok());
+        let report = report.flatten().unwrap_or_default();
+        let alarms = report.lines().filter(|line| line.starts_with(ALARM));
+        let answer = match self.if_serving(answer, &report) {
             Ok(answer) => answer,
             Err(why) => {
+                let why = alarms.fold(why, |text, alarm| format!("{text}\n{alarm}"));
                 if !json {
                     writeln!(out, "{why}")?;
                 }
@@ -140,6 +164,9 @@ impl Server {
                     "{LONG_NODES}: {count}. The server's log and its dashboard name them."
                 )?;
             }
+            for alarm in alarms {
+                writeln!(out, "{alarm}")?;
+            }
             return Ok(None);
         }
         let line = Json::object(vec![
@@ -151,20 +178,24 @@ impl Server {
             ("outstanding", value("Outstanding:").into()),
             ("nodes", value("Node count:").into()),
             ("long_nodes", value(&format!("{LONG_NODES}:")).into()),
+            (
+                "alarms",
+                Json::List(alarms.filter_map(alarm_as_json).collect()),
+            ),
         ]);
         writeln!(out, "{line}")?;
         Ok(None)
     }
 
-    /// Returns the response to `srvr` if the server is serving, or else a reason to show to the user.
-    fn ask(&self) -> Result<String, String> {
-        let address = (self.host.as_str(), self.port);
-        let answer = match &self.tls {
-            None => four_letter::ask(address, "srvr"),
-            Some(tls) => self.ask_by_tls(tls),
-        };
+    /// Returns the response to `srvr` if the server is serving, or else a reason to show to the user. `alarms` is the
+    /// response to `alrm`.
+    fn if_serving(&self, answer: io::Result<String>, alarms: &str) -> Result<String, String> {
         let why = match answer {
             Ok(answer) if answer.lines().any(|line| line.starts_with(MODE)) => return Ok(answer),
+            Ok(answer) if answer.starts_with(four_letter::NOT_SERVING) => {
+                let why = four_letter::outage(alarms);
+                return Err(format!("Error contacting service: {why}."));
+            }
             Ok(answer) => answer.lines().next().unwrap_or("no answer").to_owned(),
             Err(e) if !four_letter::reached_server(&e) => {
                 return Err(format!(
@@ -176,18 +207,18 @@ impl Server {
                 None => e.to_string(),
             },
         };
-        let told = four_letter::diagnose(address, self.tls.is_some());
-        let why = told.map_or_else(
-            || format!("the server is not serving requests ({why})"),
-            str::to_owned,
-        );
+        let told = four_letter::diagnose((&self.host, self.port), self.tls.is_some());
+        let why = told.unwrap_or_else(|| format!("the server is not serving requests ({why})"));
         Err(format!("Error contacting service: {why}."))
     }
 
-    fn ask_by_tls(&self, tls: &ClientTls) -> io::Result<String> {
+    fn ask(&self, word: &str) -> io::Result<String> {
+        let Some(tls) = &self.tls else {
+            return four_letter::ask((&self.host, self.port), word);
+        };
         let tcp = four_letter::dial((&self.host, self.port))?;
         let mut stream = tls.blocking(tcp, &self.host)?;
-        stream.write_all(b"srvr")?;
+        stream.write_all(word.as_bytes())?;
         let mut answer = String::new();
         // Some servers close without a TLS close_notify. The response is still complete.
         match stream.take(1 << 20).read_to_string(&mut answer) {

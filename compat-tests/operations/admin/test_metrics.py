@@ -148,7 +148,7 @@ def test_znodes_near_the_client_limit_are_reported(server, sandbox):
     assert "Nodes nearly too long for clients: 2" in sandbox.run([FERROKEEPER, "status", server.connect_string]).stdout
     server.stop()
     # The warning is logged once an hour, so the second znode has none.
-    assert re.findall(r'nearly too long for clients: (\d+), "(.*?)"', server.log()) == [("1", "/long")]
+    assert re.findall(r'nearly too long for clients: (\d+)\. .*?"(.*?)"', server.log()) == [("1", "/long")]
     assert re.search(
         r'request of 2097177 bytes is refused: jute.maxbuffer .* setData "/long" from 127.0.0.1:', server.log()
     )

@@ -15,6 +15,7 @@ mod view_request;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use base::alarms::Alarm;
 use base::ids::Zxid;
 use base::json::{Json, Object};
 use base::version;
@@ -28,6 +29,7 @@ use net::http::{Body, Request, Response};
 use proto::txn::TxnHeader;
 use recent_requests::RecentRequests;
 use view_request::ViewRequest;
+pub(crate) use view_request::is_public;
 
 use super::auth;
 use super::response::{HTML, error, hex, json, not_allowed};
@@ -264,12 +266,26 @@ fn overview(asked: &ViewRequest) -> Object {
         out.put("checkpoint_unix_s", snapshot.unix_s);
     }
     out.put("edits", asked.edits);
+    out.put("alarms", alarms(asked));
     if let Some((free, total)) = status.disk_space() {
         out.put("disk_free", free);
         out.put("disk_total", total);
     }
     members::show(status, server.zxid, &asked.answers, &mut out);
     out
+}
+
+fn alarms(asked: &ViewRequest) -> Vec<Object> {
+    let may_see = |path: &str| asked.is_served && asked.may_find(path);
+    let shown = |alarm: &Alarm| {
+        Object::default()
+            .with("name", alarm.kind.name())
+            .with("severity", alarm.kind.severity().name())
+            .with("since", alarm.since_unix_ms)
+            .with("text", alarm.describe(may_see))
+    };
+    let alarms = asked.status.pipeline.alarms.list();
+    alarms.iter().map(shown).collect()
 }
 
 /// The recently busiest paths. Requires all permissions on the root, and shows only paths that the user could discover

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use auth::Denied;
 pub use backup::Backup;
+use base::alarms::{Alarm, AlarmKind};
 use base::json::Object;
 use config::{Admin, Config};
 use dashboard::Dashboard;
@@ -155,9 +156,16 @@ impl AdminServer {
         }
     }
 
-    /// Whether clients can currently read and write on this server.
+    /// Whether this server should get clients. Most alarms do not count: all members may share a full disk or a full
+    /// memory, and deletes must still arrive.
     fn readiness(&self) -> (bool, &'static str) {
+        let alarms = self.status.pipeline.alarms.list();
+        if let Some(alarm) = alarms.iter().find(|alarm| alarm.fails_readiness) {
+            return (false, alarm.kind.name());
+        }
+        let is_synchronising = |alarm: &Alarm| alarm.kind == AlarmKind::Synchronising;
         match self.status.state() {
+            None if alarms.iter().any(is_synchronising) => (false, "synchronising"),
             None => (false, "not serving"),
             Some(_) if !self.status.serves_clients() => (false, "leads, and serves no clients"),
             Some(ServerState::ReadOnly) => (false, "read-only"),

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use base::java_text::{Address, Date, Double};
 use base::metrics::{Sink, Value};
-use base::{process, version};
+use base::{process, timestamp, version};
 
 use super::view::{
     ConnectionView, ExpiryBucket, GlobalSessions, ServerState, ServerView, StatusSource, WatchLine,
@@ -26,6 +26,7 @@ fn write_reply(word: Word, source: &dyn StatusSource, out: &mut String) -> fmt::
     let state = source.state().filter(|_| source.serves_clients());
     match (word, state) {
         (Word::Ruok, _) => out.write_str("imok"),
+        (Word::Alrm, _) => alarms(source, out),
         (Word::Envi, _) => environment(out),
         (Word::Gtmk, _) => write!(out, "{}", source.trace_mask()),
         (Word::Isro, None) => out.write_str("null"),
@@ -68,6 +69,21 @@ fn write_reply(word: Word, source: &dyn StatusSource, out: &mut String) -> fmt::
         // Handled by the caller.
         (Word::Stmk | Word::TelnetClose, Some(_)) => Ok(()),
     }
+}
+
+/// A command of its own, because scripts search the response to `srvr` for words that an alarm may contain.
+fn alarms(source: &dyn StatusSource, out: &mut String) -> fmt::Result {
+    if let Some(why) = source.outage() {
+        writeln!(out, "Not serving: {why}")?;
+    }
+    let alarms = source.alarms();
+    writeln!(out, "Alarms: {}", alarms.len())?;
+    for (alarm, text) in alarms {
+        let (name, severity) = (alarm.kind.name(), alarm.kind.severity().name());
+        let since = timestamp::iso_date(alarm.since_unix_ms);
+        writeln!(out, "Alarm: {name} {severity} since {since}: {text}")?;
+    }
+    Ok(())
 }
 
 fn environment(out: &mut String) -> fmt::Result {

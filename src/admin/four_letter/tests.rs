@@ -290,7 +290,7 @@ fn whitelists() {
         for word in Word::ALL {
             assert_eq!(
                 whitelist.allows(word),
-                allowed.contains(&word),
+                allowed.contains(&word) || word == Word::Alrm,
                 "{setting:?} {word:?}"
             );
         }
@@ -324,6 +324,7 @@ fn responses_while_not_serving() {
     leader_without_clients.serves_clients = false;
     for word in Word::ALL {
         let expected = match word {
+            Word::Alrm => "Alarms: 0\n",
             Word::Ruok => "imok",
             Word::Isro => "null",
             Word::Gtmk => "306",

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 
+use base::alarms::Alarm;
 use base::memory::MemoryBudget;
 use base::metrics::{Metrics, Sink};
 use proto::OpCode;
@@ -26,6 +27,14 @@ pub trait StatusSource {
     /// The number of znodes that are close to the size limit of clients, for `stat` and `srvr`.
     fn large_nodes(&self) -> usize {
         0
+    }
+    /// For `alrm`: each alarm, with the description that a stranger may see.
+    fn alarms(&self) -> Vec<(Alarm, String)> {
+        Vec::new()
+    }
+    /// For `alrm`: why the server is not serving clients.
+    fn outage(&self) -> Option<String> {
+        None
     }
     /// For `mntr`.
     fn gauges(&self) -> Gauges;

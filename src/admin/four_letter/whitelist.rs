@@ -11,9 +11,10 @@ pub struct Whitelist {
 impl Whitelist {
     /// Parses the setting: comma-separated commands, or `*` for all. Unknown commands are ignored.
     pub fn new(setting: Option<&str>, read_only_mode_enabled: bool) -> Self {
-        // The status script needs `srvr`, and clients that search for a writable server need `isro`.
+        // The status script needs `srvr` and `alrm`, and clients that search for a writable server need `isro`.
         let mut whitelist = Whitelist { words: 0 };
         whitelist.add(Word::Srvr);
+        whitelist.add(Word::Alrm);
         if read_only_mode_enabled {
             whitelist.add(Word::Isro);
         }

@@ -4,6 +4,8 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Word {
+    /// Ferrokeeper's own: the alarms, and why the server is not serving.
+    Alrm,
     Conf,
     Cons,
     Crst,
@@ -27,7 +29,8 @@ pub enum Word {
 }
 
 impl Word {
-    pub const ALL: [Word; 19] = [
+    pub const ALL: [Word; 20] = [
+        Word::Alrm,
         Word::Conf,
         Word::Cons,
         Word::Crst,
@@ -53,6 +56,7 @@ impl Word {
     /// larger than any frame.
     pub fn from_bytes(bytes: [u8; 4]) -> Option<Word> {
         Some(match &bytes {
+            b"alrm" => Word::Alrm,
             b"conf" => Word::Conf,
             b"cons" => Word::Cons,
             b"crst" => Word::Crst,
@@ -79,6 +83,7 @@ impl Word {
     /// The name in whitelists, logs and error messages.
     pub fn name(self) -> &'static str {
         match self {
+            Word::Alrm => "alrm",
             Word::Conf => "conf",
             Word::Cons => "cons",
             Word::Crst => "crst",

@@ -67,6 +67,12 @@ impl TreeLimit {
             && tree.memory_bytes().saturating_add_signed(growth) <= self.memory_bytes_max()
     }
 
+    /// While the tree is within a tenth of a limit: why writes are refused, and what the operator can do.
+    pub fn explain_if_nearly_full(&self, tree: &Tree) -> Option<String> {
+        let tenth = (self.content_bytes_max() / 10) as isize;
+        (!self.fits(tree, tenth)).then(|| self.explain_refusal(tree, tenth))
+    }
+
     /// For a write that does not fit: what takes the memory, and what the operator can do.
     pub(super) fn explain_refusal(&self, tree: &Tree, growth: isize) -> String {
         let (free_slots, checkpoint) = (tree.free_slot_bytes(), tree.checkpoint_bytes());

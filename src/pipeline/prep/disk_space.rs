@@ -11,7 +11,7 @@ use storage::Headroom;
 const POLL_US: u64 = 100_000;
 /// Poll again after 1/`POLL_PART` of the remaining space has been written.
 const POLL_PART: i64 = 16;
-/// An early warning is logged below this multiple of the reserve, and re-armed at twice as much.
+/// An early warning begins below this multiple of the reserve, and ends at twice as much.
 const SCARCE_TIMES: i64 = 8;
 /// A shortage ends when the disk has twice its reserve free, or has not been below the reserve for this long.
 const RECOVERY_US: u64 = 1_000_000;
@@ -71,6 +71,29 @@ impl DiskSpace {
     /// Whether writes that do not free space are rejected.
     pub fn is_low(&self) -> bool {
         self.on_log_disk.is_low() || self.on_state_disk.is_low()
+    }
+
+    /// The text of the alarm while writes are refused.
+    pub fn refusal(&self) -> Option<String> {
+        let dir = self.directory_where(Shortage::is_low)?;
+        Some(format!(
+            "only deletes are accepted, for lack of disk space: free space where {dir} is, or delete znodes"
+        ))
+    }
+
+    /// The text of the early warning, which lasts through a shortage.
+    pub fn warning(&self) -> Option<String> {
+        let dir = self.directory_where(|disk| disk.is_scarce.load(Ordering::Relaxed))?;
+        Some(format!(
+            "the disk is filling up: writes will be refused after another {} MiB of transactions; free space where \
+             {dir} is",
+            self.left_above_reserve().max(0) >> 20
+        ))
+    }
+
+    fn directory_where(&self, holds: fn(&Shortage) -> bool) -> Option<&'static str> {
+        let of_log = holds(&self.on_log_disk).then_some("dataLogDir");
+        of_log.or(holds(&self.on_state_disk).then_some("dataDir"))
     }
 
     /// Whether the log's disk is low on space, in which case purging the log helps.
@@ -169,7 +192,7 @@ impl Shortage {
     /// `dir` is the setting that names a directory on this disk. Returns whether a shortage has just ended.
     fn note(&self, now_us: u64, left: Headroom, dir: &str) -> bool {
         let (bytes, reserved) = without_compaction(left);
-        self.warn_early(bytes, reserved, dir);
+        self.note_scarcity(bytes, reserved);
         if bytes < reserved {
             self.refused_at_us.store(now_us, Ordering::Relaxed);
         }
@@ -190,21 +213,11 @@ impl Shortage {
         was_low
     }
 
-    fn warn_early(&self, bytes: i64, reserved: i64, dir: &str) {
+    fn note_scarcity(&self, bytes: i64, reserved: i64) {
         let was_scarce = self.is_scarce.load(Ordering::Relaxed);
         let times = if was_scarce { 2 } else { 1 } * SCARCE_TIMES;
-        let is_scarce = bytes < times * reserved;
-        if is_scarce == was_scarce {
-            return;
-        }
-        self.is_scarce.store(is_scarce, Ordering::Relaxed);
-        if is_scarce && bytes >= reserved {
-            tracing::warn!(
-                "the disk is filling up: writes will be refused after another {} MiB of transactions; free space \
-                 where {dir} is",
-                (bytes - reserved) >> 20
-            );
-        }
+        self.is_scarce
+            .store(bytes < times * reserved, Ordering::Relaxed);
     }
 }
 
@@ -281,12 +294,12 @@ mod tests {
     }
 
     #[test]
-    fn low_space_warning_is_logged_once() {
+    fn low_space_warning_does_not_flap() {
         let space = DiskSpace::default();
         let warns = |times| {
             let bytes = times * LEFT.reserved;
             space.note(0, Headroom { bytes, ..LEFT }, None);
-            space.on_log_disk.is_scarce.load(Ordering::Relaxed)
+            space.warning().is_some()
         };
         let logged = [9, 7, 9, 15, 17, 9, 7].map(warns);
         assert_eq!(logged, [false, true, true, true, false, false, true]);

@@ -2,6 +2,7 @@
 //! their old configuration. Corresponds to Java's `SSLContextAndOptions` and `FileChangeWatcher`.
 
 use std::net::{IpAddr, ToSocketAddrs};
+use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -41,6 +42,8 @@ pub struct Current {
     trust: Option<Arc<Trust>>,
     trust_in_servers: Option<Arc<Trust>>,
     resumable: Arc<Resumable>,
+    /// In Unix seconds: the validity of each certificate in this server's own chains.
+    pub validities: Vec<RangeInclusive<i64>>,
 }
 
 impl Current {
@@ -98,13 +101,16 @@ impl Context {
     /// Reloads the stores if one of them changed. On failure the old ones stay in use. Returns `None` if nothing
     /// changed.
     pub fn reload(&self) -> Option<Result<(), StoreError>> {
-        let now = stamps(&self.settings);
-        let mut stamps = self.stamps.lock();
-        if *stamps == now {
-            return None;
-        }
-        *stamps = now;
-        Some(load(&self.settings).map(|loaded| *self.current.write() = Arc::new(loaded)))
+        let has_changed = stamps(&self.settings) != *self.stamps.lock();
+        has_changed.then(|| self.force_reload())
+    }
+
+    /// Reloads the stores, changed or not. On failure the old ones stay in use.
+    pub fn force_reload(&self) -> Result<(), StoreError> {
+        // Held throughout, so that an older load cannot overtake a newer one.
+        let mut known = self.stamps.lock();
+        *known = stamps(&self.settings);
+        load(&self.settings).map(|loaded| *self.current.write() = Arc::new(loaded))
     }
 
     /// The post-handshake checks: revocation and host name verification. Blocks. `host` is the host that this server
@@ -211,6 +217,13 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         Some(store) => keys_of(store)?,
         None => keys.clone(),
     };
+    let own = keys
+        .0
+        .iter()
+        .chain(&client_keys.0)
+        .flat_map(|key| &key.cert);
+    let validities = own.filter_map(|der| Some(Certificate::parse(der)?.validity));
+    let validities = validities.collect();
     let trust_in_servers = settings.trust_store.as_ref().map(trust_of).transpose()?;
     let trust = match &settings.server_trust_store {
         Some(store) => Some(trust_of(store)?),
@@ -260,6 +273,7 @@ fn load(settings: &Tls) -> Result<Current, StoreError> {
         trust,
         trust_in_servers,
         resumable,
+        validities,
     })
 }
 

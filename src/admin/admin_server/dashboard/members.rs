@@ -148,6 +148,7 @@ pub fn about(status: &Status) -> String {
         version::FULL,
         state(status)
     );
+    text += &crate::duplicate::process_line(status);
     if let Some((free, total)) = status.disk_space() {
         text += &format!("Disk: {free} {total}\n");
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use datatree::auth::{AclEntry, Id, Providers, perm, scheme};
 use datatree::tree::{Node, Tree};
+use pipeline::Pipeline;
 
 use super::history::History;
 use super::members;
@@ -42,6 +43,12 @@ impl ViewRequest {
         let providers = &self.status.pipeline.rules().providers;
         may_find(&self.status.pipeline.tree(), providers, path, &self.ids)
     }
+}
+
+/// Whether a client without credentials could discover the path.
+pub(crate) fn is_public(pipeline: &Pipeline, path: &str) -> bool {
+    auth::is_served(pipeline, &[])
+        && may_find(&pipeline.tree(), &pipeline.rules().providers, path, &[])
 }
 
 /// Limit on the ACL entries checked for one path, because the tree is locked meanwhile.

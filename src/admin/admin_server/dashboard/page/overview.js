@@ -8,6 +8,11 @@ function quorum({ voters, up, serving, holds }, members) {
   $("quorum").replaceChildren(el("b", { textContent: word }), why);
 }
 
+function alarm({ name, severity, since, text }) {
+  return el("p", { className: "alarm " + (severity === "critical" ? "bad" : "warn") },
+    el("b", { textContent: name }), `${severity} since ${new Date(since).toLocaleString()}: ${text}`);
+}
+
 function member(m) {
   const rows = [], note = (text, name) => el("span", { className: "dim " + (name || ""), textContent: text });
   if (m.zxid) rows.push(["lag", m.behind === null ? "in another epoch" : m.behind ? number(m.behind) + (m.behind === 1 ? " transaction" : " transactions") : "none"]);
@@ -58,8 +63,9 @@ function mark(tone) {
 function overview(o) {
   edits = o.edits;
   const self = o.members && o.members.find(m => m.self), isWhole = !o.quorum || o.quorum.serving === o.quorum.voters;
-  const isWell = o.serving && o.state !== "read-only" && !o.digest_mismatches && isWhole;
-  mark(isWell ? "good" : o.serving ? "warn" : "bad");
+  const isWell = o.serving && o.state !== "read-only" && !o.digest_mismatches && isWhole && !o.alarms.length;
+  mark(isWell ? "good" : o.serving && o.alarms.every(a => a.severity !== "critical") ? "warn" : "bad");
+  $("alarms").replaceChildren(...o.alarms.map(alarm));
   $("state").textContent = o.state;
   $("server").textContent = self ? "server " + self.id : "";
   $("zxid").textContent = "zxid " + o.zxid;

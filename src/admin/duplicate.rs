@@ -1,0 +1,51 @@
+//! Lets a second process with a member's `myid` report itself.
+//!
+//! With `quorumListenOnAllIPs`, a copy of a member starts on any machine. The other members dial the configured address,
+//! so they may never hear from the copy. The copy finds out by asking who responds at that address. Other cases are
+//! detected by `quorum::duplicates`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::alarms::{Alarm, AlarmKind};
+use base::ids::ServerId;
+
+use crate::status::Status;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+const PROCESS: &str = "Process: ";
+
+/// The line of a status report that tells processes apart: the server id, and a mark of the process.
+pub(crate) fn process_line(status: &Status) -> String {
+    format!("{PROCESS}{} {}\n", status.config.server_id, status.instance)
+}
+
+/// Asks until this process itself responds at its configured address.
+pub async fn watch(status: Arc<Status>) {
+    let Some(member) = status.member() else {
+        return;
+    };
+    let (id, own) = (status.config.server_id, process_line(&status));
+    let same_id = format!("{PROCESS}{id} ");
+    loop {
+        let response = tokio::time::timeout(INTERVAL, member.ask(ServerId(id))).await;
+        let response = response.ok().and_then(Result::ok).unwrap_or_default();
+        let is_self = response.contains(&own);
+        let alarms = &status.pipeline.alarms;
+        let text = format!(
+            "two processes have the myid {id}: another process responds at the election address of server {id}. Stop \
+             this process, or correct its myid"
+        );
+        let is_duplicate = !is_self && response.contains(&same_id);
+        if is_duplicate {
+            alarms.raise(Alarm::new(AlarmKind::DuplicateId, text).about(ServerId(id)));
+        } else {
+            alarms.clear_about(AlarmKind::DuplicateId, ServerId(id));
+        }
+        // Some networks never connect a server to its own address. Serving, the server is evidently no copy.
+        if is_self || !is_duplicate && member.outage().is_none() {
+            return;
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}

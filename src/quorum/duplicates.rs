@@ -1,0 +1,117 @@
+//! Reports a second process with the `myid` of another member.
+//!
+//! A member that looks for a leader has no link. So if notifications say that a member is looking, and that member's
+//! link still outlives `syncLimit`, two processes use the id. The leader detects this for its learners, and a learner
+//! for its leader. A second process that cannot get an election connection reports itself (`admin::duplicate`).
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use base::alarms::{Alarm, AlarmKind};
+use base::ids::{Epoch, LinkId, ServerId};
+use proto::election::{Notification, PeerState};
+use zab::Status;
+
+use crate::QuorumPeer;
+
+/// A new election connection repeats the last notification, however old. So a few notifications prove nothing.
+const NOTIFICATIONS_MIN: u32 = 5;
+/// By default, a looking member sends a notification at least once a minute.
+const QUIET: Duration = Duration::from_secs(150);
+
+/// Identifies an unbroken connection to a member: the epoch, and for a learner also the link.
+type Bond = (Epoch, Option<LinkId>);
+
+/// The members that have a link, and still claim to be looking.
+pub(super) struct Duplicates {
+    /// The link of a member that is really looking does not last this long.
+    link_limit: Duration,
+    suspects: BTreeMap<ServerId, Suspect>,
+}
+
+struct Suspect {
+    bond: Bond,
+    first: Instant,
+    last: Instant,
+    notifications: u32,
+}
+
+impl Duplicates {
+    pub fn new(sync_limit: Duration) -> Duplicates {
+        Duplicates {
+            link_limit: 2 * sync_limit,
+            suspects: BTreeMap::new(),
+        }
+    }
+
+    /// Call for each notification.
+    pub fn check(&mut self, member: &QuorumPeer, from: ServerId, notification: &Notification) {
+        if notification.state == PeerState::Looking
+            && let Some(bond) = member.bond_with(from)
+            && self.is_proven(from, bond, Instant::now())
+        {
+            let text = format!(
+                "two processes have the myid {from}: server {from} is part of the ensemble, and another process asks \
+                 for votes under that id. Stop the second process, or correct its myid"
+            );
+            let alarm = Alarm::new(AlarmKind::DuplicateId, text);
+            let alarms = &member.pipeline.alarms;
+            alarms.raise(alarm.about(from).lasting(QUIET));
+        }
+    }
+
+    fn is_proven(&mut self, id: ServerId, bond: Bond, now: Instant) -> bool {
+        self.suspects.retain(|other, known| {
+            now - known.last < QUIET && (*other != id || known.bond == bond)
+        });
+        let suspect = self.suspects.entry(id).or_insert(Suspect {
+            bond,
+            first: now,
+            last: now,
+            notifications: 0,
+        });
+        suspect.last = now;
+        suspect.notifications = suspect.notifications.saturating_add(1);
+        suspect.notifications >= NOTIFICATIONS_MIN && now - suspect.first >= self.link_limit
+    }
+}
+
+impl QuorumPeer {
+    fn bond_with(&self, other: ServerId) -> Option<Bond> {
+        let core = self.core.lock();
+        let epoch = core.peer.serving()?;
+        match core.peer.status() {
+            Status::Following(leader) if leader == other => Some((epoch, None)),
+            _ => {
+                let mut learners = core.peer.learners().into_iter();
+                let learner = learners.find(|one| one.server == Some(other) && one.is_synced)?;
+                Some((epoch, Some(learner.link)))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether notifications at these seconds, each under the link with that number, prove a duplicate.
+    fn is_proven(notifications: impl IntoIterator<Item = (u64, u64)>) -> bool {
+        let (mut duplicates, began) = (Duplicates::new(Duration::from_secs(10)), Instant::now());
+        notifications.into_iter().any(|(second, link)| {
+            let at = began + Duration::from_secs(second);
+            duplicates.is_proven(ServerId(2), (Epoch(1), Some(LinkId(link))), at)
+        })
+    }
+
+    #[test]
+    fn only_a_link_that_outlives_many_notifications_proves_a_duplicate() {
+        assert!(is_proven((0..=20).map(|second| (second, 1))));
+        let restarted = (0..=10).map(|second| (second, 1));
+        assert!(!is_proven(restarted));
+        let crash_loop = (0..100).map(|second| (second, second / 10));
+        assert!(!is_proven(crash_loop));
+        let reconnects = (0..100).map(|hour| (hour * 3600, 1));
+        assert!(!is_proven(reconnects));
+    }
+}

@@ -1,0 +1,126 @@
+//! What an operator must know about this member's place in the ensemble: why the member is not serving, and whether the
+//! ensemble could lose another voter. Only observes.
+//!
+//! The texts avoid the names of roles, because scripts search the output of `zkServer.sh status` for those.
+
+use base::alarms::AlarmKind;
+use base::ids::ServerId;
+use zab::Status;
+use zab::quorum::Quorum;
+
+use crate::QuorumPeer;
+
+/// Why a member is not serving.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outage {
+    /// The alarm to raise if the outage lasts. `None` if another alarm already names the cause.
+    pub alarm: Option<AlarmKind>,
+    pub text: String,
+}
+
+const NO_QUORUM: &str = "the server is running but has no quorum: start more members. If they are already running, the \
+                         server's log lists the unreachable ones. If a majority is lost for good, see `ferrokeeper \
+                         help recovery`";
+const NO_VOTE: &str = "the server has no quorum, and no vote after the loss of its data: bring back the members that \
+                       still have data, or see `ferrokeeper help recovery`";
+const FOREIGN: &str = "the server stays out, because its data belongs to another ensemble";
+
+impl QuorumPeer {
+    /// `None` while the member serves as part of a quorum.
+    pub fn outage(&self) -> Option<Outage> {
+        if self.core.lock().peer.serving().is_some() {
+            return None;
+        }
+        let is_raised = |kind| self.pipeline.alarms.is_raised(kind);
+        let (alarm, text) = if is_raised(AlarmKind::ForeignData) {
+            (None, FOREIGN.to_owned())
+        } else if let Some(progress) = self.sync_progress() {
+            let text = format!("the server is synchronising {progress}. Wait for that to finish");
+            (Some(AlarmKind::Synchronising), text)
+        } else if is_raised(AlarmKind::LostData) {
+            (Some(AlarmKind::NoQuorum), NO_VOTE.to_owned())
+        } else {
+            (Some(AlarmKind::NoQuorum), NO_QUORUM.to_owned())
+        };
+        Some(Outage { alarm, text })
+    }
+
+    fn sync_progress(&self) -> Option<String> {
+        let core = self.core.lock();
+        let peer = &core.peer;
+        match peer.status() {
+            Status::Looking => None,
+            Status::Leading => {
+                let learners = peer.learners().into_iter();
+                let behind = learners.filter(|learner| !learner.is_synced);
+                let behind: Vec<_> = behind.filter_map(|learner| learner.server).collect();
+                let is_sending = peer.syncs_under_way(true) + peer.syncs_under_way(false) > 0;
+                is_sending.then(|| format!("with {}, as the source", names(&behind)))
+            }
+            // The leader has not accepted a connection.
+            _ if self.links.lock().is_empty() => None,
+            Status::Following(leader) | Status::Observing(leader) => {
+                let source = core.masters.serving().unwrap_or(leader);
+                let progress = if peer.has_tree() {
+                    format!("the log has reached zxid {}", peer.log().last())
+                } else {
+                    let kib = self.snapshot.received_bytes() >> 10;
+                    format!("{kib} KiB of a snapshot have arrived")
+                };
+                Some(format!("with server {source}: {progress}"))
+            }
+        }
+    }
+
+    /// On a leader: a warning if voters are missing, and the loss of one more could end the quorum.
+    pub fn lack_of_spare_voter(&self) -> Option<String> {
+        let core = self.core.lock();
+        if core.peer.status() != Status::Leading || core.peer.serving().is_none() {
+            return None;
+        }
+        let learners = core.peer.learners().into_iter();
+        let followers = learners.filter(|learner| learner.is_synced && !learner.is_observer);
+        let mut present: Vec<_> = followers.filter_map(|learner| learner.server).collect();
+        present.push(self.settings.id);
+        let missing = missing_without_spare(&Quorum::new(core.peer.committed_config()), &present)?;
+        Some(format!(
+            "the ensemble works without {}, and the loss of one more voter can stop the ensemble: bring the missing \
+             voters back before any other maintenance",
+            names(&missing)
+        ))
+    }
+}
+
+/// The missing voters, unless the quorum would survive the loss of any one more. A complete ensemble of one or two
+/// voters has no spare voter by design, which is no reason for an alarm.
+fn missing_without_spare(quorum: &Quorum, present: &[ServerId]) -> Option<Vec<ServerId>> {
+    let is_spare = |lost: &ServerId| quorum.met(&|id| id != *lost && present.contains(&id));
+    let voters = quorum.voters().iter().copied();
+    let missing: Vec<_> = voters.filter(|id| !present.contains(id)).collect();
+    (!missing.is_empty() && !present.iter().all(is_spare)).then_some(missing)
+}
+
+fn names(servers: &[ServerId]) -> String {
+    let names = servers.iter().map(|id| format!("server {id}"));
+    names.collect::<Vec<_>>().join(" and ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spare_voter_is_lacking_only_if_a_voter_is_missing() {
+        let missing = |voters: i64, present: i64| {
+            let lines = (1..=voters).map(|id| format!("server.{id}=host{id}:1:2\n"));
+            let membership = lines.collect::<String>().parse().expect("valid lines");
+            let present: Vec<_> = (1..=present).map(ServerId).collect();
+            missing_without_spare(&Quorum::new(&membership), &present).map(|ids| names(&ids))
+        };
+        for (voters, present) in [(1, 1), (2, 2), (3, 3), (5, 4)] {
+            assert_eq!(missing(voters, present), None, "{present} of {voters}");
+        }
+        assert_eq!(missing(3, 2).as_deref(), Some("server 3"));
+        assert_eq!(missing(5, 3).as_deref(), Some("server 4 and server 5"));
+    }
+}

@@ -1,0 +1,176 @@
+//! Polls the conditions behind the alarms that concern the whole server: the quorum, the disk, the memory and the
+//! certificates. Other alarms are raised where they are detected.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base::alarms::{AlarmKind, Alarms};
+use base::timestamp;
+use config::Config;
+use pipeline::Pipeline;
+use quorum::QuorumPeer;
+use storage::LogHandle;
+
+use crate::tls::Certificates;
+
+/// An ordinary failover, or a follower's catching up, is over sooner and raises no alarm.
+const GRACE: Duration = Duration::from_secs(3);
+/// The disk is slow after this many slow fsyncs, or after one write that takes as long as these together.
+const SLOW_SYNCS_MIN: u32 = 3;
+/// The disk is no longer slow after this long without a slow fsync.
+const SLOW_DISK_MEMORY: Duration = Duration::from_secs(60);
+/// A certificate is about to expire in the last 1/`EXPIRY_PART` of its life. Tools that renew certificates act earlier.
+const EXPIRY_PART: i64 = 5;
+const EXPIRY_SECONDS_MAX: i64 = 30 * 86_400;
+
+pub(crate) struct AlarmMonitor {
+    log: LogHandle,
+    certificates: Arc<Certificates>,
+    fsync_threshold: Duration,
+    slow_syncs: SlowSyncs,
+    outage: Lasting,
+    no_spare_voter: Lasting,
+}
+
+impl AlarmMonitor {
+    pub fn new(config: &Config, log: LogHandle, certificates: Arc<Certificates>) -> AlarmMonitor {
+        AlarmMonitor {
+            log,
+            certificates,
+            fsync_threshold: Duration::from_millis(config.fsync_warning_threshold_ms),
+            slow_syncs: SlowSyncs::default(),
+            outage: Lasting::default(),
+            no_spare_voter: Lasting::default(),
+        }
+    }
+
+    /// Call about once a second.
+    pub fn poll(&mut self, pipeline: &Pipeline, member: Option<&QuorumPeer>, now: Instant) {
+        let alarms = &pipeline.alarms;
+        if let Some(member) = member {
+            self.poll_ensemble(alarms, member, now);
+        }
+        let disk_space = &pipeline.prep.disk_space;
+        let refusal = disk_space.refusal().or_else(|| pipeline.memory_refusal());
+        alarms.set(AlarmKind::WritesRefused, refusal);
+        alarms.set(AlarmKind::DiskLow, disk_space.warning());
+        alarms.set(AlarmKind::SlowDisk, self.slow_disk(pipeline, now));
+        alarms.set(AlarmKind::CertificateExpiring, self.expiring_certificate());
+        alarms.sweep(now);
+    }
+
+    fn poll_ensemble(&mut self, alarms: &Alarms, member: &QuorumPeer, now: Instant) {
+        let outage = self.outage.filter(member.outage(), now);
+        for kind in [AlarmKind::NoQuorum, AlarmKind::Synchronising] {
+            let of_kind = outage.as_ref().filter(|outage| outage.alarm == Some(kind));
+            alarms.set(kind, of_kind.map(|outage| outage.text.clone()));
+        }
+        let lack = member.lack_of_spare_voter();
+        let lack = self.no_spare_voter.filter(lack, now);
+        alarms.set(AlarmKind::NoSpareVoter, lack);
+    }
+
+    fn slow_disk(&mut self, pipeline: &Pipeline, now: Instant) -> Option<String> {
+        let count = self.slow_syncs.recent(self.log.slow_syncs(), now);
+        let (busy, threshold) = (pipeline.sync.is_busy_for(), self.fsync_threshold);
+        let what = if busy >= threshold.max(Duration::from_secs(1)) * SLOW_SYNCS_MIN {
+            format!(
+                "a write to the log has been waiting for {} s",
+                busy.as_secs()
+            )
+        } else if count >= u64::from(SLOW_SYNCS_MIN) {
+            format!(
+                "{count} recent fsyncs took more than {} ms",
+                threshold.as_millis()
+            )
+        } else {
+            return None;
+        };
+        Some(format!(
+            "{what}: check the disk of dataLogDir, or give the log a faster disk or a dedicated one"
+        ))
+    }
+
+    fn expiring_certificate(&self) -> Option<String> {
+        let now_s = pipeline::wall_ms() / 1000;
+        let all = self.certificates.validities();
+        let due =
+            all.filter(|(_, validity)| is_expiring(*validity.start(), *validity.end(), now_s));
+        let (what, validity) = due.min_by_key(|(_, validity)| *validity.end())?;
+        let verb = if now_s > *validity.end() {
+            "expired"
+        } else {
+            "expires"
+        };
+        Some(format!(
+            "a certificate in the key store for {what} {verb} at {}: renew the certificate, and send SIGHUP to the \
+             server",
+            timestamp::iso_date(validity.end() * 1000)
+        ))
+    }
+}
+
+fn is_expiring(not_before_s: i64, not_after_s: i64, now_s: i64) -> bool {
+    not_after_s - now_s < ((not_after_s - not_before_s) / EXPIRY_PART).clamp(1, EXPIRY_SECONDS_MAX)
+}
+
+/// Hides a condition until the condition has lasted for [`GRACE`].
+#[derive(Default)]
+struct Lasting(Option<Instant>);
+
+impl Lasting {
+    fn filter<T>(&mut self, condition: Option<T>, now: Instant) -> Option<T> {
+        self.0 = condition.as_ref().map(|_| self.0.unwrap_or(now));
+        condition.filter(|_| self.0.is_some_and(|since| now - since >= GRACE))
+    }
+}
+
+/// Counts the slow fsyncs since the disk was last fast for [`SLOW_DISK_MEMORY`].
+#[derive(Default)]
+struct SlowSyncs {
+    total: u64,
+    forgotten: u64,
+    last_at: Option<Instant>,
+}
+
+impl SlowSyncs {
+    fn recent(&mut self, total: u64, now: Instant) -> u64 {
+        if total != self.total {
+            (self.total, self.last_at) = (total, Some(now));
+        } else if self.last_at.is_some_and(|at| now - at >= SLOW_DISK_MEMORY) {
+            self.forgotten = total;
+        }
+        total.saturating_sub(self.forgotten)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_outage_raises_no_alarm() {
+        let (mut lasting, began) = (Lasting::default(), Instant::now());
+        let polls = [true, true, true, false, true, true, true, true, false];
+        let shown = polls.into_iter().zip(0..).filter_map(|(holds, second)| {
+            lasting.filter(holds.then_some(second), began + Duration::from_secs(second))
+        });
+        assert_eq!(shown.collect::<Vec<_>>(), [7]);
+    }
+
+    #[test]
+    fn slow_syncs_are_forgotten_after_a_quiet_minute() {
+        let (mut slow, began) = (SlowSyncs::default(), Instant::now());
+        let polls = [(0, 1), (50, 3), (100, 3), (110, 3), (111, 4)];
+        let recent = polls.map(|(s, total)| slow.recent(total, began + Duration::from_secs(s)));
+        assert_eq!(recent, [1, 3, 3, 0, 1]);
+    }
+
+    #[test]
+    fn expiry_warning_scales_with_the_life_of_the_certificate() {
+        let warns =
+            |life_h: i64, left_h: i64| is_expiring(0, life_h * 3600, (life_h - left_h) * 3600);
+        assert!(!warns(24, 8) && warns(24, 4) && warns(24, -1));
+        assert!(!warns(3650 * 24, 31 * 24) && warns(3650 * 24, 29 * 24));
+    }
+}
