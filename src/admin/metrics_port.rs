@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::alarms::{AlarmKind, Alarms};
@@ -154,6 +155,8 @@ impl Exporter {
             out.gauge(name, value as f64);
         }
         out.counter("ferrokeeper_slow_syncs_total", self.log.slow_syncs());
+        let repairs = pipeline.stats.repairs.load(Ordering::Relaxed);
+        out.counter("ferrokeeper_repairs_total", repairs);
         let (log, state) = (self.log.metrics(), self.state.metrics());
         for ((name, of_log), (_, of_state)) in log.named().into_iter().zip(state.named()) {
             let name = format!("ferrokeeper_rocksdb_{name}");

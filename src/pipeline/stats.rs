@@ -20,6 +20,8 @@ pub struct Stats {
     pub non_mtls_local: AtomicU64,
     pub non_mtls_remote: AtomicU64,
     pub expired: AtomicU64,
+    /// Self-repairs of this data directory, including those of earlier processes.
+    pub repairs: AtomicU64,
     pub proposal_bytes: ProposalBytes,
     pub metrics: Arc<Metrics>,
     pub stages: Stages,
@@ -84,6 +86,7 @@ impl Default for Stats {
             non_mtls_local: AtomicU64::new(0),
             non_mtls_remote: AtomicU64::new(0),
             expired: AtomicU64::new(0),
+            repairs: AtomicU64::new(0),
             proposal_bytes: ProposalBytes::default(),
             metrics: Arc::default(),
             stages: Stages::default(),

@@ -24,6 +24,7 @@ mod order;
 mod read_only;
 mod receive;
 pub mod recovery;
+mod repair;
 mod shutdown;
 mod start;
 mod status;
@@ -521,7 +522,7 @@ impl QuorumPeer {
                 metrics.snap_count.increment();
                 let under_way = core.peer.syncs_under_way(true);
                 metrics.inflight_snap_count.record(under_way as i64);
-                let snapshot = sync_stream::snapshot(self.pipeline.clone());
+                let snapshot = sync_stream::snapshot(self.pipeline.clone(), core.peer.log());
                 self.send_stream(core, link, snapshot, move |snapshot| {
                     Input::SentSnapshot(link, snapshot.zxid())
                 });

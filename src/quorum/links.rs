@@ -403,6 +403,7 @@ impl Events for Outbound {
             }
         }
         self.member.read_leader_extensions(packets);
+        self.member.snapshot.read_announcement(packets);
         self.member.packets(link, packets);
         Ok(())
     }

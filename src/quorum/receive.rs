@@ -15,9 +15,11 @@ use base::locks::Mutex;
 use bytes::{Buf, BytesMut};
 use datatree::tree::Tree;
 use pipeline::checkpoint::write_aside;
+use proto::quorum::{PacketKind, QuorumPacket};
 use storage::snapshot::{Limits, SnapshotReader};
 use storage::{Log, StorageError};
 
+use crate::repair::EpochEnds;
 use crate::{Core, QuorumPeer};
 
 pub(super) struct IncomingSnapshot {
@@ -27,6 +29,10 @@ pub(super) struct IncomingSnapshot {
     reader: Mutex<Option<(LinkId, SnapshotReader)>>,
     awaits_release: AtomicBool,
     received_bytes: AtomicUsize,
+    /// What the last SNAP packet said about its sender's history.
+    pub leader_history: Mutex<EpochEnds>,
+    /// Why the stores that the next snapshot replaces are evidence of a diverged tree.
+    pub diverged: Mutex<Option<String>>,
 }
 
 impl IncomingSnapshot {
@@ -37,6 +43,15 @@ impl IncomingSnapshot {
             reader: Mutex::default(),
             awaits_release: AtomicBool::new(false),
             received_bytes: AtomicUsize::new(0),
+            leader_history: Mutex::default(),
+            diverged: Mutex::default(),
+        }
+    }
+
+    /// Reads the SNAP packet, if the leader's `packets` end with one.
+    pub fn read_announcement(&self, packets: &[QuorumPacket]) {
+        if let Some(snap) = packets.last().filter(|last| last.kind == PacketKind::SNAP) {
+            *self.leader_history.lock() = EpochEnds::decode(snap.data_or_empty(), Zxid(snap.zxid));
         }
     }
 
@@ -101,7 +116,8 @@ impl QuorumPeer {
             place: "the snapshot that the leader sent".into(),
             why: e.to_string(),
         })?;
-        let install = write_aside(&snapshot.tree, zxid, &self.places)?;
+        let mut install = write_aside(&snapshot.tree, zxid, &self.places)?;
+        self.keep_replaced_data(&mut install);
         let is_newer = zxid.0 > log.last_zxid();
         let checkpointer = self.pipeline.checkpointer(&self.state, &self.log);
         checkpointer.install(snapshot.tree, install, log)?;

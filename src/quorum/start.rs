@@ -100,7 +100,12 @@ pub fn election_config(
 
 /// The zxid ranges in the log.
 fn shape(log: &LogHandle) -> Result<LogShape, JoinError> {
-    let runs = log.runs()?;
+    // This scan is the first to read the part of the log that precedes the state.
+    let runs = log.runs().inspect_err(|error| {
+        if error.damage().is_some() {
+            storage::fatal(error);
+        }
+    })?;
     let zxids = runs.runs.into_iter();
     let zxids = zxids.map(|(first, last)| (Zxid(first), Zxid(last)));
     LogShape::read(Zxid(runs.base), zxids)
@@ -310,6 +315,7 @@ impl QuorumPeer {
             member.clone(),
             stores.log,
         );
+        member.publish_repairs();
         Ok((member, inbox))
     }
 

@@ -12,8 +12,10 @@ use net::quorum::{Chunks, is_stub};
 use pipeline::Pipeline;
 use proto::quorum::{PacketKind, QuorumPacket};
 use storage::snapshot::SnapshotWriter;
-use storage::{LogHandle, LogReader};
-use zab::HistoryForm;
+use storage::{LogHandle, LogReader, StorageError};
+use zab::{HistoryForm, LogShape};
+
+use crate::repair::EpochEnds;
 
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -46,7 +48,7 @@ impl Chunks for History {
             )));
         };
         while self.after < self.up_to {
-            let next = reader.next().map_err(io::Error::other)?;
+            let next = reader.next().map_err(read_failed)?;
             let goes_on = |zxid: i64| Zxid(zxid).follows(self.after) && zxid <= self.up_to.0;
             let Some((zxid, bytes)) = next.filter(|(zxid, _)| goes_on(*zxid)) else {
                 return Err(io::Error::other(format!(
@@ -120,7 +122,7 @@ fn put_filled(
     stub: &QuorumPacket,
     out: &mut BytesMut,
 ) -> io::Result<()> {
-    while let Some((zxid, txn)) = reader.next().map_err(io::Error::other)?
+    while let Some((zxid, txn)) = reader.next().map_err(read_failed)?
         && zxid <= stub.zxid
     {
         // Earlier transactions were sent in full, such as a reconfiguration.
@@ -133,6 +135,14 @@ fn put_filled(
         "transaction {} was purged from the log; the learner must reconnect",
         Zxid(stub.zxid)
     )))
+}
+
+/// Closing the link does not help against damage: the learner would ask for the same transactions again.
+fn read_failed(error: StorageError) -> io::Error {
+    if error.damage().is_some() {
+        storage::fatal(&error);
+    }
+    io::Error::other(error)
 }
 
 /// Wraps a stream, and calls `done` after the last chunk is generated.
@@ -162,14 +172,16 @@ pub(super) struct SnapshotChunks {
     pipeline: Arc<Pipeline>,
     /// How often the tree had been replaced when the snapshot was requested.
     installs: u64,
+    history: EpochEnds,
     writer: Option<SnapshotWriter>,
     chunk: Vec<u8>,
 }
 
-pub(super) fn snapshot(pipeline: Arc<Pipeline>) -> SnapshotChunks {
+pub(super) fn snapshot(pipeline: Arc<Pipeline>, log: &LogShape) -> SnapshotChunks {
     SnapshotChunks {
         installs: pipeline.checkpoints.installs(),
         pipeline,
+        history: EpochEnds::of(log),
         writer: None,
         chunk: Vec::new(),
     }
@@ -193,7 +205,12 @@ impl Chunks for SnapshotChunks {
         }
         let writer = self.writer.get_or_insert_with(|| {
             let writer = SnapshotWriter::packet(&tree);
-            QuorumPacket::new(PacketKind::SNAP, writer.zxid().0).encode(out);
+            QuorumPacket::put(
+                out,
+                PacketKind::SNAP,
+                writer.zxid().0,
+                &self.history.encode(),
+            );
             writer
         });
         self.chunk.clear();

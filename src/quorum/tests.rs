@@ -749,7 +749,8 @@ async fn fuzzy_snapshot_is_not_served_read_only() {
         let info = QuorumPacket::with_number(PacketKind::LEADERINFO, begin, PROTOCOL_VERSION);
         follower.say(&[info]).await;
         follower.hears().await;
-        let mut snapshot = sync_stream::snapshot(member.pipeline.clone());
+        let mut snapshot =
+            sync_stream::snapshot(member.pipeline.clone(), &zab::LogShape::default());
         let mut bytes = BytesMut::new();
         while snapshot.next(&mut bytes).unwrap() {}
         QuorumPacket::new(PacketKind::NEWLEADER, begin).encode(&mut bytes);

@@ -13,6 +13,7 @@ mod housekeeping;
 mod keytab;
 pub mod members;
 mod ports;
+mod restart;
 mod sasl;
 mod signals;
 mod threads;
@@ -46,6 +47,11 @@ use crate::tls::{Certificates, TlsContexts};
 /// returns the exit code.
 pub fn run(config: &Config, explain: impl FnOnce(ServerError) -> u8) -> ! {
     signals::ignore_until_started();
+    if data::may_repair(config)
+        && let Err(e) = restart::enable()
+    {
+        tracing::warn!("a self-repair will need a restart by hand: {e}");
+    }
     let code = serve(config, signals::catch).map_or_else(explain, |()| 0);
     // The stores may still be open: a member and its pipeline form a reference cycle, and a failed start leaves threads
     // running.
@@ -93,6 +99,7 @@ fn serve<Stop: Future<Output = ()>>(
     }
 
     runtime.block_on(stop_signal);
+    restart::disable();
     if config.audit_enabled {
         audit::of_server("serverStop", Outcome::Invoked);
     }

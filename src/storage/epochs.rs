@@ -1,7 +1,7 @@
 //! Per-member metadata stored next to the log and the state. acceptedEpoch and currentEpoch are promises, made durable
 //! before they are sent. The commit mark is a hint for restarts: the last zxid recorded as committed.
 //!
-//! As in Java, the epochs are two decimal text files in the state directory. They live outside the stores because a
+//! As in Java, the epochs are two decimal text files in the state directory (see `check_tabs`). They live outside the stores because a
 //! member accepts an epoch before it has any history from that epoch. Corresponds to the epoch files of Java's
 //! `QuorumPeer`.
 
@@ -35,7 +35,7 @@ impl Epochs {
             current: read(&dir.join("currentEpoch"))?,
             // Read before `exact-mark`: a running server writes that mark before it removes this flag.
             is_fuzzy: dir.join(FUZZY).exists(),
-            exact_from: mark::read_hint(&dir.join(EXACT)),
+            exact_from: mark::read(&dir.join(EXACT))?,
             committed: mark::read_hint(&dir.join(COMMITTED)),
             is_restored: dir.join(RESTORED).exists(),
             record: identity::read(dir)?,
@@ -163,6 +163,37 @@ impl Epochs {
     }
 }
 
+/// Whether the server in `dir` has been a member of an ensemble.
+pub(super) fn exist(dir: &Path) -> bool {
+    ["acceptedEpoch", "currentEpoch"]
+        .iter()
+        .any(|name| dir.join(name).exists())
+}
+
+/// Records the loss of data, and rewrites what is readable of the promises. The current epoch describes the history,
+/// and goes away with the stores.
+pub(super) fn prepare_repair(dir: &Path) -> Result<(), StorageError> {
+    let mut record = unless_damaged(identity::read(dir))?;
+    record.has_lost_data = true;
+    // Both describe the history too.
+    record.is_recovering = false;
+    record.standalone = None;
+    identity::write(dir, &record)?;
+    let accepted = unless_damaged(read(&dir.join("acceptedEpoch")))?;
+    let current = unless_damaged(read(&dir.join("currentEpoch")))?;
+    write(
+        &dir.join("acceptedEpoch"),
+        accepted.max(current).unwrap_or(0),
+    )
+}
+
+fn unless_damaged<T: Default>(read: Result<T, StorageError>) -> Result<T, StorageError> {
+    match read {
+        Err(StorageError::Damaged { .. }) => Ok(T::default()),
+        read => read,
+    }
+}
+
 const COMMITTED: &str = "commit-mark";
 const RESTORED: &str = "restored";
 const FUZZY: &str = "fuzzy";
@@ -174,20 +205,27 @@ fn read(path: &Path) -> Result<Option<i64>, StorageError> {
         return Ok(None);
     };
     let text = String::from_utf8_lossy(&content);
+    let tabs = text.matches('\t').count();
     match text.trim().parse() {
-        Ok(epoch) if epoch >= 0 => Ok(Some(epoch)),
+        Ok(epoch) if epoch >= 0 && (tabs == 0 || tabs == check_tabs(epoch)) => Ok(Some(epoch)),
         _ => Err(StorageError::Damaged {
             what: "an epoch file",
             place: path.to_path_buf(),
-            why: "it does not hold a decimal number".to_owned(),
+            why: "it does not hold a decimal number, or a digit has changed".to_owned(),
             advice: ADVICE_DAMAGED,
         }),
     }
 }
 
+/// The number of tabs after an epoch: a check digit that earlier versions skip as whitespace. Any one changed digit
+/// changes the remainder modulo 11. Undetected, a higher current epoch would let an outdated history win an election.
+fn check_tabs(epoch: i64) -> usize {
+    2 + epoch.rem_euclid(11) as usize
+}
+
 fn write(path: &Path, epoch: i64) -> Result<(), StorageError> {
-    atomic_file::replace(path, epoch.to_string().as_bytes())
-        .map_err(|e| StorageError::io("writing", path, e))
+    let text = format!("{epoch}{}", "\t".repeat(check_tabs(epoch)));
+    atomic_file::replace(path, text.as_bytes()).map_err(|e| StorageError::io("writing", path, e))
 }
 
 #[cfg(test)]
@@ -271,6 +309,25 @@ mod tests {
             error.contains("The accepted epoch, 1 is less than the current epoch, 2"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn flipped_bit_never_yields_another_epoch() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("currentEpoch");
+        for epoch in [0, 2, 11, 407] {
+            write(&path, epoch).unwrap();
+            let good = std::fs::read(&path).unwrap();
+            for bit in 0..good.len() * 8 {
+                let mut bad = good.clone();
+                bad[bit / 8] ^= 1 << (bit % 8);
+                std::fs::write(&path, bad).unwrap();
+                let found = read(&path).unwrap_or(Some(epoch));
+                assert_eq!(found, Some(epoch), "bit {bit}");
+            }
+        }
+        std::fs::write(&path, "12\n").unwrap();
+        assert_eq!(read(&path).unwrap(), Some(12), "a file without the check");
     }
 
     #[test]

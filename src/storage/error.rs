@@ -94,6 +94,18 @@ pub enum StorageError {
     },
 
     #[error(
+        "{damage}. This member has repaired itself less than an hour ago, so the disk may be failing. Nothing was \
+         moved. Check the disk and start the server again in {minutes} minutes, or delete {record} to allow a repair \
+         now.",
+        record = record.display()
+    )]
+    RepairedRecently {
+        damage: String,
+        minutes: u64,
+        record: PathBuf,
+    },
+
+    #[error(
         "no space left on the disk of {place}: {why}. The server stops here so that nothing is \
          acknowledged that is not on disk. Free some space and start it again; everything that \
          was acknowledged is kept.",
@@ -130,13 +142,25 @@ pub enum StorageError {
 }
 
 /// What to do about a damaged log or state.
-pub(super) const ADVICE_DAMAGED: &str = "The server does not start, because it would serve incomplete data. If this \
-    server is an ensemble member, move both data directories away and start it again: it will sync from the leader. If \
-    it is standalone, check the disk and restore both directories from a backup.";
+pub(super) const ADVICE_DAMAGED: &str = "The server does not serve incomplete data. A member that has been \
+    synchronised with other voters repairs itself at startup. For any other server, such as a standalone one: check \
+    the disk, move `ferrokeeper` in dataDir and dataLogDir away, and restore both directories from a backup with \
+    `ferrokeeper restore`.";
 
 /// What to do when the two directories do not belong together.
-pub(super) const ADVICE_PAIR: &str = "Check dataDir and dataLogDir: both have to be those that \
-     this server used before, or both empty.";
+pub(super) const ADVICE_PAIR: &str = "Check dataDir and dataLogDir, and that their volumes are mounted: both have to \
+    be those that this server used before. If one is lost for good, see `ferrokeeper help recovery` for a member, and \
+    use `ferrokeeper restore` for a standalone server.";
+
+/// Failures of the machine, which RocksDB may quote in an error of the kind "Corruption".
+const NOT_DAMAGE: [&str; 6] = [
+    "No space left",
+    "Disk quota exceeded",
+    "Permission denied",
+    "Read-only file system",
+    "Too many open files",
+    "Cannot allocate memory",
+];
 
 /// Java names the log's directory "data directory" and the snapshots' "snap directory".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,7 +192,21 @@ impl StorageError {
             | Self::NewerFormat { .. }
             | Self::Foreign { .. } => 3,
             Self::NoSpace { .. } | Self::Io { .. } | Self::Poisoned { .. } => 10,
-            Self::Damaged { .. } | Self::Restore { .. } | Self::EpochsCrossed { .. } => 1,
+            Self::Damaged { .. }
+            | Self::RepairedRecently { .. }
+            | Self::Restore { .. }
+            | Self::EpochsCrossed { .. } => 1,
+        }
+    }
+
+    /// If files are corrupt or missing: the finding, without the advice.
+    pub fn damage(&self) -> Option<String> {
+        match self {
+            Self::Damaged {
+                what, place, why, ..
+            } => Some(format!("{what} in {} is damaged: {why}", place.display())),
+            Self::EpochsCrossed { .. } => Some(self.to_string()),
+            _ => None,
         }
     }
 
@@ -211,7 +249,7 @@ impl StorageError {
         why: String,
     ) -> Self {
         let place = place.to_path_buf();
-        if corrupt {
+        if corrupt && !NOT_DAMAGE.iter().any(|cause| why.contains(cause)) {
             let advice = ADVICE_DAMAGED;
             return Self::Damaged {
                 what,
@@ -228,7 +266,8 @@ impl StorageError {
 }
 
 /// Exits after a storage error. Nothing more may be acknowledged, and only a restart can determine what the store
-/// contains.
+/// contains. After damage a member restarts instead: see `repair`.
 pub fn fatal(error: &StorageError) -> ! {
+    crate::repair::report(error);
     base::process::exit(error.exit_code(), error)
 }

@@ -11,6 +11,7 @@
 //! (ZOOKEEPER-2846). Corresponds to how Java's `Learner` and `ZKDatabase` handle a snapshot from the leader.
 
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,6 +22,8 @@ use crate::disk_budget::DiskBudget;
 use crate::error::{ADVICE_DAMAGED, StorageError};
 use crate::layout::Locks;
 use crate::log::Log;
+use crate::quarantine::{self, Quarantined, Reason};
+use crate::repair::Repairs;
 use crate::state::{Checkpoint, Pace, State};
 use crate::{StorageConfig, mark};
 
@@ -36,6 +39,7 @@ pub struct StoreDirs {
     pub(super) state: PathBuf,
     pub(super) config: StorageConfig,
     pub(super) locks: Arc<Locks>,
+    pub(super) repairs: Repairs,
 }
 
 /// Returns the directories of the current generation and removes all other generations.
@@ -44,10 +48,9 @@ pub(super) fn current(log: &Path, state: &Path) -> Result<(PathBuf, PathBuf), St
     // If the current generation is missing, another one may hold the only copy of the data. In that case remove nothing
     // and let the open fail.
     let is_there = store(log, generation).join("ack-mark").exists();
-    for root in [log, state].into_iter().filter(|_| is_there) {
-        if let Err(e) = remove_others(root, generation) {
-            tracing::warn!("cannot remove obsolete stores in {}: {e}", root.display());
-        }
+    if is_there && let Err(e) = retire_others(log, state, generation) {
+        let (log, state) = (log.display(), state.display());
+        tracing::warn!("cannot remove obsolete stores in {log} and {state}: {e}");
     }
     Ok((store(log, generation), store(state, generation)))
 }
@@ -80,7 +83,41 @@ fn store(root: &Path, generation: u64) -> PathBuf {
     }
 }
 
-fn remove_others(root: &Path, generation: u64) -> std::io::Result<()> {
+/// Removes all generations but `generation`, or moves them into the copy that [`Install::keep_old`] asked for.
+fn retire_others(log: &Path, state: &Path, generation: u64) -> io::Result<()> {
+    for reason in [Reason::Diverged, Reason::Replaced] {
+        let copy = Quarantined::of(log, state, reason);
+        if !copy.is_incomplete() {
+            continue;
+        }
+        if read(&copy.counterpart(state)).is_ok_and(|old| old == generation) {
+            // The process ended before the switch.
+            copy.discard()?;
+        } else if let Err(e) = move_others(&copy, [log, state], generation) {
+            tracing::warn!("cannot keep the previous data: {e}");
+            copy.discard()?;
+        }
+    }
+    for root in [log, state] {
+        for entry in others(root, generation)? {
+            quarantine::remove(&entry)?;
+        }
+    }
+    Ok(())
+}
+
+fn move_others(copy: &Quarantined, roots: [&Path; 2], generation: u64) -> io::Result<()> {
+    for root in roots {
+        for entry in others(root, generation)? {
+            copy.take(root, &entry)?;
+        }
+    }
+    copy.finish()
+}
+
+/// The files and directories in `root` that belong to another generation.
+fn others(root: &Path, generation: u64) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
     for entry in fs::read_dir(root)? {
         let entry = entry?;
         let name = entry.file_name();
@@ -89,16 +126,12 @@ fn remove_others(root: &Path, generation: u64) -> std::io::Result<()> {
             Ok(number) => number != generation,
             Err(_) => generation != 0 && FIRST.contains(&name),
         };
-        if !is_other {
-            continue;
-        }
-        if entry.file_type()?.is_dir() {
-            fs::remove_dir_all(entry.path())?;
-        } else {
-            fs::remove_file(entry.path())?;
+        if is_other {
+            found.push(entry.path());
         }
     }
-    Ok(())
+    found.sort();
+    Ok(found)
 }
 
 /// A new generation of stores under construction.
@@ -108,9 +141,29 @@ pub struct Install {
     zxid: i64,
     /// Taken by [`Install::switch`].
     stores: Option<(Log, State)>,
+    keeps_old: Option<(Reason, String)>,
 }
 
 impl StoreDirs {
+    pub fn repairs(&self) -> &Repairs {
+        &self.repairs
+    }
+
+    /// Whether the quarantine has a copy for this reason.
+    pub fn has_copy(&self, reason: Reason) -> bool {
+        Quarantined::of(&self.log, &self.state, reason).exists()
+    }
+
+    /// Deletes the copies in the quarantine if a new state of `bytes` might not fit otherwise.
+    pub fn make_space_for(&self, bytes: u64) {
+        for (root, bytes) in [(&self.state, bytes), (&self.log, 0)] {
+            let room = DiskBudget::of(root);
+            if !room.has_space_for(bytes) {
+                room.release_quarantine();
+            }
+        }
+    }
+
     /// Creates new stores for a tree at `zxid`. They take effect with [`Install::switch`].
     pub fn begin_install(&self, zxid: i64) -> Result<Install, StorageError> {
         let in_use = read(&self.state)?;
@@ -139,6 +192,7 @@ impl StoreDirs {
             generation,
             zxid,
             stores: Some((log, state)),
+            keeps_old: None,
         })
     }
 
@@ -152,6 +206,11 @@ impl StoreDirs {
 impl Install {
     pub fn zxid(&self) -> i64 {
         self.zxid
+    }
+
+    /// Makes [`Install::switch`] move the old stores into the quarantine. `why` follows the word "because".
+    pub fn keep_old(&mut self, reason: Reason, why: &str) {
+        self.keeps_old = Some((reason, why.to_owned()));
     }
 
     /// Starts writing the tree as a single checkpoint.
@@ -188,14 +247,19 @@ impl Install {
         let new_state = self
             .places
             .open_state(self.generation, &new_log, Pace::Background)?;
-        let path = self.places.state.join(GENERATION);
+        let (log_root, state_root) = (&self.places.log, &self.places.state);
+        if let Some((reason, why)) = &self.keeps_old
+            && let Err(e) = Quarantined::of(log_root, state_root, *reason).begin(why)
+        {
+            tracing::warn!("cannot keep the previous data, although {why}: {e}");
+        }
+        let path = state_root.join(GENERATION);
         atomic_file::replace(&path, format!("{}\n", self.generation).as_bytes())
             .map_err(|e| StorageError::io("writing", &path, e))?;
         state.replace(new_state, || log.replace(new_log));
-        for root in [&self.places.log, &self.places.state] {
-            if let Err(e) = remove_others(root, self.generation) {
-                tracing::warn!("cannot remove the old store in {}: {e}", root.display());
-            }
+        if let Err(e) = retire_others(log_root, state_root, self.generation) {
+            let (log, state) = (log_root.display(), state_root.display());
+            tracing::warn!("cannot remove the old stores in {log} and {state}: {e}");
         }
         if self.places.config.warm_log {
             log.warm();

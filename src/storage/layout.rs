@@ -5,7 +5,7 @@
 //! <dataLogDir>/ferrokeeper/log/    FORMAT LOCK ack-mark purge-mark ballast outgrown db/
 //! <dataDir>/ferrokeeper/taken-over the Java server's files that were read once, and how far
 //! ```
-//! See `install` for the layout after a snapshot install.
+//! See `install` for the layout after a snapshot install, and `repair` and `quarantine` for their files.
 //!
 //! `FORMAT` records the product, the format version and the store id, so that a mismatched log and state are detected.
 //! Nothing is written until a directory is known to be ours or empty. `myid`, `initialize`, a pid file and an empty
@@ -22,6 +22,7 @@ use crate::error::{ADVICE_PAIR, DirectoryKind, StorageError};
 use crate::java::{self, ImportedFiles};
 use crate::lock::DirectoryLock;
 use crate::mark::AckMark;
+use crate::quarantine;
 
 /// The newest format that this program reads and writes.
 const FORMAT: u32 = 1;
@@ -49,8 +50,7 @@ pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
     }
     let log = directory(DirectoryKind::Log, &config.data_log_dir, config)?;
     let state = directory(DirectoryKind::State, &config.data_dir, config)?;
-    let log_lock = lock(DirectoryKind::Log, &log)?;
-    let state_lock = lock(DirectoryKind::State, &state)?;
+    let locks = lock_both(&log, &state)?;
     match (
         read_format(DirectoryKind::State, &state)?,
         read_format(DirectoryKind::Log, &log)?,
@@ -90,19 +90,72 @@ pub(super) fn prepare(config: &StorageConfig) -> Result<Layout, StorageError> {
             write_format(DirectoryKind::State, &state, &id)?;
         }
     }
-    let locks = Locks {
-        _state: state_lock,
-        _log: log_lock,
-    };
     Ok(Layout { state, log, locks })
+}
+
+pub(super) fn lock_both(log: &Path, state: &Path) -> Result<Locks, StorageError> {
+    Ok(Locks {
+        _log: lock(DirectoryKind::Log, log)?,
+        _state: lock(DirectoryKind::State, state)?,
+    })
+}
+
+/// The root directories of the log and of the state, which need not exist.
+pub(super) fn roots(config: &StorageConfig) -> (PathBuf, PathBuf) {
+    let root = |kind, base: &Path| base.join("ferrokeeper").join(name(kind));
+    (
+        root(DirectoryKind::Log, &config.data_log_dir),
+        root(DirectoryKind::State, &config.data_dir),
+    )
+}
+
+/// What the two `FORMAT` files say about each other.
+pub(super) enum Formats {
+    Intact,
+    /// One file is corrupt or missing, and both stores are there.
+    Damaged,
+    /// A directory is missing, newer, or belongs to another server or program.
+    Unrelated,
+}
+
+pub(super) fn formats(log: &Path, state: &Path) -> Formats {
+    /// The ids of different stores are random, and agree in far fewer of their 16 digits.
+    const FLIPPED_DIGITS_MAX: usize = 4;
+    let has_stores = || {
+        [log, state]
+            .map(quarantine::newest_store)
+            .iter()
+            .all(Option::is_some)
+    };
+    match (
+        read_format(DirectoryKind::Log, log),
+        read_format(DirectoryKind::State, state),
+    ) {
+        (Ok(Some(one)), Ok(Some(other))) if one == other => Formats::Intact,
+        (Ok(Some(one)), Ok(Some(other)))
+            if one
+                .chars()
+                .zip(other.chars())
+                .filter(|(a, b)| a != b)
+                .count()
+                <= FLIPPED_DIGITS_MAX =>
+        {
+            Formats::Damaged
+        }
+        (Ok(Some(_)), Err(StorageError::Foreign { .. }))
+        | (Err(StorageError::Foreign { .. }), Ok(Some(_)))
+            if has_stores() =>
+        {
+            Formats::Damaged
+        }
+        _ => Formats::Unrelated,
+    }
 }
 
 /// Locates the log and state directories for a reader, without creating or locking anything.
 pub(super) fn find(config: &StorageConfig) -> Result<(PathBuf, PathBuf), StorageError> {
     Importing::check_ended(&config.data_dir)?;
-    let place = |kind, base: &Path| base.join("ferrokeeper").join(name(kind));
-    let log = place(DirectoryKind::Log, &config.data_log_dir);
-    let state = place(DirectoryKind::State, &config.data_dir);
+    let (log, state) = roots(config);
     let log_id = read_format(DirectoryKind::Log, &log)?;
     let state_id = read_format(DirectoryKind::State, &state)?;
     match (log_id, state_id) {
@@ -333,13 +386,13 @@ fn unexpected_file(dir: &Path) -> io::Result<Option<String>> {
     Ok(None)
 }
 
-fn write_format(kind: DirectoryKind, dir: &Path, id: &str) -> Result<(), StorageError> {
+pub(super) fn write_format(kind: DirectoryKind, dir: &Path, id: &str) -> Result<(), StorageError> {
     let path = dir.join("FORMAT");
     let text = format!("ferrokeeper {}\nformat {FORMAT}\nstore {id}\n", name(kind));
     atomic_file::replace(&path, text.as_bytes()).map_err(|e| StorageError::io("writing", &path, e))
 }
 
-fn new_id() -> io::Result<String> {
+pub(super) fn new_id() -> io::Result<String> {
     let mut bytes = [0u8; 8];
     getrandom::fill(&mut bytes).map_err(|e| io::Error::other(e.to_string()))?;
     Ok(format!("{:016x}", u64::from_be_bytes(bytes)))

@@ -10,6 +10,7 @@
 //! - The state is never ahead of the log, and the log has no gap after the marker.
 //! - Lost or corrupt data is reported as an error, never as a shorter log or a partial tree.
 //! - A snapshot install replaces both stores atomically: see `install`.
+//! - A member replaces damaged stores with empty ones (`repair`), and keeps the damaged ones (`quarantine`).
 //! - After a failed write nothing more is written, and the process must restart.
 //!
 //! All calls block, so they belong on dedicated threads. The stores know nothing of trees, sessions or sockets: a
@@ -36,7 +37,9 @@ mod lock;
 mod mark;
 mod memory;
 mod metrics;
+pub mod quarantine;
 mod record;
+pub mod repair;
 
 /// Options shared by both stores, which minimise RocksDB's threads, files and log output.
 macro_rules! quiet {
@@ -221,6 +224,8 @@ pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, S
             0
         }
     };
+    // A server that cannot repair itself must not leave a report for a later start as a member.
+    repair::take_report(&layout.log, &layout.state);
     log.start_mark_sync();
     state.ensure_ballast();
     if config.warm_log {
@@ -239,6 +244,7 @@ pub fn open(config: &StorageConfig, into: &mut dyn Restore) -> Result<Storage, S
         state,
         epochs,
         places: StoreDirs {
+            repairs: repair::Repairs::read(&layout.state),
             log: layout.log,
             state: layout.state,
             config: config.clone(),

@@ -384,6 +384,26 @@ impl LogHandle {
         Ok(LogHandle { shared })
     }
 
+    /// Opens what is readable of a log that is not in use and may be damaged. The marks are not checked.
+    pub(super) fn salvage(dir: &Path) -> Result<LogHandle, StorageError> {
+        let (config, db_dir) = (StorageConfig::new(dir), dir.join("db"));
+        let mut options = options::options(&db_dir, config.log_file_bytes);
+        options.create_if_missing(false);
+        options.set_paranoid_checks(false);
+        let db = DB::open_for_read_only(&options, &db_dir, false)
+            .map_err(|e| open_failed(&db_dir, &e))?;
+        let purged = mark::read_purged(dir).unwrap_or(0);
+        let last = last_key(&db, &db_dir).ok().flatten().unwrap_or(purged);
+        let store = Store {
+            db,
+            dir: dir.to_path_buf(),
+            mark: AckMark::unused(dir)?,
+            purged: AtomicI64::new(purged),
+        };
+        let shared = Shared::new(store, last, &config, DiskBudget::of(dir), None);
+        Ok(LogHandle { shared })
+    }
+
     /// The last zxid of the most recent successful `append`.
     pub fn last_zxid(&self) -> i64 {
         self.shared.last.load(Ordering::Acquire)

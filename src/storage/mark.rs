@@ -56,6 +56,13 @@ impl AckMark {
         Ok((Self { path, file }, zxid))
     }
 
+    /// A stand-in for a reader that ignores the mark, which may be missing. Every write fails.
+    pub(super) fn unused(dir: &Path) -> Result<Self, StorageError> {
+        let file = File::open(dir).map_err(|e| StorageError::io("opening", dir, e))?;
+        let path = dir.to_path_buf();
+        Ok(Self { path, file })
+    }
+
     /// Does not sync: see `Log::start_mark_sync`. A write within one sector is never torn.
     pub(super) fn advance(&self, zxid: i64) -> Result<(), StorageError> {
         self.file
@@ -105,7 +112,8 @@ pub(super) fn write_durably(path: &Path, zxid: i64) -> Result<(), StorageError> 
     atomic_file::replace(path, &encode(zxid)).map_err(|e| StorageError::io("writing", path, e))
 }
 
-fn read(path: &Path) -> Result<Option<i64>, StorageError> {
+/// Reads a mark that was written durably. Returns `None` if the mark is missing.
+pub(super) fn read(path: &Path) -> Result<Option<i64>, StorageError> {
     let content = atomic_file::read(path).map_err(|e| StorageError::io("reading", path, e))?;
     let Some(content) = content else {
         return Ok(None);

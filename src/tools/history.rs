@@ -12,6 +12,7 @@ use server::ServerError;
 use storage::java::{self, JavaError};
 use storage::snapshot::Limits;
 use storage::view::View;
+use storage::{LogHandle, quarantine};
 
 use crate::migrate::storage_config;
 use crate::refused;
@@ -72,21 +73,33 @@ pub fn of_server(
     tell: &mut dyn FnMut(&TxnHeader, &Change),
 ) -> Result<i64, ServerError> {
     let view = View::open(&storage_config(config))?;
+    of_log(&view.log, wanted, tell)
+}
+
+fn of_log(
+    log: &LogHandle,
+    wanted: &Filter,
+    tell: &mut dyn FnMut(&TxnHeader, &Change),
+) -> Result<i64, ServerError> {
     let from = wanted.first_zxid.unwrap_or(0).max(0);
-    let mut reader = view.log.read_from(from);
+    let mut reader = log.read_from(from);
     while let Some((_, txn)) = reader.next()? {
         tell_of(txn, wanted, tell)?;
     }
-    Ok(view.log.purged_zxid())
+    Ok(log.purged_zxid())
 }
 
-/// Reads the Java-format logs in a directory. Returns the zxid after which they start.
+/// Reads a copy in the quarantine, or else the Java-format logs in a directory. Returns the zxid after which the log
+/// starts.
 pub fn of_files(
     dir: &Path,
     field_bytes_max: usize,
     wanted: &Filter,
     tell: &mut dyn FnMut(&TxnHeader, &Change),
 ) -> Result<i64, ServerError> {
+    if let Some(log) = quarantine::open_log(dir) {
+        return of_log(&log?, wanted, tell);
+    }
     let limits = Limits { field_bytes_max };
     let (first, mut log) = java::all_logs(dir, limits).map_err(refused)?;
     loop {

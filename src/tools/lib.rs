@@ -115,7 +115,7 @@ pub struct RestoreArgs {
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct LogArgs {
-    /// The server's configuration file, or the directory of a backup or of a Java server's logs
+    /// The server's configuration file, or the directory of a backup, of a quarantined copy or of a Java server's logs
     source: PathBuf,
     /// Only changes of this node
     #[arg(long, value_parser = path)]

@@ -8,6 +8,7 @@ mod directories;
 mod full_disk;
 mod install;
 mod log;
+mod repair;
 mod state;
 #[cfg(target_arch = "x86_64")]
 mod steps;

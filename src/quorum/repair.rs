@@ -1,0 +1,151 @@
+//! A member's part in a self-repair: the counter and the alarm, and which data a snapshot must not delete.
+//!
+//! A snapshot usually replaces a prefix of the leader's history, which is worthless. To recognise the exceptions, a
+//! Ferrokeeper leader puts the last zxid of each epoch in its log into the SNAP packet, whose data Java ignores.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use base::alarms::{Alarm, AlarmKind};
+use base::ids::Zxid;
+use storage::quarantine::Reason;
+use storage::repair::LastRepair;
+use storage::{Install, StorageError};
+use zab::LogShape;
+
+use crate::QuorumPeer;
+
+const ALARM_DURATION: Duration = Duration::from_secs(24 * 3600);
+const EPOCHS_MAX: usize = 64;
+const MAGIC: &[u8] = b"FKee";
+
+impl QuorumPeer {
+    /// Whether the last repair is at least an hour old.
+    pub fn may_repair(&self) -> bool {
+        self.places.repairs().wait().is_zero()
+    }
+
+    /// Counts the repair of a diverged tree, and makes the next snapshot keep the old stores. Call on the log writer.
+    pub fn record_repair(&self, why: &str) -> Result<(), StorageError> {
+        self.places.repairs().record(why)?;
+        *self.snapshot.diverged.lock() = Some(why.to_owned());
+        self.publish_repairs();
+        Ok(())
+    }
+
+    /// Sets the counter and the alarm from the durable record.
+    pub(super) fn publish_repairs(&self) {
+        let Some(last) = self.places.repairs().last() else {
+            return;
+        };
+        let repairs = &self.pipeline.stats.repairs;
+        repairs.store(last.count, Ordering::Relaxed);
+        if let Some(rest) = ALARM_DURATION.checked_sub(last.age()) {
+            let LastRepair { why, unix_ms, .. } = last;
+            let text = format!(
+                "this member has replaced its data, because {why}. Check the disk and the memory. If they are sound, \
+                 save the directory ferrokeeper/quarantine and report a bug."
+            );
+            let alarm = Alarm::new(AlarmKind::Repaired, text);
+            self.pipeline
+                .alarms
+                .raise(alarm.since(unix_ms).lasting(rest));
+        }
+    }
+
+    /// Decides whether the stores that the leader's snapshot replaces go into the quarantine.
+    pub(super) fn keep_replaced_data(&self, install: &mut Install) {
+        if let Some(why) = self.snapshot.diverged.lock().take() {
+            return install.keep_old(Reason::Diverged, &why);
+        }
+        let committed = self.pipeline.tree().applied_zxid();
+        let has = self.snapshot.leader_history.lock().has(committed);
+        let lacks = match has {
+            Some(true) => return,
+            Some(false) => "lacks",
+            // A mere possibility must not displace a copy that may be the last one of a write.
+            None if self.places.has_copy(Reason::Replaced) => return,
+            None => "may lack",
+        };
+        let why = format!(
+            "the leader {lacks} transactions that this member had committed, up to zxid {committed}"
+        );
+        install.keep_old(Reason::Replaced, &why);
+    }
+}
+
+/// The last zxid of each of the most recent epochs in a leader's history, newest first.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct EpochEnds(Vec<Zxid>);
+
+impl EpochEnds {
+    pub(super) fn of(log: &LogShape) -> EpochEnds {
+        let previous = |end: &Zxid| log.floor(Zxid(Zxid::new(end.epoch(), 0).0 - 1));
+        let ends = std::iter::successors(Some(log.last()), previous);
+        EpochEnds(ends.take(EPOCHS_MAX).collect())
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let ends = self.0.iter().flat_map(|end| end.0.to_be_bytes());
+        MAGIC.iter().copied().chain(ends).collect()
+    }
+
+    /// Reads the data of a SNAP packet. Of a Java leader's history only the snapshot's zxid is known.
+    pub(super) fn decode(data: &[u8], snapshot: Zxid) -> EpochEnds {
+        let Some(data) = data.strip_prefix(MAGIC) else {
+            return EpochEnds(vec![snapshot]);
+        };
+        let ends = data.chunks_exact(8).take(EPOCHS_MAX);
+        let ends = ends.filter_map(|bytes| bytes.try_into().ok());
+        EpochEnds(ends.map(i64::from_be_bytes).map(Zxid).collect())
+    }
+
+    /// Whether the history includes everything up to `zxid`. `None` if the known part begins in a later epoch.
+    fn has(&self, zxid: Zxid) -> Option<bool> {
+        if zxid <= Zxid::ZERO {
+            return Some(true);
+        }
+        let end = self.0.iter().find(|end| end.epoch() <= zxid.epoch())?;
+        // A zxid with the counter 0 is not a transaction.
+        Some(zxid <= *end || zxid.counter() == 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use base::ids::Epoch;
+
+    use super::*;
+
+    fn z(epoch: i64, counter: u32) -> Zxid {
+        Zxid::new(Epoch(epoch), counter)
+    }
+
+    #[test]
+    fn epoch_ends_tell_whether_the_leader_has_a_zxid() {
+        let log = LogShape::read(z(2, 3), [(z(2, 4), z(2, 6)), (z(4, 1), z(4, 5))]).unwrap();
+        let ends = EpochEnds::decode(&EpochEnds::of(&log).encode(), z(4, 2));
+        assert_eq!(ends, EpochEnds(vec![z(4, 5), z(2, 6)]));
+        for (zxid, has) in [
+            (Zxid::ZERO, Some(true)),
+            (z(1, 9), None),
+            (z(2, 1), Some(true)),
+            (z(2, 6), Some(true)),
+            (z(2, 7), Some(false)),
+            (z(3, 0), Some(true)),
+            (z(3, 1), Some(false)),
+            (z(4, 5), Some(true)),
+            (z(5, 1), Some(false)),
+        ] {
+            assert_eq!(ends.has(zxid), has, "{zxid}");
+        }
+    }
+
+    #[test]
+    fn java_leader_is_judged_by_the_snapshot() {
+        let ends = EpochEnds::decode(&[], z(4, 2));
+        let answers = [z(3, 1), z(4, 2), z(4, 3)].map(|zxid| ends.has(zxid));
+        assert_eq!(answers, [None, Some(true), Some(false)]);
+    }
+}

@@ -1,0 +1,51 @@
+//! Restarts the process after a running member has found damage, so that a self-repair needs no supervisor.
+//!
+//! A thread of its own does that: the new process inherits the priority of the calling thread, and the checkpoint
+//! thread's priority is low.
+
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
+
+use base::process::{exit, thread};
+
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+
+/// Only for a server that has the process to itself.
+pub(crate) fn enable() -> io::Result<()> {
+    let (request, requested) = mpsc::channel();
+    thread("restart", move || {
+        if requested.recv().is_ok() {
+            let error = replace_process();
+            exit(
+                1,
+                &format!("start the server again to repair the damage: {error}"),
+            );
+        }
+    })?;
+    storage::repair::restart_after_damage(move || {
+        if !IS_STOPPING.load(Ordering::Relaxed) && request.send(()).is_ok() {
+            loop {
+                std::thread::park();
+            }
+        }
+    });
+    Ok(())
+}
+
+/// A server that was told to stop must not come back.
+pub(crate) fn disable() {
+    IS_STOPPING.store(true, Ordering::Relaxed);
+}
+
+/// Returns only on failure.
+fn replace_process() -> io::Error {
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    match std::env::current_exe() {
+        Ok(program) => Command::new(program).arg0(name).args(arguments).exec(),
+        Err(error) => error,
+    }
+}

@@ -1,0 +1,245 @@
+//! Self-repair: a member whose files are damaged moves them into the quarantine, and starts with empty stores.
+//!
+//! The member keeps its accepted epoch and its identity, and records that it has lost data. So the member does not vote
+//! until a leader has sent a snapshot. Every repair happens before the stores are opened: damage that a running server
+//! finds is written to a file, and the process restarts.
+//!
+//! ```text
+//! <dataDir>/ferrokeeper/last-repair     the number of repairs, and the time and cause of the last one
+//! <dataDir>/ferrokeeper/damage          what a running server found; in dataLogDir if the damage is in the log
+//! ```
+//! A repair can hide a bug or a failing disk, so there is at most one an hour. A full disk, a permission, a lock, a
+//! missing directory and a newer format are not damage. Java refuses to start on damaged files.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use base::locks::Mutex;
+use base::{atomic_file, hooks};
+
+use crate::error::{ADVICE_DAMAGED, DirectoryKind};
+use crate::layout::{self, Formats};
+use crate::mark::AckMark;
+use crate::quarantine::{Quarantined, Reason};
+use crate::{Restore, Storage, StorageConfig, StorageError, epochs};
+
+const INTERVAL_MIN: Duration = Duration::from_secs(3600);
+const LAST_REPAIR: &str = "last-repair";
+const DAMAGE: &str = "damage";
+/// What stays in place during a repair.
+const KEPT: [&str; 5] = ["LOCK", "FORMAT", "ballast", "acceptedEpoch", "identity"];
+
+/// Like [`crate::open`], but repairs damaged stores. Only for a member that can get the data from another voter.
+/// `new_target` is called for each attempt.
+pub fn open<R: Restore>(
+    config: &StorageConfig,
+    new_target: impl Fn() -> R,
+) -> Result<(Storage, R), StorageError> {
+    let attempt = || {
+        let mut target = new_target();
+        crate::open(config, &mut target).map(|storage| (storage, target))
+    };
+    let (log, state) = layout::roots(config);
+    let copy = Quarantined::of(&log, &state, Reason::Damaged);
+    if copy.is_incomplete() {
+        let _locks = layout::lock_both(&log, &state)?;
+        empty_stores(&log, &state, &copy)?;
+    }
+    let error = match take_report(&log, &state).map_or_else(attempt, Err) {
+        Ok(opened) => return Ok(opened),
+        Err(error) => error,
+    };
+    repair(&log, &state, &copy, error)?;
+    attempt()
+}
+
+/// Returns `error` if a repair is not the answer.
+fn repair(
+    log: &Path,
+    state: &Path,
+    copy: &Quarantined,
+    error: StorageError,
+) -> Result<(), StorageError> {
+    // Without epochs, the state's volume is not mounted, or no other member has ever had this data.
+    let may_be_damage = error.damage().is_some() || matches!(error, StorageError::Foreign { .. });
+    if !may_be_damage || !epochs::exist(state) {
+        return Err(error);
+    }
+    let _locks = layout::lock_both(log, state)?;
+    let damage = match layout::formats(log, state) {
+        Formats::Intact => error.damage(),
+        Formats::Damaged => Some(format!(
+            "the FORMAT file in {} or in {} is damaged",
+            log.display(),
+            state.display()
+        )),
+        Formats::Unrelated => None,
+    };
+    let Some(damage) = damage else {
+        return Err(error);
+    };
+    let repairs = Repairs::read(state);
+    let wait = repairs.wait();
+    if !wait.is_zero() {
+        return Err(StorageError::RepairedRecently {
+            damage,
+            minutes: wait.as_secs().div_ceil(60),
+            record: repairs.path,
+        });
+    }
+    copy.begin(&damage).map_err(|e| failed(state, e))?;
+    empty_stores(log, state, copy)
+}
+
+/// Every step can be repeated after a crash.
+fn empty_stores(log: &Path, state: &Path, copy: &Quarantined) -> Result<(), StorageError> {
+    hooks::reached("self-repair");
+    epochs::prepare_repair(state)?;
+    let repairs = Repairs::read(state);
+    if repairs.wait().is_zero() {
+        repairs.record(&copy.why())?;
+    }
+    for root in [log, state] {
+        move_entries(root, copy).map_err(|e| failed(root, e))?;
+    }
+    AckMark::create(log, 0)?;
+    let id = layout::new_id().map_err(|e| failed(log, e))?;
+    layout::write_format(DirectoryKind::Log, log, &id)?;
+    layout::write_format(DirectoryKind::State, state, &id)?;
+    copy.finish().map_err(|e| failed(state, e))
+}
+
+fn move_entries(root: &Path, copy: &Quarantined) -> io::Result<()> {
+    let entries = fs::read_dir(root)?.map(|entry| Ok(entry?.path()));
+    let mut entries = entries.collect::<io::Result<Vec<_>>>()?;
+    // The order of a listing depends on the file system, and the simulator must be deterministic.
+    entries.sort();
+    entries.retain(|entry| !KEPT.iter().any(|name| entry.ends_with(name)));
+    entries.iter().try_for_each(|entry| copy.take(root, entry))
+}
+
+fn failed(place: &Path, error: io::Error) -> StorageError {
+    StorageError::io("moving the damaged data aside", place, error)
+}
+
+static RESTART: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
+
+/// Makes [`crate::fatal`] call `restart` after damage, instead of exiting. `restart` must replace or end the process.
+pub fn restart_after_damage(restart: impl Fn() + Send + Sync + 'static) {
+    RESTART.get_or_init(|| Box::new(restart));
+}
+
+/// If `error` is damage, tells the next startup, which may not read the damaged block. Then restarts, if possible.
+pub(super) fn report(error: &StorageError) {
+    let (StorageError::Damaged { place, .. }, Some(damage)) = (error, error.damage()) else {
+        return;
+    };
+    let is_root =
+        |dir: &&Path| dir.ends_with("ferrokeeper/log") || dir.ends_with("ferrokeeper/state");
+    let Some(root) = place.ancestors().find(is_root) else {
+        return;
+    };
+    if atomic_file::replace(&root.with_file_name(DAMAGE), damage.as_bytes()).is_ok()
+        && let Some(restart) = RESTART.get()
+    {
+        tracing::error!("restarting for a self-repair: {damage}");
+        restart();
+    }
+}
+
+/// Removes and returns what [`report`] has written. A report counts once, so restarts cannot loop.
+pub(super) fn take_report(log: &Path, state: &Path) -> Option<StorageError> {
+    [log, state].into_iter().find_map(|root| {
+        let path = root.with_file_name(DAMAGE);
+        let text = fs::read(&path).ok()?;
+        // If the removal fails, so does a repair.
+        let _ = atomic_file::remove(&path);
+        Some(StorageError::Damaged {
+            what: "the data",
+            place: root.parent()?.to_path_buf(),
+            why: format!(
+                "the previous run found that {}",
+                String::from_utf8_lossy(&text)
+            ),
+            advice: ADVICE_DAMAGED,
+        })
+    })
+}
+
+/// The durable record of this member's repairs, of damaged files and of a diverged tree alike.
+#[derive(Clone, Debug)]
+pub struct Repairs {
+    path: PathBuf,
+    last: Arc<Mutex<Option<LastRepair>>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LastRepair {
+    /// The number of repairs in this data directory.
+    pub count: u64,
+    pub unix_ms: i64,
+    pub why: String,
+}
+
+impl LastRepair {
+    /// A time in the future counts by its distance too, so that a wrong clock cannot forbid repairs for long.
+    pub fn age(&self) -> Duration {
+        Duration::from_millis(now_ms().abs_diff(self.unix_ms))
+    }
+
+    fn parse(text: &str) -> Option<LastRepair> {
+        let mut lines = text.splitn(3, '\n');
+        Some(LastRepair {
+            count: lines.next()?.parse().ok()?,
+            unix_ms: lines.next()?.parse().ok()?,
+            why: lines.next()?.trim().to_owned(),
+        })
+    }
+}
+
+impl Repairs {
+    /// A damaged record counts as none.
+    pub(super) fn read(state: &Path) -> Repairs {
+        let path = state.with_file_name(LAST_REPAIR);
+        let text = fs::read_to_string(&path).unwrap_or_default();
+        let last = Arc::new(Mutex::new(LastRepair::parse(&text)));
+        Repairs { path, last }
+    }
+
+    pub fn last(&self) -> Option<LastRepair> {
+        self.last.lock().clone()
+    }
+
+    /// The time until the next repair is allowed. Does not touch the disk.
+    pub fn wait(&self) -> Duration {
+        let age = self.last.lock().as_ref().map(LastRepair::age);
+        age.map_or(Duration::ZERO, |age| INTERVAL_MIN.saturating_sub(age))
+    }
+
+    /// Counts and logs a repair. Durable on return.
+    pub fn record(&self, why: &str) -> Result<LastRepair, StorageError> {
+        let count = self.last().map_or(0, |last| last.count).saturating_add(1);
+        let (unix_ms, why) = (now_ms(), why.to_owned());
+        let text = format!("{count}\n{unix_ms}\n{why}\n");
+        atomic_file::replace(&self.path, text.as_bytes())
+            .map_err(|e| StorageError::io("writing", &self.path, e))?;
+        tracing::error!(
+            "self-repair number {count}: {why}. This member replaces its data with a snapshot from the leader"
+        );
+        let last = LastRepair {
+            count,
+            unix_ms,
+            why,
+        };
+        *self.last.lock() = Some(last.clone());
+        Ok(last)
+    }
+}
+
+fn now_ms() -> i64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.map_or(0, |now| now.as_millis() as i64)
+}
