@@ -168,6 +168,11 @@ impl ElectionNet {
         }
     }
 
+    /// Closes the connection to a server, and forgets the last message. The next message dials the configured address.
+    pub fn disconnect(&self, peer: ServerId) {
+        self.shared.peers.lock().disconnect(peer);
+    }
+
     /// Installs new configurations. Rebinds if this server's election address changed.
     pub fn reconfigure(&self, committed: &Membership, last_seen: Option<&Membership>) {
         let id = self.shared.config.id;

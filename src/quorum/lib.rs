@@ -15,6 +15,7 @@ mod error;
 mod extensions;
 mod forwarded;
 pub mod health;
+mod identity;
 mod jitter;
 mod learner_master;
 mod links;
@@ -49,6 +50,7 @@ use config_files::ConfigFiles;
 use datatree::ops::members::Members;
 pub use error::JoinError;
 use extensions::{ExtensionState, Served};
+pub use identity::start_standalone;
 use learner_master::Masters;
 pub use listeners::Listeners;
 use metrics::LearnerQueueMetrics;
@@ -492,6 +494,8 @@ impl QuorumPeer {
     fn execute(self: &Arc<Self>, core: &mut Core, output: Output) {
         match output {
             Output::Notify(server, notification) => self.election.send(server, &notification),
+            Output::CloseElection(server) => self.election.disconnect(server),
+            Output::Foreign(server, other) => self.report_foreign(core, server, other),
             Output::Dial(server) => self.dial(core, server),
             Output::Send(link, mut packet) => {
                 self.announce_extensions(core, link, &mut packet);
@@ -579,6 +583,7 @@ impl QuorumPeer {
             }
             Output::Serve { epoch, upstream } => {
                 let status = core.peer.status();
+                self.report_exclusion(core);
                 core.times.serves(status, &self.pipeline.stats.metrics);
                 self.report_lost_writes(&core.peer);
                 if matches!(status, Status::Observing(_)) {

@@ -32,8 +32,8 @@ impl QuorumPeer {
         let committed = self.epochs.lock().committed();
         let mut core = self.core.lock();
         let status = core.peer.status();
-        if !core.peer.has_tree() {
-            // The tree is still being loaded after an interrupted snapshot, so try again later.
+        if !core.peer.has_tree() || core.peer.exclusion().is_some() {
+            // The tree is still being loaded after an interrupted snapshot, or is foreign, so try again later.
             self.reset_read_only_timer(&mut core, status);
         } else if status == Status::Looking {
             if let Some(committed) = committed {

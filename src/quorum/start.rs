@@ -17,7 +17,6 @@ use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Dialling, LinkLimits, Links};
 use pipeline::Pipeline;
 use pipeline::prep::Wake;
-use proto::identity::EnsembleId;
 use proto::membership::change;
 use storage::snapshot::Limits;
 use storage::{Epochs, LogHandle};
@@ -36,7 +35,7 @@ use crate::order::ZxidOrder;
 use crate::receive::IncomingSnapshot;
 use crate::sync_stream::fill_stubs;
 use crate::times::ElectionTimes;
-use crate::{Core, QuorumAdapter, QuorumPeer, QuorumPeerSettings, Stores};
+use crate::{Core, QuorumAdapter, QuorumPeer, QuorumPeerSettings, Stores, identity};
 
 /// How long an election waits for better votes after it has a quorum.
 const FINALIZE_WAIT_MS: u64 = 200;
@@ -67,7 +66,7 @@ pub(super) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
         snapshot_syncs_max: u64::from(ensemble.snapshot_syncs_max),
         diff_syncs_max: u64::from(ensemble.diff_syncs_max),
         epoch_wait_ms_max: ensemble.epoch_wait_ms_max.map(u64::from),
-        fresh_identity: EnsembleId(random_below(u64::MAX)),
+        fresh_identity: identity::fresh_identity(),
     }
 }
 
@@ -236,6 +235,7 @@ impl QuorumPeer {
             field_bytes_max: config.field_bytes_max(),
         };
         let began = Instant::now();
+        identity::start_as_member(&mut stores)?;
         let shape = shape(&stores.log)?;
         let mut durable = durable(&stores.epochs, shape.clone(), delivered);
         // The data may have been wiped while the dynamic configuration files were kept. The next reconfiguration needs
@@ -332,9 +332,10 @@ impl QuorumPeer {
                 let (from, notification) = inbox.recv().await;
                 member.yield_if_unused(&notification);
                 duplicates.check(&member, from, &notification);
-                member.input(Input::Notification(from, notification));
+                member.notified(from, notification);
             }
         });
+        self.report_exclusion(&mut self.core.lock());
         self.reset_read_only_timer(&mut self.core.lock(), Status::Looking);
         self.input(Input::Tick);
         self.runtime.spawn(self.clone().run_timer());

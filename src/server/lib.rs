@@ -149,12 +149,13 @@ fn runtime(config: &Config) -> io::Result<Runtime> {
 async fn join(
     config: &Config,
     pipeline: &Arc<Pipeline>,
-    stores: Stores,
+    mut stores: Stores,
     tls: &TlsContexts,
     auth: Option<Arc<PeerAuth>>,
 ) -> Result<Option<(Arc<QuorumPeer>, ElectionInbox)>, JoinError> {
     let Some(id) = config.server_id.filter(|_| config.is_distributed()) else {
         quorum::forget_initialize(&config.data_log_dir)?;
+        quorum::start_standalone(&mut stores)?;
         return Ok(None);
     };
     let (pipeline, security) = (pipeline.clone(), tls.peers.clone());

@@ -1,11 +1,107 @@
-//! The identity of an ensemble. Java has no counterpart.
+//! The identity of an ensemble, which keeps out members with the data of another ensemble.
+//!
+//! Zxids and epochs only compare histories of one ensemble. A volume from elsewhere may have higher ones, and would
+//! then replace everybody's tree. Java has no counterpart.
+//!
+//! ```text
+//!        a leader chooses one,              a quorum of Ferrokeeper
+//!        learners store it at NEWLEADER     voters has stored it
+//! none ---------------------------> tentative ------------------------> confirmed
+//!                                       ^                                   |
+//!                                       +---- the leader is a Java server --+
+//! ```
+//! Two members are **foreign** to each other if both identities are confirmed and differ. So Java servers and new,
+//! imported or upgraded members are never foreign. One history never has two confirmed identities: every voter stores
+//! the identity before it enters the epoch, and a later leader has entered that epoch or a later one. A Java leader
+//! breaks this chain, because the others may all be replaced while it leads. That is why its learners fall back to
+//! tentative.
+//!
+//! This module has the rules. `peer::foreign` applies them at the election port, and the roles at the quorum port.
 
-use proto::identity::{Identity, Trailer};
+use base::ids::{LinkId, ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
+use proto::identity::{EnsembleId, Identity, MemberRecord, StandaloneRun, Trailer};
+use proto::quorum::{PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
+use crate::Output;
 use crate::role::Ctx;
 
-/// A learner that has the leader's history takes over what the leader knows about the ensemble. Called at NEWLEADER,
-/// before the current epoch is written, and with each later trailer. `None`: the leader is a Java server.
+/// Why a member takes no part in the ensemble around it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Exclusion {
+    /// These voters are foreign, and the rest cannot form a quorum.
+    Outnumbered(Vec<ServerId>),
+    /// This ensemble was recovered from the member's ensemble.
+    Superseded(EnsembleId),
+}
+
+/// The identity in a trailer, if that identity is foreign to the owner of the record.
+pub fn foreign(own: &MemberRecord, other: Option<&Trailer>) -> Option<Identity> {
+    let other = other?.record.identity?;
+    is_foreign(own, other).then_some(other)
+}
+
+pub(super) fn is_foreign(own: &MemberRecord, other: Identity) -> bool {
+    confirmed(own).is_some() && contradicts(own, other)
+}
+
+/// Whether `other` is confirmed, and is not the identity in the record.
+fn contradicts(own: &MemberRecord, other: Identity) -> bool {
+    other.is_confirmed
+        && own.identity.is_some_and(|own| own.id != other.id)
+        && !is_enabled(InjectedBug::IdentityIgnored)
+}
+
+fn confirmed(record: &MemberRecord) -> Option<Identity> {
+    record.identity.filter(|identity| identity.is_confirmed)
+}
+
+/// The ensemble that was recovered from this member's ensemble, if the other member belongs to it or has heard of it.
+pub(super) fn successor(own: &MemberRecord, other: &MemberRecord) -> Option<EnsembleId> {
+    let (own, identity) = (confirmed(own)?.id, confirmed(other)?);
+    if is_enabled(InjectedBug::IdentityIgnored) {
+        None
+    } else if identity.id == own {
+        other.superseded_by
+    } else {
+        (identity.predecessor == Some(own)).then_some(identity.id)
+    }
+}
+
+/// A new leader stores the identity of its epoch. `brought` are the identities of the voters that have promised.
+pub(super) fn choose(brought: impl Iterator<Item = Identity>, ctx: &mut Ctx<'_>) {
+    let own = ctx.disk.record().identity;
+    let is_own = |identity: &Identity| own.is_some_and(|own| own.id == identity.id);
+    let best = brought
+        .chain(own)
+        .max_by_key(|identity| (identity.is_confirmed, is_own(identity)));
+    let chosen = best.unwrap_or(Identity {
+        id: ctx.config.fresh_identity,
+        is_confirmed: false,
+        predecessor: None,
+    });
+    ctx.disk
+        .update_record(|record| record.identity = Some(chosen), ctx.out);
+}
+
+/// A serving leader confirms its identity once the voters that have stored it form a quorum.
+pub(super) fn confirm(has_stored: impl Fn(ServerId) -> bool, ctx: &mut Ctx<'_>) {
+    let Some(own) = ctx.disk.record().identity else {
+        return;
+    };
+    if !own.is_confirmed && ctx.configs.met(has_stored) {
+        tracing::info!("the identity of this ensemble is {}", own.id);
+        let identity = Identity {
+            is_confirmed: true,
+            ..own
+        };
+        ctx.disk
+            .update_record(|record| record.identity = Some(identity), ctx.out);
+    }
+}
+
+/// A learner that has the leader's history takes over the leader's identity. Called at NEWLEADER, before the current
+/// epoch is written, and with each later trailer. `None`: the leader is a Java server.
 pub(super) fn learn(leader: Option<&Trailer>, ctx: &mut Ctx<'_>) {
     let tentative = |own| Identity {
         is_confirmed: false,
@@ -16,4 +112,74 @@ pub(super) fn learn(leader: Option<&Trailer>, ctx: &mut Ctx<'_>) {
         |record| record.identity = of_leader.or(record.identity.map(tentative)),
         ctx.out,
     );
+}
+
+/// Fails if the greeting is from a foreign learner. The caller closes the link.
+pub(super) fn check_greeting(
+    link: LinkId,
+    server: ServerId,
+    greeting: &QuorumPacket,
+    ctx: &mut Ctx<'_>,
+) -> Result<(), String> {
+    let Some(other) = foreign(ctx.disk.record(), greeting.trailer().as_ref()) else {
+        return Ok(());
+    };
+    ctx.out.push(Output::Foreign(server, other));
+    // The trailer tells the learner why. The packet offers no epoch.
+    let response = QuorumPacket::with_number(PacketKind::LEADERINFO, 0, PROTOCOL_VERSION);
+    ctx.send(link, response.with_trailer(&ctx.disk.trailer()));
+    Err(belongs_to(server, other))
+}
+
+/// Fails if a leader must not replace this learner's history, although the greeting was accepted. The leader may have
+/// chosen or confirmed its identity since, or may be about to confirm it. Only a leader that serves with a tentative
+/// identity, as among Java servers, takes any learner.
+pub(super) fn check_sync(
+    server: ServerId,
+    learner: Option<&Trailer>,
+    is_serving: bool,
+    own: &MemberRecord,
+) -> Result<(), String> {
+    match learner.and_then(|trailer| trailer.record.identity) {
+        Some(other) if is_foreign(own, other) || (!is_serving && contradicts(own, other)) => {
+            Err(belongs_to(server, other))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn belongs_to(server: ServerId, other: Identity) -> String {
+    format!("server {server} belongs to another ensemble, {}", other.id)
+}
+
+/// The record for a server that starts standalone, with a log that ends at `last`. The identity is drawn now, so that
+/// copies of the data directory can form an ensemble together.
+pub fn start_standalone(record: &MemberRecord, fresh: EnsembleId, last: Zxid) -> MemberRecord {
+    let run = StandaloneRun {
+        id: fresh,
+        began_at: last,
+    };
+    MemberRecord {
+        standalone: record.standalone.or(Some(run)),
+        ..record.clone()
+    }
+}
+
+/// The record for a server that starts as a member. If the server has logged anything standalone, its history is a new
+/// one: the former ensemble uses the same zxids for other transactions.
+pub fn start_as_member(record: &MemberRecord, last: Zxid) -> MemberRecord {
+    match record.standalone {
+        Some(run) if run.began_at != last => MemberRecord {
+            identity: Some(Identity {
+                id: run.id,
+                is_confirmed: true,
+                predecessor: None,
+            }),
+            ..MemberRecord::default()
+        },
+        _ => MemberRecord {
+            standalone: None,
+            ..record.clone()
+        },
+    }
 }

@@ -23,6 +23,7 @@ mod syncs;
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use proto::identity::Identity;
 use proto::membership::Membership;
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
 use reconfig::Overlap;
@@ -32,7 +33,7 @@ use crate::election::Counting;
 use crate::learner_link::{LearnerLink, Phase as LinkPhase, syncs_under_way};
 use crate::proposals::Proposals;
 use crate::role::{Ctx, End};
-use crate::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Txn, Write};
+use crate::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Txn, Write, identity};
 
 #[derive(Debug)]
 pub(super) struct Leader {
@@ -50,6 +51,8 @@ pub(super) struct Leader {
     epochs_from: BTreeSet<ServerId>,
     promises_from: BTreeSet<ServerId>,
     history_at: BTreeSet<ServerId>,
+    /// The identities of the voters that accepted the new epoch, whose links may have closed since.
+    identities: BTreeMap<ServerId, Identity>,
     /// When a voter that elected this server first withdrew its vote.
     vote_withdrawn_at: Option<Timestamp>,
     /// When a voter first reported a more recent history than this server's.
@@ -119,6 +122,7 @@ impl Leader {
             epochs_from: own.clone(),
             promises_from: own,
             history_at: BTreeSet::new(),
+            identities: BTreeMap::new(),
             vote_withdrawn_at: None,
             newer_history_at: None,
             grace_ms: (ctx.config.tick_ms / 2) << attempts.min(16),
@@ -348,6 +352,7 @@ impl Leader {
             }
             Phase::CollectingPromises if enough(&self.promises_from, ctx) => {
                 self.enter(Phase::EnteringEpoch, ctx);
+                identity::choose(self.identities.values().copied(), ctx);
                 ctx.disk.write(Write::CurrentEpoch(self.epoch), ctx.out);
             }
             Phase::Synchronising if ctx.configs.met(|id| self.history_at.contains(&id)) => {
@@ -372,6 +377,7 @@ impl Leader {
             "a leader serves in its current epoch"
         );
         ctx.disk.commit(history, ctx.out);
+        self.confirm_identity(ctx);
         if let Some(config) = ctx.configs.newer().cloned() {
             let designated = self.designated(history, &config, ctx);
             ctx.configs.commit(config, ctx.disk, ctx.out);
@@ -398,6 +404,7 @@ impl Leader {
             self.disconnect_silent(ctx);
             self.disconnect_laggards(ctx);
             self.resolve_id_conflicts(ctx)?;
+            self.confirm_identity(ctx);
             self.ping(|_| true, ctx);
             self.check_quorum(ctx)?;
             self.check_own_disk(ctx)?;

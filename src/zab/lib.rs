@@ -178,6 +178,11 @@ pub enum Output {
     /// Send this to the server's election port, connecting first if necessary. Replaces an older message that is still
     /// queued.
     Notify(ServerId, Notification),
+    /// Close the connection to the server's election port, and forget the last message. A foreign server holds that
+    /// connection, so the next message has to go to the configured address.
+    CloseElection(ServerId),
+    /// A server with this id and a foreign identity was turned away.
+    Foreign(ServerId, Identity),
     /// Connect to that server's quorum port, retrying for as long as [`PeerConfig::connect_limit`] allows. A new `Dial`
     /// replaces the current one, and [`Output::Became`] cancels it.
     Dial(ServerId),

@@ -22,7 +22,7 @@ use crate::learner_link::{
 };
 use crate::proposals::Proposals;
 use crate::role::{Ctx, simple};
-use crate::{HistoryForm, LearnerStatus, Output, PeerConfig, Timestamp, Txn};
+use crate::{HistoryForm, LearnerStatus, Output, PeerConfig, Timestamp, Txn, identity};
 
 #[derive(Debug)]
 pub(super) struct ObserverMaster {
@@ -277,6 +277,7 @@ impl ObserverMaster {
                 ServerId(self.anonymous)
             }
         };
+        identity::check_greeting(link, server, packet, ctx)?;
         if let Some((older, old)) = of_server(&self.links, server) {
             if old.is_live()
                 && let Some(observer) = self.links.get_mut(&link)

@@ -3,6 +3,7 @@
 //! Must not know how a role works. Only this module ends a role and starts the next. In between it waits for all disk
 //! writes to complete, so that each role starts with a stable log (ZOOKEEPER-4712). Corresponds to Java's `QuorumPeer`.
 
+mod foreign;
 mod injected_bugs;
 mod voters;
 
@@ -11,7 +12,7 @@ use std::collections::BTreeMap;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, injected, is_enabled};
 use proto::election::{Notification, PeerState};
-use proto::identity::MemberRecord;
+use proto::identity::{Identity, MemberRecord};
 use proto::membership::Membership;
 
 use crate::configs::Configs;
@@ -45,6 +46,8 @@ pub struct Peer {
     deserted: u64,
     /// How often this server started leading since it last served.
     attempts: u32,
+    /// The listed servers whose last notification was foreign.
+    foreign: BTreeMap<ServerId, Identity>,
 }
 
 type DeferredNotifications = BTreeMap<ServerId, Notification>;
@@ -123,6 +126,7 @@ impl Peer {
             stepped_down: None,
             deserted: 0,
             attempts: 0,
+            foreign: BTreeMap::new(),
         }
     }
 
@@ -175,7 +179,10 @@ impl Peer {
     fn take(&mut self, now: Timestamp, input: Input, out: &mut Vec<Output>) -> Result<(), End> {
         match input {
             Input::Tick => return self.tick(now, out),
-            Input::Notification(from, notification) => {
+            Input::Notification(from, mut notification) => {
+                if !self.screen(now, from, &mut notification, out)? {
+                    return Ok(());
+                }
                 let looks = notification.state == PeerState::Looking;
                 let vote = Vote::of(&notification);
                 self.heard(now, from, notification, out);
@@ -462,6 +469,10 @@ impl Peer {
         let Role::Settling(next, deferred) = role else {
             return;
         };
+        if self.disk.record().superseded_by.is_some() {
+            // No role follows, and the server only responds with refusals.
+            return self.election.pause();
+        }
         match next {
             Next::LookIn(pause_ms) => {
                 self.role = Role::Pausing(now.after(pause_ms), deferred);

@@ -93,6 +93,16 @@ impl Peers {
         }
     }
 
+    /// Resending the last message would provoke the same response, and so another disconnect.
+    pub(super) fn disconnect(&mut self, peer: ServerId) {
+        if let Some(slot) = self.slots.get_mut(&peer) {
+            slot.last = None;
+            if let Some(worker) = slot.worker.take() {
+                worker.stop.notify_one();
+            }
+        }
+    }
+
     pub(super) fn is_connected(&self, peer: ServerId) -> bool {
         let slot = self.slots.get(&peer);
         slot.is_some_and(|slot| slot.worker.is_some())
@@ -296,6 +306,19 @@ mod tests {
         assert_eq!(hears(&mut peers), None, "nor what waited for it");
         peers.post(PEER, frame(3), true);
         assert_eq!(hears(&mut peers), Some(frame(3)));
+    }
+
+    #[test]
+    fn disconnect_makes_the_next_message_dial() {
+        let mut peers = Peers::new(ME);
+        peers.post(PEER, frame(1), true);
+        let first = peers.begin_connection(PEER, true).unwrap();
+        peers.next_frame(PEER, &first);
+        peers.disconnect(PEER);
+        let second = peers.begin_connection(PEER, true).unwrap();
+        assert_eq!(peers.next_frame(PEER, &second), None);
+        peers.disconnect(PEER);
+        assert!(peers.post(PEER, frame(2), true));
     }
 
     #[test]

@@ -70,6 +70,7 @@ impl World {
                 let (wire, side) = WireId::of(link);
                 self.break_wire_end(wire, side);
             }
+            Output::CloseElection(_) | Output::Foreign(..) => {}
             Output::Stop(reason) => self
                 .oracle
                 .fail("stop", format!("server {node} stopped: {reason}")),

@@ -10,7 +10,7 @@ use crate::learner_link::{
     IdConflict, LearnerLink, Phase as LinkPhase, decided_id_conflicts, may_sync, of_server,
 };
 use crate::role::{Ctx, End, simple};
-use crate::{HistoryForm, Output, Timestamp};
+use crate::{HistoryForm, Output, Timestamp, identity};
 
 impl Leader {
     pub(super) fn greeted(
@@ -33,6 +33,7 @@ impl Leader {
                 ServerId(self.anonymous)
             }
         };
+        identity::check_greeting(link, server, packet, ctx)?;
         let accepted = Zxid(packet.zxid).epoch();
         if accepted.0 >= i64::from(i32::MAX) {
             return Err("its acceptedEpoch is already at the maximum".to_owned());
@@ -154,12 +155,29 @@ impl Leader {
             }
             if !learner.is_observer && (is_excused || zxid != Zxid(-1)) {
                 self.promises_from.insert(learner.server);
+                let brought = learner
+                    .trailer
+                    .as_ref()
+                    .and_then(|trailer| trailer.record.identity);
+                self.identities
+                    .extend(brought.map(|identity| (learner.server, identity)));
             }
         }
         if matches!(self.phase, Phase::Synchronising | Phase::Serving) {
             self.begin_sync(link, zxid, ctx)?;
         }
         Ok(())
+    }
+
+    /// A Ferrokeeper learner stores the identity before it acknowledges NEWLEADER.
+    pub(super) fn confirm_identity(&self, ctx: &mut Ctx<'_>) {
+        let has_stored = |id: ServerId| {
+            let learner = of_server(&self.links, id).map(|(_, learner)| learner);
+            id == self.id || learner.is_some_and(|link| link.is_synced() && link.trailer.is_some())
+        };
+        if self.phase == Phase::Serving {
+            identity::confirm(has_stored, ctx);
+        }
     }
 
     /// The last committed zxid that can be read from the log. Before this server serves, that is the end of the log.
@@ -181,6 +199,8 @@ impl Leader {
             _ => ctx.plan_first_sync(zxid, end),
         };
         if let Some(learner) = self.links.get(&link) {
+            let (trailer, is_serving) = (learner.trailer.as_ref(), self.phase == Phase::Serving);
+            identity::check_sync(learner.server, trailer, is_serving, ctx.disk.record())?;
             may_sync(learner, plan, self.links.values(), ctx.config)?;
             tracing::info!("{learner} joins, and {}", plan.told(end));
         }

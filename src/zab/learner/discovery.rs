@@ -8,7 +8,7 @@ use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 use super::syncing::Sync;
 use super::{Learner, Phase};
 use crate::role::{Ctx, End, packet_out_of_place};
-use crate::{Output, Write};
+use crate::{Output, Write, identity};
 
 impl Learner {
     pub(crate) fn connected(&mut self, to: ServerId, link: LinkId, ctx: &mut Ctx<'_>) {
@@ -42,6 +42,10 @@ impl Learner {
     ) -> Result<(), End> {
         if packet.kind != PacketKind::LEADERINFO {
             return packet_out_of_place(packet, "waiting for LEADERINFO");
+        }
+        if let Some(other) = identity::foreign(ctx.disk.record(), packet.trailer().as_ref()) {
+            ctx.out.push(Output::Foreign(self.leader, other));
+            return Err(End::LookLater(identity::belongs_to(self.leader, other)));
         }
         let epoch = Zxid(packet.zxid).epoch();
         let accepted = ctx.disk.accepted_epoch();

@@ -256,6 +256,8 @@ fn line(output: &Output) -> Option<String> {
     };
     Some(match output {
         Output::Notify(..) | Output::Configure { .. } | Output::Synced(_) => return None,
+        Output::CloseElection(server) => format!("close election {server}"),
+        Output::Foreign(server, _) => format!("foreign {server}"),
         Output::Dial(to) => format!("dial {to}"),
         Output::Send(link, packet) => {
             let number = match packet.kind {
