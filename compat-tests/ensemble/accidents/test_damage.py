@@ -1,0 +1,144 @@
+"""A member with damaged files repairs itself, and data that may be the last copy of a write is kept aside."""
+
+import shutil
+
+from harness.server import ferrokeeper
+from operations.admin import prometheus
+
+NODES = {f"node-{number}" for number in range(100)}
+THREE = ["ferrokeeper"] * 3
+
+
+def create_nodes(server):
+    session = server.session()
+    for name in sorted(NODES):
+        session.create(f"/{name}", bytes(100))
+
+
+def assert_nodes(ensemble, nodes):
+    for member in ensemble:
+        session = member.session()
+        session.sync()
+        assert set(session.children("/")) - {"zookeeper"} == nodes, member
+
+
+def damage_log(server):
+    """Overwrites the path of one transaction in place, so that a running server reads the damage too."""
+    damaged = False
+    for file in (server.data / "ferrokeeper/log").glob("**/db/0*"):
+        if (offset := file.read_bytes().find(b"/node-50")) >= 0:
+            with open(file, "r+b") as opened:
+                opened.seek(offset)
+                opened.write(b"damaged!")
+            damaged = True
+    assert damaged
+
+
+def quarantine(server):
+    return server.data / "ferrokeeper/quarantine"
+
+
+def test_member_with_a_damaged_log_repairs_itself_and_loses_no_write(start_ensemble):
+    ensemble = start_ensemble(THREE)
+    leader, (damaged, lagging) = ensemble.leader(), ensemble.followers()
+    lagging.kill()
+    create_nodes(leader)
+    leader.kill()
+    damaged.kill()
+    damage_log(damaged)
+
+    damaged.settings |= prometheus.settings()
+    damaged.configure()
+    damaged.spawn()
+    lagging.spawn()
+    assert "the log" in damaged.wait_alarm("repaired")
+    damaged.wait_alarm("lost_data")
+    # Only the old leader has the nodes, so these two must not form a quorum.
+    lagging.wait_alarm("no_quorum")
+    assert (damaged.mode(), lagging.mode()) == (None, None)
+    leader.spawn()
+    ensemble.wait_serving()
+    assert_nodes(ensemble, NODES)
+    assert prometheus.scrape(damaged).samples["ferrokeeper_repairs_total"] == 1
+    assert "/node-49" in ferrokeeper("log", quarantine(damaged) / "damaged")
+    assert not quarantine(lagging).exists()
+
+    damaged.kill()
+    for mark in (damaged.data / "ferrokeeper/log").glob("**/ack-mark"):
+        mark.write_bytes(b"damaged!")
+    assert damaged.spawn().wait_exit() == 1
+    assert "less than an hour ago" in damaged.log()
+
+
+def test_leader_that_finds_damage_while_serving_a_learner_repairs_itself(start_ensemble):
+    ensemble = start_ensemble(THREE)
+    lagging = ensemble.followers()[0]
+    ensemble.wait_equal_zxid()
+    lagging.kill()
+    create_nodes(ensemble.leader())
+    # A restart moves the log from memory into a table, which is read from the disk.
+    others = ensemble.running()
+    for member in others:
+        member.stop()
+    for member in others:
+        member.spawn()
+    ensemble.wait_serving()
+    leader = ensemble.leader()
+    damage_log(leader)
+
+    lagging.spawn()
+    leader.wait_alarm("repaired")
+    ensemble.wait_serving()
+    assert_nodes(ensemble, NODES)
+    assert "restarting for a self-repair" in leader.log()
+
+
+def test_standalone_server_with_a_damaged_log_refuses_to_start(start_server):
+    server = start_server(kind="ferrokeeper")
+    create_nodes(server)
+    server.kill()
+    damage_log(server)
+    assert server.spawn().wait_exit() == 1
+    assert "`ferrokeeper restore`" in server.log()
+    assert not quarantine(server).exists()
+
+
+def test_committed_writes_that_the_leader_lacks_are_kept_aside(start_ensemble, sandbox):
+    ensemble = start_ensemble(THREE)
+    old_leader, (reverted, lagging) = ensemble.leader(), ensemble.followers()
+    old_leader.session().create("/before")
+    ensemble.wait_equal_zxid()
+    reverted.stop()
+    old_volume = shutil.copytree(reverted.data, sandbox.path / "volume", ignore=shutil.ignore_patterns("ballast"))
+    reverted.spawn()
+    ensemble.wait_serving()
+    lagging.kill()
+    create_nodes(old_leader)
+    old_leader.stop()
+    reverted.kill()
+    shutil.rmtree(reverted.data)
+    old_volume.rename(reverted.data)
+
+    reverted.spawn()
+    lagging.spawn()
+    ensemble.wait_serving()
+    ensemble.leader().session().create("/after")
+    old_leader.spawn()
+    ensemble.wait_serving()
+    assert_nodes(ensemble, {"before", "after"})
+    copy = quarantine(old_leader) / "replaced"
+    assert "the leader lacks" in (copy / "reason").read_text()
+    assert "/node-99" in ferrokeeper("log", copy)
+
+
+def test_snapshot_that_loses_nothing_leaves_no_copy(start_ensemble):
+    ensemble = start_ensemble(THREE, settings={"forceSnapshotSync": "true"})
+    old_leader = ensemble.leader()
+    create_nodes(old_leader)
+    old_leader.stop()
+    ensemble.wait_serving()
+    ensemble.leader().session().create("/after")
+    old_leader.spawn().wait_log("the leader sends SNAP")
+    ensemble.wait_serving()
+    assert_nodes(ensemble, NODES | {"after"})
+    assert not any(quarantine(member).exists() for member in ensemble)
