@@ -1,6 +1,6 @@
 //! The conditions that need an operator's attention. Each server has one list, which the log, `ferrokeeper status`, the
-//! dashboard and the metrics all show. Whoever detects a condition raises the alarm, and clears the alarm again. Java
-//! has no equivalent.
+//! dashboard and the metrics all show. The module that detects a condition raises and clears the alarm. Java has no
+//! equivalent.
 //!
 //! The list's lock is a leaf, so alarms may be raised under any other lock. Nothing here belongs on the request path.
 
