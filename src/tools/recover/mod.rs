@@ -136,9 +136,6 @@ fn propose(
     marker: i64,
 ) -> Result<Proposal, ServerError> {
     let last = Zxid(log.last_zxid());
-    if last == Zxid::ZERO {
-        return Err(no_data(config));
-    }
     let mut kept = match options.keep.as_slice() {
         [] => None,
         keep if keep.contains(&id) => Some(members::shrink(config, keep)?),
@@ -168,6 +165,8 @@ fn propose(
         kept = voters
             .map(|voters| members::shrink(config, voters))
             .transpose()?;
+    } else if last == Zxid::ZERO {
+        return Err(no_data(config));
     } else {
         let objection = survey.objection(&config.membership, kept.as_ref());
         if let Some(objection) = objection.filter(|_| !options.force) {
