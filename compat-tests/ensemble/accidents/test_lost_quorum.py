@@ -1,0 +1,218 @@
+"""A majority is lost for good: `ferrokeeper ensemble recover`, the backup of a survivor, and a restored ensemble."""
+
+import re
+import shutil
+
+import pytest
+
+from harness.project import FERROKEEPER
+from harness.server import SUPER_PASSWORD, ferrokeeper
+from harness.waiting import eventually
+from harness.wire import CREATE, create_body
+
+RECONFIG = {"reconfigEnabled": "true", "standaloneEnabled": "false"}
+
+
+def start(sandbox, voters=3, observers=0, settings=None):
+    """An ensemble in which every member has /kept."""
+    ensemble = sandbox.ensemble(["ferrokeeper"] * voters, ["ferrokeeper"] * observers, settings)
+    create(ensemble, "/kept")
+    return ensemble
+
+
+def create(ensemble, path):
+    ensemble.leader().connect().create(path)
+    ensemble.wait_equal_zxid()
+
+
+def lose(*members):
+    for member in members:
+        member.kill()
+    for member in members:
+        member.wipe()
+
+
+def recover(member, *options):
+    return ferrokeeper("ensemble", "recover", member.config, "--yes", *options)
+
+
+def refusal(sandbox, member, *options, answer="yes\n"):
+    done = sandbox.run([FERROKEEPER, "ensemble", "recover", member.config, *options], check=False, input=answer)
+    assert done.returncode == 1, done
+    return done.stderr
+
+
+def wait_looking(member):
+    eventually(f"{member} to run without a leader", lambda: "not currently" in (member.four_letter("srvr") or ""))
+
+
+def wait_znodes(members, *names):
+    """Waits until these are the children of the root at each member."""
+    for member in members:
+
+        def children():
+            member.must_run()
+            if not member.mode():
+                return None
+            session = member.session()
+            found = set(session.children("/"))
+            session.close()
+            return found - {"zookeeper"}
+
+        eventually(lambda: f"{names} at {member}, not {children()}", lambda: children() == set(names), interval=0.1)
+
+
+def test_uncommitted_end_of_the_log_is_reported_by_backup_and_kept_by_recover(sandbox):
+    ensemble = start(sandbox, settings={"syncLimit": 120})
+    survivor, *others = ensemble.leader(), *ensemble.followers()
+    client = survivor.connect()
+    client.create("/lock", flags=1)
+    for member in others:
+        member.pause()
+    # The survivor cannot tell this write from one that the others have acknowledged.
+    client.send(CREATE, create_body("/tail", b"", 0))
+    eventually("the write in the log", lambda: survivor.on_disk(b"/tail"))
+    survivor.kill()
+    lose(*others)
+
+    assert re.search(r"left out: the last [1-9]", ferrokeeper("backup", survivor.config, sandbox.path / "backup"))
+    assert re.search(r"Included: [1-9]", recover(survivor))
+    # A bare quorum, because all voters together need no recovery.
+    wait_znodes([survivor.spawn(), others[0].spawn()], "kept", "tail")
+    # A client that has seen zxids that are lost now is not turned away.
+    survivor.connect(last_zxid=client.last_zxid + (100 << 32)).create("/new")
+
+
+@pytest.mark.parametrize("autocreate", ["true", "false"])
+def test_restored_and_recovered_member_leads_an_empty_one(sandbox, autocreate):
+    ensemble = start(sandbox)
+    ferrokeeper("backup", ensemble[1].config, sandbox.path / "backup")
+    lose(*ensemble)
+    for member in ensemble:
+        member.settings["db.autocreate"] = autocreate
+        member.configure()
+    ferrokeeper("restore", sandbox.path / "backup", ensemble[1].config)
+    recover(ensemble[1])
+    wait_znodes([ensemble[3].spawn(), ensemble[1].spawn()], "kept")
+
+
+def test_restored_ensemble_serves_without_autocreate_once_all_members_run(sandbox):
+    ensemble = start(sandbox)
+    ferrokeeper("backup", ensemble[1].config, sandbox.path / "backup")
+    lose(*ensemble)
+    ferrokeeper("restore", sandbox.path / "backup", ensemble[1].config)
+    for member in ensemble:
+        member.settings["db.autocreate"] = "false"
+        member.configure()
+        member.spawn()
+    wait_znodes(ensemble, "kept")
+
+
+def test_unused_ensemble_of_empty_members_yields(sandbox):
+    ensemble = start(sandbox)
+    ensemble[1].kill()
+    lose(ensemble[2], ensemble[3])
+    ensemble.wait_serving(ensemble[2].spawn(), ensemble[3].spawn())
+    # More transactions than the survivor has, in the same epoch.
+    for _ in range(5):
+        ensemble[2].connect().close()
+    ensemble.wait_equal_zxid()
+    recover(ensemble[1])
+    ensemble[1].spawn()
+    wait_znodes(ensemble, "kept")
+
+
+def test_ensemble_with_writes_does_not_yield(sandbox):
+    ensemble = start(sandbox)
+    ensemble[1].kill()
+    lose(ensemble[2], ensemble[3])
+    recover(ensemble[1])
+    ensemble.wait_serving(ensemble[2].spawn(), ensemble[3].spawn())
+    create(ensemble, "/meanwhile")
+    assert "is serving another ensemble" in refusal(sandbox, ensemble[1])
+    ensemble[1].spawn()
+    for member in (ensemble[2], ensemble[3]):
+        member.wait_alarm("foreign_member")
+    wait_znodes([ensemble[2], ensemble[3]], "meanwhile")
+    assert ensemble[1].mode() is None
+
+
+def test_refusals(sandbox):
+    ensemble = start(sandbox, voters=5)
+    assert "this server is running" in refusal(sandbox, ensemble[1])
+    ensemble[1].stop()
+    assert "the quorum is not lost" in refusal(sandbox, ensemble[1])
+    create(ensemble, "/later")
+    lose(ensemble[3], ensemble[4], ensemble[5])
+    wait_looking(ensemble[2])
+    assert "has no data" in refusal(sandbox, ensemble[3])
+    assert "server 2 is ahead" in refusal(sandbox, ensemble[1])
+    assert "will continue from" in recover(ensemble[2], "--dry-run")
+
+    ensemble[2].stop()
+    assert "server 1 may be ahead" in refusal(sandbox, ensemble[2], "--keep", "1,2")
+    assert "must name this server" in refusal(sandbox, ensemble[2], "--keep", "1")
+    identity = ensemble[2].data / "ferrokeeper/state/identity"
+    before = identity.read_bytes()
+    for answer in ("", "no\n"):
+        assert "nothing was changed" in refusal(sandbox, ensemble[2], answer=answer)
+    assert identity.read_bytes() == before
+
+
+def test_old_members_cannot_undo_a_recovery(sandbox):
+    ensemble = start(sandbox)
+    survivor, replaced, old = ensemble
+    survivor.kill()
+    create(ensemble, "/lost")
+    ensemble.kill()
+    disk = shutil.move(replaced.data / "ferrokeeper", sandbox.path / "old-disk")
+    recover(survivor)
+    wait_znodes([survivor.spawn(), replaced.spawn()], "kept")
+    create(ensemble, "/new")
+
+    old.spawn().wait_alarm("foreign_data")
+    wait_znodes([survivor, replaced], "kept", "new")
+    assert "/lost" in ferrokeeper("log", old.config)
+
+    # The two old members are a majority, but one of them has heard of the recovery.
+    ensemble.kill()
+    replaced.wipe()
+    shutil.move(disk, replaced.data / "ferrokeeper")
+    old.spawn()
+    replaced.spawn().wait_alarm("foreign_data")
+    assert (old.mode(), replaced.mode()) == (None, None)
+
+
+@pytest.mark.parametrize("settings", [{}, RECONFIG], ids=["static", "dynamic"])
+def test_observers_at_a_second_site_become_the_ensemble(sandbox, settings):
+    ensemble = start(sandbox, observers=2, settings=settings)
+    first, second = ensemble.observers()
+    lose(*ensemble.participants())
+    wait_looking(second)
+    first.stop()
+    assert "--keep 4" in refusal(sandbox, first)
+    recover(first, "--keep", "4,5")
+    wait_looking(first.spawn())
+    second.stop()
+    assert "will join" in recover(second, "--keep", "4,5")
+    second.spawn()
+    wait_znodes([first, second], "kept")
+    create(ensemble, "/new")
+
+    # Nothing of the recovery is needed again.
+    ensemble.kill()
+    wait_znodes([first.spawn(), second.spawn()], "kept", "new")
+    assert {first.mode(), second.mode()} == {"leader", "follower"}
+
+
+def test_sole_survivor_grows_again_by_reconfiguration(sandbox):
+    ensemble = start(sandbox, settings={"reconfigEnabled": "true"})
+    survivor, empty = ensemble[1], ensemble[2]
+    ensemble.kill()
+    recover(survivor, "--keep", "1")
+    wait_znodes([survivor.spawn()], "kept")
+    empty.wipe()
+    empty.configure([survivor, empty])
+    wait_znodes([empty.spawn()], "kept")
+    survivor.session(auth=SUPER_PASSWORD).reconfig(joining=empty.line)
+    eventually("the new voter", lambda: f"server.{empty.sid}=" in survivor.four_letter("conf"))
