@@ -81,6 +81,9 @@ def test_interrupted_snapshot_loses_nothing(sandbox, end):
         follower.stop() if end == "follower stops" else follower.kill()
         leader.kill()
         follower.spawn()
+    # Members that lost their data vote only when all voters are present.
+    leader.wipe()
+    leader.spawn()
     other.spawn()
     ensemble.wait_serving()
     assert ensemble.leader() is follower

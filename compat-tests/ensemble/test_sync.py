@@ -145,13 +145,15 @@ def test_leader_killed_during_snap(start_scenario):
     for number in range(LARGE_ZNODES):
         session.ensure(f"/large/{number}", os.urandom(LARGE_ZNODE_BYTES))
     session.close()
-    wiped = []
+    interrupted = []
     for _ in range(2):
         leader = ensemble.leader()
-        follower = next(server for server in ensemble.followers() if server not in wiped)
-        wiped.append(follower)
+        follower = next(server for server in ensemble.followers() if server not in interrupted)
+        interrupted.append(follower)
         follower.kill()
-        follower.wipe()
+        # Without its data, a Ferrokeeper member would not vote for the next leader.
+        if follower.kind != "ferrokeeper":
+            follower.wipe()
         scenario.progress()
         follower.spawn()
         pause_during_snapshot(follower, leader)

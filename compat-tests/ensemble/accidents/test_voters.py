@@ -1,0 +1,107 @@
+"""Members that come back without their data, and a candidate that nobody reaches."""
+
+import socket
+
+from harness.ports import free_port
+from harness.server import ferrokeeper
+from harness.waiting import eventually
+
+THREE = ["ferrokeeper"] * 3
+
+
+def wait_stored(member, line):
+    record = member.data / "ferrokeeper/state/identity"
+    eventually(f"{line} in {record}", lambda: record.exists() and line in record.read_text().splitlines())
+
+
+def wait_until_all_know_each_other(ensemble):
+    for member in ensemble:
+        wait_stored(member, "had-data=1,2,3")
+
+
+def assert_all_have(ensemble, path):
+    for member in ensemble:
+        session = member.session()
+        session.sync()
+        assert session.exists(path), f"{member} lacks {path}"
+        session.close()
+
+
+def test_wiped_member_does_not_help_a_lagging_member_to_lead(sandbox):
+    ensemble = sandbox.ensemble(THREE)
+    leader, (wiped, lagging) = ensemble.leader(), ensemble.followers()
+    wait_until_all_know_each_other(ensemble)
+    lagging.kill()
+    leader.session().create("/acknowledged")
+    ensemble.kill()
+    wiped.wipe()
+
+    wiped.spawn()
+    lagging.spawn()
+    assert "does not vote" in wiped.wait_alarm("lost_data")
+    assert (wiped.mode(), lagging.mode()) == (None, None)
+
+    leader.spawn()
+    ensemble.wait_serving()
+    assert_all_have(ensemble, "/acknowledged")
+    assert not {"lost_data", "data_may_be_lost"} & {name for member in ensemble for name in member.alarms()}
+
+    leader.kill()
+    ensemble.leader().session().create("/votes-again")
+
+
+def test_two_wiped_members_remember_their_loss_and_follow_the_survivor(sandbox):
+    ensemble = sandbox.ensemble(THREE)
+    survivor, *wiped = ensemble
+    wait_until_all_know_each_other(ensemble)
+    survivor.session().create("/precious")
+    ensemble.kill()
+    survivor.spawn()
+    for member in wiped:
+        member.wipe()
+        wait_stored(member.spawn(), "lost-data=true")
+        member.kill()
+    survivor.kill()
+
+    for member in wiped:
+        member.spawn().wait_alarm("lost_data")
+    survivor.spawn()
+    ensemble.wait_serving()
+    assert ensemble.leader() is survivor
+    assert_all_have(ensemble, "/precious")
+    assert "best history" in survivor.wait_alarm("data_may_be_lost")
+
+
+def test_restored_ensemble_serves_without_autocreate(sandbox):
+    ensemble = sandbox.ensemble(THREE)
+    restored, backup = ensemble[1], sandbox.path / "backup"
+    restored.session().create("/saved")
+    restored.stop()
+    ferrokeeper("backup", restored.config, backup)
+    ensemble.kill()
+    for member in ensemble:
+        member.wipe()
+        member.settings["db.autocreate"] = "false"
+        member.configure()
+
+    ferrokeeper("restore", backup, restored.config)
+    for member in ensemble:
+        member.spawn()
+    ensemble.wait_serving()
+    assert_all_have(ensemble, "/saved")
+
+
+def test_candidate_that_nobody_reaches_lets_another_member_lead(sandbox):
+    ensemble = sandbox.ensemble(THREE, settings={"tickTime": 200, "initLimit": 10, "syncLimit": 50}, start=False)
+    *others, hidden = ensemble
+    hidden.configure()
+    # The others connect to a port that accepts connections, and never responds.
+    with socket.create_server(("127.0.0.1", free_port())) as silent:
+        hidden.quorum_port = silent.getsockname()[1]
+        for member in others:
+            member.configure()
+        # The only quorum includes the hidden member, which wins by its id.
+        ensemble.wait_serving(hidden.spawn(), others[0].spawn())
+        assert ensemble.leader() is others[0]
+        assert "Check that they can reach this server's quorum port" in hidden.log()
+        hidden.session().create("/served")
