@@ -55,6 +55,10 @@ impl QuorumPeer {
     }
 
     pub(super) fn serve_read_only(&self) {
+        if self.core.lock().peer.record().has_lost_data {
+            tracing::warn!("not serving read-only: this member has lost its data");
+            return;
+        }
         if self.epochs.lock().is_fuzzy() {
             tracing::warn!(
                 "not serving read-only: the synchronisation with the last leader is incomplete"

@@ -327,7 +327,7 @@ impl Peer {
             }
             return;
         }
-        self.hear_who_had_data(now, from, &said, out);
+        self.hear_who_had_data(from, &said, out);
         self.election.set_trailer(self.disk.trailer());
         let mut outcome = self.election.on_notification(now, from, &said, out);
         if let Some(Outcome::NewerConfig(config)) = outcome {

@@ -72,6 +72,20 @@ def test_two_wiped_members_remember_their_loss_and_follow_the_survivor(sandbox):
     assert "best history" in survivor.wait_alarm("data_may_be_lost")
 
 
+def test_wiped_member_stops_serving_its_empty_tree_read_only(sandbox):
+    ensemble = sandbox.ensemble(THREE, settings={"readonlymode.enabled": "true"})
+    witness, wiped, _ = ensemble
+    wait_until_all_know_each_other(ensemble)
+    ensemble.kill()
+    wiped.wipe()
+    wiped.spawn()
+    eventually("the empty member to be read-only", lambda: wiped.mode() == "read-only")
+
+    witness.spawn()
+    wiped.wait_log("not serving read-only: this member has lost its data")
+    assert wiped.mode() is None
+
+
 def test_restored_ensemble_serves_without_autocreate(sandbox):
     ensemble = sandbox.ensemble(THREE)
     restored, backup = ensemble[1], sandbox.path / "backup"

@@ -17,13 +17,12 @@ use proto::election::Notification;
 use super::{Peer, Role};
 use crate::election::Counting;
 use crate::role::End;
-use crate::{Mark, Output, Timestamp};
+use crate::{Mark, Output};
 
 impl Peer {
     /// Takes over what another member knows about who has had data.
     pub(super) fn hear_who_had_data(
         &mut self,
-        now: Timestamp,
         from: ServerId,
         said: &Notification,
         out: &mut Vec<Output>,
@@ -47,20 +46,10 @@ impl Peer {
             },
             out,
         );
-        if has_voted && self.disk.may_have_lost_data() {
-            self.withdraw_vote(now, from, out);
-        }
-    }
-
-    fn withdraw_vote(&mut self, now: Timestamp, witness: ServerId, out: &mut Vec<Output>) {
-        let reason = format!("server {witness} knows that this empty server has had data");
-        match self.role {
-            Role::Looking => {
-                tracing::warn!("not voting: {reason}");
-                self.look(now, out);
-            }
-            Role::Leading(_) | Role::Learning(_) => self.end_role(End::Look(reason), out),
-            Role::Settling(..) | Role::Pausing(..) | Role::Stopped => {}
+        if has_voted && has_lost_data && !matches!(self.role, Role::Stopped) {
+            // Also ends an election, and the read-only mode.
+            let reason = format!("server {from} knows that this empty server has had data");
+            self.end_role(End::Look(reason), out);
         }
     }
 
