@@ -1,8 +1,8 @@
 //! Lets a second process with a member's `myid` report itself.
 //!
-//! With `quorumListenOnAllIPs`, a copy of a member starts on any machine. The other members dial the configured address,
-//! so they may never hear from the copy. The copy finds out by asking who responds at that address. Other cases are
-//! detected by `quorum::duplicates`.
+//! With `quorumListenOnAllIPs`, a copy of a member starts on any machine. The other members dial the configured
+//! address, so they may never hear from the copy. The copy finds out by asking who responds at that address. Other
+//! cases are detected by `quorum::duplicates`.
 
 use std::sync::Arc;
 use std::time::Duration;
