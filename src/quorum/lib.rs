@@ -31,6 +31,7 @@ mod start;
 mod status;
 mod sync_stream;
 mod times;
+mod tree_check;
 pub mod view;
 mod voters;
 
@@ -181,6 +182,7 @@ struct Core {
     times: ElectionTimes,
     acks: Acks,
     extended: ExtensionState,
+    mismatches: tree_check::Mismatches,
     /// The last value of [`Peer::deserted`].
     deserted: u64,
 }
@@ -191,6 +193,7 @@ enum DeferredAction {
     /// Consecutive packets of one link.
     Forwarded(LinkId, Vec<QuorumPacket>),
     SyncedHere,
+    MeasureTree(Zxid),
     ProposeEmpty,
     Became(Status),
     Serve(Epoch, Option<LinkId>),
@@ -377,6 +380,7 @@ impl QuorumPeer {
             }
             DeferredAction::Forwarded(link, packets) => self.handle_forwarded(link, packets),
             DeferredAction::SyncedHere => self.pipeline.synced_here(),
+            DeferredAction::MeasureTree(zxid) => self.measure_tree(zxid),
             DeferredAction::ProposeEmpty => self.pipeline.submit_empty(),
             DeferredAction::Became(status) => {
                 tracing::info!("{}", describe(status));
@@ -546,6 +550,7 @@ impl QuorumPeer {
                     .push_back(DeferredAction::Forwarded(link, vec![packet])),
             },
             Output::SyncedHere => core.deferred.push_back(DeferredAction::SyncedHere),
+            Output::MeasureTree(zxid) => core.deferred.push_back(DeferredAction::MeasureTree(zxid)),
             Output::ProposeEmpty => core.deferred.push_back(DeferredAction::ProposeEmpty),
             Output::AnswerPing(link, zxid) => {
                 core.pinged_at = Some(Instant::now());
@@ -580,6 +585,9 @@ impl QuorumPeer {
                 tracing::info!("leaving the leader, to look for a follower that serves observers");
                 core.masters.end_visit();
                 self.execute(core, Output::Close(link));
+            }
+            Output::Serve { .. } if core.peer.withholds_tree() => {
+                tracing::warn!("not serving clients: most members have another tree");
             }
             Output::Serve { epoch, upstream } => {
                 let status = core.peer.status();

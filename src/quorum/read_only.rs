@@ -35,7 +35,7 @@ impl QuorumPeer {
         if !core.peer.has_tree() || core.peer.exclusion().is_some() {
             // The tree is still being loaded after an interrupted snapshot, or is foreign, so try again later.
             self.reset_read_only_timer(&mut core, status);
-        } else if status == Status::Looking {
+        } else if status == Status::Looking && !core.peer.withholds_tree() {
             if let Some(committed) = committed {
                 self.step(&mut core, Input::WasCommitted(Zxid(committed)));
             }

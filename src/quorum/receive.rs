@@ -117,6 +117,7 @@ impl QuorumPeer {
             why: e.to_string(),
         })?;
         let mut install = write_aside(&snapshot.tree, zxid, &self.places)?;
+        self.record_repair_of_wrong_tree()?;
         self.keep_replaced_data(&mut install);
         let is_newer = zxid.0 > log.last_zxid();
         let checkpointer = self.pipeline.checkpointer(&self.state, &self.log);

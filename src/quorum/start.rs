@@ -286,6 +286,7 @@ impl QuorumPeer {
                 acks: Acks::new(config.ensemble.ack_logging_frequency),
                 deserted: 0,
                 extended: Default::default(),
+                mismatches: Default::default(),
                 read_only_timer: None,
             }),
             deferred: CombiningLock::default(),

@@ -50,7 +50,7 @@ impl QuorumPeer {
         let non_voting_followers = followers.filter(|l| !l.server.is_some_and(votes)).count();
         EnsembleStatus {
             status: core.peer.status(),
-            is_serving: core.peer.serving().is_some(),
+            is_serving: core.peer.serving().is_some() && !core.peer.withholds_tree(),
             voters: core.peer.committed_config().voters().count(),
             learners,
             non_voting_followers,

@@ -92,6 +92,7 @@ impl Housekeeper {
             member.note_committed();
             member.send_heartbeat_if_due();
             member.check_restored_sessions();
+            member.compare_trees();
         }
         pipeline.sync.poll_free_space_if_idle();
         pipeline.large_nodes.advance(pipeline);

@@ -151,6 +151,7 @@ impl Leader {
                 link: *link,
                 server: learner.is_greeted().then_some(learner.server),
                 is_observer: learner.is_observer,
+                is_ferrokeeper: learner.trailer.is_some(),
                 is_synced: learner.is_synced(),
                 is_behind: learner.is_behind(self.proposals.committed()),
             })

@@ -147,6 +147,10 @@ impl Learner {
         self.leader
     }
 
+    pub(super) fn link(&self) -> Option<LinkId> {
+        self.link
+    }
+
     /// The epoch, if this server serves clients.
     pub(super) fn serving(&self) -> Option<Epoch> {
         match &self.phase {

@@ -35,7 +35,7 @@ use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 pub use log_shape::LogShape;
-pub use peer::Peer;
+pub use peer::{Peer, TreeVerdict};
 pub use proto::Txn;
 use proto::election::Notification;
 use proto::identity::{EnsembleId, Identity, MemberRecord};
@@ -161,6 +161,11 @@ pub enum Input {
     /// Another member was recovered with this identity and has not served yet, and no client has changed a znode of
     /// this server's tree up to this zxid. If the log has no more, this server gives up its own ensemble.
     Recovered(Identity, Zxid),
+    /// Periodically, in every role. A leader starts a comparison of the members' trees. `may_repair`: this server may
+    /// replace a tree that proves wrong.
+    CompareTrees { may_repair: bool },
+    /// The response to [`Output::MeasureTree`]: the tree's digest.
+    TreeMeasured(Zxid, u64),
     /// Looking: this zxid was known to be committed before a restart, and should be delivered. Ignored if it is not in
     /// the log, or without [`Peer::has_tree`].
     WasCommitted(Zxid),
@@ -216,7 +221,7 @@ pub enum Output {
     /// previous role gets its own [`Output::Close`].
     Became(Status),
     /// Clients may be served. A leader's prep starts at (epoch, 0). A learner may send REQUEST and REVALIDATE on
-    /// `upstream` until the role ends.
+    /// `upstream` until the role ends. But see [`Peer::withholds_tree`].
     Serve {
         epoch: Epoch,
         upstream: Option<LinkId>,
@@ -224,6 +229,9 @@ pub enum Output {
     /// Leader: the response to the oldest [`Input::SyncHere`]. Comes after the Deliver that it waits for, and before
     /// any later one.
     SyncedHere,
+    /// Pass the tree's digest in with [`Input::TreeMeasured`], unless digests are disabled. Comes after the Deliver of
+    /// this zxid, and before any later one.
+    MeasureTree(Zxid),
     /// These configurations now apply to election addresses, client ports and the quorum port. The znode
     /// `/zookeeper/config` holds the text of the committed configuration, with its version as the mzxid.
     Configure {
@@ -326,6 +334,8 @@ pub struct LearnerStatus {
     /// `None` until its FOLLOWERINFO or OBSERVERINFO arrives.
     pub server: Option<ServerId>,
     pub is_observer: bool,
+    /// The learner's greeting had a trailer.
+    pub is_ferrokeeper: bool,
     /// The learner has acknowledged NEWLEADER.
     pub is_synced: bool,
     /// The learner is a follower, and was sent a COMMIT for a proposal that it has not acknowledged yet.

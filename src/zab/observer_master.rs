@@ -72,6 +72,7 @@ impl ObserverMaster {
             link: *link,
             server: observer.is_greeted().then_some(observer.server),
             is_observer: true,
+            is_ferrokeeper: observer.trailer.is_some(),
             is_synced: observer.is_synced(),
             is_behind: false,
         })

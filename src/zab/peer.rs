@@ -5,6 +5,7 @@
 
 mod foreign;
 mod injected_bugs;
+mod tree_check;
 mod voters;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,9 @@ use base::injected_bug::{InjectedBug, injected, is_enabled};
 use proto::election::{Notification, PeerState};
 use proto::identity::{Identity, MemberRecord};
 use proto::membership::Membership;
+use proto::quorum::PacketKind;
+use tree_check::TreeChecker;
+pub use tree_check::TreeVerdict;
 
 use crate::configs::Configs;
 use crate::disk::Disk;
@@ -34,13 +38,14 @@ pub struct Peer {
     disk: Disk,
     configs: Configs,
     election: Election,
+    trees: TreeChecker,
     role: Role,
     status: Status,
     /// The leader that this server lost before the next election.
     lost: Option<ServerId>,
     /// The highest epoch that another server is known to have accepted.
     accepted_elsewhere: Epoch,
-    /// When this server last stepped down because of a full disk, and the cooldown before the next step-down.
+    /// When this server last stepped down, and the cooldown before the next step-down.
     stepped_down: Option<(Timestamp, u64)>,
     /// How often this server gave up leading because a voter that had elected it went back to LOOKING.
     deserted: u64,
@@ -52,7 +57,7 @@ pub struct Peer {
 
 type DeferredNotifications = BTreeMap<ServerId, Notification>;
 
-/// How long a leader that stepped down with a full disk stays out of the election.
+/// How long a leader that stepped down stays out of the election.
 const STEP_DOWN_PAUSE_MS: u64 = 2_000;
 /// The initial and the maximum cooldown before it steps down again.
 const STEP_DOWN_COOLDOWN_MS: (u64, u64) = (30_000, 600_000);
@@ -118,6 +123,7 @@ impl Peer {
             disk,
             configs,
             election,
+            trees: TreeChecker::default(),
             // The pause has already expired, so the first step starts the election.
             role: Role::Pausing(now, DeferredNotifications::new()),
             status: Status::Looking,
@@ -211,15 +217,26 @@ impl Peer {
             }
             Input::Purged(zxid) => self.disk.purge(zxid),
             Input::FarBehind(zxid) => self.disk.note_far_behind(zxid),
-            Input::OutOfSpace => return self.step_down(now, out),
+            Input::OutOfSpace => return self.step_down(now, "the disk is full", out),
+            Input::CompareTrees { may_repair } => return self.compare_trees(now, may_repair, out),
+            Input::TreeMeasured(zxid, digest) => return self.tree_measured(now, zxid, digest, out),
+            Input::Packet(link, packet) if packet.kind == PacketKind::TREECHECK => {
+                return self.tree_check_packet(now, link, &packet, out);
+            }
+            Input::Accepted(link) if self.withholds_tree() => out.push(Output::Close(link)),
             Input::Persisted(mark) => return self.persisted(now, mark, out),
             input => return self.take_of_role(now, input, out),
         }
         Ok(())
     }
 
-    /// Steps down because the disk is full, if the followers form a quorum and no cooldown applies.
-    fn step_down(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
+    /// Steps down, if the followers form a quorum and no cooldown applies.
+    fn step_down(
+        &mut self,
+        now: Timestamp,
+        why: &'static str,
+        out: &mut Vec<Output>,
+    ) -> Result<(), End> {
         let Some(pause_ms) = step_down_cooldown(self.stepped_down, now) else {
             return Ok(());
         };
@@ -227,7 +244,7 @@ impl Peer {
         match role {
             Role::Leading(leader) if leader.has_quorum_without_self(&ctx) => {
                 self.stepped_down = Some((now, pause_ms));
-                Err(End::StepDown)
+                Err(End::StepDown(why))
             }
             _ => Ok(()),
         }
@@ -252,6 +269,9 @@ impl Peer {
         let was_empty = self.disk.is_empty();
         self.disk.persisted(mark, out);
         self.spread_who_had_data(mark, was_empty, out);
+        if let Mark::Snapshot(_) = mark {
+            self.trees.tree_replaced();
+        }
         let (role, mut ctx) = self.role(now, out);
         match role {
             Role::Leading(leader) => leader.persisted(mark, &mut ctx),
@@ -426,8 +446,8 @@ impl Peer {
                 tracing::warn!("looking for a leader after a delay: {reason}");
                 Next::LookIn(self.config.min_notification_ms)
             }
-            (_, End::StepDown) => {
-                tracing::warn!("the disk is full: giving up leadership");
+            (_, End::StepDown(why)) => {
+                tracing::warn!("{why}: giving up leadership");
                 Next::LookIn(STEP_DOWN_PAUSE_MS)
             }
             (_, End::Outdated(epoch)) => {
@@ -446,6 +466,7 @@ impl Peer {
             _ => {}
         }
         self.disk.drop_sync_responses();
+        self.trees.role_ended();
         self.status = Status::Looking;
         out.push(Output::Became(Status::Looking));
         self.election.pause();

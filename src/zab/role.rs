@@ -89,7 +89,7 @@ pub(super) enum End {
     /// Start an election after a pause. Without the pause the same unsuitable leader would be found again.
     LookLater(String),
     /// Leave the election to the other servers, which form a quorum.
-    StepDown,
+    StepDown(&'static str),
     /// Start an election. The next leader's epoch has to be above this one, which a voter has accepted.
     Outdated(Epoch),
     /// Rejoin the same leader to get a snapshot.

@@ -49,6 +49,8 @@ impl World {
             Output::Forwarded(link, packet) => self.handle_forwarded(node, link, &packet, inputs),
             // The servers of this simulator have no clients.
             Output::SyncedHere => {}
+            // The checkers compare the trees here.
+            Output::MeasureTree(_) => {}
             // Leaders in this simulator generate their own writes.
             Output::ProposeEmpty => {}
             Output::AnswerPing(link, zxid) => {

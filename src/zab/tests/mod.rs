@@ -13,6 +13,7 @@ mod lost_data;
 mod observers;
 mod reconfiguring;
 mod script;
+mod tree_check;
 mod yielding;
 
 use bytes::Bytes;

@@ -2,6 +2,7 @@
 
 use proto::election::PeerState;
 use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
+use proto::tree_check::TreeCheck;
 
 use super::*;
 
@@ -262,6 +263,10 @@ fn line(output: &Output) -> Option<String> {
         Output::Send(link, packet) => {
             let number = match packet.kind {
                 PacketKind::ACKEPOCH => format!(" {}", packet.number().unwrap()),
+                PacketKind::TREECHECK => {
+                    let check = TreeCheck::from_packet(packet).unwrap();
+                    return Some(format!("{} <- {check:?} {}", link.0, zxid(packet.zxid)));
+                }
                 _ => String::new(),
             };
             format!(
@@ -303,6 +308,7 @@ fn line(output: &Output) -> Option<String> {
         Output::Deliver(to) => format!("deliver {}", zxid(to.0)),
         Output::Forwarded(link, packet) => format!("{} upward {}", link.0, packet.kind),
         Output::ProposeEmpty => "propose empty".to_owned(),
+        Output::MeasureTree(at) => format!("measure {}", zxid(at.0)),
         Output::SyncedHere => "synced here".to_owned(),
         Output::AnswerPing(link, of) => format!("{} <- touches {}", link.0, zxid(of.0)),
         Output::Became(status) => format!("became {status:?}"),

@@ -1,0 +1,296 @@
+//! Compares the members' trees, and decides who has to replace a tree that differs. Java has no counterpart.
+//!
+//! The digest in a transaction cannot decide that. If the leader's tree is the wrong one, every follower sees a
+//! mismatch. And a mismatch may be false: Java logs wrong digests in some cases, and so does every leader after a
+//! parent's counter has ended. So the leader periodically puts a request between two commits, and every member reports
+//! the digest of the tree at that zxid. Only a quorum that agrees on a digest proves another tree wrong, and that
+//! quorum can serve without the wrong member. Java members are not asked, and so agree with nobody.
+//!
+//! ```text
+//! leader    Request ->             counts -> Tally ->           wrong: steps down, and is asked as a learner
+//! learner              Response ->                    compares  wrong: rejoins, for a snapshot if the leader is right
+//! ```
+//! A learner with a wrong tree serves neither clients nor observers. That learner still votes and acknowledges, because
+//! the log came from the leaders and may hold one of the copies of a committed transaction. Nothing here is durable:
+//! after a restart the next comparison finds the difference again.
+
+use std::collections::BTreeMap;
+
+use base::ids::{LinkId, ServerId, Zxid};
+use proto::quorum::QuorumPacket;
+use proto::tree_check::{Tally, TreeCheck};
+
+use super::{Peer, Role};
+use crate::role::End;
+use crate::{Output, Status, Timestamp};
+
+const OUTVOTED: &str = "most members have another tree";
+/// The longest pause between two requests for a snapshot, if the snapshots are not installed.
+const RETRY_MS_MAX: u64 = 3_600_000;
+
+/// What the comparisons have shown about this server's tree. A zxid is that of the first comparison with this result.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TreeVerdict {
+    /// No quorum has confirmed the tree in this role, and no other tree is known to differ.
+    #[default]
+    Unknown,
+    /// A quorum has the same tree.
+    Confirmed,
+    /// The trees of the leader and a learner differ, and no quorum agrees on a tree.
+    Disputed(Zxid),
+    /// A quorum agrees on another tree. Holds until a snapshot is installed, or a quorum confirms the tree.
+    Wrong(Zxid),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TreeChecker {
+    verdict: TreeVerdict,
+    /// This server's latest digest.
+    own: Option<(Zxid, u64)>,
+    /// Leader: the comparison in progress.
+    poll: Option<Poll>,
+    /// Learner: a tally that may have arrived before this server has applied that zxid.
+    tally: Option<(Zxid, Tally)>,
+    may_repair: bool,
+    /// How many snapshots were requested since the last one was installed, and the earliest time for another.
+    attempts: u32,
+    next_attempt: Timestamp,
+}
+
+#[derive(Debug)]
+struct Poll {
+    zxid: Zxid,
+    deadline: Timestamp,
+    /// The learners that have not responded yet.
+    awaited: BTreeMap<LinkId, ServerId>,
+    digests: BTreeMap<ServerId, u64>,
+}
+
+impl TreeChecker {
+    pub(super) fn role_ended(&mut self) {
+        (self.own, self.poll, self.tally) = (None, None, None);
+        if !self.is_wrong() {
+            self.verdict = TreeVerdict::Unknown;
+        }
+    }
+
+    pub(super) fn tree_replaced(&mut self) {
+        self.verdict = TreeVerdict::Unknown;
+        self.may_repair = false;
+        self.attempts = 0;
+    }
+
+    fn is_wrong(&self) -> bool {
+        matches!(self.verdict, TreeVerdict::Wrong(_))
+    }
+
+    /// `has_dissent`: the leader and a learner have different digests.
+    fn judge(&mut self, zxid: Zxid, own: u64, quorum: Option<u64>, has_dissent: bool) {
+        self.verdict = match (self.verdict, quorum) {
+            (_, Some(digest)) if digest == own => TreeVerdict::Confirmed,
+            (TreeVerdict::Wrong(_), _) => return,
+            (_, Some(_)) => TreeVerdict::Wrong(zxid),
+            (_, None) if !has_dissent => TreeVerdict::Unknown,
+            (TreeVerdict::Disputed(_), None) => return,
+            (_, None) => TreeVerdict::Disputed(zxid),
+        };
+    }
+
+    /// Whether a snapshot may be requested now. If so, doubles the pause before the next request.
+    fn begin_attempt(&mut self, now: Timestamp, first_pause_ms: u64) -> bool {
+        if !self.may_repair || now < self.next_attempt {
+            return false;
+        }
+        let pause_ms = first_pause_ms.saturating_mul(1 << self.attempts.min(16));
+        self.next_attempt = now.after(pause_ms.min(RETRY_MS_MAX));
+        self.attempts = self.attempts.saturating_add(1);
+        true
+    }
+}
+
+impl Peer {
+    pub fn tree_verdict(&self) -> TreeVerdict {
+        self.trees.verdict
+    }
+
+    /// Whether this server is a learner that must not serve, in spite of [`Output::Serve`]. A leader with a wrong tree
+    /// serves for as long as no other server can lead.
+    pub fn withholds_tree(&self) -> bool {
+        self.trees.is_wrong() && self.status != Status::Leading
+    }
+
+    /// On a leader, ends a comparison that is overdue, and starts the next.
+    pub(super) fn compare_trees(
+        &mut self,
+        now: Timestamp,
+        may_repair: bool,
+        out: &mut Vec<Output>,
+    ) -> Result<(), End> {
+        self.trees.may_repair = may_repair;
+        self.count_digests(now, out)?;
+        if let Some(zxid) = self.commit_point()
+            && self.status == Status::Leading
+            && self.trees.poll.is_none()
+        {
+            self.trees.poll = Some(Poll {
+                zxid,
+                deadline: now.after(self.sync_ms()),
+                awaited: self.comparing_learners(),
+                digests: BTreeMap::new(),
+            });
+            self.measure_trees(zxid, out);
+        }
+        Ok(())
+    }
+
+    pub(super) fn tree_measured(
+        &mut self,
+        now: Timestamp,
+        zxid: Zxid,
+        digest: u64,
+        out: &mut Vec<Output>,
+    ) -> Result<(), End> {
+        if self.serving().is_none() {
+            return Ok(());
+        }
+        self.trees.own = Some((zxid, digest));
+        let Some(upstream) = self.upstream() else {
+            return self.count_digests(now, out);
+        };
+        let response = TreeCheck::Response(digest).to_packet(zxid.0);
+        out.push(Output::Send(upstream, response));
+        self.apply_tally(now, out)
+    }
+
+    pub(super) fn tree_check_packet(
+        &mut self,
+        now: Timestamp,
+        link: LinkId,
+        packet: &QuorumPacket,
+        out: &mut Vec<Output>,
+    ) -> Result<(), End> {
+        let zxid = Zxid(packet.zxid);
+        let is_from_upstream = self.upstream() == Some(link);
+        match TreeCheck::from_packet(packet) {
+            // An observer master may forward a request ahead of commits that are only in the log.
+            Some(TreeCheck::Request) if is_from_upstream && self.commit_point() == Some(zxid) => {
+                self.measure_trees(zxid, out);
+            }
+            Some(TreeCheck::Tally(tally)) if is_from_upstream => {
+                self.trees.tally = Some((zxid, tally));
+                return self.apply_tally(now, out);
+            }
+            Some(TreeCheck::Response(digest)) => {
+                if let Some(poll) = &mut self.trees.poll
+                    && poll.zxid == zxid
+                    && let Some(server) = poll.awaited.remove(&link)
+                {
+                    poll.digests.insert(server, digest);
+                    return self.count_digests(now, out);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Has this server and its learners take the digest once everything committed so far is applied.
+    fn measure_trees(&mut self, zxid: Zxid, out: &mut Vec<Output>) {
+        self.send_to_learners(TreeCheck::Request, zxid, out);
+        self.disk.upward(Output::MeasureTree(zxid), out);
+    }
+
+    /// Leader: ends the comparison once a quorum agrees, or no more responses are expected.
+    fn count_digests(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
+        let Some(poll) = &mut self.trees.poll else {
+            return Ok(());
+        };
+        let (zxid, is_overdue) = (poll.zxid, now >= poll.deadline);
+        let Some((_, own)) = self.trees.own.filter(|(at, _)| *at == zxid) else {
+            self.trees.poll.take_if(|_| is_overdue);
+            return Ok(());
+        };
+        poll.digests.insert(self.config.id, own);
+        let has_quorum = |digest: &&u64| {
+            self.configs
+                .met(|id| poll.digests.get(&id) == Some(*digest))
+        };
+        let quorum = poll.digests.values().find(has_quorum).copied();
+        if quorum.is_none() && !poll.awaited.is_empty() && !is_overdue {
+            return Ok(());
+        }
+        let has_dissent = poll.digests.values().any(|digest| *digest != own);
+        self.trees.poll = None;
+        self.trees.judge(zxid, own, quorum, has_dissent);
+        let tally = Tally {
+            sender: own,
+            quorum,
+        };
+        self.send_to_learners(TreeCheck::Tally(tally), zxid, out);
+        if quorum.is_some_and(|digest| digest != own) {
+            return self.step_down(now, OUTVOTED, out);
+        }
+        Ok(())
+    }
+
+    /// Learner: compares the own digest with the tally, once both are there.
+    fn apply_tally(&mut self, now: Timestamp, out: &mut Vec<Output>) -> Result<(), End> {
+        let Some((zxid, own)) = self.trees.own else {
+            return Ok(());
+        };
+        let Some((_, tally)) = self.trees.tally.take_if(|(at, _)| *at == zxid) else {
+            return Ok(());
+        };
+        let was_wrong = self.trees.is_wrong();
+        self.trees
+            .judge(zxid, own, tally.quorum, tally.sender != own);
+        let is_wrong = self.trees.is_wrong();
+        let is_sender_right = tally.quorum == Some(tally.sender);
+        if is_wrong && is_sender_right && self.trees.begin_attempt(now, self.sync_ms()) {
+            return Err(End::Resync(OUTVOTED.to_owned()));
+        }
+        // Serving starts and stops only with a role.
+        match (was_wrong, is_wrong) {
+            (false, true) => End::look(OUTVOTED),
+            (true, false) => End::look("most members have this server's tree again"),
+            _ => {
+                let forwarded = Tally {
+                    sender: own,
+                    ..tally
+                };
+                self.send_to_learners(TreeCheck::Tally(forwarded), zxid, out);
+                Ok(())
+            }
+        }
+    }
+
+    fn send_to_learners(&self, check: TreeCheck, zxid: Zxid, out: &mut Vec<Output>) {
+        let links = self.comparing_learners().into_keys();
+        out.extend(links.map(|link| Output::Send(link, check.to_packet(zxid.0))));
+    }
+
+    fn comparing_learners(&self) -> BTreeMap<LinkId, ServerId> {
+        let learners = self.learners().into_iter();
+        learners
+            .filter(|learner| learner.is_synced && learner.is_ferrokeeper)
+            .filter_map(|learner| Some((learner.link, learner.server?)))
+            .collect()
+    }
+
+    /// `None` unless this server serves. Before the first commit of an epoch, servers may know the same history by
+    /// different zxids, so the start of the epoch stands for all of them.
+    fn commit_point(&self) -> Option<Zxid> {
+        Some(self.disk.committed().max(Zxid::new(self.serving()?, 0)))
+    }
+
+    fn upstream(&self) -> Option<LinkId> {
+        match &self.role {
+            Role::Learning(learner) => learner.serving().and(learner.link()),
+            _ => None,
+        }
+    }
+
+    fn sync_ms(&self) -> u64 {
+        self.config.tick_ms * self.config.sync_limit
+    }
+}
