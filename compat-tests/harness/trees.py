@@ -87,8 +87,16 @@ def digests(server):
     return found
 
 
-def compare(ensemble):
-    """Compares all running members at one zxid, and returns the number of znodes. Needs a pause in the writes."""
+def wrong_tree(server):
+    """The directory with a wrong tree that the server has replaced, or None."""
+    return next(server.data.glob("ferrokeeper/quarantine/diverged"), None)
+
+
+def compare(ensemble, repaired=()):
+    """Compares all running members at one zxid, and returns the number of znodes. Needs a pause in the writes.
+
+    A repair would hide a difference, so only the members in `repaired` may have replaced a wrong tree.
+    """
     sessions = {}
     try:
         for server in ensemble.running():
@@ -121,6 +129,9 @@ def compare(ensemble):
                     f"ephemerals by `dump`: {reference}: {owned[reference]}, {server}: {owned[server]}"
                 )
         compare_digests(ensemble)
+        for server in sessions:
+            if server not in repaired and wrong_tree(server):
+                raise AssertionError(f"{server} has replaced a tree that differed: {wrong_tree(server)}")
         return len(found[reference])
     finally:
         for session in sessions.values():

@@ -25,12 +25,17 @@ def with_value(ensemble):
     return ensemble
 
 
+def export(config, directory, value):
+    """Exports the data, and returns the files that contain the value."""
+    ferrokeeper("export", config, directory)
+    return [file for file in directory.rglob("*") if file.is_file() and value in file.read_bytes()]
+
+
 def falsify(member):
     """Stops the member, and changes /value in the member's data. The zxids stay."""
     member.stop()
     exported = member.directory / f"exported{member.runs}"
-    ferrokeeper("export", member.config, exported)
-    files = [file for file in exported.rglob("*") if file.is_file() and RIGHT in file.read_bytes()]
+    files = export(member.config, exported, RIGHT)
     assert files
     for file in files:
         file.write_bytes(file.read_bytes().replace(RIGHT, ODD))
@@ -50,17 +55,13 @@ def value_at(member):
     return value
 
 
-def evidence(member):
-    return list(member.data.glob("ferrokeeper/quarantine/diverged"))
-
-
 def check_only_repair(ensemble, odd):
     odd.wait_alarm("repaired")
     ensemble.wait_serving()
     assert [value_at(member) for member in ensemble] == [RIGHT] * len(ensemble.servers)
-    assert [member for member in ensemble if evidence(member) or "repaired" in member.alarms()] == [odd]
+    assert [member for member in ensemble if "repaired" in member.alarms()] == [odd]
     eventually("the alarm to end", lambda: not any("trees_differ" in member.alarms() for member in ensemble))
-    trees.compare(ensemble)
+    trees.compare(ensemble, repaired=[odd])
 
 
 def test_follower_repairs_itself_once_an_hour(start_ensemble):
@@ -69,7 +70,7 @@ def test_follower_repairs_itself_once_an_hour(start_ensemble):
     falsify(odd)
     odd.spawn()
     check_only_repair(ensemble, odd)
-    assert any(ODD in file.read_bytes() for file in evidence(odd)[0].rglob("*") if file.is_file())
+    assert export(odd.write("evidence.cfg", f"dataDir={trees.wrong_tree(odd)}\n"), odd.directory / "evidence", ODD)
 
     falsify(odd)
     odd.spawn()
@@ -120,4 +121,4 @@ def test_followers_of_a_java_leader_raise_an_alarm_and_keep_the_quorum(start_ens
     ensemble.leader().session().create("/later")
     for member in followers:
         assert "goes on serving" in member.wait_alarm("trees_differ")
-    assert [(value_at(member), evidence(member)) for member in followers] == [(ODD, [])] * 2
+    assert [(value_at(member), trees.wrong_tree(member)) for member in followers] == [(ODD, None)] * 2
