@@ -9,6 +9,8 @@ from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD, ferrokeeper
 from harness.waiting import eventually
 from harness.wire import CREATE, create_body
+from security.test_sasl import REQUIRED, SaslEnsemble
+from security.tls.test_ensemble import quorum_settings
 
 RECONFIG = {"reconfigEnabled": "true", "standaloneEnabled": "false"}
 
@@ -157,6 +159,19 @@ def test_refusals(sandbox):
     for answer in ("", "no\n"):
         assert "nothing was changed" in refusal(sandbox, ensemble[2], answer=answer)
     assert identity.read_bytes() == before
+
+
+@pytest.mark.java
+@pytest.mark.openssl
+def test_members_are_asked_with_tls_and_sasl_and_a_java_member_counts(sandbox):
+    kinds = ["ferrokeeper", "java", "ferrokeeper"]
+    ensemble = sandbox.ensemble(kinds, settings=quorum_settings() | REQUIRED, cls=SaslEnsemble)
+    create(ensemble, "/kept")
+    ensemble[1].stop()
+    assert "server 3 is serving" in refusal(sandbox, ensemble[1], *ensemble[1].flags)
+    ensemble[3].kill()
+    said = refusal(sandbox, ensemble[1], *ensemble[1].flags)
+    assert "server 2: running, but sends no report" in said and "the quorum is not lost" in said
 
 
 def test_old_members_cannot_undo_a_recovery(sandbox):

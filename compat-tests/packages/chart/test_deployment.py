@@ -208,17 +208,19 @@ def test_rollback_shrinks_the_ensemble(release):
     release.uninstall()
 
 
-def test_recovers_after_most_volumes_are_lost(release):
-    release.install(3)
+def test_recovers_after_most_volumes_are_lost(docker, release):
+    release.install(3, syncLimit=2)
     survivor = release.kubelet.container("zk-2")
     survivor.exec("zkCli.sh", "create", "/kept")
     assert not survivor.succeeds("ensemble.sh", "recover", "--yes"), "the quorum lives"
 
     lost = release.containers()[:2]
+    for container in lost:
+        docker("network", "disconnect", release.kubelet.network, container)
+    eventually("the quorum to be lost", lambda: not survivor.mode(), interval=POLL_INTERVAL)
     release.kubelet.lose_volumes("data-zk-0", "data-zk-1")
     release.kubectl("delete", "pod", "zk-0", "zk-1")
     eventually("new pods", lambda: all(release.kubelet.container(f"zk-{i}") not in (None, *lost) for i in (0, 1)))
-    eventually("the quorum to be lost", lambda: not survivor.mode())
     # The exit status is that of a process in a container that ends.
     survivor.succeeds("ensemble.sh", "recover", "--yes")
 
