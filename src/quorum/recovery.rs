@@ -9,11 +9,16 @@ use std::sync::Arc;
 
 use base::ids::{Epoch, ServerId, Zxid};
 use datatree::tree::quota::QUOTA_ROOT;
+use proto::OpCode;
 use proto::election::Notification;
 use proto::identity::MemberRecord;
+use proto::txn::TxnHeader;
 use zab::Input;
 
 use crate::QuorumPeer;
+
+/// Bounds the time for which a notification or a status query waits for the log.
+const TAIL_TXNS_MAX: usize = 10_000;
 
 /// What a member tells about its history, as `key=value` lines in the response to a status query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,8 +98,21 @@ impl QuorumPeer {
         }
     }
 
-    /// The zxid of the tree, if no client has changed a znode up to that zxid. Sessions do not count.
+    /// The last zxid up to which no client has changed a znode, unless the tree shows a change already. Includes the
+    /// uncommitted end of the log, which never commits once the other members have yielded.
     fn unused_at(&self) -> Option<Zxid> {
+        let mut last = self.tree_unused_at()?;
+        let mut reader = self.log.read_after(last.0)?;
+        for _ in 0..TAIL_TXNS_MAX {
+            match reader.next() {
+                Ok(Some((zxid, txn))) if changes_no_znode(txn) => last = Zxid(zxid),
+                _ => break,
+            }
+        }
+        Some(last)
+    }
+
+    fn tree_unused_at(&self) -> Option<Zxid> {
         let tree = self.pipeline.tree();
         // Any other change needs a znode below one of these, and creating or deleting a child sets the pzxid.
         let is_unchanged = |path| {
@@ -106,6 +124,12 @@ impl QuorumPeer {
             .all(is_unchanged);
         (is_unused && !tree.is_placeholder()).then(|| tree.applied_zxid())
     }
+}
+
+/// In an unused tree, a session has no ephemeral znodes to delete.
+fn changes_no_znode(txn: &[u8]) -> bool {
+    let harmless = [OpCode::CREATE_SESSION, OpCode::CLOSE_SESSION, OpCode::ERROR];
+    jute::from_slice(txn).is_ok_and(|header: TxnHeader| harmless.contains(&header.op))
 }
 
 #[cfg(test)]

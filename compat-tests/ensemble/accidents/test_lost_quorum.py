@@ -8,7 +8,7 @@ import pytest
 from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD, ferrokeeper
 from harness.waiting import eventually
-from harness.wire import CREATE, create_body
+from harness.wire import CLOSE, CREATE, create_body
 from security.test_sasl import REQUIRED, SaslEnsemble
 from security.tls.test_ensemble import quorum_settings
 
@@ -121,7 +121,25 @@ def test_unused_ensemble_of_empty_members_yields(sandbox):
     ensemble.wait_equal_zxid()
     recover(ensemble[1])
     ensemble[1].spawn()
+    for member in (ensemble[2], ensemble[3]):
+        member.wait_log("was recovered, and replaces this one")
     wait_znodes(ensemble, "kept")
+
+
+def test_unused_member_yields_with_an_uncommitted_session(sandbox):
+    ensemble = start(sandbox, settings={"syncLimit": 120})
+    ensemble[1].kill()
+    lose(ensemble[2], ensemble[3])
+    recover(ensemble[1])
+    ensemble.wait_serving(ensemble[2].spawn(), ensemble[3].spawn())
+    leader, [follower] = ensemble.leader(), ensemble.followers()
+    client = leader.connect()
+    follower.pause()
+    client.send(CLOSE)
+    eventually("the transaction in the log", lambda: "closeSession" in ferrokeeper("log", leader.config))
+    ensemble[1].spawn()
+    leader.wait_log("was recovered, and replaces this one")
+    wait_znodes([ensemble[1], leader], "kept")
 
 
 def test_ensemble_with_writes_does_not_yield(sandbox):
