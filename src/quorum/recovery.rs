@@ -2,7 +2,7 @@
 //! unused ensemble yield to a recovered member.
 //!
 //! Empty members that start before the recovered one may form a new ensemble. As long as no client has changed a znode
-//! there, nothing is lost by giving that ensemble up.
+//! there, nothing is lost by giving that ensemble up. A member that was away meanwhile follows the others later.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use proto::election::Notification;
 use proto::identity::MemberRecord;
 use proto::txn::TxnHeader;
 use zab::Input;
+use zab::identity::Exclusion;
 
 use crate::QuorumPeer;
 
@@ -90,12 +91,20 @@ impl QuorumPeer {
     /// Call before the state machine gets the notification. The state machine does not know the tree.
     pub(crate) fn yield_if_unused(self: &Arc<Self>, notification: &Notification) {
         if let Some(trailer) = &notification.trailer
-            && trailer.record.is_recovering
             && let Some(recovered) = trailer.record.identity
+            && (trailer.record.is_recovering
+                || recovered.is_confirmed && self.has_missed_recovery())
             && let Some(unused_at) = self.unused_at()
         {
             self.input(Input::Recovered(recovered, unused_at));
         }
+    }
+
+    /// Whether so many voters have left this server's ensemble that no quorum remains. A member that has yielded counts
+    /// as having lost data, and so does not go back and forth between two other ensembles.
+    fn has_missed_recovery(&self) -> bool {
+        let peer = &self.core.lock().peer;
+        !peer.record().has_lost_data && matches!(peer.exclusion(), Some(Exclusion::Outnumbered(_)))
     }
 
     /// The last zxid up to which no client has changed a znode, unless the tree shows a change already. Includes the

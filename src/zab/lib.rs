@@ -158,8 +158,8 @@ pub enum Input {
     Persisted(Mark),
     /// Leader: this server rejects writes because the disk is full. The leader steps down if the others form a quorum.
     OutOfSpace,
-    /// Another member was recovered with this identity and has not served yet, and no client has changed a znode of
-    /// this server's tree up to this zxid. If the log has no more, this server gives up its own ensemble.
+    /// Another member has this identity, and either was just recovered or outnumbers this server together with others.
+    /// No client has changed a znode here up to this zxid. If the log has no more, this server gives up its ensemble.
     Recovered(Identity, Zxid),
     /// Periodically, in every role. A leader starts a comparison of the members' trees. `may_repair`: this server may
     /// replace a tree that proves wrong.

@@ -56,7 +56,7 @@ pub(super) fn yield_to(
     }
     disk.update_record(|record| *record = joined(recovered), out);
     End::look(format!(
-        "ensemble {} was recovered, and replaces this one, in which no client has changed a znode",
+        "ensemble {} replaces this one, in which no client has changed a znode",
         recovered.id
     ))
 }

@@ -122,11 +122,11 @@ def test_unused_ensemble_of_empty_members_yields(sandbox):
     recover(ensemble[1])
     ensemble[1].spawn()
     for member in (ensemble[2], ensemble[3]):
-        member.wait_log("was recovered, and replaces this one")
+        member.wait_log("replaces this one")
     wait_znodes(ensemble, "kept")
 
 
-def test_unused_member_yields_with_an_uncommitted_session(sandbox):
+def test_unused_members_yield_with_an_uncommitted_session_and_after_an_absence(sandbox):
     ensemble = start(sandbox, settings={"syncLimit": 120})
     ensemble[1].kill()
     lose(ensemble[2], ensemble[3])
@@ -138,8 +138,11 @@ def test_unused_member_yields_with_an_uncommitted_session(sandbox):
     client.send(CLOSE)
     eventually("the transaction in the log", lambda: "closeSession" in ferrokeeper("log", leader.config))
     ensemble[1].spawn()
-    leader.wait_log("was recovered, and replaces this one")
+    leader.wait_log("replaces this one")
     wait_znodes([ensemble[1], leader], "kept")
+    # The other member has missed the recovery.
+    follower.kill()
+    wait_znodes([follower.spawn().wait_serving()], "kept")
 
 
 def test_ensemble_with_writes_does_not_yield(sandbox):
