@@ -46,8 +46,8 @@ pub struct BackupSummary {
     pub last: Zxid,
     /// A new snapshot was needed, because the server has purged part of the log since the last backup.
     pub gap: bool,
-    /// The number of transactions at the end of the log that are left out, because a member that is not serving does not
-    /// know whether they are committed. A serving member will know in a moment, so the next backup adds them.
+    /// The number of transactions at the end of the log that are left out, because a member that is not serving does
+    /// not know whether they are committed. A serving member will know in a moment, so the next backup adds them.
     pub left_out: u64,
 }
 
