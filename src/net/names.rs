@@ -2,7 +2,7 @@
 //! DNS is away. A name is still looked up for each connection, because the member may have moved. Corresponds to Java's
 //! `QuorumServer.recreateSocketAddresses`.
 //!
-//! Like the resolver, the memory belongs to the process. Only names from a configuration come here.
+//! The cache is process-wide, like the resolver, and is lost at a restart. Only names from a configuration are cached.
 
 use std::collections::BTreeMap;
 use std::io;

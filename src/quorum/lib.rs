@@ -1,5 +1,6 @@
 //! The I/O driver of an ensemble member. Feeds socket, disk and timer events to the ZAB state machine ([`Peer::step`])
-//! and executes the outputs. Makes no decisions. Corresponds to the threads of Java's `QuorumPeer`.
+//! and executes the outputs. Decides only what depends on the contents of the tree or the stores (`recovery`,
+//! `repair`). Corresponds to the threads of Java's `QuorumPeer`.
 //!
 //! One lock, the core, guards the state machine and orders the outputs: packets are buffered on their links and writes
 //! are queued for the log under the lock. Work that is slow or takes pipeline locks (applying, responding, changing

@@ -1,4 +1,5 @@
-//! The driver's part in comparing the members' trees: reads the digest, and raises the alarm. `zab` decides who repairs.
+//! The driver's part in comparing the members' trees: reads the digest, and raises the alarm. `zab` decides which
+//! member has to replace its tree.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
 //! Per-member metadata stored next to the log and the state. acceptedEpoch and currentEpoch are promises, made durable
 //! before they are sent. The commit mark is a hint for restarts: the last zxid recorded as committed.
 //!
-//! As in Java, the epochs are two decimal text files in the state directory (see `check_tabs`). They live outside the stores because a
-//! member accepts an epoch before it has any history from that epoch. Corresponds to the epoch files of Java's
+//! As in Java, the epochs are two decimal text files in the state directory. Trailing tabs serve as a check digit
+//! (`check_tabs`). The files live outside the stores because a member accepts an epoch before it has any history from
+//! that epoch. The member record is kept beside them (`identity`). Corresponds to the epoch files of Java's
 //! `QuorumPeer`.
 
 use std::path::{Path, PathBuf};

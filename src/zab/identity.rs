@@ -13,8 +13,8 @@
 //! Two members are **foreign** to each other if both identities are confirmed and differ. So Java servers and new,
 //! imported or upgraded members are never foreign. One history never has two confirmed identities: every voter stores
 //! the identity before it enters the epoch, and a later leader has entered that epoch or a later one. A Java leader
-//! breaks this chain, because the others may all be replaced while it leads. That is why its learners fall back to
-//! tentative.
+//! breaks this chain, because the others may all be replaced while it leads. That is why the learners of a Java
+//! leader make their identity tentative again.
 //!
 //! This module has the rules. `peer::foreign` applies them at the election port, and the roles at the quorum port.
 

@@ -13,7 +13,7 @@ use super::{Election, Phase, Round, Wake, looking, supporters};
 use crate::vote::Vote;
 use crate::{Output, Timestamp};
 
-/// Whose support a new leader needs.
+/// The voters that must support a new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Counting {
     /// A quorum of voters that have their data.

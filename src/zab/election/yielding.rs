@@ -2,7 +2,7 @@
 //!
 //! The election port says nothing about the quorum port, so a candidate behind a firewall would win for ever, as in
 //! Java. A yielding server proposes nobody, but still votes for any history that is as recent as its own, because the
-//! others may need that vote. If no such candidate exists, the server stands again after a while.
+//! others may need that vote. If no such candidate exists, the server is a candidate again after a while.
 
 use super::{Candidacy, Election};
 use crate::vote::Vote;

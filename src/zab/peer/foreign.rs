@@ -34,7 +34,7 @@ impl Peer {
     }
 
     /// Whether the election may see this notification. Removes a vote for a foreign server, which a member without
-    /// identity passes on in good faith.
+    /// an identity may have adopted and passed on.
     pub(super) fn screen(
         &mut self,
         now: Timestamp,
@@ -109,7 +109,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Remembers a foreign server, and withdraws any vote that this server has cast for it by hearsay.
+    /// Remembers a foreign server, and withdraws any vote for that server that was adopted from another voter.
     fn note_foreign(
         &mut self,
         now: Timestamp,
