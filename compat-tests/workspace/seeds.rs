@@ -15,6 +15,7 @@ const SEARCH: Search<'_> = Search {
         "servers_as_they_ship_lose_nothing",
     ],
     bug: None,
+    only_accidents: false,
     traces: false,
     keeps_going: false,
 };
@@ -31,7 +32,15 @@ fn servers_as_they_ship_lose_nothing() {
     assert_eq!(found.failures, []);
     assert!(found.stats.txns > 100 * seeds, "{}", found.stats);
     assert!(found.stats.snapshots > seeds / 4, "{}", found.stats);
-    for branch in ["scheduler queue", "admission wait"] {
+    let branches = [
+        "scheduler queue",
+        "admission wait",
+        "accident: wiped disk",
+        "accident: flipped bytes",
+        "accident: foreign data",
+        "accident: lost quorum",
+    ];
+    for branch in branches {
         let reached = found.reached.get(branch).copied().unwrap_or(0);
         assert!(reached >= seeds / 50, "{branch}: {:?}", found.reached);
     }
@@ -39,8 +48,13 @@ fn servers_as_they_ship_lose_nothing() {
 
 #[test]
 fn injected_server_bugs_are_detected() {
-    use InjectedBug::{CommitWithoutQuorum, LeaderForgetsTail, UncommittedDelivered};
-    let of_protocol = [CommitWithoutQuorum, LeaderForgetsTail, UncommittedDelivered];
+    let of_protocol = [
+        InjectedBug::CommitWithoutQuorum,
+        InjectedBug::LeaderForgetsTail,
+        InjectedBug::UncommittedDelivered,
+        InjectedBug::IdentityIgnored,
+        InjectedBug::LostDataForgotten,
+    ];
     let mut unnoticed = Vec::new();
     for bug in InjectedBug::OF_SERVERS.iter().chain(&of_protocol) {
         let search = Search {
@@ -61,9 +75,13 @@ fn injected_server_bugs_are_detected() {
 
 #[test]
 fn protocol_passes_under_faults() {
-    for seed in 0..count("SIM_SEEDS", 4000) {
-        assert_eq!(run(seed, Options::default()).violation, None, "seed {seed}");
+    let (seeds, mut accidents) = (count("SIM_SEEDS", 4000), 0);
+    for seed in 0..seeds {
+        let outcome = run(seed, Options::default());
+        assert_eq!(outcome.violation, None, "seed {seed}");
+        accidents += outcome.accidents;
     }
+    assert!(accidents > seeds / 4, "{accidents} accidents");
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //!     --bug AckBeforeDurable      with an injected bug; `--bug all` says which seed finds each of them
 //!
 //! sim --real --seeds 0..100       servers as they ship, in simulated time; each seed is a process of its own
+//!     --accidents                 only the seeds with wiped, damaged or foreign disks and lost quorums
 //! ```
 
 use std::ops::Range;
@@ -41,6 +42,9 @@ struct Args {
     /// Whole servers, with the code that ships.
     #[arg(long, conflicts_with_all = ["servers", "operator"])]
     real: bool,
+    /// Only the seeds with wiped, damaged or foreign disks and lost quorums.
+    #[arg(long, requires = "real")]
+    accidents: bool,
     /// Goes on after a failure, and counts them.
     #[arg(long)]
     keep_going: bool,
@@ -131,6 +135,7 @@ fn run_real(seeds: Range<u64>, bug: Option<InjectedBug>, args: &Args) -> ExitCod
     let search = Search {
         arguments: &[],
         bug,
+        only_accidents: args.accidents,
         traces: args.trace,
         keeps_going: args.keep_going,
     };
@@ -193,13 +198,14 @@ fn main() -> ExitCode {
         std::panic::set_hook(Box::new(|_| {}));
     }
     let (mut failed, mut events, mut committed, mut epochs) = (0u64, 0, 0, 0);
-    let mut ran = 0;
+    let (mut ran, mut accidents) = (0, 0);
     for seed in from..to {
         ran += 1;
         let outcome = sim::run(seed, options);
         events += outcome.events;
         committed += outcome.committed;
         epochs += outcome.epochs;
+        accidents += outcome.accidents;
         if let Some(violation) = outcome.violation {
             failed += 1;
             println!("seed {seed} failed: {violation}");
@@ -211,7 +217,7 @@ fn main() -> ExitCode {
     }
     let took = began.elapsed().as_secs_f64();
     println!(
-        "{ran} seeds in {took:.1} s: {events} events, {committed} transactions, {epochs} epochs"
+        "{ran} seeds in {took:.1} s: {events} events, {committed} transactions, {epochs} epochs, {accidents} accidents"
     );
     println!("sim: {} passed, {failed} failed", ran - failed);
     match failed {

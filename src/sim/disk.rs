@@ -92,12 +92,30 @@ pub struct Stable {
     pub current: Epoch,
     pub log: Log,
     pub checkpoint: Arc<Image>,
+    /// An operator has recovered the ensemble from this disk, and the server has not served since.
+    pub is_restored: bool,
     pub seen_config: Option<Membership>,
     pub committed_config: Option<Membership>,
     pub record: MemberRecord,
 }
 
 impl Stable {
+    pub fn empty(empty: Arc<Image>) -> Stable {
+        Stable {
+            accepted: Epoch(0),
+            current: Epoch(0),
+            log: Log {
+                base: Zxid::ZERO,
+                txns: VecDeque::new(),
+            },
+            checkpoint: empty,
+            is_restored: false,
+            seen_config: None,
+            committed_config: None,
+            record: MemberRecord::default(),
+        }
+    }
+
     fn write(&mut self, write: &Write) {
         match write {
             Write::AcceptedEpoch(epoch) => self.accepted = *epoch,
@@ -145,19 +163,7 @@ pub struct Disk<M> {
 const GROUP_MAX: usize = 16;
 
 impl<M: Clone> Disk<M> {
-    pub fn new(empty: Arc<Image>) -> Disk<M> {
-        let stable = Stable {
-            accepted: Epoch(0),
-            current: Epoch(0),
-            log: Log {
-                base: Zxid::ZERO,
-                txns: VecDeque::new(),
-            },
-            checkpoint: empty,
-            seen_config: None,
-            committed_config: None,
-            record: MemberRecord::default(),
-        };
+    pub fn of(stable: Stable) -> Disk<M> {
         Disk {
             stable,
             queue: VecDeque::new(),
@@ -261,7 +267,7 @@ mod tests {
     }
 
     fn disk() -> Disk<u32> {
-        Disk::new(Arc::new(Image::of(&Tree::new(true))))
+        Disk::of(Stable::empty(Arc::new(Image::of(&Tree::new(true)))))
     }
 
     #[test]

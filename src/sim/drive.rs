@@ -11,9 +11,10 @@ use std::sync::Arc;
 use proto::membership::Membership;
 use zab::{Durable, Input, Mark, Output, Peer, PeerConfig, Status, Timestamp};
 
+use crate::checkers::foreign;
 use crate::image::Image;
 use crate::network::NodeIx;
-use crate::server::Process;
+use crate::server::{Process, Server};
 use crate::workload::MS;
 use crate::world::{Event, Phase, World};
 
@@ -24,12 +25,18 @@ impl World {
         if self.servers[node].process.is_some() {
             return;
         }
+        if self.would_found_ensemble(node) {
+            return self.schedule(self.now + 100 * MS, Event::Start(node));
+        }
+        let is_foreign = self.servers[node].data.is_foreign();
         let (committed, last_seen) = self.configs_at_start(node);
         self.trace(|| configured(node, &committed, last_seen.as_ref()));
         // If the server crashed after writing a configuration but before reporting it, the configuration becomes active
         // only now.
-        let verdict = self.oracle.configs.configured(node, &committed);
-        self.oracle.note(verdict);
+        if !is_foreign {
+            let verdict = self.oracle.configs.configured(node, &committed);
+            self.oracle.note(verdict);
+        }
         let scenario = &self.scenario;
         let observer_election_delay_ms = self.rng.below(200);
         let fresh_identity = proto::identity::EnsembleId(self.rng.below(u64::MAX));
@@ -67,7 +74,7 @@ impl World {
             log: stable.log.shape(),
             delivered: tree.last_zxid(),
             may_have_lost_data: false,
-            is_restored: false,
+            is_restored: stable.is_restored,
             record: stable.record.clone(),
         };
         let log = stable.log.clone();
@@ -97,7 +104,9 @@ impl World {
         });
         let incarnation = server.incarnation;
         self.trace(|| summary);
-        self.oracle.restored(node, zxid);
+        if !is_foreign {
+            self.oracle.restored(node, zxid);
+        }
         let soon = self.now + self.scenario.tick_ms * MS / 2;
         self.schedule(soon, Event::HalfTick(node, incarnation));
         self.schedule(self.now, Event::Work(node, incarnation));
@@ -114,8 +123,11 @@ impl World {
         let oracle = &mut self.oracle;
         let server = &mut self.servers[node];
         server.crash_in = None;
+        let is_foreign = server.data.is_foreign();
         server.disk.crash(&mut self.rng, |stable, write| {
-            oracle.writes(node, stable, write, false);
+            if !is_foreign {
+                oracle.writes(node, stable, write, false);
+            }
         });
         self.check_disks();
         for (wire, side) in self.network.ends_of(node) {
@@ -181,6 +193,10 @@ impl World {
                     } => configured(node, committed, last_seen.as_ref()),
                     output => format!("server {node} => {}", brief(output)),
                 });
+                if self.accidents > 0 {
+                    let is_foreign = self.servers[node].data.is_foreign();
+                    self.oracle.note(foreign::output(node, is_foreign, &output));
+                }
                 self.perform(node, output, &mut inputs);
                 if self.oracle.violation.is_some() {
                     return;
@@ -245,8 +261,11 @@ impl World {
             .process
             .as_ref()
             .is_some_and(|p| p.status == Status::Leading);
+        let is_foreign = server.data.is_foreign();
         let marks = server.disk.finish(|stable, write| {
-            oracle.writes(node, stable, write, leads);
+            if !is_foreign {
+                oracle.writes(node, stable, write, leads);
+            }
         });
         self.check_disks();
         self.begin_sync(node);
@@ -261,7 +280,7 @@ impl World {
     }
 
     fn check_disks(&mut self) {
-        let disks = self.servers.iter().map(|s| (s.id, &s.disk.stable));
+        let disks = self.servers.iter().flat_map(Server::disks);
         self.oracle.wrote(disks);
     }
 

@@ -111,14 +111,17 @@ impl World {
         }
     }
 
-    /// Picks the server to hit, preferring the leader.
-    fn victim(&mut self) -> NodeIx {
-        let leader = self.servers.iter().position(|s| {
+    pub fn leader(&self) -> Option<NodeIx> {
+        self.servers.iter().position(|s| {
             s.process
                 .as_ref()
                 .is_some_and(|p| p.status == Status::Leading)
-        });
-        match leader {
+        })
+    }
+
+    /// Picks the server to hit, preferring the leader.
+    pub fn victim(&mut self) -> NodeIx {
+        match self.leader() {
             Some(leader) if self.rng.chance(400) => leader,
             _ => self.rng.index(self.servers.len()),
         }
@@ -140,6 +143,9 @@ impl World {
         self.slow_link_until = 0;
         self.scenario.fsync_fails = 0;
         for node in 0..self.servers.len() {
+            if self.servers[node].data.is_foreign() {
+                self.replace_foreign_disk(node);
+            }
             self.servers[node].crash_in = None;
             self.servers[node].slow_disk_until = 0;
             if self.servers[node].process.is_none() {

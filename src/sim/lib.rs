@@ -9,6 +9,7 @@
 #![cfg(any(test, feature = "testing"))]
 #![deny(clippy::disallowed_methods)]
 
+mod accidents;
 pub mod checkers;
 mod disk;
 mod drive;
@@ -72,6 +73,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
             events: 0,
             committed: 0,
             epochs: 0,
+            accidents: 0,
         }
     })
 }

@@ -7,6 +7,7 @@ use proto::election::{Notification, PeerState};
 use proto::membership::Membership;
 use proto::quorum::{PacketKind, QuorumPacket};
 use zab::quorum::Quorum;
+use zab::vote::Vote;
 
 use crate::checkers::configs::Configs;
 use crate::checkers::delivery::Delivery;
@@ -41,6 +42,23 @@ impl Oracle {
             digests: Digests::default(),
             lost: Vec::new(),
             violation: None,
+        }
+    }
+
+    /// Starts over after a recovery. The survivor's history is now the committed one, including the end of its log.
+    pub fn recovered_from(&mut self, survivor: &Stable) {
+        let new = Oracle::new(self.delivery.servers(), self.configs.newest().clone());
+        let old = std::mem::replace(self, new);
+        self.violation = old.violation;
+        let (log, applied) = (&survivor.log, survivor.checkpoint.zxid);
+        let state = &old.truth.committed[..old.truth.position(applied)];
+        let state = state.iter().map(|txn| (txn.zxid, &txn.bytes));
+        let rest = log.txns.range(log.after(applied)..);
+        for (zxid, bytes) in state.chain(rest.map(|txn| (txn.zxid, &txn.bytes))) {
+            self.proposed(old.truth.proposed[&zxid].by, zxid, bytes);
+            if let Err(why) = self.truth.commit(zxid, bytes) {
+                self.fail("delivery", why);
+            }
         }
     }
 
@@ -175,7 +193,8 @@ impl Oracle {
 
     /// Checks a notification from one voter to another. Non-voters are sent the vote of the last election instead.
     pub fn notifies(&mut self, node: NodeIx, id: i64, stable: &Stable, vote: &Notification) {
-        if vote.state == PeerState::Looking && vote.leader == id {
+        let counts = Zxid(vote.zxid) != Vote::LOST_DATA;
+        if vote.state == PeerState::Looking && vote.leader == id && counts {
             let output = (Zxid(vote.zxid), Epoch(vote.peer_epoch));
             let verdict = votes::for_itself(node, output, stable.last(), stable.current);
             self.note(verdict);

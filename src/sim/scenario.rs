@@ -2,6 +2,7 @@
 
 use base::rng::Rng;
 
+use crate::accidents::Accident;
 use crate::workload::{MS, Time};
 
 /// The probability, per mille, that the nemesis chooses each fault.
@@ -33,6 +34,8 @@ pub struct Scenario {
     /// The minimum and maximum pause between faults.
     pub pause: (Time, Time),
     pub faults: Faults,
+    /// The accidents that may happen besides the faults. Empty in most worlds.
+    pub accidents: &'static [Accident],
     pub link_delay: (Time, Time),
     pub disk_delay: (Time, Time),
     /// Failure probability per fsync, per mille.
@@ -56,6 +59,18 @@ pub struct Scenario {
 
 /// The share of worlds, per mille, in which epochs exhaust their zxid counter.
 const SHORT_EPOCHS: u64 = 100;
+
+/// The accidents of a world, with their weights.
+const ACCIDENTS: &[(u64, &[Accident])] = {
+    use Accident::{Damage, ForeignDisk, LagThenWipe, LostQuorum, Wipe};
+    &[
+        (13, &[]),
+        (3, &[Wipe, LagThenWipe, Damage]),
+        (1, &[ForeignDisk]),
+        (1, &[LostQuorum]),
+        (2, &[Wipe, LagThenWipe, Damage, ForeignDisk, LostQuorum]),
+    ]
+};
 
 impl Scenario {
     pub fn of(seed: u64, servers: Option<usize>) -> (Scenario, Rng) {
@@ -118,7 +133,9 @@ impl Scenario {
         let syncs_max = if of_limits.chance(200) { 1 } else { 100 };
         let waits_less = of_limits.chance(150);
         let epoch_wait_ms = of_limits.between(0, 1500);
+        let accidents = *of_limits.weighted(ACCIDENTS);
         let scenario = Scenario {
+            accidents,
             counter_end,
             always_snapshot,
             syncs_max,

@@ -7,7 +7,8 @@ use base::ids::{LinkId, ServerId};
 use datatree::tree::Tree;
 use zab::{Mark, Peer, Status, Txn};
 
-use crate::disk::{Disk, Log};
+use crate::accidents::Data;
+use crate::disk::{Disk, Log, Stable};
 use crate::image::Image;
 use crate::network::NodeIx;
 use crate::work::Serving;
@@ -16,6 +17,9 @@ use crate::workload::Time;
 pub struct Server {
     pub id: ServerId,
     pub disk: Disk<Mark>,
+    pub data: Data,
+    /// The disks that accidents took from this server, as they were then.
+    pub former_disks: Vec<Stable>,
     pub process: Option<Process>,
     /// The number of the current or last process.
     pub incarnation: u32,
@@ -29,6 +33,13 @@ pub struct Server {
 }
 
 impl Server {
+    /// The disks that may back this server's acknowledgements. An acknowledgement can outlive its disk.
+    pub fn disks(&self) -> impl Iterator<Item = (ServerId, &Stable)> + Clone {
+        let own = (!self.data.is_foreign()).then_some(&self.disk.stable);
+        let all = self.former_disks.iter().chain(own);
+        all.map(|stable| (self.id, stable))
+    }
+
     /// Milliseconds on the server's own clock.
     pub fn clock_ms(&self, now: Time) -> u64 {
         let gained = (i128::from(now) * i128::from(self.clock_ppm) / 1_000_000) as i64;

@@ -13,8 +13,9 @@ use datatree::ops::Rules;
 use datatree::tree::Tree;
 use proto::membership::{self, ListenAddress, Membership, PeerAddress, ServerLine};
 
+use crate::accidents::Data;
 use crate::checkers::{Violation, liveness};
-use crate::disk::Disk;
+use crate::disk::{Disk, Stable};
 use crate::image::Image;
 use crate::network::{Network, NodeIx, Side, WireId};
 use crate::oracle::Oracle;
@@ -43,6 +44,9 @@ pub enum Event {
     /// The timeout of a snapshot stream. If the link is still silent, it is closed.
     StreamLimit(NodeIx, u32, LinkId),
     Nemesis,
+    Accident,
+    /// The leader loses its disk while this server lags behind.
+    WipeLeader(NodeIx),
     /// The operator may reconfigure the ensemble.
     Operator,
     /// A leader writes right after a reconfiguration.
@@ -110,6 +114,7 @@ pub struct World {
     pub slow_link_until: Time,
     pub tracing: bool,
     pub events: u64,
+    pub accidents: u64,
 }
 
 /// The time limit from the last fault until new transactions commit. Elections, timeouts of half-open connections and a
@@ -127,6 +132,7 @@ pub struct Outcome {
     pub events: u64,
     pub committed: usize,
     pub epochs: usize,
+    pub accidents: u64,
 }
 
 impl World {
@@ -136,7 +142,9 @@ impl World {
         let servers = (0..nodes)
             .map(|node| Server {
                 id: ServerId(node as i64 + 1),
-                disk: Disk::new(Arc::clone(&empty)),
+                disk: Disk::of(Stable::empty(Arc::clone(&empty))),
+                data: Data::Own,
+                former_disks: Vec::new(),
                 process: None,
                 incarnation: 0,
                 clock_ppm: rng.between(0, 2 * scenario.clock_skew_ppm) as i64
@@ -180,6 +188,7 @@ impl World {
             slow_link_until: 0,
             tracing,
             events: 0,
+            accidents: 0,
             rng,
             scenario,
         };
@@ -189,6 +198,9 @@ impl World {
         }
         let first_fault = world.scenario.faults_from;
         world.schedule(first_fault, Event::Nemesis);
+        if !world.scenario.accidents.is_empty() {
+            world.schedule(first_fault, Event::Accident);
+        }
         if world.scenario.reconfigures {
             world.schedule(first_fault, Event::Operator);
         }
@@ -232,6 +244,7 @@ impl World {
             events: self.events,
             committed: self.oracle.truth.committed.len(),
             epochs: self.oracle.leadership.count(),
+            accidents: self.accidents,
         }
     }
 
@@ -250,6 +263,8 @@ impl World {
                 self.stream_limit(node, incarnation, link);
             }
             Event::Nemesis => self.nemesis(),
+            Event::Accident => self.accident(),
+            Event::WipeLeader(lagging) => self.wipe_leader(lagging),
             Event::Operator => self.operate(),
             Event::WriteBehind(node) => self.write_something(node),
             Event::Heal => self.heal(),

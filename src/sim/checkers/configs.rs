@@ -95,9 +95,13 @@ impl Configs {
         zxid: Zxid,
         disks: impl Iterator<Item = (ServerId, &'a Stable)>,
     ) -> Verdict {
-        let disks: BTreeMap<ServerId, &Stable> = disks.collect();
-        let has = |id| disks.get(&id).is_some_and(|disk| holds(truth, disk, zxid));
-        let version = |id| Some(disks.get(&id)?.committed_config.as_ref()?.version);
+        let disks: Vec<_> = disks.collect();
+        let of = |id| disks.iter().filter(move |(owner, _)| *owner == id);
+        let has = |id| of(id).any(|(_, disk)| holds(truth, disk, zxid));
+        let version = |id| {
+            let configs = of(id).filter_map(|(_, disk)| disk.committed_config.as_ref());
+            configs.map(|config| config.version).max()
+        };
         self.outlasts_old_members(zxid, has, version)
     }
 

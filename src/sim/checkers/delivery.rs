@@ -113,6 +113,10 @@ impl Delivery {
         Ok(())
     }
 
+    pub fn servers(&self) -> usize {
+        self.at.len()
+    }
+
     pub fn position(&self, node: NodeIx) -> usize {
         self.at[node]
     }

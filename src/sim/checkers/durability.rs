@@ -118,7 +118,7 @@ impl Durability {
 }
 
 /// Whether this disk holds the transaction that was proposed with this zxid.
-pub(super) fn holds(truth: &Truth, stable: &Stable, zxid: Zxid) -> bool {
+pub fn holds(truth: &Truth, stable: &Stable, zxid: Zxid) -> bool {
     if stable.checkpoint.zxid >= zxid || stable.log.base >= zxid {
         return true;
     }

@@ -29,6 +29,11 @@ impl Leadership {
         }
     }
 
+    /// Records that a server lost the disk with its promises.
+    pub fn forget_promises(&mut self, node: NodeIx) {
+        self.promised.retain(|(by, _), _| *by != node);
+    }
+
     /// Checks a leader that started serving.
     pub fn established(&mut self, epoch: Epoch, node: NodeIx, term: u64) -> Verdict {
         let holder = *self.established.entry(epoch).or_insert((node, term));

@@ -6,6 +6,7 @@ pub mod delivery;
 pub mod digest;
 pub mod durability;
 pub mod ephemerals;
+pub mod foreign;
 pub mod leadership;
 pub mod linearizability;
 pub mod liveness;

@@ -9,10 +9,12 @@ use proto::quorum::{PacketKind, QuorumPacket};
 use zab::{Input, Output, Status, Write};
 
 use super::Inputs;
+use crate::accidents::Data;
 use crate::disk;
 use crate::image::Image;
 use crate::network::{NodeIx, Payload, WireId};
 use crate::operator::members_of;
+use crate::server::Server;
 use crate::work::{Leader, Serving};
 use crate::world::World;
 
@@ -58,6 +60,7 @@ impl World {
             }
             Output::Became(status) => self.became(node, status),
             Output::Serve { epoch, upstream } => self.serve(node, epoch, upstream),
+            Output::Configure { .. } if self.servers[node].data.is_foreign() => {}
             Output::Configure { committed, .. } => {
                 let verdict = self.oracle.configs.configured(node, &committed);
                 self.oracle.note(verdict);
@@ -110,6 +113,7 @@ impl World {
         let Some(process) = &mut server.process else {
             return;
         };
+        (server.data, server.disk.stable.is_restored) = (Data::Own, false);
         process.upstream = upstream;
         let leads = process.status == Status::Leading;
         let leader = leads.then(|| {
@@ -192,7 +196,7 @@ impl World {
             self.oracle.fail("delivery", what);
         }
         for txn in process.log.txns.range(from..until.max(from)) {
-            let disks = self.servers.iter().map(|s| (s.id, &s.disk.stable));
+            let disks = self.servers.iter().flat_map(Server::disks);
             self.oracle.delivered(node, txn.zxid, &txn.bytes, disks);
             ops::apply(&mut process.tree, &txn.bytes, &mut Unwatched)
                 .expect("a committed transaction can be read");

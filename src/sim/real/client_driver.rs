@@ -72,7 +72,10 @@ impl World {
         for act in acts {
             match act {
                 Action::Connect(server) => {
-                    self.drivers[at].connection = Connection::open(server).ok();
+                    let open = self
+                        .admits_clients(server)
+                        .then(|| Connection::open(server));
+                    self.drivers[at].connection = open.and_then(Result::ok);
                     let is_open = self.drivers[at].connection.is_some();
                     trace!("client {} connects to {}: {is_open}", at + 1, server + 1);
                 }

@@ -3,10 +3,11 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use base::rng::Rng;
 use storage::disk_space;
 
 use super::system::disks;
@@ -15,6 +16,7 @@ use super::system::disks;
 const MEMORY_BYTES_MIN: u64 = 1 << 30;
 /// The operator creates this file to declare that a server without data is new.
 const INITIALIZE: &str = "data/initialize";
+const STORES: &str = "data/ferrokeeper";
 
 /// The directory of the world that runs in this process. The first call must come from outside a world.
 pub fn of_world(process: u32) -> PathBuf {
@@ -45,8 +47,59 @@ pub fn mark_new(dir: &Path) {
     write(&dir.join(INITIALIZE), "");
 }
 
-pub fn is_marked_new(dir: &Path) -> bool {
-    dir.join(INITIALIZE).exists()
+/// The directory with the epochs and the member's record.
+pub fn state(dir: &Path) -> PathBuf {
+    dir.join(STORES).join("state")
+}
+
+pub fn was_repaired(dir: &Path) -> bool {
+    dir.join(STORES).join("last-repair").exists()
+}
+
+/// Leaves `myid` and the configuration, as an operator does who moves the data away.
+pub fn remove_data(dir: &Path) {
+    let stores = dir.join(STORES);
+    if stores.exists() {
+        fs::remove_dir_all(stores).expect("the server is stopped");
+    }
+}
+
+/// Changes a few adjacent bytes in one of the server's files.
+pub fn flip_bytes(dir: &Path, rng: &mut Rng) {
+    let mut files = Vec::new();
+    list_files(&dir.join(STORES), &mut files).expect("no other thread runs");
+    files.sort();
+    let path = rng.pick(&files);
+    let mut bytes = fs::read(path).expect("no other thread runs");
+    // The end of a preallocated file is unused.
+    let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) + 1;
+    let from = rng.index(used);
+    let to = bytes.len().min(from + *rng.pick(&[1, 1, 8, 512]));
+    for byte in &mut bytes[from..to] {
+        let flipped = *byte ^ rng.between(1, 255) as u8;
+        // Another digit there looks like a newer format or another server's store, which a server must not repair.
+        let is_plausible = path.ends_with("FORMAT") && flipped.is_ascii_hexdigit();
+        *byte = if is_plausible { !*byte } else { flipped };
+    }
+    let name = path.strip_prefix(dir).unwrap_or(path).display();
+    trace!("bytes {from}..{to} of {name} are flipped");
+    let file = File::options().write(true).open(path);
+    file.and_then(|file| file.write_all_at(&bytes[from..to], from as u64))
+        .expect("no other thread runs");
+}
+
+/// Lists the files that have content.
+fn list_files(dir: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let about = entry.metadata()?;
+        if about.is_dir() {
+            list_files(&entry.path(), files)?;
+        } else if about.blocks() > 0 && about.len() > 0 {
+            files.push(entry.path());
+        }
+    }
+    Ok(())
 }
 
 /// The directory for the next process.
@@ -59,13 +112,17 @@ pub fn next(dir: &Path) -> PathBuf {
 /// Copies a process's files for the next process. After a power failure, files are truncated to their synced length.
 pub fn copy(dir: &Path, power_failed: bool) -> PathBuf {
     let next = next(dir);
-    copy_all(dir, &next, power_failed).expect("no other thread runs");
+    copy_to(dir, &next, power_failed);
+    next
+}
+
+pub fn copy_to(dir: &Path, next: &Path, power_failed: bool) {
+    copy_all(dir, next, power_failed).expect("no other thread runs");
     // The file contains the paths of the data directory and of the dynamic configuration.
     let file = next.join("zoo.cfg");
     let text = fs::read_to_string(&file).expect("a server always has its zoo.cfg");
-    let [old, new] = [dir, &next].map(|dir| format!("{}/", dir.display()));
+    let [old, new] = [dir, next].map(|dir| format!("{}/", dir.display()));
     write(&file, &text.replace(&old, &new));
-    next
 }
 
 fn copy_all(from: &Path, to: &Path, power_failed: bool) -> io::Result<()> {

@@ -18,6 +18,9 @@ const COMPARES_EVERY: Time = 100 * MS;
 impl World {
     /// Checks a transaction that a server applies. The first server to apply a transaction extends the history.
     pub(super) fn applies(&mut self, at: usize, after: Zxid, txn: &Bytes) -> Verdict {
+        if self.nodes[at].data.is_foreign() {
+            return Ok(());
+        }
         let header: TxnHeader = jute::from_slice(txn).expect("a server applies transactions");
         let zxid = Zxid(header.zxid);
         let wrong = |why: String| {
@@ -50,7 +53,7 @@ impl World {
             let Some(tree) = node.pipeline.and_then(|pipeline| pipeline.try_tree()) else {
                 continue;
             };
-            if tree.is_placeholder() {
+            if tree.is_placeholder() || node.data.is_foreign() {
                 continue;
             }
             (node.applied, node.epoch) = (tree.applied_zxid(), tree.last_zxid().epoch());

@@ -10,6 +10,7 @@
 #[macro_use]
 mod trace;
 
+mod accidents;
 mod client_driver;
 mod clients;
 mod directories;
@@ -174,6 +175,7 @@ impl World {
             threads::sleep(self.now.saturating_sub(threads::now()));
             self.poll_servers()?;
             self.compare_trees()?;
+            self.follow_accidents()?;
             self.nemesis();
             self.wires
                 .pass(self.now, self.scenario.link_delay, &mut self.rng);

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use base::ids::Zxid;
-
 use super::scenario::{Fault, Kind};
 use super::side_workloads::{self, administrator, hostile_clients};
 use super::system::disks::{self, SyncFault};
 use super::system::{clocks, threads};
-use super::{MS, Node, Phase, Time, World, directories};
+use super::{MS, Node, Phase, Time, World};
 
 /// The free space on a nearly full disk: enough for clients to delete znodes.
 const NEARLY_FULL_BYTES: u64 = 3 << 20;
@@ -39,7 +37,7 @@ impl World {
     }
 
     /// A random time between `low_ms` and `high_ms` from now.
-    fn within(&mut self, low_ms: u64, high_ms: u64) -> Time {
+    pub(super) fn within(&mut self, low_ms: u64, high_ms: u64) -> Time {
         let until = self.now + self.rng.between(low_ms, high_ms) * MS;
         trace!("until {:.3} s", until as f64 / 1e6);
         until
@@ -73,6 +71,7 @@ impl World {
                 (self.planned, self.nemesis_at) =
                     (Some(Fault::KillAllAndWipe), self.within(100, 500));
             }
+            Fault::KillAllAndWipe if !self.has_spare_copies(victim) => self.kill(victim),
             Fault::KillAllAndWipe => {
                 // The servers that have all the data restart last.
                 self.nemesis_at = self.now + 1500 * MS;
@@ -104,6 +103,9 @@ impl World {
                 disk.has_failed = true;
             }
             Fault::Wipe => self.wipe(victim),
+            Fault::FlipBytes => self.flip_bytes(victim),
+            Fault::ForeignData => self.send_away(victim),
+            Fault::LostQuorum => self.lose_quorum(),
             Fault::Clock => clocks::set_skew(victim, self.rng.between(0, 7200) as i64 - 3600),
             Fault::HostileClient => {
                 let script = *self.rng.pick(hostile_clients::ALL);
@@ -161,25 +163,6 @@ impl World {
         trace!("blocked, counted from 0: {blocked:?}");
         self.wires.block(blocked);
         self.heal_at = Some(self.within(100, 5000));
-    }
-
-    /// ZAB survives a lost disk only if that server does not vote until it has data again, and all other servers still
-    /// have their data.
-    fn wipe(&mut self, victim: usize) {
-        self.kill(victim);
-        let mut nodes = self.nodes.iter().enumerate();
-        let others_have_data = nodes.all(|(at, node)| at == victim || node.has_data);
-        if !self.scenario.marks_new_servers || self.scenario.reconfigures || !others_have_data {
-            return;
-        }
-        trace!("server {} loses its disk", victim + 1);
-        let dir = directories::next(&self.nodes[victim].dir);
-        directories::prepare(&dir, victim + 1, &self.zoo_cfg(victim));
-        let node = &mut self.nodes[victim];
-        if directories::is_marked_new(&node.dir) {
-            directories::mark_new(&dir);
-        }
-        (node.dir, node.applied, node.has_data) = (dir, Zxid::ZERO, false);
     }
 
     /// Picks the server to hit, preferring the leader.

@@ -77,6 +77,12 @@ pub enum Fault {
     LagThenWipe,
     /// The second half of `LagThenWipe`.
     KillAllAndWipe,
+    /// Bytes change in one of the server's files.
+    FlipBytes,
+    /// The server takes writes by itself, and returns with that data.
+    ForeignData,
+    /// All servers but one lose their data, and the operator recovers the ensemble.
+    LostQuorum,
     /// The wall clock is set off by up to an hour.
     Clock,
     HostileClient,
@@ -114,6 +120,16 @@ const KILLS: Faults = &[
     (1, Fault::Wipe),
     (3, Fault::LagThenWipe),
     (1, Fault::SlowDisk),
+];
+const ACCIDENTS: Faults = &[
+    (3, Fault::Wipe),
+    (4, Fault::LagThenWipe),
+    (5, Fault::FlipBytes),
+    (5, Fault::ForeignData),
+    (5, Fault::LostQuorum),
+    (3, Fault::Kill),
+    (3, Fault::KillAtSync),
+    (3, Fault::Partition),
 ];
 const JOINS: Faults = &[
     (6, Fault::Rejoin),
@@ -160,6 +176,8 @@ pub struct Scenario {
     pub memory_limit_bytes: u64,
     /// A server without data votes only if the operator marks the server as new (`db.autocreate=false`).
     pub marks_new_servers: bool,
+    /// The first server starts long after the others, and so does not know who has had data.
+    pub has_late_member: bool,
     /// Observers may learn from a follower.
     observer_masters: bool,
     local_sessions: bool,
@@ -192,7 +210,11 @@ impl Scenario {
             _ => *rng.weighted(&[(2, 1), (15, 3), (3, 5)]),
         };
         let is_standalone = voters == 1 && kind != Kind::NewPort;
+        // A separate generator, so that these choices do not affect the rest of the seed's world.
+        let mut of_accidents = rng.clone().fork();
+        let has_accidents = has_faults && !is_standalone && of_accidents.chance(250);
         let faults = [ALL, ALL, KILLS, NETWORK, JOINS][rng.index(5)];
+        let faults = if has_accidents { ACCIDENTS } else { faults };
         // Learner syncs are only stressed by a large tree that changes quickly.
         let is_busy = has_faults && faults == JOINS;
         // With frequent faults there is hardly ever a leader, and clients make no progress.
@@ -218,7 +240,7 @@ impl Scenario {
             } else {
                 Zxid::ZERO
             },
-            reconfigures: has_faults && !is_standalone && rng.chance(600),
+            reconfigures: has_faults && !is_standalone && rng.chance(600) && !has_accidents,
             clients: if is_busy {
                 5
             } else {
@@ -244,6 +266,7 @@ impl Scenario {
             checkpoints: if is_busy { 4 } else { 1 },
             preemptions: *rng.pick(&[0, 5, 40]),
             marks_new_servers: !is_standalone && rng.chance(300),
+            has_late_member: has_accidents && of_accidents.chance(150),
             observer_masters: rng.chance(500),
             local_sessions: rng.chance(350),
             request_bytes_max: match kind {
@@ -268,6 +291,10 @@ impl Scenario {
 
     pub fn servers(&self) -> usize {
         self.voters + self.observers
+    }
+
+    pub fn has_accidents(&self) -> bool {
+        self.faults == ACCIDENTS
     }
 
     pub fn has(&self, fault: Fault) -> bool {
@@ -310,11 +337,12 @@ impl Scenario {
         let has_large_tree = is_ensemble && is_shrunk && self.faults == JOINS && !self.reconfigures;
         match bug {
             Bug::InitializeStays => {
-                self.marks_new_servers
-                    && !self.reconfigures
-                    && self.has(Fault::LagThenWipe)
-                    && self.voters == 3
+                self.marks_new_servers && self.has_late_member && self.voters == 3
             }
+            Bug::LostDataForgotten => {
+                !self.marks_new_servers && self.has_accidents() && self.voters == 3
+            }
+            Bug::IdentityIgnored => self.has_accidents(),
             Bug::ForwardedByXid => is(Kind::HostileClients) && is_ensemble,
             Bug::StaleUpgrade => is(Kind::HostileClients) && self.local_sessions && is_ensemble,
             Bug::SessionEndsTooLong => self.behaviour.many_ephemerals && has_short_requests,

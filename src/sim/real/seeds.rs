@@ -27,6 +27,8 @@ pub struct Search<'a> {
     pub arguments: &'a [&'a str],
     /// The bug to inject. Seeds that are unlikely to expose the bug are skipped.
     pub bug: Option<InjectedBug>,
+    /// Skips the seeds in which no member loses its data or brings foreign data.
+    pub only_accidents: bool,
     pub traces: bool,
     /// Prints each failure and continues.
     pub keeps_going: bool,
@@ -98,6 +100,7 @@ impl Search<'_> {
     pub fn run(&self, seeds: impl Iterator<Item = u64> + Send) -> Found {
         let worlds = seeds.map(|seed| (seed, Scenario::of(&mut Rng::new(seed))));
         let worlds = worlds.filter(|(_, world)| self.bug.is_none_or(|bug| world.can_expose(bug)));
+        let worlds = worlds.filter(|(_, world)| !self.only_accidents || world.has_accidents());
         let (worlds, found) = (Mutex::new(worlds), Mutex::new(Found::default()));
         let next = || {
             if self.keeps_going || found.lock().failures.is_empty() {

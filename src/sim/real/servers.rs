@@ -10,6 +10,7 @@ use pipeline::Pipeline;
 use pipeline::role::Role;
 use tokio::sync::oneshot;
 
+use super::accidents::Data;
 use super::hooks::{self, End, Event};
 use super::scenario::Kind;
 use super::system::disks::{self, SyncFault};
@@ -30,15 +31,14 @@ pub struct Node {
     pub stop: Option<oneshot::Sender<()>>,
     /// How often the server was started.
     starts: usize,
-    /// Whether the server has served since its disk was last empty.
-    pub has_data: bool,
+    pub data: Data,
     /// The last applied zxid, and the epoch of the server's tree.
     pub applied: Zxid,
     pub epoch: Epoch,
     /// The zxid at which the server's tree was last compared with the committed tree.
     pub compared: Zxid,
     /// How many of the current process's snapshot installs the world has counted.
-    snapshots: u64,
+    pub snapshots: u64,
 }
 
 impl Node {
@@ -76,36 +76,46 @@ impl World {
             import_empty_tree(&dir, self.scenario.first_zxid);
         }
         disks::of(at).delay = self.scenario.disk_delay;
+        let mut starts_at = self.rng.below(100) * MS;
+        if self.scenario.has_late_member && at == 0 {
+            starts_at = self.scenario.faults_until;
+        }
         self.nodes.push(Node {
             dir,
-            starts_at: Some(self.rng.below(100) * MS),
+            starts_at: Some(starts_at),
             ..Node::default()
         });
     }
 
     pub(super) fn zoo_cfg(&self, at: usize) -> String {
-        let scenario = &self.scenario;
-        let host = *sockets::address(at, 0).ip();
-        let super_digest = digest::id_of(Algorithm::Sha1, SUPER);
-        let mut text = format!(
-            "clientPort={CLIENT_PORT}\nclientPortAddress={host}\nadmin.serverPort={ADMIN_PORT}\n\
-             admin.serverAddress={host}\nDigestAuthenticationProvider.superDigest={super_digest}\n{}",
-            scenario.settings()
-        );
-        if !scenario.is_standalone {
+        let mut text = self.standalone_cfg(at);
+        if !self.scenario.is_standalone {
             text += "standaloneEnabled=false\n";
-            text.extend((0..scenario.servers()).map(|other| self.operator.line(other) + "\n"));
+            text.extend((0..self.scenario.servers()).map(|other| self.operator.line(other) + "\n"));
         }
         text
+    }
+
+    pub(super) fn standalone_cfg(&self, at: usize) -> String {
+        let host = *sockets::address(at, 0).ip();
+        let super_digest = digest::id_of(Algorithm::Sha1, SUPER);
+        format!(
+            "clientPort={CLIENT_PORT}\nclientPortAddress={host}\nadmin.serverPort={ADMIN_PORT}\n\
+             admin.serverAddress={host}\nDigestAuthenticationProvider.superDigest={super_digest}\n{}",
+            self.scenario.settings()
+        )
     }
 
     /// Processes the servers' events, and starts the servers that are due.
     pub(super) fn poll_servers(&mut self) -> Verdict {
         for (at, event) in hooks::take_events() {
             match event {
-                Event::Started(own) => self.nodes[at].pipeline = Some(&**Box::leak(Box::new(own))),
+                Event::Started(own) => {
+                    self.nodes[at].pipeline = Some(&**Box::leak(Box::new(own)));
+                    self.check_repairs(at)?;
+                }
                 Event::Applies { after, txn } => self.applies(at, after, &txn)?,
-                Event::Ended(End::Failed(why)) if !disks::of(at).has_failed => {
+                Event::Ended(End::Failed(why)) if !self.may_fail(at, &why) => {
                     return violated("process", format!("server {} ended: {why}", at + 1));
                 }
                 Event::Ended(end) => {
@@ -116,7 +126,6 @@ impl World {
         }
         for at in 0..self.nodes.len() {
             let node = &mut self.nodes[at];
-            node.has_data |= node.serves();
             if self.must_serve && !node.serves() {
                 return violated("calm", format!("server {} has stopped serving", at + 1));
             }
@@ -134,6 +143,12 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// A server may exit on a failed disk. A running server that finds damage restarts to repair itself.
+    fn may_fail(&self, at: usize, why: &str) -> bool {
+        let is_damaged = matches!(self.nodes[at].data, Data::Damaged);
+        disks::of(at).has_failed || (is_damaged && why.contains("is damaged"))
     }
 
     fn start(&mut self, at: usize) {
@@ -184,7 +199,7 @@ impl World {
         let node = &mut self.nodes[at];
         // Dropping the sender would wake a task of the dead process.
         std::mem::forget(node.stop.take());
-        (node.pipeline, node.compared) = (None, Zxid::ZERO);
+        (node.pipeline, node.compared, node.snapshots) = (None, Zxid::ZERO, 0);
         node.dir = directories::copy(&node.dir, power_fails);
         node.starts_at = Some(self.now + self.rng.between(10, 3000) * MS);
         if self.scenario.is_standalone && self.scenario.kind == Kind::Faults && self.rng.chance(200)

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::{Epoch, ServerId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
 use proto::election::{Notification, PeerState};
 
 use super::{Election, Phase, Round, Wake, looking, supporters};
@@ -61,7 +62,8 @@ impl Election {
     pub(super) fn has_lost_data(&self, from: ServerId, said: &Notification) -> bool {
         let is_empty = said.trailer.as_ref().is_some_and(|theirs| theirs.is_empty);
         let own = self.trailer.as_ref();
-        let had_data = own.is_some_and(|own| own.record.had_data.contains(&from));
+        let had_data = own.is_some_and(|own| own.record.had_data.contains(&from))
+            && !is_enabled(InjectedBug::LostDataForgotten);
         said.state == PeerState::Looking
             && (Zxid(said.zxid) == Vote::LOST_DATA || (is_empty && had_data))
     }

@@ -28,13 +28,15 @@ impl Peer {
         out: &mut Vec<Output>,
     ) {
         let Some(trailer) = &said.trailer else { return };
-        if !self.configs.lists(from) || is_enabled(InjectedBug::LostDataForgotten) {
+        if !self.configs.lists(from) {
             return;
         }
         let known = &trailer.record.had_data;
         // A current epoch that is being written follows a leader's complete history.
         let is_empty = self.disk.is_empty() && self.disk.current_epoch() == Epoch(0);
-        let has_lost_data = is_empty && known.contains(&self.config.id);
+        let has_lost_data = is_empty
+            && known.contains(&self.config.id)
+            && !is_enabled(InjectedBug::LostDataForgotten);
         let has_voted = !self.disk.may_have_lost_data();
         let sender = (!trailer.is_empty).then_some(from);
         let configs = &self.configs;

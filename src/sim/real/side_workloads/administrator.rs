@@ -1,4 +1,4 @@
-//! Operator tasks on a running server: backups, restores, and cleaning up a full disk.
+//! Operator tasks: backups, restores, recoveries, and cleaning up a full disk.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -7,8 +7,8 @@ use pipeline::checkpoint::recovery::Restoring;
 use pipeline::wall_ms;
 use proto::{ErrorCode, OpCode};
 use storage::StorageConfig;
-use tools::backup;
 use tools::backup::restore::{Target, restore};
+use tools::{backup, recover};
 
 use super::{MS, Outcome, ScriptContext, Session, ensure, sockets, threads};
 use crate::real::hooks;
@@ -68,6 +68,27 @@ pub fn restores(mut context: ScriptContext) -> Outcome {
         later.err == ErrorCode::NO_NODE,
         "the tree has not gone back",
     )
+}
+
+/// Runs `ferrokeeper ensemble recover` on a stopped server.
+pub fn recovers(context: ScriptContext) -> Outcome {
+    let config = servers::load(&context.dir)?;
+    recover::plan(&config, &recover::Options::default())?.execute()?;
+    Ok(())
+}
+
+/// Waits for a server that is starting, and creates a znode there.
+pub fn writes_once(context: ScriptContext) -> Outcome {
+    let write = || {
+        let mut session = Session::open(&context, "the client of a server by itself")?;
+        let path = format!("/away{}", threads::now());
+        session.ask(OpCode::CREATE, requests::create(&path, b"", PERSISTENT))
+    };
+    let has_written = (0..20).any(|_| {
+        threads::sleep(100 * MS);
+        write().is_ok()
+    });
+    ensure(has_written, "the server does not serve")
 }
 
 /// Freezes the leader long enough that the other members may elect a new one.

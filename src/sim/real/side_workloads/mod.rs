@@ -42,10 +42,14 @@ impl ScriptContext {
 
 impl World {
     pub(super) fn spawn_side_workload(&mut self, server: usize, script: Script) {
+        let workload = self.spawn_script(server, script);
+        self.side_workloads.push(workload);
+    }
+
+    pub(super) fn spawn_script(&mut self, server: usize, script: Script) -> SideWorkload {
         let (dir, rng) = (self.nodes[server].dir.clone(), self.rng.fork());
         let context = ScriptContext { server, dir, rng };
-        self.side_workloads
-            .push(threads::spawn(Owner::SideWorkload, move || script(context)));
+        threads::spawn(Owner::SideWorkload, move || script(context))
     }
 
     pub(super) fn reap_side_workloads(&mut self) -> Verdict {

@@ -1,0 +1,240 @@
+//! Accidents that cost a server its data: a wiped disk, flipped bytes, the data of another ensemble, and a lost quorum
+//! that an operator recovers. The ordinary checkers stay in force, so no acknowledged write may be lost and no two trees
+//! may differ.
+//!
+//! An accident happens only while all other servers have their data. The protocol simulator combines accidents.
+
+use std::path::PathBuf;
+
+use base::hooks::reached;
+use base::ids::{ServerId, Zxid};
+use proto::identity::MemberRecord;
+
+use super::side_workloads::{SideWorkload, administrator};
+use super::system::{sockets, threads};
+use super::{ELECTION_PORT, MS, Phase, QUORUM_PORT, Time, World, directories};
+use crate::checkers::{Verdict, violated};
+
+const NAME: &str = "accidents";
+
+/// What a server's disk holds.
+#[derive(Default)]
+pub enum Data {
+    #[default]
+    Own,
+    /// The data was lost. The loss is over when the server serves a tree with this zxid.
+    Lost(Zxid),
+    /// Bytes were flipped. The server may find them at any later time.
+    Damaged,
+    /// The server runs by itself until the script has written to it. The path is that of a copy of the server's data.
+    Away(SideWorkload, PathBuf),
+    /// The data is not the ensemble's. At this time the operator brings the copy back, or empties the directory.
+    Foreign(Time, Option<PathBuf>),
+    /// The operator's command runs on this survivor.
+    Recovering(SideWorkload),
+    /// The server has not served since the command.
+    Recovered,
+}
+
+impl Data {
+    /// Whether the server's history is not the ensemble's.
+    pub fn is_foreign(&self) -> bool {
+        matches!(self, Data::Away(..) | Data::Foreign(..))
+    }
+}
+
+impl World {
+    /// Advances the operator's procedures, and checks that a server with foreign data stays out.
+    pub(super) fn follow_accidents(&mut self) -> Verdict {
+        for at in 0..self.nodes.len() {
+            let node = &mut self.nodes[at];
+            self.nodes[at].data = match std::mem::take(&mut node.data) {
+                Data::Lost(zxid) if node.serves() && node.applied >= zxid => Data::Own,
+                Data::Recovered if node.serves() => Data::Own,
+                Data::Away(script, own) if script.is_finished() => {
+                    let has_written = matches!(script.join(), Ok(Ok(())));
+                    self.rejoin(at, has_written, own)
+                }
+                Data::Foreign(..) if node.serves() || node.snapshots > 0 => {
+                    return violated(NAME, format!("server {} joins with foreign data", at + 1));
+                }
+                Data::Foreign(until, own) if until <= self.now || self.phase != Phase::Faults => {
+                    self.replace_foreign_data(at, own)
+                }
+                Data::Recovering(command) if command.is_finished() => {
+                    if let Ok(Err(why)) = command.join() {
+                        return violated(NAME, format!("the recovery fails: {why}"));
+                    }
+                    self.start_after_recovery();
+                    Data::Recovered
+                }
+                data => data,
+            };
+        }
+        Ok(())
+    }
+
+    /// A self-repair would hide a bug that leaves bad files behind after a crash.
+    pub(super) fn check_repairs(&self, at: usize) -> Verdict {
+        let node = &self.nodes[at];
+        if directories::was_repaired(&node.dir) && !matches!(node.data, Data::Damaged) {
+            return violated(NAME, format!("server {} repairs intact files", at + 1));
+        }
+        Ok(())
+    }
+
+    /// Whether clients may connect to this server. During a recovery the operator keeps clients away, because empty
+    /// members may form an ensemble, which yields to the recovered member only while it is unused.
+    pub(super) fn admits_clients(&self, at: usize) -> bool {
+        let is_recovery = |data: &Data| matches!(data, Data::Recovering(_) | Data::Recovered);
+        !matches!(self.nodes[at].data, Data::Away(..))
+            && !self.nodes.iter().any(|node| is_recovery(&node.data))
+    }
+
+    fn record(&self, at: usize) -> MemberRecord {
+        let epochs = storage::Epochs::open(&directories::state(&self.nodes[at].dir));
+        epochs.map_or_else(|_| MemberRecord::default(), |e| e.record().clone())
+    }
+
+    /// Whether the membership is fixed, and all other servers have their data.
+    pub(super) fn has_spare_copies(&self, victim: usize) -> bool {
+        let mut nodes = self.nodes.iter().enumerate();
+        self.scenario.voters >= 3
+            && !self.scenario.reconfigures
+            && nodes.all(|(at, node)| match node.data {
+                Data::Own => true,
+                Data::Lost(_) | Data::Damaged => at == victim,
+                _ => false,
+            })
+    }
+
+    /// A voter that has never heard of the victim's data cannot tell the victim from a new member, unless the operator
+    /// marks new members.
+    fn is_missed_if_empty(&self, victim: usize) -> bool {
+        let id = ServerId(victim as i64 + 1);
+        let mut others = (0..self.scenario.voters).filter(|at| *at != victim);
+        self.scenario.marks_new_servers || others.all(|at| self.record(at).had_data.contains(&id))
+    }
+
+    /// A member without a confirmed identity adopts any.
+    fn all_know_their_ensemble(&self) -> bool {
+        (0..self.nodes.len()).all(|at| {
+            let identity = self.record(at).identity;
+            matches!(self.nodes[at].data, Data::Own) && identity.is_some_and(|i| i.is_confirmed)
+        })
+    }
+
+    pub(super) fn wipe(&mut self, victim: usize) {
+        self.kill(victim);
+        if self.has_spare_copies(victim) && self.is_missed_if_empty(victim) {
+            reached("accident: wiped disk");
+            self.nodes[victim].data = self.empty(victim);
+        }
+    }
+
+    /// Removes the data of a stopped server.
+    fn empty(&mut self, at: usize) -> Data {
+        trace!("server {} loses its data", at + 1);
+        let node = &mut self.nodes[at];
+        directories::remove_data(&node.dir);
+        node.applied = Zxid::ZERO;
+        Data::Lost(self.truth.last())
+    }
+
+    /// A member repairs itself once an hour, so a world has one damage for each member at most.
+    pub(super) fn flip_bytes(&mut self, victim: usize) {
+        if !self.has_spare_copies(victim) || !self.all_know_their_ensemble() {
+            return;
+        }
+        // A running server finds the damage when it reads the file, or after a later fault.
+        if self.rng.chance(750) {
+            self.kill(victim);
+        }
+        reached("accident: flipped bytes");
+        directories::flip_bytes(&self.nodes[victim].dir, &mut self.rng);
+        self.nodes[victim].data = Data::Damaged;
+    }
+
+    /// Runs the victim by itself: standalone on its own data, or as a new ensemble of one.
+    pub(super) fn send_away(&mut self, victim: usize) {
+        if !self.has_spare_copies(victim) || !self.all_know_their_ensemble() {
+            return;
+        }
+        self.kill(victim);
+        let own = self.nodes[victim].dir.clone();
+        let dir = directories::copy(&own, false);
+        let mut zoo_cfg = self.standalone_cfg(victim);
+        if self.rng.chance(500) {
+            directories::remove_data(&dir);
+            directories::mark_new(&dir);
+            let (id, address) = (victim + 1, sockets::address(victim, QUORUM_PORT + 1));
+            let election_port = ELECTION_PORT + 1;
+            zoo_cfg += &format!("standaloneEnabled=false\nserver.{id}={address}:{election_port}\n");
+        }
+        directories::prepare(&dir, victim + 1, &zoo_cfg);
+        (self.nodes[victim].dir, self.nodes[victim].starts_at) = (dir, Some(self.now));
+        let script = self.spawn_script(victim, administrator::writes_once);
+        self.nodes[victim].data = Data::Away(script, own);
+    }
+
+    fn rejoin(&mut self, at: usize, has_written: bool, own: PathBuf) -> Data {
+        if !has_written {
+            return self.replace_foreign_data(at, Some(own));
+        }
+        reached("accident: foreign data");
+        trace!("server {} returns with foreign data", at + 1);
+        self.kill(at);
+        directories::prepare(&self.nodes[at].dir, at + 1, &self.zoo_cfg(at));
+        self.nodes[at].starts_at = Some(self.now);
+        let own = Some(own).filter(|_| !self.is_missed_if_empty(at) || self.rng.chance(500));
+        Data::Foreign(self.within(1000, 5000), own)
+    }
+
+    fn replace_foreign_data(&mut self, at: usize, own: Option<PathBuf>) -> Data {
+        self.kill(at);
+        let Some(own) = own else {
+            return self.empty(at);
+        };
+        trace!("server {} gets its own data back", at + 1);
+        let node = &mut self.nodes[at];
+        (node.dir, node.applied) = (directories::next(&node.dir), Zxid::ZERO);
+        directories::copy_to(&own, &node.dir, false);
+        Data::Own
+    }
+
+    /// All servers end, and only one voter keeps its place. That survivor has applied every acknowledged write, though
+    /// its disk may not say that the last writes are committed. One other server may return with its old data.
+    pub(super) fn lose_quorum(&mut self) {
+        let last = self.truth.last();
+        let survivor = (0..self.scenario.voters).find(|at| self.nodes[*at].applied >= last);
+        let Some(survivor) = survivor.filter(|at| self.has_spare_copies(*at)) else {
+            return;
+        };
+        if !self.all_know_their_ensemble() {
+            return;
+        }
+        reached("accident: lost quorum");
+        // Old data in which no znode was ever changed is not worth keeping, and yields.
+        let first_change = self.truth.changes.first().map(|(zxid, ..)| *zxid);
+        let returning = self.rng.index(2 * self.nodes.len());
+        for at in 0..self.nodes.len() {
+            self.kill(at);
+            self.nodes[at].starts_at = Some(threads::NEVER);
+            self.nodes[at].data = if at == survivor {
+                Data::Recovering(self.spawn_script(at, administrator::recovers))
+            } else if at == returning
+                && first_change.is_some_and(|zxid| zxid <= self.nodes[at].applied)
+            {
+                Data::Foreign(self.within(4000, 8000), None)
+            } else {
+                self.empty(at)
+            };
+        }
+    }
+
+    fn start_after_recovery(&mut self) {
+        for node in &mut self.nodes {
+            node.starts_at = Some(self.now + self.rng.below(2000) * MS);
+        }
+    }
+}
