@@ -488,6 +488,8 @@ impl Election {
             return None;
         }
         round.lost_voters.present.remove(&from);
+        is_refused |= notification.state == PeerState::Looking
+            && round.lost_voters.present.contains(&vote.leader);
         if is_refused || !self.configs.is_voter(vote.leader) {
             return None;
         }

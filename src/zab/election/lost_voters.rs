@@ -82,9 +82,9 @@ impl Election {
             && round.lost_voters.told.insert(from, their_round) != Some(their_round)
     }
 
-    /// Notes that the voter is present, and discards any vote that it cast before.
+    /// Notes that the voter is present, and discards any vote that was cast by or for that voter before.
     pub(super) fn note_lost_voter(
-        &self,
+        &mut self,
         now: Timestamp,
         round: &mut Round,
         from: ServerId,
@@ -100,6 +100,10 @@ impl Election {
         }
         round.received.remove(&from);
         round.established.remove(&from);
+        if round.proposal.leader == from {
+            // The proposal names a history that is gone, and would beat every history that is left.
+            self.reject_stale_vote(round, round.proposal, out);
+        }
         round.wake = Wake::Repeat(now.after(round.resend_ms));
         self.settle_if_enough(now, round);
     }
