@@ -121,6 +121,11 @@ pub(super) enum Formats {
 pub(super) fn formats(log: &Path, state: &Path) -> Formats {
     /// The ids of different stores are random, and agree in far fewer of their 16 digits.
     const FLIPPED_DIGITS_MAX: usize = 4;
+    let is_flipped = |one: &str, other: &str| {
+        let is_valid = |id: &str| id.len() == 16 && id.bytes().all(|b| b.is_ascii_hexdigit());
+        let flipped = one.chars().zip(other.chars()).filter(|(a, b)| a != b);
+        is_valid(one) != is_valid(other) || flipped.count() <= FLIPPED_DIGITS_MAX
+    };
     let has_stores = || {
         [log, state]
             .map(quarantine::newest_store)
@@ -132,16 +137,7 @@ pub(super) fn formats(log: &Path, state: &Path) -> Formats {
         read_format(DirectoryKind::State, state),
     ) {
         (Ok(Some(one)), Ok(Some(other))) if one == other => Formats::Intact,
-        (Ok(Some(one)), Ok(Some(other)))
-            if one
-                .chars()
-                .zip(other.chars())
-                .filter(|(a, b)| a != b)
-                .count()
-                <= FLIPPED_DIGITS_MAX =>
-        {
-            Formats::Damaged
-        }
+        (Ok(Some(one)), Ok(Some(other))) if is_flipped(&one, &other) => Formats::Damaged,
         (Ok(Some(_)), Err(StorageError::Foreign { .. }))
         | (Err(StorageError::Foreign { .. }), Ok(Some(_)))
             if has_stores() =>
