@@ -185,6 +185,12 @@ impl World {
                 self.drive_client(driver)?;
             }
         }
+        if hooks::reached().contains("tree differs") {
+            return violated(
+                "history",
+                "a server has repaired a tree that differed".to_owned(),
+            );
+        }
         match self.scenario.kind {
             // A restore rolls back acknowledged writes.
             Kind::Restore => Ok(()),

@@ -224,7 +224,7 @@ impl Scenario {
             (rng.between(100, 1000) * MS, rng.between(2000, 6000) * MS)
         };
         let options = OPTIONS.iter().filter(|_| has_faults && rng.chance(150));
-        Scenario {
+        let mut scenario = Scenario {
             options: options.copied().collect(),
             kind,
             voters,
@@ -266,7 +266,7 @@ impl Scenario {
             checkpoints: if is_busy { 4 } else { 1 },
             preemptions: *rng.pick(&[0, 5, 40]),
             marks_new_servers: !is_standalone && rng.chance(300),
-            has_late_member: has_accidents && of_accidents.chance(150),
+            has_late_member: has_accidents && of_accidents.chance(600),
             observer_masters: rng.chance(500),
             local_sessions: rng.chance(350),
             request_bytes_max: match kind {
@@ -286,7 +286,10 @@ impl Scenario {
             } else {
                 1 << 30
             },
-        }
+        };
+        // Without the marks, nothing tells a late member that another one has lost its data.
+        scenario.has_late_member &= scenario.marks_new_servers;
+        scenario
     }
 
     pub fn servers(&self) -> usize {
