@@ -58,6 +58,8 @@ pub struct MemberRecord {
     pub had_data: BTreeSet<ServerId>,
     /// This member has lost data, and has not been synchronised with a leader since.
     pub has_lost_data: bool,
+    /// The data was imported or restored, and this member has not entered an epoch since.
+    pub is_imported: bool,
     /// The ensemble was recovered from this member's data, and this member has not served since.
     pub is_recovering: bool,
 }
@@ -66,7 +68,7 @@ pub struct MemberRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trailer {
     pub record: MemberRecord,
-    /// The sender has no history.
+    /// The sender has no history, or only an imported one.
     pub is_empty: bool,
     /// The sender lets voters that have lost data take part in this election.
     pub counts_lost_voters: bool,
@@ -97,6 +99,7 @@ impl MemberRecord {
         lines.value("standalone", self.standalone.map(standalone));
         lines.servers("had-data", &self.had_data);
         lines.flag("lost-data", self.has_lost_data);
+        lines.flag("imported", self.is_imported);
         lines.flag("recovering", self.is_recovering);
     }
 
@@ -121,6 +124,7 @@ impl MemberRecord {
             }
             "had-data" => self.had_data = servers(value)?,
             "lost-data" => self.has_lost_data = value.parse().ok()?,
+            "imported" => self.is_imported = value.parse().ok()?,
             "recovering" => self.is_recovering = value.parse().ok()?,
             _ => {}
         }

@@ -15,6 +15,7 @@ use pipeline::checkpoint::write_aside;
 use pipeline::restore::{GROUP_BYTES, begin_epoch};
 use pipeline::settings::rules;
 use pipeline::wall_ms;
+use proto::identity::MemberRecord;
 use proto::membership::Role;
 use server::ServerError;
 use storage::java::{self, ImportedFiles, LogWriter};
@@ -274,6 +275,12 @@ pub(super) fn import_from(
     }
     // Also clears the flag left by an interrupted restore.
     store.epochs.set_restored(is_whole)?;
+    if config.is_distributed() {
+        store.epochs.set_record(MemberRecord {
+            is_imported: true,
+            ..MemberRecord::default()
+        })?;
+    }
     // A backup has no epoch files, so use the epoch of the last transaction.
     let of_end = (!is_import).then(|| end.epoch().0);
     let current = java.current_epoch.or(of_end);

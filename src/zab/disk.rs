@@ -26,7 +26,7 @@ pub(super) struct Disk {
     /// Sync responses for the driver. Each is emitted after its zxid is delivered, and before any later zxid is.
     upward: VecDeque<(Zxid, Output)>,
     may_have_lost_data: bool,
-    /// The server started without a history, and no current epoch has become durable since.
+    /// The server started without a history or with an imported one, and no current epoch has become durable since.
     is_empty: bool,
     /// False from the start of a snapshot until the snapshot is installed or the old tree is loaded again.
     has_tree: bool,
@@ -62,7 +62,8 @@ impl Disk {
             delivered: durable.delivered,
             upward: VecDeque::new(),
             may_have_lost_data: durable.may_have_lost_data || durable.record.has_lost_data,
-            is_empty: durable.current_epoch == Epoch(0) && last == Zxid::ZERO,
+            is_empty: durable.record.is_imported
+                || (durable.current_epoch == Epoch(0) && last == Zxid::ZERO),
             restored: durable.is_restored.then_some(last),
             has_tree: true,
             is_outgrown: false,

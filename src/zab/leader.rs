@@ -354,6 +354,8 @@ impl Leader {
             Phase::CollectingPromises if enough(&self.promises_from, ctx) => {
                 self.enter(Phase::EnteringEpoch, ctx);
                 identity::choose(self.identities.values().copied(), ctx);
+                ctx.disk
+                    .update_record(|record| record.is_imported = false, ctx.out);
                 ctx.disk.write(Write::CurrentEpoch(self.epoch), ctx.out);
             }
             Phase::Synchronising if ctx.configs.met(|id| self.history_at.contains(&id)) => {

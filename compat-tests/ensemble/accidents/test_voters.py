@@ -1,6 +1,9 @@
 """Members that come back without their data, and a candidate that nobody reaches."""
 
+import re
 import socket
+
+import pytest
 
 from harness.ports import free_port
 from harness.server import ferrokeeper
@@ -27,14 +30,19 @@ def assert_all_have(ensemble, path):
         session.close()
 
 
-def test_wiped_member_does_not_help_a_lagging_member_to_lead(sandbox):
+@pytest.mark.parametrize("is_restored", [False, True], ids=["empty", "restored"])
+def test_wiped_member_does_not_help_a_lagging_member_to_lead(sandbox, is_restored):
     ensemble = sandbox.ensemble(THREE)
     leader, (wiped, lagging) = ensemble.leader(), ensemble.followers()
     wait_until_all_know_each_other(ensemble)
-    lagging.kill()
+    lagging.session().create("/old")
+    lagging.stop()
+    ferrokeeper("backup", lagging.config, sandbox.path / "backup")
     leader.session().create("/acknowledged")
     ensemble.kill()
     wiped.wipe()
+    if is_restored:
+        ferrokeeper("restore", sandbox.path / "backup", wiped.config)
 
     wiped.spawn()
     lagging.spawn()
@@ -70,6 +78,42 @@ def test_two_wiped_members_remember_their_loss_and_follow_the_survivor(sandbox):
     assert ensemble.leader() is survivor
     assert_all_have(ensemble, "/precious")
     assert "best history" in survivor.wait_alarm("data_may_be_lost")
+
+
+def test_observer_that_is_ahead_of_all_voters_keeps_a_copy_and_raises_an_alarm(sandbox):
+    ensemble = sandbox.ensemble(THREE, ["ferrokeeper"])
+    lagging, *wiped, observer = ensemble
+    wait_stored(lagging, "had-data=1,2,3,4")
+    lagging.kill()
+    ensemble.wait_serving(*wiped, observer)
+    observer.session().create("/acknowledged")
+    for member in wiped:
+        member.kill()
+    lagging.spawn()
+    for member in wiped:
+        member.wipe()
+    wiped[0].spawn().wait_alarm("lost_data")
+    wiped[1].spawn()
+    assert "quarantine/replaced" in observer.wait_alarm("data_may_be_lost")
+    copy = observer.data / "ferrokeeper/quarantine/replaced"
+    eventually("the write in the copy", lambda: copy.exists() and observer.mode())
+    assert "/acknowledged" in ferrokeeper("log", copy)
+
+
+def test_ids_that_were_removed_from_zoo_cfg_are_free_for_new_servers(sandbox):
+    ensemble = sandbox.ensemble(THREE, settings={"standaloneEnabled": "false"})
+    survivor, new, _ = ensemble
+    wait_until_all_know_each_other(ensemble)
+    ensemble.kill()
+    three = survivor.config.read_text()
+    survivor.config.write_text(re.sub(r"server\.[23]=.*\n", "", three))
+    ensemble.wait_serving(survivor.spawn())
+    wait_stored(survivor, "had-data=1")
+    survivor.kill()
+
+    survivor.config.write_text(three)
+    new.wipe()
+    ensemble.wait_serving(survivor.spawn(), new.spawn())
 
 
 def test_wiped_member_stops_serving_its_empty_tree_read_only(sandbox):

@@ -181,8 +181,10 @@ impl Learner {
         }
         identity::learn(packet.trailer().as_ref(), ctx);
         // Before the epoch: a server whose ACK of NEWLEADER has counted must still vote after a crash.
-        ctx.disk
-            .update_record(|record| record.has_lost_data = false, ctx.out);
+        ctx.disk.update_record(
+            |record| (record.has_lost_data, record.is_imported) = (false, false),
+            ctx.out,
+        );
         // Writes complete in order, so once the epoch is durable, so is the history before it (ZOOKEEPER-4643).
         let epoch = sync.epoch;
         ctx.disk.write(Write::CurrentEpoch(epoch), ctx.out);

@@ -6,6 +6,9 @@
 //! `election::lost_voters` has the rules for the election. The list travels at the election port, because the leader
 //! may be a Java server.
 //!
+//! Imported and restored data count as none here. If a member that has had data comes back with such data, that data may
+//! be as old as the day of the migration or the backup.
+//!
 //! An id enters a list only after that member's history is durable, so a crash during the first synchronisation keeps
 //! nobody out. The price: a member that was down throughout another's life takes that other for new, and so does a
 //! Java server.
@@ -33,7 +36,8 @@ impl Peer {
         }
         let known = &trailer.record.had_data;
         // A current epoch that is being written follows a leader's complete history.
-        let is_empty = self.disk.is_empty() && self.disk.current_epoch() == Epoch(0);
+        let is_empty = self.disk.is_empty()
+            && (self.disk.current_epoch() == Epoch(0) || self.disk.record().is_imported);
         let has_lost_data = is_empty
             && known.contains(&self.config.id)
             && !is_enabled(InjectedBug::LostDataForgotten);
@@ -63,17 +67,19 @@ impl Peer {
         was_empty: bool,
         out: &mut Vec<Output>,
     ) {
+        // A removed member's id is free for a new server. An edit of zoo.cfg takes effect with the next epoch.
+        if let Mark::CommittedConfig(_) | Mark::CurrentEpoch(_) = mark {
+            let configs = &self.configs;
+            self.disk.update_record(
+                |record| record.had_data.retain(|id| configs.lists(*id)),
+                out,
+            );
+        }
         match mark {
             Mark::Record => {}
             Mark::CurrentEpoch(_) if was_empty => {}
-            // A removed member's id is free for a new server, and an added member was ignored until now.
-            Mark::CommittedConfig(_) => {
-                let configs = &self.configs;
-                self.disk.update_record(
-                    |record| record.had_data.retain(|id| configs.lists(*id)),
-                    out,
-                );
-            }
+            // An added member was ignored until now.
+            Mark::CommittedConfig(_) => {}
             _ => return,
         }
         self.election.set_trailer(self.disk.trailer());
