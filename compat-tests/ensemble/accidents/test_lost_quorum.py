@@ -252,3 +252,21 @@ def test_sole_survivor_grows_again_by_reconfiguration(sandbox):
     wait_znodes([empty.spawn()], "kept")
     survivor.session(auth=SUPER_PASSWORD).reconfig(joining=empty.line)
     eventually("the new voter", lambda: f"server.{empty.sid}=" in survivor.four_letter("conf"))
+
+
+def test_survivor_that_is_ahead_does_not_join_a_recovery_that_has_not_served(sandbox):
+    ensemble = start(sandbox)
+    behind, ahead, lost = ensemble
+    behind.kill()
+    ensemble.wait_serving(ahead, lost)
+    ensemble.leader().session().create("/later")
+    eventually("the write in the log", lambda: ahead.on_disk(b"/later"))
+    ahead.kill()
+    lose(lost)
+    recover(behind)
+    wait_looking(behind.spawn())
+    assert "has not served yet, and this server is ahead" in refusal(sandbox, ahead)
+
+    lose(behind)
+    recover(ahead, "--force")
+    wait_znodes([ahead.spawn(), behind.spawn()], "kept", "later")

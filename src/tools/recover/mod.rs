@@ -158,7 +158,14 @@ fn propose(
     let survey = Survey { id, own, others };
 
     let successor = survey.successor();
-    if let Some((_, _, report)) = successor {
+    if let Some((other, _, report)) = successor {
+        if report.record.is_recovering && last > report.last && !options.force {
+            return Err(refused(format!(
+                "{survey}refused: server {other} was recovered but has not served yet, and this server is ahead. To \
+                 keep this server's data, stop server {other}, move its data away, and repeat this command with \
+                 --force. To give up this server's data, use --force while server {other} runs"
+            )));
+        }
         // With reconfiguration, the recovered members send their list.
         let has_shrunk = report.voters != survey.own.voters && report.voters.contains(&id);
         let voters = (has_shrunk && !config.reconfig_enabled).then_some(&report.voters);
