@@ -71,6 +71,16 @@ impl QuorumPeer {
             "the leader {lacks} transactions that this member had committed, up to zxid {committed}"
         );
         install.keep_old(Reason::Replaced, &why);
+        // Beside Java and after an import, this member's idea of what was committed may be wrong.
+        let identity = self.epochs.lock().record().identity;
+        if has == Some(false) && identity.is_some_and(|identity| identity.is_confirmed) {
+            let text = format!(
+                "{why}. This member's former data is in ferrokeeper/quarantine/replaced: check with `ferrokeeper log` \
+                 whether the applications need any of those writes"
+            );
+            let alarm = Alarm::new(AlarmKind::DataMayBeLost, text);
+            self.pipeline.alarms.raise(alarm.lasting(ALARM_DURATION));
+        }
     }
 }
 
