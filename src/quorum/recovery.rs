@@ -89,15 +89,21 @@ impl QuorumPeer {
     }
 
     /// Call before the state machine gets the notification. The state machine does not know the tree.
-    pub(crate) fn yield_if_unused(self: &Arc<Self>, notification: &Notification) {
+    pub(crate) fn yield_if_unused(self: &Arc<Self>, from: ServerId, notification: &Notification) {
         if let Some(trailer) = &notification.trailer
             && let Some(recovered) = trailer.record.identity
             && (trailer.record.is_recovering
                 || recovered.is_confirmed && self.has_missed_recovery())
+            && self.is_member(from)
             && let Some(unused_at) = self.unused_at()
         {
             self.input(Input::Recovered(recovered, unused_at));
         }
+    }
+
+    fn is_member(&self, server: ServerId) -> bool {
+        let peer = &self.core.lock().peer;
+        peer.committed_config().servers.contains_key(&server)
     }
 
     /// Whether so many voters have left this server's ensemble that no quorum remains. A member that has yielded counts

@@ -331,7 +331,7 @@ impl QuorumPeer {
             let mut duplicates = Duplicates::new(member.settings.sync_limit);
             loop {
                 let (from, notification) = inbox.recv().await;
-                member.yield_if_unused(&notification);
+                member.yield_if_unused(from, &notification);
                 duplicates.check(&member, from, &notification);
                 member.notified(from, notification);
             }
