@@ -83,7 +83,8 @@ def test_interrupted_snapshot_loses_nothing(sandbox, end):
         follower.spawn()
     # Members that lost their data vote only when all voters are present.
     leader.wipe()
-    leader.spawn()
+    # The two empty members would form a new ensemble if neither had heard of the follower.
+    leader.spawn().wait_alarm("lost_data")
     other.spawn()
     ensemble.wait_serving()
     assert ensemble.leader() is follower
