@@ -92,8 +92,6 @@ pub struct Alarm {
     /// The znodes concerned. Kept apart from the text, because ACLs decide who may see a path.
     pub paths: Vec<String>,
     pub since_unix_ms: i64,
-    /// Whether `/ready` fails although the server is serving.
-    pub fails_readiness: bool,
     member: Option<ServerId>,
     lifetime: Option<Duration>,
 }
@@ -106,7 +104,6 @@ impl Alarm {
             text: text.into().replace(char::is_control, " "),
             paths: Vec::new(),
             since_unix_ms: now.map_or(0, |now| now.as_millis() as i64),
-            fails_readiness: false,
             member: None,
             lifetime: None,
         }
@@ -127,13 +124,6 @@ impl Alarm {
     /// For a condition that began before the alarm is raised.
     pub fn since(mut self, unix_ms: i64) -> Alarm {
         self.since_unix_ms = unix_ms;
-        self
-    }
-
-    /// Makes `/ready` fail. Never for a condition that all members may share: a Kubernetes service would have no
-    /// endpoint left, not even for the deletes that end a shortage.
-    pub fn not_ready(mut self) -> Alarm {
-        self.fails_readiness = true;
         self
     }
 

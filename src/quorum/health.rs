@@ -94,7 +94,7 @@ impl QuorumPeer {
 /// The missing voters, unless the quorum would survive the loss of any one more. A complete ensemble of one or two
 /// voters has no spare voter by design, which is no reason for an alarm.
 fn missing_without_spare(quorum: &Quorum, present: &[ServerId]) -> Option<Vec<ServerId>> {
-    let is_spare = |lost: &ServerId| quorum.met(&|id| id != *lost && present.contains(&id));
+    let is_spare = |lost: &ServerId| quorum.met(|id| id != *lost && present.contains(&id));
     let voters = quorum.voters().iter().copied();
     let missing: Vec<_> = voters.filter(|id| !present.contains(id)).collect();
     (!missing.is_empty() && !present.iter().all(is_spare)).then_some(missing)

@@ -97,7 +97,10 @@ impl QuorumPeer {
             return alarms.clear(AlarmKind::ForeignData);
         };
         alarms.clear(AlarmKind::ForeignMember);
-        alarms.raise(Alarm::new(AlarmKind::ForeignData, advice(own.id, &exclusion)).not_ready());
+        alarms.raise(Alarm::new(
+            AlarmKind::ForeignData,
+            advice(own.id, &exclusion),
+        ));
         if self.pipeline.role() == Role::ReadOnly && core.peer.status() == Status::Looking {
             core.deferred
                 .push_back(DeferredAction::Became(Status::Looking));
@@ -114,7 +117,8 @@ fn advice(own: EnsembleId, exclusion: &Exclusion) -> String {
                 "this server has the data of ensemble {own}, and these voters have other data: {}. This server stays \
                  out and keeps its data. Check the addresses and the data directories. If the other voters have the \
                  right data, stop this server, move the directory `ferrokeeper` out of dataDir and dataLogDir, and \
-                 start the server again. See `ferrokeeper help recovery`",
+                 start the server again. If this server has the right data, keep that data: see `ferrokeeper help \
+                 recovery`",
                 servers.join(", ")
             )
         }

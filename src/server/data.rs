@@ -34,7 +34,7 @@ pub(crate) fn load(
     tracing::info!("memory limit: {} MiB", total_bytes >> 20);
     crate::footprint::avoid_huge_pages_if_small(total_bytes);
     let storage = storage_config(config).within_memory(settings.memory.rocksdb.limit());
-    let (store, tree) = if may_repair(config) {
+    let (store, tree) = if has_other_voter(config) {
         let (store, restoring) = storage::repair::open(&storage, || restoring(config))?;
         finish(config, store, restoring)?
     } else {
@@ -112,7 +112,7 @@ pub(crate) fn open_store(
 }
 
 /// Whether another voter can replace damaged data.
-pub(crate) fn may_repair(config: &Config) -> bool {
+pub(crate) fn has_other_voter(config: &Config) -> bool {
     let mut voters = config.membership.voters();
     config.is_distributed() && voters.any(|voter| Some(voter.id.0) != config.server_id)
 }

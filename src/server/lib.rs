@@ -47,7 +47,7 @@ use crate::tls::{Certificates, TlsContexts};
 /// returns the exit code.
 pub fn run(config: &Config, explain: impl FnOnce(ServerError) -> u8) -> ! {
     signals::ignore_until_started();
-    if data::may_repair(config)
+    if data::has_other_voter(config)
         && let Err(e) = restart::enable()
     {
         tracing::warn!("a self-repair will need a restart by hand: {e}");

@@ -88,7 +88,7 @@ pub struct Election {
 enum Phase {
     /// No leader, and not looking for one yet.
     Waiting,
-    Looking(Round),
+    Looking(Box<Round>),
     Settled(PeerState),
 }
 
@@ -266,7 +266,7 @@ impl Election {
         };
         self.propose(&mut round, out);
         self.settle_if_enough(now, &mut round);
-        self.phase = Phase::Looking(round);
+        self.phase = Phase::Looking(Box::new(round));
     }
 
     /// Settles without an election, because the previous leader designated the new one.

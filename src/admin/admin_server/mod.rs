@@ -156,13 +156,10 @@ impl AdminServer {
         }
     }
 
-    /// Whether this server should get clients. Most alarms do not count: all members may share a full disk or a full
+    /// Whether this server should get clients. Alarms do not count: all members may share a full disk or a full
     /// memory, and deletes must still arrive.
     fn readiness(&self) -> (bool, &'static str) {
         let alarms = self.status.pipeline.alarms.list();
-        if let Some(alarm) = alarms.iter().find(|alarm| alarm.fails_readiness) {
-            return (false, alarm.kind.name());
-        }
         let is_synchronising = |alarm: &Alarm| alarm.kind == AlarmKind::Synchronising;
         match self.status.state() {
             None if alarms.iter().any(is_synchronising) => (false, "synchronising"),

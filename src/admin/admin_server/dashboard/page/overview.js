@@ -63,7 +63,7 @@ function mark(tone) {
 function overview(o) {
   edits = o.edits;
   const self = o.members && o.members.find(m => m.self), isWhole = !o.quorum || o.quorum.serving === o.quorum.voters;
-  const isWell = o.serving && o.state !== "read-only" && !o.digest_mismatches && isWhole && !o.alarms.length;
+  const isWell = o.serving && o.state !== "read-only" && isWhole && !o.alarms.length;
   mark(isWell ? "good" : o.serving && o.alarms.every(a => a.severity !== "critical") ? "warn" : "bad");
   $("alarms").replaceChildren(...o.alarms.map(alarm));
   $("state").textContent = o.state;
