@@ -185,6 +185,11 @@ impl Disk {
         );
     }
 
+    pub(super) fn is_writing_committed_config(&self) -> bool {
+        let mut pending = self.pending.iter();
+        pending.any(|mark| matches!(mark, Mark::CommittedConfig(_)))
+    }
+
     fn is_log_idle(&self) -> bool {
         !self.pending.iter().any(|mark| matches!(mark, Mark::Log(_)))
     }

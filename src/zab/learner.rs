@@ -70,9 +70,17 @@ enum Broadcast {
     Observer(Observer),
 }
 
+/// The greeting names a configuration, and the leader relies on this server never voting under an older one again. That
+/// configuration may have come with the notification that ended the election.
+fn dial_once_config_is_durable(leader: ServerId, ctx: &mut Ctx<'_>) {
+    if !ctx.disk.is_writing_committed_config() {
+        ctx.out.push(Output::Dial(leader));
+    }
+}
+
 impl Learner {
     pub(super) fn new(leader: ServerId, wants_snapshot: bool, ctx: &mut Ctx<'_>) -> Learner {
-        ctx.out.push(Output::Dial(leader));
+        dial_once_config_is_durable(leader, ctx);
         Learner {
             leader,
             is_observer: ctx.configs.is_observer(),
@@ -291,6 +299,9 @@ impl Learner {
 
     /// The disk finished a write.
     pub(super) fn persisted(&mut self, mark: Mark, ctx: &mut Ctx<'_>) -> Result<(), End> {
+        if let (Phase::Dialling, Mark::CommittedConfig(_)) = (&self.phase, mark) {
+            dial_once_config_is_durable(self.leader, ctx);
+        }
         let Some(link) = self.link else { return Ok(()) };
         match (&mut self.phase, mark) {
             (Phase::Promising(epoch), Mark::AcceptedEpoch(accepted)) if *epoch == accepted => {

@@ -819,7 +819,7 @@ fn the_vote_that_brings_a_newer_configuration_counts() {
     script.step(Input::Notification(ServerId(3), vote));
     assert_eq!(script.peer.committed_config().version, newer.version);
     let out = script.pass(200);
-    assert_eq!(out, ["became Following(ServerId(3))", "dial 3"]);
+    assert_eq!(out, ["became Following(ServerId(3))"]);
 }
 
 fn very_long_proposal(zxid: Zxid) -> Input {

@@ -1,5 +1,6 @@
 //! Rules for a leader during reconfiguration, one per test. Learner N is on link N.
 
+use proto::election::PeerState;
 use proto::quorum::PacketKind;
 
 use super::leading::NONE;
@@ -221,4 +222,22 @@ fn promoted_observer_counts_towards_new_quorum() {
     assert_eq!(script.peer.serving(), None, "4 is missing");
     script.from(4, PacketKind::ACK, z(2, 0));
     assert_eq!(script.peer.serving(), Some(Epoch(2)));
+}
+
+#[test]
+fn a_configuration_from_the_election_is_durable_before_the_learner_dials() {
+    let mut script = Script::new(config(1, members(3, 0)), used(3, 3));
+    script.tick();
+    let mut newer = members(3, 1);
+    newer.version = z(1, 3).0;
+    let mut out = Vec::new();
+    for (id, state) in [(2, PeerState::Leading), (3, PeerState::Following)] {
+        let mut notification = said(state, 2, z(1, 3), 1);
+        notification.config = Some(newer.to_string().into());
+        out.extend(script.step(Input::Notification(ServerId(id), notification)));
+    }
+    let dials = |out: &[String]| out.iter().filter(|line| *line == "dial 2").count();
+    assert_eq!(script.peer.status(), Status::Following(ServerId(2)));
+    assert_eq!(dials(&out), 0);
+    assert_eq!(dials(&script.persist_all()), 1);
 }
