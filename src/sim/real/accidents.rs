@@ -1,6 +1,6 @@
 //! Accidents that cost a server its data: a wiped disk, flipped bytes, the data of another ensemble, and a lost quorum
-//! that an operator recovers. The ordinary checkers stay in force, so no acknowledged write may be lost and no two trees
-//! may differ.
+//! that an operator recovers. The ordinary checkers stay in force, so no acknowledged write may be lost and no two
+//! trees may differ.
 //!
 //! An accident happens only while all other servers have their data. The protocol simulator combines accidents.
 

@@ -6,8 +6,8 @@
 //! `election::lost_voters` has the rules for the election. The list travels at the election port, because the leader
 //! may be a Java server.
 //!
-//! Imported and restored data count as none here. If a member that has had data comes back with such data, that data may
-//! be as old as the day of the migration or the backup.
+//! Imported and restored data count as none here. If a member that has had data comes back with such data, that data
+//! may be as old as the day of the migration or the backup.
 //!
 //! An id enters a list only after that member's history is durable, so a crash during the first synchronisation keeps
 //! nobody out. The price: a member that was down throughout another's life takes that other for new, and so does a
