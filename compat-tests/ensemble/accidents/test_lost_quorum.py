@@ -270,3 +270,26 @@ def test_survivor_that_is_ahead_does_not_join_a_recovery_that_has_not_served(san
     lose(behind)
     recover(ahead, "--force")
     wait_znodes([ahead.spawn(), behind.spawn()], "kept", "later")
+
+
+def test_backup_that_is_newer_than_the_only_survivor_is_not_discarded(sandbox):
+    ensemble = start(sandbox)
+    lagging, restored, empty = ensemble
+    record = lagging.data / "ferrokeeper/state/identity"
+    eventually("the survivor to know the others", lambda: "had-data=1,2,3" in record.read_text())
+    lagging.kill()
+    ensemble.wait_serving(restored, empty)
+    restored.session().create("/later")
+    restored.stop()
+    ferrokeeper("backup", restored.config, sandbox.path / "backup")
+    lose(restored, empty)
+    ferrokeeper("restore", sandbox.path / "backup", restored.config)
+    wait_looking(lagging.spawn())
+    assert "will continue" in ferrokeeper("ensemble", "recover", restored.config, "--dry-run")
+
+    restored.spawn().wait_alarm("lost_data")
+    empty.spawn().wait_alarm("lost_data")
+    lagging.wait_alarm("no_quorum")
+    restored.stop()
+    recover(restored)
+    wait_znodes([restored.spawn(), empty], "kept", "later")

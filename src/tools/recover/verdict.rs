@@ -124,8 +124,11 @@ impl Survey {
     }
 
     fn may_vote(&self, id: ServerId) -> bool {
+        let mut reports = self.reports();
+        let had_data = reports.any(|(_, report)| report.record.had_data.contains(&id));
         let votes = |report: &HistoryReport| {
-            !report.record.has_lost_data && report.record.superseded_by.is_none()
+            let is_lost = report.record.has_lost_data || (report.record.is_imported && had_data);
+            !is_lost && report.record.superseded_by.is_none()
         };
         let is_opaque = |(other, response): &(ServerId, Response)| {
             *other == id && matches!(response, Response::Opaque(_))
