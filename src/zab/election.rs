@@ -484,7 +484,7 @@ impl Election {
             is_refused = vote.leader == self.settings.id || !yielding.accepts(&vote);
         }
         if self.has_lost_data(from, notification) {
-            self.note_lost_voter(now, round, from, vote, out);
+            self.note_lost_voter(now, round, from, notification, out);
             return None;
         }
         round.lost_voters.present.remove(&from);

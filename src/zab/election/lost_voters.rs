@@ -30,6 +30,8 @@ pub(crate) enum Counting {
 pub(super) struct LostVoters {
     /// The other voters that are LOOKING and have lost data.
     pub(super) present: BTreeSet<ServerId>,
+    /// Those of them that have imported or restored data, which may be newer than any other voter's.
+    imported: BTreeSet<ServerId>,
     /// If this server has lost data: the round in which each other voter was last told so.
     told: BTreeMap<ServerId, i64>,
 }
@@ -88,13 +90,20 @@ impl Election {
         now: Timestamp,
         round: &mut Round,
         from: ServerId,
-        vote: Vote,
+        said: &Notification,
         out: &mut Vec<Output>,
     ) {
-        if !round.lost_voters.present.insert(from) {
+        let lost = &mut round.lost_voters;
+        let trailer = said.trailer.as_ref();
+        let has_changed = if trailer.is_some_and(|theirs| theirs.record.is_imported) {
+            lost.imported.insert(from)
+        } else {
+            lost.imported.remove(&from)
+        };
+        if !lost.present.insert(from) && !has_changed {
             return;
         }
-        if vote.zxid != Vote::LOST_DATA {
+        if Zxid(said.zxid) != Vote::LOST_DATA {
             // The voter does not know yet, and learns of the loss from any notification.
             self.tell(from, round.proposal, PeerState::Looking, out);
         }
@@ -125,7 +134,11 @@ impl Election {
         } else if self.configs.enough(&agrees) {
             Some(Counting::IntactVoters)
         } else {
-            let has_all = can_lead && self.configs.voters().into_iter().all(is_present);
+            // Only an operator can tell whether imported data is better.
+            let lost = &round.lost_voters;
+            let has_all = can_lead
+                && lost.imported.is_disjoint(&lost.present)
+                && self.configs.voters().into_iter().all(is_present);
             has_all.then_some(Counting::AllVoters)
         }
     }

@@ -229,3 +229,22 @@ fn reconfiguration_forgets_removed_members_and_notes_added_ones() {
     reconfigure(&mut cluster, None);
     assert_eq!(had_data(&cluster, 2), [1, 2, 3, 4]);
 }
+
+#[test]
+fn all_voters_do_not_go_on_beside_imported_data() {
+    let mut cluster = running(3, 0);
+    cluster.crash(1);
+    cluster.commit(2);
+    cluster.crash(2);
+    cluster.wipe(3);
+    cluster.nodes.get_mut(&2).unwrap().store.record = proto::identity::MemberRecord {
+        is_imported: true,
+        ..Default::default()
+    };
+    cluster.start(1);
+    cluster.start(2);
+    assert_no_leader(&mut cluster);
+    cluster.start(3);
+    assert_no_leader(&mut cluster);
+    assert!(has_lost_data(&cluster, 2));
+}
