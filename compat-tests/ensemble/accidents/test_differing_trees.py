@@ -39,11 +39,13 @@ def falsify(member):
     assert files
     for file in files:
         file.write_bytes(file.read_bytes().replace(RIGHT, ODD))
-    last_repairs = {file: file.read_bytes() for file in member.data.rglob("last-repair")}
+    # With the record of an import, the member would take a snapshot at once.
+    kept = {file: file.read_bytes() for name in ("last-repair", "state/identity") for file in member.data.rglob(name)}
     member.wipe()
     shutil.copytree(exported, member.data, dirs_exist_ok=True)
     subprocess.run([FERROKEEPER, "import", member.config], capture_output=True, check=True)
-    for file, content in last_repairs.items():
+    (member.data / "ferrokeeper/state/identity").unlink()
+    for file, content in kept.items():
         file.write_bytes(content)
 
 
