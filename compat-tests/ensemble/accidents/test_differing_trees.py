@@ -40,11 +40,12 @@ def falsify(member):
     for file in files:
         file.write_bytes(file.read_bytes().replace(RIGHT, ODD))
     # With the record of an import, the member would take a snapshot at once.
-    kept = {file: file.read_bytes() for name in ("last-repair", "state/identity") for file in member.data.rglob(name)}
+    record, last_repair = member.data / "ferrokeeper/state/identity", member.data / "ferrokeeper/last-repair"
+    kept = {file: file.read_bytes() for file in (record, last_repair) if file.exists()}
     member.wipe()
     shutil.copytree(exported, member.data, dirs_exist_ok=True)
     subprocess.run([FERROKEEPER, "import", member.config], capture_output=True, check=True)
-    (member.data / "ferrokeeper/state/identity").unlink()
+    record.unlink()
     for file, content in kept.items():
         file.write_bytes(content)
 
