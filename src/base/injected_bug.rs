@@ -87,6 +87,8 @@ injected_bugs! {
         SessionEndsTooLong,
         /// A server that is not in the configuration refuses to start.
         RemovedMemberRefused,
+        /// A member that has lost contact with the quorum keeps responding to its clients.
+        LeaseIgnored,
         /// A former leader keeps deleting containers as a follower, mixing these writes into the groups from the new
         /// leader.
         ExLeaderWrites,

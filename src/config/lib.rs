@@ -276,6 +276,11 @@ pub struct MultiRead {
 pub struct Ensemble {
     pub init_limit_ticks: u32,
     pub sync_limit_ticks: u32,
+    /// `election.failureTimeoutMs`: after this long without a response, a Ferrokeeper member counts as failed.
+    pub failure_timeout_ms: u32,
+    /// `election.seamless`. If false, an election closes all client connections and only `syncLimit` detects a silent
+    /// member, as in ZooKeeper.
+    pub seamless_elections: bool,
     /// `None`: same as `init_limit_ticks`.
     pub connect_to_leader_limit_ticks: Option<u32>,
     pub role: Role,

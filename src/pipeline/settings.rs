@@ -57,6 +57,8 @@ pub struct Settings {
     pub audit: bool,
     /// `leaderServes`.
     pub leader_serves: bool,
+    /// `election.seamless`, on a member.
+    pub seamless_elections: bool,
     /// `enableEagerACLCheck`.
     pub eager_acl_check: bool,
     /// Shared by all parts of this server.
@@ -139,6 +141,7 @@ pub fn settings(config: &Config) -> Settings {
         local_session_upgrades: config.ensemble.local_sessions_upgrading_enabled,
         audit: config.audit_enabled,
         leader_serves: config.ensemble.leader_serves,
+        seamless_elections: config.is_distributed() && config.ensemble.seamless_elections,
         eager_acl_check: config.eager_acl_check,
         memory: memory_budget(config),
     }

@@ -100,6 +100,7 @@ pub fn settings() -> Settings {
         local_session_upgrades: false,
         audit: false,
         leader_serves: true,
+        seamless_elections: true,
         eager_acl_check: false,
         memory: base::memory::MemoryBudget::unlimited(),
     }

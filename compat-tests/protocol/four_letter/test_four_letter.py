@@ -284,8 +284,9 @@ def test_mntr(server):
     if IS_JAVA:
         assert not surplus, f"the list of keys lacks {sorted(surplus)}"
     else:
-        # Besides the accounts of the memory budget, only aliases that old tools ask for.
-        surplus = {key for key in surplus if not key.startswith("zk_memory_")}
+        # Besides the memory budget and what elections cost clients, only aliases that old tools ask for.
+        own = ("zk_memory_", "zk_election_")
+        surplus = {key for key in surplus if not key.startswith(own) and not key.endswith("_election_hold_time")}
         assert surplus <= {"zk_followers", "zk_fsync_threshold_exceed_count"}, surplus
     for key, value in values.items():
         if key in ("zk_version", "zk_server_state"):

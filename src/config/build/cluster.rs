@@ -61,6 +61,8 @@ pub(super) fn ensemble(
     Ensemble {
         init_limit_ticks,
         sync_limit_ticks,
+        failure_timeout_ms: r.int("election.failureTimeoutMs", 500, POSITIVE, MILLISECONDS) as u32,
+        seamless_elections: r.boolean("election.seamless", true),
         connect_to_leader_limit_ticks: Some(connect_limit).filter(|ticks| *ticks > 0),
         role: role(server_id, membership, r),
         listen_on_all_addresses: r.boolean("quorumListenOnAllIPs", false),

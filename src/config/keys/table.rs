@@ -372,6 +372,8 @@ pub static KEYS: &[Key] = &[
     prop("admin.allowedHosts"),
     prop("clickhouse.extensions"),
     direct("memory.limit"),
+    prop("election.failureTimeoutMs").ensemble(),
+    prop("election.seamless").ensemble(),
     direct("metricsProvider.totalSuffix"),
     // Metrics
     direct("metricsProvider.className"),

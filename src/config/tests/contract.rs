@@ -251,6 +251,8 @@ fn contract_covers_the_key_table() {
             "admin.allowedHosts",
             "clickhouse.extensions",
             "memory.limit",
+            "election.failureTimeoutMs",
+            "election.seamless",
         ]
     );
 }
