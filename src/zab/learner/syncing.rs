@@ -102,6 +102,11 @@ impl Learner {
                 committed
             }
             None => {
+                // Until the history after the snapshot is durable, the member lacks what it may have acknowledged.
+                if snapshot < log.last() {
+                    ctx.disk
+                        .update_record(|record| record.has_lost_data = true, ctx.out);
+                }
                 ctx.disk.install(link, snapshot, ctx.out);
                 snapshot
             }

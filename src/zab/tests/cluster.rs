@@ -20,6 +20,7 @@ pub(super) struct Store {
     pub(super) committed: Membership,
     pub(super) last_seen: Option<Membership>,
     pub(super) record: MemberRecord,
+    pub(super) is_restored: bool,
 }
 
 impl Store {
@@ -34,7 +35,7 @@ impl Store {
             log,
             delivered: self.tree_zxid,
             may_have_lost_data: false,
-            is_restored: false,
+            is_restored: self.is_restored,
             record: self.record.clone(),
         }
     }
@@ -121,6 +122,7 @@ impl Cluster {
                 committed: members.clone(),
                 last_seen: None,
                 record: MemberRecord::default(),
+                is_restored: false,
             },
             serving: None,
             snapshots: BTreeMap::new(),

@@ -197,7 +197,13 @@ fn a_restored_server_takes_a_snapshot() {
     script.up(PacketKind::SNAP, z(1, 2));
     script.up_proposal(z(1, 3));
     script.up(PacketKind::COMMIT, z(1, 3));
-    let expected = ["write snapshot 1.2", "write log 1.3", "write current 3"];
+    let expected = [
+        "write record",
+        "write snapshot 1.2",
+        "write log 1.3",
+        "write record",
+        "write current 3",
+    ];
     assert_eq!(script.up(PacketKind::NEWLEADER, z(3, 0)), expected);
 }
 
@@ -294,7 +300,13 @@ fn snapshot_replaces_diverged_tree() {
     script.up(PacketKind::SNAP, z(1, 3));
     script.up_proposal(z(2, 1));
     script.up(PacketKind::COMMIT, z(2, 1));
-    let expected = ["write snapshot 1.3", "write log 2.1", "write current 3"];
+    let expected = [
+        "write record",
+        "write snapshot 1.3",
+        "write log 2.1",
+        "write record",
+        "write current 3",
+    ];
     assert_eq!(script.up(PacketKind::NEWLEADER, z(3, 0)), expected);
 }
 

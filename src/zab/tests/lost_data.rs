@@ -248,3 +248,28 @@ fn all_voters_do_not_go_on_beside_imported_data() {
     assert_no_leader(&mut cluster);
     assert!(has_lost_data(&cluster, 2));
 }
+
+/// A restored member must install the leader's snapshot, even one that ends before the member's own log.
+#[test]
+fn member_with_a_shortened_history_does_not_vote() {
+    let mut cluster = running(3, 0);
+    for id in [1, 2, 3] {
+        cluster.crash(id);
+        let store = &mut cluster.nodes.get_mut(&id).unwrap().store;
+        (store.tree, store.tree_zxid) = (Vec::new(), Zxid::ZERO);
+        store.is_restored = id == 1;
+    }
+    cluster.start(1);
+    cluster.start(3);
+    while cluster.nodes[&1].store.log.len() == 3 {
+        assert!(!cluster.serves(&[1, 3]), "no snapshot was installed");
+        if !cluster.happen(0) {
+            cluster.now = cluster.now.after(10);
+            cluster.tick_all();
+        }
+    }
+    assert!(has_lost_data(&cluster, 1));
+
+    cluster.until_served_by(&[1, 3]);
+    assert!(!has_lost_data(&cluster, 1));
+}
