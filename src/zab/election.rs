@@ -161,9 +161,19 @@ struct Round {
     lost: Option<ServerId>,
     lost_voters: LostVoters,
     yielding: Option<Yielding>,
-    /// The proposal is resent after this long without a notification.
+    /// The proposal is resent at this interval.
     resend_ms: u64,
     wake: Wake,
+}
+
+impl Round {
+    /// Cancels the wait for a better vote. Unlike in Java, a notification does not postpone the next resend: a server
+    /// that hears from others often would never replace a notification that was lost.
+    fn keep_asking(&mut self, now: Timestamp) {
+        if let Wake::Settle(_) = self.wake {
+            self.wake = Wake::Repeat(now.after(self.resend_ms));
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -506,7 +516,7 @@ impl Election {
             round.wake = Wake::Settle(now.after(self.finalize_delay_ms(round)));
             return None;
         }
-        round.wake = Wake::Repeat(now.after(round.resend_ms));
+        round.keep_asking(now);
         let joined = match notification.state {
             PeerState::Looking => {
                 self.count(round, from, vote, out);

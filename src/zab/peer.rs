@@ -359,8 +359,7 @@ impl Peer {
                 self.election.reset();
                 self.look(now, out);
             }
-            // The vote in this notification still counts. The sender does not resend it while other notifications keep
-            // arriving there.
+            // The vote in this notification still counts. The sender would resend the vote only after a backoff.
             outcome = self.election.on_notification(now, from, &said, out);
         }
         self.decide(now, outcome, out);

@@ -10,7 +10,7 @@ use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use proto::election::{Notification, PeerState};
 
-use super::{Election, Phase, Round, Wake, looking, supporters};
+use super::{Election, Phase, Round, looking, supporters};
 use crate::vote::Vote;
 use crate::{Output, Timestamp};
 
@@ -113,7 +113,7 @@ impl Election {
             // The proposal names a history that is gone, and would beat every history that is left.
             self.reject_stale_vote(round, round.proposal, out);
         }
-        round.wake = Wake::Repeat(now.after(round.resend_ms));
+        round.keep_asking(now);
         self.settle_if_enough(now, round);
     }
 

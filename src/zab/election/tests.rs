@@ -372,6 +372,15 @@ fn proposal_is_resent_with_backoff() {
 }
 
 #[test]
+fn notifications_do_not_postpone_the_resend() {
+    for zxid in [5, -1] {
+        let mut lost = Server::looking(2, candidacy(1, -1));
+        lost.hears_at(NOW.after(MIN - 1), 3, told(Looking, 3, zxid, 1, 1));
+        assert_eq!(lost.election.deadline(), Some(NOW.after(MIN)));
+    }
+}
+
+#[test]
 fn votes_that_may_have_lost_data_neither_count_nor_win() {
     let mut server = Server::looking(2, candidacy(1, 5));
     server.hears(3, told(Looking, 3, -1, 7, 9));
