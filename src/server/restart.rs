@@ -5,6 +5,7 @@
 
 use std::io;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
@@ -15,10 +16,12 @@ static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
 /// Only for a server that has the process to itself.
 pub(crate) fn enable() -> io::Result<()> {
+    // Now, because the running program has no path once an upgrade has replaced the file.
+    let program = std::env::current_exe();
     let (request, requested) = mpsc::channel();
     thread("restart", move || {
         if requested.recv().is_ok() {
-            let error = replace_process();
+            let error = program.map_or_else(|error| error, |program| replace_process(&program));
             exit(
                 1,
                 &format!("start the server again to repair the damage: {error}"),
@@ -41,11 +44,8 @@ pub(crate) fn disable() {
 }
 
 /// Returns only on failure.
-fn replace_process() -> io::Error {
+fn replace_process(program: &Path) -> io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
-    match std::env::current_exe() {
-        Ok(program) => Command::new(program).arg0(name).args(arguments).exec(),
-        Err(error) => error,
-    }
+    Command::new(program).arg0(name).args(arguments).exec()
 }
