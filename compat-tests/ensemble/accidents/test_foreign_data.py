@@ -104,15 +104,16 @@ def test_reused_address_does_not_bring_the_members_of_another_ensemble(start_ens
     create(ours[1], "/ours")
     create(ours[2], "/too")
     create(others[2], "/others")
-    ours[1].kill()
-    ours[2].kill()
+    ours.kill()
 
     # The reconfiguration also gives the list of the others the higher version.
     others[2].quorum_port, others[2].election_port = ours[2].quorum_port, ours[2].election_port
     admin = Session(lambda: [others[3].port], auth=SUPER_PASSWORD)
     assert others[2].line in admin.reconfig(joining=others[2].line)[0]
     others[2].wait_log(f"listening for elections on 127.0.0.1:{ours[2].election_port}")
-    start(ours, ours[1])
+    # Without a quorum, the member keeps sending notifications. That raises the alarm again whenever a notification
+    # from the others' own server 1 has cleared the alarm.
+    ours[1].spawn()
     assert "server 2 has the data of ensemble" in ours[1].wait_alarm("foreign_member")
     assert "server 1 has the data of ensemble" in others[2].wait_alarm("foreign_member")
 
