@@ -134,8 +134,8 @@ fn report_counters(counters: Vec<(i32, String)>, alarms: &Alarms) {
         return alarms.clear(AlarmKind::SequenceCounter);
     };
     let text = format!(
-        "a parent's counter for sequential names is past 2^30, and the names repeat after {} more creates. While their \
-         clients are stopped, delete these parents and create them again",
+        "a parent's counter for sequential names is past 2^30, and the names repeat after {} more creates. Stop their \
+         clients, drain or copy the children that are still needed, then delete these parents and create them again",
         i32::MAX - highest
     );
     let paths = counters.into_iter().map(|(_, path)| path).collect();

@@ -13,7 +13,8 @@ const LOST_DATA: &str = "this member has lost its data, and does not vote until 
     help recovery`";
 
 const DATA_MAY_BE_LOST: &str = "too few voters had kept their data to form a quorum, so all voters went on with the \
-    best history that was left. The latest acknowledged writes may be missing: check the applications' data";
+    best history that was left. The latest acknowledged writes may be missing: check the applications' data. If a \
+    member has a directory `ferrokeeper/quarantine`, copy that directory now: the server deletes it when space is short";
 
 /// Long enough for somebody to notice after a night.
 const DATA_MAY_BE_LOST_SHOWN: Duration = Duration::from_secs(24 * 3600);
