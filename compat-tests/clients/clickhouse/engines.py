@@ -17,14 +17,18 @@ class QueryError(AssertionError):
 
 
 class Engine:
-    """A ClickHouse server without listening ports, whose ZooKeeper is at these client ports. Has the database d."""
+    """A ClickHouse server without listening ports, whose ZooKeeper is at these client ports. Has the database d.
 
-    def __init__(self, sandbox, *ports, release=CURRENT):
+    `settings` go into the section <zookeeper> of its configuration.
+    """
+
+    def __init__(self, sandbox, *ports, release=CURRENT, **settings):
         directory = sandbox.directory("engine")
         self.name = directory.name
         self.log_path = sandbox.path / f"{self.name}.log"
         self.last_error = None
         nodes = "".join(f"<node><host>127.0.0.1</host><port>{port}</port></node>" for port in ports)
+        nodes += "".join(f"<{key}>{value}</{key}>" for key, value in settings.items())
         # Engines may all have the same UUID. With a shared sessions_path, each would end the sessions of the others.
         (directory / "config.xml").write_text(f"""<clickhouse>
 <zookeeper>{nodes}<sessions_path>/clickhouse/{self.name}</sessions_path></zookeeper>

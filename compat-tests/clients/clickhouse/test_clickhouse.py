@@ -75,6 +75,22 @@ def test_table_with_more_rows_than_a_block(sandbox, server, release):
     assert engine.query("select sum(v) from d.t") == [[70_011]]
 
 
+@pytest.mark.parametrize("compression", ["false", "true"])
+def test_64_bit_xids(sandbox, start_ensemble, compression):
+    """At a follower, with a multiRead beyond jute.maxbuffer. An engine that is refused compression goes on without."""
+    follower = start_ensemble(THREE, settings=LONG_TICKS).followers()[0]
+    engine = Engine(sandbox, follower.port, use_xid_64="true", use_compression=compression)
+    engine.create_table("t")
+    for first in range(0, 3000, 1000):
+        engine.query(f"insert into d.t select leftPad(toString(number + {first}), 300), 1 from numbers(1000)")
+    engine.query("insert into d.t values (repeat('k', 100), 7)")
+    assert engine.query("select sum(v) from d.t") == [[3007]]
+    engine.query("drop table d.t sync")
+    # The server notices the request for compression only in a handshake for 64-bit xids.
+    assert ("Switch off use_compression" in follower.log()) == (compression == "true")
+    assert engine.log().count("Connected to ZooKeeper") == 1
+
+
 def test_concurrent_updates_of_one_row(sandbox, server):
     one, other = engines = [Engine(sandbox, server.port) for _ in range(2)]
     for engine in engines:

@@ -14,6 +14,8 @@ use base::memory::{Account, Reservation};
 use datatree::tree::acl::AclList;
 use hashbrown::{HashMap, HashTable};
 
+use super::xid64;
+
 /// A connection copies about this many bytes at once. If its socket is full, the connection keeps the copy.
 const CHUNK_BYTES: usize = 16 << 10;
 
@@ -68,6 +70,7 @@ pub struct EventSelection {
     next: BinaryHeap<Reverse<u32>>,
     pub events: u64,
     pub bytes: usize,
+    has_xid64: bool,
 }
 
 impl EventCollector {
@@ -181,6 +184,12 @@ impl EventCursor {
         self.selection.bytes
     }
 
+    /// Gives the events 64-bit xids. Call before the first chunk.
+    pub(super) fn widen(&mut self) {
+        self.selection.has_xid64 = true;
+        self.selection.bytes += self.selection.events as usize * xid64::EXTRA_BYTES;
+    }
+
     /// Copies out the next events.
     pub fn next_chunk(&mut self) -> Vec<u8> {
         let events = &*self.events;
@@ -190,8 +199,13 @@ impl EventCursor {
         {
             let event = &events.list[next.0 as usize];
             let frame = &events.frames[event.start as usize..event.end as usize];
-            out.reserve_exact(frame.len());
-            out.extend_from_slice(frame);
+            if self.selection.has_xid64 {
+                out.reserve_exact(frame.len() + xid64::EXTRA_BYTES);
+                xid64::put_event(&mut out, frame);
+            } else {
+                out.reserve_exact(frame.len());
+                out.extend_from_slice(frame);
+            }
             match event.next {
                 0 => _ = PeekMut::pop(next),
                 later => next.0 = later,

@@ -14,3 +14,4 @@ mod segments;
 pub mod send_buffer;
 mod sink;
 pub(crate) mod welcome;
+pub(crate) mod xid64;

@@ -10,6 +10,7 @@ use std::io::{self, IoSlice};
 use datatree::tree::value::SharedValue;
 
 use super::sink::Sink;
+use super::xid64::Xid64;
 use crate::connection::events::EventCursor;
 
 /// A buffer that has grown beyond this is freed instead of reused.
@@ -151,6 +152,29 @@ impl Segments {
             self.seal_tail(0);
         }
         taken
+    }
+
+    /// Gives 64-bit xids to the frames that lack them. Shared bytes stay shared.
+    #[cold]
+    pub(super) fn widen(&mut self, xids: &mut Xid64) {
+        let mut widened_bytes = std::mem::take(&mut xids.widened_bytes);
+        let Segments { queue, tail, .. } = std::mem::take(self);
+        for mut segment in queue {
+            if widened_bytes > 0 {
+                widened_bytes -= segment.len();
+            } else {
+                match &mut segment {
+                    Segment::Owned(buffer, start) => {
+                        segment = Segment::Owned(xids.widen(&buffer[*start..]), 0);
+                    }
+                    Segment::Value(value) => xids.pass(value.len()),
+                    Segment::Events(cursor) => cursor.widen(),
+                }
+            }
+            self.push(segment);
+        }
+        self.tail = xids.widen(&tail);
+        recycle(tail);
     }
 
     /// Puts `earlier` before all other bytes.

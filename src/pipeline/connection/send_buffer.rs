@@ -17,6 +17,7 @@ use jute::frame::HEADER_LEN;
 
 use super::segments::{Progress, Segments};
 use super::sink::Sink;
+use super::xid64::Xid64;
 use crate::connection::events::EventCursor;
 use crate::flow::buffer_budget::BufferCharge;
 
@@ -58,6 +59,8 @@ pub struct SendBuffer {
     last_progress: (u64, usize),
     /// The first call of [`SendBuffer::idle_for`] since bytes were last sent.
     idle_since: Option<Instant>,
+    /// Set if the client uses 64-bit xids.
+    pub(crate) xid64: Option<Box<Xid64>>,
 }
 
 impl SendBuffer {
@@ -71,6 +74,7 @@ impl SendBuffer {
             sent_bytes: 0,
             last_progress: (0, 0),
             idle_since: None,
+            xid64: None,
         }
     }
 
@@ -95,7 +99,7 @@ impl SendBuffer {
 
     /// The memory that only this connection uses. A response that ends as an error still leaves its buffer grown.
     pub fn own_bytes(&self) -> usize {
-        self.unsent.own_bytes()
+        self.unsent.own_bytes() + self.xid64.as_ref().map_or(0, |xids| xids.own_bytes())
     }
 
     /// The charged memory that this connection keeps alive, alone or with others.
@@ -183,6 +187,9 @@ impl SendBuffer {
             return None;
         }
         self.status = SendStatus::Sending;
+        if let Some(xids) = &mut self.xid64 {
+            self.unsent.widen(xids);
+        }
         Some(self.unsent.take())
     }
 
@@ -195,6 +202,9 @@ impl SendBuffer {
         }
         let has_remainder = remainder.len() > 0;
         if has_remainder {
+            if let Some(xids) = &mut self.xid64 {
+                xids.widened_bytes = remainder.len();
+            }
             self.unsent.prepend(remainder);
         }
         self.status = if progress.is_full {

@@ -14,6 +14,7 @@ use super::handshake::{self, Resumed};
 use super::oversized::{self, SEEN_BYTES, SKIPPED_BYTES_MAX};
 use super::routing::Router;
 use crate::connection::client::{Client, Phase};
+use crate::connection::xid64;
 use crate::context::Context;
 use crate::flow::Blocked;
 use crate::flow::buffer_budget::SMALL_READ_BYTES_MAX;
@@ -61,6 +62,12 @@ pub(crate) fn receive(
     let mut reader = FrameReader {
         hot_paths: hot_paths.is_counting().then_some(hot_paths),
         context: stages.context,
+        xid_extra_bytes: state
+            .output
+            .xid64
+            .as_ref()
+            .map_or(0, |_| xid64::EXTRA_BYTES),
+        is_xid64_handshake: state.phase == Phase::New && xid64::is_handshake(input),
         router: Router::new(client, &mut state, &mut batch),
         grants,
         input,
@@ -93,6 +100,10 @@ struct FrameReader<'a, 'b> {
     /// Set while requests are being sampled.
     hot_paths: Option<&'b HotPaths>,
     context: &'a Context,
+    /// With 64-bit xids: the bytes to skip, so that a frame has the ordinary layout.
+    xid_extra_bytes: usize,
+    /// `rest` starts with the handshake for 64-bit xids.
+    is_xid64_handshake: bool,
     router: Router<'a, 'b>,
     grants: &'b mut Grants,
     input: &'b [u8],
@@ -151,12 +162,15 @@ impl<'b> FrameReader<'_, 'b> {
         if self.router.state.oversized.is_some() {
             return self.skip_oversized();
         }
+        if self.is_xid64_handshake {
+            return self.rest[HEADER_LEN..].split_at_checked(xid64::HANDSHAKE_BYTES - HEADER_LEN);
+        }
         let Context {
             settings, limits, ..
         } = self.context;
-        let (rest, client) = (self.rest, self.router.client);
+        let rest = self.rest;
         let split = jute::frame::split(rest, settings.frame_bytes_max)
-            .or_else(|_| jute::frame::split(rest, oversized::limit(self.context, client, rest)));
+            .or_else(|_| jute::frame::split(rest, self.oversized_limit()));
         let announced = match split {
             Ok(Some((frame, _))) => Some(frame.len()),
             Ok(None) => jute::frame::length(rest, settings.frame_bytes_max).ok()?,
@@ -166,7 +180,34 @@ impl<'b> FrameReader<'_, 'b> {
             self.router.reject_large();
             return None;
         }
-        split.ok()?
+        let (frame, after) = split.ok()??;
+        Some((frame.get(self.xid_extra_bytes..).unwrap_or_default(), after))
+    }
+
+    /// The part of the next request that has arrived, in the ordinary layout.
+    fn beginning(&self) -> &'b [u8] {
+        let start = HEADER_LEN + self.xid_extra_bytes;
+        self.rest.get(start..).unwrap_or_default()
+    }
+
+    #[cold]
+    fn oversized_limit(&self) -> usize {
+        oversized::limit(self.context, self.router.client, self.beginning())
+    }
+
+    /// Splits the next request into header and body, or closes the connection. A 64-bit xid is replaced by its alias.
+    #[inline]
+    fn split_request(&mut self, mut request: &'b [u8]) -> Option<(RequestHeader, &'b [u8])> {
+        let Ok(mut header) = jute::read::<RequestHeader>(&mut request) else {
+            self.router.state.close_in_order();
+            return None;
+        };
+        if let Some(xids) = &mut self.router.state.output.xid64
+            && let Some(xid) = self.rest[HEADER_LEN..].first_chunk()
+        {
+            header.xid = xids.enter(i64::from_be_bytes(*xid), header.op);
+        }
+        Some((header, request))
     }
 
     /// Starts skipping an oversized request if possible, and otherwise closes the connection.
@@ -177,12 +218,19 @@ impl<'b> FrameReader<'_, 'b> {
             FrameError::TooLong { length, .. }
                 if state.phase == Phase::Established && length <= SKIPPED_BYTES_MAX =>
             {
-                let beginning = &self.rest[HEADER_LEN..];
-                if beginning.len() < length.min(SEEN_BYTES) {
+                if self.rest.len() < HEADER_LEN + length.min(SEEN_BYTES) {
                     return None;
                 }
-                oversized::begin(self.context, client, state, beginning, length);
-                self.rest = beginning;
+                let (header, body) = self.split_request(self.beginning())?;
+                oversized::begin(
+                    self.context,
+                    client,
+                    self.router.state,
+                    header,
+                    body,
+                    length,
+                );
+                self.rest = &self.rest[HEADER_LEN..];
                 self.skip_oversized()
             }
             _ => {
@@ -299,21 +347,18 @@ impl<'b> FrameReader<'_, 'b> {
         let tree = &self.router.batch.tree;
         if self.frames == self.prefetched && tree.is_large() {
             let bytes_max = self.context.settings.frame_bytes_max;
-            self.prefetched += tree.fetch(paths_of(self.rest, bytes_max));
+            self.prefetched += tree.fetch(paths_of(self.rest, bytes_max, self.xid_extra_bytes));
         }
     }
 
     #[inline]
-    fn handle(&mut self, frame: &[u8], is_too_late: bool) -> Result<(), Blocked> {
+    fn handle(&mut self, frame: &'b [u8], is_too_late: bool) -> Result<(), Blocked> {
         if self.router.state.phase == Phase::New {
-            let Router {
-                client,
-                state,
-                batch,
-                ..
-            } = &mut self.router;
-            let throttle = self.context.limits.connection_throttle.as_ref();
-            self.resumed = handshake::connect(batch, throttle, client, state, frame);
+            if std::mem::take(&mut self.is_xid64_handshake) {
+                self.connect_with_xid64(frame);
+            } else {
+                self.connect(frame);
+            }
             return Ok(());
         }
         if !self.is_touched && !self.touch_session() {
@@ -323,7 +368,41 @@ impl<'b> FrameReader<'_, 'b> {
         if let Some(hot_paths) = self.hot_paths {
             hot_paths.note(frame);
         }
-        self.router.route(frame, is_too_late)
+        let Some((header, body)) = self.split_request(frame) else {
+            return Ok(());
+        };
+        let routed = self.router.route(header, body, is_too_late);
+        if routed.is_err()
+            && let Some(xids) = &mut self.router.state.output.xid64
+        {
+            xids.retract();
+        }
+        routed
+    }
+
+    fn connect(&mut self, frame: &[u8]) {
+        let Router {
+            client,
+            state,
+            batch,
+            ..
+        } = &mut self.router;
+        let throttle = self.context.limits.connection_throttle.as_ref();
+        self.resumed = handshake::connect(batch, throttle, client, state, frame);
+    }
+
+    #[cold]
+    fn connect_with_xid64(&mut self, frame: &[u8]) {
+        let Some(request) = xid64::connect_request(frame) else {
+            tracing::warn!(
+                remote = %self.router.client.remote,
+                "closing a connection: compression is not supported. Switch off use_compression in ClickHouse"
+            );
+            return self.router.state.finish();
+        };
+        self.router.state.output.xid64 = Some(Box::default());
+        self.xid_extra_bytes = xid64::EXTRA_BYTES;
+        self.connect(&request);
     }
 
     /// Returns false if the session is closing.
@@ -361,12 +440,15 @@ impl<'b> FrameReader<'_, 'b> {
             // The remainder starts in the middle of a frame, so it has no length prefix.
             return 0;
         }
+        if self.is_xid64_handshake {
+            return xid64::HANDSHAKE_BYTES;
+        }
         let Some(length) = self.rest.first_chunk::<HEADER_LEN>() else {
             return HEADER_LEN;
         };
         let length = u32::from_be_bytes(*length) as usize;
-        let is_oversized = length > self.context.settings.frame_bytes_max
-            && length > oversized::limit(self.context, self.router.client, self.rest);
+        let is_oversized =
+            length > self.context.settings.frame_bytes_max && length > self.oversized_limit();
         if is_oversized {
             HEADER_LEN + length.min(SEEN_BYTES)
         } else {
@@ -376,13 +458,19 @@ impl<'b> FrameReader<'_, 'b> {
 }
 
 /// For each complete frame at the front of `input`, the path that its request starts with, or "".
-fn paths_of(mut input: &[u8], bytes_max: usize) -> impl Iterator<Item = &[u8]> {
+fn paths_of(
+    mut input: &[u8],
+    bytes_max: usize,
+    xid_extra_bytes: usize,
+) -> impl Iterator<Item = &[u8]> {
     const HEADER_BYTES: usize = 8;
     std::iter::from_fn(move || {
         let (frame, rest) = jute::frame::split(input, bytes_max).ok()??;
         input = rest;
         Some(ops::leading_bytes(
-            frame.get(HEADER_BYTES..).unwrap_or_default(),
+            frame
+                .get(HEADER_BYTES + xid_extra_bytes..)
+                .unwrap_or_default(),
         ))
     })
 }

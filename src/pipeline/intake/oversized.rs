@@ -5,7 +5,6 @@
 use std::sync::atomic::Ordering;
 
 use datatree::ops::{self, Read, Route};
-use jute::frame::HEADER_LEN;
 use proto::OpCode;
 use proto::client::{MultiHeader, RequestHeader};
 
@@ -17,11 +16,10 @@ pub(super) const SKIPPED_BYTES_MAX: usize = 128 << 20;
 /// Bytes buffered from the start of the request, to identify it in the log.
 pub(super) const SEEN_BYTES: usize = 4096;
 
-/// The size limit for the frame at the front of `input`. Only ClickHouse's multiRead may exceed `jute.maxbuffer`.
+/// The size limit for a request that starts with `beginning`. Only ClickHouse's multiRead may exceed `jute.maxbuffer`.
 #[cold]
-pub(super) fn limit(context: &Context, client: &Client, input: &[u8]) -> usize {
-    let mut frame = input.get(HEADER_LEN..).unwrap_or_default();
-    let header = jute::read::<RequestHeader>(&mut frame);
+pub(super) fn limit(context: &Context, client: &Client, beginning: &[u8]) -> usize {
+    let header = jute::from_slice::<RequestHeader>(beginning);
     let is_multi_read = header.is_ok_and(|header| header.op == OpCode::MULTI_READ);
     if is_multi_read && client.is_extended.load(Ordering::Relaxed) {
         context.rules.extensions.request_bytes_max()
@@ -30,20 +28,16 @@ pub(super) fn limit(context: &Context, client: &Client, input: &[u8]) -> usize {
     }
 }
 
-/// Starts discarding a request, or closes its connection. `beginning` is the part of the request received so far: at
-/// least [`SEEN_BYTES`], or the whole request.
+/// Starts discarding a request, or closes its connection. `body` is the part of the request received so far.
 #[cold]
 pub(super) fn begin(
     context: &Context,
     client: &Client,
     state: &mut State,
-    beginning: &[u8],
+    RequestHeader { xid, op }: RequestHeader,
+    body: &[u8],
     length: usize,
 ) {
-    let mut body = beginning;
-    let Ok(RequestHeader { xid, op }) = jute::read(&mut body) else {
-        return state.close_in_order();
-    };
     let Some(session) = state.session.as_ref().filter(|one| !one.is_closing()) else {
         return state.close_in_order();
     };

@@ -59,11 +59,12 @@ impl<'a, 'b> Router<'a, 'b> {
 
     /// Handles one request of an established session. After an error the request has had no effect, and must be
     /// retried.
-    pub fn route(&mut self, mut body: &[u8], is_too_late: bool) -> Result<(), Blocked> {
-        let Ok(header) = jute::read::<RequestHeader>(&mut body) else {
-            self.state.close_in_order();
-            return Ok(());
-        };
+    pub fn route(
+        &mut self,
+        header: RequestHeader,
+        body: &[u8],
+        is_too_late: bool,
+    ) -> Result<(), Blocked> {
         let route = self.classify(header, body);
         let xid = header.xid;
         if route == Route::Identity {

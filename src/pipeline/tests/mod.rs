@@ -19,6 +19,7 @@ mod permissions;
 mod read_only;
 mod roles;
 mod slow_clients;
+mod xid64;
 
 use std::cell::RefCell;
 use std::io;
