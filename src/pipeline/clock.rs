@@ -16,6 +16,7 @@ impl SessionClock {
         instant - self.0
     }
 
+    #[inline]
     pub fn now(self) -> Duration {
         self.0.elapsed()
     }

@@ -16,6 +16,7 @@ use crate::client_log::ClientLog;
 use crate::clock::{SessionClock, wall_ms};
 use crate::flow::admission::Admission;
 use crate::flow::connection_throttle::ConnectionThrottle;
+use crate::flow::gate::Gate;
 use crate::flow::input_budget::InputBudget;
 use crate::flow::liveness::Liveness;
 use crate::flow::pacer::Limits;
@@ -32,6 +33,7 @@ pub struct Context {
     pub(crate) rules: Rules,
     pub(crate) settings: Settings,
     pub(crate) clock: SessionClock,
+    pub gate: Arc<Gate>,
     pub limits: Limits,
     pub stats: Arc<Stats>,
     pub client_log: ClientLog,
@@ -47,7 +49,9 @@ impl Context {
         for (id, timeout_ms) in tree.sessions() {
             sessions.track(id, timeout_ms, 0);
         }
+        let clock = SessionClock::start();
         Context {
+            gate: Arc::new(Gate::new(clock, settings.seamless_elections)),
             limits: limits(&settings),
             tree: RwLock::new(tree),
             sessions,
@@ -55,7 +59,7 @@ impl Context {
             role: CurrentRole::new(Role::Standalone),
             rules,
             settings,
-            clock: SessionClock::start(),
+            clock,
             stats: Arc::default(),
             client_log: ClientLog::default(),
             alarms: Alarms::default(),

@@ -34,6 +34,7 @@ pub mod finalize;
 pub mod flow;
 pub mod forward;
 mod group;
+mod hold;
 pub mod hot_paths;
 mod intake;
 pub mod large_nodes;
@@ -55,7 +56,7 @@ mod tests;
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base::ids::{Epoch, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
@@ -79,6 +80,7 @@ pub use context::Context;
 use finalize::FinalProcessor;
 use flow::pacer::Grants;
 use forward::{Forward, Forwarder, LearnerRequests};
+use hold::{Clients, Hold};
 use hot_paths::HotPaths;
 pub use intake::frames::Received;
 use intake::{handshake, local};
@@ -103,6 +105,7 @@ pub struct Pipeline {
     pub commit: Arc<CommitProcessor>,
     pub forwarder: Arc<Forwarder>,
     finalize: Arc<FinalProcessor>,
+    hold: Hold,
     pub checkpoints: Checkpoints,
     pub hot_paths: HotPaths,
     memory_monitor: MemoryMonitor,
@@ -125,7 +128,7 @@ enum NewRole {
     Leading(Epoch),
     Learner(Epoch),
     ReadOnly,
-    Looking,
+    Looking(Clients),
 }
 
 /// Wiring and roles. Corresponds to `setupRequestProcessors` in the subclasses of Java's `ZooKeeperServer`.
@@ -138,7 +141,7 @@ impl Pipeline {
         let admission = context.limits.admission.clone();
         let prep = Arc::new(PrepProcessor::new(last_zxid, admission));
         let settings = &context.settings;
-        let connections = Arc::new(Connections::new(&settings.memory));
+        let connections = Arc::new(Connections::new(&settings.memory, context.gate.clone()));
         let forwarder = Arc::new(Forwarder::new(context.clone()));
         let finalize = FinalProcessor::new(&context, &connections, &prep, &forwarder);
         let finalize = Arc::new(finalize);
@@ -153,6 +156,7 @@ impl Pipeline {
             commit,
             forwarder,
             finalize,
+            hold: Hold::default(),
             checkpoints,
             hot_paths: HotPaths::default(),
             memory_monitor: MemoryMonitor::new(&settings.memory),
@@ -175,7 +179,7 @@ impl Pipeline {
         let mut tree = self.tree.write();
         if tree.is_placeholder() {
             match new {
-                NewRole::Looking => {}
+                NewRole::Looking(_) => {}
                 // The request was overtaken by a new leader's snapshot.
                 NewRole::ReadOnly => return,
                 _ => panic!("a server starts serving without its tree"),
@@ -185,33 +189,36 @@ impl Pipeline {
             // prep -> sync -> commit, once durable -> finalize
             NewRole::Standalone => {
                 let applied = tree.applied_zxid();
-                self.begin_term(&mut tree, applied);
+                self.begin_term(Role::Standalone, &mut tree, applied);
                 self.prep.start_after(applied);
                 Role::Standalone
             }
             // prep -> sync, which proposes -> commit, once a quorum has acknowledged -> finalize
             NewRole::Leading(epoch) => {
-                self.begin_term(&mut tree, Zxid::new(epoch, 0));
+                self.begin_term(Role::Leading, &mut tree, Zxid::new(epoch, 0));
                 self.stats.proposal_bytes.reset();
                 self.prep.start_epoch(epoch);
                 Role::Leading
             }
             // forward -> the leader -> sync -> commit, once the leader has committed -> finalize
             NewRole::Learner(epoch) => {
-                self.begin_term(&mut tree, Zxid::new(epoch, 0));
+                self.begin_term(Role::Learner, &mut tree, Zxid::new(epoch, 0));
                 Role::Learner
             }
             // Only reads, in local sessions.
             NewRole::ReadOnly => {
+                self.begin_hold(Role::Looking, Clients::Close);
+                self.gate.set_quorum_contact(None);
                 self.sessions.clear();
                 self.rules.extensions.set_reach(Reach::Nowhere);
                 Role::ReadOnly
             }
             // No requests.
-            NewRole::Looking => {
+            NewRole::Looking(clients) => {
                 let ended = self.role();
                 // First, because some readers of the role do not hold the tree's lock.
                 self.role.set(Role::Looking, &mut tree);
+                self.begin_hold(ended, clients);
                 self.prep.stop(ended);
                 self.forwarder.forget();
                 self.finalize.audits.forget();
@@ -219,18 +226,21 @@ impl Pipeline {
             }
         };
         self.role.set(role, &mut tree);
+        self.gate.open();
+        drop(tree);
+        self.end_hold();
     }
 
     /// A new term has no record of which clients are alive, so each session gets a full timeout.
-    fn begin_term(&self, tree: &mut Tree, at: Zxid) {
+    fn begin_term(&self, role: Role, tree: &mut Tree, at: Zxid) {
         tree.begin_epoch(at);
+        self.resume_held(role, tree);
         let now_ms = self.now_ms();
-        self.sessions.clear();
         if is_enabled(InjectedBug::SessionsForgotten) {
             return;
         }
         for (id, timeout_ms) in tree.sessions() {
-            self.sessions.track(id, timeout_ms, now_ms);
+            self.sessions.track_created(id, timeout_ms, now_ms);
         }
     }
 
@@ -249,12 +259,18 @@ impl Pipeline {
         self.set_role(NewRole::ReadOnly);
     }
 
-    /// Stops serving, as when the leader is lost. All clients are disconnected and look for another server.
-    pub fn stop_serving(&self) {
-        self.set_role(NewRole::Looking);
-        for client in self.connections.all() {
-            client.kill();
+    /// Stops serving until the next role begins, and holds the connections meanwhile. `heard_at`: when a learner last
+    /// heard from its leader.
+    pub fn hold_clients(&self, heard_at: Option<Instant>) {
+        self.set_role(NewRole::Looking(Clients::Hold(heard_at)));
+        if heard_at.is_some() {
+            self.close_overdue();
         }
+    }
+
+    /// Stops serving. All clients are disconnected and look for another server.
+    pub fn stop_serving(&self) {
+        self.set_role(NewRole::Looking(Clients::Close));
     }
 
     #[inline]

@@ -15,7 +15,7 @@ pub enum Role {
     Leading,
     /// Forwards writes to the leader and serves reads locally.
     Learner,
-    /// No leader, or a restore is in progress: no clients are served.
+    /// No leader, or a restore is in progress: no requests are served.
     Looking,
     /// No leader for some time: serves reads to clients that allow read-only mode. Corresponds to Java's
     /// `ReadOnlyZooKeeperServer`.

@@ -107,14 +107,19 @@ impl SessionTracker<'_> {
 
     pub(crate) fn check_sessions(self, now_ms: i64) {
         let context = self.0.context;
-        let mut due = Vec::new();
+        let (mut due, role_before) = (Vec::new(), context.role());
         context.sessions.expired(now_ms, &mut due);
         for session in due {
             if let Some(deadline_ms) = self.extended_deadline_ms(&session, now_ms) {
                 context.sessions.prolong(session, deadline_ms);
                 continue;
             }
-            match context.liveness.expire(&session, context.role()) {
+            // A new role has given the session a new deadline. On a learner the old one said nothing about the client.
+            if context.role() != role_before {
+                context.sessions.keep(session, now_ms);
+                continue;
+            }
+            match context.liveness.expire(&session, role_before) {
                 Expiry::EndLocal => {
                     self.log_expiry(&session);
                     self.forget(&session);
@@ -123,7 +128,10 @@ impl SessionTracker<'_> {
                 Expiry::Keep => context.sessions.keep(session, now_ms),
                 Expiry::Close => {
                     self.log_expiry(&session);
-                    self.0.submit_own(session.id, Write::CloseSession, &[]);
+                    if !self.0.submit_own(session.id, Write::CloseSession, &[]) {
+                        // The role has just ended. A closing session must not be kept for the next one.
+                        self.forget(&session);
+                    }
                 }
                 Expiry::AlreadyClosing => {}
             }

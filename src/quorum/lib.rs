@@ -16,6 +16,7 @@ mod error;
 mod extensions;
 mod forwarded;
 pub mod health;
+mod hold;
 mod identity;
 mod jitter;
 mod learner_master;
@@ -387,7 +388,7 @@ impl QuorumPeer {
                 tracing::info!("{}", describe(status));
                 *self.upstream.write() = None;
                 self.backlogs.lock().clear();
-                self.pipeline.stop_serving();
+                self.hold_clients();
                 self.serve_extensions(Served::default());
             }
             DeferredAction::Extensions(served) => self.serve_extensions(served),

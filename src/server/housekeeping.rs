@@ -29,7 +29,8 @@ pub(crate) fn run(
 ) {
     let mut housekeeper = Housekeeper::new(pipeline, handshake_timeout, alarms);
     while !stop.load(Ordering::Relaxed) {
-        std::thread::park_timeout(housekeeper.until_due(pipeline));
+        let until_overdue = pipeline.close_overdue().unwrap_or(SWEEP);
+        std::thread::park_timeout(housekeeper.until_due(pipeline).min(until_overdue));
         housekeeper.act(pipeline, member);
     }
 }

@@ -14,6 +14,7 @@ use datatree::ops::put;
 use pipeline::Pipeline;
 use pipeline::connection::client::{Client, Next, Sink};
 use pipeline::connection::outbox::Outbox;
+use pipeline::flow::Blocked;
 use pipeline::flow::pacer::Pacer;
 use proto::client::{ConnectRequest, ConnectResponse, ReplyHeader, RequestHeader};
 use proto::{Buffer, ErrorCode, OpCode, Trailing};
@@ -173,13 +174,18 @@ impl LocalConnection {
                 rest.drain(..received.consumed);
                 pacer.end_batch(received.took, received.consumed);
                 pacer.wait_for(received.blocked, &pipeline.limits, rest.len());
-                (rest, pacer)
+                let must_retry = pacer.is_waiting() || received.blocked == Some(Blocked::Quorum);
+                must_retry.then_some((rest, pacer))
             };
-            match tokio::task::spawn_blocking(receive).await {
-                Ok(left) if left.1.is_waiting() => (rest, pacer) = left,
-                _ => return,
-            }
-            std::future::poll_fn(|cx| pacer.poll_wait(cx, |_| false)).await;
+            let Ok(Some(left)) = tokio::task::spawn_blocking(receive).await else {
+                return;
+            };
+            (rest, pacer) = left;
+            std::future::poll_fn(|cx| match self.client.next(cx.waker(), true) {
+                Next::Hold => Poll::Pending,
+                _ => pacer.poll_wait(cx, |_| false),
+            })
+            .await;
         }
     }
 

@@ -271,8 +271,8 @@ impl Sessions {
         session
     }
 
-    /// The same for a session whose createSession is being applied. If the session has been resumed in the meantime, it
-    /// keeps the renegotiated timeout.
+    /// The same for a session with the timeout of its createSession. If the session has been resumed in the meantime,
+    /// it keeps the renegotiated timeout.
     pub fn track_created(&self, id: SessionId, timeout_ms: i32, now_ms: i64) {
         let (session, _) = self.find_or_add(Scope::Global, id, timeout_ms, now_ms);
         self.touch(&session, now_ms);
@@ -332,6 +332,21 @@ impl Sessions {
         let mut table = self.table.lock();
         table.by_id.clear();
         table.buckets.clear();
+    }
+
+    /// Begins a new role with only the sessions that satisfy `keeps`. Each gets a full timeout, and has no owner.
+    pub fn restart(&self, now_ms: i64, keeps: impl Fn(&Session) -> bool) {
+        let mut table = self.table.lock();
+        table.buckets.clear();
+        table.by_id.retain(|_, session| keeps(session));
+        let mut kept: Vec<_> = table.by_id.values().cloned().collect();
+        kept.sort_unstable_by_key(|session| session.id);
+        for session in kept {
+            session.owner.store(0, Ordering::Release);
+            session.clear_touched();
+            self.touch(&session, now_ms);
+            table.schedule_check(session.expires_at_ms(), session);
+        }
     }
 
     pub fn remove(&self, id: SessionId) -> Option<Arc<Session>> {

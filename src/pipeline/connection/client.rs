@@ -26,8 +26,10 @@ use super::outbox::Outbox;
 use super::request_queue::{RequestQueue, Waiting};
 use super::send_buffer::{SendBuffer, SendStatus};
 pub use super::sink::Sink;
+use crate::clock::wall_ms;
 use crate::flow::Blocked;
 use crate::flow::buffer_budget::BufferCharge;
+use crate::flow::gate::Gate;
 use crate::flow::input_budget::Transfer;
 use crate::flow::liveness::{self, PollWatermark};
 use crate::sasl::Exchange;
@@ -94,6 +96,7 @@ pub struct Client {
     pub is_extended: AtomicBool,
     sink: Box<dyn Sink>,
     outbox: Arc<Outbox>,
+    gate: Arc<Gate>,
     state: Mutex<State>,
 }
 
@@ -108,6 +111,8 @@ pub enum Next {
     SendOn,
     /// The connection is blocked by its own requests, or by unsent output. The task will be woken.
     Pause,
+    /// The gate holds the connection. The task will be woken.
+    Hold,
     /// All output is sent; wait for the peer to close. Closing first with unread input would reset the connection and
     /// could lose the last response.
     AwaitEnd,
@@ -118,10 +123,10 @@ impl Client {
     pub(crate) fn new(
         id: ConnId,
         remote: SocketAddr,
-        since_ms: i64,
         ids: Arc<[Id]>,
         sink: Box<dyn Sink>,
         outbox: Arc<Outbox>,
+        gate: Arc<Gate>,
         output_charge: BufferCharge,
     ) -> Client {
         let stats = ClientStats {
@@ -148,12 +153,13 @@ impl Client {
         Client {
             id,
             remote,
-            since_ms,
+            since_ms: wall_ms(),
             heard_at_ms: AtomicI64::new(0),
             stats,
             is_extended: AtomicBool::new(false),
             sink,
             outbox,
+            gate,
             state: Mutex::new(state),
         }
     }
@@ -164,6 +170,16 @@ impl Client {
 
     pub fn session(&self) -> Option<Arc<Session>> {
         self.state.lock().session.clone()
+    }
+
+    /// The session, unless the connection is closed.
+    pub(crate) fn open_session(&self) -> Option<Arc<Session>> {
+        let state = self.state.lock();
+        state.session.clone().filter(|_| !state.is_closed())
+    }
+
+    pub(crate) fn uses_extensions(&self) -> bool {
+        self.is_extended.load(Ordering::Relaxed)
     }
 
     /// The connection's authenticated identities.
@@ -236,10 +252,19 @@ impl Client {
         {
             state.blocked = None;
         }
+        let is_released = state.blocked == Some(Blocked::Quorum)
+            && state
+                .timeout_ms()
+                .is_none_or(|ms| self.gate.poll_open(self.id, ms, waker).is_ready());
+        if is_released {
+            state.blocked = None;
+        }
         let (next, blocked) = match (state.lifecycle, state.output.status()) {
             (Lifecycle::Closed, _) => (Next::Close, None),
             (_, SendStatus::Full) => (Next::AwaitWritable, state.blocked.or(Some(Blocked::Output))),
             (_, SendStatus::Yielded) => (Next::SendOn, state.blocked),
+            _ if state.blocked == Some(Blocked::Quorum) => (Next::Hold, state.blocked),
+            _ if is_released && state.output.is_sendable() => (Next::SendOn, None),
             (Lifecycle::Finishing, _) => (Next::AwaitEnd, None),
             (Lifecycle::Open, _) => {
                 let blocked = state.blocked.or(state.check_backpressure(has_unread).err());
@@ -346,6 +371,13 @@ impl Client {
         }
         let mut sends = 0;
         while !state.is_closed() {
+            if state.output.is_sendable()
+                && state
+                    .timeout_ms()
+                    .is_some_and(|ms| !self.gate.has_lease(ms))
+            {
+                return hold_output(state);
+            }
             let last = state.lifecycle == Lifecycle::Finishing;
             let Some(mut segments) = state.output.start_send() else {
                 if last && state.output.try_end() {
@@ -369,6 +401,15 @@ impl Client {
                 return wake(state);
             }
         }
+    }
+}
+
+/// Leaves the output to the connection's task, which waits for the gate.
+#[cold]
+fn hold_output(mut state: MutexGuard<'_, State>) {
+    state.output.update_charge();
+    if state.blocked.replace(Blocked::Quorum) != Some(Blocked::Quorum) {
+        wake(state);
     }
 }
 
@@ -410,10 +451,17 @@ impl State {
         tree.applied_zxid().max(self.zxid_seen).0
     }
 
+    /// The session's timeout. `None` before the handshake is complete.
+    #[inline]
+    pub(crate) fn timeout_ms(&self) -> Option<i32> {
+        self.session.as_ref().map(|session| session.timeout_ms())
+    }
+
     fn keeps_waiting(&self) -> bool {
         match self.blocked {
             Some(
-                Blocked::InputMemory { .. }
+                Blocked::Quorum
+                | Blocked::InputMemory { .. }
                 | Blocked::OutputMemory
                 | Blocked::Admission { .. }
                 | Blocked::Cpu,

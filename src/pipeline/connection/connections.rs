@@ -18,13 +18,14 @@ use hashbrown::HashMap;
 use super::client::{Client, Sink};
 use super::outbox::Outbox;
 use super::request_queue::Overrun;
-use crate::clock::wall_ms;
 use crate::flow::buffer_budget::BufferBudget;
+use crate::flow::gate::Gate;
 
 pub struct Connections {
     watchers: Mutex<Watchers>,
     /// Budget for unsent responses.
     pub(crate) output: Arc<BufferBudget>,
+    gate: Arc<Gate>,
     /// The work charged against [`OVERRUNS_BYTES_MAX`].
     overruns: Mutex<Overrun>,
     /// The last charge exceeded that limit.
@@ -38,10 +39,11 @@ const OVERRUNS_BYTES_MAX: usize = 128 << 20;
 const FEW_WATCHES_BYTES: usize = 16 << 10;
 
 impl Connections {
-    pub(crate) fn new(memory: &MemoryBudget) -> Connections {
+    pub(crate) fn new(memory: &MemoryBudget, gate: Arc<Gate>) -> Connections {
         Connections {
             watchers: Mutex::new(Watchers::new(&memory.watches)),
             output: BufferBudget::new(memory.output.clone()),
+            gate,
             overruns: Mutex::default(),
             is_overrun: AtomicBool::new(false),
         }
@@ -72,10 +74,10 @@ impl Connections {
         let client = Arc::new(Client::new(
             id,
             remote,
-            wall_ms(),
             ids,
             sink,
             outbox,
+            self.gate.clone(),
             self.output.charge_for(id),
         ));
         watchers.clients.insert(id, client.clone());

@@ -83,8 +83,10 @@ mod tests {
     use base::memory::Account;
 
     use super::*;
+    use crate::clock::SessionClock;
     use crate::connection::client::Sink;
     use crate::flow::buffer_budget::BufferBudget;
+    use crate::flow::gate::Gate;
 
     #[derive(Clone, Default)]
     struct Counted(Arc<AtomicUsize>);
@@ -111,7 +113,8 @@ mod tests {
             let (sink, outbox) = (Box::new(sends.clone()), outbox.clone());
             let budget = BufferBudget::new(Account::with_limit(usize::MAX));
             let charge = budget.charge_for(ConnId(n));
-            let client = Client::new(ConnId(n), remote, 0, Arc::from([]), sink, outbox, charge);
+            let gate = Arc::new(Gate::new(SessionClock::start(), false));
+            let client = Client::new(ConnId(n), remote, Arc::from([]), sink, outbox, gate, charge);
             client.state().out().push(1);
             Arc::new(client)
         };

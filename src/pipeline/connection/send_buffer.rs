@@ -4,8 +4,8 @@
 //! takes the output with [`SendBuffer::start_send`], sends without the lock, and returns the remainder with
 //! [`SendBuffer::finish_send`].
 //!
-//! Output is charged to the memory budget only once a socket has refused some of it, so a client that keeps up costs no
-//! atomic operation. Corresponds to `outgoingBuffers` of Java's `NIOServerCnxn`.
+//! Output is charged to the memory budget only once a socket or the gate has refused some of it, so a client that keeps
+//! up costs no atomic operation. Corresponds to `outgoingBuffers` of Java's `NIOServerCnxn`.
 
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
@@ -181,9 +181,14 @@ impl SendBuffer {
         true
     }
 
+    /// Whether there is output that the caller may send.
+    pub fn is_sendable(&self) -> bool {
+        self.status == SendStatus::Idle && !self.is_empty()
+    }
+
     /// Takes the unsent output, if there is any and the caller may send it.
     pub fn start_send(&mut self) -> Option<Segments> {
-        if self.status != SendStatus::Idle || self.is_empty() {
+        if !self.is_sendable() {
             return None;
         }
         self.status = SendStatus::Sending;
@@ -248,7 +253,8 @@ impl SendBuffer {
         now - *self.idle_since.get_or_insert(now)
     }
 
-    fn update_charge(&self) {
+    /// Charges the output that has to wait.
+    pub fn update_charge(&self) {
         let bytes = if self.is_empty() { 0 } else { self.own_bytes() };
         // A buffer that has grown by doubling takes up to twice the length of its response.
         let response = bytes.min(2 * self.response_bytes);

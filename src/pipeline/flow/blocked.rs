@@ -3,6 +3,8 @@
 /// Why a connection's next request stays in the receive buffer. A connection is blocked for one reason at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blocked {
+    /// This member has no leader, or its lease has run out: see [`gate`](super::gate).
+    Quorum,
     /// The client has to read some responses first.
     Output,
     /// The connection's earlier requests have to complete, until fewer than `pending` remain.
@@ -30,7 +32,8 @@ impl Blocked {
         match self {
             Blocked::Output => false,
             Blocked::OwnRequests { pending } => pending_now >= pending,
-            Blocked::InputMemory { .. }
+            Blocked::Quorum
+            | Blocked::InputMemory { .. }
             | Blocked::OutputMemory
             | Blocked::Admission { .. }
             | Blocked::Cpu

@@ -35,6 +35,9 @@
 //! A large request reserves its input memory before all that, and keeps the reservation until handled. A holder that
 //! stalls while others wait is evicted. A large read waits for output memory without any grant, and for a limited time.
 //!
+//! Before all of these comes the [`gate`], which holds a connection while this member has no contact with a quorum. A
+//! held connection gives up all grants too, and is closed after a few seconds.
+//!
 //! Latency is best effort. Cheap requests overtake the queues, so pings and ordinary clients wait for about one slow
 //! request, and not for one from each connection. Slow requests get no fair share: they run in order of arrival.
 
@@ -43,6 +46,7 @@ mod blocked;
 pub mod buffer_budget;
 pub mod connection_throttle;
 pub mod cost;
+pub mod gate;
 pub mod input_budget;
 pub mod liveness;
 pub mod pacer;

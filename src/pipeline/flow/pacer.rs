@@ -89,9 +89,13 @@ impl Pacer {
     #[inline]
     pub fn wait_for(&mut self, blocked: Option<Blocked>, limits: &Limits, unread_bytes: usize) {
         match blocked {
-            None | Some(Blocked::Output | Blocked::OutputMemory | Blocked::OwnRequests { .. }) => {
-                self.cancel()
-            }
+            None
+            | Some(
+                Blocked::Quorum
+                | Blocked::Output
+                | Blocked::OutputMemory
+                | Blocked::OwnRequests { .. },
+            ) => self.cancel(),
             Some(Blocked::InputMemory { bytes }) => {
                 self.cancel();
                 self.wait = Some(Wait::Input(limits.input.join(bytes)));

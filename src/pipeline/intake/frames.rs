@@ -123,6 +123,7 @@ struct FrameReader<'a, 'b> {
 impl<'b> FrameReader<'_, 'b> {
     /// Handles frames until the input or the time slice ends, or the connection is blocked.
     fn take_frames(&mut self) -> Result<(), Blocked> {
+        self.check_gate()?;
         let admission = &self.context.limits.admission;
         let pending = self.router.state.queue.len();
         // Checked once per batch. A check per request would shrink batches just when the server is busiest.
@@ -154,6 +155,21 @@ impl<'b> FrameReader<'_, 'b> {
             }
         }
         Ok(())
+    }
+
+    /// A handshake does not wait here: a member without a leader refuses it, so that the client tries another.
+    #[inline]
+    fn check_gate(&self) -> Result<(), Blocked> {
+        let (state, now_ms) = (
+            &*self.router.state,
+            self.context.ms_at(self.router.batch.now),
+        );
+        match state.timeout_ms() {
+            Some(ms) if !self.context.gate.is_open(ms, now_ms) && state.takes_requests() => {
+                Err(Blocked::Quorum)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Splits off the next frame. `None` if more input is needed, or if the input ends the connection.

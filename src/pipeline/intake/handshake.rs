@@ -227,6 +227,11 @@ impl Handshake<'_> {
                 let session = sessions.track(id, self.timeout_ms, context.now_ms());
                 Some(self.attach(&session))
             }
+            // A leader that may have been replaced cannot tell a client that its session has expired.
+            None if !context.gate.has_lease(self.timeout_ms) => {
+                self.state.finish();
+                None
+            }
             None => {
                 refuse_session(context, self.state, self.legacy);
                 None

@@ -8,6 +8,7 @@ mod disk;
 mod events;
 mod extensions;
 mod herd;
+mod hold;
 mod interleaved;
 mod leading;
 mod learning;

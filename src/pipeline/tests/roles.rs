@@ -283,13 +283,12 @@ fn sync_response_is_routed_to_its_requester() {
     assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
 }
 
-/// Connections are closed one by one, after the role has already ended.
 #[test]
 fn sync_gets_no_response_after_role_ends() {
     let (mut leader, mut learner) = (Server::leader(), Server::learner());
     let peer = client_of(&mut learner, &mut leader);
     let pipeline = learner.pipeline();
-    pipeline.set_role(crate::NewRole::Looking);
+    pipeline.stop_serving();
     let asked = [member::sync(1), get(2, "/")].concat();
     learner.rig.send(&peer, &asked);
     assert_eq!(learner.rig.answers(&peer), []);

@@ -181,6 +181,17 @@ impl Connection {
                 },
                 Next::SendOn => net::io_thread::wake_after_others(cx),
                 Next::Pause => {}
+                Next::Hold => {
+                    self.pacer.cancel();
+                    self.read_ahead(cx);
+                    // The requests of a client that has given up must not run later.
+                    let is_gone = self.socket.is_peer_gone(cx);
+                    return if is_gone {
+                        Poll::Ready(Break(()))
+                    } else {
+                        Poll::Pending
+                    };
+                }
             }
             // A connection in a wait queue must keep polling that queue, or the waiters behind would stall. Leaving the
             // queue is no option: a client with frequent watch events would never reach the front.

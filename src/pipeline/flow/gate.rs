@@ -1,0 +1,195 @@
+//! The gate: **a member responds to a client only while the client's session cannot have expired elsewhere.**
+//!
+//! A client gives up its locks once it has received nothing for two thirds of its session timeout. A leader counts a
+//! member's sessions as alive up to the last contact with that member, so none expires before a whole timeout after
+//! the contact. A member may therefore respond for a third of the timeout after its last contact with the quorum. The
+//! **lease** is a quarter, which leaves the rest for the response to arrive.
+//!
+//! | | Requests | Output |
+//! |---|---|---|
+//! | The member has no leader. | wait | is sent while the lease lasts |
+//! | The lease has run out. | wait | waits |
+//!
+//! Any frame restarts a client's timer, so the lease is checked directly before each write to a socket. That also
+//! covers watch events, reads that were queued, and a process that wakes from a freeze. To the client, a member that
+//! holds its connection looks like a slow server.
+//!
+//! No budget could do this job, because nothing is scarce: the gate protects the clients' locks. Java has no
+//! equivalent, and a Java follower that is cut off responds to pings until `syncLimit`.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::task::{Poll, Waker};
+use std::time::Instant;
+
+use base::ids::ConnId;
+use base::injected_bug::{InjectedBug, is_enabled};
+use base::locks::Mutex;
+
+use crate::clock::SessionClock;
+
+/// Even the latest contact is a few pings old, so sessions below ZooKeeper's default minimum get this lease too.
+const LEASE_MS_MIN: i64 = 1000;
+/// Half of ClickHouse's timeout for an operation.
+const HOLD_MS_MAX: i64 = 5000;
+const NEVER: i64 = i64::MAX;
+
+/// All times are on the session clock.
+pub struct Gate {
+    clock: SessionClock,
+    has_leases: bool,
+    /// The last contact with the quorum. [`NEVER`] in a role without leases.
+    contact_ms: AtomicI64,
+    /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the tree's write lock.
+    shut_at_ms: AtomicI64,
+    waiters: Mutex<BTreeMap<ConnId, Waker>>,
+}
+
+impl Gate {
+    /// Starts open and without a lease, as on a standalone server.
+    pub(crate) fn new(clock: SessionClock, has_leases: bool) -> Gate {
+        Gate {
+            clock,
+            has_leases,
+            contact_ms: AtomicI64::new(NEVER),
+            shut_at_ms: AtomicI64::new(NEVER),
+            waiters: Mutex::default(),
+        }
+    }
+
+    /// Renews the lease: the quorum is known to have supported the leader, and the leader this member, at `contact`.
+    /// `None` if that cannot be known in the current role, as under a Java leader. Then no lease applies.
+    pub fn set_quorum_contact(&self, contact: Option<Instant>) {
+        if self.has_leases && !is_enabled(InjectedBug::LeaseIgnored) {
+            let contact_ms = contact.map_or(NEVER, |at| self.clock.at(at).as_millis() as i64);
+            self.contact_ms.store(contact_ms, Ordering::Release);
+            self.wake_all();
+        }
+    }
+
+    /// Whether the current or the last role has had a lease.
+    pub(crate) fn is_leased(&self) -> bool {
+        self.contact_ms.load(Ordering::Acquire) != NEVER
+    }
+
+    /// Makes all requests wait. The earliest time counts if the gate is already shut.
+    pub(crate) fn shut(&self, since_ms: i64) {
+        self.shut_at_ms.fetch_min(since_ms, Ordering::AcqRel);
+    }
+
+    /// Follow with [`Gate::wake_all`], once the tree is unlocked.
+    pub(crate) fn open(&self) {
+        self.shut_at_ms.store(NEVER, Ordering::Release);
+    }
+
+    /// Has all held connections check the gate again.
+    pub(crate) fn wake_all(&self) {
+        let waiters = std::mem::take(&mut *self.waiters.lock());
+        waiters.into_values().for_each(Waker::wake);
+    }
+
+    /// Whether the requests of a session with this timeout may run.
+    #[inline]
+    pub(crate) fn is_open(&self, timeout_ms: i32, now_ms: i64) -> bool {
+        now_ms < self.held_from_ms(timeout_ms)
+    }
+
+    /// Whether output may be sent to a session with this timeout. Reads the clock only if a lease applies.
+    #[inline]
+    pub(crate) fn has_lease(&self, timeout_ms: i32) -> bool {
+        let end_ms = self.lease_end_ms(timeout_ms);
+        end_ms == NEVER || self.now_ms() < end_ms
+    }
+
+    pub(crate) fn poll_open(&self, conn: ConnId, timeout_ms: i32, waker: &Waker) -> Poll<()> {
+        let mut waiters = self.waiters.lock();
+        if self.is_open(timeout_ms, self.now_ms()) {
+            return Poll::Ready(());
+        }
+        waiters.insert(conn, waker.clone());
+        Poll::Pending
+    }
+
+    /// Whether some session may be held.
+    pub(crate) fn may_hold(&self, now_ms: i64) -> bool {
+        !self.is_open(0, now_ms)
+    }
+
+    /// When the connection of a session with this timeout is closed, unless the gate opens before. The client then has
+    /// time left to resume its session at another member.
+    pub(crate) fn deadline_ms(&self, timeout_ms: i32) -> i64 {
+        let hold_ms = (i64::from(timeout_ms) / 3).min(HOLD_MS_MAX);
+        self.held_from_ms(timeout_ms).saturating_add(hold_ms)
+    }
+
+    #[inline]
+    fn held_from_ms(&self, timeout_ms: i32) -> i64 {
+        let shut_at_ms = self.shut_at_ms.load(Ordering::Acquire);
+        shut_at_ms.min(self.lease_end_ms(timeout_ms))
+    }
+
+    #[inline]
+    fn lease_end_ms(&self, timeout_ms: i32) -> i64 {
+        let lease_ms = (i64::from(timeout_ms) / 4).max(LEASE_MS_MIN);
+        let contact_ms = self.contact_ms.load(Ordering::Acquire);
+        contact_ms.saturating_add(lease_ms)
+    }
+
+    #[inline]
+    fn now_ms(&self) -> i64 {
+        self.clock.now().as_millis() as i64
+    }
+}
+
+#[cfg(test)]
+impl Gate {
+    /// Moves the last contact into the past, even to before the server's start.
+    pub(crate) fn set_contact_age(&self, age_ms: i64) {
+        let contact_ms = self.now_ms() - age_ms;
+        self.contact_ms.store(contact_ms, Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_contact_at_zero(has_leases: bool) -> Gate {
+        let before = Instant::now();
+        let gate = Gate::new(SessionClock::start(), has_leases);
+        gate.set_quorum_contact(Some(before));
+        gate
+    }
+
+    #[test]
+    fn clients_give_up_before_their_sessions_can_expire() {
+        let gate = with_contact_at_zero(true);
+        for timeout_ms in [4000, 6000, 30_000, i32::MAX] {
+            let third_ms = i64::from(timeout_ms) / 3;
+            assert!(gate.is_open(timeout_ms, third_ms / 2));
+            assert!(!gate.is_open(timeout_ms, third_ms - 300));
+            assert!((third_ms / 2..2 * third_ms).contains(&gate.deadline_ms(timeout_ms)));
+        }
+    }
+
+    #[test]
+    fn hold_counts_from_the_first_loss_of_a_leader() {
+        let gate = with_contact_at_zero(true);
+        gate.shut(100);
+        gate.shut(900);
+        assert!(!gate.is_open(30_000, 100));
+        assert_eq!(gate.deadline_ms(6000), 100 + 2000);
+        assert_eq!(gate.deadline_ms(30_000), 100 + HOLD_MS_MAX);
+        gate.open();
+        assert!(gate.is_open(30_000, 900));
+    }
+
+    #[test]
+    fn no_lease_applies_if_switched_off_or_under_a_java_leader() {
+        let under_java = with_contact_at_zero(true);
+        under_java.set_quorum_contact(None);
+        for gate in [with_contact_at_zero(false), under_java] {
+            assert!(!gate.may_hold(1 << 40));
+        }
+    }
+}

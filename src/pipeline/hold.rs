@@ -1,0 +1,176 @@
+//! Keeps client connections through a change of role, where Java closes them all.
+//!
+//! When a role ends, the [`gate`](crate::flow::gate) shuts. A held connection keeps its session, identities and
+//! watches. The next leader's DIFF is applied like any other transactions, once that leader has committed the DIFF, so
+//! watches fire and closed sessions lose their connections. When the next role begins, the gate opens.
+//!
+//! Closing a connection is always correct, and is the fallback wherever holding is not known to be safe. A snapshot
+//! fires no watches, so the driver closes all connections then.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use base::locks::Mutex;
+use datatree::session::Session;
+use datatree::tree::Tree;
+
+use crate::Pipeline;
+use crate::connection::client::{Client, Phase, State};
+use crate::role::Role;
+
+/// Bounds how often all connections are scanned for their deadlines.
+const CHECK_MS_MIN: i64 = 50;
+
+/// What the current election has cost this member's clients. `None` while the member serves, and before it first has.
+#[derive(Default)]
+pub(crate) struct Hold(Mutex<Option<ElectionCost>>);
+
+pub(crate) struct ElectionCost {
+    since_ms: i64,
+    held: u64,
+    resent: u64,
+    closed: u64,
+}
+
+/// What becomes of the connections when a role ends.
+#[derive(Clone, Copy)]
+pub(crate) enum Clients {
+    Close,
+    /// The time is that of the last sign of life from a leader, on a learner.
+    Hold(Option<Instant>),
+}
+
+impl Pipeline {
+    /// Call under the tree's write lock, when the role `ended` is over or another attempt to find a leader begins.
+    pub(crate) fn begin_hold(&self, ended: Role, clients: Clients) {
+        let now_ms = self.now_ms();
+        if matches!(ended, Role::Leading | Role::Learner) {
+            *self.hold.0.lock() = Some(ElectionCost {
+                since_ms: now_ms,
+                held: 0,
+                resent: 0,
+                closed: 0,
+            });
+        }
+        // Without a lease, a learner may have responded for all of `syncLimit` while its sessions were expiring.
+        self.gate.shut(match clients {
+            Clients::Hold(Some(heard_at)) if !self.gate.is_leased() => self.ms_at(heard_at),
+            _ => now_ms,
+        });
+        let holds = matches!(clients, Clients::Hold(_))
+            && self.settings.seamless_elections
+            && matches!(ended, Role::Leading | Role::Learner | Role::Looking);
+        for client in self.connections.all() {
+            if !holds || !can_hold(&client.state()) {
+                self.close_held(&client);
+            }
+        }
+        if ended == Role::ReadOnly {
+            self.sessions.clear();
+        }
+    }
+
+    /// Call under the tree's write lock, before a role that has a leader begins. Keeps the sessions of the held
+    /// connections and the local sessions, and forgets all others.
+    pub(crate) fn resume_held(&self, role: Role, tree: &Tree) {
+        let mut held = BTreeSet::new();
+        for client in self.connections.all() {
+            let Some(session) = client.open_session() else {
+                continue;
+            };
+            if self.can_resume(&client, &session, role, tree) {
+                held.insert(session.id);
+            } else {
+                self.close_held(&client);
+            }
+        }
+        let keeps_local = self.settings.seamless_elections;
+        self.sessions.restart(self.now_ms(), |session| {
+            held.contains(&session.id) || (keeps_local && session.is_local())
+        });
+        if let Some(cost) = &mut *self.hold.0.lock() {
+            cost.held = held.len() as u64;
+        }
+    }
+
+    fn can_resume(&self, client: &Client, session: &Session, role: Role, tree: &Tree) -> bool {
+        let serves = role != Role::Leading || self.settings.leader_serves;
+        // The transaction that closes or upgrades a session may have been lost with the leader.
+        let is_alive = !session.is_closing()
+            && (session.is_local() || tree.session_timeout(session.id).is_some());
+        serves && is_alive && (!client.uses_extensions() || self.rules.extensions.are_served())
+    }
+
+    /// Call once the new role has begun and the tree is unlocked. Lets the held requests run, and reports the cost.
+    pub(crate) fn end_hold(&self) {
+        self.gate.wake_all();
+        for client in self.connections.all() {
+            // The last touches may have been lost with the link, and the next ping is up to a third of a timeout away.
+            if let Some(session) = client.open_session() {
+                self.forwarder.touched(&session);
+            }
+        }
+        let Some(cost) = self.hold.0.lock().take() else {
+            return;
+        };
+        let (metrics, ms) = (&self.stats.metrics, self.now_ms() - cost.since_ms);
+        metrics.election_hold_time.record(ms);
+        metrics.election_held_connections.add(cost.held);
+        metrics.election_resent_writes.add(cost.resent);
+        tracing::info!(
+            "{ms} ms without a leader: {} connections held, {} writes resent, {} connections closed",
+            cost.held,
+            cost.resent,
+            cost.closed
+        );
+    }
+
+    /// Closes the connections that have been held for too long. Call at least every second, and again after the
+    /// returned time.
+    pub fn close_overdue(&self) -> Option<Duration> {
+        self.close_overdue_at(self.now_ms())
+    }
+
+    pub(crate) fn close_overdue_at(&self, now_ms: i64) -> Option<Duration> {
+        if !self.gate.may_hold(now_ms) {
+            return None;
+        }
+        let (mut closed, mut next_ms) = (0, i64::MAX);
+        for client in self.connections.all() {
+            let Some(session) = client.open_session() else {
+                continue;
+            };
+            let deadline_ms = self.gate.deadline_ms(session.timeout_ms());
+            if deadline_ms <= now_ms {
+                self.close_held(&client);
+                closed += 1;
+            } else {
+                next_ms = next_ms.min(deadline_ms);
+            }
+        }
+        if closed > 0 {
+            tracing::warn!(
+                "closing {closed} connections: no contact with a quorum, so their clients must try another member"
+            );
+        }
+        (next_ms != i64::MAX)
+            .then(|| Duration::from_millis((next_ms - now_ms).max(CHECK_MS_MIN) as u64))
+    }
+
+    /// Closes a connection for want of a leader.
+    pub(crate) fn close_held(&self, client: &Client) {
+        // A standalone server closes its connections for a restore.
+        if client.open_session().is_some() && self.commit.quorum().is_some() {
+            self.stats.metrics.election_closed_connections.increment();
+            if let Some(cost) = &mut *self.hold.0.lock() {
+                cost.closed += 1;
+            }
+        }
+        client.kill();
+    }
+}
+
+/// Whether the connection depends on nothing that the leader had yet to decide.
+fn can_hold(state: &State) -> bool {
+    state.phase != Phase::Connecting && state.queue.is_empty()
+}

@@ -1,0 +1,276 @@
+//! Connections while the member has no leader, or no contact with the quorum.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use base::ids::Epoch;
+use datatree::ops::keeper::Reach;
+
+use super::member::{LINK, Server, client_of, has_ended};
+use super::*;
+use crate::flow::Blocked;
+
+const EVENT: i32 = -1;
+const PING: i32 = -2;
+/// More than the lease of any session in these tests.
+const STALE_MS: i64 = 1100;
+
+#[derive(Default)]
+struct Wakes(AtomicUsize);
+
+impl std::task::Wake for Wakes {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+fn learner_with_client() -> (Server, Server, Peer) {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    (leader, learner, peer)
+}
+
+fn is_held(server: &Server, peer: &Peer) -> bool {
+    let received = server.pipeline().receive(&peer.client, &ping(), None);
+    (received.consumed, received.blocked) == (0, Some(Blocked::Quorum))
+}
+
+fn responds(server: &Server, peer: &Peer) -> bool {
+    server.rig.send(peer, &ping());
+    server.rig.answers(peer) == [(PING, OK)]
+}
+
+fn watch(server: &Server, peer: &Peer, path: &'static str) {
+    let (path, watch) = (Text::from(path), true);
+    let exists = request(1, OpCode::EXISTS, &ExistsRequest { path, watch });
+    server.rig.send(peer, &exists);
+    assert_eq!(server.rig.answers(peer), [(1, NO_NODE)]);
+}
+
+/// Returns the transactions with which a new client of the leader creates `path`.
+fn created(leader: &mut Server, path: &'static str) -> Vec<proto::Txn> {
+    let writer = leader.rig.peer();
+    leader.rig.send(&writer, &connect());
+    let mut txns = leader.commit();
+    leader.rig.send(&writer, &create(1, path, 0));
+    txns.extend(leader.commit());
+    txns
+}
+
+/// A contact that no delay of the test can outdate.
+fn renew(server: &Server) {
+    let contact = Instant::now() + Duration::from_secs(3600);
+    server.pipeline().gate.set_quorum_contact(Some(contact));
+}
+
+#[test]
+fn requests_wait_for_the_next_role_which_wakes_the_connection() {
+    let (_, learner, peer) = learner_with_client();
+    let wakes = Arc::<Wakes>::default();
+    let waker = Waker::from(wakes.clone());
+    learner.pipeline().hold_clients(None);
+    assert!(is_held(&learner, &peer));
+    assert_eq!(peer.client.next(&waker, true), Next::Hold);
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
+
+    learner.pipeline().learn(Epoch(2));
+    assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
+    assert_eq!(peer.client.next(&waker, true), Next::Read);
+    assert!(responds(&learner, &peer));
+    let metrics = &learner.pipeline().stats.metrics;
+    assert_eq!(metrics.election_held_connections.get(), 1);
+    assert_eq!(metrics.election_closed_connections.get(), 0);
+}
+
+#[test]
+fn held_connection_gets_the_events_of_a_diff() {
+    let (mut leader, mut learner, peer) = learner_with_client();
+    watch(&learner, &peer, "/a");
+    learner.pipeline().hold_clients(None);
+    learner.follow(&created(&mut leader, "/a"));
+    learner.pipeline().learn(Epoch(2));
+    assert_eq!(learner.rig.answers(&peer), [(EVENT, OK)]);
+}
+
+#[test]
+fn held_session_writes_and_expires_at_the_new_leader() {
+    let (_, mut learner, peer) = learner_with_client();
+    learner.pipeline().hold_clients(None);
+    learner.pipeline().lead(Epoch(2));
+    learner.rig.send(&peer, &create(1, "/e", 1));
+    learner.commit();
+    assert_eq!(learner.rig.answers(&peer), [(1, OK)]);
+
+    let tracker = learner.pipeline().session_tracker();
+    tracker.check_sessions(i64::MAX / 2);
+    learner.commit();
+    assert!(has_ended(&peer));
+    assert!(learner.pipeline().tree().find("/e").is_none());
+}
+
+#[test]
+fn held_session_is_reported_to_the_new_leader() {
+    let (_, learner, peer) = learner_with_client();
+    let id = peer.client.session().unwrap().id;
+    assert!(responds(&learner, &peer));
+    learner.pipeline().hold_clients(None);
+    learner.pipeline().learn(Epoch(2));
+    assert_eq!(learner.pipeline().forwarder.take_touched(), [(id, 4000)]);
+}
+
+#[test]
+fn session_that_expired_meanwhile_loses_its_connection() {
+    let (mut leader, mut learner, peer) = learner_with_client();
+    learner.pipeline().hold_clients(None);
+    let tracker = leader.pipeline().session_tracker();
+    tracker.check_sessions(i64::MAX / 2);
+    learner.follow(&leader.commit());
+    assert!(has_ended(&peer));
+}
+
+#[test]
+fn expiry_that_was_lost_with_the_role_is_repeated() {
+    let mut leader = Server::leader();
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    leader.commit();
+    for epoch in [2, 3] {
+        let tracker = leader.pipeline().session_tracker();
+        tracker.check_sessions(i64::MAX / 2);
+        assert_eq!(leader.pipeline().outstanding(), 1);
+        leader.pipeline().hold_clients(None);
+        leader.pipeline().lead(Epoch(epoch));
+        assert!(has_ended(&peer));
+    }
+}
+
+#[test]
+fn local_sessions_survive_with_and_without_a_connection() {
+    let (_, learner) = local::leader_and_learner(true);
+    let (peer, _) = local::client_of(&learner);
+    let (gone, session) = local::client_of(&learner);
+    learner.pipeline().disconnect(&gone.client);
+    learner.pipeline().hold_clients(None);
+    learner.pipeline().learn(Epoch(2));
+    assert!(responds(&learner, &peer));
+    assert!(learner.pipeline().sessions().get(session.id).is_some());
+}
+
+#[test]
+fn connection_with_an_undecided_write_is_closed() {
+    let (_, learner, peer) = learner_with_client();
+    learner.rig.send(&peer, &create(1, "/a", 0));
+    learner.pipeline().hold_clients(None);
+    learner.pipeline().learn(Epoch(2));
+    assert!(has_ended(&peer));
+    let metrics = &learner.pipeline().stats.metrics;
+    assert_eq!(metrics.election_closed_connections.get(), 1);
+}
+
+#[test]
+fn connection_is_closed_after_a_third_of_its_timeout() {
+    let (_, learner, peer) = learner_with_client();
+    let pipeline = learner.pipeline();
+    assert_eq!(pipeline.close_overdue_at(i64::MAX / 2), None);
+    let before_ms = pipeline.now_ms();
+    pipeline.hold_clients(None);
+    let after_ms = pipeline.now_ms();
+    pipeline.close_overdue_at(before_ms + 1300);
+    assert!(!has_ended(&peer));
+    assert_eq!(pipeline.close_overdue_at(after_ms + 1334), None);
+    assert!(has_ended(&peer));
+}
+
+#[test]
+fn hold_without_a_lease_counts_from_the_last_ping() {
+    let (_, learner, _) = learner_with_client();
+    let (pipeline, heard_at) = (learner.pipeline(), Instant::now());
+    std::thread::sleep(Duration::from_millis(2));
+    pipeline.hold_clients(Some(heard_at));
+    assert_eq!(
+        pipeline.gate.deadline_ms(6000),
+        pipeline.ms_at(heard_at) + 2000
+    );
+}
+
+#[test]
+fn lease_holds_requests_events_and_queued_responses() {
+    let (mut leader, mut learner, peer) = learner_with_client();
+    watch(&learner, &peer, "/a");
+    let requests = [create(2, "/a", 0), get(3, "/a")].concat();
+    learner.rig.send(&peer, &requests);
+    learner.pass_on(LINK, &leader);
+    learner.pipeline().gate.set_contact_age(STALE_MS);
+    learner.follow(&leader.commit());
+    assert_eq!(learner.rig.answers(&peer), []);
+    assert_eq!(peer.client.next(Waker::noop(), false), Next::Hold);
+    assert!(is_held(&learner, &peer));
+
+    renew(&learner);
+    assert_eq!(peer.client.next(Waker::noop(), false), Next::SendOn);
+    assert_eq!(learner.rig.answers(&peer), [(EVENT, OK), (2, OK), (3, OK)]);
+}
+
+#[test]
+fn leader_without_a_lease_responds_to_no_handshake() {
+    let (leader, _, peer) = learner_with_client();
+    leader.pipeline().gate.set_contact_age(STALE_MS);
+    for session in [peer.client.session().unwrap().id, SessionId(77)] {
+        let other = leader.rig.peer();
+        leader.rig.send(&other, &greeting(session, 4000, false));
+        other.client.flush();
+        assert!(other.wire.0.lock().is_empty());
+    }
+}
+
+#[test]
+fn read_only_mode_closes_connections_at_both_ends() {
+    let (_, learner) = local::leader_and_learner(true);
+    let (held, _) = local::client_of(&learner);
+    learner.pipeline().gate.set_contact_age(STALE_MS);
+    learner.pipeline().hold_clients(None);
+    learner.pipeline().serve_read_only();
+    assert!(has_ended(&held));
+
+    let reader = learner.rig.peer();
+    learner
+        .rig
+        .send(&reader, &greeting(SessionId::NONE, 4000, true));
+    learner.rig.connect_responses(&reader);
+    assert!(responds(&learner, &reader));
+    learner.pipeline().hold_clients(None);
+    assert!(has_ended(&reader));
+    learner.pipeline().learn(Epoch(2));
+    assert_eq!(learner.pipeline().local_session_count(), 0);
+}
+
+#[test]
+fn users_of_extensions_are_closed_if_the_new_leader_lacks_them() {
+    let (mut leader, mut learner, plain) = learner_with_client();
+    let extended = client_of(&mut learner, &mut leader);
+    extended.client.is_extended.store(true, Ordering::Relaxed);
+    for (epoch, reach) in [(2, Reach::Everywhere), (3, Reach::Nowhere)] {
+        learner.pipeline().hold_clients(None);
+        learner.pipeline().rules().extensions.set_reach(reach);
+        learner.pipeline().learn(Epoch(epoch));
+        assert_eq!(has_ended(&extended), reach == Reach::Nowhere);
+        assert!(!has_ended(&plain));
+    }
+}
+
+#[test]
+fn settings_that_close_connections() {
+    for (seamless_elections, leader_serves) in [(false, true), (true, false)] {
+        let mut learner = Server::of(Settings {
+            seamless_elections,
+            leader_serves,
+            ..settings()
+        });
+        learner.pipeline().learn(Epoch(1));
+        let peer = client_of(&mut learner, &mut Server::leader());
+        learner.pipeline().hold_clients(None);
+        assert_eq!(has_ended(&peer), !seamless_elections);
+        learner.pipeline().lead(Epoch(2));
+        assert!(has_ended(&peer));
+    }
+}
