@@ -14,9 +14,9 @@ from harness.waiting import eventually
 COMMANDS = ("mntr", "srvr", "stat", "conf", "cons", "dump", "isro", "ruok", "wchs", "wchc", "wchp", "gtmk")
 # Metrics that Java names after a znode or a learner, or registers only on first use.
 DYNAMIC_METRICS = re.compile(r"_write_per_namespace$|_\d+_learner_handler_qp_|^zk_fsync_threshold_exceed_count$")
-# The name from before 3.6 that some tools still read, a metric that Java omits on a follower without observers, and the
-# accounts of the memory budget.
-EXTRA_METRICS = re.compile(r"zk_followers|zk_synced_observers|zk_memory_\w+")
+# The name from before 3.6 that some tools still read, a metric that Java omits on a follower without observers, the
+# accounts of the memory budget, and what elections cost clients.
+EXTRA_METRICS = re.compile(r"zk_followers|zk_synced_observers|zk_memory_\w+|zk_election_\w+|zk_\w+_election_hold_time")
 VOLATILE_LINE = re.compile(
     r"Zookeeper version: |dataDir=|dataLogDir=|\s*\d+ expire at |\s+ip: |(Session|Connections) Sets| /127"
 )
