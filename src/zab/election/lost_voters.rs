@@ -25,6 +25,14 @@ pub(crate) enum Counting {
     AnyQuorum,
 }
 
+impl Counting {
+    /// Whether discovery counts a learner. "All voters" includes those of a proposed configuration, which connect as
+    /// observers if they have missed the proposal.
+    pub(crate) fn includes(self, is_observer: bool) -> bool {
+        !is_observer || self == Counting::AllVoters
+    }
+}
+
 /// What one election knows about lost data.
 #[derive(Debug, Default)]
 pub(super) struct LostVoters {

@@ -65,7 +65,7 @@ impl Leader {
         }
         if self.phase == Phase::CollectingEpochs {
             self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
-            if !is_observer {
+            if self.counting.includes(is_observer) {
                 self.epochs_from.insert(server);
             }
         } else if self.phase != Phase::AcceptingEpoch {
@@ -153,7 +153,7 @@ impl Leader {
                     "its history, {current} {zxid}, is more recent than the leader's"
                 ));
             }
-            if !learner.is_observer && (is_excused || zxid != Zxid(-1)) {
+            if self.counting.includes(learner.is_observer) && (is_excused || zxid != Zxid(-1)) {
                 self.promises_from.insert(learner.server);
                 let brought = learner
                     .trailer

@@ -273,3 +273,18 @@ fn member_with_a_shortened_history_does_not_vote() {
     cluster.until_served_by(&[1, 3]);
     assert!(!has_lost_data(&cluster, 1));
 }
+
+/// The observer has missed the proposal, so the leader waits for a voter that connects as an observer.
+#[test]
+fn all_voters_include_an_observer_that_a_proposed_configuration_promotes() {
+    let mut cluster = running(2, 1);
+    cluster.crash(1);
+    cluster.wipe(2);
+    cluster.wipe(3);
+    let survivor = &mut cluster.nodes.get_mut(&1).unwrap().store;
+    let mut proposed = members(3, 0);
+    proposed.version = survivor.log.last().unwrap().zxid.0;
+    survivor.last_seen = Some(proposed);
+    cluster.start_all();
+    cluster.until_served_by(&[1, 2, 3]);
+}
