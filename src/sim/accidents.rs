@@ -240,20 +240,23 @@ impl World {
     }
 
     /// Some lost servers return with their old data, but never a quorum of them: such a quorum may go on by itself for
-    /// as long as it does not hear of the recovery.
+    /// as long as it does not hear of the recovery. An empty server counts if a returning one takes it for new.
     fn recover(&mut self, survivor: NodeIx) {
         let voters = Quorum::new(&self.membership);
-        let mut returning = Vec::new();
+        let ids: Vec<ServerId> = self.servers.iter().map(|server| server.id).collect();
+        let mut old_voters = Vec::new();
         for node in 0..self.servers.len() {
             self.crash(node);
             let server = &mut self.servers[node];
-            let id = server.id;
-            let is_minority = !voters.met(|other| other == id || returning.contains(&other));
+            let had_data = &server.disk.stable.record.had_data;
+            let joins = |id: &&ServerId| **id == server.id || !had_data.contains(id);
+            let joining: Vec<ServerId> = ids.iter().filter(joins).copied().collect();
+            let is_minority = !voters.met(|id| joining.contains(&id) || old_voters.contains(&id));
             if node == survivor {
                 continue;
             }
             if is_minority && self.rng.chance(400) {
-                returning.push(id);
+                old_voters.extend(joining);
                 server.data = Data::Superseded;
             } else {
                 let empty = without_data(&server.disk.stable);
