@@ -1,5 +1,9 @@
-"""Drives a Java client in another process, which reads one command and prints one response per line."""
+"""Drives a Java client in another process, which reads one command and prints one response per line.
 
+CURATOR_VERSION selects the Curator release.
+"""
+
+import os
 import queue
 import subprocess
 import threading
@@ -8,13 +12,24 @@ from pathlib import Path
 from harness import java
 from harness.waiting import PATIENCE
 
+CURATOR_VERSION = os.environ.get("CURATOR_VERSION", "5.9.0")
+
+
+def curator_classpath():
+    jars = java.maven_classpath(
+        f"curator-tracker-{CURATOR_VERSION}",
+        f"org.apache.zookeeper:zookeeper:{java.VERSIONS['java']}",
+        f"org.apache.curator:curator-recipes:{CURATOR_VERSION}",
+    )
+    return f"{jars}:{java.logback()}"
+
 
 class JavaClient:
-    """Runs a source file of this directory. The program also prints "state ..." when its connection state changes."""
+    """Runs a source file below this directory. The program also prints "state ..." when its connection state changes."""
 
     def __init__(self, sandbox, source, classpath, ensemble):
         logging = java.logging_flag(sandbox.path, "WARN", "System.err")
-        program = Path(__file__).with_name(source)
+        program = Path(__file__).parent / source
         self.log_path = sandbox.path / f"{program.stem}.log"
         self.process = sandbox.spawn(
             ["java", *java.TEST_JVM, logging, "-cp", classpath, program, ensemble.connect_string],

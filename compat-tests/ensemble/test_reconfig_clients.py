@@ -3,12 +3,11 @@
 CURATOR_VERSION selects the Curator release.
 """
 
-import os
 import shutil
 
 import pytest
 
-from ensemble.java_client import JavaClient
+from ensemble.java_client import JavaClient, curator_classpath
 from ensemble.mixes import mixes
 from harness import java
 from harness.ports import free_port
@@ -17,19 +16,12 @@ from harness.waiting import eventually
 
 pytestmark = pytest.mark.java
 
-CURATOR_VERSION = os.environ.get("CURATOR_VERSION", "5.9.0")
-
 
 class Curator(JavaClient):
     """A Curator client with an EnsembleTracker and an ephemeral znode."""
 
     def __init__(self, sandbox, ensemble):
-        jars = java.maven_classpath(
-            f"curator-tracker-{CURATOR_VERSION}",
-            f"org.apache.zookeeper:zookeeper:{java.VERSIONS['java']}",
-            f"org.apache.curator:curator-recipes:{CURATOR_VERSION}",
-        )
-        super().__init__(sandbox, "CuratorClient.java", f"{jars}:{java.logback()}", ensemble)
+        super().__init__(sandbox, "CuratorClient.java", curator_classpath(), ensemble)
         self.next_state()
         assert self.call("create /curator PERSISTENT") == "created /curator"
         assert self.call("create /curator/mine EPHEMERAL") == "created /curator/mine"

@@ -1,0 +1,152 @@
+"""Elections as the Java client, Curator's LeaderLatch, Kazoo and ClickHouse experience them."""
+
+import itertools
+from typing import NamedTuple
+
+import pytest
+
+from ensemble.elections.applications import JavaApplications
+from ensemble.elections.audit import Writes, applied, holders, write_violations
+from ensemble.elections.relay import Relay
+from ensemble.elections.workload import LONG_SESSION_MS, Workload
+from harness.project import FERROKEEPER
+from harness.sandbox import Sandbox
+from harness.server import SUPER_PASSWORD
+from harness.waiting import eventually
+
+THREE = ["ferrokeeper"] * 3
+# With this syncLimit, ZooKeeper's rules would let a member that is cut off answer pings for 30 s.
+SETTINGS = {"syncLimit": 60}
+HELD_TOO_LONG = "no contact with a quorum"
+HAND_OVERS = 200
+
+
+class Timing(NamedTuple):
+    failure_timeout_ms: int | None
+    victims_session_ms: int
+
+
+TIMINGS = [
+    pytest.param(Timing(2000, 8000), id="relaxed"),
+    # The default failure timeout, and the shortest session of a stock zoo.cfg. Needs a machine that is not starved.
+    pytest.param(Timing(None, 4000), id="stock", marks=pytest.mark.manual),
+]
+
+
+def assert_unnoticed(name, scenario):
+    """Runs `scenario(sandbox)`, which returns a workload, and audits that workload.
+
+    A starved machine can stretch an election until members close their connections, as they must. Such a run has to be
+    safe, and is then repeated.
+    """
+    for is_last in (False, False, True):
+        with Sandbox(name) as sandbox:
+            workload = scenario(sandbox)
+            workload.wait_progress()
+            workload.stop()
+            workload.assert_safe()
+            if is_last or not any(HELD_TOO_LONG in member.log() for member in workload.survivors):
+                return workload.assert_undisturbed()
+
+
+def resent_writes(members):
+    return sum(int(member.mntr()["election_resent_writes"]) for member in members)
+
+
+@pytest.mark.java
+@pytest.mark.parametrize("timing", TIMINGS)
+@pytest.mark.parametrize(
+    "role, fault",
+    [("leader", "killed"), ("leader", "terminated"), ("leader", "frozen"), ("leader", "cut"), ("follower", "cut")],
+)
+def test_clients_of_survivors_notice_nothing(role, fault, timing):
+    def scenario(sandbox):
+        settings = SETTINGS | {"election.failureTimeoutMs": timing.failure_timeout_ms}
+        ensemble = sandbox.ensemble(THREE, settings=settings, start=False)
+        victim = ensemble[3 if role == "leader" else 1]
+        survivors = [member for member in ensemble if member is not victim]
+        if fault == "cut":
+            relay = Relay(sandbox, ensemble, victim)
+            begin, end = relay.cut, relay.heal
+        else:
+            begin = {"killed": victim.kill, "terminated": victim.stop, "frozen": victim.pause}[fault]
+            end = victim.resume if fault == "frozen" else victim.spawn
+        ensemble.start()
+        workload = Workload(sandbox, ensemble, survivors)
+        workload.add_clients_of_victim(victim, timing.victims_session_ms)
+        workload.start()
+        # A needless election on a starved machine may have changed the roles.
+        hand_over(sandbox, ensemble[3])
+
+        begin()
+        workload.wait_victim_replaced()
+        workload.wait_progress()
+        if role == "leader" and fault in ("frozen", "cut"):
+            assert resent_writes(survivors) > 0
+        end()
+        eventually("the victim to follow", lambda: victim.mode() == "follower")
+        return workload
+
+    assert_unnoticed(f"{role}-{fault}", scenario)
+
+
+def hand_over(sandbox, successor):
+    """Repeats the command if the leader refuses: on a starved machine the successor may lag."""
+    command = [FERROKEEPER, "ensemble", "leader", "--server", successor.connect_string, "--to", successor.sid]
+    command += ["--auth", f"digest:{SUPER_PASSWORD}"]
+    eventually(
+        f"{successor} to lead",
+        lambda: successor.mode() == "leader" or sandbox.run(command, check=False).returncode == 0,
+    )
+
+
+@pytest.mark.java
+@pytest.mark.slow
+def test_no_client_notices_hand_overs():
+    def scenario(sandbox):
+        ensemble = sandbox.ensemble(THREE, settings=SETTINGS)
+        workload = Workload(sandbox, ensemble, list(ensemble))
+        workload.start()
+        for number, successor in zip(range(HAND_OVERS), itertools.cycle(ensemble)):
+            hand_over(sandbox, successor)
+            if number % 20 == 0:
+                workload.wait_progress()
+        ensemble.wait_serving()
+        assert ensemble.leader().zxid() >> 32 > HAND_OVERS
+        assert resent_writes(ensemble) > 0
+        return workload
+
+    assert_unnoticed("hand-overs", scenario)
+
+
+@pytest.mark.java
+def test_audit_fails_if_a_client_resends_blindly(sandbox, start_ensemble):
+    """With ZooKeeper's behaviour, an election fails writes that have been applied."""
+    ensemble = start_ensemble(THREE, settings={"election.seamless": "false"})
+    ensemble.leader().session().ensure("/blind")
+    java = JavaApplications(sandbox, ensemble)
+    java.add_writer("/blind", ensemble, LONG_SESSION_MS, 0, "resends_blindly")
+    java.start()
+    writes = lambda: java.writes()["/blind"]
+
+    def election_causes_duplicates():
+        before = writes()
+        eventually("writes", lambda: writes().acknowledged > before.acknowledged + 500)
+        leader = ensemble.leader()
+        leader.kill()
+        eventually("the resent writes", lambda: writes().recoveries > before.recoveries)
+        leader.start()
+        return {"duplicated", "reordered"} <= write_violations(writes(), applied(leader, "/blind")).keys()
+
+    eventually("an election with applied writes in flight", election_causes_duplicates)
+
+
+def test_audit_finds_each_violation():
+    writes = Writes("/a", sent=4, failed=[2, 3], absent=[3])
+    assert write_violations(writes, [0, 1]) == write_violations(writes, [0, 1, 2]) == {}
+    assert write_violations(writes, [0, 1, 1]) == {"duplicated": [1]}
+    assert write_violations(writes, [1, 0]) == {"reordered": [0]}
+    assert write_violations(writes, [0, 2]) == {"lost": [1]}
+    assert write_violations(writes, [0, 1, 3]) == {"applied after seen absent": [3]}
+    leadership = [("/a", "x", True), ("/b", "z", True), ("/a", "y", True), ("/a", "x", False)]
+    assert holders(leadership, "/a") == [{"x"}, {"x", "y"}, {"y"}]
