@@ -27,30 +27,37 @@ class Timing(NamedTuple):
 
 
 TIMINGS = [
-    pytest.param(Timing(2000, 8000), id="relaxed"),
+    pytest.param(Timing(2000, 6000), id="relaxed"),
     # The default failure timeout, and the shortest session of a stock zoo.cfg. Needs a machine that is not starved.
     pytest.param(Timing(None, 4000), id="stock", marks=pytest.mark.manual),
 ]
 
 
-def assert_unnoticed(name, scenario):
-    """Runs `scenario(sandbox)`, which returns a workload, and audits that workload.
+def assert_unnoticed(name, scenario, must_resend):
+    """Runs `scenario(sandbox)`, which returns a workload and the epoch that it should end in, and audits the workload.
 
-    A starved machine can stretch an election until members close their connections, as they must. Such a run has to be
-    safe, and is then repeated.
+    A starved machine can stretch an election until members close their connections, as they must, or depose a survivor.
+    Such a run has to be safe, and is repeated if a client has noticed.
     """
     for is_last in (False, False, True):
         with Sandbox(name) as sandbox:
-            workload = scenario(sandbox)
+            workload, planned_epoch = scenario(sandbox)
             workload.wait_progress()
             workload.stop()
             workload.assert_safe()
-            if is_last or not any(HELD_TOO_LONG in member.log() for member in workload.survivors):
-                return workload.assert_undisturbed()
+            survivors = workload.survivors
+            try:
+                workload.assert_undisturbed()
+                assert not must_resend or any(int(member.mntr()["election_resent_writes"]) for member in survivors)
+                return
+            except AssertionError:
+                was_held_too_long = any(HELD_TOO_LONG in member.log() for member in survivors)
+                if is_last or not (was_held_too_long or epoch(survivors[0]) > planned_epoch):
+                    raise
 
 
-def resent_writes(members):
-    return sum(int(member.mntr()["election_resent_writes"]) for member in members)
+def epoch(member):
+    return member.wait_serving().zxid() >> 32
 
 
 @pytest.mark.java
@@ -78,16 +85,15 @@ def test_clients_of_survivors_notice_nothing(role, fault, timing):
         # A needless election on a starved machine may have changed the roles.
         hand_over(sandbox, ensemble[3])
 
+        planned_epoch = epoch(ensemble[3]) + (role == "leader")
         begin()
         workload.wait_victim_replaced()
         workload.wait_progress()
-        if role == "leader" and fault in ("frozen", "cut"):
-            assert resent_writes(survivors) > 0
         end()
         eventually("the victim to follow", lambda: victim.mode() == "follower")
-        return workload
+        return workload, planned_epoch
 
-    assert_unnoticed(f"{role}-{fault}", scenario)
+    assert_unnoticed(f"{role}-{fault}", scenario, must_resend=role == "leader" and fault in ("frozen", "cut"))
 
 
 def hand_over(sandbox, successor):
@@ -111,12 +117,10 @@ def test_no_client_notices_hand_overs():
             hand_over(sandbox, successor)
             if number % 20 == 0:
                 workload.wait_progress()
-        ensemble.wait_serving()
-        assert ensemble.leader().zxid() >> 32 > HAND_OVERS
-        assert resent_writes(ensemble) > 0
-        return workload
+        assert epoch(ensemble.leader()) > HAND_OVERS
+        return workload, 1 + HAND_OVERS
 
-    assert_unnoticed("hand-overs", scenario)
+    assert_unnoticed("hand-overs", scenario, must_resend=True)
 
 
 @pytest.mark.java

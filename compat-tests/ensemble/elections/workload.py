@@ -99,8 +99,8 @@ class Workload:
 
     def add_clients_of_victim(self, victim, session_ms):
         """A writer that can move to a survivor, and the holder of a latch that cannot. A survivor's client is next."""
-        self.java.add_latch("cut off", "/contested", [victim], session_ms)
-        self.java.wait_holder("/contested", "cut off")
+        self.java.add_latch("first", "/contested", [victim], session_ms)
+        self.java.wait_holder("/contested", "first")
         self.java.add_latch("next", "/contested", self.survivors, LONG_SESSION_MS)
         self.java.add_writer(MOVING, [victim, *self.survivors], session_ms, INTERVAL_MS, "in_order")
 
