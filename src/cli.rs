@@ -423,6 +423,8 @@ mod tests {
             "status a:1 --output json",
             "backup z.cfg to --full",
             "ensemble recover z.cfg --keep 3,4 --yes",
+            "ensemble leader",
+            "ensemble leader --to 2 --server a:1 --auth digest:super:x",
             "restore from --verify",
             "restore from z.cfg --zxid 0x100000007",
             "restore from z.cfg --time 2h",
@@ -433,6 +435,8 @@ mod tests {
         for line in [
             "backup z.cfg",
             "ensemble recover z.cfg --keep all",
+            "ensemble leader --to=-1",
+            "ensemble leader --auth password",
             "restore from",
             "restore from z.cfg --zxid 1 --time 1h",
             "log z.cfg --since yesterday",

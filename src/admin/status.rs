@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::UNIX_EPOCH;
 
 use base::alarms::{Alarm, AlarmKind};
-use base::ids::ConnId;
+use base::ids::{ConnId, ServerId, SessionId};
 use base::java_text::average;
 use base::memory::MemoryBudget;
 use base::metrics::{Metrics, Sink};
@@ -107,11 +107,10 @@ pub fn status(
         ensemble: None,
     };
     let words = &config.four_letter_whitelist;
-    let allowed = if words.all {
-        "*".to_owned()
-    } else {
-        words.words.join(",")
-    };
+    let mut allowed = words.words.join(",");
+    if words.all {
+        allowed.push_str(",*");
+    }
     Status::new(
         pipeline.clone(),
         view,
@@ -309,6 +308,13 @@ impl StatusSource for Status {
     fn peer_state(&self) -> Option<String> {
         let member = self.member.as_ref().filter(|_| !self.is_read_only())?;
         Some(member.ensemble_status().peer_state())
+    }
+
+    fn request_hand_over(&self, to_self: bool) {
+        if let Some(member) = &self.member {
+            let to = to_self.then_some(ServerId(self.config.server_id));
+            member.request_hand_over(to, SessionId::NONE.0);
+        }
     }
 
     fn large_nodes(&self) -> usize {

@@ -2,6 +2,7 @@
 
 use jute::{Buffer, Text};
 use proto::client::*;
+use proto::hand_over::{HandOverRequest, HandOverResponse};
 use proto::{Acl, ErrorCode, OpCode, Stat};
 use serde::Serialize;
 
@@ -395,6 +396,14 @@ impl Client {
             let answer: GetDataResponse<'_> = jute::from_slice(answer)?;
             Ok((answer.data.or_empty().to_vec(), answer.stat))
         })
+    }
+
+    /// Requests a hand-over of leadership, or asks for the result.
+    pub fn hand_over(&self, request: HandOverRequest) -> Result<HandOverResponse, ErrorCode> {
+        let marshalling = |_| ErrorCode::MARSHALLING_ERROR;
+        let body = jute::to_vec(&request).map_err(marshalling)?;
+        let answer = self.send(OpCode::HAND_OVER, body, None).wait()?;
+        jute::from_slice(&answer).map_err(marshalling)
     }
 
     /// Does not wait for the response. If the server rejects the credentials, the client ends in `State::AuthFailed`.

@@ -1,7 +1,7 @@
 //! The state that all stages share: the tree, the sessions, the role, and what is fixed at startup. Corresponds to the
 //! fields of Java's `ZooKeeperServer`. This module knows no stage and no connection.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use base::alarms::Alarms;
@@ -21,6 +21,7 @@ use crate::flow::input_budget::InputBudget;
 use crate::flow::liveness::Liveness;
 use crate::flow::pacer::Limits;
 use crate::flow::throttle::{LargeRequests, RequestThrottle};
+use crate::hand_over::Leadership;
 use crate::role::{CurrentRole, Role};
 use crate::settings::Settings;
 use crate::stats::Stats;
@@ -34,6 +35,8 @@ pub struct Context {
     pub(crate) settings: Settings,
     pub(crate) clock: SessionClock,
     pub gate: Arc<Gate>,
+    /// Unset on a standalone server.
+    pub(crate) leadership: OnceLock<Box<dyn Leadership>>,
     pub limits: Limits,
     pub stats: Arc<Stats>,
     pub client_log: ClientLog,
@@ -60,6 +63,7 @@ impl Context {
             rules,
             settings,
             clock,
+            leadership: OnceLock::new(),
             stats: Arc::default(),
             client_log: ClientLog::default(),
             alarms: Alarms::default(),

@@ -34,6 +34,7 @@ pub mod finalize;
 pub mod flow;
 pub mod forward;
 mod group;
+pub mod hand_over;
 mod hold;
 pub mod hot_paths;
 mod intake;

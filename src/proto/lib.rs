@@ -12,6 +12,7 @@ pub mod client;
 mod codes;
 mod data;
 pub mod election;
+pub mod hand_over;
 pub mod identity;
 pub mod membership;
 pub mod quorum;

@@ -1,6 +1,6 @@
 //! Queues learners' requests while this server is overloaded: a leader with too many unapplied transactions, or a
 //! follower with too many requests not yet sent to the leader. Requests are also queued if the leader spent too long
-//! validating the previous ones.
+//! validating the previous ones, and while prep is paused for a hand-over.
 //!
 //! The link is still read, because ACKs and pings arrive behind the requests. Each learner has a separate in-flight
 //! budget, so none waits for another's backlog. The queued requests are charged to the memory budget; when their
@@ -167,7 +167,9 @@ impl QuorumPeer {
             Some(leader) => (leader.unsent_bytes(), hooks::scaled(PASSED_ON_BYTES_MAX)),
         };
         let new: usize = packets.iter().map(|p| p.data_or_empty().len()).sum();
-        let is_loaded = load + new > window;
+        let is_prep_paused = self.pipeline.prep.is_paused();
+        let share = if is_prep_paused { 0 } else { share };
+        let is_loaded = is_prep_paused || load + new > window;
         let mut backlog = match backlog {
             Some(backlog) => backlog,
             None if is_loaded => self.new_backlog(id),

@@ -15,6 +15,7 @@ mod duplicates;
 mod error;
 mod extensions;
 mod forwarded;
+mod hand_over;
 pub mod health;
 mod hold;
 mod identity;
@@ -143,6 +144,7 @@ pub struct QuorumPeer {
     listeners: OnceLock<Box<dyn Listeners>>,
     runtime: runtime::Handle,
     timer: Notify,
+    hand_over_results: Mutex<hand_over::Results>,
     /// Set at shutdown.
     leaving: AtomicBool,
     /// Set while this server is an observer, and therefore sends no ACKs.
@@ -197,6 +199,8 @@ enum DeferredAction {
     SyncedHere,
     MeasureTree(Zxid),
     ProposeEmpty,
+    PausePrep,
+    ResumePrep,
     Became(Status),
     Serve(Epoch, Option<LinkId>),
     ServeReadOnly,
@@ -384,6 +388,8 @@ impl QuorumPeer {
             DeferredAction::SyncedHere => self.pipeline.synced_here(),
             DeferredAction::MeasureTree(zxid) => self.measure_tree(zxid),
             DeferredAction::ProposeEmpty => self.pipeline.submit_empty(),
+            DeferredAction::PausePrep => self.pause_prep(),
+            DeferredAction::ResumePrep => self.pipeline.resume_prep(),
             DeferredAction::Became(status) => {
                 tracing::info!("{}", describe(status));
                 *self.upstream.write() = None;
@@ -554,6 +560,11 @@ impl QuorumPeer {
             Output::SyncedHere => core.deferred.push_back(DeferredAction::SyncedHere),
             Output::MeasureTree(zxid) => core.deferred.push_back(DeferredAction::MeasureTree(zxid)),
             Output::ProposeEmpty => core.deferred.push_back(DeferredAction::ProposeEmpty),
+            Output::PausePrep => core.deferred.push_back(DeferredAction::PausePrep),
+            Output::ResumePrep => core.deferred.push_back(DeferredAction::ResumePrep),
+            Output::HandOverRefused { why, ticket } => {
+                self.hand_over_results.lock().refused(ticket, why);
+            }
             Output::AnswerPing(link, zxid) => {
                 core.pinged_at = Some(Instant::now());
                 let touched = self.pipeline.forwarder.take_touched();
@@ -593,6 +604,8 @@ impl QuorumPeer {
             }
             Output::Serve { epoch, upstream } => {
                 let status = core.peer.status();
+                let id = self.settings.id;
+                self.hand_over_results.lock().serves(id, status, epoch);
                 self.report_exclusion(core);
                 core.times.serves(status, &self.pipeline.stats.metrics);
                 self.report_lost_writes(&core.peer);

@@ -306,6 +306,7 @@ impl QuorumPeer {
             listeners: OnceLock::new(),
             runtime: tokio::runtime::Handle::current(),
             timer: Notify::new(),
+            hand_over_results: Mutex::default(),
             leaving: AtomicBool::new(false),
             observes: AtomicBool::new(false),
             began,
@@ -316,6 +317,7 @@ impl QuorumPeer {
             member.clone(),
             stores.log,
         );
+        pipeline.serve_hand_overs(Box::new(QuorumAdapter(member.clone())));
         member.publish_repairs();
         Ok((member, inbox))
     }

@@ -68,8 +68,11 @@ impl Threads {
         })
     }
 
-    /// Stops reading client requests, finishes the accepted ones, and writes a final checkpoint.
+    /// Hands leadership over, stops reading client requests, finishes the accepted ones, and writes a final checkpoint.
     pub fn stop(self) {
+        if let Some(member) = &self.member {
+            member.hand_over_before_stop();
+        }
         self.loops.stop();
         for thread in self.io {
             let _ = thread.join();

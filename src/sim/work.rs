@@ -35,6 +35,7 @@ pub struct Leader {
     last: Zxid,
     /// No transaction may have this zxid.
     end: Zxid,
+    is_paused: bool,
 }
 
 impl Serving {
@@ -60,10 +61,11 @@ impl Leader {
             pending: Pending::default(),
             last: Zxid::new(epoch, 0),
             end: Zxid::new(epoch, counter_end),
+            is_paused: false,
         }
     }
 
-    /// Turns a sessionless request into a transaction. Returns `None` if the epoch's zxid counter is exhausted.
+    /// Turns a sessionless request into a transaction. Returns `None` if paused, or if the epoch has no zxid left.
     fn write(
         &mut self,
         tree: &Tree,
@@ -72,7 +74,7 @@ impl Leader {
         (op, body): (ops::Write, &[u8]),
     ) -> Option<Txn> {
         let zxid = self.last.next();
-        if self.last == self.end {
+        if self.last == self.end || self.is_paused {
             return None;
         }
         self.last = zxid;
@@ -157,6 +159,14 @@ impl World {
             let at = self.now + self.rng.below(2 * MS);
             self.schedule(at, Event::Flush(node, incarnation));
         }
+    }
+
+    /// Pauses or resumes a leader's writes. Returns the last prepared zxid.
+    pub fn pause_prep(&mut self, node: NodeIx, is_paused: bool) -> Option<Zxid> {
+        let serving = self.servers[node].process.as_mut()?.serving.as_mut()?;
+        let leader = serving.leader.as_mut()?;
+        leader.is_paused = is_paused;
+        Some(leader.last)
     }
 
     fn ask_for_sync(&mut self, node: NodeIx) {

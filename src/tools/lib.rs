@@ -1,11 +1,12 @@
-//! Operator tools: import and export, status, backup and restore, recovery, and the change log. Each tool takes
-//! arguments, prints lines and returns an exit code.
+//! Operator tools: import and export, status, backup and restore, recovery, hand-over, and the change log. Each tool
+//! takes arguments, prints lines and returns an exit code.
 //!
 //! Corresponds to Java's `zkServer.sh status` and `zkTxnLogToolkit.sh`. Java has no backup tool.
 
 pub mod backup;
 mod chown;
 mod history;
+mod leader;
 pub mod migrate;
 mod progress;
 pub mod recover;
@@ -52,8 +53,23 @@ pub enum Tool {
 
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum EnsembleTool {
+    /// Hand leadership over to another member, without an election. The exit code is 1 if the leader refuses
+    Leader(LeaderArgs),
     /// Continue from this member's data after the quorum is lost for good. Stop this member first: see `help recovery`
     Recover(RecoverArgs),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct LeaderArgs {
+    /// The id of the next leader. By default the leader chooses a voter that is up to date
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(i64).range(0..))]
+    to: Option<i64>,
+    /// host:port of any member's client port
+    #[arg(long, default_value = "localhost:2181")]
+    server: String,
+    /// Credentials that may write /zookeeper/config: digest:super:PASSWORD
+    #[arg(long, value_name = "SCHEME:CREDENTIALS", value_parser = credentials)]
+    auth: Option<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -139,6 +155,12 @@ pub struct LogArgs {
     output: String,
 }
 
+fn credentials(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text.split_once(':');
+    let (scheme, rest) = parts.ok_or("the scheme comes first, as in digest:super:PASSWORD")?;
+    Ok((scheme.to_owned(), rest.to_owned()))
+}
+
 fn hex(text: &str) -> Option<i64> {
     let digits = text.strip_prefix("0x").unwrap_or(text);
     u64::from_str_radix(digits, 16).ok().map(|bits| bits as i64)
@@ -181,6 +203,7 @@ pub fn run(tool: &Tool, properties: &SystemProperties, client: &Properties) -> E
         Tool::Backup(arguments) => save(arguments, properties),
         Tool::Restore(arguments) => run_restore(arguments, properties),
         Tool::Log(arguments) => tell(arguments, properties),
+        Tool::Ensemble(EnsembleTool::Leader(arguments)) => leader::run(arguments, client),
         Tool::Ensemble(EnsembleTool::Recover(arguments)) => run_recover(arguments, properties),
     };
     match done {

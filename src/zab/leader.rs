@@ -14,6 +14,7 @@
 //! NEWLEADER, not a proposed one.
 
 mod broadcast;
+mod hand_over;
 mod injected_bugs;
 mod joining;
 mod liveness;
@@ -23,6 +24,8 @@ mod syncs;
 use std::collections::{BTreeMap, BTreeSet};
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use hand_over::HandOver;
+pub(crate) use hand_over::Requester;
 use proto::identity::Identity;
 use proto::membership::Membership;
 use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
@@ -66,8 +69,9 @@ pub(super) struct Leader {
     /// A configuration that is proposed and not committed yet.
     reconfig: Option<(Zxid, Membership)>,
     overlap: Option<Overlap>,
-    /// The next leader, if a committed configuration designated another server. Once set, this server commits nothing
-    /// more.
+    hand_over: Option<HandOver>,
+    /// The next leader, if a committed configuration or a hand-over designated another server. Once set, this server
+    /// commits nothing more.
     successor: Option<ServerId>,
     syncs: Syncs,
     /// The sequence number of the last ping to live learners.
@@ -131,6 +135,7 @@ impl Leader {
             proposals: Proposals::after(history),
             reconfig: None,
             overlap: None,
+            hand_over: None,
             successor: None,
             syncs: Syncs::default(),
             pinged: 0,
@@ -172,6 +177,7 @@ impl Leader {
 
     pub(super) fn deadline(&self, config: &PeerConfig) -> Timestamp {
         let gives_up_at = self.gives_up_at(config).into_iter();
+        let gives_up_at = gives_up_at.chain(self.hand_over.as_ref().map(HandOver::deadline));
         gives_up_at.fold(self.next_pass, Timestamp::min)
     }
 
@@ -413,6 +419,7 @@ impl Leader {
             self.check_own_disk(ctx)?;
             self.check_overlap(ctx)?;
             self.ask_for_later_proposal(ctx.out);
+            self.check_zxid_counter(ctx);
         }
         self.advance(ctx);
         self.end(ctx)

@@ -34,6 +34,8 @@ pub(super) struct Learner {
     /// Request a snapshot, because the local log cannot be used for a DIFF or TRUNC.
     wants_snapshot: bool,
     link: Option<LinkId>,
+    /// LEADERINFO had a trailer.
+    is_upstream_ferrokeeper: bool,
     /// When the leader was last heard from.
     heard_at: Timestamp,
     phase: Phase,
@@ -86,6 +88,7 @@ impl Learner {
             is_observer: ctx.configs.is_observer(),
             wants_snapshot: wants_snapshot || ctx.disk.may_have_lost_data(),
             link: None,
+            is_upstream_ferrokeeper: false,
             heard_at: ctx.now,
             phase: Phase::Dialling,
             reconfig: None,
@@ -157,6 +160,14 @@ impl Learner {
 
     pub(super) fn link(&self) -> Option<LinkId> {
         self.link
+    }
+
+    pub(super) fn is_upstream_ferrokeeper(&self) -> bool {
+        self.is_upstream_ferrokeeper
+    }
+
+    pub(super) fn awaits_leader_info(&self) -> bool {
+        matches!(self.phase, Phase::Dialling | Phase::Greeting)
     }
 
     /// The epoch, if this server serves clients.

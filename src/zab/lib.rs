@@ -38,6 +38,7 @@ pub use log_shape::LogShape;
 pub use peer::{Peer, TreeVerdict};
 pub use proto::Txn;
 use proto::election::Notification;
+use proto::hand_over::Refusal;
 use proto::identity::{EnsembleId, Identity, MemberRecord};
 use proto::membership::Membership;
 use proto::quorum::QuorumPacket;
@@ -158,6 +159,13 @@ pub enum Input {
     Persisted(Mark),
     /// Leader: this server rejects writes because the disk is full. The leader steps down if the others form a quorum.
     OutOfSpace,
+    /// In any role: asks the leader to hand over, to this server or to any. The result is [`Output::HandOverRefused`]
+    /// with this ticket, or a new epoch. Nothing happens if `to` leads already.
+    HandOver { to: Option<ServerId>, ticket: i64 },
+    /// The server is about to stop. A leader tries to hand over, for as long as [`Peer::is_handing_over`].
+    Stopping,
+    /// The response to [`Output::PausePrep`]: the last zxid that prep has assigned.
+    PrepPaused(Zxid),
     /// Another member has this identity, and either was just recovered or outnumbers this server together with others.
     /// No client has changed a znode here up to this zxid. If the log has no more, this server gives up its ensemble.
     Recovered(Identity, Zxid),
@@ -243,6 +251,15 @@ pub enum Output {
     Synced(Vec<ServerId>),
     /// Leader: have prep make a no-op transaction, and pass it in with [`Input::Propose`] like any other.
     ProposeEmpty,
+    /// Leader: keep new requests from prep until [`Output::ResumePrep`] or the end of the role. Respond with
+    /// [`Input::PrepPaused`].
+    PausePrep,
+    ResumePrep,
+    /// The ticket may be that of a request at another member.
+    HandOverRefused {
+        why: Refusal,
+        ticket: i64,
+    },
     /// Learner: a snapshot follows on this link. Free the tree to make space for the snapshot, and leave the disk as
     /// it is. Until a [`Write::Snapshot`] or a [`Write::DropSnapshot`] completes, this server delivers nothing, serves
     /// nobody and takes no part in an election.

@@ -4,6 +4,7 @@
 //! writes to complete, so that each role starts with a stable log (ZOOKEEPER-4712). Corresponds to Java's `QuorumPeer`.
 
 mod foreign;
+mod hand_over;
 mod injected_bugs;
 mod tree_check;
 mod voters;
@@ -22,7 +23,7 @@ pub use tree_check::TreeVerdict;
 use crate::configs::Configs;
 use crate::disk::Disk;
 use crate::election::{Candidacy, Election, ElectionSettings, Outcome};
-use crate::leader::Leader;
+use crate::leader::{Leader, Requester};
 use crate::learner::Learner;
 use crate::recovery;
 use crate::role::{Ctx, End};
@@ -53,6 +54,9 @@ pub struct Peer {
     attempts: u32,
     /// The listed servers whose last notification was foreign.
     foreign: BTreeMap<ServerId, Identity>,
+    /// In a role that began with a hand-over: by when the successor has to start an epoch.
+    successor_due: Option<Timestamp>,
+    is_stopping: bool,
 }
 
 type DeferredNotifications = BTreeMap<ServerId, Notification>;
@@ -93,6 +97,7 @@ enum Next {
     LookIn(u64),
     Resync(ServerId),
     Designated(ServerId),
+    HandedOver(ServerId),
 }
 
 impl Peer {
@@ -133,6 +138,8 @@ impl Peer {
             deserted: 0,
             attempts: 0,
             foreign: BTreeMap::new(),
+            successor_due: None,
+            is_stopping: false,
         }
     }
 
@@ -156,7 +163,8 @@ impl Peer {
 
     fn step_correctly(&mut self, now: Timestamp, input: Input, out: &mut Vec<Output>) {
         let versions = self.config_versions();
-        if let Err(end) = self.take(now, input, out) {
+        let taken = self.take(now, input, out);
+        if let Err(end) = taken.and_then(|()| self.advance_hand_over(now, out)) {
             self.end_role(end, out);
         }
         self.settle(now, out);
@@ -222,6 +230,13 @@ impl Peer {
             Input::TreeMeasured(zxid, digest) => return self.tree_measured(now, zxid, digest, out),
             Input::Packet(link, packet) if packet.kind == PacketKind::TREECHECK => {
                 return self.tree_check_packet(now, link, &packet, out);
+            }
+            Input::HandOver { to, ticket } => {
+                self.request_hand_over(now, to, Requester { link: None, ticket }, out);
+            }
+            Input::Stopping => self.hand_over_before_stop(now, out),
+            Input::Packet(link, packet) if packet.kind == PacketKind::HANDOVER => {
+                return self.hand_over_packet(now, link, &packet, out);
             }
             Input::Accepted(link) if self.withholds_tree() => out.push(Output::Close(link)),
             Input::Persisted(mark) => return self.persisted(now, mark, out),
@@ -299,6 +314,7 @@ impl Peer {
             (Role::Leading(leader), Input::Propose(txns)) => return leader.propose(txns, ctx),
             (Role::Leading(leader), Input::Sync(link, after)) => leader.sync(link, after, ctx),
             (Role::Leading(leader), Input::SyncHere(after)) => leader.sync_here(after, ctx),
+            (Role::Leading(leader), Input::PrepPaused(last)) => leader.prep_paused(last),
             (Role::Leading(leader), Input::Sent(link)) => leader.sent(link, now),
             (Role::Leading(leader), Input::SentSnapshot(link, of)) => {
                 leader.sent_snapshot(link, of, ctx);
@@ -457,7 +473,15 @@ impl Peer {
                 self.accepted_elsewhere = self.accepted_elsewhere.max(epoch);
                 Next::Look
             }
+            // The successor must not count on this server for a quorum.
+            (Role::Leading(_), End::Designated(_)) if self.is_stopping => {
+                Next::LookIn(STEP_DOWN_PAUSE_MS)
+            }
+            (Role::Leading(old), End::Designated(leader)) if old.has_announced_successor() => {
+                Next::HandedOver(leader)
+            }
             (_, End::Designated(leader)) => Next::Designated(leader),
+            (_, End::HandedOver(leader)) => Next::HandedOver(leader),
         };
         match role {
             Role::Leading(leader) => leader.close(out),
@@ -493,6 +517,8 @@ impl Peer {
             // No role follows, and the server only responds with refusals.
             return self.election.pause();
         }
+        self.successor_due = matches!(next, Next::HandedOver(_))
+            .then(|| now.after(self.config.hand_over_limit_ms()));
         match next {
             Next::LookIn(pause_ms) => {
                 self.role = Role::Pausing(now.after(pause_ms), deferred);
@@ -504,7 +530,7 @@ impl Peer {
                 self.election.designate(vote, status);
                 self.join(now, leader, true, out);
             }
-            Next::Designated(leader) => {
+            Next::Designated(leader) | Next::HandedOver(leader) => {
                 let vote = Vote {
                     leader,
                     zxid: self.disk.log().last(),
@@ -563,6 +589,11 @@ impl Peer {
 
     /// When the next [`Input::Tick`] is needed at the latest.
     pub fn deadline(&self) -> Option<Timestamp> {
+        let of_role = self.role_deadline().into_iter();
+        of_role.chain(self.successor_deadline()).min()
+    }
+
+    fn role_deadline(&self) -> Option<Timestamp> {
         match &self.role {
             Role::Settling(..) | Role::Stopped => None,
             Role::Pausing(until, _) => Some(*until),

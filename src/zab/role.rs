@@ -96,6 +96,8 @@ pub(super) enum End {
     Resync(String),
     /// Switch to the leader that a reconfiguration designated, without an election.
     Designated(ServerId),
+    /// The same for the successor of a planned hand-over.
+    HandedOver(ServerId),
 }
 
 impl End {

@@ -32,6 +32,20 @@ fn write_reply(word: Word, source: &dyn StatusSource, out: &mut String) -> fmt::
         (Word::Isro, None) => out.write_str("null"),
         (Word::Isro, Some(ServerState::ReadOnly)) => out.write_str("ro"),
         (Word::Isro, Some(_)) => out.write_str("rw"),
+        // These also work on a leader that serves no clients. The responses are ClickHouse Keeper's.
+        (Word::Rqld, _) => match source.state() {
+            Some(ServerState::Leader | ServerState::Follower) => {
+                source.request_hand_over(true);
+                out.write_str("Sent leadership request to leader.")
+            }
+            _ => out.write_str("Failed to send leadership request to leader."),
+        },
+        (Word::Ydld, _) => {
+            if source.state() == Some(ServerState::Leader) {
+                source.request_hand_over(false);
+            }
+            out.write_str("Sent yield leadership request to leader.")
+        }
         // The only "not serving" response without a trailing newline.
         (Word::Hash, None) => out.write_str(NOT_SERVING),
         (_, None) => writeln!(out, "{NOT_SERVING}"),

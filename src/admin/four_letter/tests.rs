@@ -275,6 +275,8 @@ fn commands_parse_from_their_bytes() {
 
 #[test]
 fn whitelists() {
+    let by_wildcard = Word::ALL.into_iter();
+    let by_wildcard = by_wildcard.filter(|word| !matches!(word, Word::Rqld | Word::Ydld));
     for (setting, read_only, allowed) in [
         (None, false, vec![Word::Srvr]),
         (Some(""), true, vec![Word::Srvr, Word::Isro]),
@@ -284,7 +286,8 @@ fn whitelists() {
             vec![Word::Ruok, Word::Srvr, Word::Stat],
         ),
         (Some("STAT"), false, vec![Word::Srvr]),
-        (Some("stat, *"), false, Word::ALL.to_vec()),
+        (Some("stat, *"), false, by_wildcard.collect()),
+        (Some("*, rqld, ydld"), false, Word::ALL.to_vec()),
     ] {
         let whitelist = Whitelist::new(setting, read_only);
         for word in Word::ALL {
@@ -329,7 +332,7 @@ fn responses_while_not_serving() {
             Word::Isro => "null",
             Word::Gtmk => "306",
             Word::Hash => "This ZooKeeper instance is not currently serving requests",
-            Word::Stmk | Word::TelnetClose | Word::Envi => continue,
+            Word::Stmk | Word::TelnetClose | Word::Envi | Word::Rqld | Word::Ydld => continue,
             _ => "This ZooKeeper instance is not currently serving requests\n",
         };
         assert_eq!(ask(&silent, word), expected, "{word:?}");

@@ -36,6 +36,8 @@ pub trait StatusSource {
     fn outage(&self) -> Option<String> {
         None
     }
+    /// For `rqld` and `ydld`: asks the leader to hand over, to this member or to any other. Does not wait.
+    fn request_hand_over(&self, _to_self: bool) {}
     /// For `mntr`.
     fn gauges(&self) -> Gauges;
     /// Role-specific and quota gauges.

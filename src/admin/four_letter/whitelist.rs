@@ -9,7 +9,8 @@ pub struct Whitelist {
 }
 
 impl Whitelist {
-    /// Parses the setting: comma-separated commands, or `*` for all. Unknown commands are ignored.
+    /// Parses the setting: comma-separated commands, or `*` for all that do not change the leader. Unknown commands are
+    /// ignored.
     pub fn new(setting: Option<&str>, read_only_mode_enabled: bool) -> Self {
         // The status script needs `srvr` and `alrm`, and clients that search for a writable server need `isro`.
         let mut whitelist = Whitelist { words: 0 };
@@ -20,7 +21,7 @@ impl Whitelist {
         }
         for name in setting.unwrap_or_default().split(',').map(str::trim) {
             for word in Word::ALL {
-                if name == "*" || name == word.name() {
+                if (name == "*" && !word.changes_leader()) || name == word.name() {
                     whitelist.add(word);
                 }
             }

@@ -16,6 +16,8 @@ pub enum Word {
     Hash,
     Isro,
     Mntr,
+    /// ClickHouse Keeper's: this member requests leadership.
+    Rqld,
     Ruok,
     Srst,
     Srvr,
@@ -24,12 +26,14 @@ pub enum Word {
     Wchc,
     Wchp,
     Wchs,
+    /// ClickHouse Keeper's: this member yields leadership.
+    Ydld,
     /// The bytes that telnet sends when it is interrupted.
     TelnetClose,
 }
 
 impl Word {
-    pub const ALL: [Word; 20] = [
+    pub const ALL: [Word; 22] = [
         Word::Alrm,
         Word::Conf,
         Word::Cons,
@@ -41,6 +45,7 @@ impl Word {
         Word::Hash,
         Word::Isro,
         Word::Mntr,
+        Word::Rqld,
         Word::Ruok,
         Word::Srst,
         Word::Srvr,
@@ -49,6 +54,7 @@ impl Word {
         Word::Wchc,
         Word::Wchp,
         Word::Wchs,
+        Word::Ydld,
         Word::TelnetClose,
     ];
 
@@ -67,6 +73,7 @@ impl Word {
             b"hash" => Word::Hash,
             b"isro" => Word::Isro,
             b"mntr" => Word::Mntr,
+            b"rqld" => Word::Rqld,
             b"ruok" => Word::Ruok,
             b"srst" => Word::Srst,
             b"srvr" => Word::Srvr,
@@ -75,6 +82,7 @@ impl Word {
             b"wchc" => Word::Wchc,
             b"wchp" => Word::Wchp,
             b"wchs" => Word::Wchs,
+            b"ydld" => Word::Ydld,
             [0xff, 0xf4, 0xff, 0xfd] => Word::TelnetClose,
             _ => return None,
         })
@@ -94,6 +102,7 @@ impl Word {
             Word::Hash => "hash",
             Word::Isro => "isro",
             Word::Mntr => "mntr",
+            Word::Rqld => "rqld",
             Word::Ruok => "ruok",
             Word::Srst => "srst",
             Word::Srvr => "srvr",
@@ -102,8 +111,13 @@ impl Word {
             Word::Wchc => "wchc",
             Word::Wchp => "wchp",
             Word::Wchs => "wchs",
+            Word::Ydld => "ydld",
             Word::TelnetClose => "telnet close",
         }
+    }
+
+    pub fn changes_leader(self) -> bool {
+        matches!(self, Word::Rqld | Word::Ydld)
     }
 
     /// The length of the command's argument in bytes. Only relevant if the command is whitelisted.

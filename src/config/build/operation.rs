@@ -15,6 +15,9 @@ const FOUR_LETTER_WORDS: &[&str] = &[
     "srvr", "stat", "stmk", "wchc", "wchp", "wchs",
 ];
 
+/// These change the leader, so `*` does not include them.
+const HAND_OVER_WORDS: &[&str] = &["rqld", "ydld"];
+
 pub(super) fn four_letter_whitelist(
     read_only_mode: bool,
     r: &mut Reader<'_>,
@@ -32,6 +35,8 @@ pub(super) fn four_letter_whitelist(
     for word in values::list(&setting.value) {
         if word == "*" {
             whitelist.all = true;
+        } else if HAND_OVER_WORDS.contains(&word) {
+            whitelist.words.push(word.to_owned());
         } else if !FOUR_LETTER_WORDS.contains(&word) {
             let text = format!("4lw.commands.whitelist: there is no command {word}");
             r.diagnostics.warn(&setting.origin, text);

@@ -8,6 +8,7 @@
 //! | | Requests | Output |
 //! |---|---|---|
 //! | The member has no leader. | wait | is sent while the lease lasts |
+//! | The leader is handing over. | wait | is sent while the lease lasts |
 //! | The lease has run out. | wait | waits |
 //!
 //! Any frame restarts a client's timer, so the lease is checked directly before each write to a socket. That also

@@ -23,8 +23,8 @@ use crate::flow::Blocked;
 use crate::flow::cost::Cost;
 use crate::flow::throttle::Large;
 use crate::prep::Request;
-use crate::read;
 use crate::role::Role;
+use crate::{hand_over, read};
 
 /// Routes the requests of one batch.
 pub(super) struct Router<'a, 'b> {
@@ -129,6 +129,14 @@ impl<'a, 'b> Router<'a, 'b> {
             }
             Route::Read(op) => self.queue_read(op, request)?,
             Route::Write(op) => self.submit(op, request),
+            _ if op == OpCode::HAND_OVER => {
+                if !self.state.queue.is_empty() {
+                    return Err(Blocked::UNTIL_IDLE);
+                }
+                let Incoming { xid, body, .. } = request;
+                hand_over::serve(self.context, self.state, &self.batch.tree, xid, body);
+                self.batch.answered += 1;
+            }
             // Only servers may issue this.
             _ if op == OpCode::DELETE_CONTAINER => self.state.close_in_order(),
             Route::Refused | Route::Identity => {

@@ -15,7 +15,7 @@ mod queue;
 mod validation;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use base::ids::{Epoch, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
@@ -37,6 +37,8 @@ pub struct PrepProcessor {
     admission: Arc<Admission>,
     /// The size of the open group, for readers that do not hold the lock. Written under the lock.
     waiting_bytes: AtomicUsize,
+    /// For a hand-over of leadership. The gate holds clients' requests, and the driver those of learners.
+    is_paused: AtomicBool,
 }
 
 /// Which thread should flush the queued transactions.
@@ -58,6 +60,7 @@ impl PrepProcessor {
             disk_space: DiskSpace::default(),
             admission,
             waiting_bytes: AtomicUsize::new(0),
+            is_paused: AtomicBool::new(false),
         }
     }
 
@@ -81,6 +84,16 @@ impl PrepProcessor {
             queue.prep = None;
         }
         self.waiting_bytes.store(0, Ordering::Relaxed);
+        self.set_paused(false);
+    }
+
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        self.is_paused.store(is_paused, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
     }
 
     /// Takes the prep lock. Acquired after the tree's lock.

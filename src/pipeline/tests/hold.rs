@@ -83,6 +83,30 @@ fn requests_wait_for_the_next_role_which_wakes_the_connection() {
 }
 
 #[test]
+fn pause_for_a_hand_over_holds_new_requests_and_completes_the_others() {
+    let mut leader = Server::leader();
+    let peer = leader.rig.peer();
+    leader.rig.send(&peer, &connect());
+    leader.commit();
+    peer.client.flush();
+    peer.wire.0.lock().clear();
+    leader.rig.send(&peer, &create(1, "/a", 0));
+    let last = leader.pipeline().pause_prep();
+    assert!(is_held(&leader, &peer));
+    assert_eq!(leader.commit().last().map(|txn| txn.zxid), last);
+    assert_eq!(leader.rig.answers(&peer), [(1, OK)]);
+    leader.pipeline().resume_prep();
+    assert!(responds(&leader, &peer));
+
+    leader.pipeline().pause_prep();
+    leader.pipeline().hold_clients(None);
+    leader.pipeline().resume_prep();
+    assert!(is_held(&leader, &peer));
+    leader.pipeline().learn(Epoch(2));
+    assert!(responds(&leader, &peer));
+}
+
+#[test]
 fn held_connection_gets_the_events_of_a_diff() {
     let (mut leader, mut learner, peer) = learner_with_client();
     watch(&learner, &peer, "/a");

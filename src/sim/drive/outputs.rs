@@ -55,6 +55,11 @@ impl World {
             Output::MeasureTree(_) => {}
             // Leaders in this simulator generate their own writes.
             Output::ProposeEmpty => {}
+            Output::PausePrep => inputs.extend(self.pause_prep(node, true).map(Input::PrepPaused)),
+            Output::ResumePrep => {
+                self.pause_prep(node, false);
+            }
+            Output::HandOverRefused { .. } => {}
             Output::AnswerPing(link, zxid) => {
                 self.send(link, &QuorumPacket::new(PacketKind::PING, zxid.0));
             }

@@ -41,7 +41,7 @@ impl Syncs {
         self.0.iter().map(VecDeque::len).sum()
     }
 
-    fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 

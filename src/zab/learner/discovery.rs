@@ -47,6 +47,7 @@ impl Learner {
             ctx.out.push(Output::Foreign(self.leader, other));
             return Err(End::LookLater(identity::belongs_to(self.leader, other)));
         }
+        self.is_upstream_ferrokeeper = packet.trailer().is_some();
         let epoch = Zxid(packet.zxid).epoch();
         let accepted = ctx.disk.accepted_epoch();
         if epoch < accepted {

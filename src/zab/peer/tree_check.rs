@@ -135,7 +135,7 @@ impl Peer {
             self.trees.poll = Some(Poll {
                 zxid,
                 deadline: now.after(self.sync_ms()),
-                awaited: self.comparing_learners(),
+                awaited: self.synced_ferrokeepers(),
                 digests: BTreeMap::new(),
             });
             self.measure_trees(zxid, out);
@@ -265,11 +265,11 @@ impl Peer {
     }
 
     fn send_to_learners(&self, check: TreeCheck, zxid: Zxid, out: &mut Vec<Output>) {
-        let links = self.comparing_learners().into_keys();
+        let links = self.synced_ferrokeepers().into_keys();
         out.extend(links.map(|link| Output::Send(link, check.to_packet(zxid.0))));
     }
 
-    fn comparing_learners(&self) -> BTreeMap<LinkId, ServerId> {
+    pub(super) fn synced_ferrokeepers(&self) -> BTreeMap<LinkId, ServerId> {
         let learners = self.learners().into_iter();
         learners
             .filter(|learner| learner.is_synced && learner.is_ferrokeeper)
@@ -283,7 +283,7 @@ impl Peer {
         Some(self.disk.committed().max(Zxid::new(self.serving()?, 0)))
     }
 
-    fn upstream(&self) -> Option<LinkId> {
+    pub(super) fn upstream(&self) -> Option<LinkId> {
         match &self.role {
             Role::Learning(learner) => learner.serving().and(learner.link()),
             _ => None,

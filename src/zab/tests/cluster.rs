@@ -87,6 +87,8 @@ pub(super) struct Cluster {
     /// Servers whose quorum port drops all packets.
     pub(super) firewalled: BTreeSet<i64>,
     next_link: u64,
+    /// For the servers that are started from now on.
+    pub(super) counter_end: u32,
 }
 
 impl Cluster {
@@ -102,6 +104,7 @@ impl Cluster {
             cut_off: BTreeSet::new(),
             firewalled: BTreeSet::new(),
             next_link: 1,
+            counter_end: u32::MAX,
         };
         for id in members.servers.keys() {
             cluster.add(id.0, members);
@@ -142,6 +145,7 @@ impl Cluster {
         let node = self.nodes.get_mut(&id).unwrap();
         let config = PeerConfig {
             last_seen: node.store.last_seen.clone(),
+            counter_end: self.counter_end,
             ..config(id, node.store.committed.clone())
         };
         node.peer = Some(Peer::new(self.now, config, node.store.durable()));
@@ -337,6 +341,12 @@ impl Cluster {
             }
             Output::Close(link) => self.break_link(link),
             Output::ReceiveSnapshot(_) => {}
+            Output::PausePrep => {
+                let start = Zxid::new(self.nodes[&id].serving.unwrap(), 0);
+                let last = self.peer(id).log().last().max(start);
+                self.push(id, Channel::Here, Input::PrepPaused(last));
+                self.nodes.get_mut(&id).unwrap().notes.push(output);
+            }
             output => {
                 let node = self.nodes.get_mut(&id).unwrap();
                 match &output {

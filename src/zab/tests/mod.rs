@@ -5,6 +5,7 @@
 mod chaos;
 mod cluster;
 mod ensembles;
+mod hand_over;
 mod identities;
 mod leading;
 mod learning;

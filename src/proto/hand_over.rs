@@ -1,0 +1,172 @@
+//! The records of a planned hand-over of leadership: a client's request, and the packets between Ferrokeeper members.
+//! Java has neither, and is never sent such a packet.
+
+use std::fmt;
+
+use base::ids::ServerId;
+use serde::{Deserialize, Serialize};
+
+use crate::OpCode;
+use crate::quorum::{NO_ZXID, PacketKind, QuorumPacket};
+
+impl OpCode {
+    /// Requests a hand-over, or asks for the result. A Ferrokeeper extension.
+    pub const HAND_OVER: OpCode = OpCode(9002);
+}
+
+impl PacketKind {
+    pub const HANDOVER: PacketKind = PacketKind(1001);
+}
+
+/// The member responds at once. The client repeats the request with `begins` unset, until the response shows a refusal
+/// or a new epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HandOverRequest {
+    pub begins: bool,
+    /// The successor's id, or [`ANY_SERVER`].
+    pub to: i64,
+}
+
+/// Leaves the choice of the successor to the leader.
+pub const ANY_SERVER: i64 = -1;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HandOverResponse {
+    /// The leader under which the member has served last, and that leader's epoch.
+    pub leader: i64,
+    pub epoch: i64,
+    pub refusal: Refusal,
+}
+
+/// The data of a HANDOVER packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandOver {
+    /// Towards the leader. The ticket identifies the requester.
+    Request {
+        to: Option<ServerId>,
+        ticket: i64,
+    },
+    /// Back towards the requester.
+    Refused {
+        why: Refusal,
+        ticket: i64,
+    },
+    /// To a follower: respond if able to lead. The number tells the leader's attempts apart.
+    Offer(i64),
+    Accept(i64),
+    /// To all learners: this epoch is over, and that server leads the next.
+    Designate(ServerId),
+}
+
+impl HandOver {
+    pub fn to_packet(self) -> QuorumPacket {
+        let numbers: [i64; 3] = match self {
+            HandOver::Request { to, ticket } => [0, to.map_or(ANY_SERVER, |id| id.0), ticket],
+            HandOver::Refused { why, ticket } => [1, why.0.into(), ticket],
+            HandOver::Offer(attempt) => [2, attempt, 0],
+            HandOver::Accept(attempt) => [3, attempt, 0],
+            HandOver::Designate(successor) => [4, successor.0, 0],
+        };
+        let data = numbers.map(i64::to_be_bytes).concat();
+        QuorumPacket::with_data(PacketKind::HANDOVER, NO_ZXID, data)
+    }
+
+    /// `None` if the data is malformed, or has the tag of a later release.
+    pub fn from_packet(packet: &QuorumPacket) -> Option<HandOver> {
+        let (numbers, _) = packet.data_or_empty().as_chunks();
+        let [tag, number, ticket] = numbers.first_chunk()?.map(i64::from_be_bytes);
+        Some(match tag {
+            0 => HandOver::Request {
+                to: successor(number),
+                ticket,
+            },
+            1 => HandOver::Refused {
+                why: Refusal(number.try_into().ok()?),
+                ticket,
+            },
+            2 => HandOver::Offer(number),
+            3 => HandOver::Accept(number),
+            4 => HandOver::Designate(ServerId(number)),
+            _ => return None,
+        })
+    }
+}
+
+/// The successor that a request names, if any.
+pub fn successor(to: i64) -> Option<ServerId> {
+    (to != ANY_SERVER).then_some(ServerId(to))
+}
+
+/// Why leadership was not handed over. The leader goes on as before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Refusal(pub i32);
+
+impl Refusal {
+    pub const NONE: Refusal = Refusal(0);
+    pub const NO_LEADER: Refusal = Refusal(1);
+    pub const JAVA_LEADER: Refusal = Refusal(2);
+    pub const JAVA_VOTER: Refusal = Refusal(3);
+    pub const IN_PROGRESS: Refusal = Refusal(4);
+    pub const UNKNOWN_SERVER: Refusal = Refusal(5);
+    pub const NOT_A_VOTER: Refusal = Refusal(6);
+    pub const NOT_CONNECTED: Refusal = Refusal(7);
+    pub const LAGS: Refusal = Refusal(8);
+    pub const TOO_FEW_FOLLOWERS: Refusal = Refusal(9);
+    pub const NOT_DRAINED: Refusal = Refusal(10);
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match *self {
+            Refusal::NO_LEADER => "this member has no leader: try again after the election",
+            Refusal::JAVA_LEADER => {
+                "this member learns from a Java server, which cannot hand over: restart the leader instead"
+            }
+            Refusal::JAVA_VOTER => {
+                "a Java voter accepts no named successor: leave out --to, and the other voters elect one"
+            }
+            Refusal::IN_PROGRESS => "a hand-over or a reconfiguration is in progress: try again",
+            Refusal::UNKNOWN_SERVER => "the successor is not in the configuration: check the id",
+            Refusal::NOT_A_VOTER => "the successor is an observer or has no weight: name a voter",
+            Refusal::NOT_CONNECTED => {
+                "the successor is not connected to the leader, or is still synchronising: try again once it serves"
+            }
+            Refusal::LAGS => {
+                "the successor lags, or cannot lead now: check that member's log and alarms, and try again"
+            }
+            Refusal::TOO_FEW_FOLLOWERS => "too few followers are connected: start more voters",
+            Refusal::NOT_DRAINED => "the writes in flight did not complete in time: try again",
+            Refusal(code) => return write!(f, "reason {code}: see the leader's log"),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packets_round_trip() {
+        let (why, ticket) = (Refusal::LAGS, i64::MIN);
+        let request = |to| HandOver::Request { to, ticket };
+        for message in [
+            request(None),
+            request(Some(ServerId(0))),
+            HandOver::Refused { why, ticket },
+            HandOver::Offer(1),
+            HandOver::Accept(2),
+            HandOver::Designate(ServerId(3)),
+        ] {
+            assert_eq!(HandOver::from_packet(&message.to_packet()), Some(message));
+        }
+    }
+
+    #[test]
+    fn malformed_data_is_ignored() {
+        for data in [&[][..], &[0; 23], &[9; 24]] {
+            let packet = QuorumPacket::with_data(PacketKind::HANDOVER, NO_ZXID, data.to_vec());
+            assert_eq!(HandOver::from_packet(&packet), None);
+        }
+    }
+}

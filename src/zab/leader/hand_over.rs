@@ -1,0 +1,364 @@
+//! A planned hand-over on the leader: chooses a successor, completes the writes in flight, and names the successor to
+//! all learners, which then skip the election. Java has no counterpart.
+//!
+//! ```text
+//! Offering ---------------> Draining ------------------------------> Announced ------------> the role ends
+//!   a follower accepts,       prep is paused; the successor has        the learners have left
+//!   and has caught up         logged all, and all is applied here
+//! ```
+//! Clients wait only from Draining on. The first two phases have a time limit, after which the leader goes on as
+//! before. Safety does not depend on this module: the successor establishes an epoch like any elected leader, and no
+//! voter with a more recent history counts for that epoch.
+//!
+//! A Java voter cannot be told of the successor. Beside one, the leader drains and then leaves the election to the
+//! others.
+
+use std::collections::BTreeMap;
+
+use base::ids::{LinkId, ServerId, Zxid};
+use proto::hand_over::{self, Refusal};
+
+use super::Leader;
+use crate::learner_link::LearnerLink;
+use crate::role::{Ctx, End};
+use crate::{Output, PeerConfig, Timestamp};
+
+/// How long the leader waits for a better candidate to accept, and for the last learners to leave.
+const STRAGGLER_WAIT_MS: u64 = 100;
+/// The leader hands over in the last part of the epoch's zxids: some minutes at full load, so attempts may fail.
+const LAST_PART: u32 = 64;
+
+#[derive(Debug)]
+pub(super) struct HandOver {
+    requester: Option<Requester>,
+    phase: Phase,
+    /// When the phase began.
+    since: Timestamp,
+    deadline: Timestamp,
+}
+
+/// Who is told of a refusal.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requester {
+    /// `None`: a client of this server.
+    pub(crate) link: Option<LinkId>,
+    pub(crate) ticket: i64,
+}
+
+#[derive(Debug)]
+enum Phase {
+    Offering {
+        /// A candidate has caught up once this zxid is in its log.
+        zxid: Zxid,
+        /// For each candidate, whether it has accepted.
+        candidates: BTreeMap<ServerId, bool>,
+    },
+    Draining {
+        /// `None`: the other voters elect one.
+        successor: Option<ServerId>,
+        /// Prep's last zxid, once prep has paused.
+        prepared: Option<Zxid>,
+    },
+    Announced(ServerId),
+}
+
+impl HandOver {
+    fn new(requester: Option<Requester>, phase: Phase, ctx: &Ctx<'_>) -> HandOver {
+        let limit_ms = match phase {
+            Phase::Offering { .. } | Phase::Announced(_) => STRAGGLER_WAIT_MS,
+            Phase::Draining { .. } => ctx.config.hand_over_limit_ms(),
+        };
+        HandOver {
+            requester,
+            phase,
+            since: ctx.now,
+            deadline: ctx.now.after(limit_ms),
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Timestamp {
+        self.deadline
+    }
+}
+
+impl PeerConfig {
+    /// The time limit for each step of a hand-over.
+    pub(crate) fn hand_over_limit_ms(&self) -> u64 {
+        self.tick_ms.max(1000)
+    }
+}
+
+impl Requester {
+    pub(crate) fn refuse(self, why: Refusal, out: &mut Vec<Output>) {
+        let ticket = self.ticket;
+        out.push(match self.link {
+            Some(link) => Output::Send(
+                link,
+                hand_over::HandOver::Refused { why, ticket }.to_packet(),
+            ),
+            None => Output::HandOverRefused { why, ticket },
+        });
+    }
+}
+
+impl Leader {
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.hand_over.is_some()
+    }
+
+    pub(crate) fn has_announced_successor(&self) -> bool {
+        let phase = self.hand_over.as_ref().map(|hand_over| &hand_over.phase);
+        matches!(phase, Some(Phase::Announced(_)))
+    }
+
+    pub(crate) fn is_collecting_epochs(&self) -> bool {
+        self.phase == super::Phase::CollectingEpochs
+    }
+
+    pub(crate) fn hand_over_on_request(
+        &mut self,
+        to: Option<ServerId>,
+        requester: Requester,
+        ctx: &mut Ctx<'_>,
+    ) {
+        if to == Some(self.id) {
+            return;
+        }
+        match self.begin_hand_over(to, Some(requester), ctx) {
+            Ok(()) => tracing::info!("handing leadership over, on request"),
+            Err(why) => {
+                tracing::info!("hand-over refused: {why}");
+                requester.refuse(why, ctx.out);
+            }
+        }
+    }
+
+    /// Without a hand-over the role ends soon anyway, and an election follows.
+    pub(crate) fn hand_over_if_possible(&mut self, cause: &str, ctx: &mut Ctx<'_>) {
+        if self.begin_hand_over(None, None, ctx).is_ok() {
+            tracing::info!("handing leadership over: {cause}");
+        }
+    }
+
+    pub(super) fn check_zxid_counter(&mut self, ctx: &mut Ctx<'_>) {
+        let (last, end) = (self.proposals.last(), ctx.config.counter_end);
+        if last.epoch() == self.epoch && last.counter() >= end - end / LAST_PART {
+            self.hand_over_if_possible("the epoch's zxid counter is nearly exhausted", ctx);
+        }
+    }
+
+    fn begin_hand_over(
+        &mut self,
+        to: Option<ServerId>,
+        requester: Option<Requester>,
+        ctx: &mut Ctx<'_>,
+    ) -> Result<(), Refusal> {
+        if self.serving().is_none() {
+            return Err(Refusal::NO_LEADER);
+        }
+        if self.hand_over.is_some() || self.is_reconfiguring() {
+            return Err(Refusal::IN_PROGRESS);
+        }
+        if let Some(to) = to {
+            self.check_successor(to, ctx)?;
+        }
+        let quorum = ctx.configs.quorum();
+        let is_java_voter = |learner: &LearnerLink| {
+            learner.is_greeted() && learner.trailer.is_none() && quorum.is_voter(learner.server)
+        };
+        let phase = if !self.links.values().any(is_java_voter) {
+            self.offer(to, ctx)?
+        } else if to.is_some() || requester.is_none() {
+            return Err(Refusal::JAVA_VOTER);
+        } else if self.has_quorum_without_self(ctx) {
+            drain(None, ctx)
+        } else {
+            return Err(Refusal::TOO_FEW_FOLLOWERS);
+        };
+        self.hand_over = Some(HandOver::new(requester, phase, ctx));
+        Ok(())
+    }
+
+    fn is_reconfiguring(&self) -> bool {
+        self.reconfig.is_some() || self.overlap.is_some() || self.successor.is_some()
+    }
+
+    fn check_successor(&self, server: ServerId, ctx: &Ctx<'_>) -> Result<(), Refusal> {
+        let quorum = ctx.configs.quorum();
+        let follows = |learner: &LearnerLink| learner.is_follower(server) && learner.is_live();
+        if !ctx.configs.committed().servers.contains_key(&server) {
+            Err(Refusal::UNKNOWN_SERVER)
+        } else if !quorum.is_voter(server) || !quorum.has_weight(server) {
+            Err(Refusal::NOT_A_VOTER)
+        } else if !self.links.values().any(follows) {
+            Err(Refusal::NOT_CONNECTED)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The round trip shows that a candidate is alive, which ACKs cannot in an idle ensemble.
+    fn offer(&self, to: Option<ServerId>, ctx: &mut Ctx<'_>) -> Result<Phase, Refusal> {
+        let mut candidates = BTreeMap::new();
+        for (link, learner) in &self.links {
+            if learner.is_live()
+                && to.is_none_or(|to| to == learner.server)
+                && self.check_successor(learner.server, ctx).is_ok()
+            {
+                candidates.insert(learner.server, false);
+                let offer = hand_over::HandOver::Offer(attempt(ctx.now));
+                ctx.send(*link, offer.to_packet());
+            }
+        }
+        if candidates.is_empty() {
+            return Err(Refusal::TOO_FEW_FOLLOWERS);
+        }
+        let zxid = self.proposals.last();
+        Ok(Phase::Offering { zxid, candidates })
+    }
+
+    pub(crate) fn offer_accepted(&mut self, link: LinkId, number: i64) {
+        if let Some(hand_over) = &mut self.hand_over
+            && attempt(hand_over.since) == number
+            && let Phase::Offering { candidates, .. } = &mut hand_over.phase
+            && let Some(learner) = self.links.get(&link)
+            && let Some(has_accepted) = candidates.get_mut(&learner.server)
+        {
+            *has_accepted = true;
+        }
+    }
+
+    pub(crate) fn prep_paused(&mut self, last: Zxid) {
+        if let Some(hand_over) = &mut self.hand_over
+            && let Phase::Draining { prepared, .. } = &mut hand_over.phase
+            && last.epoch() == self.epoch
+        {
+            *prepared = Some(last);
+        }
+    }
+
+    /// Call after every input.
+    pub(crate) fn advance_hand_over(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
+        let Some(mut hand_over) = self.hand_over.take() else {
+            return Ok(());
+        };
+        let is_late = ctx.now >= hand_over.deadline;
+        let next = match hand_over.phase {
+            Phase::Announced(successor) => {
+                self.hand_over = Some(hand_over);
+                if is_late {
+                    return Err(End::Designated(successor));
+                }
+                return self.end(ctx);
+            }
+            _ if self.is_reconfiguring() => Err(Refusal::IN_PROGRESS),
+            Phase::Offering {
+                zxid,
+                ref mut candidates,
+            } => {
+                candidates.retain(|server, _| self.check_successor(*server, ctx).is_ok());
+                let limit = hand_over.since.after(ctx.config.hand_over_limit_ms());
+                if is_late {
+                    hand_over.deadline = limit;
+                }
+                let has_waited = ctx.now >= hand_over.since.after(STRAGGLER_WAIT_MS);
+                match self.choose(zxid, candidates, has_waited) {
+                    Some(successor) => Ok(Some(drain(Some(successor), ctx))),
+                    None if candidates.is_empty() => Err(Refusal::NOT_CONNECTED),
+                    None if ctx.now >= limit => Err(Refusal::LAGS),
+                    None => Ok(None),
+                }
+            }
+            Phase::Draining {
+                successor,
+                prepared,
+            } => match (self.is_drained(successor, prepared, ctx), successor) {
+                (Err(why), _) => Err(why),
+                (Ok(true), Some(successor)) => Ok(Some(self.announce(successor, ctx))),
+                (Ok(true), None) => return Err(End::StepDown("a hand-over was requested")),
+                (Ok(false), _) if is_late => Err(Refusal::NOT_DRAINED),
+                (Ok(false), _) => Ok(None),
+            },
+        };
+        match next {
+            Ok(None) => self.hand_over = Some(hand_over),
+            Ok(Some(phase)) => {
+                self.hand_over = Some(HandOver::new(hand_over.requester, phase, ctx));
+            }
+            Err(why) => abandon(&hand_over, why, ctx),
+        }
+        Ok(())
+    }
+
+    /// Prefers the highest id, as an election does. After a short wait, any candidate that is ready will do.
+    fn choose(
+        &self,
+        zxid: Zxid,
+        candidates: &BTreeMap<ServerId, bool>,
+        has_waited: bool,
+    ) -> Option<ServerId> {
+        let count = if has_waited { candidates.len() } else { 1 };
+        let mut best = candidates.iter().rev().take(count);
+        best.find(|(server, has_accepted)| **has_accepted && self.acked(**server) >= Some(zxid))
+            .map(|(server, _)| *server)
+    }
+
+    /// Whether the leader's own clients have all their responses, and the next leader has all transactions. Before an
+    /// election that means every follower: Java 3.8 may lose what it has applied and not logged (ZOOKEEPER-4409).
+    fn is_drained(
+        &self,
+        successor: Option<ServerId>,
+        prepared: Option<Zxid>,
+        ctx: &Ctx<'_>,
+    ) -> Result<bool, Refusal> {
+        let last = self.proposals.last();
+        let is_logged = match successor {
+            Some(successor) => {
+                self.check_successor(successor, ctx)?;
+                self.acked(successor) >= Some(last)
+            }
+            None if !self.has_quorum_without_self(ctx) => return Err(Refusal::TOO_FEW_FOLLOWERS),
+            None => !self.links.values().any(|learner| learner.is_behind(last)),
+        };
+        // Counter 0 marks the start of an epoch, not a transaction.
+        let is_proposed = prepared.is_some_and(|zxid| zxid.counter() == 0 || zxid <= last);
+        Ok(is_logged && is_proposed && ctx.disk.delivered() >= last && self.syncs.is_empty())
+    }
+
+    /// The learners close their links when they have read the packet. Closing the links here could discard the packet.
+    fn announce(&mut self, successor: ServerId, ctx: &mut Ctx<'_>) -> Phase {
+        tracing::info!("server {successor} is the next leader");
+        for link in self.links_where(|learner| !learner.is_live() || learner.trailer.is_none()) {
+            self.forget(link);
+            ctx.out.push(Output::Close(link));
+        }
+        for link in self.links.keys() {
+            ctx.send(*link, hand_over::HandOver::Designate(successor).to_packet());
+        }
+        self.hand_over(successor, ctx);
+        Phase::Announced(successor)
+    }
+}
+
+/// Identifies the offers made at this time.
+fn attempt(since: Timestamp) -> i64 {
+    since.0 as i64
+}
+
+fn drain(successor: Option<ServerId>, ctx: &mut Ctx<'_>) -> Phase {
+    ctx.out.push(Output::PausePrep);
+    Phase::Draining {
+        successor,
+        prepared: None,
+    }
+}
+
+fn abandon(hand_over: &HandOver, why: Refusal, ctx: &mut Ctx<'_>) {
+    tracing::warn!("hand-over abandoned: {why}");
+    if let Phase::Draining { .. } = hand_over.phase {
+        ctx.out.push(Output::ResumePrep);
+    }
+    if let Some(requester) = hand_over.requester {
+        requester.refuse(why, ctx.out);
+    }
+}

@@ -1,0 +1,133 @@
+//! A planned hand-over outside the leader: relays requests and refusals, accepts offers, follows the successor, and
+//! falls back to an election if the successor's epoch does not get started. `leader::hand_over` has the protocol.
+
+use base::ids::{LinkId, ServerId};
+use proto::hand_over::{HandOver, Refusal};
+use proto::quorum::QuorumPacket;
+
+use super::{Peer, Role};
+use crate::leader::Requester;
+use crate::role::End;
+use crate::{Output, Timestamp};
+
+impl Peer {
+    /// Whether this server leads, and is handing leadership over.
+    pub fn is_handing_over(&self) -> bool {
+        matches!(&self.role, Role::Leading(leader) if leader.is_handing_over())
+    }
+
+    pub(super) fn request_hand_over(
+        &mut self,
+        now: Timestamp,
+        to: Option<ServerId>,
+        requester: Requester,
+        out: &mut Vec<Output>,
+    ) {
+        let upstream = self.upstream();
+        let (role, mut ctx) = self.role(now, out);
+        match (role, upstream) {
+            (Role::Leading(leader), _) => leader.hand_over_on_request(to, requester, &mut ctx),
+            (Role::Learning(learner), Some(link)) if learner.is_upstream_ferrokeeper() => {
+                let ticket = requester.ticket;
+                ctx.send(link, HandOver::Request { to, ticket }.to_packet());
+            }
+            (_, Some(_)) => requester.refuse(Refusal::JAVA_LEADER, out),
+            (_, None) => requester.refuse(Refusal::NO_LEADER, out),
+        }
+    }
+
+    /// A successor that needs this server for its quorum would gain nothing.
+    pub(super) fn hand_over_before_stop(&mut self, now: Timestamp, out: &mut Vec<Output>) {
+        self.is_stopping = true;
+        if let (Role::Leading(leader), mut ctx) = self.role(now, out)
+            && leader.has_quorum_without_self(&ctx)
+        {
+            leader.hand_over_if_possible("the server is stopping", &mut ctx);
+        }
+    }
+
+    pub(super) fn hand_over_packet(
+        &mut self,
+        now: Timestamp,
+        link: LinkId,
+        packet: &QuorumPacket,
+        out: &mut Vec<Output>,
+    ) -> Result<(), End> {
+        let Some(message) = HandOver::from_packet(packet) else {
+            return Ok(());
+        };
+        if self.upstream() == Some(link) {
+            return self.upstream_message(link, message, out);
+        }
+        if !self.synced_ferrokeepers().contains_key(&link) {
+            return Ok(());
+        }
+        match (message, &mut self.role) {
+            (HandOver::Request { to, ticket }, _) => {
+                let link = Some(link);
+                self.request_hand_over(now, to, Requester { link, ticket }, out);
+            }
+            (HandOver::Accept(attempt), Role::Leading(leader)) => {
+                leader.offer_accepted(link, attempt);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn upstream_message(
+        &self,
+        link: LinkId,
+        message: HandOver,
+        out: &mut Vec<Output>,
+    ) -> Result<(), End> {
+        match message {
+            HandOver::Offer(attempt) if self.is_fit_to_lead() => {
+                out.push(Output::Send(link, HandOver::Accept(attempt).to_packet()));
+            }
+            HandOver::Designate(successor) => {
+                tracing::info!("the leader hands over to server {successor}");
+                return Err(End::HandedOver(successor));
+            }
+            // An observer master does not remember who has asked. Only the requester knows the ticket.
+            HandOver::Refused { why, ticket } => {
+                let observers = self.synced_ferrokeepers().into_keys().map(Some);
+                for link in observers.chain([None]) {
+                    Requester { link, ticket }.refuse(why, out);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn is_fit_to_lead(&self) -> bool {
+        !self.is_stopping && !self.withholds_tree() && !self.disk.is_outgrown()
+    }
+
+    /// Call after every input.
+    pub(super) fn advance_hand_over(
+        &mut self,
+        now: Timestamp,
+        out: &mut Vec<Output>,
+    ) -> Result<(), End> {
+        if self.successor_deadline().is_some_and(|at| at <= now) {
+            return End::look("the successor of a hand-over has not started an epoch in time");
+        }
+        match self.role(now, out) {
+            (Role::Leading(leader), mut ctx) if leader.is_handing_over() => {
+                leader.advance_hand_over(&mut ctx)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// When to give up on the successor. The successor may have died, or the old leader before a quorum was told.
+    pub(super) fn successor_deadline(&self) -> Option<Timestamp> {
+        self.successor_due.filter(|_| match &self.role {
+            Role::Leading(leader) => leader.is_collecting_epochs(),
+            Role::Learning(learner) => learner.awaits_leader_info(),
+            _ => false,
+        })
+    }
+}
