@@ -81,6 +81,12 @@ injected_bugs! {
         DurableTooSoon,
         /// A learner matches transactions to forwarded writes by the client's xid, which can restart.
         ForwardedByXid,
+        /// A write that was committed during an election is resent all the same.
+        DeliveredWriteResent,
+        /// A connection's undecided writes are resent newest first.
+        ResentOutOfOrder,
+        /// A member ignores fences, and so resends the writes of a session that has resumed elsewhere.
+        MovedSessionResends,
         /// The `initialize` file is never removed, so a member that lost its disk votes.
         InitializeStays,
         /// A closeSession transaction can exceed the size that members accept.

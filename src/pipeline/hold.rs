@@ -15,7 +15,8 @@ use datatree::session::Session;
 use datatree::tree::Tree;
 
 use crate::Pipeline;
-use crate::connection::client::{Client, Phase, State};
+use crate::connection::client::{Client, Phase};
+use crate::forward::resend;
 use crate::role::Role;
 
 /// Bounds how often all connections are scanned for their deadlines.
@@ -28,7 +29,6 @@ pub(crate) struct Hold(Mutex<Option<ElectionCost>>);
 pub(crate) struct ElectionCost {
     since_ms: i64,
     held: u64,
-    resent: u64,
     closed: u64,
 }
 
@@ -48,7 +48,6 @@ impl Pipeline {
             *self.hold.0.lock() = Some(ElectionCost {
                 since_ms: now_ms,
                 held: 0,
-                resent: 0,
                 closed: 0,
             });
         }
@@ -61,13 +60,19 @@ impl Pipeline {
             && self.settings.seamless_elections
             && matches!(ended, Role::Leading | Role::Learner | Role::Looking);
         for client in self.connections.all() {
-            if !holds || !can_hold(&client.state()) {
+            if !holds || !self.suspend(ended, &client) {
                 self.close_held(&client);
             }
         }
         if ended == Role::ReadOnly {
             self.sessions.clear();
         }
+    }
+
+    /// Returns false if the connection cannot be held.
+    fn suspend(&self, ended: Role, client: &Client) -> bool {
+        let mut state = client.state();
+        state.phase != Phase::Connecting && self.forwarder.suspend(ended, &mut state)
     }
 
     /// Call under the tree's write lock, before a role that has a leader begins. Keeps the sessions of the held
@@ -95,14 +100,20 @@ impl Pipeline {
 
     fn can_resume(&self, client: &Client, session: &Session, role: Role, tree: &Tree) -> bool {
         let serves = role != Role::Leading || self.settings.leader_serves;
-        // The transaction that closes or upgrades a session may have been lost with the leader.
+        let can_resend = self
+            .forwarder
+            .prepare_resend(&client.state(), session, tree);
         let is_alive = !session.is_closing()
             && (session.is_local() || tree.session_timeout(session.id).is_some());
-        serves && is_alive && (!client.uses_extensions() || self.rules.extensions.are_served())
+        serves
+            && can_resend
+            && is_alive
+            && (!client.uses_extensions() || self.rules.extensions.are_served())
     }
 
     /// Call once the new role has begun and the tree is unlocked. Lets the held requests run, and reports the cost.
     pub(crate) fn end_hold(&self) {
+        let resent = resend::start(self.stages());
         self.gate.wake_all();
         for client in self.connections.all() {
             // The last touches may have been lost with the link, and the next ping is up to a third of a timeout away.
@@ -116,11 +127,9 @@ impl Pipeline {
         let (metrics, ms) = (&self.stats.metrics, self.now_ms() - cost.since_ms);
         metrics.election_hold_time.record(ms);
         metrics.election_held_connections.add(cost.held);
-        metrics.election_resent_writes.add(cost.resent);
         tracing::info!(
-            "{ms} ms without a leader: {} connections held, {} writes resent, {} connections closed",
+            "{ms} ms without a leader: {} connections held, {resent} writes resent, {} connections closed",
             cost.held,
-            cost.resent,
             cost.closed
         );
     }
@@ -168,9 +177,4 @@ impl Pipeline {
         }
         client.kill();
     }
-}
-
-/// Whether the connection depends on nothing that the leader had yet to decide.
-fn can_hold(state: &State) -> bool {
-    state.phase != Phase::Connecting && state.queue.is_empty()
 }

@@ -80,7 +80,7 @@ use connection::connections::Connections;
 pub use context::Context;
 use finalize::FinalProcessor;
 use flow::pacer::Grants;
-use forward::{Forward, Forwarder, LearnerRequests};
+use forward::{Forward, Forwarder, LearnerRequests, Synced, resend};
 use hold::{Clients, Hold};
 use hot_paths::HotPaths;
 pub use intake::frames::Received;
@@ -222,7 +222,7 @@ impl Pipeline {
                 self.begin_hold(ended, clients);
                 self.prep.stop(ended);
                 self.forwarder.forget();
-                self.finalize.audits.forget();
+                self.finalize.audits.suspend();
                 return;
             }
         };
@@ -309,8 +309,17 @@ impl Pipeline {
     }
 
     /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
-    pub fn revalidate_remote(&self, link: LinkId, id: SessionId, timeout_ms: i32) -> bool {
-        self.learner_requests().revalidate(link, id, timeout_ms)
+    /// `origin`: see [`Forward::revalidate`].
+    pub fn revalidate_remote(
+        &self,
+        link: LinkId,
+        id: SessionId,
+        timeout_ms: i32,
+        origin: Option<u8>,
+    ) -> bool {
+        let flush = |wake| self.sync.schedule_flush_nonblocking(wake);
+        self.learner_requests()
+            .revalidate(link, (id, timeout_ms), origin, flush)
     }
 
     /// Handles the leader's response to a session revalidation. Returns the observer's link if an observer asked.
@@ -322,6 +331,7 @@ impl Pipeline {
         LearnerRequests {
             context: &self.context,
             prep: &self.prep,
+            forwarder: &self.forwarder,
         }
     }
 
@@ -334,8 +344,10 @@ impl Pipeline {
 
     /// Everything that the oldest acknowledged sync waited for has been delivered.
     pub fn synced(&self) {
-        if let Some(client) = self.forwarder.next_synced() {
-            self.finalize.complete_sync(&client);
+        match self.forwarder.next_synced() {
+            Some(Synced::Respond(client)) => self.finalize.complete_sync(&client),
+            Some(Synced::Resend) => resend::resend_all(self.stages()),
+            None => {}
         }
     }
 

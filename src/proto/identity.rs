@@ -8,7 +8,7 @@ use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
 
-use base::ids::{ServerId, Zxid};
+use base::ids::{Epoch, ServerId, Zxid};
 
 /// A random number that distinguishes one ensemble's history from all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,6 +74,8 @@ pub struct Trailer {
     pub counts_lost_voters: bool,
     /// The notification only tells the receiver that the sender takes no part in the receiver's elections.
     pub is_refusal: bool,
+    /// In NEWLEADER: since this epoch, every leader has logged a fence for each session that moved.
+    pub fenced_since: Option<Epoch>,
 }
 
 impl MemberRecord {
@@ -142,6 +144,7 @@ impl Trailer {
         lines.flag("empty", self.is_empty);
         lines.flag("counts-lost", self.counts_lost_voters);
         lines.flag("refusal", self.is_refusal);
+        lines.value("fenced-since", self.fenced_since.map(|epoch| epoch.0));
         lines.0
     }
 
@@ -154,6 +157,7 @@ impl Trailer {
         match key {
             "empty" => self.is_empty = value.parse().ok()?,
             "counts-lost" => self.counts_lost_voters = value.parse().ok()?,
+            "fenced-since" => self.fenced_since = Some(Epoch(value.parse().ok()?)),
             "refusal" => self.is_refusal = value.parse().ok()?,
             _ => self.record.read(key, value)?,
         }
@@ -208,7 +212,7 @@ mod tests {
     /// Data directories and other releases depend on this text.
     const FULL: &str = "identity=00000000000000ab\nconfirmed=true\npredecessor=ffffffffffffffff\n\
         superseded-by=0000000000000001\nstandalone=0000000000000002,7\nhad-data=-1,3\nlost-data=true\n\
-        recovering=true\nempty=true\ncounts-lost=true\nrefusal=true\n";
+        recovering=true\nempty=true\ncounts-lost=true\nrefusal=true\nfenced-since=4\n";
 
     #[test]
     fn all_fields_round_trip() {

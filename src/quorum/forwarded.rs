@@ -4,12 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::ids::{LinkId, SessionId, Zxid};
+use base::ids::{Epoch, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::time_slice::TimeSlice;
 use datatree::auth::Id;
+use datatree::session::Owner;
 use net::quorum::Link;
-use pipeline::forward::Forward;
+use pipeline::forward::{Forward, Term};
 use proto::OpCode;
 use proto::quorum::{
     ForwardedRequest, NO_ZXID, PacketError, PacketKind, QuorumPacket, Revalidated, Touch,
@@ -17,7 +18,7 @@ use proto::quorum::{
 use smallvec::SmallVec;
 use zab::Input;
 
-use crate::QuorumPeer;
+use crate::{Core, DeferredAction, QuorumPeer};
 
 /// After the leader has validated one learner's writes for this long, the rest wait in the backlog. Meanwhile the
 /// leader applies committed transactions and validates other writes.
@@ -103,9 +104,10 @@ impl QuorumPeer {
                 self.pipeline.stats.metrics.revalidate_count.increment();
                 let touch = Touch::decode_one(packet)?;
                 let session = SessionId(touch.session_id);
+                let (timeout_ms, origin) = (touch.timeout_ms, Touch::origin_of(packet));
                 let is_valid = self
                     .pipeline
-                    .revalidate_remote(link.id, session, touch.timeout_ms);
+                    .revalidate_remote(link.id, session, timeout_ms, origin);
                 let response = Revalidated {
                     session_id: touch.session_id,
                     is_valid,
@@ -215,6 +217,33 @@ impl QuorumPeer {
         Ok(())
     }
 
+    /// Tells the pipeline about the term that [`DeferredAction::Serve`] begins next.
+    pub(super) fn announce_term(&self, core: &mut Core, epoch: Epoch) {
+        let term = Term {
+            epoch,
+            fenced_since: core.peer.fenced_since(),
+            is_relayed: core.peer.is_observer() && self.settings.observer_master_port.is_some(),
+        };
+        core.deferred.push_back(DeferredAction::Term(term));
+    }
+
+    /// Call before a learner gets UPTODATE. A learner that returns within the epoch has kept its clients.
+    pub(super) fn note_learner(&self, core: &mut Core, link: LinkId) {
+        let mut learners = core.peer.learners().into_iter();
+        let server = learners.find_map(|learner| learner.server.filter(|_| learner.link == link));
+        if let Some(old) = server.and_then(|server| core.last_links.insert(server, link)) {
+            let relinked = DeferredAction::Relinked { old, new: link };
+            core.deferred.push_back(relinked);
+        }
+    }
+
+    /// Drops the requests of a learner's old link, which the learner resends, and moves its sessions to the new link.
+    pub(super) fn relink(&self, old: LinkId, new: LinkId) {
+        self.backlogs.lock().remove(&old);
+        let sessions = self.pipeline.sessions();
+        sessions.transfer(Owner::Link(old), Owner::Link(new));
+    }
+
     /// The leader responds to syncs in order. If a response belongs to an observer that this follower serves, replaces
     /// the input with one for that observer.
     pub(super) fn addressed(&self, input: Input) -> Input {
@@ -240,7 +269,7 @@ impl QuorumPeer {
     }
 
     fn with_upstream(&self, send: impl FnOnce(&Link)) {
-        // Without a leader, drop the packet: the requesting clients are being disconnected.
+        // Without a leader, drop the packet: the request is resent in the next role, or its client is disconnected.
         if let Some(link) = &*self.upstream.read() {
             send(link);
         }
@@ -261,12 +290,12 @@ impl Forward for QuorumPeer {
         });
     }
 
-    fn revalidate(&self, session: SessionId, timeout_ms: i32) {
+    fn revalidate(&self, session: SessionId, timeout_ms: i32, origin: Option<u8>) {
         let touch = Touch {
             session_id: session.0,
             timeout_ms,
         };
-        let data = Touch::encode_all(&[touch]);
+        let data = touch.encode_one(origin);
         let packet = QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
         self.with_upstream(|link| link.ask(|out| packet.encode(out)));
     }

@@ -64,6 +64,7 @@ use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Chunks, Dialling, Link, LinkLimits, Links};
 use order::ZxidOrder;
 use pipeline::commit::Quorum;
+use pipeline::forward::Term;
 use pipeline::prep::{LogJob, Wake};
 use pipeline::role::Role;
 use pipeline::{Pipeline, wall_ms};
@@ -170,6 +171,8 @@ struct Core {
     dialing: Option<tokio::task::AbortHandle>,
     /// The followers that an observer may learn from.
     masters: Masters,
+    /// The link on which each learner has last served under this role.
+    last_links: BTreeMap<ServerId, LinkId>,
     /// When the timer task wakes next.
     wake_at: Option<Timestamp>,
     /// The timer that starts read-only mode if no leader is found in time.
@@ -197,6 +200,11 @@ enum DeferredAction {
     /// Consecutive packets of one link.
     Forwarded(LinkId, Vec<QuorumPacket>),
     SyncedHere,
+    Term(Term),
+    Relinked {
+        old: LinkId,
+        new: LinkId,
+    },
     MeasureTree(Zxid),
     ProposeEmpty,
     PausePrep,
@@ -386,6 +394,8 @@ impl QuorumPeer {
             }
             DeferredAction::Forwarded(link, packets) => self.handle_forwarded(link, packets),
             DeferredAction::SyncedHere => self.pipeline.synced_here(),
+            DeferredAction::Term(term) => self.pipeline.forwarder.set_term(term),
+            DeferredAction::Relinked { old, new } => self.relink(old, new),
             DeferredAction::MeasureTree(zxid) => self.measure_tree(zxid),
             DeferredAction::ProposeEmpty => self.pipeline.submit_empty(),
             DeferredAction::PausePrep => self.pause_prep(),
@@ -521,6 +531,7 @@ impl QuorumPeer {
                     && let Some(learner) = self.link(link)
                 {
                     learner.mark_served();
+                    self.note_learner(core, link);
                 }
                 self.send(core, link, &packet);
             }
@@ -587,6 +598,7 @@ impl QuorumPeer {
                 self.wait_for_the_disk(core, true);
                 core.leading_since = (status == Status::Leading).then(Instant::now);
                 self.forget_extensions(core);
+                core.last_links.clear();
                 self.change_role(core);
                 self.reset_read_only_timer(core, status);
                 core.deferred.push_back(DeferredAction::Became(status));
@@ -614,6 +626,7 @@ impl QuorumPeer {
                 }
                 self.update_extensions(core);
                 self.listen(core);
+                self.announce_term(core, epoch);
                 core.deferred
                     .push_back(DeferredAction::Serve(epoch, upstream));
             }

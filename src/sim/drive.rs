@@ -59,6 +59,7 @@ impl World {
             counter_end: scenario.counter_end,
             reconfig_enabled: scenario.reconfigures,
             serves_observers: false,
+            fences_sessions: true,
             committed,
             last_seen,
             history_sent_max: scenario.history_sent_max,

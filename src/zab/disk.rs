@@ -16,6 +16,8 @@ use crate::{Durable, LogShape, Mark, Output, Txn, Write};
 pub(super) struct Disk {
     accepted_epoch: Epoch,
     current_epoch: Epoch,
+    /// What the leader of the current epoch announced: see `fencing`. Not durable, because `None` is always safe.
+    pub(super) fenced_since: Option<Epoch>,
     /// The log, including entries that are not durable yet.
     log: LogShape,
     /// The log is durable up to here.
@@ -56,6 +58,7 @@ impl Disk {
         Disk {
             accepted_epoch: durable.accepted_epoch,
             current_epoch: durable.current_epoch,
+            fenced_since: None,
             log: durable.log,
             durable: last,
             committed: durable.delivered,

@@ -362,6 +362,7 @@ impl Leader {
                 identity::choose(self.identities.values().copied(), ctx);
                 ctx.disk
                     .update_record(|record| record.is_imported = false, ctx.out);
+                ctx.disk.fenced_since = crate::fencing::fenced_since(self.epoch, counting, ctx);
                 ctx.disk.write(Write::CurrentEpoch(self.epoch), ctx.out);
             }
             Phase::Synchronising if ctx.configs.met(|id| self.history_at.contains(&id)) => {

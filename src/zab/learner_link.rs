@@ -96,7 +96,11 @@ impl LearnerLink {
             return packet;
         }
         self.record_sent = disk.record_changes();
-        packet.with_trailer(&disk.trailer())
+        let mut trailer = disk.trailer();
+        if packet.kind == PacketKind::NEWLEADER {
+            trailer.fenced_since = disk.fenced_since;
+        }
+        packet.with_trailer(&trailer)
     }
 
     /// Whether the learner is being synchronised, with or without a snapshot as given.

@@ -14,6 +14,7 @@
 mod configs;
 mod disk;
 pub mod election;
+mod fencing;
 mod follower;
 pub mod identity;
 mod leader;
@@ -78,6 +79,8 @@ pub struct PeerConfig {
     pub reconfig_enabled: bool,
     /// Whether a follower accepts observers (`observerMasterPort`).
     pub serves_observers: bool,
+    /// As leader, this server has a fence logged for each session that moves.
+    pub fences_sessions: bool,
     pub committed: Membership,
     /// The configuration in `.dynamic.next`. Ignored unless its version is above the committed one's.
     pub last_seen: Option<Membership>,

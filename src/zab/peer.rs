@@ -620,6 +620,12 @@ impl Peer {
         }
     }
 
+    /// While serving: since this epoch, every leader has logged a fence for each session that moved. `None` if the
+    /// current leader does not.
+    pub fn fenced_since(&self) -> Option<Epoch> {
+        self.disk.fenced_since
+    }
+
     /// The accepted epoch, which may not be durable yet.
     pub fn accepted_epoch(&self) -> Epoch {
         self.disk.accepted_epoch()

@@ -11,7 +11,7 @@ pub mod password;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{
-    AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU32, AtomicU64, Ordering,
+    AtomicBool, AtomicI32, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering,
 };
 
 use base::hashing::RandomState;
@@ -38,6 +38,8 @@ pub struct Session {
     conn: AtomicU32,
     /// On a leader: where the session's writes come from, see [`Owner`].
     owner: AtomicU64,
+    /// On a leader: see [`Session::origin`]. Above 255 if unknown.
+    origin: AtomicU16,
     /// On a learner: the session is queued for the next report to the leader.
     touched: AtomicBool,
     /// One of the session's connections to this server closed with writes outstanding.
@@ -46,8 +48,8 @@ pub struct Session {
     scope: AtomicU8,
 }
 
-/// Which servers know a session. Changes at most once, and only from [`Scope::Local`]. The thread that makes the change
-/// decides what happens to the session, so a session cannot end locally while it is being upgraded.
+/// Which servers know a session. Within a role, changes at most once, and only from [`Scope::Local`]. The thread that
+/// makes the change decides what happens to the session, so a session cannot end locally while it is being upgraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 enum Scope {
@@ -81,6 +83,17 @@ impl Owner {
 impl Session {
     pub fn set_owner(&self, owner: Owner) {
         self.owner.store(owner.code(), Ordering::Release);
+    }
+
+    /// The low byte of the id of the learner at which the session was resumed last, if known. Tells a follower and its
+    /// observers apart, which are one [`Owner`].
+    pub fn origin(&self) -> Option<u8> {
+        self.origin.load(Ordering::Relaxed).try_into().ok()
+    }
+
+    pub fn set_origin(&self, origin: Option<u8>) {
+        let code = origin.map_or(u16::MAX, u16::from);
+        self.origin.store(code, Ordering::Relaxed);
     }
 
     pub fn has_other_owner(&self, owner: Owner) -> bool {
@@ -167,6 +180,18 @@ impl Session {
     /// Returns true for the first caller only.
     pub fn begin_closing(&self) -> bool {
         !self.closing.swap(true, Ordering::AcqRel)
+    }
+
+    /// Call between two roles, if the closeSession was lost with the leader.
+    pub fn undo_closing(&self) {
+        self.closing.store(false, Ordering::Release);
+    }
+
+    /// Call between two roles, if the createSession of an upgrade was lost with the leader.
+    pub fn undo_upgrade(&self) {
+        if !self.has_ended_locally() {
+            self.scope.store(Scope::Local as u8, Ordering::Release);
+        }
     }
 
     /// Gives the session a new connection. Returns the previous one.
@@ -314,6 +339,7 @@ impl Sessions {
             closing: AtomicBool::new(false),
             conn: AtomicU32::new(0),
             owner: AtomicU64::new(0),
+            origin: AtomicU16::new(u16::MAX),
             touched: AtomicBool::new(false),
             orphaned_writes: AtomicBool::new(false),
             scope: AtomicU8::new(scope as u8),
@@ -343,9 +369,19 @@ impl Sessions {
         kept.sort_unstable_by_key(|session| session.id);
         for session in kept {
             session.owner.store(0, Ordering::Release);
+            session.set_origin(None);
             session.clear_touched();
             self.touch(&session, now_ms);
             table.schedule_check(session.expires_at_ms(), session);
+        }
+    }
+
+    /// Gives all sessions of one owner to another.
+    pub fn transfer(&self, from: Owner, to: Owner) {
+        let (from, to) = (from.code(), to.code());
+        for session in self.table.lock().by_id.values() {
+            let owner = &session.owner;
+            let _ = owner.compare_exchange(from, to, Ordering::AcqRel, Ordering::Relaxed);
         }
     }
 

@@ -25,6 +25,9 @@ const REQUESTS_MAX: usize = 4096;
 const READ_BYTES_FREE: usize = 128 << 10;
 /// Queued reads may cost this many times their allowance. Work beyond that is charged to a server-wide limit.
 const OVERRUN_TIMES: usize = 8;
+/// The spare capacity for kept bodies that an idle and a busy connection retain.
+const IDLE_KEPT_BYTES: usize = 4 << 10;
+const BUSY_KEPT_BYTES: usize = 64 << 10;
 
 /// A request whose response is pending.
 pub(crate) enum Waiting {
@@ -44,6 +47,8 @@ pub(crate) enum Waiting {
         asked: Option<Box<[u8]>>,
         /// The length of the request.
         bytes: usize,
+        /// Set if the queue keeps the request's body for resending: the identities that the request was sent with.
+        kept_ids: Option<Arc<[Id]>>,
     },
     Read {
         xid: i32,
@@ -64,8 +69,9 @@ pub(crate) enum Waiting {
         held: Held,
         synced: bool,
     },
-    /// A barrier: an empty transaction ordered after the writes of the session's previous connection. Has no response.
-    EarlierWrites { number: i32 },
+    /// A [`fence`](crate::forward::fence), which is ordered after the writes of the session's previous connection. Has
+    /// no response.
+    Fence { number: i32 },
     /// A closeSession for a local session.
     CloseLocal { xid: i32, since: Instant },
     /// Rejected without processing. The error is sent in request order.
@@ -96,7 +102,7 @@ impl Waiting {
             self,
             Waiting::Connect { .. }
                 | Waiting::Write { .. }
-                | Waiting::EarlierWrites { .. }
+                | Waiting::Fence { .. }
                 | Waiting::Sync { synced: false, .. }
         )
     }
@@ -132,6 +138,10 @@ pub(crate) struct RequestQueue {
     /// Total length of the queued writes, and an upper bound on the length of each.
     write_bytes: usize,
     longest_write_bytes: usize,
+    /// The bodies of the writes that have `kept_ids`, back to back. Admission has charged these bytes.
+    kept: VecDeque<u8>,
+    /// The writes and syncs are from a role that has ended. No request is added until they are resent or complete.
+    is_suspended: bool,
 }
 
 impl RequestQueue {
@@ -144,7 +154,7 @@ impl RequestQueue {
     }
 
     pub fn is_full(&self) -> bool {
-        self.requests.len() >= REQUESTS_MAX
+        self.requests.len() >= REQUESTS_MAX || self.is_suspended
     }
 
     /// The output that the queued requests will add at once.
@@ -165,12 +175,8 @@ impl RequestQueue {
     }
 
     pub fn has_writes(&self) -> bool {
-        let is_write = |request: &Waiting| {
-            matches!(
-                request,
-                Waiting::Write { .. } | Waiting::EarlierWrites { .. }
-            )
-        };
+        let is_write =
+            |request: &Waiting| matches!(request, Waiting::Write { .. } | Waiting::Fence { .. });
         self.requests.iter().any(is_write)
     }
 
@@ -188,15 +194,97 @@ impl RequestQueue {
     pub fn pop_front(&mut self) -> Option<Waiting> {
         let request = self.requests.pop_front()?;
         self.read_bytes -= request.read_bytes();
-        if let Waiting::Write { bytes, .. } = request {
+        if let Waiting::Write {
+            bytes, kept_ids, ..
+        } = &request
+        {
             self.write_bytes -= bytes;
             self.longest_write_bytes = self.longest_write_bytes.min(self.write_bytes);
+            if kept_ids.is_some() {
+                self.drop_kept(*bytes);
+            }
         }
+        self.is_suspended &= !self.is_empty();
         assert!(
             !self.is_empty() || self.read_bytes + self.write_bytes == 0,
             "an empty request queue is still charged"
         );
         Some(request)
+    }
+
+    /// Keeps the body of the write that is pushed next, which must have `kept_ids`.
+    #[inline]
+    pub fn keep(&mut self, body: &[u8]) {
+        self.kept.extend(body);
+    }
+
+    fn drop_kept(&mut self, bytes: usize) {
+        self.kept.drain(..bytes);
+        let capacity_max = match self.kept.len() {
+            0 => IDLE_KEPT_BYTES,
+            len => BUSY_KEPT_BYTES.max(4 * len),
+        };
+        if self.kept.capacity() > capacity_max {
+            self.kept.shrink_to(capacity_max / 2);
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Waiting> {
+        self.requests.iter()
+    }
+
+    /// Call when the role ends.
+    pub fn suspend(&mut self) {
+        self.is_suspended = !self.is_empty();
+    }
+
+    /// The number of writes that wait to be resent.
+    pub fn suspended_writes(&self) -> usize {
+        let is_write = |request: &&Waiting| matches!(request, Waiting::Write { .. });
+        usize::from(self.is_suspended) * self.iter().filter(is_write).count()
+    }
+
+    /// Ends a suspension. Returns the requests, each with its kept body or an empty one. The caller may change the
+    /// numbers and permits of the requests.
+    pub fn resume(&mut self) -> Vec<(&mut Waiting, &[u8])> {
+        if !std::mem::take(&mut self.is_suspended) {
+            return Vec::new();
+        }
+        let mut kept = &*self.kept.make_contiguous();
+        let mut requests = Vec::new();
+        for request in &mut self.requests {
+            let len = match request {
+                Waiting::Write {
+                    bytes,
+                    kept_ids: Some(_),
+                    ..
+                } => *bytes,
+                _ => 0,
+            };
+            let (body, rest) = kept.split_at(len);
+            kept = rest;
+            requests.push((request, body));
+        }
+        requests
+    }
+
+    /// If the oldest write of a suspended queue has this number, marks the syncs before that write as complete.
+    pub fn syncs_done_before(&mut self, write: i32) -> bool {
+        let is_write = |request: &Waiting| matches!(request, Waiting::Write { .. });
+        let Some(at) = self.requests.iter().position(is_write) else {
+            return false;
+        };
+        let is_match =
+            matches!(self.requests[at], Waiting::Write { number, .. } if number == write);
+        if !self.is_suspended || !is_match {
+            return false;
+        }
+        for request in self.requests.range_mut(..at) {
+            if let Waiting::Sync { synced, .. } = request {
+                *synced = true;
+            }
+        }
+        true
     }
 
     /// Pops the head, unless the head is waiting for a transaction or a sync.

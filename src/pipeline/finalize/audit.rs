@@ -137,7 +137,14 @@ fn session_ended(session: i64, paths: &[String], records: &mut Vec<Record>) {
 /// Audited requests whose transactions are not applied yet. They are not stored with the connection, because a write
 /// takes effect even if its client disconnects.
 #[derive(Default)]
-pub(crate) struct PendingAudits(Mutex<HashMap<Key, Request>>);
+pub(crate) struct PendingAudits(Mutex<Requests>);
+
+#[derive(Default)]
+struct Requests {
+    current: HashMap<Key, Request>,
+    /// From a role that has ended. Their transactions may arrive until the undecided writes are resent.
+    suspended: HashMap<Key, Request>,
+}
 
 /// The session, and the request number (on a learner) or the transaction's zxid (elsewhere).
 type Key = (SessionId, i64);
@@ -159,15 +166,18 @@ impl PendingAudits {
                 op: op.code(),
                 body: body.into(),
             };
-            self.0.lock().entry(key).or_insert(request);
+            self.0.lock().current.entry(key).or_insert(request);
         }
     }
 
     /// Builds the records for a transaction, if it came from a client of this server.
     pub(crate) fn applied(&self, key: Key, done: (&[u8], &Applied<'_>), records: &mut Vec<Record>) {
-        let Some(asked) = self.0.lock().remove(&key) else {
+        let mut requests = self.0.lock();
+        let current = requests.current.remove(&key);
+        let Some(asked) = current.or_else(|| requests.suspended.remove(&key)) else {
             return;
         };
+        drop(requests);
         let (session, _) = key;
         let requester = (session.0, &*asked.ids);
         completed(
@@ -180,8 +190,13 @@ impl PendingAudits {
     }
 
     /// Call when the role ends.
-    pub(crate) fn forget(&self) {
-        self.0.lock().clear();
+    pub(crate) fn suspend(&self) {
+        let Requests { current, suspended } = &mut *self.0.lock();
+        suspended.extend(current.drain());
+    }
+
+    pub(crate) fn forget_suspended(&self) {
+        self.0.lock().suspended.clear();
     }
 }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::ids::{SessionId, Zxid};
+use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::{self, Applied, WatchTable};
 use datatree::tree::Tree;
 use proto::OpCode;
@@ -23,7 +24,7 @@ use crate::connection::client::{Client, State};
 use crate::connection::connections::Connections;
 use crate::connection::outbox::deliver;
 use crate::context::Context;
-use crate::forward::Forwarder;
+use crate::forward::{Forwarder, fence};
 use crate::group::{Group, Queued, Totals};
 use crate::prep::PrepProcessor;
 use crate::role::Role;
@@ -167,6 +168,9 @@ impl FinalProcessor {
         if settings.audit {
             audit::before_txn(txn, chunk.tree, chunk.audit);
         }
+        if self.forwarder.has_suspended() {
+            self.complete_earlier_syncs(txn, chunk);
+        }
         let previous = chunk.tree.applied_zxid();
         let (header, applied) = match ops::apply(chunk.tree, txn, &mut chunk.dispatcher) {
             Ok(done) => done,
@@ -189,6 +193,8 @@ impl FinalProcessor {
         let client = completion.client_or(|| self.forwarder.delivered(&header, watchers));
         if header.op == OpCode::CLOSE_SESSION {
             self.session_closed(session, client, &chunk.dispatcher);
+        } else if client.is_none() && fence::is_fence(&header, txn, &applied) {
+            self.session_moved(session, &chunk.dispatcher);
         }
         if let Some(client) = client {
             let done = (&header, txn, &applied);
@@ -208,7 +214,7 @@ impl FinalProcessor {
         records: &mut Vec<audit::Record>,
     ) {
         let number = match self.context.role() {
-            Role::Learner => header.cxid.into(),
+            Role::Learner | Role::Looking => header.cxid.into(),
             _ => header.zxid,
         };
         let key = (SessionId(header.client_id), number);
@@ -229,6 +235,46 @@ impl FinalProcessor {
         if let Some(client) = other.and_then(|conn| dispatcher.watchers.clients.get(&conn)) {
             client.state().kill();
             client.wake();
+        }
+    }
+
+    /// Closes the connection that the session has left, if that connection is to this server.
+    #[cold]
+    fn session_moved(&self, id: SessionId, dispatcher: &WatchDispatcher<'_>) {
+        // In a term without fences, a new connection does not wait for the fence that a leader may submit.
+        let applies = self.forwarder.fences() || self.context.role() == Role::Looking;
+        if applies
+            && !is_enabled(InjectedBug::MovedSessionResends)
+            && let Some(conn) = self.context.sessions.get(id).and_then(|one| one.conn())
+            && let Some(client) = dispatcher.watchers.clients.get(&conn)
+        {
+            let mut state = client.state();
+            if !fence::is_awaited(&state) {
+                state.kill();
+                state.wake();
+            }
+        }
+    }
+
+    /// Call before applying a transaction whose request may be from an earlier role. The responses to the syncs before
+    /// that request were lost with the role, but the transaction is proof enough: it was committed after the syncs
+    /// arrived. The reads behind those syncs must not see the transaction.
+    #[cold]
+    fn complete_earlier_syncs(&self, txn: &[u8], chunk: &mut Chunk<'_, '_>) {
+        let Ok(header) = jute::from_slice::<TxnHeader>(txn) else {
+            return;
+        };
+        let dispatcher = &mut chunk.dispatcher;
+        let client = self
+            .forwarder
+            .possible_requester(&header, dispatcher.watchers);
+        let Some(client) = client.cloned() else {
+            return;
+        };
+        let mut state = dispatcher.state_for_response(&client);
+        if state.queue.syncs_done_before(header.cxid) {
+            let watches = &mut dispatcher.watchers.watches;
+            self.respond_to_waiting(&client, &mut state, chunk.tree, watches, &mut None);
         }
     }
 

@@ -75,7 +75,7 @@ impl Responder<'_> {
                 held,
                 refused_as,
                 asked,
-                bytes: _,
+                ..
             }) => {
                 // A forwarded write is identified by request number, and a write prepared here by xid.
                 assert!(
@@ -104,7 +104,12 @@ impl Responder<'_> {
                 let id = SessionId(header.client_id);
                 welcome::session_opened(self.context, client, state, id, timeout_ms, legacy);
             }
-            Some(Waiting::EarlierWrites { .. }) => state.wake(),
+            Some(Waiting::Fence { .. }) => {
+                if applied.says(ErrorCode::SESSION_MOVED) {
+                    state.finish();
+                }
+                state.wake();
+            }
             _ => panic!("a transaction without its request at the head of the connection's queue"),
         }
         None
@@ -197,7 +202,7 @@ impl Responder<'_> {
             }
             Waiting::Ready(bytes) => state.out().extend_from_slice(&bytes),
             Waiting::Close => state.finish(),
-            Waiting::Write { .. } | Waiting::EarlierWrites { .. } | Waiting::Connect { .. } => {
+            Waiting::Write { .. } | Waiting::Fence { .. } | Waiting::Connect { .. } => {
                 unreachable!("these entries wait for a transaction")
             }
         }

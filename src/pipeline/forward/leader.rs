@@ -13,6 +13,7 @@ use datatree::tree::Tree;
 use proto::quorum::{ForwardedRequest, PacketError, QuorumPacket};
 use proto::{ErrorCode, OpCode};
 
+use super::{Forwarder, RequestNumbers, fence};
 use crate::clock::wall_ms;
 use crate::completion::Completion;
 use crate::context::Context;
@@ -26,6 +27,7 @@ const REQUESTS_MAX: usize = 256;
 pub(crate) struct LearnerRequests<'a> {
     pub context: &'a Context,
     pub prep: &'a PrepProcessor,
+    pub forwarder: &'a Forwarder,
 }
 
 /// The result of a session check: the error for any request, and the error for creating an ephemeral.
@@ -132,7 +134,12 @@ impl LearnerRequests<'_> {
         };
         let mut claim = self.claim(prep, id, Owner::Link(link), request);
         let waiting = prep.waiting_bytes();
-        if op != Write::CreateSession && self.prep.refuses(op, &request.record, waiting) {
+        // A fence must fail as moved even on a full disk.
+        let has_moved = claim.session_error == Some(ErrorCode::SESSION_MOVED);
+        if op != Write::CreateSession
+            && !has_moved
+            && self.prep.refuses(op, &request.record, waiting)
+        {
             claim = Claim::of_all(Some(ErrorCode::SYSTEM_ERROR));
         }
         let request = Request {
@@ -166,7 +173,10 @@ impl LearnerRequests<'_> {
             session.begin_closing();
             return Claim::of_all(None);
         }
-        Claim::of_all(prep.refusal(&session, owner))
+        let origins = session.origin().zip(RequestNumbers::origin(request.cxid));
+        let is_left_behind = origins.is_some_and(|(resumed_at, sent_by)| resumed_at != sent_by);
+        let moved = is_left_behind.then_some(ErrorCode::SESSION_MOVED);
+        Claim::of_all(prep.refusal(&session, owner).or(moved))
     }
 
     /// Tracks the session of a learner's createSession. A follower does this for its observers too: they may serve and
@@ -181,7 +191,14 @@ impl LearnerRequests<'_> {
     }
 
     /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
-    pub fn revalidate(&self, link: LinkId, id: SessionId, timeout_ms: i32) -> bool {
+    /// `origin` is set if the learner submits the fence. Otherwise this leader does, and calls `flush`.
+    pub fn revalidate(
+        &self,
+        link: LinkId,
+        (id, timeout_ms): (SessionId, i32),
+        origin: Option<u8>,
+        flush: impl FnOnce(Wake),
+    ) -> bool {
         let known = self.context.sessions.get(id);
         let Some(session) = known.filter(|s| !s.is_closing() && !s.is_local()) else {
             return false;
@@ -190,6 +207,26 @@ impl LearnerRequests<'_> {
             .sessions
             .touch_with(&session, timeout_ms, self.context.now_ms());
         session.set_owner(Owner::Link(link));
+        session.set_origin(origin);
+        if origin.is_none() && self.forwarder.fences() {
+            flush(self.submit_fence(link, id));
+        }
         true
+    }
+
+    fn submit_fence(&self, link: LinkId, session: SessionId) -> Wake {
+        let request = ForwardedRequest {
+            session_id: session.0,
+            // A Java learner would take a client's xid for the transaction of that client's request.
+            cxid: self.forwarder.numbers.next(),
+            op: OpCode::MULTI,
+            record: fence::body().into(),
+        };
+        let tree = self.context.tree.read();
+        let mut preparing = self.prep.lock();
+        if let Some(prep) = preparing.prep() {
+            self.prepare_one(link, &request, &[], &tree, prep, wall_ms());
+        }
+        preparing.submitted(1, GroupSource::Many)
     }
 }

@@ -1,15 +1,17 @@
 //! The forward stage: sends a learner's writes, syncs and session revalidations to the leader, and matches the results
 //! to their connections. Corresponds to Java's `FollowerRequestProcessor`, `LearnerSessionTracker` and the sync and
 //! revalidation queues of `Follower`. Syncs from a leader's own clients wait here too. All of this state is cleared
-//! when the role ends.
+//! when the role ends. The requests stay in the queues of their connections, from where [`resend`] submits them again.
 //!
 //! The leader commits a learner's requests in the order sent, one transaction each. So a transaction for a connection
 //! always belongs to the request at the head of that connection's queue, identified by the request number.
 
+pub(crate) mod fence;
 mod leader;
+pub(crate) mod resend;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use base::hashing::RandomState;
@@ -30,12 +32,15 @@ use crate::flow::admission::Permit;
 use crate::role::Role;
 pub(crate) use leader::LearnerRequests;
 use proto::txn::TxnHeader;
+pub use resend::Term;
+use resend::Terms;
 
 /// The channel to the leader.
 pub trait Forward: Send + Sync {
     // Called under the tree's read lock and a client's lock, so it must only enqueue.
     fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]);
-    fn revalidate(&self, session: SessionId, timeout_ms: i32);
+    /// `origin`: the low byte of this server's id, if this server submits the session's fence itself.
+    fn revalidate(&self, session: SessionId, timeout_ms: i32, origin: Option<u8>);
 
     /// Sends the queued requests. Called with no lock held.
     fn flush(&self);
@@ -47,6 +52,10 @@ pub struct Forwarder {
     forward: OnceLock<Arc<dyn Forward>>,
     numbers: RequestNumbers,
     waiting: Mutex<Waiters>,
+    /// Outlives roles. No other lock is taken under this one.
+    terms: Mutex<Terms>,
+    /// Some connections may have requests from an earlier role that are not resent yet.
+    has_suspended: AtomicBool,
 }
 
 /// Numbers for forwarded requests. A transaction carries the number of the request that caused the transaction.
@@ -69,9 +78,9 @@ struct Waiters {
     resuming: HashMap<SessionId, VecDeque<Revalidation>, RandomState>,
     /// Syncs that the leader has not acknowledged, oldest first. Those from a learner's clients count as outstanding
     /// even if their connection closes.
-    syncing: VecDeque<(Requester, Option<Permit>)>,
-    /// Clients whose sync the leader has acknowledged, waiting for this server to apply all earlier transactions.
-    synced: VecDeque<Arc<Client>>,
+    syncing: VecDeque<(Syncer, Option<Permit>)>,
+    /// Syncs that the leader has acknowledged, waiting for this server to apply all earlier transactions.
+    synced: VecDeque<Synced>,
     /// On a leader: for each sync not yet passed to the quorum, the last zxid prepared before the sync.
     unreported_syncs: Vec<Zxid>,
     /// Sessions touched since the last report to the leader.
@@ -85,6 +94,19 @@ pub(crate) enum Requester {
     Client(Arc<Client>),
     /// An observer served by this follower, on behalf of one of the observer's clients.
     Observer(LinkId),
+}
+
+/// Who waits for a sync.
+enum Syncer {
+    Here(Synced),
+    Observer(LinkId),
+}
+
+/// What this server does once a sync is complete.
+pub(crate) enum Synced {
+    Respond(Arc<Client>),
+    /// See [`resend`].
+    Resend,
 }
 
 /// A pending session revalidation.
@@ -103,6 +125,11 @@ impl RequestNumbers {
     fn next(&self) -> i32 {
         let counter = self.next.fetch_add(1, Ordering::Relaxed) % (1 << Self::COUNTER_BITS);
         (Self::OF_SERVERS | self.server | counter) as i32
+    }
+
+    /// The low byte of the id of the server that assigned the number. `None` for a client's xid.
+    fn origin(number: i32) -> Option<u8> {
+        (number < 0).then_some((number >> Self::COUNTER_BITS) as u8)
     }
 
     fn is_ours(&self, number: i32) -> bool {
@@ -140,6 +167,8 @@ impl Forwarder {
                 done: AtomicI32::new((wall_ms - 1) as i32),
             },
             waiting: Mutex::default(),
+            terms: Mutex::default(),
+            has_suspended: AtomicBool::new(false),
         }
     }
 
@@ -199,30 +228,36 @@ impl Forwarder {
     /// Called by finalize for a transaction that was not prepared here. Returns the local connection that waits for the
     /// transaction, if any.
     pub(crate) fn delivered(&self, header: &TxnHeader, watchers: &Watchers) -> Option<Arc<Client>> {
-        if self.context.role() != Role::Learner {
-            return None;
+        match self.context.role() {
+            Role::Learner => {}
+            Role::Looking if !is_enabled(InjectedBug::DeliveredWriteResent) => {}
+            _ => return None,
         }
         self.release(header.cxid);
         let id = SessionId(header.client_id);
         if header.op == OpCode::CREATE_SESSION {
             return self.opened(id);
         }
-        if !self.may_be_ours(header.cxid) {
-            return None;
-        }
-        let conn = self.context.sessions.get(id)?.conn()?;
-        let client = watchers.clients.get(&conn)?;
+        let client = self.possible_requester(header, watchers)?;
         let is_head = matches!(
             client.state().queue.front(),
-            Some(Waiting::Write { number, .. } | Waiting::EarlierWrites { number })
+            Some(Waiting::Write { number, .. } | Waiting::Fence { number })
                 if *number == header.cxid
         );
         is_head.then(|| client.clone())
     }
 
-    /// Whether a transaction with this number may belong to a local client's write.
-    fn may_be_ours(&self, number: i32) -> bool {
-        self.numbers.is_ours(number) || is_enabled(InjectedBug::ForwardedByXid)
+    /// The connection of the transaction's session, if the transaction's number is one of this server's.
+    pub(crate) fn possible_requester<'w>(
+        &self,
+        header: &TxnHeader,
+        watchers: &'w Watchers,
+    ) -> Option<&'w Arc<Client>> {
+        if !self.numbers.is_ours(header.cxid) && !is_enabled(InjectedBug::ForwardedByXid) {
+            return None;
+        }
+        let session = self.context.sessions.get(SessionId(header.client_id))?;
+        watchers.clients.get(&session.conn()?)
     }
 
     /// Call when the transaction with this number is applied. That implies that all earlier writes are done too.
@@ -261,13 +296,14 @@ impl Forwarder {
     }
 
     pub(crate) fn resume_session(&self, client: &Arc<Client>, session: SessionId, timeout_ms: i32) {
+        let origin = self.fences().then(|| self.context.sessions.server());
         self.revalidate(
             Requester::Client(client.clone()),
             session,
             timeout_ms,
             || {
                 if let Some(forward) = self.forward.get() {
-                    forward.revalidate(session, timeout_ms);
+                    forward.revalidate(session, timeout_ms, origin);
                 }
             },
         );
@@ -333,20 +369,21 @@ impl Forwarder {
         body: &[u8],
         permit: Permit,
     ) {
-        self.sync_for(Requester::Client(client.clone()), Some(permit), || {
+        let syncer = Syncer::Here(Synced::Respond(client.clone()));
+        self.sync_for(syncer, Some(permit), || {
             self.request(session, xid, OpCode::SYNC, body, &[]);
         });
     }
 
     /// Forwards an observer's sync.
     pub fn sync_for_observer(&self, link: LinkId, pass_on: impl FnOnce()) {
-        self.sync_for(Requester::Observer(link), None, pass_on);
+        self.sync_for(Syncer::Observer(link), None, pass_on);
     }
 
     /// Sends under the lock, so that the queue order matches the order on the wire.
-    fn sync_for(&self, requester: Requester, permit: Option<Permit>, send: impl FnOnce()) {
+    fn sync_for(&self, syncer: Syncer, permit: Option<Permit>, send: impl FnOnce()) {
         let mut waiting = self.waiting.lock();
-        waiting.syncing.push_back((requester, permit));
+        waiting.syncing.push_back((syncer, permit));
         send();
     }
 
@@ -356,7 +393,7 @@ impl Forwarder {
         let mut waiting = self.waiting.lock();
         waiting
             .syncing
-            .push_back((Requester::Client(client.clone()), None));
+            .push_back((Syncer::Here(Synced::Respond(client.clone())), None));
         waiting.unreported_syncs.push(last);
     }
 
@@ -371,14 +408,14 @@ impl Forwarder {
     pub fn sync_answered(&self) -> Option<LinkId> {
         let mut waiting = self.waiting.lock();
         match waiting.syncing.pop_front()?.0 {
-            Requester::Client(client) => waiting.synced.push_back(client),
-            Requester::Observer(link) => return Some(link),
+            Syncer::Here(then) => waiting.synced.push_back(then),
+            Syncer::Observer(link) => return Some(link),
         }
         None
     }
 
-    /// Takes the client with the oldest acknowledged sync.
-    pub(crate) fn next_synced(&self) -> Option<Arc<Client>> {
+    /// Takes the oldest acknowledged sync.
+    pub(crate) fn next_synced(&self) -> Option<Synced> {
         self.waiting.lock().synced.pop_front()
     }
 

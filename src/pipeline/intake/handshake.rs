@@ -9,10 +9,10 @@ use std::sync::Arc;
 use base::ids::{ConnId, LinkId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
 use base::locks::Mutex;
-use datatree::ops::{Write, put};
+use datatree::ops::Write;
 use datatree::session::{Owner, Session, password};
 use proto::OpCode;
-use proto::client::{ConnectRequest, MultiHeader};
+use proto::client::ConnectRequest;
 
 use super::batch::Batch;
 use crate::completion::Completion;
@@ -21,7 +21,7 @@ use crate::connection::request_queue::Waiting;
 use crate::connection::welcome::{refuse_session, welcome};
 use crate::context::Context;
 use crate::flow::connection_throttle::ConnectionThrottle;
-use crate::forward::Requester;
+use crate::forward::{Requester, fence};
 use crate::prep::Request;
 use crate::role::Role;
 use crate::stages::Stages;
@@ -337,33 +337,38 @@ pub(crate) fn take_over(stages: Stages<'_>, client: &Arc<Client>, resumed: Resum
     state.phase = Phase::Established;
     if state.is_open()
         && let Some(session) = &state.session
-        && session.take_orphaned_writes()
-        && let Some(number) = submit_barrier(&mut batch, client, session.id)
+        && let Some(number) = submit_fence(&mut batch, client, session)
     {
-        // A reconnecting client reads to find out whether its last write took effect.
-        state.queue.push_back(Waiting::EarlierWrites { number });
+        state.queue.push_back(Waiting::Fence { number });
     }
     drop(state);
     batch.finish(client);
 }
 
-/// Submits an empty multi, which is applied after all writes that came through this server. Returns its request number,
-/// or `None` if there is nothing to wait for.
-#[cold]
-fn submit_barrier(batch: &mut Batch<'_>, client: &Arc<Client>, session: SessionId) -> Option<i32> {
-    let mut body = Vec::new();
-    put(&mut body, &MultiHeader::END);
-    if batch.stages.context.role() == Role::Learner {
-        batch.forwarded = true;
-        let forwarder = batch.stages.forwarder;
-        return Some(forwarder.write(session, 0, OpCode::MULTI, &body, &[]));
-    }
-    if batch.prep()?.last() <= batch.tree.last_zxid() {
+/// Submits the [`fence`] of a resumed session, if one is needed. Returns the request number.
+fn submit_fence(batch: &mut Batch<'_>, client: &Arc<Client>, session: &Session) -> Option<i32> {
+    let forwarder = batch.stages.forwarder;
+    let may_have_moved = !session.is_local() && forwarder.fences();
+    // A reconnecting client reads to find out whether its last write took effect. So the writes that came through this
+    // server are awaited even if moves are not logged.
+    if !session.take_orphaned_writes() && !may_have_moved {
         return None;
     }
-    batch.submit(Request {
+    let body = fence::body();
+    if batch.stages.context.role() == Role::Learner {
+        batch.forwarded = true;
+        return Some(forwarder.write(session.id, 0, OpCode::MULTI, &body, &[]));
+    }
+    let applied = batch.tree.last_zxid();
+    let prep = batch.prep()?;
+    if prep.last() <= applied && !may_have_moved {
+        return None;
+    }
+    let request = Request {
+        session_error: prep.refusal(session, Owner::Here),
         completion: Completion::new(client.clone(), None),
-        ..Request::internal(session, Write::Multi, &body)
-    });
+        ..Request::internal(session.id, Write::Multi, &body)
+    };
+    batch.submit(request);
     Some(0)
 }

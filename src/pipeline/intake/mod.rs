@@ -5,7 +5,7 @@
 //! state. [`frames`] splits the input and asks flow control whether the next request may run. [`routing`] serves a read
 //! at once or queues it, and sends a write to prep or to the leader.
 
-mod batch;
+pub(crate) mod batch;
 pub(crate) mod frames;
 pub(crate) mod handshake;
 mod identity;

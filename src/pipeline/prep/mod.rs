@@ -73,6 +73,8 @@ impl PrepProcessor {
     pub(crate) fn start_epoch(&self, epoch: Epoch) {
         let mut queue = self.queue.lock();
         let members = queue.take_members();
+        // The thread that resends the writes of the last role must not wait for the disk.
+        queue.single_writer.note(GroupSource::Many);
         queue.prep = Some(Prep::of_epoch(epoch, members));
     }
 

@@ -99,7 +99,7 @@ fn moved_session_cannot_write_on_old_server() {
     assert!(
         leader
             .pipeline()
-            .revalidate_remote(elsewhere, session, 4000)
+            .revalidate_remote(elsewhere, session, 4000, None)
     );
     create_as(&leader, elsewhere, session, 5, "/new");
     learner.rig.send(&peer, &create(1, "/old", 0));
@@ -137,7 +137,11 @@ fn moved_session_cannot_read_on_leader() {
     leader.rig.send(&peer, &get(1, "/a"));
     assert_eq!(leader.rig.answers(&peer), [(1, NO_NODE)]);
     let session = peer.client.session().unwrap().id;
-    assert!(leader.pipeline().revalidate_remote(LINK, session, 4000));
+    assert!(
+        leader
+            .pipeline()
+            .revalidate_remote(LINK, session, 4000, None)
+    );
     leader.rig.send(&peer, &get(2, "/a"));
     assert!(leader.rig.answers(&peer).is_empty());
     assert!(has_ended(&peer));

@@ -270,7 +270,7 @@ fn local_session_resumes_only_on_its_own_server() {
     assert!(session.is_local());
     assert!(learner.upstream.revalidations.lock().is_empty());
 
-    let knows = |leader: &Server, id| leader.pipeline().revalidate_remote(LINK, id, 4000);
+    let knows = |leader: &Server, id| leader.pipeline().revalidate_remote(LINK, id, 4000, None);
     assert!(!knows(&leader, session.id));
     let (_own, of_leader) = client_of(&leader);
     assert!(!knows(&leader, of_leader.id), "it is not the learner's");

@@ -18,6 +18,7 @@ mod member;
 mod order;
 mod permissions;
 mod read_only;
+mod resend;
 mod roles;
 mod slow_clients;
 mod xid64;

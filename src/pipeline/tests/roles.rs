@@ -226,7 +226,9 @@ fn old_commits_are_not_applied_to_installed_snapshot() {
 fn resumed(learner: &Server, leader: &Server, session: SessionId) -> Peer {
     let peer = learner.rig.peer();
     learner.rig.send(&peer, &greeting(session, 4000, false));
-    let is_valid = leader.pipeline().revalidate_remote(LINK, session, 4000);
+    let is_valid = leader
+        .pipeline()
+        .revalidate_remote(LINK, session, 4000, None);
     learner.pipeline().revalidated(session, is_valid);
     learner.rig.connect_responses(&peer);
     assert_eq!(peer.client.phase(), Phase::Established);
@@ -244,7 +246,7 @@ fn txn_from_earlier_connection_completes_no_request() {
         if is_elsewhere {
             leader
                 .pipeline()
-                .revalidate_remote(elsewhere, session, 4000);
+                .revalidate_remote(elsewhere, session, 4000, None);
             create_as(&leader, elsewhere, session, 1, "/a");
         } else {
             let before = resumed(&learner, &leader, session);

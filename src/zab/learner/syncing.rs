@@ -184,7 +184,9 @@ impl Learner {
             ctx.configs.learn(config.clone(), ctx.disk, ctx.out);
             sync.config = Some(config);
         }
-        identity::learn(packet.trailer().as_ref(), ctx);
+        let trailer = packet.trailer();
+        identity::learn(trailer.as_ref(), ctx);
+        ctx.disk.fenced_since = trailer.and_then(|trailer| trailer.fenced_since);
         // Before the epoch: a server whose ACK of NEWLEADER has counted must still vote after a crash.
         ctx.disk.update_record(
             |record| (record.has_lost_data, record.is_imported) = (false, false),

@@ -75,6 +75,8 @@ enum Event {
 }
 
 pub(super) struct Cluster {
+    /// The servers that log no fences as leader.
+    pub(super) unfenced: Vec<i64>,
     pub(super) now: Timestamp,
     pub(super) nodes: BTreeMap<i64, Node>,
     queue: VecDeque<(i64, Channel, Event)>,
@@ -94,6 +96,7 @@ pub(super) struct Cluster {
 impl Cluster {
     pub(super) fn new(members: &Membership) -> Cluster {
         let mut cluster = Cluster {
+            unfenced: Vec::new(),
             now: Timestamp(0),
             nodes: BTreeMap::new(),
             queue: VecDeque::new(),
@@ -146,6 +149,7 @@ impl Cluster {
         let config = PeerConfig {
             last_seen: node.store.last_seen.clone(),
             counter_end: self.counter_end,
+            fences_sessions: !self.unfenced.contains(&id),
             ..config(id, node.store.committed.clone())
         };
         node.peer = Some(Peer::new(self.now, config, node.store.durable()));

@@ -49,6 +49,25 @@ fn failover_and_old_leader_rejoins_as_follower() {
 }
 
 #[test]
+fn a_series_of_fencing_leaders_restarts_after_one_that_does_not_fence() {
+    let mut cluster = Cluster::new(&members(5, 0));
+    cluster.unfenced = vec![3];
+    cluster.start_all();
+    let mut announced = Vec::new();
+    for leader in [5, 4, 3, 2] {
+        cluster.until("a new leader", |cluster| {
+            cluster.leader() == Some(leader) && cluster.serves(&[1, 2])
+        });
+        announced.push(cluster.peer(1).fenced_since().map(|epoch| epoch.0));
+        cluster.crash(leader);
+        if leader == 3 {
+            cluster.start(5);
+        }
+    }
+    assert_eq!(announced, [Some(1), Some(1), None, Some(4)]);
+}
+
+#[test]
 fn a_leader_without_a_quorum_steps_down() {
     let mut cluster = running(3, 0);
     cluster.crash(1);

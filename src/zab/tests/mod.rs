@@ -61,6 +61,7 @@ pub(super) fn config(id: i64, committed: Membership) -> PeerConfig {
         counter_end: u32::MAX,
         reconfig_enabled: true,
         serves_observers: false,
+        fences_sessions: false,
         committed,
         last_seen: None,
         history_sent_max: 1000,

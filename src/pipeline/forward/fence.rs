@@ -1,0 +1,52 @@
+//! The fence: a transaction that records that a session has a new connection.
+//!
+//! A client may give up a member, resume elsewhere, and find by sync and read that its write did not happen. The old
+//! member must never submit that write later. Within an epoch the leader's table of owners rejects the write, but an
+//! election forgets that table. So each resumption is logged, and a member that applies a fence closes the session's
+//! older connection. A member has applied all earlier epochs before it resends anything.
+//!
+//! The member that has the new connection submits the fence, and the connection's requests wait behind the fence. For a
+//! Java learner the leader submits the fence, which a later sync then waits for.
+//!
+//! A fence is a multi that checks the root. So a fence changes nothing, is valid for Java members, and fails with
+//! `SESSION_MOVED` if the session has moved again. Any other error, as on a full disk, leaves the fence in effect.
+
+use datatree::ops::{Applied, put};
+use jute::Text;
+use proto::client::{CheckVersionRequest, MultiHeader};
+use proto::txn::TxnHeader;
+use proto::{ErrorCode, OpCode};
+
+use crate::connection::client::{Phase, State};
+use crate::connection::request_queue::Waiting;
+
+/// The header, the number of operations, the check of the root with its type and length, and the digest.
+const TXN_BYTES_MAX: usize = TxnHeader::LEN + 4 + 8 + 9 + 12;
+
+/// The body of a fence's request.
+pub(crate) fn body() -> Vec<u8> {
+    let header = MultiHeader::success(OpCode::CHECK);
+    let check = CheckVersionRequest {
+        path: Text::from("/"),
+        version: -1,
+    };
+    let mut body = Vec::new();
+    put(&mut body, &header);
+    put(&mut body, &check);
+    put(&mut body, &MultiHeader::END);
+    body
+}
+
+/// Whether the transaction is a fence that is in effect. A client's own multi may look the same, and then proves just
+/// as well where the session was. Needs no lookup, so that other transactions cost nothing.
+#[inline]
+pub(crate) fn is_fence(header: &TxnHeader, txn: &[u8], applied: &Applied<'_>) -> bool {
+    header.op == OpCode::MULTI
+        && txn.len() <= TXN_BYTES_MAX
+        && !applied.says(ErrorCode::SESSION_MOVED)
+}
+
+/// Whether the connection's own fence is still to come, so that the fences before that one are of older connections.
+pub(crate) fn is_awaited(state: &State) -> bool {
+    state.phase != Phase::Established || matches!(state.queue.front(), Some(Waiting::Fence { .. }))
+}

@@ -1,0 +1,303 @@
+//! Completes the requests that were in flight when a role ended, exactly once and in order. Java has no counterpart.
+//!
+//! A learner keeps the body of each forwarded write until the write's transaction arrives. When the role ends, each
+//! connection's queue is suspended: the queue takes no new request, and transactions complete writes as usual. A leader
+//! prepares a learner's requests in order and omits none, so the writes that remain are the newest ones. These are
+//! submitted again once no earlier copy can commit:
+//!
+//! - **In a later epoch** at once, because the member has applied all that earlier epochs will ever commit.
+//! - **In the same epoch** after a sync. The leader drops the requests of the old link before it reads the new one, and
+//!   the sync waits for those that were prepared already.
+//!
+//! The client may have resumed its session elsewhere meanwhile, and then a [`fence`](super::fence) has closed the
+//! connection. So writes are resent only if all leaders in between have logged fences. Otherwise the connection is
+//! closed, as is that of a former leader's client, whose writes are not kept. A sync can always be resent.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use base::ids::{Epoch, SessionId};
+use base::injected_bug::{InjectedBug, is_enabled};
+use datatree::auth::Id;
+use datatree::ops::{self, Write};
+use datatree::session::{Owner, Session};
+use datatree::tree::Tree;
+use jute::Text;
+use proto::client::SyncRequest;
+use proto::{ErrorCode, OpCode};
+
+use super::{Forwarder, Synced, Syncer};
+use crate::completion::Completion;
+use crate::connection::client::{Client, State};
+use crate::connection::request_queue::Waiting;
+use crate::flow::cost::Cost;
+use crate::intake::batch::Batch;
+use crate::intake::local;
+use crate::prep::Request;
+use crate::role::Role;
+use crate::stages::Stages;
+
+/// A period in which a member serves under one leader, on one link.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Term {
+    pub epoch: Epoch,
+    /// Since this epoch, every leader has logged fences. `None` if this term's leader does not.
+    pub fenced_since: Option<Epoch>,
+    /// The member is an observer whose requests pass through a follower.
+    pub is_relayed: bool,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Terms {
+    previous: Term,
+    current: Term,
+}
+
+/// When the writes of the previous term may be resent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum When {
+    Now,
+    AfterSync,
+    Never,
+}
+
+impl Terms {
+    fn when(self) -> When {
+        let Terms { previous, current } = self;
+        let has_no_gap = |since: Epoch| since.0 <= previous.epoch.0 + 1;
+        if previous.fenced_since.is_none() || !current.fenced_since.is_some_and(has_no_gap) {
+            When::Never
+        } else if current.epoch > previous.epoch {
+            When::Now
+        } else if current.epoch == previous.epoch && !previous.is_relayed && !current.is_relayed {
+            When::AfterSync
+        } else {
+            // The follower that relayed the writes may still have them queued.
+            When::Never
+        }
+    }
+}
+
+impl Forwarder {
+    /// Call before the member starts to serve.
+    pub fn set_term(&self, mut term: Term) {
+        let is_seamless = self.context.settings.seamless_elections;
+        term.fenced_since = term.fenced_since.filter(|_| is_seamless);
+        let mut terms = self.terms.lock();
+        terms.previous = std::mem::replace(&mut terms.current, term);
+    }
+
+    /// Whether each resumed session gets a fence in this term.
+    pub(crate) fn fences(&self) -> bool {
+        self.terms.lock().current.fenced_since.is_some()
+    }
+
+    #[inline]
+    pub(crate) fn has_suspended(&self) -> bool {
+        self.has_suspended.load(Ordering::Relaxed)
+    }
+
+    /// Call under the tree's write lock, when the role `ended` is over. Returns false if the connection must be closed.
+    pub(crate) fn suspend(&self, ended: Role, state: &mut State) -> bool {
+        state.queue.suspend();
+        self.has_suspended
+            .fetch_or(!state.queue.is_empty(), Ordering::Relaxed);
+        ended != Role::Leading || !state.queue.has_writes()
+    }
+
+    /// Call under the tree's write lock, before the next role begins. Returns false if the connection must be closed.
+    /// Otherwise takes back what the undecided writes have done to the session, because they may never be resent.
+    pub(crate) fn prepare_resend(&self, state: &State, session: &Session, tree: &Tree) -> bool {
+        if !state.queue.has_writes() {
+            return true;
+        }
+        // Without its own fence, a connection cannot tell whether another fence came earlier or later.
+        if self.terms.lock().when() == When::Never || super::fence::is_awaited(state) {
+            return false;
+        }
+        let is_close = |request: &Waiting| match request {
+            Waiting::Write { op, .. } => *op == Write::CloseSession,
+            _ => false,
+        };
+        if state.queue.iter().any(is_close) {
+            session.undo_closing();
+        }
+        // A closeSession would have closed the connection, so a session that the tree lacks was never created.
+        if self.context.settings.local_sessions && tree.session_timeout(session.id).is_none() {
+            session.undo_upgrade();
+        }
+        true
+    }
+}
+
+/// Call once the new role has begun, with no lock held. Returns the number of undecided writes.
+pub(crate) fn start(stages: Stages<'_>) -> u64 {
+    let forwarder = stages.forwarder;
+    let writes_of = |client: &Arc<Client>| {
+        let state = client.state();
+        u64::from(state.is_open()) * state.queue.suspended_writes() as u64
+    };
+    let writes = stages.connections.all().iter().map(writes_of).sum();
+    let when = forwarder.terms.lock().when();
+    if writes > 0 && when == When::AfterSync {
+        let path = Text::from("/");
+        let mut body = Vec::new();
+        ops::put(&mut body, &SyncRequest { path });
+        forwarder.sync_for(Syncer::Here(Synced::Resend), None, || {
+            forwarder.request(SessionId::NONE, 0, OpCode::SYNC, &body, &[]);
+        });
+        forwarder.flush();
+    } else {
+        resend_all(stages);
+    }
+    writes
+}
+
+/// Resends the requests of all suspended queues. The caller must hold no lock.
+pub(crate) fn resend_all(stages: Stages<'_>) {
+    let has_suspended = &stages.forwarder.has_suspended;
+    if has_suspended.swap(false, Ordering::Relaxed) {
+        for client in stages.connections.all() {
+            let mut batch = Batch::new(stages);
+            resend(&mut batch, &client, &mut client.state());
+            batch.finish(&client);
+        }
+    }
+    stages.finalize.audits.forget_suspended();
+}
+
+fn resend(batch: &mut Batch<'_>, client: &Arc<Client>, state: &mut State) {
+    // A closed connection has its queue until its task ends.
+    let (true, Some(session)) = (state.is_open(), &state.session) else {
+        return;
+    };
+    let mut requests = state.queue.resume();
+    if is_enabled(InjectedBug::ResentOutOfOrder) {
+        requests.reverse();
+    }
+    let mut resender = Resender {
+        batch,
+        client,
+        session,
+    };
+    let mut requests = requests.into_iter();
+    if !requests.all(|(request, body)| resender.resend(request, body).is_some()) {
+        state.kill();
+        state.wake();
+    }
+}
+
+/// Resends the requests of one connection. The methods return `None` if the role or the session has ended.
+struct Resender<'a, 'b> {
+    batch: &'b mut Batch<'a>,
+    client: &'b Arc<Client>,
+    session: &'b Session,
+}
+
+impl Resender<'_, '_> {
+    fn resend(&mut self, request: &mut Waiting, body: &[u8]) -> Option<()> {
+        let Stages {
+            context, finalize, ..
+        } = self.batch.stages;
+        match request {
+            Waiting::Sync {
+                xid,
+                body,
+                synced: false,
+                ..
+            } => self.sync(*xid, body)?,
+            Waiting::Write {
+                xid,
+                op,
+                number,
+                kept_ids,
+                ..
+            } => {
+                let ids = kept_ids.as_ref().expect("other writes close a connection");
+                let ephemeral_error = self.update_session(*op, body)?;
+                let audit_key = if context.role() == Role::Learner {
+                    *number = self.forward(*xid, *op, body, ids);
+                    i64::from(*number)
+                } else {
+                    self.prepare(*xid, *op, body, ids, ephemeral_error)?
+                };
+                if context.settings.audit {
+                    let key = (self.session.id, audit_key);
+                    finalize.audits.add(key, self.client, ids, *op, body);
+                }
+                context.stats.metrics.election_resent_writes.increment();
+            }
+            _ => {}
+        }
+        Some(())
+    }
+
+    fn sync(&mut self, xid: i32, body: &[u8]) -> Option<()> {
+        let Stages {
+            context, forwarder, ..
+        } = self.batch.stages;
+        if context.role() == Role::Learner {
+            let permit = context.limits.admission.charge(1, body.len());
+            forwarder.sync(self.client, self.session.id, xid, body, permit);
+            self.batch.forwarded = true;
+        } else {
+            forwarder.sync_here(self.client, self.batch.prep()?.last());
+            self.batch.syncs_here = true;
+        }
+        Some(())
+    }
+
+    /// Repeats what [`Forwarder::prepare_resend`] took back. Returns the error for creating an ephemeral, if any.
+    fn update_session(&mut self, op: Write, body: &[u8]) -> Option<Option<ErrorCode>> {
+        if op == Write::CloseSession {
+            self.session.begin_closing();
+        }
+        let upgrade = || local::upgrade_for(self.batch, self.session, op, body);
+        match self.session.is_local().then(upgrade) {
+            None | Some(Ok(())) => Some(None),
+            Some(Err(local::NoUpgrade::Refused(code))) => Some(Some(code)),
+            Some(Err(local::NoUpgrade::Ended)) => None,
+        }
+    }
+
+    /// Returns the write's new number.
+    fn forward(&mut self, xid: i32, op: Write, body: &[u8], ids: &[Id]) -> i32 {
+        let Stages {
+            context, forwarder, ..
+        } = self.batch.stages;
+        let number = forwarder.write(self.session.id, xid, op.code(), body, ids);
+        self.batch.forwarded = true;
+        let cost = Cost::of_write(&ops::Forwarding::of(op, body, ids), body, ids);
+        let admission = &context.limits.admission;
+        forwarder.hold_until_delivered(number, admission.charge(1, cost.forwarded_bytes(ids)));
+        number
+    }
+
+    /// On the member that has become leader. Returns the zxid of the write's transaction.
+    fn prepare(
+        &mut self,
+        xid: i32,
+        op: Write,
+        body: &[u8],
+        ids: &[Id],
+        ephemeral_error: Option<ErrorCode>,
+    ) -> Option<i64> {
+        let processor = self.batch.stages.prep;
+        let is_refused = processor.refuses(op, body, self.batch.waiting_bytes());
+        let refusal = self.batch.prep()?.refusal(self.session, Owner::Here);
+        let session_error = refusal
+            .filter(|_| op != Write::CloseSession)
+            .or(is_refused.then_some(ErrorCode::SYSTEM_ERROR));
+        self.batch.submit(Request {
+            session_error,
+            ephemeral_error: ephemeral_error.or(session_error),
+            cxid: xid & i32::MAX,
+            ids,
+            // The queue expects a transaction for each write.
+            is_remote: true,
+            completion: Completion::new(self.client.clone(), None),
+            ..Request::internal(self.session.id, op, body)
+        })?;
+        Some(self.batch.prep()?.last().0)
+    }
+}

@@ -1,0 +1,22 @@
+//! Tracks since which epoch every leader has fenced the sessions that moved.
+//!
+//! A member may resend a write only if the log would show that the write's session has moved (`pipeline::forward`). A
+//! Java leader logs no such fence, and may have served an epoch that the member never saw. So each leader announces in
+//! NEWLEADER the first epoch of an unbroken series of fencing leaders. Java has no counterpart.
+
+use base::ids::Epoch;
+
+use crate::election::Counting;
+use crate::role::Ctx;
+
+/// What a new leader of `epoch` announces. Call before the current epoch changes.
+pub(super) fn fenced_since(epoch: Epoch, counting: Counting, ctx: &Ctx<'_>) -> Option<Epoch> {
+    // An epoch serves only once it is the current epoch of a quorum, and no voter of the new leader's quorum is ahead
+    // of that leader. So no epoch has served since the leader's current one, unless voters have forgotten.
+    let after_current = Epoch(ctx.disk.current_epoch().0 + 1);
+    let since = match counting {
+        Counting::IntactVoters => ctx.disk.fenced_since.unwrap_or(after_current),
+        Counting::AllVoters | Counting::AnyQuorum => epoch,
+    };
+    ctx.config.fences_sessions.then_some(since)
+}
