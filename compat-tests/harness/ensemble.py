@@ -11,6 +11,8 @@ SETTINGS = {
     "tickTime": 500,
     "initLimit": 40,
     "syncLimit": 10,
+    # Longer than any syncLimit here, so that a starved machine causes no election. Java ignores the setting.
+    "election.failureTimeoutMs": 60000,
     "minSessionTimeout": 1000,
     "maxSessionTimeout": 60000,
     "DigestAuthenticationProvider.superDigest": SUPER_DIGEST,

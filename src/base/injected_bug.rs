@@ -73,6 +73,8 @@ injected_bugs! {
         SessionsForgotten,
         /// A learner does not report session touches to the leader, so live sessions expire.
         TouchesLost,
+        /// The sessions of a learner that falls silent expire by their last report, while the learner still responds.
+        SilentLearnerNotCredited,
         /// A server responds to its own clients' sync immediately.
         SyncIsARead,
         /// A session is closed as a local session while its upgrade is in flight (3471).

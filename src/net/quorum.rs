@@ -9,7 +9,9 @@ mod send_queue;
 
 use std::fmt;
 use std::io;
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -24,6 +26,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
+use tokio::time::MissedTickBehavior;
 
 use crate::fair_semaphore::FairSemaphore;
 use crate::peer_stream::{PeerSecurity, PeerStream};
@@ -40,7 +43,9 @@ const NOT_SENT_BYTES: u32 = 256 << 10;
 /// How often a link checks whether reading may resume under backpressure, or whether a missing chunk is available.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How often progress on a partial packet is reported.
-const PART_PAUSE: Duration = Duration::from_millis(250);
+const PART_PAUSE: Duration = Duration::from_millis(50);
+/// How often a keepalive is sent while packets wait for the log.
+const KEEPALIVE_PAUSE: Duration = Duration::from_millis(50);
 /// Limit on quorum port connections that have sent something: more than any ensemble has learners. At the limit, a new
 /// connection evicts a learner that is not served yet.
 const LEARNERS_MAX: usize = 1024;
@@ -96,6 +101,8 @@ pub struct Link {
     /// The connection slot, if a learner dialled this server.
     slot: Option<ConnectionSlot>,
     is_served: AtomicBool,
+    /// An encoded packet: see [`Link::keep_alive_with`].
+    keepalive: OnceLock<BytesMut>,
 }
 
 impl Link {
@@ -119,6 +126,22 @@ impl Link {
     /// Sets the server at the other end. Call once.
     pub fn belongs_to(&self, server: ServerId) {
         let _ = self.server.set(server);
+    }
+
+    /// From now on, sends this packet periodically while the queue waits for a chunk, so that a slow disk does not look
+    /// like a dead server. All later chunks must consist of whole packets.
+    pub fn keep_alive_with(&self, packet: impl FnOnce() -> QuorumPacket) {
+        self.keepalive.get_or_init(|| {
+            let mut bytes = BytesMut::new();
+            packet().encode(&mut bytes);
+            bytes
+        });
+    }
+
+    /// Whether bytes are waiting in the socket.
+    pub fn has_unread(&self) -> bool {
+        let peeked = SockRef::from(self.stream.tcp()).peek(&mut [MaybeUninit::uninit()]);
+        peeked.is_ok_and(|bytes| bytes > 0)
     }
 
     async fn evicted(&self) {
@@ -333,6 +356,7 @@ impl Links {
             server: OnceLock::new(),
             slot,
             is_served: AtomicBool::new(false),
+            keepalive: OnceLock::new(),
         });
         events.up(&link);
         let read = async {
@@ -373,6 +397,7 @@ impl Links {
                 queue.is_busy = !queue.is_drained();
                 queue.pop()
             };
+            let keepalive = link.keepalive.get().map(|packet| &packet[..]);
             let (written, sent) = match item {
                 None => {
                     link.more.notified().await;
@@ -386,13 +411,15 @@ impl Links {
                 Some(Item::Stubs(mut batch, _)) => {
                     let bytes = batch.bytes.len();
                     let chunks = (self.fill_stubs)(batch.bytes.split());
-                    let writing = self.write_chunks(&mut output, link.remote, chunks, silence);
+                    let writing =
+                        self.write_chunks(&mut output, link.remote, keepalive, chunks, silence);
                     let written = writing.await;
                     link.record_wait(&batch);
                     (written, bytes)
                 }
                 Some(Item::Chunks(chunks)) => {
-                    let writing = self.write_chunks(&mut output, link.remote, chunks, silence);
+                    let writing =
+                        self.write_chunks(&mut output, link.remote, keepalive, chunks, silence);
                     (writing.await, 0)
                 }
             };
@@ -408,18 +435,32 @@ impl Links {
         &self,
         output: &mut (impl AsyncWriteExt + Unpin),
         remote: SocketAddr,
+        keepalive: Option<&[u8]>,
         mut chunks: Box<dyn Chunks>,
         silence: Duration,
     ) -> io::Result<()> {
         let mut buffer = BytesMut::new();
+        let mut keepalives = tokio::time::interval(KEEPALIVE_PAUSE);
+        keepalives.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        keepalives.reset();
         loop {
-            let made = self.chunk_permits.run(remote.ip(), move || {
+            let mut making = pin!(self.chunk_permits.run(remote.ip(), move || {
                 buffer.clear();
                 let more = chunks.next(&mut buffer);
                 (chunks, buffer, more)
-            });
+            }));
+            let made = loop {
+                let Some(keepalive) = keepalive else {
+                    break making.await;
+                };
+                tokio::select! {
+                    biased;
+                    _ = keepalives.tick() => within(silence, output.write_all(keepalive)).await?,
+                    made = &mut making => break made,
+                }
+            };
             let more;
-            (chunks, buffer, more) = made.await?;
+            (chunks, buffer, more) = made?;
             let more = more?;
             if more && buffer.is_empty() {
                 tokio::time::sleep(POLL_INTERVAL).await;

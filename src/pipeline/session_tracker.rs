@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use base::ids::{LinkId, SessionId};
+use base::injected_bug::{InjectedBug, is_enabled};
 use datatree::ops::Write;
 use datatree::session::{Owner, Session};
 
@@ -44,6 +45,7 @@ impl SessionTracker<'_> {
         let Some(session) = context.sessions.get(id) else {
             return;
         };
+        session.mark_reported(link, context.now_ms());
         if session.has_other_owner(Owner::Link(link)) {
             context.sessions.touch(&session, context.now_ms());
         } else {
@@ -53,9 +55,23 @@ impl SessionTracker<'_> {
     }
 
     /// An observer reported a session as alive to this follower, which relays the report to the leader.
-    pub fn relay_touch(self, id: SessionId) {
+    pub fn relay_touch(self, link: LinkId, id: SessionId) {
         if let Some(session) = self.0.context.sessions.get(id) {
+            session.mark_reported(link, self.0.context.now_ms());
             self.0.forwarder.touched(&session);
+        }
+    }
+
+    /// The learner on that link has fallen silent, and responds to its clients until its lease ends. A client that is
+    /// active meanwhile gives up later than its last reported touch expires, so the learner's sessions are touched now.
+    /// Only a report makes a session eligible, so a link that flaps cannot keep a dead session alive.
+    pub fn touch_sessions_of(self, link: LinkId) {
+        if is_enabled(InjectedBug::SilentLearnerNotCredited) {
+            return;
+        }
+        let now_ms = self.0.context.now_ms();
+        for session in self.0.context.sessions.reported_on(link, now_ms) {
+            self.touch_session(&session, now_ms);
         }
     }
 

@@ -14,6 +14,7 @@ mod data;
 pub mod election;
 pub mod hand_over;
 pub mod identity;
+pub mod lease;
 pub mod membership;
 pub mod quorum;
 pub mod tree_check;

@@ -156,9 +156,21 @@ impl QuorumPeer {
         {
             return;
         }
+        self.send_touches(&self.pipeline.forwarder.take_touched());
+    }
+
+    /// Call when a learner starts to serve. Its lease may be renewed before the next ping, and covers only the sessions
+    /// that the leader knows to be here.
+    pub(super) fn report_held_sessions(&self) {
         let touched = self.pipeline.forwarder.take_touched();
+        if !touched.is_empty() {
+            self.send_touches(&touched);
+        }
+    }
+
+    fn send_touches(&self, touched: &[(SessionId, i32)]) {
         self.with_upstream(|link| {
-            link.send(&ping_response(Zxid(NO_ZXID), &touched));
+            link.send(&ping_response(Zxid(NO_ZXID), touched));
             link.flush();
         });
     }
@@ -188,7 +200,9 @@ impl QuorumPeer {
             PacketKind::PING => {
                 for touch in Touch::decode_all(packet)? {
                     let session = SessionId(touch.session_id);
-                    self.pipeline.session_tracker().relay_touch(session);
+                    self.pipeline
+                        .session_tracker()
+                        .relay_touch(observer.id, session);
                 }
             }
             PacketKind::REVALIDATE => {

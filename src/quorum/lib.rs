@@ -33,6 +33,7 @@ mod shutdown;
 mod start;
 mod status;
 mod sync_stream;
+mod timer;
 mod times;
 mod tree_check;
 pub mod view;
@@ -46,7 +47,7 @@ use std::time::{Duration, Instant};
 use acks::Acks;
 use base::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::locks::{Mutex, RwLock};
+use base::locks::{Condvar, Mutex, MutexGuard, RwLock};
 use base::memory::Reservation;
 use base::metrics::DetailedSummary;
 use combining_lock::CombiningLock;
@@ -68,14 +69,15 @@ use pipeline::forward::Term;
 use pipeline::prep::{LogJob, Wake};
 use pipeline::role::Role;
 use pipeline::{Pipeline, wall_ms};
+use proto::lease::Lease;
 use proto::membership::change::Limits;
-use proto::quorum::{PacketKind, QuorumPacket};
+use proto::quorum::{NO_ZXID, PacketKind, QuorumPacket};
 pub use start::{election_config, forget_initialize};
 pub use status::MemberView;
 use storage::{Epochs, LogHandle, Purge, State, StoreDirs};
 use times::ElectionTimes;
 use tokio::runtime;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 use zab::quorum::is_quorum;
 use zab::{Input, Mark, Output, Peer, Status, Timestamp, Txn, Write};
 
@@ -144,8 +146,9 @@ pub struct QuorumPeer {
     /// The client ports, for logging and reconfiguration. Set by [`QuorumPeer::begin`].
     listeners: OnceLock<Box<dyn Listeners>>,
     runtime: runtime::Handle,
-    timer: Notify,
     hand_over_results: Mutex<hand_over::Results>,
+    /// Wakes the timer thread. Used with the core.
+    timer: Condvar,
     /// Set at shutdown.
     leaving: AtomicBool,
     /// Set while this server is an observer, and therefore sends no ACKs.
@@ -173,7 +176,7 @@ struct Core {
     masters: Masters,
     /// The link on which each learner has last served under this role.
     last_links: BTreeMap<ServerId, LinkId>,
-    /// When the timer task wakes next.
+    /// When the timer thread wakes next.
     wake_at: Option<Timestamp>,
     /// The timer that starts read-only mode if no leader is found in time.
     read_only_timer: Option<tokio::task::AbortHandle>,
@@ -186,6 +189,8 @@ struct Core {
     leading_since: Option<Instant>,
     /// When this server last responded to a ping from the leader.
     pinged_at: Option<Instant>,
+    /// The value of [`Peer::contact`] that the pipeline has.
+    contact: Option<Timestamp>,
     times: ElectionTimes,
     acks: Acks,
     extended: ExtensionState,
@@ -199,6 +204,7 @@ enum DeferredAction {
     Deliver(Zxid),
     /// Consecutive packets of one link.
     Forwarded(LinkId, Vec<QuorumPacket>),
+    Silent(LinkId),
     SyncedHere,
     Term(Term),
     Relinked {
@@ -342,7 +348,16 @@ impl QuorumPeer {
     }
 
     /// Releases the core lock, flushes the links, and runs the deferred actions.
-    fn finish(self: &Arc<Self>, mut core: base::locks::MutexGuard<'_, Core>) {
+    fn finish(self: &Arc<Self>, core: MutexGuard<'_, Core>) {
+        self.finish_with(core, QuorumPeer::run_deferred);
+    }
+
+    fn finish_with(self: &Arc<Self>, mut core: MutexGuard<'_, Core>, run_deferred: fn(&Arc<Self>)) {
+        let contact = core.peer.contact();
+        if std::mem::replace(&mut core.contact, contact) != contact {
+            let instant = |at: Timestamp| self.began + Duration::from_millis(at.0);
+            self.pipeline.gate.set_quorum_contact(contact.map(instant));
+        }
         self.append(&mut core);
         let proposal_bytes = core.peer.proposal_bytes();
         core.proposals_charge.resize_in_steps(proposal_bytes);
@@ -368,7 +383,7 @@ impl QuorumPeer {
             self.timer.notify_one();
         }
         if has_deferred {
-            self.run_deferred();
+            run_deferred(self);
         }
         if wake == Wake::WriteHere {
             self.pipeline.sync.schedule_flush_nonblocking(wake);
@@ -380,9 +395,13 @@ impl QuorumPeer {
         let is_more_left = || !self.core.lock().deferred.is_empty();
         let do_one = |action| self.do_one(action);
         if self.deferred.run(swap, is_more_left, do_one) {
-            let member = self.clone();
-            self.runtime.spawn(async move { member.run_deferred() });
+            self.run_deferred_later();
         }
+    }
+
+    fn run_deferred_later(self: &Arc<Self>) {
+        let member = self.clone();
+        self.runtime.spawn(async move { member.run_deferred() });
     }
 
     fn do_one(self: &Arc<Self>, action: DeferredAction) {
@@ -393,6 +412,7 @@ impl QuorumPeer {
                 }
             }
             DeferredAction::Forwarded(link, packets) => self.handle_forwarded(link, packets),
+            DeferredAction::Silent(link) => self.pipeline.session_tracker().touch_sessions_of(link),
             DeferredAction::SyncedHere => self.pipeline.synced_here(),
             DeferredAction::Term(term) => self.pipeline.forwarder.set_term(term),
             DeferredAction::Relinked { old, new } => self.relink(old, new),
@@ -421,6 +441,7 @@ impl QuorumPeer {
                 *self.upstream.write() = self.link(upstream);
                 self.show_configuration();
                 self.pipeline.learn(epoch);
+                self.report_held_sessions();
                 // The leader's sessions now apply, not those from the backup.
                 self.forget_restore();
                 let status = self.core.lock().peer.status();
@@ -533,6 +554,11 @@ impl QuorumPeer {
                     learner.mark_served();
                     self.note_learner(core, link);
                 }
+                if packet.kind == PacketKind::LEASE
+                    && let Some(learner) = self.unflushed(core, link)
+                {
+                    learner.keep_alive_with(Lease::keepalive);
+                }
                 self.send(core, link, &packet);
             }
             Output::SendHistory {
@@ -568,6 +594,7 @@ impl QuorumPeer {
                     .deferred
                     .push_back(DeferredAction::Forwarded(link, vec![packet])),
             },
+            Output::Silent(link) => core.deferred.push_back(DeferredAction::Silent(link)),
             Output::SyncedHere => core.deferred.push_back(DeferredAction::SyncedHere),
             Output::MeasureTree(zxid) => core.deferred.push_back(DeferredAction::MeasureTree(zxid)),
             Output::ProposeEmpty => core.deferred.push_back(DeferredAction::ProposeEmpty),
@@ -576,6 +603,7 @@ impl QuorumPeer {
             Output::HandOverRefused { why, ticket } => {
                 self.hand_over_results.lock().refused(ticket, why);
             }
+            Output::AnswerPing(_, Zxid(NO_ZXID)) if is_enabled(InjectedBug::LinkWaitsForDisk) => {}
             Output::AnswerPing(link, zxid) => {
                 core.pinged_at = Some(Instant::now());
                 let touched = self.pipeline.forwarder.take_touched();
@@ -691,27 +719,6 @@ impl QuorumPeer {
         }
         core.unflushed.push(self.link(link)?);
         core.unflushed.last()
-    }
-
-    /// Ticks the state machine at each deadline.
-    pub async fn run_timer(self: Arc<Self>) {
-        while !self.leaving.load(Ordering::Relaxed) {
-            let wait = {
-                let mut core = self.core.lock();
-                core.wake_at = core.peer.deadline();
-                core.wake_at.map(|at| at.0.saturating_sub(self.now().0))
-            };
-            let until = async {
-                match wait {
-                    Some(ms) => tokio::time::sleep(Duration::from_millis(ms)).await,
-                    None => std::future::pending().await,
-                }
-            };
-            tokio::select! {
-                () = until => self.input(Input::Tick),
-                () = self.timer.notified() => {}
-            }
-        }
     }
 }
 

@@ -36,6 +36,7 @@ impl QuorumPeer {
         self.leaving.store(true, Ordering::Relaxed);
         let began = Instant::now();
         let mut core = self.core.lock();
+        self.timer.notify_one();
         let mut behind = self.followers_behind(&core);
         for server in &behind {
             tracing::info!("waiting for server {server} to log what is committed");

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use base::atomic_file;
 use base::ids::{Epoch, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
-use base::locks::{Mutex, RwLock};
+use base::locks::{Condvar, Mutex, RwLock};
 use config::Config;
 use net::election::{ElectionInbox, ElectionNet, ElectionNetConfig};
 use net::peer_auth::PeerAuth;
@@ -20,8 +20,7 @@ use pipeline::prep::Wake;
 use proto::membership::change;
 use storage::snapshot::Limits;
 use storage::{Epochs, LogHandle};
-use tokio::sync::Notify;
-use zab::{Durable, Input, LogShape, Peer, PeerConfig, Status, Timestamp};
+use zab::{Durable, Heartbeat, Input, LogShape, Peer, PeerConfig, Status, Timestamp};
 
 use crate::acks::Acks;
 use crate::combining_lock::CombiningLock;
@@ -45,12 +44,14 @@ const HISTORY_SENT_MAX: u64 = 100_000;
 /// The settings of the ZAB state machine.
 pub(super) fn peer_config(config: &Config, id: ServerId) -> PeerConfig {
     let ensemble = &config.ensemble;
+    let heartbeat = Heartbeat::with_timeout(ensemble.failure_timeout_ms.into());
     PeerConfig {
         id,
         tick_ms: u64::from(config.tick_ms),
         init_limit: u64::from(ensemble.init_limit_ticks),
         sync_limit: u64::from(ensemble.sync_limit_ticks),
         connect_limit: u64::from(ensemble.connect_to_leader_limit_ticks.unwrap_or(0)),
+        heartbeat: ensemble.seamless_elections.then_some(heartbeat),
         min_notification_ms: u64::from(ensemble.election.notification_ms_min),
         max_notification_ms: u64::from(ensemble.election.notification_ms_max),
         finalize_wait_ms: FINALIZE_WAIT_MS,
@@ -284,6 +285,7 @@ impl QuorumPeer {
                 has_log_jobs: false,
                 leading_since: None,
                 pinged_at: None,
+                contact: None,
                 times: ElectionTimes::begin(&pipeline.stats.metrics),
                 acks: Acks::new(config.ensemble.ack_logging_frequency),
                 deserted: 0,
@@ -307,8 +309,8 @@ impl QuorumPeer {
             config_files: config_files.map(Mutex::new),
             listeners: OnceLock::new(),
             runtime: tokio::runtime::Handle::current(),
-            timer: Notify::new(),
             hand_over_results: Mutex::default(),
+            timer: Condvar::new(),
             leaving: AtomicBool::new(false),
             observes: AtomicBool::new(false),
             began,
@@ -343,7 +345,7 @@ impl QuorumPeer {
         self.report_exclusion(&mut self.core.lock());
         self.reset_read_only_timer(&mut self.core.lock(), Status::Looking);
         self.input(Input::Tick);
-        self.runtime.spawn(self.clone().run_timer());
+        self.start_timer();
     }
 
     /// Applies what was known to be committed before the restart. A leader needs a quorum to commit the rest, and a

@@ -102,6 +102,8 @@ async fn member_of(
     net::election::ElectionInbox,
     JoinHandle<Result<Log, StorageError>>,
 ) {
+    // A starved test must not look like a failed member.
+    let zoo_cfg = format!("election.failureTimeoutMs=1000000\n{zoo_cfg}");
     std::fs::write(dir.join("zoo.cfg"), zoo_cfg).unwrap();
     std::fs::write(dir.join("myid"), "1").unwrap();
     let loaded = Config::load(&dir.join("zoo.cfg"), &SystemProperties::default());
@@ -364,7 +366,7 @@ async fn follower_sends_touches_when_pings_are_late() {
     let session = SessionId(7);
     pipeline.sessions().track(session, 4000, 0);
     let tells = |follower: &Follower| {
-        pipeline.session_tracker().relay_touch(session);
+        pipeline.session_tracker().relay_touch(LinkId(9), session);
         follower.member.send_heartbeat_if_due();
     };
     tells(&follower);

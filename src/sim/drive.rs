@@ -51,6 +51,7 @@ impl World {
             init_limit: scenario.init_limit,
             sync_limit: scenario.sync_limit,
             connect_limit: 0,
+            heartbeat: None,
             min_notification_ms: 100,
             max_notification_ms: 1000,
             finalize_wait_ms: 50,

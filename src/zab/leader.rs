@@ -15,6 +15,7 @@
 
 mod broadcast;
 mod hand_over;
+mod heartbeats;
 mod injected_bugs;
 mod joining;
 mod liveness;
@@ -42,6 +43,7 @@ use crate::{LearnerStatus, Mark, Output, PeerConfig, Timestamp, Txn, Write, iden
 pub(super) struct Leader {
     id: ServerId,
     phase: Phase,
+    elected_at: Timestamp,
     /// When the phase began.
     since: Timestamp,
     /// The new epoch, above every known accepted epoch. Fixed once a quorum has reported its accepted epochs.
@@ -79,6 +81,9 @@ pub(super) struct Leader {
     /// When to check the learners next. Checks run twice per tick.
     next_pass: Timestamp,
     passes: u64,
+    /// `None` until this server serves, and without heartbeats.
+    next_heartbeat: Option<Timestamp>,
+    heartbeats_without_quorum: u64,
     anonymous: i64,
 }
 
@@ -119,6 +124,7 @@ impl Leader {
         Leader {
             id,
             phase: Phase::CollectingEpochs,
+            elected_at: ctx.now,
             since: ctx.now,
             epoch: Epoch(ctx.disk.accepted_epoch().max(floor).0 + 1 + skipped),
             credentials: (ctx.disk.current_epoch(), history),
@@ -141,6 +147,8 @@ impl Leader {
             pinged: 0,
             next_pass: ctx.now.after(ctx.config.tick_ms / 2),
             passes: 0,
+            next_heartbeat: None,
+            heartbeats_without_quorum: 0,
             anonymous: 0,
         }
     }
@@ -178,7 +186,8 @@ impl Leader {
     pub(super) fn deadline(&self, config: &PeerConfig) -> Timestamp {
         let gives_up_at = self.gives_up_at(config).into_iter();
         let gives_up_at = gives_up_at.chain(self.hand_over.as_ref().map(HandOver::deadline));
-        gives_up_at.fold(self.next_pass, Timestamp::min)
+        let deadlines = gives_up_at.chain(self.next_heartbeat);
+        deadlines.fold(self.next_pass, Timestamp::min)
     }
 
     /// When to give up for lack of a quorum. `None` while serving, and while a voter is receiving a snapshot or
@@ -205,13 +214,16 @@ impl Leader {
     }
 
     pub(super) fn down(&mut self, link: LinkId, ctx: &mut Ctx<'_>) -> Result<(), End> {
-        self.forget(link);
+        self.forget(link, ctx);
         self.resolve_id_conflicts(ctx)?;
         self.end(ctx)
     }
 
-    fn forget(&mut self, link: LinkId) {
-        self.links_changed |= self.links.remove(&link).is_some();
+    fn forget(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+        if let Some(learner) = self.links.remove(&link) {
+            self.links_changed = true;
+            learner.end(ctx.out);
+        }
         self.syncs.forget(link);
     }
 
@@ -219,7 +231,7 @@ impl Leader {
         if let Some(learner) = self.links.get(&link) {
             tracing::warn!("closing the connection to {learner}: {why}");
         }
-        self.forget(link);
+        self.forget(link, ctx);
         ctx.out.push(Output::Close(link));
     }
 
@@ -259,6 +271,7 @@ impl Leader {
                     // A PING without a zxid is not a ping response. It only reports live sessions.
                     if packet.kind == PacketKind::PING && packet.zxid != NO_ZXID {
                         self.received(link, Zxid(packet.zxid), ctx.now);
+                        self.heartbeat_answered(link, ctx);
                         self.ping_answered(link, ctx);
                     }
                     ctx.out.push(Output::Forwarded(link, packet));
@@ -393,6 +406,7 @@ impl Leader {
             ctx.configs.commit(config, ctx.disk, ctx.out);
             self.hand_over(designated, ctx);
         }
+        self.start_heartbeats(ctx);
         let epoch = self.epoch;
         ctx.out.push(Output::Serve {
             epoch,
@@ -408,6 +422,7 @@ impl Leader {
         if gives_up_at.is_some_and(|at| at <= ctx.now) {
             return End::look("too few servers have joined in time");
         }
+        self.heartbeat(ctx)?;
         if ctx.now >= self.next_pass {
             self.next_pass = ctx.now.after(ctx.config.tick_ms / 2);
             self.passes += 1;

@@ -12,6 +12,7 @@
 //! everything received during synchronisation is logged before NEWLEADER is acknowledged (ZOOKEEPER-3911).
 
 mod discovery;
+mod heartbeats;
 mod syncing;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
@@ -22,6 +23,7 @@ use syncing::{Comparison, Sync};
 
 use crate::disk::Disk;
 use crate::follower::Follower;
+use crate::heartbeat::Monitor;
 use crate::observer::Observer;
 use crate::observer_master::ObserverMaster;
 use crate::role::{Ctx, End, packet_out_of_place, simple};
@@ -38,6 +40,10 @@ pub(super) struct Learner {
     is_upstream_ferrokeeper: bool,
     /// When the leader was last heard from.
     heard_at: Timestamp,
+    /// Present once the leader has announced heartbeats.
+    monitor: Option<Monitor>,
+    /// This server and another voter have each suspected the leader.
+    is_leader_doubted: bool,
     phase: Phase,
     /// The configuration that the leader proposed last.
     reconfig: Option<(Zxid, Membership)>,
@@ -90,6 +96,8 @@ impl Learner {
             link: None,
             is_upstream_ferrokeeper: false,
             heard_at: ctx.now,
+            monitor: None,
+            is_leader_doubted: false,
             phase: Phase::Dialling,
             reconfig: None,
             observers: None,
@@ -125,17 +133,24 @@ impl Learner {
         observers.map_or(0, ObserverMaster::proposal_bytes)
     }
 
-    pub(super) fn heard(&mut self, link: LinkId, now: Timestamp) {
+    pub(super) fn heard(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
         match &mut self.observers {
-            _ if self.link == Some(link) => self.heard_at = now,
-            Some(observers) => observers.heard(link, now),
+            _ if self.link == Some(link) => self.heard_from_leader(ctx),
+            Some(observers) => observers.heard(link, ctx.now),
             None => {}
+        }
+    }
+
+    fn heard_from_leader(&mut self, ctx: &mut Ctx<'_>) {
+        self.heard_at = ctx.now;
+        if let Some(monitor) = &mut self.monitor {
+            monitor.heard(ctx);
         }
     }
 
     /// The leader responded to a sync from an observer that this follower serves.
     pub(super) fn synced(&mut self, observer: LinkId, ctx: &mut Ctx<'_>) {
-        self.heard_at = ctx.now;
+        self.heard_from_leader(ctx);
         if let Some(observers) = &mut self.observers {
             observers.answered(observer, ctx);
         }
@@ -182,7 +197,8 @@ impl Learner {
     pub(super) fn deadline(&self, config: &crate::PeerConfig) -> Option<Timestamp> {
         let of_observers = self.observers.as_ref().map(ObserverMaster::deadline);
         let silent_at = self.silent_at(config).into_iter();
-        silent_at.chain(of_observers).min()
+        let of_heartbeats = self.heartbeat_deadline(config);
+        silent_at.chain(of_observers).chain(of_heartbeats).min()
     }
 
     fn silent_at(&self, ctx: &crate::PeerConfig) -> Option<Timestamp> {
@@ -208,6 +224,7 @@ impl Learner {
             Some(at) if at <= ctx.now => return End::look("nothing heard from the leader"),
             _ => {}
         }
+        self.check_heartbeats(ctx)?;
         if let Some(observers) = &mut self.observers {
             observers.tick(ctx);
         }
@@ -229,7 +246,7 @@ impl Learner {
             End::look("the connection to the leader is lost")
         } else {
             if let Some(observers) = &mut self.observers {
-                observers.down(link);
+                observers.down(link, ctx);
             }
             Ok(())
         }
@@ -261,6 +278,9 @@ impl Learner {
             if let Some(observers) = &mut self.observers {
                 observers.packet(link, packet, ctx);
             }
+            return Ok(());
+        }
+        if self.monitor_packet(&packet, ctx) {
             return Ok(());
         }
         self.heard_at = ctx.now;

@@ -19,8 +19,10 @@ use proto::identity::Trailer;
 use proto::quorum::{PacketKind, QuorumPacket};
 
 use crate::disk::Disk;
+use crate::heartbeat::Grantor;
+use crate::role::{Ctx, simple};
 use crate::sync_plan::SyncPlan;
-use crate::{PeerConfig, Timestamp};
+use crate::{Output, PeerConfig, Timestamp};
 
 #[derive(Debug)]
 pub(super) struct LearnerLink {
@@ -29,6 +31,8 @@ pub(super) struct LearnerLink {
     pub(super) is_observer: bool,
     /// When the learner was last heard from.
     pub(super) heard: Timestamp,
+    /// When the learner's bytes were last seen waiting in the socket.
+    pub(super) unread_at: Timestamp,
     pub(super) accepted_at: Timestamp,
     /// The number of log ranges and snapshots being sent to the learner, which is silent until they arrive. The driver
     /// monitors their progress.
@@ -44,6 +48,8 @@ pub(super) struct LearnerLink {
     pub(super) trailer: Option<Trailer>,
     /// [`Disk::record_changes`] when the learner was last sent this server's trailer.
     record_sent: u64,
+    /// Present while the learner is live and gets heartbeats.
+    pub(super) grantor: Option<Grantor>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +85,7 @@ impl LearnerLink {
             server: ServerId(i64::MIN),
             is_observer: false,
             heard: now,
+            unread_at: now,
             accepted_at: now,
             receiving: 0,
             answered: 0,
@@ -86,6 +93,34 @@ impl LearnerLink {
             conflict_since: None,
             trailer: None,
             record_sent: 0,
+            grantor: None,
+        }
+    }
+
+    /// Call just before UPTODATE.
+    pub(super) fn start_heartbeats(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+        let (heartbeat, takes_leases) = (ctx.config.heartbeat, self.trailer.is_some());
+        self.grantor =
+            heartbeat.map(|heartbeat| Grantor::start(link, takes_leases, heartbeat, ctx));
+    }
+
+    pub(super) fn renew_lease(&mut self, contact: Timestamp, ctx: &mut Ctx<'_>) {
+        if let Some(grantor) = &mut self.grantor {
+            grantor.renew(contact, ctx);
+        }
+    }
+
+    pub(super) fn ping(&mut self, link: LinkId, zxid: Zxid, ctx: &mut Ctx<'_>) {
+        if let Some(grantor) = &mut self.grantor {
+            grantor.pinged(ctx.now);
+        }
+        ctx.send(link, self.stamped(simple(PacketKind::PING, zxid), ctx.disk));
+    }
+
+    /// The link has ended, and the role goes on.
+    pub(super) fn end(self, out: &mut Vec<Output>) {
+        if let Some(mut grantor) = self.grantor {
+            grantor.report_silence(out);
         }
     }
 

@@ -16,6 +16,7 @@ mod disk;
 pub mod election;
 mod fencing;
 mod follower;
+mod heartbeat;
 pub mod identity;
 mod leader;
 mod learner;
@@ -35,6 +36,7 @@ pub mod vote;
 use std::collections::VecDeque;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
+pub use heartbeat::Heartbeat;
 pub use log_shape::LogShape;
 pub use peer::{Peer, TreeVerdict};
 pub use proto::Txn;
@@ -53,6 +55,11 @@ impl Timestamp {
     pub fn after(self, ms: u64) -> Timestamp {
         Timestamp(self.0.saturating_add(ms))
     }
+
+    /// 0 if `earlier` is later.
+    pub fn ms_since(self, earlier: Timestamp) -> u64 {
+        self.0.saturating_sub(earlier.0)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -64,6 +71,8 @@ pub struct PeerConfig {
     pub sync_limit: u64,
     /// `connectToLearnerMasterLimit`. If 0, `init_limit` applies.
     pub connect_limit: u64,
+    /// `None`: failures are detected as in ZooKeeper, after `sync_limit`.
+    pub heartbeat: Option<Heartbeat>,
     pub min_notification_ms: u64,
     pub max_notification_ms: u64,
     /// How long an election waits for better votes after it has a quorum.
@@ -139,6 +148,8 @@ pub enum Input {
     Synced(LinkId),
     /// Part of a packet arrived. A large packet may take longer to arrive than the timeout for a silent server.
     Heard(LinkId),
+    /// Bytes are waiting in the link's socket, so the other end is not silent. Pass this in before each [`Input::Tick`].
+    Unread(LinkId),
     /// The connection ended. Also allowed after [`Output::Close`].
     Down(LinkId),
     /// Serving leader: one or more new transactions from prep, contiguous with the earlier ones. Ignored if this server
@@ -225,8 +236,12 @@ pub enum Output {
     /// - Learner, only after [`Output::Serve`]: the leader's SYNC or REVALIDATE response. A SYNC comes after the
     ///   Deliver that it waits for, and before any later one.
     Forwarded(LinkId, QuorumPacket),
-    /// Learner: respond with a PING that carries this zxid and the live sessions.
+    /// Learner: respond with a PING that carries this zxid and the live sessions. The zxid is -1 if no ping has arrived
+    /// for a while.
     AnswerPing(LinkId, Zxid),
+    /// Leader or observer master: a learner with a lease has stopped responding, or its link has ended. The learner may
+    /// still respond to clients, so touch the sessions that it has reported recently.
+    Silent(LinkId),
     /// The role changed. This is the first output of the new role. A former leader closes its quorum port, and a new
     /// leader opens the port before anything else. Clients are not served until [`Output::Serve`]. Each link of the
     /// previous role gets its own [`Output::Close`].

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
 use base::injected_bug::{InjectedBug, is_enabled};
-use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind, QuorumPacket};
+use proto::quorum::{LearnerInfo, NO_ZXID, PROTOCOL_VERSION, PacketKind, QuorumPacket};
 
 use super::pop_if;
 use crate::learner_link::{
@@ -41,6 +41,8 @@ pub(super) struct ObserverMaster {
     syncs: VecDeque<(Zxid, LinkId)>,
     /// When to check the observers next. Checks run twice per tick.
     next_pass: Timestamp,
+    /// `None` until an observer is live, and if this server has no lease to pass on.
+    next_heartbeat: Option<Timestamp>,
     anonymous: i64,
 }
 
@@ -59,12 +61,14 @@ impl ObserverMaster {
             activated: None,
             syncs: VecDeque::new(),
             next_pass: ctx.now.after(ctx.config.tick_ms / 2),
+            next_heartbeat: None,
             anonymous: 0,
         }
     }
 
     pub(super) fn deadline(&self) -> Timestamp {
-        self.next_pass
+        let next_heartbeat = self.next_heartbeat.into_iter();
+        next_heartbeat.fold(self.next_pass, Timestamp::min)
     }
 
     pub(super) fn learners(&self) -> impl Iterator<Item = LearnerStatus> {
@@ -86,8 +90,10 @@ impl ObserverMaster {
         self.links.insert(link, LearnerLink::new(ctx.now));
     }
 
-    pub(super) fn down(&mut self, link: LinkId) {
-        self.links.remove(&link);
+    pub(super) fn down(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+        if let Some(observer) = self.links.remove(&link) {
+            observer.end(ctx.out);
+        }
     }
 
     pub(super) fn close(self, out: &mut Vec<Output>) {
@@ -97,6 +103,7 @@ impl ObserverMaster {
     fn disconnect(&mut self, link: LinkId, why: &str, ctx: &mut Ctx<'_>) {
         if let Some(observer) = self.links.remove(&link) {
             tracing::warn!("closing the connection to {observer}: {why}");
+            observer.end(ctx.out);
         }
         ctx.out.push(Output::Close(link));
     }
@@ -239,6 +246,14 @@ impl ObserverMaster {
             Phase::Syncing { position, .. } => self.synced(link, position, &packet, ctx),
             Phase::Live { .. } => match packet.kind {
                 PacketKind::REQUEST | PacketKind::REVALIDATE | PacketKind::PING => {
+                    if packet.kind == PacketKind::PING
+                        && packet.zxid != NO_ZXID
+                        && let Some(grantor) = &mut observer.grantor
+                        && let Some(contact) = ctx.detector.contact()
+                        && grantor.responded(ctx.now)
+                    {
+                        grantor.renew(contact, ctx);
+                    }
                     ctx.out.push(Output::Forwarded(link, packet));
                     Ok(())
                 }
@@ -411,6 +426,12 @@ impl ObserverMaster {
         if packet.kind != PacketKind::ACK || Zxid(packet.zxid) != Zxid::new(self.epoch, 0) {
             return Err(format!("{} instead of the ACK of NEWLEADER", packet.kind));
         }
+        if ctx.detector.contact().is_some()
+            && let Some(observer) = self.links.get_mut(&link)
+        {
+            observer.start_heartbeats(link, ctx);
+            self.next_heartbeat = Some(ctx.now);
+        }
         self.send_stamped(link, QuorumPacket::new(PacketKind::UPTODATE, -1), ctx);
         self.inform(link, position, self.told, ctx);
         if let Some(observer) = self.links.get_mut(&link) {
@@ -423,6 +444,7 @@ impl ObserverMaster {
     }
 
     pub(super) fn tick(&mut self, ctx: &mut Ctx<'_>) {
+        self.heartbeat(ctx);
         if ctx.now < self.next_pass {
             return;
         }
@@ -436,8 +458,25 @@ impl ObserverMaster {
             self.disconnect(link, "read timed out", ctx);
         }
         self.resolve_id_conflicts(ctx);
-        for link in self.links_where(LearnerLink::is_pinged) {
-            self.send_stamped(link, simple(PacketKind::PING, self.told), ctx);
+        self.ping(LearnerLink::is_pinged, ctx);
+    }
+
+    /// Passes this server's lease on to the observers. See [`crate::heartbeat`].
+    fn heartbeat(&mut self, ctx: &mut Ctx<'_>) {
+        if self.next_heartbeat.is_some_and(|at| at <= ctx.now)
+            && let Some((heartbeat, contact)) = ctx.config.heartbeat.zip(ctx.detector.contact())
+        {
+            self.next_heartbeat = Some(ctx.now.after(heartbeat.interval_ms));
+            for observer in self.links.values_mut() {
+                observer.renew_lease(contact, ctx);
+            }
+            self.ping(LearnerLink::is_live, ctx);
+        }
+    }
+
+    fn ping(&mut self, whom: impl Fn(&LearnerLink) -> bool, ctx: &mut Ctx<'_>) {
+        for (link, observer) in self.links.iter_mut().filter(|(_, observer)| whom(observer)) {
+            observer.ping(*link, self.told, ctx);
         }
     }
 

@@ -23,6 +23,7 @@ pub use tree_check::TreeVerdict;
 use crate::configs::Configs;
 use crate::disk::Disk;
 use crate::election::{Candidacy, Election, ElectionSettings, Outcome};
+use crate::heartbeat::FailureDetector;
 use crate::leader::{Leader, Requester};
 use crate::learner::Learner;
 use crate::recovery;
@@ -39,6 +40,7 @@ pub struct Peer {
     disk: Disk,
     configs: Configs,
     election: Election,
+    detector: FailureDetector,
     trees: TreeChecker,
     role: Role,
     status: Status,
@@ -128,6 +130,7 @@ impl Peer {
             disk,
             configs,
             election,
+            detector: FailureDetector::new(now),
             trees: TreeChecker::default(),
             // The pause has already expired, so the first step starts the election.
             role: Role::Pausing(now, DeferredNotifications::new()),
@@ -202,7 +205,11 @@ impl Peer {
                 self.heard(now, from, notification, out);
                 if looks && self.election.was_decided_by(from) {
                     let is_taken_back = vote != self.election.vote();
+                    let is_later_round = vote.round > self.election.vote().round;
                     let (role, ctx) = self.role(now, out);
+                    if is_later_round && let Role::Learning(learner) = role {
+                        learner.leader_lost_voter(&ctx);
+                    }
                     if let Role::Leading(leader) = role {
                         if is_taken_back {
                             leader.vote_withdrawn(now);
@@ -310,6 +317,7 @@ impl Peer {
                 return leader.packet(link, packet, ctx);
             }
             (Role::Leading(leader), Input::Heard(link)) => leader.heard(link, now),
+            (Role::Leading(leader), Input::Unread(link)) => leader.unread(link, now),
             (Role::Leading(leader), Input::Down(link)) => return leader.down(link, ctx),
             (Role::Leading(leader), Input::Propose(txns)) => return leader.propose(txns, ctx),
             (Role::Leading(leader), Input::Sync(link, after)) => leader.sync(link, after, ctx),
@@ -326,7 +334,8 @@ impl Peer {
             (Role::Learning(learner), Input::Packet(link, packet)) => {
                 return learner.packet(link, packet, ctx);
             }
-            (Role::Learning(learner), Input::Heard(link)) => learner.heard(link, now),
+            (Role::Learning(learner), Input::Heard(link)) => learner.heard(link, ctx),
+            (Role::Learning(learner), Input::Unread(link)) => learner.unread(link, now),
             (Role::Learning(learner), Input::Synced(observer)) => learner.synced(observer, ctx),
             (Role::Learning(learner), Input::Down(link)) => return learner.down(link, ctx),
             (Role::Learning(learner), Input::Accepted(link)) => learner.accepted(link, ctx),
@@ -348,6 +357,7 @@ impl Peer {
             config: &self.config,
             disk: &mut self.disk,
             configs: &mut self.configs,
+            detector: &mut self.detector,
             out,
         };
         (&mut self.role, ctx)
@@ -601,6 +611,13 @@ impl Peer {
             Role::Leading(leader) => Some(leader.deadline(&self.config)),
             Role::Learning(learner) => learner.deadline(&self.config),
         }
+    }
+
+    /// The last proved contact with the quorum: no session that is connected here expires before this time plus the
+    /// session's timeout. `None` if this server serves without a lease: as the only voter, under a Java leader, or
+    /// without [`PeerConfig::heartbeat`].
+    pub fn contact(&self) -> Option<Timestamp> {
+        self.detector.contact()
     }
 
     pub fn status(&self) -> Status {

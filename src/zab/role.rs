@@ -10,6 +10,7 @@ use proto::txn::{SetDataTxn, TxnHeader};
 
 use crate::configs::Configs;
 use crate::disk::Disk;
+use crate::heartbeat::FailureDetector;
 use crate::sync_plan::{SyncPlan, plan_sync};
 use crate::{Output, PeerConfig, Timestamp, Txn};
 
@@ -19,6 +20,7 @@ pub(super) struct Ctx<'a> {
     pub(super) config: &'a PeerConfig,
     pub(super) disk: &'a mut Disk,
     pub(super) configs: &'a mut Configs,
+    pub(super) detector: &'a mut FailureDetector,
     pub(super) out: &'a mut Vec<Output>,
 }
 

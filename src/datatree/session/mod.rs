@@ -40,6 +40,9 @@ pub struct Session {
     owner: AtomicU64,
     /// On a leader: see [`Session::origin`]. Above 255 if unknown.
     origin: AtomicU16,
+    /// The link on which a learner last reported the session as alive, coded like `owner`, and when.
+    reporter: AtomicU64,
+    reported_at_ms: AtomicI64,
     /// On a learner: the session is queued for the next report to the leader.
     touched: AtomicBool,
     /// One of the session's connections to this server closed with writes outstanding.
@@ -113,6 +116,13 @@ impl Session {
                     Ok(_) => true,
                     Err(other) => other == mine,
                 })
+    }
+
+    /// The learner on that link has reported the session as alive.
+    pub fn mark_reported(&self, link: LinkId, now_ms: i64) {
+        let reporter = Owner::Link(link).code();
+        self.reporter.store(reporter, Ordering::Relaxed);
+        self.reported_at_ms.store(now_ms, Ordering::Relaxed);
     }
 
     /// Whether only this server knows the session.
@@ -340,6 +350,8 @@ impl Sessions {
             conn: AtomicU32::new(0),
             owner: AtomicU64::new(0),
             origin: AtomicU16::new(u16::MAX),
+            reporter: AtomicU64::new(0),
+            reported_at_ms: AtomicI64::new(0),
             touched: AtomicBool::new(false),
             orphaned_writes: AtomicBool::new(false),
             scope: AtomicU8::new(scope as u8),
@@ -488,6 +500,20 @@ impl Sessions {
     pub fn local_len(&self) -> usize {
         let table = self.table.lock();
         table.by_id.values().filter(|s| s.is_local()).count()
+    }
+
+    /// The sessions that were last reported on that link, and less than their timeout ago, in the order of their ids.
+    pub fn reported_on(&self, link: LinkId, now_ms: i64) -> Vec<Arc<Session>> {
+        let is_reported = |session: &&Arc<Session>| {
+            let age_ms = now_ms - session.reported_at_ms.load(Ordering::Relaxed);
+            session.reporter.load(Ordering::Relaxed) == Owner::Link(link).code()
+                && age_ms < i64::from(session.timeout_ms())
+        };
+        let table = self.table.lock();
+        let mut sessions: Vec<_> = table.by_id.values().filter(is_reported).cloned().collect();
+        drop(table);
+        sessions.sort_unstable_by_key(|session| session.id);
+        sessions
     }
 
     /// All local or all other sessions, with their expiry times.

@@ -354,7 +354,7 @@ async fn chunks_for_disconnected_learners_are_bounded() {
         let (end, ended) = std::sync::mpsc::channel();
         let (mut output, remote) = (Vec::new(), SocketAddr::from(([10, 0, 0, host], 1)));
         let (pieces, silence) = (Box::new(Slow(ended)), LIMITS.snapshot_silence);
-        let writing = links.write_chunks(&mut output, remote, pieces, silence);
+        let writing = links.write_chunks(&mut output, remote, None, pieces, silence);
         assert!(std::pin::pin!(writing).poll(&mut cx).is_pending());
         end
     };
@@ -448,6 +448,30 @@ fn progress_on_a_partial_packet_is_reported() {
             () = &mut pair.link => panic!("it ended"),
             () = talk => {}
         }
+    });
+}
+
+/// A chunk that waits for the log until the test ends.
+struct Unavailable;
+
+impl Chunks for Unavailable {
+    fn next(&mut self, _: &mut BytesMut) -> io::Result<bool> {
+        Ok(true)
+    }
+}
+
+#[test]
+fn keepalives_are_sent_while_a_chunk_is_unavailable() {
+    test(async {
+        let (mut output, mut far) = tokio::io::duplex(64);
+        let (links, remote) = (links_with(usize::MAX), ([127, 0, 0, 1], 1).into());
+        let (chunks, silence) = (Box::new(Unavailable), Duration::from_secs(600));
+        let mut received = [0; 6];
+        tokio::select! {
+            ended = links.write_chunks(&mut output, remote, Some(b"ab"), chunks, silence) => panic!("{ended:?}"),
+            read = far.read_exact(&mut received) => read.unwrap(),
+        };
+        assert_eq!(&received, b"ababab");
     });
 }
 

@@ -14,7 +14,8 @@
 //! A session is credited the time that it lost and no more, so frequent pauses cannot keep a dead session alive.
 //!
 //! Global sessions expire on the leader, which knows nothing of a learner's backpressure or threads. In the first two
-//! cases every server therefore also touches the session on behalf of the client: see [`Liveness::must_touch`].
+//! cases every server therefore also touches the session on behalf of the client: see [`Liveness::must_touch`]. And if
+//! a learner falls silent, the leader touches that learner's sessions once.
 //!
 //! This module only decides, and `session_tracker` acts. All times are on the session clock. Java has no equivalent: a
 //! Java server that does not read expires its sessions.

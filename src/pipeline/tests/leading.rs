@@ -126,6 +126,26 @@ fn late_touch_from_old_server_keeps_new_timeout() {
     assert_eq!(peer.client.session().unwrap().timeout_ms(), 20_000);
 }
 
+#[test]
+fn silent_learner_is_credited_only_with_sessions_that_it_reported_lately() {
+    let (mut leader, mut learner) = (Server::leader(), Server::learner());
+    let peer = client_of(&mut learner, &mut leader);
+    let id = peer.client.session().unwrap().id;
+    let pipeline = leader.pipeline();
+    let (sessions, tracker) = (pipeline.sessions(), pipeline.session_tracker());
+    tracker.touch_remote(LINK, id, 4000);
+    let (session, now_ms) = (sessions.get(id).unwrap(), pipeline.now_ms());
+    assert_eq!(sessions.reported_on(LINK, 0).len(), 1);
+    assert!(sessions.reported_on(LINK, now_ms + 4000).is_empty());
+
+    sessions.touch_with(&session, 600_000, -300_000);
+    let deadline_ms = session.expires_at_ms();
+    tracker.touch_sessions_of(LinkId(LINK.0 + 1));
+    assert_eq!(session.expires_at_ms(), deadline_ms);
+    tracker.touch_sessions_of(LINK);
+    assert!(session.expires_at_ms() >= now_ms + 600_000);
+}
+
 /// Java's leader rejects such reads too: the client could miss what the session did on another server.
 #[test]
 fn moved_session_cannot_read_on_leader() {

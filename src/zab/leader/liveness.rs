@@ -2,12 +2,11 @@
 //! Java's `Leader.lead`, and `LearnerHandler.SyncLimitCheck`.
 
 use base::ids::{LinkId, ServerId, Zxid};
-use proto::quorum::PacketKind;
 
 use super::{Leader, Phase};
 use crate::Timestamp;
 use crate::learner_link::{LearnerLink, Phase as LinkPhase};
-use crate::role::{Ctx, End, simple};
+use crate::role::{Ctx, End};
 
 impl Leader {
     pub(super) fn ping(&mut self, whom: impl Fn(&LearnerLink) -> bool, ctx: &mut Ctx<'_>) {
@@ -24,10 +23,7 @@ impl Leader {
                 LinkPhase::Live { .. } => last,
                 _ => continue,
             };
-            ctx.send(
-                *link,
-                learner.stamped(simple(PacketKind::PING, sent), ctx.disk),
-            );
+            learner.ping(*link, sent, ctx);
         }
     }
 

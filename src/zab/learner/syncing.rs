@@ -226,6 +226,7 @@ impl Learner {
             }
         }
         ctx.send(link, simple(PacketKind::ACK, Zxid::new(epoch, 0)));
+        ctx.detector.joined(epoch, self.monitor.is_some(), ctx.now);
         ctx.out.push(Output::Serve {
             epoch,
             upstream: Some(link),

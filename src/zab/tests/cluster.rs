@@ -88,6 +88,9 @@ pub(super) struct Cluster {
     cut_off: BTreeSet<i64>,
     /// Servers whose quorum port drops all packets.
     pub(super) firewalled: BTreeSet<i64>,
+    /// Directions (from, to) in which packets and notifications vanish, while the links stay open.
+    pub(super) muted: BTreeSet<(i64, i64)>,
+    pub(super) heartbeat: Option<Heartbeat>,
     next_link: u64,
     /// For the servers that are started from now on.
     pub(super) counter_end: u32,
@@ -106,6 +109,8 @@ impl Cluster {
             dials: Vec::new(),
             cut_off: BTreeSet::new(),
             firewalled: BTreeSet::new(),
+            muted: BTreeSet::new(),
+            heartbeat: None,
             next_link: 1,
             counter_end: u32::MAX,
         };
@@ -150,6 +155,7 @@ impl Cluster {
             last_seen: node.store.last_seen.clone(),
             counter_end: self.counter_end,
             fences_sessions: !self.unfenced.contains(&id),
+            heartbeat: self.heartbeat,
             ..config(id, node.store.committed.clone())
         };
         node.peer = Some(Peer::new(self.now, config, node.store.durable()));
@@ -288,6 +294,7 @@ impl Cluster {
                     .nodes
                     .get(&to.0)
                     .is_some_and(|node| node.peer.is_some());
+                let is_up = is_up && !self.muted.contains(&(id, to.0));
                 if is_up && !self.cut_off.contains(&id) && !self.cut_off.contains(&to.0) {
                     let input = Input::Notification(ServerId(id), notification);
                     self.push(to.0, Channel::Election(ServerId(id)), input);
@@ -396,7 +403,9 @@ impl Cluster {
     }
 
     fn send(&mut self, link: LinkId, packet: QuorumPacket) {
-        if let Some((peer, other)) = self.links.get(&link).copied() {
+        if let Some((peer, other)) = self.links.get(&link).copied()
+            && !self.muted.contains(&(self.links[&other].0, peer))
+        {
             self.push(peer, Channel::Link(other), Input::Packet(other, packet));
         }
     }

@@ -6,6 +6,7 @@ mod chaos;
 mod cluster;
 mod ensembles;
 mod hand_over;
+mod heartbeats;
 mod identities;
 mod leading;
 mod learning;
@@ -53,6 +54,7 @@ pub(super) fn config(id: i64, committed: Membership) -> PeerConfig {
         init_limit: 10,
         sync_limit: 5,
         connect_limit: 0,
+        heartbeat: None,
         min_notification_ms: 200,
         max_notification_ms: 60_000,
         finalize_wait_ms: 200,

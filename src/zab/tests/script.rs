@@ -263,6 +263,7 @@ fn line(output: &Output) -> Option<String> {
         Output::Send(link, packet) => {
             let number = match packet.kind {
                 PacketKind::ACKEPOCH => format!(" {}", packet.number().unwrap()),
+                PacketKind::LEASE => return Some(format!("{} <- lease", link.0)),
                 PacketKind::TREECHECK => {
                     let check = TreeCheck::from_packet(packet).unwrap();
                     return Some(format!("{} <- {check:?} {}", link.0, zxid(packet.zxid)));
@@ -312,6 +313,7 @@ fn line(output: &Output) -> Option<String> {
         Output::HandOverRefused { why, .. } => format!("hand-over refused: {why}"),
         Output::ProposeEmpty => "propose empty".to_owned(),
         Output::MeasureTree(at) => format!("measure {}", zxid(at.0)),
+        Output::Silent(link) => format!("{} silent", link.0),
         Output::SyncedHere => "synced here".to_owned(),
         Output::AnswerPing(link, of) => format!("{} <- touches {}", link.0, zxid(of.0)),
         Output::Became(status) => format!("became {status:?}"),

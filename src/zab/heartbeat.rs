@@ -1,0 +1,121 @@
+//! Quick failure detection, and the lease that makes it safe. Java has no counterpart: its members wait for `syncLimit`.
+//!
+//! A leader or an observer master pings its live learners at a short interval. A Ferrokeeper learner also gets a LEASE
+//! before UPTODATE and before each of these pings. A learner that got none, as under a Java leader, keeps `syncLimit`.
+//!
+//! **Suspicion** (`monitor`). A learner leaves a leader that is silent for the failure timeout. That deposes nobody:
+//! unless a quorum does the same, the learner finds the same leader again.
+//!
+//! **Contact** ([`Peer::contact`](crate::Peer::contact)) is a time C with this promise: no session that is connected to
+//! this member expires before C plus the session's timeout. A client gives up two thirds of the timeout after the last
+//! byte that it received. So a member that responds only within one third after C never lets a client outlive its
+//! session. A packet that merely arrives proves nothing: the packet may have waited in a socket, and the other direction
+//! may be cut. Therefore C is always the time at which this member *sent* its half of a round trip.
+//!
+//! - Leader: when it sent the last ping that a quorum has answered. A later leader starts all session timers after that.
+//! - Learner: when it sent the last response that the leader has confirmed, less the age of the leader's own contact.
+//!   The leader's timers are covered by [`Output::Silent`](crate::Output::Silent) (`grantor`).
+//!
+//! The promise does not depend on the role, so C only grows, also across elections.
+
+mod grantor;
+mod monitor;
+
+use base::ids::{Epoch, ServerId};
+pub(crate) use grantor::Grantor;
+pub(crate) use monitor::Monitor;
+
+use crate::Timestamp;
+
+/// How long a gap between a leader's packets raises the failure timeout.
+const GAP_MEMORY_MS: u64 = 60_000;
+
+/// The settings of quick failure detection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Heartbeat {
+    pub interval_ms: u64,
+    pub timeout_ms: u64,
+}
+
+impl Heartbeat {
+    const PINGS_PER_TIMEOUT: u64 = 5;
+    /// Leases are renewed at this interval even if the timeout is long. An observer's contact is up to four intervals
+    /// old, and the shortest lease is a second.
+    const INTERVAL_MS_MAX: u64 = 100;
+
+    pub fn with_timeout(timeout_ms: u64) -> Heartbeat {
+        Heartbeat {
+            interval_ms: (timeout_ms / Self::PINGS_PER_TIMEOUT).clamp(1, Self::INTERVAL_MS_MAX),
+            timeout_ms,
+        }
+    }
+}
+
+/// The state that outlives roles.
+#[derive(Debug)]
+pub(crate) struct FailureDetector {
+    contact: Timestamp,
+    /// Whether `contact` was kept up to date in the role in which this server served last.
+    is_leased: bool,
+    /// The longest recent gap between packets of a leader that was alive, and when that gap is forgotten.
+    gap: (u64, Timestamp),
+    /// The leader that this server left last because of silence.
+    suspicion: Option<Suspicion>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Suspicion {
+    leader: ServerId,
+    epoch: Epoch,
+    silence_ms: u64,
+}
+
+impl FailureDetector {
+    /// The start is a valid contact: a server serves only after a quorum has named its leader since then.
+    pub(crate) fn new(now: Timestamp) -> FailureDetector {
+        FailureDetector {
+            contact: now,
+            is_leased: false,
+            gap: (0, now),
+            suspicion: None,
+        }
+    }
+
+    pub(crate) fn contact(&self) -> Option<Timestamp> {
+        self.is_leased.then_some(self.contact)
+    }
+
+    pub(crate) fn set_leased(&mut self, is_leased: bool) {
+        self.is_leased = is_leased;
+    }
+
+    /// Returns the contact, which may be later.
+    pub(crate) fn advance_contact(&mut self, to: Timestamp) -> Timestamp {
+        self.contact = self.contact.max(to);
+        self.contact
+    }
+
+    /// A learner starts to serve. If the epoch is the one that the learner left, the leader was alive all the time.
+    pub(crate) fn joined(&mut self, epoch: Epoch, is_leased: bool, now: Timestamp) {
+        self.is_leased = is_leased;
+        if let Some(suspicion) = self.suspicion.take().filter(|last| last.epoch == epoch) {
+            self.record_gap(suspicion.silence_ms, now);
+        }
+    }
+
+    /// Whether this server has left that leader because of silence, and has not served since.
+    pub(crate) fn suspects(&self, leader: ServerId) -> bool {
+        self.suspicion.is_some_and(|last| last.leader == leader)
+    }
+
+    fn record_gap(&mut self, gap_ms: u64, now: Timestamp) {
+        if gap_ms >= self.gap_ms(now) {
+            self.gap = (gap_ms, now.after(GAP_MEMORY_MS));
+        }
+    }
+
+    fn gap_ms(&self, now: Timestamp) -> u64 {
+        let (gap_ms, until) = self.gap;
+        if now < until { gap_ms } else { 0 }
+    }
+}

@@ -1,0 +1,120 @@
+//! The learner's end of the heartbeats: derives the contact from leases, and suspects a silent leader.
+//!
+//! **Silence counts only while this server listens.** The monitor checks once per interval, and the time by which a
+//! check is late does not count: the process was frozen or throttled. Nor does time count while input is unread.
+//!
+//! The timeout is at least twice the longest recent gap, so a link that stalls now and then gets more time.
+
+use std::collections::VecDeque;
+
+use base::ids::{Epoch, LinkId, ServerId, Zxid};
+use proto::lease::Lease;
+use proto::quorum::NO_ZXID;
+
+use super::{Heartbeat, Suspicion};
+use crate::role::{Ctx, End};
+use crate::{Output, Timestamp};
+
+#[derive(Debug)]
+pub(crate) struct Monitor {
+    interval_ms: u64,
+    timeout_ms: u64,
+    /// When the silence began, moved forward by the time in which this server did not listen.
+    silent_since: Timestamp,
+    check_at: Timestamp,
+    /// When this server last sent a ping response, solicited or not.
+    reported_at: Timestamp,
+    /// When the responses were sent, from the last confirmed one on.
+    responses: VecDeque<Timestamp>,
+    /// How many responses came before those.
+    forgotten: u64,
+}
+
+impl Monitor {
+    /// The leader's settings may differ from this server's. Then the longer timeout applies.
+    pub(crate) fn new(own: Heartbeat, first: Lease, now: Timestamp) -> Monitor {
+        let interval_ms = first.interval_ms.clamp(1, u64::from(u32::MAX));
+        let timeout_ms_min = Heartbeat::PINGS_PER_TIMEOUT * interval_ms;
+        Monitor {
+            interval_ms,
+            timeout_ms: own.timeout_ms.max(timeout_ms_min),
+            silent_since: now,
+            check_at: now.after(2 * interval_ms),
+            reported_at: now,
+            responses: VecDeque::new(),
+            forgotten: 0,
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Timestamp {
+        self.check_at
+    }
+
+    /// Bytes from the leader were read.
+    pub(crate) fn heard(&mut self, ctx: &mut Ctx<'_>) {
+        let gap_ms = ctx.now.min(self.check_at).ms_since(self.silent_since);
+        if 2 * gap_ms > self.timeout_ms {
+            ctx.detector.record_gap(gap_ms, ctx.now);
+        }
+        self.restart_silence(ctx.now);
+    }
+
+    pub(crate) fn restart_silence(&mut self, now: Timestamp) {
+        self.silent_since = now;
+    }
+
+    /// This server responds to a ping. No check is needed unless the next ping is late.
+    pub(crate) fn responded(&mut self, now: Timestamp) {
+        self.responses.push_back(now);
+        self.reported_at = now;
+        self.check_at = now.after(2 * self.interval_ms);
+    }
+
+    pub(crate) fn renew(&mut self, lease: Lease, ctx: &mut Ctx<'_>) {
+        let Some(index) = lease.responses.checked_sub(self.forgotten + 1) else {
+            return;
+        };
+        if let Some(sent_at) = self.responses.get(index as usize).copied() {
+            self.responses.drain(..index as usize);
+            self.forgotten += index;
+            let contact = Timestamp(sent_at.0.saturating_sub(lease.lag_ms));
+            ctx.detector.advance_contact(contact);
+        }
+    }
+
+    pub(crate) fn tick(
+        &mut self,
+        link: LinkId,
+        leader: ServerId,
+        epoch: Epoch,
+        ctx: &mut Ctx<'_>,
+    ) -> Result<(), End> {
+        let now = ctx.now;
+        if now < self.check_at {
+            return Ok(());
+        }
+        let silence_ms = self.check_at.ms_since(self.silent_since);
+        self.silent_since = Timestamp(now.0 - silence_ms);
+        let timeout_ms = self.timeout_ms.max(2 * ctx.detector.gap_ms(now));
+        // A check that is very late is followed by one more, so that the sockets are read first.
+        let has_listened = now < self.check_at.after(self.interval_ms);
+        if silence_ms >= timeout_ms && has_listened {
+            ctx.detector.suspicion = Some(Suspicion {
+                leader,
+                epoch,
+                silence_ms,
+            });
+            return End::look(format!(
+                "nothing heard from the leader for {silence_ms} ms (election.failureTimeoutMs)"
+            ));
+        }
+        // Pings may be queued behind proposals. The leader still needs the sessions, and a sign of life.
+        if now >= self.reported_at.after(2 * self.interval_ms) {
+            self.reported_at = now;
+            ctx.out.push(Output::AnswerPing(link, Zxid(NO_ZXID)));
+        }
+        let left_ms = timeout_ms.checked_sub(silence_ms).filter(|ms| *ms > 0);
+        self.check_at = now.after(left_ms.map_or(self.interval_ms, |ms| ms.min(self.interval_ms)));
+        Ok(())
+    }
+}

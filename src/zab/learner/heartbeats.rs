@@ -1,0 +1,64 @@
+//! The learner's heartbeats: when the [`Monitor`] applies. See [`crate::heartbeat`].
+
+use base::ids::LinkId;
+use proto::lease::Lease;
+use proto::quorum::{PacketKind, QuorumPacket};
+
+use super::{Learner, Phase};
+use crate::heartbeat::Monitor;
+use crate::role::{Ctx, End};
+use crate::{PeerConfig, Timestamp};
+
+impl Learner {
+    /// Call for each packet from the leader. Returns true for a LEASE, which needs no other handling. A LEASE does not
+    /// restart `syncLimit` either, because a leader whose disk hangs may send nothing but keepalives.
+    pub(super) fn monitor_packet(&mut self, packet: &QuorumPacket, ctx: &mut Ctx<'_>) -> bool {
+        let is_lease = packet.kind == PacketKind::LEASE;
+        let lease = is_lease.then(|| Lease::from_packet(packet)).flatten();
+        if let Some(monitor) = &mut self.monitor {
+            monitor.heard(ctx);
+            if let Some(lease) = lease {
+                monitor.renew(lease, ctx);
+            } else if packet.kind == PacketKind::PING && matches!(self.phase, Phase::Serving(_)) {
+                monitor.responded(ctx.now);
+            }
+        } else if let Phase::Acknowledged(_) = self.phase {
+            let both = ctx.config.heartbeat.zip(lease);
+            self.monitor = both.map(|(own, lease)| Monitor::new(own, lease, ctx.now));
+        }
+        is_lease
+    }
+
+    pub(crate) fn unread(&mut self, link: LinkId, now: Timestamp) {
+        if let Some(monitor) = self.monitor.as_mut().filter(|_| self.link == Some(link)) {
+            monitor.restart_silence(now);
+        }
+    }
+
+    /// A voter that supported this leader has started another election. If this server is rejoining a leader that it
+    /// suspected itself, then that election probably needs this server's vote.
+    pub(crate) fn leader_lost_voter(&mut self, ctx: &Ctx<'_>) {
+        self.is_leader_doubted |= ctx.detector.suspects(self.leader);
+    }
+
+    pub(super) fn heartbeat_deadline(&self, config: &PeerConfig) -> Option<Timestamp> {
+        match self.phase {
+            Phase::Serving(_) => self.monitor.as_ref().map(Monitor::deadline),
+            Phase::Dialling | Phase::Greeting | Phase::Asking(_) if self.is_leader_doubted => {
+                Some(self.heard_at.after(config.heartbeat?.timeout_ms))
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn check_heartbeats(&mut self, ctx: &mut Ctx<'_>) -> Result<(), End> {
+        let deadline = self.heartbeat_deadline(ctx.config);
+        if deadline.is_none_or(|at| ctx.now < at) {
+            return Ok(());
+        }
+        match (self.serving(), self.link, &mut self.monitor) {
+            (Some(epoch), Some(link), Some(monitor)) => monitor.tick(link, self.leader, epoch, ctx),
+            _ => End::look("nothing heard from the leader, and another voter has left it too"),
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! Quick failure detection and leases, with a failure timeout of 500 ms and a `syncLimit` of 5 s.
+
+use proto::election::PeerState;
+use proto::identity::Trailer;
+use proto::lease::Lease;
+use proto::quorum::{LearnerInfo, PROTOCOL_VERSION, PacketKind};
+
+use super::cluster::Cluster;
+use super::script::{Script, UP, said, used};
+use super::*;
+
+fn with_heartbeat(id: i64) -> PeerConfig {
+    PeerConfig {
+        heartbeat: Some(Heartbeat::with_timeout(500)),
+        ..config(id, members(3, 0))
+    }
+}
+
+/// Voters that serve, led by the highest id.
+fn cluster(voters: i64) -> Cluster {
+    let mut cluster = Cluster::new(&members(voters, 0));
+    cluster.heartbeat = Some(Heartbeat::with_timeout(500));
+    cluster.start_all();
+    cluster.until_served_by(&(1..=voters).collect::<Vec<_>>());
+    cluster.pass(1000);
+    assert_eq!(cluster.leader(), Some(voters));
+    cluster
+}
+
+fn contact_age_ms(cluster: &Cluster, id: i64) -> u64 {
+    cluster.now.ms_since(cluster.peer(id).contact().unwrap())
+}
+
+fn lease(responses: u64, lag_ms: u64) -> Input {
+    let lease = Lease {
+        interval_ms: 100,
+        responses,
+        lag_ms,
+    };
+    Input::Packet(UP, lease.to_packet())
+}
+
+/// Server 1, which has been sent everything but UPTODATE.
+fn acknowledged(config: PeerConfig) -> Script {
+    let mut script = Script::new(config, used(3, 3));
+    acknowledge(&mut script);
+    script
+}
+
+fn acknowledge(script: &mut Script) {
+    script.find_leader();
+    script.ask(2);
+    script.up(PacketKind::DIFF, z(1, 3));
+    script.up(PacketKind::NEWLEADER, z(2, 0));
+    script.persist_all();
+}
+
+fn serve_with_lease(script: &mut Script) {
+    script.step(lease(0, 0));
+    script.up(PacketKind::UPTODATE, Zxid(-1));
+    assert!(script.peer.serving().is_some());
+}
+
+fn leased_follower() -> Script {
+    let mut script = acknowledged(with_heartbeat(1));
+    serve_with_lease(&mut script);
+    script
+}
+
+/// Ticks at each deadline, and returns the time until the role ends.
+fn ms_until_looking(script: &mut Script) -> u64 {
+    let began = script.now;
+    while script.peer.status() != Status::Looking {
+        script.now = script.now.max(script.peer.deadline().unwrap());
+        script.tick();
+    }
+    script.now.ms_since(began)
+}
+
+#[test]
+fn healthy_members_keep_their_leader_and_a_recent_contact() {
+    let mut cluster = cluster(5);
+    for _ in 0..300 {
+        cluster.jump();
+        assert!((1..=5).all(|id| contact_age_ms(&cluster, id) <= 200));
+    }
+    assert_eq!(cluster.established.len(), 1);
+}
+
+#[test]
+fn silent_leader_is_replaced_after_the_timeout_and_its_contact_stays_behind() {
+    let mut cluster = cluster(3);
+    let cut_at = cluster.now;
+    cluster.muted.extend([(3, 1), (3, 2), (1, 3), (2, 3)]);
+    cluster.until("a new epoch", |cluster| cluster.established.len() == 2);
+    assert!((400..=510).contains(&cluster.now.ms_since(cut_at)));
+    assert!(cluster.peer(3).contact().unwrap() <= cut_at);
+}
+
+#[test]
+fn leader_that_hears_nobody_steps_down_before_sync_limit() {
+    let mut cluster = cluster(3);
+    let cut_at = cluster.now;
+    cluster.muted.extend([(1, 3), (2, 3)]);
+    cluster.pass(1000);
+    for id in 1..=3 {
+        assert!(
+            cluster.peer(id).contact().unwrap() <= cut_at,
+            "pings alone prove nothing"
+        );
+    }
+    cluster.until("a new epoch", |cluster| cluster.established.len() == 2);
+    assert!(cluster.now.ms_since(cut_at) <= 2200);
+}
+
+#[test]
+fn follower_that_suspects_alone_deposes_nobody() {
+    let mut cluster = cluster(3);
+    for _ in 0..3 {
+        cluster.muted.insert((3, 1));
+        cluster.until("suspicion", |cluster| !cluster.serves(&[1]));
+        cluster.muted.clear();
+        cluster.until_served_by(&[1]);
+    }
+    assert_eq!(cluster.established.len(), 1);
+}
+
+#[test]
+fn learner_that_is_not_heard_is_reported_once_and_loses_its_lease() {
+    let mut cluster = cluster(3);
+    let cut_at = cluster.now;
+    cluster.muted.insert((1, 3));
+    cluster.pass(3000);
+    let notes = cluster.nodes[&3].notes.iter();
+    assert_eq!(
+        notes
+            .filter(|note| matches!(note, Output::Silent(_)))
+            .count(),
+        1
+    );
+    assert!(cluster.peer(1).contact().unwrap() <= cut_at);
+    assert!(contact_age_ms(&cluster, 2) <= 200 && contact_age_ms(&cluster, 3) <= 100);
+}
+
+#[test]
+fn follower_in_the_leaders_minority_loses_its_lease() {
+    let mut cluster = cluster(5);
+    let cut_at = cluster.now;
+    cluster.muted.extend([(1, 5), (2, 5), (3, 5)]);
+    cluster.pass(1000);
+    assert!(cluster.serves(&[4, 5]));
+    assert!(cluster.peer(4).contact().unwrap() <= cut_at);
+}
+
+#[test]
+fn sole_voter_needs_no_lease() {
+    assert_eq!(cluster(1).peer(1).contact(), None);
+}
+
+#[test]
+fn leader_dates_its_contact_by_the_ping_and_sends_no_lease_to_java() {
+    let mut script = Script::elected(with_heartbeat(3), used(3, 3));
+    script.greet(1, 1);
+    script.persist_all();
+    script.ack_epoch(1, 1, z(1, 3));
+    script.persist_all();
+    script.from(1, PacketKind::ACK, z(2, 0));
+    assert_eq!(script.pass(10), ["1 <- PING 2.0"]);
+    let first_ping = script.now;
+    assert_eq!(script.pass(100), ["1 <- PING 2.0"]);
+    script.now = script.now.after(3000);
+    script.from(1, PacketKind::PING, z(2, 0));
+    assert_eq!(script.peer.contact(), Some(first_ping));
+}
+
+#[test]
+fn follower_dates_its_contact_by_its_own_response() {
+    let mut script = leased_follower();
+    script.now = script.now.after(100);
+    let first = script.now;
+    script.up(PacketKind::PING, z(2, 0));
+    script.now = script.now.after(100);
+    script.up(PacketKind::PING, z(2, 0));
+    // The lease has waited in the socket during a freeze.
+    script.now = script.now.after(3000);
+    script.step(lease(1, 30));
+    assert_eq!(script.peer.contact(), Some(Timestamp(first.0 - 30)));
+    for unknown in [0, 3, u64::MAX] {
+        script.step(lease(unknown, 0));
+    }
+    assert_eq!(script.peer.contact(), Some(Timestamp(first.0 - 30)));
+    script.step(lease(2, 0));
+    assert_eq!(script.peer.contact(), Some(first.after(100)));
+}
+
+#[test]
+fn sync_limit_applies_under_a_java_leader_and_without_heartbeats() {
+    let mut under_java = acknowledged(with_heartbeat(1));
+    under_java.up(PacketKind::UPTODATE, Zxid(-1));
+    let mut switched_off = acknowledged(config(1, members(3, 0)));
+    serve_with_lease(&mut switched_off);
+    for mut script in [under_java, switched_off] {
+        assert_eq!(script.peer.contact(), None);
+        assert_eq!(ms_until_looking(&mut script), 5000);
+    }
+}
+
+#[test]
+fn own_pause_and_unread_input_are_not_silence() {
+    assert_eq!(ms_until_looking(&mut leased_follower()), 500);
+
+    let mut frozen = leased_follower();
+    assert_eq!(frozen.pass(3000), ["9 <- touches -1"]);
+    assert_eq!(ms_until_looking(&mut frozen), 300);
+
+    let mut busy = leased_follower();
+    for _ in 0..20 {
+        busy.now = busy.now.after(100);
+        busy.step(Input::Unread(UP));
+        busy.tick();
+    }
+    assert_eq!(ms_until_looking(&mut busy), 500);
+}
+
+#[test]
+fn gaps_raise_the_timeout_for_a_while() {
+    for (healthy_pings, timeout_ms) in [(0, 800), (600, 500)] {
+        let mut script = leased_follower();
+        (0..4).for_each(|_| drop(script.pass(100)));
+        script.up(PacketKind::PING, z(2, 0));
+        for _ in 0..healthy_pings {
+            script.pass(100);
+            script.up(PacketKind::PING, z(2, 0));
+        }
+        assert_eq!(ms_until_looking(&mut script), timeout_ms);
+    }
+}
+
+#[test]
+fn false_suspicion_doubles_the_timeout() {
+    let mut script = leased_follower();
+    for timeout_ms in [500, 1000, 2000, 4000, 5000] {
+        assert_eq!(ms_until_looking(&mut script), timeout_ms);
+        script.persist_all();
+        acknowledge(&mut script);
+        serve_with_lease(&mut script);
+    }
+}
+
+#[test]
+fn keepalives_prevent_suspicion_until_sync_limit() {
+    let mut script = leased_follower();
+    let began = script.now;
+    while script.peer.serving().is_some() {
+        script.step(Input::Packet(UP, Lease::keepalive()));
+        script.pass(50);
+    }
+    assert_eq!(script.now.ms_since(began), 5000);
+}
+
+#[test]
+fn suspected_leader_is_not_awaited_once_another_voter_has_left() {
+    let mut script = leased_follower();
+    ms_until_looking(&mut script);
+    script.persist_all();
+    script.find_leader();
+    script.step(Input::Connected(ServerId(2), UP));
+    let looking = Notification {
+        election_epoch: 2,
+        ..said(PeerState::Looking, 3, z(1, 3), 2)
+    };
+    script.step(Input::Notification(ServerId(3), looking));
+    assert_eq!(ms_until_looking(&mut script), 500);
+}
+
+#[test]
+fn observer_master_passes_on_no_more_than_its_own_lease() {
+    const OBSERVER: LinkId = LinkId(4);
+    let mut script = acknowledged(PeerConfig {
+        serves_observers: true,
+        ..with_heartbeat(1)
+    });
+    serve_with_lease(&mut script);
+    script.up(PacketKind::PING, z(2, 0));
+    script.step(lease(1, 0));
+    let info = LearnerInfo {
+        serverid: 4,
+        protocol_version: PROTOCOL_VERSION,
+        config_version: 0,
+    };
+    let greeting = QuorumPacket::with_data(PacketKind::OBSERVERINFO, 0, info.encode());
+    script.step(Input::Accepted(OBSERVER));
+    script.step(Input::Packet(
+        OBSERVER,
+        greeting.with_trailer(&Trailer::default()),
+    ));
+    script.ack_epoch(4, 1, z(1, 3));
+    let out = script.from(4, PacketKind::ACK, z(2, 0));
+    assert_eq!(out, ["4 <- lease", "4 <- UPTODATE -1"]);
+    assert_eq!(script.tick(), ["4 <- lease", "4 <- PING 1.3"]);
+
+    let response = Input::Packet(OBSERVER, QuorumPacket::new(PacketKind::PING, 0));
+    let mut out = Vec::new();
+    script.now = script.now.after(70);
+    script.peer.step(script.now, response, &mut out);
+    let expected = Lease {
+        interval_ms: 100,
+        responses: 1,
+        lag_ms: 70,
+    };
+    assert_eq!(out[0], Output::Send(OBSERVER, expected.to_packet()));
+    assert_eq!(script.step(Input::Down(OBSERVER)), ["4 silent"]);
+}
