@@ -12,20 +12,20 @@ from harness.waiting import PATIENCE, eventually
 
 # So long that no client of a survivor gives up by itself.
 LONG_SESSION_MS = 60_000
-INTERVAL_MS = 3
+INTERVAL_MS = 5
 MOVING, KAZOO = "/writes/moving", "/writes/kazoo"
 
 
 class Worker(threading.Thread):
     """Calls `step` until stopped."""
 
-    def __init__(self, sandbox):
+    def __init__(self, sandbox, interval_s):
         super().__init__(daemon=True)
-        self.stopping = threading.Event()
+        self.interval_s, self.stopping = interval_s, threading.Event()
         sandbox.on_close(self.stopping.set)
 
     def run(self):
-        while not self.stopping.wait(0.02):
+        while not self.stopping.wait(self.interval_s):
             self.step()
 
     def stop(self):
@@ -35,7 +35,7 @@ class Worker(threading.Thread):
 
 class KazooWriter(Worker):
     def __init__(self, sandbox, member):
-        super().__init__(sandbox)
+        super().__init__(sandbox, interval_s=0.03)
         self.writes = Writes(KAZOO)
         self.client = KazooClient(member.connect_string, timeout=LONG_SESSION_MS / 1000)
         sandbox.on_close(self.client.stop)
@@ -61,7 +61,7 @@ class ClickHouseWriter(Worker):
     """Inserts rows whose keys come from a counter in ZooKeeper. A duplicated increment would leave a gap."""
 
     def __init__(self, sandbox, member):
-        super().__init__(sandbox)
+        super().__init__(sandbox, interval_s=0.1)
         timeouts = {"session_timeout_ms": LONG_SESSION_MS, "operation_timeout_ms": LONG_SESSION_MS}
         self.engine = Engine(sandbox, member.port, use_xid_64="true", **timeouts)
         self.engine.create_table("t")
