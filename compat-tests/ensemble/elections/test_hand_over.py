@@ -4,6 +4,8 @@ import subprocess
 
 import pytest
 
+from ensemble.test_observer_masters import EnsembleOnOwnAddresses
+from harness.ports import free_port
 from harness.project import FERROKEEPER
 from harness.server import SUPER_PASSWORD
 from harness.waiting import eventually
@@ -43,6 +45,13 @@ def test_any_member_takes_the_command(start_ensemble):
     assert FOLLOWS_SUCCESSOR in ensemble[4].log()
     code, output = settled(ensemble[2], *AUTH)
     assert code == 0 and output in ("server 2 is the leader\n", "server 3 is the leader\n")
+
+
+def test_observer_master_relays_the_command(start_ensemble):
+    ensemble = start_ensemble(OURS, ["ferrokeeper"], {"observerMasterPort": free_port()}, cls=EnsembleOnOwnAddresses)
+    code, output = settled(ensemble[4], "--to", 9, *AUTH)
+    assert code == 1 and "not in the configuration" in output, output
+    assert settled(ensemble[4], "--to", 1, *AUTH) == (0, "server 1 is the leader\n")
 
 
 def test_refusals(start_ensemble):

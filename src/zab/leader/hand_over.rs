@@ -25,6 +25,8 @@ use crate::{Output, PeerConfig, Timestamp};
 
 /// How long the leader waits for a better candidate to accept, and for the last learners to leave.
 const STRAGGLER_WAIT_MS: u64 = 100;
+/// A step includes fsyncs, which a short failure timeout does not allow for.
+const LIMIT_MS_MIN: u64 = 1000;
 /// The leader hands over in the last part of the epoch's zxids: some minutes at full load, so attempts may fail.
 const LAST_PART: u32 = 64;
 
@@ -82,9 +84,11 @@ impl HandOver {
 }
 
 impl PeerConfig {
-    /// The time limit for each step of a hand-over.
+    /// The time limit for each step of a hand-over: twice the failure timeout, and short of `syncLimit`.
     pub(crate) fn hand_over_limit_ms(&self) -> u64 {
-        self.tick_ms.max(1000)
+        let timeout_ms = self.heartbeat.map_or(0, |heartbeat| heartbeat.timeout_ms);
+        let limit_ms = (2 * timeout_ms).min(self.tick_ms * self.sync_limit / 2);
+        limit_ms.max(LIMIT_MS_MIN)
     }
 }
 
@@ -140,9 +144,11 @@ impl Leader {
         }
     }
 
+    /// Without heartbeats the leader behaves like Java's, and steps down at the last zxid.
     pub(super) fn check_zxid_counter(&mut self, ctx: &mut Ctx<'_>) {
         let (last, end) = (self.proposals.last(), ctx.config.counter_end);
-        if last.epoch() == self.epoch && last.counter() >= end - end / LAST_PART {
+        let is_near_end = last.epoch() == self.epoch && last.counter() >= end - end / LAST_PART;
+        if is_near_end && ctx.config.heartbeat.is_some() {
             self.hand_over_if_possible("the epoch's zxid counter is nearly exhausted", ctx);
         }
     }

@@ -8,6 +8,7 @@ use super::*;
 /// Three voters, of which server 3 leads, and an observer.
 fn ensemble() -> Cluster {
     let mut cluster = Cluster::new(&members(3, 1));
+    cluster.heartbeat = Some(Heartbeat::with_timeout(500));
     cluster.start_all();
     cluster.until_served_by(&[1, 2, 3, 4]);
     assert_eq!(cluster.leader(), Some(3));
@@ -180,6 +181,7 @@ fn stopping_leader_hands_over_and_does_not_follow() {
 fn leader_hands_over_before_the_zxid_counter_ends() {
     let mut cluster = Cluster::new(&members(3, 0));
     cluster.counter_end = 128;
+    cluster.heartbeat = Some(Heartbeat::with_timeout(500));
     cluster.start_all();
     cluster.until_served_by(&[1, 2, 3]);
     cluster.commit(125);
