@@ -30,8 +30,8 @@ impl Pipeline {
         assert!(is_first, "a server joins its ensemble once");
     }
 
-    /// On a leader: keeps new requests from prep until [`Pipeline::resume_prep`] or the end of the role. The requests in
-    /// flight still get their responses. Returns the last prepared zxid.
+    /// On a leader: keeps new requests from prep until [`Pipeline::resume_prep`] or the end of the role. The requests
+    /// in flight still get their responses. Returns the last prepared zxid.
     pub fn pause_prep(&self) -> Option<Zxid> {
         // Waits for the batches that have already passed the gate.
         let _tree = self.context.tree.write();

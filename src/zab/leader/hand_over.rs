@@ -39,7 +39,7 @@ pub(super) struct HandOver {
     deadline: Timestamp,
 }
 
-/// Who is told of a refusal.
+/// The recipient of a refusal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Requester {
     /// `None`: a client of this server.
