@@ -19,6 +19,7 @@ use crate::connection::reply::put_reply;
 use crate::connection::request_queue::Waiting;
 use crate::connection::welcome;
 use crate::context::Context;
+use crate::forward::fence;
 use crate::read;
 
 #[derive(Clone, Copy)]
@@ -105,7 +106,8 @@ impl Responder<'_> {
                 welcome::session_opened(self.context, client, state, id, timeout_ms, legacy);
             }
             Some(Waiting::Fence { .. }) => {
-                if applied.says(ErrorCode::SESSION_MOVED) {
+                // The session has moved on: the leader says so, or a follower has cancelled its observer's request.
+                if !fence::is_fence(header, txn, applied) {
                     state.finish();
                 }
                 state.wake();

@@ -96,7 +96,7 @@ pub(crate) enum Requester {
     Observer(LinkId),
 }
 
-/// Who waits for a sync.
+/// The origin of a sync.
 enum Syncer {
     Here(Synced),
     Observer(LinkId),

@@ -291,6 +291,18 @@ fn overtaken_fence_closes_its_own_connection() {
     assert!(has_ended(&overtaken));
 }
 
+/// As by a follower that relays requests, once the session has resumed at another of its observers.
+#[test]
+fn cancelled_fence_closes_its_connection() {
+    let (mut members, old) = Members::with_client();
+    let new = members.resume(session_of(&old));
+    for (_, _, op, body) in &mut *members.learner.upstream.requests.lock() {
+        (*op, *body) = (OpCode::DELETE, delete(0, "/")[12..].to_vec());
+    }
+    members.commit_all();
+    assert!(has_ended(&new));
+}
+
 #[test]
 fn undecided_fence_closes_its_connection() {
     let (mut members, old) = Members::with_client();
