@@ -11,7 +11,7 @@ SETTINGS = {
     "tickTime": 500,
     "initLimit": 40,
     "syncLimit": 10,
-    # Longer than any syncLimit here, so that a starved machine causes no election. Java ignores the setting.
+    # So long that a starved machine causes no election, and syncLimit applies. Java ignores the setting.
     "election.failureTimeoutMs": 60000,
     "minSessionTimeout": 1000,
     "maxSessionTimeout": 60000,
