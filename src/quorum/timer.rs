@@ -42,18 +42,19 @@ impl QuorumPeer {
     }
 
     fn tick(self: &Arc<Self>) {
-        let unread = self.links_with_unread_input();
-        if !unread.is_empty() {
-            // The worker that polled the sockets may be blocked. An empty task wakes another one to take over.
-            self.runtime.spawn(async {});
-        }
         let mut core = self.core.lock();
         if self.leaving.load(Ordering::Relaxed) {
             return;
         }
-        for input in unread.into_iter().map(Input::Unread).chain([Input::Tick]) {
-            self.step(&mut core, input);
+        let now = self.now();
+        if core.peer.is_contact_overdue(now) {
+            for link in self.links_with_unread_input() {
+                self.step_at(now, &mut core, Input::Unread(link));
+                // The worker that polled the sockets may be blocked. An empty task wakes another one to take over.
+                self.runtime.spawn(async {});
+            }
         }
+        self.step_at(now, &mut core, Input::Tick);
         self.finish_with(core, QuorumPeer::run_deferred_later);
     }
 

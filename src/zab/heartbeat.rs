@@ -1,4 +1,4 @@
-//! Quick failure detection, and the lease that makes it safe. Java has no counterpart: its members wait for `syncLimit`.
+//! Quick failure detection, and the lease that makes it safe. Java has neither, and waits for `syncLimit`.
 //!
 //! A leader or an observer master pings its live learners at a short interval. A Ferrokeeper learner also gets a LEASE
 //! before UPTODATE and before each of these pings. A learner that got none, as under a Java leader, keeps `syncLimit`.
@@ -9,14 +9,17 @@
 //! **Contact** ([`Peer::contact`](crate::Peer::contact)) is a time C with this promise: no session that is connected to
 //! this member expires before C plus the session's timeout. A client gives up two thirds of the timeout after the last
 //! byte that it received. So a member that responds only within one third after C never lets a client outlive its
-//! session. A packet that merely arrives proves nothing: the packet may have waited in a socket, and the other direction
-//! may be cut. Therefore C is always the time at which this member *sent* its half of a round trip.
+//! session. A packet that merely arrives proves nothing: the packet may have waited in a socket, and the other
+//! direction may be cut. Therefore C is always the time at which this member *sent* its half of a round trip.
 //!
-//! - Leader: when it sent the last ping that a quorum has answered. A later leader starts all session timers after that.
+//! - Leader: when it sent the last ping that a quorum has answered. A later leader starts all timers after that.
 //! - Learner: when it sent the last response that the leader has confirmed, less the age of the leader's own contact.
 //!   The leader's timers are covered by [`Output::Silent`](crate::Output::Silent) (`grantor`).
 //!
 //! The promise does not depend on the role, so C only grows, also across elections.
+//!
+//! Pings and leases keep their place among the proposals. A learner that is a whole lease behind in reading its link
+//! therefore holds its clients, although it suspects nobody: any byte ends a silence.
 
 mod grantor;
 mod monitor;
@@ -38,10 +41,11 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    const PINGS_PER_TIMEOUT: u64 = 5;
+    /// No more than needed, because pings are most of what an idle leader does.
+    const PINGS_PER_TIMEOUT: u64 = 4;
     /// Leases are renewed at this interval even if the timeout is long. An observer's contact is up to four intervals
     /// old, and the shortest lease is a second.
-    const INTERVAL_MS_MAX: u64 = 100;
+    const INTERVAL_MS_MAX: u64 = 125;
 
     pub fn with_timeout(timeout_ms: u64) -> Heartbeat {
         Heartbeat {

@@ -148,7 +148,8 @@ pub enum Input {
     Synced(LinkId),
     /// Part of a packet arrived. A large packet may take longer to arrive than the timeout for a silent server.
     Heard(LinkId),
-    /// Bytes are waiting in the link's socket, so the other end is not silent. Pass this in before each [`Input::Tick`].
+    /// Bytes are waiting in the link's socket, so the other end is not silent. Needed before an [`Input::Tick`] if
+    /// [`Peer::is_contact_overdue`].
     Unread(LinkId),
     /// The connection ended. Also allowed after [`Output::Close`].
     Down(LinkId),

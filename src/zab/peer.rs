@@ -620,6 +620,12 @@ impl Peer {
         self.detector.contact()
     }
 
+    /// Whether a heartbeat is late. Only then does [`Input::Unread`] matter.
+    pub fn is_contact_overdue(&self, now: Timestamp) -> bool {
+        let both = self.contact().zip(self.config.heartbeat);
+        both.is_some_and(|(contact, heartbeat)| now >= contact.after(2 * heartbeat.interval_ms))
+    }
+
     pub fn status(&self) -> Status {
         self.status
     }

@@ -9,9 +9,14 @@ use super::cluster::Cluster;
 use super::script::{Script, UP, said, used};
 use super::*;
 
+const HEARTBEAT: Heartbeat = Heartbeat {
+    interval_ms: 100,
+    timeout_ms: 500,
+};
+
 fn with_heartbeat(id: i64) -> PeerConfig {
     PeerConfig {
-        heartbeat: Some(Heartbeat::with_timeout(500)),
+        heartbeat: Some(HEARTBEAT),
         ..config(id, members(3, 0))
     }
 }
@@ -19,7 +24,7 @@ fn with_heartbeat(id: i64) -> PeerConfig {
 /// Voters that serve, led by the highest id.
 fn cluster(voters: i64) -> Cluster {
     let mut cluster = Cluster::new(&members(voters, 0));
-    cluster.heartbeat = Some(Heartbeat::with_timeout(500));
+    cluster.heartbeat = Some(HEARTBEAT);
     cluster.start_all();
     cluster.until_served_by(&(1..=voters).collect::<Vec<_>>());
     cluster.pass(1000);
@@ -83,6 +88,7 @@ fn healthy_members_keep_their_leader_and_a_recent_contact() {
     for _ in 0..300 {
         cluster.jump();
         assert!((1..=5).all(|id| contact_age_ms(&cluster, id) <= 200));
+        assert!(!cluster.peer(5).is_contact_overdue(cluster.now));
     }
     assert_eq!(cluster.established.len(), 1);
 }
@@ -211,6 +217,7 @@ fn own_pause_and_unread_input_are_not_silence() {
 
     let mut frozen = leased_follower();
     assert_eq!(frozen.pass(3000), ["9 <- touches -1"]);
+    assert!(frozen.peer.is_contact_overdue(frozen.now));
     assert_eq!(ms_until_looking(&mut frozen), 300);
 
     let mut busy = leased_follower();
