@@ -41,6 +41,8 @@ pub struct Gate {
     has_leases: bool,
     /// The last contact with the quorum. [`NEVER`] in a role without leases.
     contact_ms: AtomicI64,
+    /// When leases last began to apply. The contact is then still that of a much earlier role.
+    leased_at_ms: AtomicI64,
     /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the tree's write lock.
     shut_at_ms: AtomicI64,
     waiters: Mutex<BTreeMap<ConnId, Waker>>,
@@ -53,6 +55,7 @@ impl Gate {
             clock,
             has_leases,
             contact_ms: AtomicI64::new(NEVER),
+            leased_at_ms: AtomicI64::new(0),
             shut_at_ms: AtomicI64::new(NEVER),
             waiters: Mutex::default(),
         }
@@ -63,6 +66,9 @@ impl Gate {
     pub fn set_quorum_contact(&self, contact: Option<Instant>) {
         if self.has_leases && !is_enabled(InjectedBug::LeaseIgnored) {
             let contact_ms = contact.map_or(NEVER, |at| self.clock.at(at).as_millis() as i64);
+            if !self.is_leased() {
+                self.leased_at_ms.store(self.now_ms(), Ordering::Release);
+            }
             self.contact_ms.store(contact_ms, Ordering::Release);
             self.wake_all();
         }
@@ -92,7 +98,7 @@ impl Gate {
     /// Whether the requests of a session with this timeout may run.
     #[inline]
     pub(crate) fn is_open(&self, timeout_ms: i32, now_ms: i64) -> bool {
-        now_ms < self.held_from_ms(timeout_ms)
+        now_ms < self.shut_at_ms.load(Ordering::Acquire) && now_ms < self.lease_end_ms(timeout_ms)
     }
 
     /// Whether output may be sent to a session with this timeout. Reads the clock only if a lease applies.
@@ -120,13 +126,10 @@ impl Gate {
     /// time left to resume its session at another member.
     pub(crate) fn deadline_ms(&self, timeout_ms: i32) -> i64 {
         let hold_ms = (i64::from(timeout_ms) / 3).min(HOLD_MS_MAX);
-        self.held_from_ms(timeout_ms).saturating_add(hold_ms)
-    }
-
-    #[inline]
-    fn held_from_ms(&self, timeout_ms: i32) -> i64 {
+        let lease_end_ms = self.lease_end_ms(timeout_ms);
+        let lapsed_at_ms = lease_end_ms.max(self.leased_at_ms.load(Ordering::Acquire));
         let shut_at_ms = self.shut_at_ms.load(Ordering::Acquire);
-        shut_at_ms.min(self.lease_end_ms(timeout_ms))
+        shut_at_ms.min(lapsed_at_ms).saturating_add(hold_ms)
     }
 
     #[inline]
@@ -159,6 +162,7 @@ mod tests {
         let before = Instant::now();
         let gate = Gate::new(SessionClock::start(), has_leases);
         gate.set_quorum_contact(Some(before));
+        gate.leased_at_ms.store(0, Ordering::Release);
         gate
     }
 
@@ -183,6 +187,19 @@ mod tests {
         assert_eq!(gate.deadline_ms(30_000), 100 + HOLD_MS_MAX);
         gate.open();
         assert!(gate.is_open(30_000, 900));
+    }
+
+    /// A Ferrokeeper leader follows a Java leader, and the first round trip is not complete yet.
+    #[test]
+    fn old_contact_at_the_start_of_leases_holds_and_does_not_close() {
+        let gate = with_contact_at_zero(true);
+        gate.set_quorum_contact(None);
+        std::thread::sleep(std::time::Duration::from_millis(2));
+        let now_ms = gate.now_ms();
+        gate.set_quorum_contact(Some(Instant::now()));
+        gate.set_contact_age(3_600_000);
+        assert!(!gate.has_lease(6000));
+        assert!(gate.deadline_ms(6000) >= now_ms + 2000);
     }
 
     #[test]
