@@ -16,6 +16,7 @@ const SEARCH: Search<'_> = Search {
     ],
     bug: None,
     only_accidents: false,
+    only_failovers: false,
     traces: false,
     keeps_going: false,
 };
@@ -35,6 +36,7 @@ fn servers_as_they_ship_lose_nothing() {
     let branches = [
         "scheduler queue",
         "admission wait",
+        "failover: leader replaced",
         "accident: wiped disk",
         "accident: flipped bytes",
         "accident: foreign data",

@@ -9,6 +9,7 @@
 //!
 //! sim --real --seeds 0..100       servers as they ship, in simulated time; each seed is a process of its own
 //!     --accidents                 only the seeds with wiped, damaged or foreign disks and lost quorums
+//!     --failovers                 only the seeds with elections that clients must not notice, or that must not happen
 //! ```
 
 use std::ops::Range;
@@ -45,6 +46,9 @@ struct Args {
     /// Only the seeds with wiped, damaged or foreign disks and lost quorums.
     #[arg(long, requires = "real")]
     accidents: bool,
+    /// Only the seeds with elections that clients must not notice, or that must not happen.
+    #[arg(long, requires = "real")]
+    failovers: bool,
     /// Goes on after a failure, and counts them.
     #[arg(long)]
     keep_going: bool,
@@ -136,6 +140,7 @@ fn run_real(seeds: Range<u64>, bug: Option<InjectedBug>, args: &Args) -> ExitCod
         arguments: &[],
         bug,
         only_accidents: args.accidents,
+        only_failovers: args.failovers,
         traces: args.trace,
         keeps_going: args.keep_going,
     };

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use proto::membership::Membership;
 use zab::{Durable, Input, Mark, Output, Peer, PeerConfig, Status, Timestamp};
 
-use crate::checkers::foreign;
+use crate::checkers::{foreign, leases};
 use crate::image::Image;
 use crate::network::NodeIx;
 use crate::server::{Process, Server};
@@ -51,7 +51,7 @@ impl World {
             init_limit: scenario.init_limit,
             sync_limit: scenario.sync_limit,
             connect_limit: 0,
-            heartbeat: None,
+            heartbeat: scenario.heartbeat,
             min_notification_ms: 100,
             max_notification_ms: 1000,
             finalize_wait_ms: 50,
@@ -204,6 +204,12 @@ impl World {
                     return;
                 }
             }
+        }
+        if let Some(process) = &self.servers[node].process
+            && let Some(since) = process.serving.as_ref().and_then(|s| s.superseded_at)
+        {
+            self.oracle
+                .note(leases::superseded(node, process.peer.contact(), since));
         }
         self.arm(node);
     }

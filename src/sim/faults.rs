@@ -1,6 +1,6 @@
 //! The nemesis: injects faults, and decides when they end.
 
-use zab::Status;
+use zab::{Input, Status};
 
 use crate::network::NodeIx;
 use crate::workload::MS;
@@ -109,6 +109,23 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Asks any server for a hand-over to any server, whether a voter or not. Sometimes a server then crashes midway.
+    pub fn ask_for_hand_over(&mut self) {
+        let pause = self.scenario.pause_of_hand_overs;
+        let Some(pause) = pause.filter(|_| self.phase == Phase::Faults) else {
+            return;
+        };
+        let next = self.now + self.rng.below(pause);
+        self.schedule(next, Event::HandOver);
+        let (asked, successor) = (self.victim(), self.rng.index(self.servers.len()));
+        if self.rng.chance(200) {
+            let node = *self.rng.pick(&[asked, successor]);
+            self.servers[node].crash_in = Some(self.rng.between(1, 30));
+        }
+        let to = self.rng.chance(600).then_some(self.servers[successor].id);
+        self.input(asked, Input::HandOver { to, ticket: 0 });
     }
 
     pub fn leader(&self) -> Option<NodeIx> {

@@ -1,6 +1,7 @@
 //! Derives a scenario from a seed: the number of servers, network and disk latency, and the kinds and rates of faults.
 
 use base::rng::Rng;
+use zab::Heartbeat;
 
 use crate::accidents::Accident;
 use crate::workload::{MS, Time};
@@ -29,6 +30,9 @@ pub struct Scenario {
     pub tick_ms: u64,
     pub init_limit: u64,
     pub sync_limit: u64,
+    pub heartbeat: Option<Heartbeat>,
+    /// The longest pause between two requests for a hand-over, if the operator makes any.
+    pub pause_of_hand_overs: Option<Time>,
     pub faults_from: Time,
     pub faults_until: Time,
     /// The minimum and maximum pause between faults.
@@ -134,7 +138,11 @@ impl Scenario {
         let waits_less = of_limits.chance(150);
         let epoch_wait_ms = of_limits.between(0, 1500);
         let accidents = *of_limits.weighted(ACCIDENTS);
+        let failure_timeout_ms = *of_limits.pick(&[None, Some(200), Some(500), Some(500)]);
+        let pause_of_hand_overs = *of_limits.pick(&[None, None, Some(800 * MS), Some(3000 * MS)]);
         let scenario = Scenario {
+            heartbeat: failure_timeout_ms.map(Heartbeat::with_timeout),
+            pause_of_hand_overs,
             accidents,
             counter_end,
             always_snapshot,

@@ -30,6 +30,12 @@ pub struct Committed {
     pub path: Option<String>,
 }
 
+impl Committed {
+    fn is_expiry(&self) -> bool {
+        self.op == OpCode::CLOSE_SESSION && self.cxid == 0
+    }
+}
+
 /// The state of a znode from some zxid on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
@@ -95,7 +101,13 @@ impl Truth {
     /// The session that the last transaction closed, if the session expired.
     pub fn expired(&self) -> Option<SessionId> {
         let last = self.committed.last()?;
-        (last.op == OpCode::CLOSE_SESSION && last.cxid == 0).then_some(last.session)
+        last.is_expiry().then_some(last.session)
+    }
+
+    /// The zxid at which the session expired, if it has.
+    pub fn expiry_of(&self, session: SessionId) -> Option<Zxid> {
+        let closed = self.sessions.get(&session)?.closed?;
+        self.at(closed)?.is_expiry().then_some(closed)
     }
 
     /// The committed transaction for a request, if any.

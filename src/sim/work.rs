@@ -13,7 +13,7 @@ use datatree::ops::{self, Rules, WriteContext};
 use datatree::tree::Tree;
 use proto::OpCode;
 use proto::quorum::{ForwardedRequest, PacketKind, QuorumPacket};
-use zab::{Input, Txn};
+use zab::{Input, Timestamp, Txn};
 
 use crate::checkers::violated;
 use crate::network::NodeIx;
@@ -25,6 +25,8 @@ use crate::world::{Event, Phase, World};
 pub struct Serving {
     pub epoch: Epoch,
     pub leader: Option<Leader>,
+    /// When the leader of a later epoch began to serve, on this member's clock.
+    pub superseded_at: Option<Timestamp>,
     /// For each outstanding sync, the number of committed transactions when the sync was sent.
     syncs: VecDeque<usize>,
 }
@@ -43,6 +45,7 @@ impl Serving {
         Serving {
             epoch,
             leader,
+            superseded_at: None,
             syncs: VecDeque::new(),
         }
     }

@@ -49,6 +49,8 @@ pub enum Event {
     WipeLeader(NodeIx),
     /// The operator may reconfigure the ensemble.
     Operator,
+    /// The operator asks a member for a hand-over.
+    HandOver,
     /// A leader writes right after a reconfiguration.
     WriteBehind(NodeIx),
     /// A partition ends.
@@ -201,6 +203,7 @@ impl World {
         if !world.scenario.accidents.is_empty() {
             world.schedule(first_fault, Event::Accident);
         }
+        world.schedule(first_fault, Event::HandOver);
         if world.scenario.reconfigures {
             world.schedule(first_fault, Event::Operator);
         }
@@ -266,6 +269,7 @@ impl World {
             Event::Accident => self.accident(),
             Event::WipeLeader(lagging) => self.wipe_leader(lagging),
             Event::Operator => self.operate(),
+            Event::HandOver => self.ask_for_hand_over(),
             Event::WriteBehind(node) => self.write_something(node),
             Event::Heal => self.heal(),
         }

@@ -6,7 +6,7 @@ use base::ids::{LinkId, Zxid};
 use datatree::ops::members::Members;
 use datatree::ops::{self, Unwatched};
 use proto::quorum::{PacketKind, QuorumPacket};
-use zab::{Input, Output, Status, Write};
+use zab::{Input, Output, Status, Timestamp, Write};
 
 use super::Inputs;
 use crate::accidents::Data;
@@ -128,6 +128,13 @@ impl World {
         process.serving = Some(Serving::new(epoch, leader));
         if leads {
             self.oracle.leader_serves(node, process.term, epoch);
+            for server in &mut self.servers {
+                let now = Timestamp(server.clock_ms(self.now));
+                let serving = server.process.as_mut().and_then(|p| p.serving.as_mut());
+                if let Some(older) = serving.filter(|serving| serving.epoch < epoch) {
+                    older.superseded_at.get_or_insert(now);
+                }
+            }
         }
     }
 

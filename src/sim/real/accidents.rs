@@ -214,6 +214,8 @@ impl World {
             return;
         }
         reached("accident: lost quorum");
+        // A recovery ends all sessions at once.
+        self.keeps_one_holder = false;
         // Old data in which no znode was ever changed is not worth keeping, and yields.
         let first_change = self.truth.changes.first().map(|(zxid, ..)| *zxid);
         let returning = self.rng.index(2 * self.nodes.len());

@@ -1,14 +1,28 @@
 //! The client driver: connects the workload's clients to the servers.
 
 use super::clients::Connection;
-use super::{MS, Time, World};
-use crate::checkers::{Verdict, violated};
+use super::{MS, Time, World, failover};
+use crate::checkers::{Verdict, holders, violated};
 use crate::workload::{Action, Client, Role};
 
 pub struct ClientDriver {
     pub client: Client,
     connection: Option<Connection>,
     pub wakes_at: Option<Time>,
+    /// A connection that the client has given up, and until when the server does not learn of that.
+    half_open: Option<(Connection, Time)>,
+    /// The client can reach only this server.
+    pub confined_to: Option<usize>,
+    /// The client's server survives the current failover, so the connection must too.
+    pub is_protected: bool,
+}
+
+impl ClientDriver {
+    /// The server at which the client has a session.
+    pub fn server(&self) -> Option<usize> {
+        let connection = self.connection.as_ref()?;
+        self.client.is_connected().then_some(connection.server)
+    }
 }
 
 impl World {
@@ -20,12 +34,31 @@ impl World {
             client,
             connection: None,
             wakes_at: Some(self.now + self.rng.below(300) * MS),
+            half_open: None,
+            confined_to: None,
+            is_protected: false,
         });
+    }
+
+    /// Puts some clients of this server on the server's side of a partition, until the network heals.
+    pub(super) fn confine_clients(&mut self, server: usize) {
+        for driver in &mut self.drivers {
+            if driver.server() == Some(server) && self.rng.chance(600) {
+                driver.confined_to = Some(server);
+            }
+        }
     }
 
     pub(super) fn drive_client(&mut self, at: usize) -> Verdict {
         let mut acts = Vec::new();
         let driver = &mut self.drivers[at];
+        driver.half_open.take_if(|(_, until)| *until <= self.now);
+        if self.keeps_one_holder {
+            holders::check(&self.truth, &driver.client, self.now)?;
+        }
+        if driver.is_protected && driver.client.has_timed_out(self.now) {
+            return failover::noticed(at, "times out");
+        }
         if driver.wakes_at.is_some_and(|due| due <= self.now) {
             let next = driver.client.wake(self.now, &mut self.history, &mut acts);
             driver.wakes_at = next;
@@ -44,6 +77,9 @@ impl World {
             && let Some(response) = connection.next(self.now)
         {
             trace!("client {} <- {response:?}", at + 1);
+            if self.drivers[at].is_protected {
+                failover::check_response(at, &response)?;
+            }
             let was_connected = self.drivers[at].client.is_connected();
             self.drivers[at].client.on_response(
                 self.now,
@@ -62,6 +98,9 @@ impl World {
         }
         let driver = &mut self.drivers[at];
         if driver.connection.as_ref().is_some_and(Connection::is_over) {
+            if driver.is_protected {
+                return failover::noticed(at, "is disconnected");
+            }
             driver.connection = None;
             driver.client.disconnected();
         }
@@ -72,8 +111,8 @@ impl World {
         for act in acts {
             match act {
                 Action::Connect(server) => {
-                    let open = self
-                        .admits_clients(server)
+                    let is_reachable = self.drivers[at].confined_to.is_none_or(|to| to == server);
+                    let open = (is_reachable && self.admits_clients(server))
                         .then(|| Connection::open(server));
                     self.drivers[at].connection = open.and_then(Result::ok);
                     let is_open = self.drivers[at].connection.is_some();
@@ -87,7 +126,15 @@ impl World {
                         connection.send(self.now, delay, &request, &self.passwords);
                     }
                 }
-                Action::Disconnect => self.drivers[at].connection = None,
+                Action::Disconnect => {
+                    let driver = &mut self.drivers[at];
+                    driver.is_protected = false;
+                    if let Some(old) = driver.connection.take()
+                        && self.rng.chance(500)
+                    {
+                        driver.half_open = Some((old, self.now + self.rng.below(3000) * MS));
+                    }
+                }
             }
         }
     }

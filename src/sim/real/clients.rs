@@ -162,7 +162,11 @@ impl Connection {
             if session != SessionId::NONE {
                 passwords.insert(session, response.passwd.or_empty().to_vec());
             }
-            return Ok(Response::Connected { session });
+            return Ok(Response::Connected {
+                session,
+                timeout_ms: response.time_out,
+                is_read_only: response.read_only.0 == Some(true),
+            });
         }
         let header: ReplyHeader = jute::read(&mut frame).map_err(unreadable)?;
         if header.xid == Xid::PING.0 || header.xid == AUTH_XID {

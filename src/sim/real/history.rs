@@ -38,6 +38,7 @@ impl World {
         }
         self.truth.commit(zxid, txn).or_else(wrong)?;
         ephemerals::committed(&self.truth)?;
+        self.history.effects.committed(&self.truth)?;
         match self.truth.expired() {
             Some(session) if self.scenario.kind != Kind::Restore => self.expired(session),
             _ => Ok(()),

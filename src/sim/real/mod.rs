@@ -14,6 +14,7 @@ mod accidents;
 mod client_driver;
 mod clients;
 mod directories;
+mod failover;
 mod history;
 mod hooks;
 mod nemesis;
@@ -88,6 +89,13 @@ struct World {
     heal_at: Option<Time>,
     /// Set in a calm scenario once all servers are serving. From then on no server may stop serving.
     must_serve: bool,
+    /// Whether all servers of a calm scenario have served, and so the disturbance has begun.
+    has_begun: bool,
+    round: Option<failover::Round>,
+    /// Some member would take more than the default failure timeout to suspect a leader.
+    detects_slowly: bool,
+    /// Whether [`holders`](crate::checkers::holders) applies.
+    keeps_one_holder: bool,
 }
 
 /// Runs one world, prints the result, and exits: with status 0 if there was no violation.
@@ -152,12 +160,17 @@ impl World {
             planned: None,
             heal_at: None,
             must_serve: false,
+            has_begun: false,
+            round: None,
+            detects_slowly: scenario.detects_slowly,
+            keeps_one_holder: scenario.is_seamless && scenario.kind != Kind::Restore,
             rng,
             scenario,
         };
         world.truth.restarts_xids = world.scenario.behaviour.restarts_xids
             || world.scenario.kind == Kind::HostileClients
             || world.scenario.has(Fault::HostileClient);
+        world.history.effects.has_local_refusals = world.scenario.may_run_out_of_space();
         trace!("{:?}", world.scenario);
         for _ in 0..world.scenario.servers() {
             world.add_server();
@@ -176,6 +189,7 @@ impl World {
             self.poll_servers()?;
             self.compare_trees()?;
             self.follow_accidents()?;
+            self.follow_round()?;
             self.nemesis();
             self.wires
                 .pass(self.now, self.scenario.link_delay, &mut self.rng);
@@ -209,8 +223,8 @@ impl World {
         let (waiting, limit_ms) = match self.phase {
             Phase::Faults => {
                 let waits = self.scenario.kind != Kind::Faults && !self.side_workloads.is_empty();
-                if self.now >= self.scenario.faults_until && !waits {
-                    if self.scenario.kind != Kind::Faults && self.nemesis_at != threads::NEVER {
+                if self.now >= self.scenario.faults_until && !waits && self.round.is_none() {
+                    if self.scenario.kind != Kind::Faults && !self.has_begun {
                         violated("calm", "the servers have not begun to serve".to_owned())?;
                     }
                     self.end_faults();
@@ -258,7 +272,7 @@ impl World {
                 Leave::Vanish
             });
             client.is_done &= client.role == Role::Worker;
-            driver.wakes_at = Some(self.now);
+            (driver.wakes_at, driver.is_protected) = (Some(self.now), false);
         }
     }
 

@@ -15,24 +15,57 @@ impl World {
     pub(super) fn nemesis(&mut self) {
         if self.heal_at.take_if(|at| *at <= self.now).is_some() {
             self.wires.block(BTreeSet::new());
+            self.drivers.iter_mut().for_each(|d| d.confined_to = None);
             trace!("the network is whole");
         }
         if self.phase != Phase::Faults || self.now < self.nemesis_at {
             return;
         }
-        if self.scenario.kind == Kind::Faults {
-            let (low, high) = self.scenario.pause;
-            self.nemesis_at = self.now + self.rng.between(low, high);
-            let fault = self
-                .planned
-                .take()
-                .unwrap_or(*self.rng.weighted(self.scenario.faults));
-            let victim = self.victim(fault);
-            trace!("{fault:?} at server {}", victim + 1);
-            self.cause(fault, victim);
-        } else if self.nodes.iter().all(Node::serves) {
-            self.nemesis_at = threads::NEVER;
-            self.begin_calm_scenario();
+        match self.scenario.kind {
+            Kind::Faults => {
+                let (low, high) = self.scenario.pause;
+                self.nemesis_at = self.now + self.rng.between(low, high);
+                let fault = self
+                    .planned
+                    .take()
+                    .unwrap_or(*self.rng.weighted(self.scenario.faults));
+                let victim = self.victim(fault);
+                trace!("{fault:?} at server {}", victim + 1);
+                self.cause(fault, victim);
+            }
+            Kind::Failover if self.has_begun => self.begin_round(),
+            Kind::Slow if self.has_begun => self.slow_down(),
+            _ if !self.has_begun && self.nodes.iter().all(Node::serves) => {
+                self.has_begun = true;
+                self.begin_calm_scenario();
+            }
+            _ => {}
+        }
+    }
+
+    /// Makes the network, a disk or a machine slow for a while.
+    fn slow_down(&mut self) {
+        let victim = self.victim(Fault::SlowDisk);
+        let until = self.within(300, 3000);
+        self.nemesis_at = until + self.rng.between(100, 500) * MS;
+        match self.rng.below(4) {
+            0 => {
+                trace!("the network is slow");
+                (self.wires.slow_until, self.wires.slow_by) = (until, 150 * MS);
+            }
+            1 => {
+                trace!("all disks are slow");
+                (0..self.nodes.len()).for_each(|at| disks::of(at).slow_until = until);
+            }
+            2 => {
+                trace!("the disk of server {} hangs", victim + 1);
+                disks::of(victim).hangs_until = until;
+            }
+            _ => {
+                trace!("server {} is throttled", victim + 1);
+                threads::freeze(victim, self.within(50, 250));
+                self.nemesis_at = self.now + 300 * MS;
+            }
         }
     }
 
@@ -46,7 +79,7 @@ impl World {
     fn cause(&mut self, fault: Fault, victim: usize) {
         let all = 0..self.nodes.len();
         match fault {
-            Fault::Kill => self.kill(victim),
+            Fault::Kill | Fault::KillLeader => self.kill(victim),
             Fault::KillAll => all.for_each(|node| self.kill(node)),
             Fault::KillAtSync => {
                 let sync_faults = [SyncFault::KilledBeforeSync, SyncFault::KilledAfterSync];
@@ -58,6 +91,7 @@ impl World {
                 }
             }
             Fault::Stop => self.nodes[victim].stop = None,
+            Fault::HandOver => self.spawn_side_workload(victim, administrator::asks_for_leadership),
             Fault::Freeze => threads::freeze(victim, self.within(100, 6000)),
             Fault::FreezeAtWork => {
                 self.spawn_side_workload(victim, administrator::freezes_during_ttl_cleanup)
@@ -84,8 +118,16 @@ impl World {
                 self.wipe(victim);
             }
             Fault::Partition => self.partition(victim),
+            Fault::CutThenKill => {
+                self.wires
+                    .block((0..self.nodes.len()).map(|to| (victim, to)).collect());
+                self.nemesis_at = self.within(100, 700);
+                (self.planned, self.heal_at) = (Some(Fault::KillLeader), Some(self.nemesis_at));
+            }
             Fault::Cut => self.wires.cut(victim, || self.rng.chance(700)),
-            Fault::SlowNetwork => self.wires.slow_until = self.within(100, 2000),
+            Fault::SlowNetwork => {
+                (self.wires.slow_until, self.wires.slow_by) = (self.within(100, 2000), 50 * MS)
+            }
             Fault::LowBandwidth => {
                 self.wires.bandwidth_limit = Some((victim, self.rng.between(10_000, 100_000)))
             }
@@ -116,14 +158,16 @@ impl World {
     }
 
     fn begin_calm_scenario(&mut self) {
-        self.must_serve = self.scenario.kind != Kind::Restore;
+        self.must_serve = !matches!(self.scenario.kind, Kind::Restore | Kind::Failover);
         let follower = self
             .nodes
             .iter()
             .position(|node| !node.leads())
             .unwrap_or(0);
         match self.scenario.kind {
-            Kind::Faults => {}
+            Kind::Faults | Kind::Slow => {}
+            // Clients need time to connect.
+            Kind::Failover => self.nemesis_at = self.now + 1000 * MS,
             Kind::HostileClients => {
                 for script in hostile_clients::ALL {
                     let server = self.rng.index(self.nodes.len());
@@ -152,16 +196,22 @@ impl World {
 
     fn partition(&mut self, victim: usize) {
         let mut blocked = self.wires.blocked().clone();
-        let one_way = self.rng.chance(400);
+        let (outbound, inbound) =
+            *self
+                .rng
+                .weighted(&[(3, (true, true)), (1, (true, false)), (1, (false, true))]);
         for other in (0..self.nodes.len()).filter(|other| *other != victim && self.rng.chance(800))
         {
-            blocked.insert((victim, other));
-            if !one_way {
+            if outbound {
+                blocked.insert((victim, other));
+            }
+            if inbound {
                 blocked.insert((other, victim));
             }
         }
         trace!("blocked, counted from 0: {blocked:?}");
         self.wires.block(blocked);
+        self.confine_clients(victim);
         self.heal_at = Some(self.within(100, 5000));
     }
 
@@ -172,8 +222,10 @@ impl World {
             return self.rng.index(count);
         };
         match fault {
-            Fault::FreezeAtWork | Fault::KillAllAndWipe => leader,
-            Fault::Rejoin | Fault::LagThenWipe => (leader + 1 + self.rng.index(count - 1)) % count,
+            Fault::FreezeAtWork | Fault::KillAllAndWipe | Fault::KillLeader => leader,
+            Fault::Rejoin | Fault::LagThenWipe | Fault::CutThenKill => {
+                (leader + 1 + self.rng.index(count - 1)) % count
+            }
             _ if self.rng.chance(400) => leader,
             _ => self.rng.index(count),
         }

@@ -5,6 +5,7 @@ use base::injected_bug::InjectedBug;
 use base::rng::Rng;
 
 use super::{MS, Time};
+use crate::checkers::holders;
 use crate::workload::Behaviour;
 
 /// A request limit that fits any single request, but not the paths of all of a session's ephemerals.
@@ -13,11 +14,15 @@ const SMALL_REQUEST_BYTES: u32 = 4000;
 const SMALL_MEMORY_BYTES: u64 = 1 << 20;
 
 /// The kind of scenario. In most worlds anything may fail, so servers may stop serving and clients may lose their
-/// sessions. All other kinds are calm: there is a single disturbance, which must not cost any server its role or any
-/// client its session.
+/// sessions. The other kinds are calm: there is one kind of disturbance, which must not cost any server its role or any
+/// client its session. In a failover that holds for the survivors' clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Faults,
+    /// One member at a time fails, or hands over its leadership.
+    Failover,
+    /// The network, disks and machines are slow at times.
+    Slow,
     /// Hostile clients flood, never read, read slowly, or send oversized requests.
     HostileClients,
     /// The bandwidth to a follower is below the write rate.
@@ -36,7 +41,9 @@ pub enum Kind {
 }
 
 const KINDS: &[(u64, Kind)] = &[
-    (163, Kind::Faults),
+    (143, Kind::Faults),
+    (15, Kind::Failover),
+    (5, Kind::Slow),
     (1, Kind::NewPort),
     (16, Kind::HostileClients),
     (6, Kind::LowBandwidth),
@@ -54,12 +61,17 @@ pub enum Fault {
     KillAtSync,
     /// The operator stops and restarts the server.
     Stop,
+    HandOver,
     Freeze,
     /// The leader is frozen while deleting expired TTL znodes.
     FreezeAtWork,
     /// A learner is killed, and rejoins over a low-bandwidth link.
     Rejoin,
     Partition,
+    /// A learner's requests stop reaching the leader, so that its clients move with undecided writes.
+    CutThenKill,
+    /// The second half of `CutThenKill`.
+    KillLeader,
     Cut,
     SlowNetwork,
     /// The bandwidth to the server is limited.
@@ -98,8 +110,10 @@ const ALL: Faults = &[
     (4, Fault::KillAll),
     (12, Fault::KillAtSync),
     (4, Fault::Stop),
+    (6, Fault::HandOver),
     (14, Fault::Freeze),
     (14, Fault::Partition),
+    (4, Fault::CutThenKill),
     (5, Fault::Cut),
     (4, Fault::SlowNetwork),
     (5, Fault::LowBandwidth),
@@ -139,6 +153,8 @@ const JOINS: Faults = &[
 ];
 const NETWORK: Faults = &[
     (5, Fault::Partition),
+    (3, Fault::CutThenKill),
+    (2, Fault::HandOver),
     (3, Fault::Cut),
     (2, Fault::SlowNetwork),
     (2, Fault::LowBandwidth),
@@ -178,6 +194,11 @@ pub struct Scenario {
     pub marks_new_servers: bool,
     /// The first server starts long after the others, and so does not know who has had data.
     pub has_late_member: bool,
+    /// The failure timeout is as long as `syncLimit`, so only the lease silences a member that is cut off.
+    pub detects_slowly: bool,
+    /// `election.seamless`. Without that setting the servers behave like ZooKeeper's.
+    pub is_seamless: bool,
+    tick_ms: u64,
     /// Observers may learn from a follower.
     observer_masters: bool,
     local_sessions: bool,
@@ -207,11 +228,13 @@ impl Scenario {
         let voters = match kind {
             Kind::NewPort | Kind::Restore | Kind::SmallDisk => 1,
             Kind::LowBandwidth | Kind::StalledDisk => 3,
+            Kind::Failover | Kind::Slow => *rng.pick(&[3, 3, 5]),
             _ => *rng.weighted(&[(2, 1), (15, 3), (3, 5)]),
         };
         let is_standalone = voters == 1 && kind != Kind::NewPort;
-        // A separate generator, so that these choices do not affect the rest of the seed's world.
+        // Separate generators, so that these choices do not affect the rest of the seed's world.
         let mut of_accidents = rng.clone().fork();
+        let mut of_elections = of_accidents.clone().fork();
         let has_accidents = has_faults && !is_standalone && of_accidents.chance(250);
         let faults = [ALL, ALL, KILLS, NETWORK, JOINS][rng.index(5)];
         let faults = if has_accidents { ACCIDENTS } else { faults };
@@ -230,7 +253,9 @@ impl Scenario {
             voters,
             is_standalone,
             observers: match kind {
-                Kind::Faults | Kind::HostileClients if !is_standalone => {
+                Kind::Faults | Kind::Failover | Kind::Slow | Kind::HostileClients
+                    if !is_standalone =>
+                {
                     *rng.weighted(&[(9, 0), (2, 1), (1, 2)])
                 }
                 _ => 0,
@@ -249,6 +274,8 @@ impl Scenario {
             behaviour: Behaviour {
                 busy: if is_busy { 1000 } else { rng.between(200, 800) },
                 moves: *rng.pick(&[3, 3, 30]),
+                idles: *of_elections.pick(&[0, 0, 10]),
+                timeout_ms: (2000, 5000),
                 restarts_xids: rng.chance(300),
                 many_ephemerals: rng.chance(200),
                 large_nodes: if is_busy { 800 } else { *rng.pick(&[200, 700]) },
@@ -267,6 +294,10 @@ impl Scenario {
             preemptions: *rng.pick(&[0, 5, 40]),
             marks_new_servers: !is_standalone && rng.chance(300),
             has_late_member: has_accidents && of_accidents.chance(600),
+            detects_slowly: matches!(kind, Kind::Faults | Kind::Failover)
+                && of_elections.chance(200),
+            is_seamless: !has_faults || of_elections.chance(900),
+            tick_ms: 200,
             observer_masters: rng.chance(500),
             local_sessions: rng.chance(350),
             request_bytes_max: match kind {
@@ -289,7 +320,32 @@ impl Scenario {
         };
         // Without the marks, nothing tells a late member that another one has lost its data.
         scenario.has_late_member &= scenario.marks_new_servers;
+        if matches!(kind, Kind::Failover | Kind::Slow) {
+            scenario.make_ordinary(&mut of_elections);
+        }
         scenario
+    }
+
+    /// Chooses the machines and settings for which the server promises unnoticed elections, and no needless ones.
+    fn make_ordinary(&mut self, rng: &mut Rng) {
+        // A short tick expires sessions more punctually, which leaves less margin against two holders.
+        (self.tick_ms, self.sync_limit) = *rng.pick(&[(2000, 5), (200, 50)]);
+        self.behaviour.timeout_ms = (holders::TIMEOUT_MS_MIN, holders::TIMEOUT_MS_MIN);
+        (self.behaviour.moves, self.behaviour.idles) = (3, *rng.pick(&[0, 30]));
+        self.clients = 5;
+        if self.kind == Kind::Failover {
+            (self.link_delay, self.disk_delay) = ((0, 2 * MS), (20, *rng.pick(&[200, 2 * MS])));
+            (self.cpu_slowdown, self.preemptions) = (1, self.preemptions.min(5));
+            // A survivor that needs a snapshot, or whose observer master fails, may close connections.
+            (self.shrinks_by, self.checkpoints, self.observer_masters) = (1, 0, false);
+        }
+    }
+
+    /// Whether a server may refuse writes for lack of disk space or memory.
+    pub fn may_run_out_of_space(&self) -> bool {
+        self.kind == Kind::SmallDisk
+            || self.has(Fault::FullDisk)
+            || self.memory_limit_bytes == SMALL_MEMORY_BYTES
     }
 
     pub fn servers(&self) -> usize {
@@ -307,12 +363,13 @@ impl Scenario {
     /// The lines of `zoo.cfg` that all servers share.
     pub fn settings(&self) -> String {
         let mut text = format!(
-            "tickTime=200\ninitLimit=10\nsyncLimit={sync_limit}\nextendedTypesEnabled=true\n\
+            "tickTime={tick_ms}\ninitLimit=10\nsyncLimit={sync_limit}\nextendedTypesEnabled=true\n\
              znode.container.checkIntervalMs=1500\nznode.container.maxPerMinute=12000\nnio.sessionlessCnxnTimeout=2000\n\
              admin.enableServer={restores}\nadmin.snapshot.enabled=true\nadmin.restore.enabled=true\n\
              localSessionsEnabled={local}\nlocalSessionsUpgradingEnabled={local}\n\
              reconfigEnabled={reconfigures}\ndb.autocreate={autocreate}\njute.maxbuffer={request_max}\n\
-             nio.numSelectorThreads={threads}\n",
+             nio.numSelectorThreads={threads}\n4lw.commands.whitelist=rqld,ydld\n",
+            tick_ms = self.tick_ms,
             threads = self.client_threads,
             restores = self.kind == Kind::Restore,
             local = self.local_sessions,
@@ -321,6 +378,15 @@ impl Scenario {
             request_max = self.request_bytes_max,
             sync_limit = self.sync_limit,
         );
+        if self.detects_slowly {
+            text += &format!(
+                "election.failureTimeoutMs={}\n",
+                self.tick_ms * self.sync_limit
+            );
+        }
+        if !self.is_seamless {
+            text += "election.seamless=false\n";
+        }
         if self.observer_masters {
             text += "observerMasterPort=2190\n";
         }
@@ -347,6 +413,12 @@ impl Scenario {
             }
             Bug::IdentityIgnored => self.has_accidents(),
             Bug::ForwardedByXid => is(Kind::HostileClients) && is_ensemble,
+            Bug::DeliveredWriteResent | Bug::ResentOutOfOrder => is(Kind::Failover),
+            Bug::MovedSessionResends => {
+                is(Kind::Faults) && is_ensemble && self.faults == NETWORK && self.is_seamless
+            }
+            Bug::LeaseIgnored => is(Kind::Failover) && self.detects_slowly,
+            Bug::SilentLearnerNotCredited => is(Kind::Failover) && self.behaviour.idles > 0,
             Bug::StaleUpgrade => is(Kind::HostileClients) && self.local_sessions && is_ensemble,
             Bug::SessionEndsTooLong => self.behaviour.many_ephemerals && has_short_requests,
             Bug::RemovedMemberRefused => self.reconfigures,

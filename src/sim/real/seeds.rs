@@ -10,7 +10,7 @@ use base::rng::Rng;
 use parking_lot::Mutex;
 
 use super::directories;
-use super::scenario::Scenario;
+use super::scenario::{Kind, Scenario};
 
 const SEED: &str = "SIM_WORLD_SEED";
 const BUG: &str = "SIM_WORLD_BUG";
@@ -29,6 +29,8 @@ pub struct Search<'a> {
     pub bug: Option<InjectedBug>,
     /// Skips the seeds in which no member loses its data or brings foreign data.
     pub only_accidents: bool,
+    /// Skips the seeds other than those of plain failovers and slow machines.
+    pub only_failovers: bool,
     pub traces: bool,
     /// Prints each failure and continues.
     pub keeps_going: bool,
@@ -101,6 +103,8 @@ impl Search<'_> {
         let worlds = seeds.map(|seed| (seed, Scenario::of(&mut Rng::new(seed))));
         let worlds = worlds.filter(|(_, world)| self.bug.is_none_or(|bug| world.can_expose(bug)));
         let worlds = worlds.filter(|(_, world)| !self.only_accidents || world.has_accidents());
+        let is_failover = |world: &Scenario| matches!(world.kind, Kind::Failover | Kind::Slow);
+        let worlds = worlds.filter(|(_, world)| !self.only_failovers || is_failover(world));
         let (worlds, found) = (Mutex::new(worlds), Mutex::new(Found::default()));
         let next = || {
             if self.keeps_going || found.lock().failures.is_empty() {

@@ -185,12 +185,15 @@ impl World {
 
     /// Kills the server's process immediately. Sometimes the whole machine loses power as well.
     pub(super) fn kill(&mut self, at: usize) {
-        if self.nodes[at].starts_at.is_some() {
-            return;
+        if self.nodes[at].starts_at.is_none() {
+            let power_fails = self.rng.chance(300);
+            self.end_process(at, power_fails);
         }
+    }
+
+    pub(super) fn end_process(&mut self, at: usize, power_fails: bool) {
         threads::kill(at);
         self.must_serve = false;
-        let power_fails = self.rng.chance(300);
         trace!("server {} is dead; its power failed: {power_fails}", at + 1);
         if !power_fails {
             sockets::close_all(at).expect("a process can list its descriptors");

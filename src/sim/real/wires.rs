@@ -72,8 +72,9 @@ pub struct Wires {
     wires: Vec<(Opened, [Pipe; 2])>,
     /// Directions (from, to) that are blocked.
     blocked: BTreeSet<(usize, usize)>,
-    /// Latency is increased until this time.
+    /// Latency is increased by up to `slow_by` until this time.
     pub slow_until: Time,
+    pub slow_by: Time,
     /// A server, and the bandwidth limit of each connection to that server, in bytes per second.
     pub bandwidth_limit: Option<(usize, u64)>,
 }
@@ -93,7 +94,11 @@ impl Wires {
         for opened in sockets::take_opened() {
             self.wires.push((opened, Default::default()));
         }
-        let slow = if now < self.slow_until { 50 * MS } else { 0 };
+        let slow = if now < self.slow_until {
+            self.slow_by
+        } else {
+            0
+        };
         let bytes_max = |from, to| match self.bandwidth_limit.filter(|(server, _)| *server == to) {
             _ if self.blocked.contains(&(from, to)) => None,
             None => Some(usize::MAX),

@@ -7,9 +7,12 @@ use crate::checkers::linearizability::Call;
 use crate::requests;
 
 impl Client {
-    fn value(&mut self) -> u64 {
+    /// A unique value for the next write.
+    fn value(&mut self, history: &mut History) -> u64 {
         self.values += 1;
-        self.number << 32 | self.values
+        let value = self.number << 32 | self.values;
+        history.effects.sent(value, self.session, self.connection);
+        value
     }
 
     fn create_ephemeral(&mut self, now: Time, acts: &mut Vec<Action>) {
@@ -47,7 +50,7 @@ impl Client {
         let watch = self.rng.chance(500);
         match self.rng.below(100) {
             0..28 => {
-                let value = self.value();
+                let value = self.value(history);
                 let expected = if self.rng.chance(300) {
                     self.rng.below(6) as i32
                 } else {
@@ -60,7 +63,7 @@ impl Client {
             28..42 => {
                 let key = if self.rng.chance(200) { LOCK_KEY } else { key };
                 let path = path_of(key);
-                let value = self.value();
+                let value = self.value(history);
                 let at = history.begin(key, Call::Create { value }, now);
                 let body = requests::create(&path, &value.to_be_bytes(), requests::PERSISTENT);
                 self.send(RequestKind::Write(at), OpCode::CREATE, body, now, acts);
@@ -73,7 +76,7 @@ impl Client {
             }
             46..50 => {
                 let other = (key + 1) % KEYS;
-                let (first, second) = (self.value(), self.value());
+                let (first, second) = (self.value(history), self.value(history));
                 let set = |value| Call::Set {
                     value,
                     expected: -1,

@@ -13,6 +13,7 @@ use base::ids::{Epoch, SessionId, Zxid};
 use base::rng::Rng;
 use proto::{ErrorCode, EventType, OpCode};
 
+use crate::checkers::effects::Effects;
 use crate::checkers::linearizability::{self, Call, Operation};
 use crate::checkers::session_order::SessionOrder;
 use crate::checkers::watches::{ClientWatches, RecursiveWatch};
@@ -49,6 +50,8 @@ pub enum Response {
     /// The session is [`SessionId::NONE`] if the requested session has expired.
     Connected {
         session: SessionId,
+        timeout_ms: i32,
+        is_read_only: bool,
     },
     Pong,
     Reply {
@@ -122,10 +125,11 @@ struct Outstanding {
     op: OpCode,
 }
 
-/// The operations of all clients, for the linearizability check.
+/// The operations of all clients, for the checks of linearizability and of the effects of writes.
 #[derive(Default)]
 pub struct History {
     pub operations: Vec<Operation>,
+    pub effects: Effects,
 }
 
 impl History {
@@ -162,6 +166,13 @@ pub struct Client {
     last_zxid: Zxid,
     next_xid: i32,
     link: Link,
+    /// The number of the current connection.
+    connection: u64,
+    is_read_only: bool,
+    /// A connection was lost with outstanding requests, and the client has not synced since.
+    is_in_doubt: bool,
+    /// The client sends no request before this time.
+    idle_until: Time,
     outstanding: VecDeque<Outstanding>,
     watches: ClientWatches,
     recursive_watch: Option<RecursiveWatch>,
@@ -187,6 +198,10 @@ pub struct Behaviour {
     pub busy: u64,
     /// The probability of switching to another server.
     pub moves: u64,
+    /// The probability of sending nothing until the next ping is due.
+    pub idles: u64,
+    /// The range of session timeouts that clients ask for.
+    pub timeout_ms: (u64, u64),
     /// Xids restart with each connection.
     pub restarts_xids: bool,
     /// The client creates many ephemeral znodes with long names.
@@ -241,10 +256,14 @@ impl Client {
             number,
             values: 0,
             session: SessionId::NONE,
-            timeout_ms: rng.between(2000, 5000) as i32,
+            timeout_ms: rng.between(behaviour.timeout_ms.0, behaviour.timeout_ms.1) as i32,
             last_zxid: Zxid::ZERO,
             next_xid: 1,
             link: Link::Down,
+            connection: 0,
+            is_read_only: false,
+            is_in_doubt: false,
+            idle_until: 0,
             outstanding: VecDeque::new(),
             watches: ClientWatches::default(),
             recursive_watch: None,
@@ -263,6 +282,20 @@ impl Client {
 
     fn timeout(&self) -> Time {
         self.timeout_ms as Time * MS
+    }
+
+    /// When the client gives up a silent server, as Java's client does.
+    fn gives_up_at(&self) -> Time {
+        self.heard_at + self.timeout() * 2 / 3
+    }
+
+    pub fn has_timed_out(&self, now: Time) -> bool {
+        self.is_connected() && now >= self.gives_up_at()
+    }
+
+    /// Whether the application still relies on the session's ephemeral znodes.
+    pub fn holds_locks(&self, now: Time) -> bool {
+        self.is_connected() && !self.is_done && !self.is_read_only && now < self.gives_up_at()
     }
 
     /// Appends the actions that are due to `acts`, and returns the next wakeup time.
@@ -291,6 +324,7 @@ impl Client {
                     Role::Worker => self.rng.index(self.servers),
                 };
                 self.link = Link::Connecting;
+                self.connection += 1;
                 self.heard_at = now;
                 acts.push(Action::Connect(server));
                 acts.push(Action::Send(Request::Connect {
@@ -308,7 +342,10 @@ impl Client {
                 }
                 Some(self.heard_at + 700 * MS)
             }
-            Link::Up => Some(self.work(now, history, acts)),
+            Link::Up => {
+                let next = self.work(now, history, acts);
+                Some(next.min(self.gives_up_at().max(now + MS)))
+            }
         }
     }
 
@@ -320,6 +357,7 @@ impl Client {
     /// Handles a connection loss. Outstanding requests may still take effect.
     pub fn disconnected(&mut self) {
         self.link = Link::Down;
+        self.is_in_doubt |= !self.outstanding.is_empty();
         self.outstanding.clear();
         self.recursive_watch = None;
         self.look_again = false;
@@ -330,7 +368,7 @@ impl Client {
     }
 
     fn work(&mut self, now: Time, history: &mut History, acts: &mut Vec<Action>) -> Time {
-        if now > self.heard_at + self.timeout() * 2 / 3 {
+        if self.has_timed_out(now) {
             self.drop_link(acts);
             return now + self.rng.between(1, 50) * MS;
         }
@@ -364,6 +402,13 @@ impl Client {
                 self.send(RequestKind::Probe, OpCode::CREATE, body, now, acts);
             }
             return now + 300 * MS;
+        }
+        if now < self.idle_until {
+            return self.idle_until;
+        }
+        if self.rng.chance(self.behaviour.idles) {
+            self.idle_until = self.asked_at + self.timeout() / 3;
+            return self.idle_until;
         }
         if self.outstanding.len() < OUTSTANDING_MAX && self.rng.chance(self.behaviour.busy) {
             self.send_random_request(now, history, acts);

@@ -7,7 +7,7 @@ use proto::{ErrorCode, OpCode};
 
 use super::large_nodes::LARGE_NODES_ROOT;
 use super::{Action, Client, History, Link, Request, RequestKind, Response, Time};
-use crate::checkers::linearizability;
+use crate::checkers::linearizability::{self, Call};
 use crate::checkers::requests::Requests;
 use crate::checkers::session_order::SessionOrder;
 use crate::checkers::watches::Kind;
@@ -27,7 +27,16 @@ impl Client {
     ) -> Verdict {
         self.heard_at = now;
         match response {
-            Response::Connected { session } => self.connected(now, session, acts),
+            Response::Connected {
+                session,
+                timeout_ms,
+                is_read_only,
+            } => {
+                if session != SessionId::NONE {
+                    (self.timeout_ms, self.is_read_only) = (timeout_ms, is_read_only);
+                }
+                self.connected(now, session, acts);
+            }
             Response::Pong => {}
             Response::Event { zxid, kind, path } => {
                 self.look_again |= path == "/lock";
@@ -111,6 +120,10 @@ impl Client {
         // Sent after setWatches, because any response may reflect a later state than the client last saw.
         let body = requests::get(Flag::PATH, false);
         self.send(RequestKind::Flags, OpCode::GET_DATA, body, now, acts);
+        if std::mem::take(&mut self.is_in_doubt) {
+            let body = requests::sync("/");
+            self.send(RequestKind::Sync, OpCode::SYNC, body, now, acts);
+        }
     }
 
     fn reply(
@@ -123,14 +136,8 @@ impl Client {
     ) -> Verdict {
         let Reply { zxid, error, .. } = reply;
         match what {
-            RequestKind::Write(at) => conclude(history, &[at], now, zxid, error),
-            RequestKind::Pair(a, b) if error == ErrorCode::OK => {
-                conclude(history, &[a, b], now, zxid, error);
-            }
-            RequestKind::Pair(a, b) => {
-                history.forget(a);
-                history.forget(b);
-            }
+            RequestKind::Write(at) => conclude(history, &[at], now, zxid, error)?,
+            RequestKind::Pair(a, b) => conclude(history, &[a, b], now, zxid, error)?,
             RequestKind::Read {
                 path,
                 watch,
@@ -211,6 +218,11 @@ impl Client {
                     *counts = None;
                 }
             }
+            RequestKind::Sync if !reply.stale => {
+                history
+                    .effects
+                    .synced(self.session, self.connection, zxid)?;
+            }
             RequestKind::Sync
             | RequestKind::Release
             | RequestKind::Ephemeral
@@ -256,21 +268,35 @@ fn number(data: &[u8]) -> u64 {
     data.first_chunk().map_or(0, |b| u64::from_be_bytes(*b))
 }
 
-fn conclude(history: &mut History, ops: &[usize], now: Time, zxid: Zxid, error: ErrorCode) {
+fn conclude(
+    history: &mut History,
+    ops: &[usize],
+    now: Time,
+    zxid: Zxid,
+    error: ErrorCode,
+) -> Verdict {
     use linearizability::Response;
+    for at in ops {
+        if let Call::Set { value, .. } | Call::Create { value } = history.operations[*at].call {
+            history.effects.answered(value, zxid, error)?;
+        }
+    }
+    // The error of a multi does not say which of its operations failed.
+    let is_single = ops.len() == 1;
     let response = match error {
         ErrorCode::OK => Response::Done,
-        ErrorCode::NO_NODE => Response::NoNode,
-        ErrorCode::NODE_EXISTS => Response::Exists,
-        ErrorCode::BAD_VERSION => Response::BadVersion,
+        ErrorCode::NO_NODE if is_single => Response::NoNode,
+        ErrorCode::NODE_EXISTS if is_single => Response::Exists,
+        ErrorCode::BAD_VERSION if is_single => Response::BadVersion,
         _ => {
             for at in ops {
                 history.forget(*at);
             }
-            return;
+            return Ok(());
         }
     };
     for at in ops {
         history.end(*at, now, zxid, response);
     }
+    Ok(())
 }

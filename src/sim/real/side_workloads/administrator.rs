@@ -91,6 +91,14 @@ pub fn writes_once(context: ScriptContext) -> Outcome {
     ensure(has_written, "the server does not serve")
 }
 
+/// Asks the leader to hand over to this server, or this server to hand over to any other.
+pub fn asks_for_leadership(mut context: ScriptContext) -> Outcome {
+    let mut stream = context.connect()?;
+    stream.write_all(*context.rng.pick(&[b"rqld", b"ydld"]))?;
+    stream.read_to_end(&mut Vec::new())?;
+    Ok(())
+}
+
 /// Freezes the leader long enough that the other members may elect a new one.
 pub fn freezes_during_ttl_cleanup(mut context: ScriptContext) -> Outcome {
     await_removals(&context)?;
