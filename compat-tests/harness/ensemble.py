@@ -7,6 +7,9 @@ from harness.ports import free_ports
 from harness.server import SUPER_DIGEST, Server, ferrokeeper, four_letter
 from harness.waiting import eventually
 
+# In the log of a member that closes connections, because an election has outlasted their hold.
+OVERDUE = "no contact with a quorum"
+
 SETTINGS = {
     "tickTime": 500,
     "initLimit": 40,

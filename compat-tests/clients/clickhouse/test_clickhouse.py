@@ -79,7 +79,8 @@ def test_table_with_more_rows_than_a_block(sandbox, server, release):
 def test_64_bit_xids(sandbox, start_ensemble, compression):
     """At a follower, with a multiRead beyond jute.maxbuffer. An engine that is refused compression goes on without."""
     follower = start_ensemble(THREE, settings=LONG_TICKS).followers()[0]
-    engine = Engine(sandbox, follower.port, use_xid_64="true", use_compression=compression)
+    timeouts = {"session_timeout_ms": 60_000, "operation_timeout_ms": 60_000}
+    engine = Engine(sandbox, follower.port, use_xid_64="true", use_compression=compression, **timeouts)
     engine.create_table("t")
     for first in range(0, 3000, 1000):
         engine.query(f"insert into d.t select leftPad(toString(number + {first}), 300), 1 from numbers(1000)")

@@ -5,12 +5,12 @@ import struct
 
 import pytest
 
+from harness.ensemble import OVERDUE
 from harness.session import AUTH, DATA_CHANGED, EPHEMERAL, SYNC, Connection, set_body
 from harness.waiting import eventually
 from harness.wire import CREATE, GET, PATIENCE, PING, SET, Lost, blob, text
 
 OURS = ["ferrokeeper"] * 3
-OVERDUE = "no contact with a quorum"
 REPORT = r"\d+ ms without a leader: [1-9]\d* connections held, \d+ writes resent, \d+ connections closed"
 # Every permission, for the identities of the creator only.
 CREATOR_ACL = struct.pack(">ii", 1, 31) + text("auth") + text("")

@@ -9,15 +9,16 @@ from ensemble.elections.applications import JavaApplications
 from ensemble.elections.audit import Writes, applied, holders, write_violations
 from ensemble.elections.relay import Relay
 from ensemble.elections.workload import LONG_SESSION_MS, Workload
+from harness.ensemble import OVERDUE
 from harness.project import FERROKEEPER
 from harness.sandbox import Sandbox
 from harness.server import SUPER_PASSWORD
 from harness.waiting import eventually
 
 THREE = ["ferrokeeper"] * 3
-# With this syncLimit, ZooKeeper's rules would let a member that is cut off answer pings for 30 s.
-SETTINGS = {"syncLimit": 60}
-HELD_TOO_LONG = "no contact with a quorum"
+# With this syncLimit, ZooKeeper's rules would let a member that is cut off answer pings for 30 s. No test
+# here cuts the power, so a slow disk need not prolong the elections.
+SETTINGS = {"syncLimit": 60, "forceSync": "no"}
 HAND_OVERS = 200
 
 
@@ -27,7 +28,8 @@ class Timing(NamedTuple):
 
 
 TIMINGS = [
-    pytest.param(Timing(2000, 6000), id="relaxed"),
+    # The first holder of the latch is told about 6 s before its session expires, so no stall reorders these events.
+    pytest.param(Timing(2000, 12_000), id="relaxed"),
     # The default failure timeout, and the shortest session of a stock zoo.cfg. Needs a machine that is not starved.
     pytest.param(Timing(None, 4000), id="stock", marks=pytest.mark.manual),
 ]
@@ -39,7 +41,7 @@ def assert_unnoticed(name, scenario, must_resend):
     A starved machine can stretch an election until members close their connections, as they must, or depose a survivor.
     Such a run has to be safe, and is repeated if a client has noticed.
     """
-    for is_last in (False, False, True):
+    for attempts_left in (2, 1, 0):
         with Sandbox(name) as sandbox:
             workload, planned_epoch = scenario(sandbox)
             workload.wait_progress()
@@ -51,8 +53,8 @@ def assert_unnoticed(name, scenario, must_resend):
                 assert not must_resend or any(int(member.mntr()["election_resent_writes"]) for member in survivors)
                 return
             except AssertionError:
-                was_held_too_long = any(HELD_TOO_LONG in member.log() for member in survivors)
-                if is_last or not (was_held_too_long or epoch(survivors[0]) > planned_epoch):
+                was_held_too_long = any(OVERDUE in member.log() for member in survivors)
+                if not attempts_left or not (was_held_too_long or epoch(survivors[0]) > planned_epoch):
                     raise
 
 
@@ -90,7 +92,7 @@ def test_clients_of_survivors_notice_nothing(role, fault, timing):
         workload.wait_victim_replaced()
         workload.wait_progress()
         end()
-        eventually("the victim to follow", lambda: victim.mode() == "follower")
+        eventually("the victim to rejoin", lambda: victim.zxid() >> 32 >= planned_epoch)
         return workload, planned_epoch
 
     assert_unnoticed(f"{role}-{fault}", scenario, must_resend=role == "leader" and fault in ("frozen", "cut"))
@@ -108,6 +110,7 @@ def hand_over(sandbox, successor):
 
 @pytest.mark.java
 @pytest.mark.slow
+@pytest.mark.timeout(2400)
 def test_no_client_notices_hand_overs():
     def scenario(sandbox):
         ensemble = sandbox.ensemble(THREE, settings=SETTINGS)

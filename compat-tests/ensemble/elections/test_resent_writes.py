@@ -2,12 +2,12 @@
 
 import pytest
 
+from harness.ensemble import OVERDUE
 from harness.session import SEQUENTIAL, SYNC, Connection
 from harness.waiting import eventually
 from harness.wire import CREATE, PATIENCE, PING, Lost, create_body, text
 
 OURS = ["ferrokeeper"] * 3
-OVERDUE = "no contact with a quorum"
 WRITES = 20
 
 
