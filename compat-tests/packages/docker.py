@@ -12,6 +12,8 @@ from harness.waiting import PATIENCE, eventually
 # Seconds between polls that start a process.
 POLL_INTERVAL = 0.2
 ONE_LEADER = ["follower", "follower", "leader"]
+# Variables for the members of an ensemble, so that a starved machine causes no election.
+LONG_FAILURE_TIMEOUT = {"SERVER_JVMFLAGS": "-Dzookeeper.election.failureTimeoutMs=60000"}
 
 
 def start_engine(sandbox):

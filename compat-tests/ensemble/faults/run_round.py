@@ -16,7 +16,7 @@ from harness.session import Session, SessionLost
 from harness.waiting import eventually
 
 CHECKERS = [linearizability, session_order, sequences, locks, ephemerals, watches, pairs]
-SETTINGS = {"tickTime": 300, "initLimit": 20, "syncLimit": 5}
+SETTINGS = {"tickTime": 300, "initLimit": 20, "syncLimit": 5, "election.failureTimeoutMs": None}
 SYNC_LIMIT_S = SETTINGS["tickTime"] * SETTINGS["syncLimit"] / 1000
 # All clients must progress within this time after the last fault. Election notifications back off to 60 s.
 RECOVERY_S = 90

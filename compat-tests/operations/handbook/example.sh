@@ -54,6 +54,7 @@ expect_before() {
 for id in 1 2 3; do
   mkdir "zoo$id" && echo $id > "zoo$id/myid"
   printf '%s\n' "dataDir=./zoo$id" "clientPort=218$id" admin.enableServer=false tickTime=2000 initLimit=10 syncLimit=5 \
+    election.failureTimeoutMs=60000 \
     server.1=127.0.0.1:2881:3881 server.2=127.0.0.1:2882:3882 server.3=127.0.0.1:2883:3883 > "zoo$id.cfg"
   ferrokeeper server "zoo$id.cfg" 2> "zoo$id.log" &
 done

@@ -13,7 +13,7 @@ import time
 from harness.ports import free_ports
 from harness.project import ROOT, cached
 from harness.waiting import PATIENCE, eventually
-from packages.docker import POLL_INTERVAL
+from packages.docker import LONG_FAILURE_TIMEOUT, POLL_INTERVAL
 
 CHART = ROOT / "docker/helm"
 TOKEN = "token"
@@ -234,7 +234,7 @@ class Kubelet:
         volumes = {volume["name"]: self.directory(pod, volume) for volume in spec["volumes"]}
         options += [f"--volume={volumes[mount['name']]}:{mount['mountPath']}" for mount in container["volumeMounts"]]
         variables = {variable["name"]: self.value(pod, variable) for variable in container["env"]}
-        return self.docker.start(self.image, *options, env=variables, command=arguments)
+        return self.docker.start(self.image, *options, env=LONG_FAILURE_TIMEOUT | variables, command=arguments)
 
     def report_status(self, pod, container):
         state = container.state()

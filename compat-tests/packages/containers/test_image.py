@@ -3,12 +3,13 @@
 Covers their variables, volumes and users, docker/compose.yaml and docker/kubernetes.yaml.
 """
 
+import contextlib
 import json
 import sys
 
 import pytest
 from kazoo.client import KazooClient
-from kazoo.exceptions import KazooException
+from kazoo.exceptions import KazooException, NodeExistsError
 from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.protocol.states import KazooState
 
@@ -16,7 +17,7 @@ from harness.project import ROOT
 from harness.python import packages
 from harness.server import SUPER_DIGEST
 from harness.waiting import PATIENCE, eventually
-from packages.docker import ONE_LEADER, POLL_INTERVAL, Compose, wait_modes
+from packages.docker import LONG_FAILURE_TIMEOUT, POLL_INTERVAL, Compose, wait_modes
 
 pytestmark = [pytest.mark.docker, pytest.mark.slow, pytest.mark.xdist_group("docker")]
 
@@ -264,7 +265,13 @@ def start_three(docker, image, variables):
     """An ensemble of HOSTS that serves. `variables(sid, host)` returns those of a member."""
     network = f"--network={docker.network()}"
     members = [
-        docker.start(image, network, f"--hostname={host}", f"--network-alias={host}", env=variables(sid, host))
+        docker.start(
+            image,
+            network,
+            f"--hostname={host}",
+            f"--network-alias={host}",
+            env=LONG_FAILURE_TIMEOUT | variables(sid, host),
+        )
         for sid, host in enumerate(HOSTS, 1)
     ]
     wait_modes(members)
@@ -314,30 +321,33 @@ def test_compose_file(docker, image):
         wait_modes(members)
         return members, docker.client(*(member.address() for member in members))
 
+    # The file has the stock failure timeout, so a starved machine may cause an election at any time.
     members, zk = up()
     states = []
     zk.add_listener(states.append)
-    zk.create("/counter", b"0")
-    zk.create("/mine", ephemeral=True)
+    zk.retry(zk.ensure_path, "/counter")
+    with contextlib.suppress(NodeExistsError):
+        zk.retry(zk.create, "/mine", ephemeral=True)
 
-    leader = next(member for member in members if member.mode() == "leader")
+    find_leader = lambda: next((member for member in members if member.mode() == "leader"), None)
+    leader = eventually("a leader", find_leader, interval=POLL_INTERVAL)
     docker("kill", leader)
     for i in range(1, 51):
         zk.retry(zk.set, "/counter", str(i).encode())
-    assert zk.exists("/mine")
+    assert zk.retry(zk.exists, "/mine")
     assert KazooState.LOST not in states
 
     docker("start", leader)
     wait_modes(members)
     restarted = leader.client()
-    restarted.sync("/counter")
-    assert restarted.get("/counter")[0] == b"50"
+    restarted.retry(restarted.sync, "/counter")
+    assert restarted.retry(restarted.get, "/counter")[0] == b"50"
     restarted.stop()
     zk.stop()
 
     compose("down")  # The volumes stay.
     _, zk = up()
-    assert zk.get("/counter")[0] == b"50"
+    assert zk.retry(zk.get, "/counter")[0] == b"50"
 
 
 def test_pods_of_the_kubernetes_manifest(sandbox, docker, image):
@@ -362,7 +372,7 @@ def test_pods_of_the_kubernetes_manifest(sandbox, docker, image):
         "--tmpfs=/conf:uid=1000",
         f"--entrypoint={server['command'][0]}",
     ]
-    variables = {each["name"]: each["value"] for each in server["env"]}
+    variables = {each["name"]: each["value"] for each in server["env"]} | LONG_FAILURE_TIMEOUT
     members = []
     for i in range(stateful_set["replicas"]):
         names = [f"--hostname=ferrokeeper-{i}", f"--network-alias=ferrokeeper-{i}.{stateful_set['serviceName']}"]
@@ -372,7 +382,7 @@ def test_pods_of_the_kubernetes_manifest(sandbox, docker, image):
     is_ready = lambda member: member.succeeds(*server["readinessProbe"]["exec"]["command"])
     eventually("liveness", lambda: is_alive(members[0]), interval=POLL_INTERVAL)
     eventually("readiness", lambda: all(map(is_ready, members)), interval=POLL_INTERVAL)
-    assert sorted(member.mode() for member in members) == ONE_LEADER
+    wait_modes(members)
 
     docker("kill", members[1], members[2])
     eventually("no readiness without a quorum", lambda: not is_ready(members[0]), interval=POLL_INTERVAL)
