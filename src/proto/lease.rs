@@ -15,7 +15,7 @@ pub struct Lease {
     pub interval_ms: u64,
     /// How many responses to pings the sender has received on this link.
     pub responses: u64,
-    /// The sender had contact with the quorum at most this long before the last of these responses arrived.
+    /// The arrival of the last of these responses, minus the sender's contact with the quorum. At least 0.
     pub lag_ms: u64,
 }
 

@@ -13,8 +13,9 @@
 //! direction may be cut. Therefore C is always the time at which this member *sent* its half of a round trip.
 //!
 //! - Leader: when it sent the last ping that a quorum has answered. A later leader starts all timers after that.
-//! - Learner: when it sent the last response that the leader has confirmed, less the age of the leader's own contact.
-//!   The leader's timers are covered by [`Output::Silent`](crate::Output::Silent) (`grantor`).
+//! - Learner: `sent_at - lag`. A LEASE confirms a ping response, which the learner sent at `sent_at`. The leader's own
+//!   contact was `lag` old when that response arrived. So C is not later than the leader's contact, nor than the
+//!   learner's last report, after which [`Output::Silent`](crate::Output::Silent) restarts the sessions' timers.
 //!
 //! The promise does not depend on the role, so C only grows, also across elections.
 //!

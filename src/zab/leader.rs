@@ -271,7 +271,7 @@ impl Leader {
                     // A PING without a zxid is not a ping response. It only reports live sessions.
                     if packet.kind == PacketKind::PING && packet.zxid != NO_ZXID {
                         self.received(link, Zxid(packet.zxid), ctx.now);
-                        self.heartbeat_answered(link, ctx);
+                        self.heartbeat_response(link, ctx);
                         self.ping_answered(link, ctx);
                     }
                     ctx.out.push(Output::Forwarded(link, packet));

@@ -208,7 +208,7 @@ impl Peer {
                     let is_later_round = vote.round > self.election.vote().round;
                     let (role, ctx) = self.role(now, out);
                     if is_later_round && let Role::Learning(learner) = role {
-                        learner.leader_lost_voter(&ctx);
+                        learner.other_voter_left(&ctx);
                     }
                     if let Role::Leading(leader) = role {
                         if is_taken_back {

@@ -19,7 +19,7 @@ pub(crate) struct Grantor {
     /// False for a Java learner, whose responses count only towards the leader's own contact.
     takes_leases: bool,
     /// When the pings without a response were sent. Learners respond in order.
-    unanswered: VecDeque<Timestamp>,
+    pending_pings: VecDeque<Timestamp>,
     /// When the last ping with a response was sent.
     confirmed: Timestamp,
     responses: u64,
@@ -40,7 +40,7 @@ impl Grantor {
             link,
             interval_ms: heartbeat.interval_ms,
             takes_leases,
-            unanswered: VecDeque::new(),
+            pending_pings: VecDeque::new(),
             confirmed: Timestamp::default(),
             responses: 0,
             responded_at: ctx.now,
@@ -55,12 +55,12 @@ impl Grantor {
     }
 
     pub(crate) fn pinged(&mut self, now: Timestamp) {
-        self.unanswered.push_back(now);
+        self.pending_pings.push_back(now);
     }
 
     /// Returns true if the learner is new or was silent. Its clients are waiting, so the lease should be renewed now.
     pub(crate) fn responded(&mut self, now: Timestamp) -> bool {
-        if let Some(sent_at) = self.unanswered.pop_front() {
+        if let Some(sent_at) = self.pending_pings.pop_front() {
             self.confirmed = sent_at;
         }
         self.responses += 1;

@@ -38,7 +38,7 @@ impl Leader {
     }
 
     /// A live learner responded to a ping.
-    pub(super) fn heartbeat_answered(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
+    pub(super) fn heartbeat_response(&mut self, link: LinkId, ctx: &mut Ctx<'_>) {
         let learner = self.links.get_mut(&link);
         let Some(grantor) = learner.and_then(|learner| learner.grantor.as_mut()) else {
             return;
@@ -77,8 +77,8 @@ impl Leader {
         ctx.detector.advance_contact(reached.min(ctx.now))
     }
 
-    /// Steps down if the quorum has been missing for the failure timeout. Followers that cannot reach this server may
-    /// still hear its pings, and a leader that was replaced should rejoin while its clients are held.
+    /// Steps down if the quorum has been missing for the failure timeout. Waiting for `syncLimit` would block the
+    /// ensemble if the followers hear the pings but cannot respond, because they would never start an election.
     fn watch_quorum(&mut self, heartbeat: Heartbeat, ctx: &Ctx<'_>) -> Result<(), End> {
         let silence_ms_max = SILENT_TIMEOUTS * heartbeat.timeout_ms;
         let is_heard = |learner: &LearnerLink| {

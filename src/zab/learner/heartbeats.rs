@@ -37,7 +37,7 @@ impl Learner {
 
     /// A voter that supported this leader has started another election. If this server is rejoining a leader that it
     /// suspected itself, then that election probably needs this server's vote.
-    pub(crate) fn leader_lost_voter(&mut self, ctx: &Ctx<'_>) {
+    pub(crate) fn other_voter_left(&mut self, ctx: &Ctx<'_>) {
         self.is_leader_doubted |= ctx.detector.suspects(self.leader);
     }
 
