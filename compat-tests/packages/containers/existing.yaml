@@ -13,7 +13,7 @@ services:
       ZOO_4LW_COMMANDS_WHITELIST: srvr,mntr,ruok
       ZOO_CFG_EXTRA: metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider
         metricsProvider.httpPort=7000 metricsProvider.exportJvmInfo=true
-      JVMFLAGS: -Xmx256m -XX:+UseG1GC
+      JVMFLAGS: -Xmx256m -XX:+UseG1GC -Dzookeeper.election.failureTimeoutMs=60000
     volumes: ["data1:/data", "datalog1:/datalog"]
     healthcheck: {test: ["CMD-SHELL", "echo ruok | nc -q 1 -w 2 localhost 2181 | grep imok"], interval: 1s}
   zoo2:
