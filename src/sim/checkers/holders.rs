@@ -20,7 +20,7 @@ pub fn check(truth: &Truth, client: &Client, now: Time) -> Verdict {
         Some(zxid) => violated(
             NAME,
             format!(
-                "session {session} expired at {zxid}; its client was answered {silent_ms} ms ago"
+                "session {session} expired at {zxid}; the client got a response {silent_ms} ms ago"
             ),
         ),
         None => Ok(()),

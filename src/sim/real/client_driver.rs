@@ -11,7 +11,7 @@ pub struct ClientDriver {
     pub wakes_at: Option<Time>,
     /// A connection that the client has given up, and until when the server does not learn of that.
     half_open: Option<(Connection, Time)>,
-    /// The client can reach only this server.
+    /// The client can reach only this server, and does not learn that the server closes the connection.
     pub confined_to: Option<usize>,
     /// The client's server survives the current failover, so the connection must too.
     pub is_protected: bool,
@@ -45,6 +45,27 @@ impl World {
         for driver in &mut self.drivers {
             if driver.server() == Some(server) && self.rng.chance(600) {
                 driver.confined_to = Some(server);
+                // The worst time for a response is just before the server notices the partition.
+                driver.client.pings_at = self.now + self.rng.between(300, 1000) * MS;
+                driver.wakes_at = Some(self.now);
+            }
+        }
+    }
+
+    /// Makes the clients of servers whose packets are blocked give up their connections.
+    pub(super) fn move_clients(&mut self) {
+        for at in 0..self.drivers.len() {
+            let server = self.drivers[at].server();
+            if self
+                .wires
+                .blocked()
+                .iter()
+                .any(|(from, _)| Some(*from) == server)
+            {
+                let mut acts = Vec::new();
+                self.drivers[at].client.drop_link(&mut acts);
+                self.drivers[at].wakes_at = Some(self.now);
+                self.act(at, acts);
             }
         }
     }
@@ -102,7 +123,10 @@ impl World {
                 return failover::noticed(at, "is disconnected");
             }
             driver.connection = None;
-            driver.client.disconnected();
+            if driver.confined_to.is_none() {
+                driver.client.disconnected();
+                driver.wakes_at = driver.wakes_at.map(|at| at.min(self.now + 700 * MS));
+            }
         }
         Ok(())
     }

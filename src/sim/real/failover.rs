@@ -1,5 +1,5 @@
 //! Failovers that clients must not notice. One member at a time fails in a healthy ensemble, and returns. Clients of
-//! the other members keep tsuccessor connections and get no error, a leader is replaced in time, and no further election
+//! the other members keep their connections and get no error, a leader is replaced in time, and no further election
 //! follows.
 
 use std::collections::BTreeSet;

@@ -178,6 +178,9 @@ impl World {
         for _ in 0..world.scenario.clients {
             world.add_client(Role::Worker);
         }
+        for _ in 0..world.scenario.holders {
+            world.add_client(Role::Holder);
+        }
         world
     }
 
@@ -234,7 +237,9 @@ impl World {
                 return Ok(false);
             }
             Phase::Recovery => {
-                let waits = |c: &&ClientDriver| c.client.role != Role::Worker && !c.client.is_done;
+                let waits = |c: &&ClientDriver| {
+                    matches!(c.client.role, Role::Probe(_)) && !c.client.is_done
+                };
                 let waiting = self.drivers.iter().find(waits);
                 let waiting = waiting.map(|c| format!("no write: {:?}", c.client.role));
                 let waits_for_members = self.scenario.reconfigures && !self.has_first_members();

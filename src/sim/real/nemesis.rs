@@ -121,7 +121,11 @@ impl World {
             Fault::CutThenKill => {
                 self.wires
                     .block((0..self.nodes.len()).map(|to| (victim, to)).collect());
-                self.nemesis_at = self.within(100, 700);
+                (self.planned, self.nemesis_at) = (Some(Fault::MoveClients), self.within(50, 300));
+            }
+            Fault::MoveClients => {
+                self.move_clients();
+                self.nemesis_at = self.within(20, 300);
                 (self.planned, self.heal_at) = (Some(Fault::KillLeader), Some(self.nemesis_at));
             }
             Fault::Cut => self.wires.cut(victim, || self.rng.chance(700)),

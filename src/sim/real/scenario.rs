@@ -68,9 +68,12 @@ pub enum Fault {
     /// A learner is killed, and rejoins over a low-bandwidth link.
     Rejoin,
     Partition,
-    /// A learner's requests stop reaching the leader, so that its clients move with undecided writes.
+    /// A learner's requests stop reaching the leader. The learner's clients move with undecided writes, and then the
+    /// leader is killed.
     CutThenKill,
-    /// The second half of `CutThenKill`.
+    /// The second step of `CutThenKill`.
+    MoveClients,
+    /// The third step of `CutThenKill`.
     KillLeader,
     Cut,
     SlowNetwork,
@@ -172,6 +175,8 @@ pub struct Scenario {
     /// Whether an operator reconfigures the ensemble.
     pub reconfigures: bool,
     pub clients: usize,
+    /// The number of further clients, which only keep a session.
+    pub holders: usize,
     pub behaviour: Behaviour,
     pub faults: Faults,
     pub faults_until: Time,
@@ -271,10 +276,10 @@ impl Scenario {
             } else {
                 rng.between(2, 5) as usize
             },
+            holders: usize::from(has_faults),
             behaviour: Behaviour {
                 busy: if is_busy { 1000 } else { rng.between(200, 800) },
                 moves: *rng.pick(&[3, 3, 30]),
-                idles: *of_elections.pick(&[0, 0, 10]),
                 timeout_ms: (2000, 5000),
                 restarts_xids: rng.chance(300),
                 many_ephemerals: rng.chance(200),
@@ -295,7 +300,7 @@ impl Scenario {
             marks_new_servers: !is_standalone && rng.chance(300),
             has_late_member: has_accidents && of_accidents.chance(600),
             detects_slowly: matches!(kind, Kind::Faults | Kind::Failover)
-                && of_elections.chance(200),
+                && of_elections.chance(250),
             is_seamless: !has_faults || of_elections.chance(900),
             tick_ms: 200,
             observer_masters: rng.chance(500),
@@ -331,8 +336,7 @@ impl Scenario {
         // A short tick expires sessions more punctually, which leaves less margin against two holders.
         (self.tick_ms, self.sync_limit) = *rng.pick(&[(2000, 5), (200, 50)]);
         self.behaviour.timeout_ms = (holders::TIMEOUT_MS_MIN, holders::TIMEOUT_MS_MIN);
-        (self.behaviour.moves, self.behaviour.idles) = (3, *rng.pick(&[0, 30]));
-        self.clients = 5;
+        (self.behaviour.moves, self.clients, self.holders) = (3, 4, 6);
         if self.kind == Kind::Failover {
             (self.link_delay, self.disk_delay) = ((0, 2 * MS), (20, *rng.pick(&[200, 2 * MS])));
             (self.cpu_slowdown, self.preemptions) = (1, self.preemptions.min(5));
@@ -417,8 +421,9 @@ impl Scenario {
             Bug::MovedSessionResends => {
                 is(Kind::Faults) && is_ensemble && self.faults == NETWORK && self.is_seamless
             }
-            Bug::LeaseIgnored => is(Kind::Failover) && self.detects_slowly,
-            Bug::SilentLearnerNotCredited => is(Kind::Failover) && self.behaviour.idles > 0,
+            Bug::LeaseIgnored | Bug::SilentLearnerNotCredited => {
+                is(Kind::Failover) && self.detects_slowly && !self.local_sessions
+            }
             Bug::StaleUpgrade => is(Kind::HostileClients) && self.local_sessions && is_ensemble,
             Bug::SessionEndsTooLong => self.behaviour.many_ephemerals && has_short_requests,
             Bug::RemovedMemberRefused => self.reconfigures,

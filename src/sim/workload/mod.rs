@@ -81,6 +81,8 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Worker,
+    /// Keeps a session, and only pings.
+    Holder,
     /// Writes once through this server.
     Probe(NodeIx),
 }
@@ -171,8 +173,8 @@ pub struct Client {
     is_read_only: bool,
     /// A connection was lost with outstanding requests, and the client has not synced since.
     is_in_doubt: bool,
-    /// The client sends no request before this time.
-    idle_until: Time,
+    /// When a [`Role::Holder`] pings next.
+    pub pings_at: Time,
     outstanding: VecDeque<Outstanding>,
     watches: ClientWatches,
     recursive_watch: Option<RecursiveWatch>,
@@ -198,8 +200,6 @@ pub struct Behaviour {
     pub busy: u64,
     /// The probability of switching to another server.
     pub moves: u64,
-    /// The probability of sending nothing until the next ping is due.
-    pub idles: u64,
     /// The range of session timeouts that clients ask for.
     pub timeout_ms: (u64, u64),
     /// Xids restart with each connection.
@@ -263,7 +263,7 @@ impl Client {
             connection: 0,
             is_read_only: false,
             is_in_doubt: false,
-            idle_until: 0,
+            pings_at: 0,
             outstanding: VecDeque::new(),
             watches: ClientWatches::default(),
             recursive_watch: None,
@@ -321,7 +321,7 @@ impl Client {
                 }
                 let server = match self.role {
                     Role::Probe(server) => server,
-                    Role::Worker => self.rng.index(self.servers),
+                    Role::Worker | Role::Holder => self.rng.index(self.servers),
                 };
                 self.link = Link::Connecting;
                 self.connection += 1;
@@ -349,14 +349,14 @@ impl Client {
         }
     }
 
-    fn drop_link(&mut self, acts: &mut Vec<Action>) {
+    pub fn drop_link(&mut self, acts: &mut Vec<Action>) {
         acts.push(Action::Disconnect);
         self.disconnected();
     }
 
     /// Handles a connection loss. Outstanding requests may still take effect.
     pub fn disconnected(&mut self) {
-        self.link = Link::Down;
+        (self.link, self.pings_at) = (Link::Down, 0);
         self.is_in_doubt |= !self.outstanding.is_empty();
         self.outstanding.clear();
         self.recursive_watch = None;
@@ -403,12 +403,12 @@ impl Client {
             }
             return now + 300 * MS;
         }
-        if now < self.idle_until {
-            return self.idle_until;
-        }
-        if self.rng.chance(self.behaviour.idles) {
-            self.idle_until = self.asked_at + self.timeout() / 3;
-            return self.idle_until;
+        if self.role == Role::Holder {
+            if now >= self.pings_at {
+                self.pings_at = now + self.timeout() / 3;
+                acts.push(Action::Send(Request::Ping));
+            }
+            return self.pings_at;
         }
         if self.outstanding.len() < OUTSTANDING_MAX && self.rng.chance(self.behaviour.busy) {
             self.send_random_request(now, history, acts);
