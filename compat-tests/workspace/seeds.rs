@@ -36,7 +36,8 @@ fn servers_as_they_ship_lose_nothing() {
     let branches = [
         "scheduler queue",
         "admission wait",
-        "failover: leader replaced",
+        "failover: silent leader",
+        "failover: hand-over",
         "accident: wiped disk",
         "accident: flipped bytes",
         "accident: foreign data",

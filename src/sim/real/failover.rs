@@ -18,6 +18,7 @@ const NAME: &str = "failover";
 
 /// The time limit for replacing a leader whose failure only a timeout reveals.
 const SILENCE_MAX: Time = 1000 * MS;
+const HAND_OVER_MAX: Time = 150 * MS;
 /// The time limit from the end of a failure until the member serves again.
 const RETURN_MAX: Time = 20_000 * MS;
 
@@ -54,7 +55,7 @@ impl Failure {
     fn replaced_within(self) -> Option<Time> {
         use Failure as F;
         match self {
-            F::Terminated | F::LeadershipRequested | F::LeadershipYielded => Some(150 * MS),
+            F::Terminated | F::LeadershipRequested | F::LeadershipYielded => Some(HAND_OVER_MAX),
             F::Killed => Some(250 * MS),
             F::PowerLoss | F::Frozen | F::CutOff | F::CannotSend => Some(SILENCE_MAX),
             F::CannotReceive => None,
@@ -167,7 +168,11 @@ impl World {
                 && voters.all(|(at, node)| at == round.victim || serves(node))
             {
                 trace!("the leader is replaced {} ms after {failure:?}", took / MS);
-                reached("failover: leader replaced");
+                reached(match limit {
+                    SILENCE_MAX => "failover: silent leader",
+                    HAND_OVER_MAX => "failover: hand-over",
+                    _ => "failover: killed leader",
+                });
                 (round.epoch, round.limit) = (self.newest, None);
             } else if took > limit {
                 return wrong("the survivors do not serve under a new leader");

@@ -15,7 +15,7 @@ const SMALL_MEMORY_BYTES: u64 = 1 << 20;
 
 /// The kind of scenario. In most worlds anything may fail, so servers may stop serving and clients may lose their
 /// sessions. The other kinds are calm: there is one kind of disturbance, which must not cost any server its role or any
-/// client its session. In a failover that holds for the survivors' clients.
+/// client its session. In a failover, only the survivors' clients have that promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Faults,
