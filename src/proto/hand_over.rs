@@ -40,7 +40,7 @@ pub struct HandOverResponse {
 
 /// The data of a HANDOVER packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandOver {
+pub enum HandOverMessage {
     /// Towards the leader. The ticket identifies the requester.
     Request {
         to: Option<ServerId>,
@@ -58,35 +58,37 @@ pub enum HandOver {
     Designate(ServerId),
 }
 
-impl HandOver {
+impl HandOverMessage {
     pub fn to_packet(self) -> QuorumPacket {
         let numbers: [i64; 3] = match self {
-            HandOver::Request { to, ticket } => [0, to.map_or(ANY_SERVER, |id| id.0), ticket],
-            HandOver::Refused { why, ticket } => [1, why.0.into(), ticket],
-            HandOver::Offer(attempt) => [2, attempt, 0],
-            HandOver::Accept(attempt) => [3, attempt, 0],
-            HandOver::Designate(successor) => [4, successor.0, 0],
+            HandOverMessage::Request { to, ticket } => {
+                [0, to.map_or(ANY_SERVER, |id| id.0), ticket]
+            }
+            HandOverMessage::Refused { why, ticket } => [1, why.0.into(), ticket],
+            HandOverMessage::Offer(attempt) => [2, attempt, 0],
+            HandOverMessage::Accept(attempt) => [3, attempt, 0],
+            HandOverMessage::Designate(successor) => [4, successor.0, 0],
         };
         let data = numbers.map(i64::to_be_bytes).concat();
         QuorumPacket::with_data(PacketKind::HANDOVER, NO_ZXID, data)
     }
 
     /// `None` if the data is malformed, or has the tag of a later release.
-    pub fn from_packet(packet: &QuorumPacket) -> Option<HandOver> {
+    pub fn from_packet(packet: &QuorumPacket) -> Option<HandOverMessage> {
         let (numbers, _) = packet.data_or_empty().as_chunks();
         let [tag, number, ticket] = numbers.first_chunk()?.map(i64::from_be_bytes);
         Some(match tag {
-            0 => HandOver::Request {
+            0 => HandOverMessage::Request {
                 to: successor(number),
                 ticket,
             },
-            1 => HandOver::Refused {
+            1 => HandOverMessage::Refused {
                 why: Refusal(number.try_into().ok()?),
                 ticket,
             },
-            2 => HandOver::Offer(number),
-            3 => HandOver::Accept(number),
-            4 => HandOver::Designate(ServerId(number)),
+            2 => HandOverMessage::Offer(number),
+            3 => HandOverMessage::Accept(number),
+            4 => HandOverMessage::Designate(ServerId(number)),
             _ => return None,
         })
     }
@@ -149,16 +151,19 @@ mod tests {
     #[test]
     fn packets_round_trip() {
         let (why, ticket) = (Refusal::LAGS, i64::MIN);
-        let request = |to| HandOver::Request { to, ticket };
+        let request = |to| HandOverMessage::Request { to, ticket };
         for message in [
             request(None),
             request(Some(ServerId(0))),
-            HandOver::Refused { why, ticket },
-            HandOver::Offer(1),
-            HandOver::Accept(2),
-            HandOver::Designate(ServerId(3)),
+            HandOverMessage::Refused { why, ticket },
+            HandOverMessage::Offer(1),
+            HandOverMessage::Accept(2),
+            HandOverMessage::Designate(ServerId(3)),
         ] {
-            assert_eq!(HandOver::from_packet(&message.to_packet()), Some(message));
+            assert_eq!(
+                HandOverMessage::from_packet(&message.to_packet()),
+                Some(message)
+            );
         }
     }
 
@@ -166,7 +171,7 @@ mod tests {
     fn malformed_data_is_ignored() {
         for data in [&[][..], &[0; 23], &[9; 24]] {
             let packet = QuorumPacket::with_data(PacketKind::HANDOVER, NO_ZXID, data.to_vec());
-            assert_eq!(HandOver::from_packet(&packet), None);
+            assert_eq!(HandOverMessage::from_packet(&packet), None);
         }
     }
 }

@@ -13,8 +13,10 @@ use proto::hand_over::{ANY_SERVER, HandOverRequest, HandOverResponse, Refusal};
 
 use crate::{FAILED, LeaderArgs, Stopped, WRONG};
 
-/// For connecting, and again for the hand-over.
+/// For the session, and for the hand-over.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// A member refuses handshakes while it changes roles, as after the previous hand-over.
+const CONNECT_RETRY: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) fn run(arguments: &LeaderArgs, properties: &Properties) -> Result<(), Stopped> {
@@ -85,12 +87,16 @@ fn connect(arguments: &LeaderArgs, properties: &Properties) -> Result<Client, St
         client.add_auth(scheme, credentials.as_bytes());
     }
     // A read is the first request, because a request for a hand-over cannot be repeated after a lost connection.
-    if client.exists("/", false).is_err() && client.state() == State::Connecting {
-        let why = client.last_failure().unwrap_or_default();
-        return Err(failed(format!(
-            "cannot connect to {}: {why}",
-            arguments.server
-        )));
+    let began = Instant::now();
+    while client.exists("/", false).is_err() && client.state() == State::Connecting {
+        if began.elapsed() > CONNECT_RETRY {
+            let why = client.last_failure().unwrap_or_default();
+            return Err(failed(format!(
+                "cannot connect to {}: {why}",
+                arguments.server
+            )));
+        }
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(client)
 }

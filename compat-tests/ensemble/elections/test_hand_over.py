@@ -13,6 +13,7 @@ from harness.wire import PATIENCE
 
 OURS = ["ferrokeeper"] * 3
 AUTH = ("--auth", f"digest:{SUPER_PASSWORD}")
+TRANSIENT = ("try again", "too few followers", "cannot connect", "the result is unknown")
 FOLLOWS_SUCCESSOR = "the leader hands over to server"
 
 
@@ -29,7 +30,7 @@ def settled(member, *options):
 
     def is_final():
         results.append(ask(member, *options))
-        return "try again" not in results[-1][1]
+        return not any(text in results[-1][1] for text in TRANSIENT)
 
     eventually(lambda: f"a final result: {results}", is_final)
     return results[-1]
@@ -119,9 +120,14 @@ def test_leader_steps_down_beside_java(start_ensemble):
     asked = ensemble[1]
     code, output = settled(asked, "--to", 1, *AUTH)
     assert code == 1 and "a Java voter accepts no named successor" in output, output
-    code, output = settled(asked, *AUTH)
-    assert code == 0, output
-    ensemble.wait_serving()
-    if ensemble.leader().kind == "java":
+
+    def java_leads_after_step_down():
         code, output = settled(asked, *AUTH)
-        assert code == 1 and "learns from a Java server" in output, output
+        # A repeated command may find that Java has won in the meantime.
+        assert code == 0 or "learns from a Java server" in output, output
+        ensemble.wait_serving()
+        return ensemble.leader().kind == "java"
+
+    eventually("the Java member to win an election", java_leads_after_step_down)
+    code, output = settled(asked, *AUTH)
+    assert code == 1 and "learns from a Java server" in output, output

@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use base::ids::{LinkId, ServerId, Zxid};
-use proto::hand_over::{self, Refusal};
+use proto::hand_over::{HandOverMessage, Refusal};
 
 use super::Leader;
 use crate::learner_link::LearnerLink;
@@ -27,8 +27,8 @@ use crate::{Output, PeerConfig, Timestamp};
 const STRAGGLER_WAIT_MS: u64 = 100;
 /// A step includes fsyncs, which a short failure timeout does not allow for.
 const LIMIT_MS_MIN: u64 = 1000;
-/// The leader hands over in the last part of the epoch's zxids: some minutes at full load, so attempts may fail.
-const LAST_PART: u32 = 64;
+/// The leader hands over in the last 1/64 of the epoch's zxids: some minutes at full load, so attempts may fail.
+const COUNTER_RESERVE_DIVISOR: u32 = 64;
 
 #[derive(Debug)]
 pub(super) struct HandOver {
@@ -96,10 +96,7 @@ impl Requester {
     pub(crate) fn refuse(self, why: Refusal, out: &mut Vec<Output>) {
         let ticket = self.ticket;
         out.push(match self.link {
-            Some(link) => Output::Send(
-                link,
-                hand_over::HandOver::Refused { why, ticket }.to_packet(),
-            ),
+            Some(link) => Output::Send(link, HandOverMessage::Refused { why, ticket }.to_packet()),
             None => Output::HandOverRefused { why, ticket },
         });
     }
@@ -147,7 +144,8 @@ impl Leader {
     /// Without heartbeats the leader behaves like Java's, and steps down at the last zxid.
     pub(super) fn check_zxid_counter(&mut self, ctx: &mut Ctx<'_>) {
         let (last, end) = (self.proposals.last(), ctx.config.counter_end);
-        let is_near_end = last.epoch() == self.epoch && last.counter() >= end - end / LAST_PART;
+        let is_near_end =
+            last.epoch() == self.epoch && last.counter() >= end - end / COUNTER_RESERVE_DIVISOR;
         if is_near_end && ctx.config.heartbeat.is_some() {
             self.hand_over_if_possible("the epoch's zxid counter is nearly exhausted", ctx);
         }
@@ -212,7 +210,7 @@ impl Leader {
                 && self.check_successor(learner.server, ctx).is_ok()
             {
                 candidates.insert(learner.server, false);
-                let offer = hand_over::HandOver::Offer(attempt(ctx.now));
+                let offer = HandOverMessage::Offer(attempt(ctx.now));
                 ctx.send(*link, offer.to_packet());
             }
         }
@@ -339,7 +337,7 @@ impl Leader {
             ctx.out.push(Output::Close(link));
         }
         for link in self.links.keys() {
-            ctx.send(*link, hand_over::HandOver::Designate(successor).to_packet());
+            ctx.send(*link, HandOverMessage::Designate(successor).to_packet());
         }
         self.hand_over(successor, ctx);
         Phase::Announced(successor)

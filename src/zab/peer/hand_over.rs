@@ -2,7 +2,7 @@
 //! falls back to an election if the successor's epoch does not get started. `leader::hand_over` has the protocol.
 
 use base::ids::{LinkId, ServerId};
-use proto::hand_over::{HandOver, Refusal};
+use proto::hand_over::{HandOverMessage, Refusal};
 use proto::quorum::QuorumPacket;
 
 use super::{Peer, Role};
@@ -29,7 +29,7 @@ impl Peer {
             (Role::Leading(leader), _) => leader.hand_over_on_request(to, requester, &mut ctx),
             (Role::Learning(learner), Some(link)) if learner.is_upstream_ferrokeeper() => {
                 let ticket = requester.ticket;
-                ctx.send(link, HandOver::Request { to, ticket }.to_packet());
+                ctx.send(link, HandOverMessage::Request { to, ticket }.to_packet());
             }
             (_, Some(_)) => requester.refuse(Refusal::JAVA_LEADER, out),
             (_, None) => requester.refuse(Refusal::NO_LEADER, out),
@@ -53,7 +53,7 @@ impl Peer {
         packet: &QuorumPacket,
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
-        let Some(message) = HandOver::from_packet(packet) else {
+        let Some(message) = HandOverMessage::from_packet(packet) else {
             return Ok(());
         };
         if self.upstream() == Some(link) {
@@ -63,11 +63,11 @@ impl Peer {
             return Ok(());
         }
         match (message, &mut self.role) {
-            (HandOver::Request { to, ticket }, _) => {
+            (HandOverMessage::Request { to, ticket }, _) => {
                 let link = Some(link);
                 self.request_hand_over(now, to, Requester { link, ticket }, out);
             }
-            (HandOver::Accept(attempt), Role::Leading(leader)) => {
+            (HandOverMessage::Accept(attempt), Role::Leading(leader)) => {
                 leader.offer_accepted(link, attempt);
             }
             _ => {}
@@ -78,19 +78,22 @@ impl Peer {
     fn upstream_message(
         &self,
         link: LinkId,
-        message: HandOver,
+        message: HandOverMessage,
         out: &mut Vec<Output>,
     ) -> Result<(), End> {
         match message {
-            HandOver::Offer(attempt) if self.is_fit_to_lead() => {
-                out.push(Output::Send(link, HandOver::Accept(attempt).to_packet()));
+            HandOverMessage::Offer(attempt) if self.is_fit_to_lead() => {
+                out.push(Output::Send(
+                    link,
+                    HandOverMessage::Accept(attempt).to_packet(),
+                ));
             }
-            HandOver::Designate(successor) => {
+            HandOverMessage::Designate(successor) => {
                 tracing::info!("the leader hands over to server {successor}");
                 return Err(End::HandedOver(successor));
             }
             // An observer master does not remember who has asked. Only the requester knows the ticket.
-            HandOver::Refused { why, ticket } => {
+            HandOverMessage::Refused { why, ticket } => {
                 let observers = self.synced_ferrokeepers().into_keys().map(Some);
                 for link in observers.chain([None]) {
                     Requester { link, ticket }.refuse(why, out);
