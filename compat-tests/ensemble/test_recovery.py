@@ -62,7 +62,7 @@ def test_leader_disk_stalls(start_mix):
     if leader.kind == "ferrokeeper":
         eventually("another leader", lambda: ensemble.leader() is not leader)
         for path, writer in writers.items():
-            writer.get(path)  # reconnects
+            writer.get(path)  # waits for the new leader, and reconnects if the connection was closed
             writer.set(path, b"9")
     leader.set_disk_faults()
     ensemble.wait_serving()

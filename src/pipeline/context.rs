@@ -54,7 +54,7 @@ impl Context {
         }
         let clock = SessionClock::start();
         Context {
-            gate: Arc::new(Gate::new(clock, settings.seamless_elections)),
+            gate: Arc::new(Gate::new(clock)),
             limits: limits(&settings),
             tree: RwLock::new(tree),
             sessions,

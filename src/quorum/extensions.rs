@@ -148,7 +148,7 @@ impl QuorumPeer {
         tree_limit.set_lowest_of_voters(served.tree_bytes_max);
     }
 
-    /// Called when a role ends. That role's clients keep the extensions until they are disconnected.
+    /// Called when a role ends. Clients keep the extensions until the pipeline has left that role too.
     pub(super) fn forget_extensions(&self, core: &mut Core) {
         core.extended.links.clear();
         core.extended.observers.clear();

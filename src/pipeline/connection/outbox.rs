@@ -113,7 +113,7 @@ mod tests {
             let (sink, outbox) = (Box::new(sends.clone()), outbox.clone());
             let budget = BufferBudget::new(Account::with_limit(usize::MAX));
             let charge = budget.charge_for(ConnId(n));
-            let gate = Arc::new(Gate::new(SessionClock::start(), false));
+            let gate = Arc::new(Gate::new(SessionClock::start()));
             let client = Client::new(ConnId(n), remote, Arc::from([]), sink, outbox, gate, charge);
             client.state().out().push(1);
             Arc::new(client)

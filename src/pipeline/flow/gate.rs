@@ -38,11 +38,8 @@ const NEVER: i64 = i64::MAX;
 /// All times are on the session clock.
 pub struct Gate {
     clock: SessionClock,
-    has_leases: bool,
     /// The last contact with the quorum. [`NEVER`] in a role without leases.
     contact_ms: AtomicI64,
-    /// When leases last began to apply. The contact is then still that of a much earlier role.
-    leased_at_ms: AtomicI64,
     /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the tree's write lock.
     shut_at_ms: AtomicI64,
     waiters: Mutex<BTreeMap<ConnId, Waker>>,
@@ -50,12 +47,10 @@ pub struct Gate {
 
 impl Gate {
     /// Starts open and without a lease, as on a standalone server.
-    pub(crate) fn new(clock: SessionClock, has_leases: bool) -> Gate {
+    pub(crate) fn new(clock: SessionClock) -> Gate {
         Gate {
             clock,
-            has_leases,
             contact_ms: AtomicI64::new(NEVER),
-            leased_at_ms: AtomicI64::new(0),
             shut_at_ms: AtomicI64::new(NEVER),
             waiters: Mutex::default(),
         }
@@ -64,11 +59,8 @@ impl Gate {
     /// Renews the lease: the quorum is known to have supported the leader, and the leader this member, at `contact`.
     /// `None` if that cannot be known in the current role, as under a Java leader. Then no lease applies.
     pub fn set_quorum_contact(&self, contact: Option<Instant>) {
-        if self.has_leases && !is_enabled(InjectedBug::LeaseIgnored) {
+        if !is_enabled(InjectedBug::LeaseIgnored) {
             let contact_ms = contact.map_or(NEVER, |at| self.clock.at(at).as_millis() as i64);
-            if !self.is_leased() {
-                self.leased_at_ms.store(self.now_ms(), Ordering::Release);
-            }
             self.contact_ms.store(contact_ms, Ordering::Release);
             self.wake_all();
         }
@@ -117,19 +109,19 @@ impl Gate {
         Poll::Pending
     }
 
-    /// Whether some session may be held.
-    pub(crate) fn may_hold(&self, now_ms: i64) -> bool {
-        !self.is_open(0, now_ms)
+    pub(crate) fn is_shut(&self) -> bool {
+        self.shut_at_ms.load(Ordering::Acquire) != NEVER
     }
 
     /// When the connection of a session with this timeout is closed, unless the gate opens before. The client then has
     /// time left to resume its session at another member.
+    ///
+    /// The end of a lease closes nothing: under overload a healthy member's contact can be seconds old, and a member
+    /// that is really cut off soon loses its role.
     pub(crate) fn deadline_ms(&self, timeout_ms: i32) -> i64 {
         let hold_ms = (i64::from(timeout_ms) / 3).min(HOLD_MS_MAX);
-        let lease_end_ms = self.lease_end_ms(timeout_ms);
-        let lapsed_at_ms = lease_end_ms.max(self.leased_at_ms.load(Ordering::Acquire));
         let shut_at_ms = self.shut_at_ms.load(Ordering::Acquire);
-        shut_at_ms.min(lapsed_at_ms).saturating_add(hold_ms)
+        shut_at_ms.saturating_add(hold_ms)
     }
 
     #[inline]
@@ -158,28 +150,26 @@ impl Gate {
 mod tests {
     use super::*;
 
-    fn with_contact_at_zero(has_leases: bool) -> Gate {
+    fn with_contact_at_zero() -> Gate {
         let before = Instant::now();
-        let gate = Gate::new(SessionClock::start(), has_leases);
+        let gate = Gate::new(SessionClock::start());
         gate.set_quorum_contact(Some(before));
-        gate.leased_at_ms.store(0, Ordering::Release);
         gate
     }
 
     #[test]
     fn clients_give_up_before_their_sessions_can_expire() {
-        let gate = with_contact_at_zero(true);
+        let gate = with_contact_at_zero();
         for timeout_ms in [4000, 6000, 30_000, i32::MAX] {
             let third_ms = i64::from(timeout_ms) / 3;
             assert!(gate.is_open(timeout_ms, third_ms / 2));
             assert!(!gate.is_open(timeout_ms, third_ms - 300));
-            assert!((third_ms / 2..2 * third_ms).contains(&gate.deadline_ms(timeout_ms)));
         }
     }
 
     #[test]
     fn hold_counts_from_the_first_loss_of_a_leader() {
-        let gate = with_contact_at_zero(true);
+        let gate = with_contact_at_zero();
         gate.shut(100);
         gate.shut(900);
         assert!(!gate.is_open(30_000, 100));
@@ -189,25 +179,17 @@ mod tests {
         assert!(gate.is_open(30_000, 900));
     }
 
-    /// A Ferrokeeper leader follows a Java leader, and the first round trip is not complete yet.
     #[test]
-    fn old_contact_at_the_start_of_leases_holds_and_does_not_close() {
-        let gate = with_contact_at_zero(true);
-        gate.set_quorum_contact(None);
-        std::thread::sleep(std::time::Duration::from_millis(2));
-        let now_ms = gate.now_ms();
-        gate.set_quorum_contact(Some(Instant::now()));
-        gate.set_contact_age(3_600_000);
-        assert!(!gate.has_lease(6000));
-        assert!(gate.deadline_ms(6000) >= now_ms + 2000);
+    fn end_of_the_lease_holds_and_does_not_close() {
+        let gate = with_contact_at_zero();
+        assert!(!gate.is_open(4000, 1000));
+        assert_eq!(gate.deadline_ms(4000), NEVER);
     }
 
     #[test]
-    fn no_lease_applies_if_switched_off_or_under_a_java_leader() {
-        let under_java = with_contact_at_zero(true);
-        under_java.set_quorum_contact(None);
-        for gate in [with_contact_at_zero(false), under_java] {
-            assert!(!gate.may_hold(1 << 40));
-        }
+    fn no_lease_applies_under_a_java_leader() {
+        let gate = with_contact_at_zero();
+        gate.set_quorum_contact(None);
+        assert!(gate.is_open(4000, 1 << 40));
     }
 }

@@ -181,7 +181,7 @@ fn local_sessions_survive_with_and_without_a_connection() {
 }
 
 #[test]
-fn connection_with_an_undecided_write_is_closed() {
+fn undecided_write_closes_its_connection_under_a_java_leader() {
     let (_, learner, peer) = learner_with_client();
     learner.rig.send(&peer, &create(1, "/a", 0));
     learner.pipeline().hold_clients(None);

@@ -73,7 +73,7 @@ impl Leader {
     }
 
     pub(crate) fn sync_here(&mut self, prepared: Zxid, ctx: &mut Ctx<'_>) {
-        // A client whose sync is from an earlier epoch is being disconnected.
+        // A sync from an earlier epoch is submitted again, or its connection is closed.
         if self.phase == Phase::Serving && prepared.epoch() == self.epoch {
             self.ask_for_sync(None, prepared, ctx);
         }
