@@ -259,7 +259,8 @@ class UncommittedTail:
 )
 def test_uncommitted_tail_is_truncated(start_scenario):
     """The followers elect a new leader, so the old leader must truncate its log when it returns."""
-    scenario = start_scenario()
+    # Otherwise each session that resumes would put a transaction into the new epoch.
+    scenario = start_scenario(settings={"election.seamless": "false"})
     for _ in range(2):
         tail = UncommittedTail.under_load(scenario)
         scenario.restart(*tail.followers)
@@ -307,7 +308,8 @@ def test_uncommitted_tail_before_an_idle_epoch(start_mix):
 
     The old leader returns for a third election. Its write must stay discarded, also after it replays its own log.
     """
-    ensemble = start_mix()
+    # Otherwise the resumed session would log the epoch's first transaction.
+    ensemble = start_mix(settings={"election.seamless": "false"})
     session = super_session(ensemble.leader())
     session.ensure("/tail")
     ensemble.wait_equal_zxid()

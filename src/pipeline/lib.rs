@@ -309,17 +309,17 @@ impl Pipeline {
     }
 
     /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
-    /// `origin`: see [`Forward::revalidate`].
+    /// `server_byte`: see [`Forward::revalidate`].
     pub fn revalidate_remote(
         &self,
         link: LinkId,
         id: SessionId,
         timeout_ms: i32,
-        origin: Option<u8>,
+        server_byte: Option<u8>,
     ) -> bool {
         let flush = |wake| self.sync.schedule_flush_nonblocking(wake);
         self.learner_requests()
-            .revalidate(link, (id, timeout_ms), origin, flush)
+            .revalidate(link, (id, timeout_ms), server_byte, flush)
     }
 
     /// Handles the leader's response to a session revalidation. Returns the observer's link if an observer asked.

@@ -539,16 +539,16 @@ impl Touch {
             .ok_or_else(|| packet.wrong("a session to revalidate has 12 bytes"))
     }
 
-    /// A learner that submits the session's fence itself gives the low byte of its id as `origin`, which follows the
-    /// bytes that Java reads.
-    pub fn encode_one(self, origin: Option<u8>) -> Bytes {
-        [&Touch::encode_all(&[self])[..], origin.as_slice()]
+    /// A learner that submits the session's fence itself gives the low byte of its id as `server_byte`, which follows
+    /// the bytes that Java reads.
+    pub fn encode_one(self, server_byte: Option<u8>) -> Bytes {
+        [&Touch::encode_all(&[self])[..], server_byte.as_slice()]
             .concat()
             .into()
     }
 
-    /// The `origin` of [`Touch::encode_one`].
-    pub fn origin_of(packet: &QuorumPacket) -> Option<u8> {
+    /// The `server_byte` of [`Touch::encode_one`].
+    pub fn server_byte_of(packet: &QuorumPacket) -> Option<u8> {
         packet.data_or_empty().get(Touch::LEN).copied()
     }
 

@@ -10,7 +10,7 @@ use base::time_slice::TimeSlice;
 use datatree::auth::Id;
 use datatree::session::Owner;
 use net::quorum::Link;
-use pipeline::forward::{Forward, Term};
+use pipeline::forward::{Forward, ServingPeriod};
 use proto::OpCode;
 use proto::quorum::{
     ForwardedRequest, NO_ZXID, PacketError, PacketKind, QuorumPacket, Revalidated, Touch,
@@ -104,10 +104,10 @@ impl QuorumPeer {
                 self.pipeline.stats.metrics.revalidate_count.increment();
                 let touch = Touch::decode_one(packet)?;
                 let session = SessionId(touch.session_id);
-                let (timeout_ms, origin) = (touch.timeout_ms, Touch::origin_of(packet));
-                let is_valid = self
-                    .pipeline
-                    .revalidate_remote(link.id, session, timeout_ms, origin);
+                let (timeout_ms, server_byte) = (touch.timeout_ms, Touch::server_byte_of(packet));
+                let is_valid =
+                    self.pipeline
+                        .revalidate_remote(link.id, session, timeout_ms, server_byte);
                 let response = Revalidated {
                     session_id: touch.session_id,
                     is_valid,
@@ -231,14 +231,15 @@ impl QuorumPeer {
         Ok(())
     }
 
-    /// Tells the pipeline about the term that [`DeferredAction::Serve`] begins next.
-    pub(super) fn announce_term(&self, core: &mut Core, epoch: Epoch) {
-        let term = Term {
+    /// Tells the pipeline about the period that [`DeferredAction::Serve`] begins next.
+    pub(super) fn announce_period(&self, core: &mut Core, epoch: Epoch) {
+        let period = ServingPeriod {
             epoch,
             fenced_since: core.peer.fenced_since(),
             is_relayed: core.peer.is_observer() && self.settings.observer_master_port.is_some(),
         };
-        core.deferred.push_back(DeferredAction::Term(term));
+        core.deferred
+            .push_back(DeferredAction::ServingPeriod(period));
     }
 
     /// Call before a learner gets UPTODATE. A learner that returns within the epoch has kept its clients.
@@ -304,12 +305,12 @@ impl Forward for QuorumPeer {
         });
     }
 
-    fn revalidate(&self, session: SessionId, timeout_ms: i32, origin: Option<u8>) {
+    fn revalidate(&self, session: SessionId, timeout_ms: i32, server_byte: Option<u8>) {
         let touch = Touch {
             session_id: session.0,
             timeout_ms,
         };
-        let data = touch.encode_one(origin);
+        let data = touch.encode_one(server_byte);
         let packet = QuorumPacket::with_data(PacketKind::REVALIDATE, NO_ZXID, data);
         self.with_upstream(|link| link.ask(|out| packet.encode(out)));
     }

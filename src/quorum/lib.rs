@@ -65,7 +65,7 @@ use net::peer_stream::PeerSecurity;
 use net::quorum::{self, Chunks, Dialling, Link, LinkLimits, Links};
 use order::ZxidOrder;
 use pipeline::commit::Quorum;
-use pipeline::forward::Term;
+use pipeline::forward::ServingPeriod;
 use pipeline::prep::{LogJob, Wake};
 use pipeline::role::Role;
 use pipeline::{Pipeline, wall_ms};
@@ -206,7 +206,7 @@ enum DeferredAction {
     Forwarded(LinkId, Vec<QuorumPacket>),
     Silent(LinkId),
     SyncedHere,
-    Term(Term),
+    ServingPeriod(ServingPeriod),
     Relinked {
         old: LinkId,
         new: LinkId,
@@ -414,7 +414,7 @@ impl QuorumPeer {
             DeferredAction::Forwarded(link, packets) => self.handle_forwarded(link, packets),
             DeferredAction::Silent(link) => self.pipeline.session_tracker().touch_sessions_of(link),
             DeferredAction::SyncedHere => self.pipeline.synced_here(),
-            DeferredAction::Term(term) => self.pipeline.forwarder.set_term(term),
+            DeferredAction::ServingPeriod(period) => self.pipeline.forwarder.set_period(period),
             DeferredAction::Relinked { old, new } => self.relink(old, new),
             DeferredAction::MeasureTree(zxid) => self.measure_tree(zxid),
             DeferredAction::ProposeEmpty => self.pipeline.submit_empty(),
@@ -654,7 +654,7 @@ impl QuorumPeer {
                 }
                 self.update_extensions(core);
                 self.listen(core);
-                self.announce_term(core, epoch);
+                self.announce_period(core, epoch);
                 core.deferred
                     .push_back(DeferredAction::Serve(epoch, upstream));
             }

@@ -12,7 +12,7 @@ use datatree::tree::quota::QUOTA_ROOT;
 use proto::OpCode;
 use proto::election::Notification;
 use proto::identity::MemberRecord;
-use proto::txn::TxnHeader;
+use proto::txn::{MultiTxn, TxnHeader};
 use zab::Input;
 use zab::identity::Exclusion;
 
@@ -141,15 +141,43 @@ impl QuorumPeer {
     }
 }
 
-/// In an unused tree, a session has no ephemeral znodes to delete.
-fn changes_no_znode(txn: &[u8]) -> bool {
-    let harmless = [OpCode::CREATE_SESSION, OpCode::CLOSE_SESSION, OpCode::ERROR];
-    jute::from_slice(txn).is_ok_and(|header: TxnHeader| harmless.contains(&header.op))
+/// In an unused tree, a session has no ephemeral znodes to delete. A resumed session logs a multi that only checks.
+fn changes_no_znode(mut txn: &[u8]) -> bool {
+    let only_checks = |multi: MultiTxn<'_>| {
+        let mut parts = multi.txns.iter();
+        parts.all(|part| matches!(part.op, OpCode::CHECK | OpCode::ERROR))
+    };
+    match jute::read::<TxnHeader>(&mut txn).map(|header| header.op) {
+        Ok(OpCode::CREATE_SESSION | OpCode::CLOSE_SESSION | OpCode::ERROR) => true,
+        Ok(OpCode::MULTI) => jute::from_slice(txn).is_ok_and(only_checks),
+        _ => false,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn multi_that_only_checks_changes_no_znode() {
+        let multi = |op| {
+            let header = TxnHeader {
+                client_id: 1,
+                cxid: -1,
+                zxid: 1,
+                time: 0,
+                op: OpCode::MULTI,
+            };
+            let data = (&b""[..]).into();
+            let txns = vec![proto::txn::Txn { op, data }];
+            let mut txn = Vec::new();
+            datatree::ops::put(&mut txn, &header);
+            datatree::ops::put(&mut txn, &MultiTxn { txns });
+            txn
+        };
+        assert!(changes_no_znode(&multi(OpCode::CHECK)));
+        assert!(!changes_no_znode(&multi(OpCode::CREATE)));
+    }
 
     #[test]
     fn report_is_found_among_other_lines() {

@@ -37,7 +37,7 @@ def complete_through_election(ensemble, attempt):
         for member, connection in connections.items():
             assert [connection.receive(xid)[0] for xid in xids[member]] == [0] * len(xids[member])
             assert connection.children(parents[member]) == sorted(f"{n}-{n:010}" for n in range(WRITES))
-            eventually(f"{member} to count", lambda: resent(member) == resent_before[member] + WRITES)
+            eventually(f"{member} to count", lambda: resent(member) >= resent_before[member] + WRITES)
     except Lost:
         eventually("a long election as the reason for a lost connection", lambda: overdue() > overdue_before)
         leader.start()

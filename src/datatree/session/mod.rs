@@ -38,8 +38,8 @@ pub struct Session {
     conn: AtomicU32,
     /// On a leader: where the session's writes come from, see [`Owner`].
     owner: AtomicU64,
-    /// On a leader: see [`Session::origin`]. Above 255 if unknown.
-    origin: AtomicU16,
+    /// On a leader: see [`Session::server_byte`]. Above 255 if unknown.
+    server_byte: AtomicU16,
     /// The link on which a learner last reported the session as alive, coded like `owner`, and when.
     reporter: AtomicU64,
     reported_at_ms: AtomicI64,
@@ -90,13 +90,13 @@ impl Session {
 
     /// The low byte of the id of the learner at which the session was resumed last, if known. Tells a follower and its
     /// observers apart, which are one [`Owner`].
-    pub fn origin(&self) -> Option<u8> {
-        self.origin.load(Ordering::Relaxed).try_into().ok()
+    pub fn server_byte(&self) -> Option<u8> {
+        self.server_byte.load(Ordering::Relaxed).try_into().ok()
     }
 
-    pub fn set_origin(&self, origin: Option<u8>) {
-        let code = origin.map_or(u16::MAX, u16::from);
-        self.origin.store(code, Ordering::Relaxed);
+    pub fn set_server_byte(&self, server_byte: Option<u8>) {
+        let code = server_byte.map_or(u16::MAX, u16::from);
+        self.server_byte.store(code, Ordering::Relaxed);
     }
 
     pub fn has_other_owner(&self, owner: Owner) -> bool {
@@ -349,7 +349,7 @@ impl Sessions {
             closing: AtomicBool::new(false),
             conn: AtomicU32::new(0),
             owner: AtomicU64::new(0),
-            origin: AtomicU16::new(u16::MAX),
+            server_byte: AtomicU16::new(u16::MAX),
             reporter: AtomicU64::new(0),
             reported_at_ms: AtomicI64::new(0),
             touched: AtomicBool::new(false),
@@ -381,7 +381,7 @@ impl Sessions {
         kept.sort_unstable_by_key(|session| session.id);
         for session in kept {
             session.owner.store(0, Ordering::Release);
-            session.set_origin(None);
+            session.set_server_byte(None);
             session.clear_touched();
             self.touch(&session, now_ms);
             table.schedule_check(session.expires_at_ms(), session);

@@ -25,9 +25,9 @@ const REQUESTS_MAX: usize = 4096;
 const READ_BYTES_FREE: usize = 128 << 10;
 /// Queued reads may cost this many times their allowance. Work beyond that is charged to a server-wide limit.
 const OVERRUN_TIMES: usize = 8;
-/// The spare capacity for kept bodies that an idle and a busy connection retain.
-const IDLE_KEPT_BYTES: usize = 4 << 10;
-const BUSY_KEPT_BYTES: usize = 64 << 10;
+/// The capacity of the resend buffer that an idle and a busy connection retain.
+const IDLE_RESEND_BUFFER_BYTES: usize = 4 << 10;
+const BUSY_RESEND_BUFFER_BYTES: usize = 64 << 10;
 
 /// A request whose response is pending.
 pub(crate) enum Waiting {
@@ -48,7 +48,7 @@ pub(crate) enum Waiting {
         /// The length of the request.
         bytes: usize,
         /// Set if the queue keeps the request's body for resending: the identities that the request was sent with.
-        kept_ids: Option<Arc<[Id]>>,
+        resend_ids: Option<Arc<[Id]>>,
     },
     Read {
         xid: i32,
@@ -138,8 +138,8 @@ pub(crate) struct RequestQueue {
     /// Total length of the queued writes, and an upper bound on the length of each.
     write_bytes: usize,
     longest_write_bytes: usize,
-    /// The bodies of the writes that have `kept_ids`, back to back. Admission has charged these bytes.
-    kept: VecDeque<u8>,
+    /// The bodies of the writes that have `resend_ids`, back to back. Admission has charged these bytes.
+    resend_buffer: VecDeque<u8>,
     /// The writes and syncs are from a role that has ended. No request is added until they are resent or complete.
     is_suspended: bool,
 }
@@ -195,13 +195,13 @@ impl RequestQueue {
         let request = self.requests.pop_front()?;
         self.read_bytes -= request.read_bytes();
         if let Waiting::Write {
-            bytes, kept_ids, ..
+            bytes, resend_ids, ..
         } = &request
         {
             self.write_bytes -= bytes;
             self.longest_write_bytes = self.longest_write_bytes.min(self.write_bytes);
-            if kept_ids.is_some() {
-                self.drop_kept(*bytes);
+            if resend_ids.is_some() {
+                self.pop_body(*bytes);
             }
         }
         self.is_suspended &= !self.is_empty();
@@ -212,20 +212,20 @@ impl RequestQueue {
         Some(request)
     }
 
-    /// Keeps the body of the write that is pushed next, which must have `kept_ids`.
+    /// Keeps the body of the write that is pushed next, which must have `resend_ids`.
     #[inline]
-    pub fn keep(&mut self, body: &[u8]) {
-        self.kept.extend(body);
+    pub fn push_body(&mut self, body: &[u8]) {
+        self.resend_buffer.extend(body);
     }
 
-    fn drop_kept(&mut self, bytes: usize) {
-        self.kept.drain(..bytes);
-        let capacity_max = match self.kept.len() {
-            0 => IDLE_KEPT_BYTES,
-            len => BUSY_KEPT_BYTES.max(4 * len),
+    fn pop_body(&mut self, bytes: usize) {
+        self.resend_buffer.drain(..bytes);
+        let capacity_max = match self.resend_buffer.len() {
+            0 => IDLE_RESEND_BUFFER_BYTES,
+            len => BUSY_RESEND_BUFFER_BYTES.max(4 * len),
         };
-        if self.kept.capacity() > capacity_max {
-            self.kept.shrink_to(capacity_max / 2);
+        if self.resend_buffer.capacity() > capacity_max {
+            self.resend_buffer.shrink_to(capacity_max / 2);
         }
     }
 
@@ -244,32 +244,32 @@ impl RequestQueue {
         usize::from(self.is_suspended) * self.iter().filter(is_write).count()
     }
 
-    /// Ends a suspension. Returns the requests, each with its kept body or an empty one. The caller may change the
+    /// Ends a suspension. Returns the requests, each with its buffered body or an empty one. The caller may change the
     /// numbers and permits of the requests.
     pub fn resume(&mut self) -> Vec<(&mut Waiting, &[u8])> {
         if !std::mem::take(&mut self.is_suspended) {
             return Vec::new();
         }
-        let mut kept = &*self.kept.make_contiguous();
+        let mut bodies = &*self.resend_buffer.make_contiguous();
         let mut requests = Vec::new();
         for request in &mut self.requests {
             let len = match request {
                 Waiting::Write {
                     bytes,
-                    kept_ids: Some(_),
+                    resend_ids: Some(_),
                     ..
                 } => *bytes,
                 _ => 0,
             };
-            let (body, rest) = kept.split_at(len);
-            kept = rest;
+            let (body, rest) = bodies.split_at(len);
+            bodies = rest;
             requests.push((request, body));
         }
         requests
     }
 
     /// If the oldest write of a suspended queue has this number, marks the syncs before that write as complete.
-    pub fn syncs_done_before(&mut self, write: i32) -> bool {
+    pub fn complete_syncs_before(&mut self, write: i32) -> bool {
         let is_write = |request: &Waiting| matches!(request, Waiting::Write { .. });
         let Some(at) = self.requests.iter().position(is_write) else {
             return false;

@@ -241,7 +241,8 @@ impl FinalProcessor {
     /// Closes the connection that the session has left, if that connection is to this server.
     #[cold]
     fn session_moved(&self, id: SessionId, dispatcher: &WatchDispatcher<'_>) {
-        // In a term without fences, a new connection does not wait for the fence that a leader may submit.
+        // If this member submits no fences, the leader may submit one for a new connection here. That fence must not
+        // close the connection.
         let applies = self.forwarder.fences() || self.context.role() == Role::Looking;
         if applies
             && !is_enabled(InjectedBug::MovedSessionResends)
@@ -272,7 +273,7 @@ impl FinalProcessor {
             return;
         };
         let mut state = dispatcher.state_for_response(&client);
-        if state.queue.syncs_done_before(header.cxid) {
+        if state.queue.complete_syncs_before(header.cxid) {
             let watches = &mut dispatcher.watchers.watches;
             self.respond_to_waiting(&client, &mut state, chunk.tree, watches, &mut None);
         }

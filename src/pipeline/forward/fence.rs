@@ -46,7 +46,8 @@ pub(crate) fn is_fence(header: &TxnHeader, txn: &[u8], applied: &Applied<'_>) ->
         && !applied.says(ErrorCode::SESSION_MOVED)
 }
 
-/// Whether the connection's own fence is still to come, so that the fences before that one are of older connections.
+/// Whether the connection still waits for its own fence. Until then the session's other fences are ignored: if one of
+/// them is from a newer connection, the awaited fence fails.
 pub(crate) fn is_awaited(state: &State) -> bool {
     state.phase != Phase::Established || matches!(state.queue.front(), Some(Waiting::Fence { .. }))
 }

@@ -173,8 +173,10 @@ impl LearnerRequests<'_> {
             session.begin_closing();
             return Claim::of_all(None);
         }
-        let origins = session.origin().zip(RequestNumbers::origin(request.cxid));
-        let is_left_behind = origins.is_some_and(|(resumed_at, sent_by)| resumed_at != sent_by);
+        let servers = session
+            .server_byte()
+            .zip(RequestNumbers::server_byte(request.cxid));
+        let is_left_behind = servers.is_some_and(|(resumed_at, sent_by)| resumed_at != sent_by);
         let moved = is_left_behind.then_some(ErrorCode::SESSION_MOVED);
         Claim::of_all(prep.refusal(&session, owner).or(moved))
     }
@@ -191,12 +193,12 @@ impl LearnerRequests<'_> {
     }
 
     /// Revalidates a session whose client has reconnected to that learner. Returns false if the session has ended.
-    /// `origin` is set if the learner submits the fence. Otherwise this leader does, and calls `flush`.
+    /// `server_byte` is set if the learner submits the fence. Otherwise this leader does, and calls `flush`.
     pub fn revalidate(
         &self,
         link: LinkId,
         (id, timeout_ms): (SessionId, i32),
-        origin: Option<u8>,
+        server_byte: Option<u8>,
         flush: impl FnOnce(Wake),
     ) -> bool {
         let known = self.context.sessions.get(id);
@@ -207,8 +209,8 @@ impl LearnerRequests<'_> {
             .sessions
             .touch_with(&session, timeout_ms, self.context.now_ms());
         session.set_owner(Owner::Link(link));
-        session.set_origin(origin);
-        if origin.is_none() && self.forwarder.fences() {
+        session.set_server_byte(server_byte);
+        if server_byte.is_none() && self.forwarder.fences() {
             flush(self.submit_fence(link, id));
         }
         true

@@ -32,15 +32,15 @@ use crate::flow::admission::Permit;
 use crate::role::Role;
 pub(crate) use leader::LearnerRequests;
 use proto::txn::TxnHeader;
-pub use resend::Term;
-use resend::Terms;
+pub use resend::ServingPeriod;
+use resend::ServingPeriods;
 
 /// The channel to the leader.
 pub trait Forward: Send + Sync {
     // Called under the tree's read lock and a client's lock, so it must only enqueue.
     fn request(&self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], ids: &[Id]);
-    /// `origin`: the low byte of this server's id, if this server submits the session's fence itself.
-    fn revalidate(&self, session: SessionId, timeout_ms: i32, origin: Option<u8>);
+    /// `server_byte`: the low byte of this server's id, if this server submits the session's fence itself.
+    fn revalidate(&self, session: SessionId, timeout_ms: i32, server_byte: Option<u8>);
 
     /// Sends the queued requests. Called with no lock held.
     fn flush(&self);
@@ -53,7 +53,7 @@ pub struct Forwarder {
     numbers: RequestNumbers,
     waiting: Mutex<Waiters>,
     /// Outlives roles. No other lock is taken under this one.
-    terms: Mutex<Terms>,
+    periods: Mutex<ServingPeriods>,
     /// Some connections may have requests from an earlier role that are not resent yet.
     has_suspended: AtomicBool,
 }
@@ -128,7 +128,7 @@ impl RequestNumbers {
     }
 
     /// The low byte of the id of the server that assigned the number. `None` for a client's xid.
-    fn origin(number: i32) -> Option<u8> {
+    fn server_byte(number: i32) -> Option<u8> {
         (number < 0).then_some((number >> Self::COUNTER_BITS) as u8)
     }
 
@@ -167,7 +167,7 @@ impl Forwarder {
                 done: AtomicI32::new((wall_ms - 1) as i32),
             },
             waiting: Mutex::default(),
-            terms: Mutex::default(),
+            periods: Mutex::default(),
             has_suspended: AtomicBool::new(false),
         }
     }
@@ -296,14 +296,14 @@ impl Forwarder {
     }
 
     pub(crate) fn resume_session(&self, client: &Arc<Client>, session: SessionId, timeout_ms: i32) {
-        let origin = self.fences().then(|| self.context.sessions.server());
+        let server_byte = self.fences().then(|| self.context.sessions.server());
         self.revalidate(
             Requester::Client(client.clone()),
             session,
             timeout_ms,
             || {
                 if let Some(forward) = self.forward.get() {
-                    forward.revalidate(session, timeout_ms, origin);
+                    forward.revalidate(session, timeout_ms, server_byte);
                 }
             },
         );

@@ -39,21 +39,21 @@ use crate::stages::Stages;
 
 /// A period in which a member serves under one leader, on one link.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Term {
+pub struct ServingPeriod {
     pub epoch: Epoch,
-    /// Since this epoch, every leader has logged fences. `None` if this term's leader does not.
+    /// Since this epoch, every leader has logged fences. `None` if this period's leader does not.
     pub fenced_since: Option<Epoch>,
     /// The member is an observer whose requests pass through a follower.
     pub is_relayed: bool,
 }
 
 #[derive(Clone, Copy, Default)]
-pub(super) struct Terms {
-    previous: Term,
-    current: Term,
+pub(super) struct ServingPeriods {
+    previous: ServingPeriod,
+    current: ServingPeriod,
 }
 
-/// When the writes of the previous term may be resent.
+/// When the writes of the previous period may be resent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum When {
     Now,
@@ -61,9 +61,9 @@ enum When {
     Never,
 }
 
-impl Terms {
+impl ServingPeriods {
     fn when(self) -> When {
-        let Terms { previous, current } = self;
+        let ServingPeriods { previous, current } = self;
         let has_no_gap = |since: Epoch| since.0 <= previous.epoch.0 + 1;
         if previous.fenced_since.is_none() || !current.fenced_since.is_some_and(has_no_gap) {
             When::Never
@@ -80,16 +80,17 @@ impl Terms {
 
 impl Forwarder {
     /// Call before the member starts to serve.
-    pub fn set_term(&self, mut term: Term) {
+    pub fn set_period(&self, mut period: ServingPeriod) {
+        // The leader may have another setting than this member, which then buffers no writes.
         let is_seamless = self.context.settings.seamless_elections;
-        term.fenced_since = term.fenced_since.filter(|_| is_seamless);
-        let mut terms = self.terms.lock();
-        terms.previous = std::mem::replace(&mut terms.current, term);
+        period.fenced_since = period.fenced_since.filter(|_| is_seamless);
+        let mut periods = self.periods.lock();
+        periods.previous = std::mem::replace(&mut periods.current, period);
     }
 
-    /// Whether each resumed session gets a fence in this term.
+    /// Whether each resumed session gets a fence in this period.
     pub(crate) fn fences(&self) -> bool {
-        self.terms.lock().current.fenced_since.is_some()
+        self.periods.lock().current.fenced_since.is_some()
     }
 
     #[inline]
@@ -112,7 +113,7 @@ impl Forwarder {
             return true;
         }
         // Without its own fence, a connection cannot tell whether another fence came earlier or later.
-        if self.terms.lock().when() == When::Never || super::fence::is_awaited(state) {
+        if self.periods.lock().when() == When::Never || super::fence::is_awaited(state) {
             return false;
         }
         let is_close = |request: &Waiting| match request {
@@ -138,7 +139,7 @@ pub(crate) fn start(stages: Stages<'_>) -> u64 {
         u64::from(state.is_open()) * state.queue.suspended_writes() as u64
     };
     let writes = stages.connections.all().iter().map(writes_of).sum();
-    let when = forwarder.terms.lock().when();
+    let when = forwarder.periods.lock().when();
     if writes > 0 && when == When::AfterSync {
         let path = Text::from("/");
         let mut body = Vec::new();
@@ -210,10 +211,12 @@ impl Resender<'_, '_> {
                 xid,
                 op,
                 number,
-                kept_ids,
+                resend_ids,
                 ..
             } => {
-                let ids = kept_ids.as_ref().expect("other writes close a connection");
+                let ids = resend_ids
+                    .as_ref()
+                    .expect("other writes close a connection");
                 let ephemeral_error = self.update_session(*op, body)?;
                 let audit_key = if context.role() == Role::Learner {
                     *number = self.forward(*xid, *op, body, ids);

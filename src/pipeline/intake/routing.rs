@@ -280,9 +280,9 @@ impl<'a, 'b> Router<'a, 'b> {
             audits.add((session.id, number.into()), self.client, ids, op, body);
         }
         let is_extended = forwarding.is_extended && context.rules.extensions.are_served();
-        let kept_ids = context.settings.seamless_elections.then(|| ids.clone());
-        if kept_ids.is_some() {
-            self.state.queue.keep(body);
+        let resend_ids = context.settings.seamless_elections.then(|| ids.clone());
+        if resend_ids.is_some() {
+            self.state.queue.push_body(body);
         }
         self.state.queue.push_back(Waiting::Write {
             xid,
@@ -294,7 +294,7 @@ impl<'a, 'b> Router<'a, 'b> {
             refused_as: ephemeral_error.filter(|_| op != Write::Multi),
             asked: is_extended.then(|| body.into()),
             bytes: body.len(),
-            kept_ids,
+            resend_ids,
         });
     }
 
@@ -342,7 +342,7 @@ impl<'a, 'b> Router<'a, 'b> {
             refused_as: None,
             asked: (written == Some(Written::Extended)).then(|| body.into()),
             bytes: body.len(),
-            kept_ids: None,
+            resend_ids: None,
         });
     }
 

@@ -77,7 +77,7 @@ impl Forward for Upstream {
         *self.unsent.lock() += 1;
     }
 
-    fn revalidate(&self, session: SessionId, timeout_ms: i32, _origin: Option<u8>) {
+    fn revalidate(&self, session: SessionId, timeout_ms: i32, _server_byte: Option<u8>) {
         self.revalidations.lock().push((session, timeout_ms));
     }
 

@@ -5,13 +5,13 @@ use proto::Txn;
 
 use super::member::*;
 use super::*;
-use crate::forward::Term;
+use crate::forward::ServingPeriod;
 
 const OTHER_LINK: LinkId = LinkId(8);
 const EPHEMERAL: i32 = 1;
 
-fn term(epoch: i64) -> Term {
-    Term {
+fn period(epoch: i64) -> ServingPeriod {
+    ServingPeriod {
         epoch: Epoch(epoch),
         fenced_since: Some(Epoch(1)),
         is_relayed: false,
@@ -33,14 +33,14 @@ fn look(server: &Server) {
     server.upstream.requests.lock().clear();
 }
 
-fn lead(server: &Server, term: Term) {
-    server.pipeline().forwarder.set_term(term);
-    server.pipeline().lead(term.epoch);
+fn lead(server: &Server, period: ServingPeriod) {
+    server.pipeline().forwarder.set_period(period);
+    server.pipeline().lead(period.epoch);
 }
 
-fn learn(server: &Server, term: Term) {
-    server.pipeline().forwarder.set_term(term);
-    server.pipeline().learn(term.epoch);
+fn learn(server: &Server, period: ServingPeriod) {
+    server.pipeline().forwarder.set_period(period);
+    server.pipeline().learn(period.epoch);
 }
 
 fn forwarded_ops(learner: &Server) -> Vec<OpCode> {
@@ -54,7 +54,7 @@ struct Members {
 }
 
 impl Members {
-    fn of(first: Term, local_sessions: bool) -> Members {
+    fn of(first: ServingPeriod, local_sessions: bool) -> Members {
         let (leader, learner) = (server(2, local_sessions), server(1, local_sessions));
         lead(&leader, first);
         learn(&learner, first);
@@ -62,7 +62,7 @@ impl Members {
     }
 
     fn with_client() -> (Members, Peer) {
-        let mut members = Members::of(term(1), false);
+        let mut members = Members::of(period(1), false);
         let peer = client_of(&mut members.learner, &mut members.leader);
         (members, peer)
     }
@@ -92,7 +92,7 @@ impl Members {
     }
 
     /// The same server wins the election, and sends `diff` to the learner.
-    fn elect(&mut self, diff: &[Txn], next: Term) {
+    fn elect(&mut self, diff: &[Txn], next: ServingPeriod) {
         look(&self.leader);
         look(&self.learner);
         if !diff.is_empty() {
@@ -136,7 +136,7 @@ fn only_undelivered_writes_are_resent() {
     let writes = [create(1, "/a", 0), create(2, "/a/b", 0), delete(3, "/a/b")];
     members.send(&peer, &writes);
     let diff = members.commit_only(1);
-    members.elect(&diff, term(2));
+    members.elect(&diff, period(2));
     assert_eq!(members.learner.pipeline().outstanding(), 2);
     members.commit_all();
     assert_eq!(members.answers(&peer), [(1, OK), (2, OK), (3, OK)]);
@@ -147,9 +147,9 @@ fn only_undelivered_writes_are_resent() {
 fn writes_survive_several_elections() {
     let (mut members, peer) = Members::with_client();
     members.send(&peer, &[create(1, "/a", 0), create(2, "/a/b", 0)]);
-    members.elect(&[], term(2));
+    members.elect(&[], period(2));
     let diff = members.commit_only(1);
-    members.elect(&diff, term(5));
+    members.elect(&diff, period(5));
     assert_eq!(members.commit_all().len(), 1);
     assert_eq!(members.answers(&peer), [(1, OK), (2, OK)]);
 }
@@ -160,7 +160,7 @@ fn new_leader_prepares_the_writes_that_it_had_forwarded() {
     let requests = [create(1, "/a", 0), sync(2), get(3, "/a"), delete(4, "/a")];
     members.send(&peer, &requests);
     look(&members.learner);
-    lead(&members.learner, term(2));
+    lead(&members.learner, period(2));
     assert_eq!(members.learner.commit().len(), 2);
     assert_eq!(members.answers(&peer), [(1, OK), (2, OK), (3, OK), (4, OK)]);
 }
@@ -171,7 +171,7 @@ fn delivered_write_completes_the_sync_before_it() {
     let requests = [sync(1), get(2, "/a"), create(3, "/a", 0), sync(4)];
     members.send(&peer, &requests);
     let diff = members.commit_only(1);
-    members.elect(&diff, term(2));
+    members.elect(&diff, period(2));
     assert_eq!(members.answers(&peer), [(1, OK), (2, NO_NODE), (3, OK)]);
     assert_eq!(forwarded_ops(&members.learner), [OpCode::SYNC]);
     members.answer_sync();
@@ -184,7 +184,7 @@ fn same_epoch_resends_after_a_sync() {
     members.send(&peer, &[create(1, "/a", 0), create(2, "/b", 0)]);
     let late = members.commit_only(1);
     look(&members.learner);
-    learn(&members.learner, term(1));
+    learn(&members.learner, period(1));
     assert_eq!(forwarded_ops(&members.learner), [OpCode::SYNC]);
     let overtaking = create(3, "/c", 0);
     let pipeline = members.learner.pipeline();
@@ -200,18 +200,18 @@ fn same_epoch_resends_after_a_sync() {
 
 #[test]
 fn undecided_write_closes_its_connection_where_resending_is_unsafe() {
-    let fenced = |epoch, since: Option<i64>| Term {
+    let fenced = |epoch, since: Option<i64>| ServingPeriod {
         fenced_since: since.map(Epoch),
-        ..term(epoch)
+        ..period(epoch)
     };
-    let relayed = Term {
+    let relayed = ServingPeriod {
         is_relayed: true,
-        ..term(1)
+        ..period(1)
     };
     let cases = [
         ("after a Java leader", fenced(1, None), fenced(2, Some(2))),
-        ("under a Java leader", term(1), fenced(2, None)),
-        ("after an unseen Java leader", term(1), fenced(3, Some(3))),
+        ("under a Java leader", period(1), fenced(2, None)),
+        ("after an unseen Java leader", period(1), fenced(3, Some(3))),
         ("through a follower, in one epoch", relayed, relayed),
     ];
     for (case, first, next) in cases {
@@ -233,7 +233,7 @@ fn undecided_write_closes_its_connection_where_resending_is_unsafe() {
 #[test]
 fn former_leader_closes_connections_with_undecided_writes() {
     let mut leader = server(2, false);
-    lead(&leader, term(1));
+    lead(&leader, period(1));
     let [writing, syncing] = [(); 2].map(|()| leader.rig.peer());
     leader.rig.send(&writing, &connect());
     leader.rig.send(&syncing, &connect());
@@ -241,7 +241,7 @@ fn former_leader_closes_connections_with_undecided_writes() {
     leader.rig.send(&writing, &create(1, "/a", 0));
     leader.rig.send(&syncing, &sync(1));
     look(&leader);
-    learn(&leader, term(2));
+    learn(&leader, period(2));
     assert_eq!([&writing, &syncing].map(has_ended), [true, false]);
     assert_eq!(forwarded_ops(&leader), [OpCode::SYNC]);
 }
@@ -251,7 +251,7 @@ fn write_of_a_moved_session_is_not_resent() {
     let (mut members, peer) = Members::with_client();
     members.send(&peer, &[create(1, "/a", 0)]);
     let fence = members.move_to_java(session_of(&peer));
-    members.elect(&fence, term(2));
+    members.elect(&fence, period(2));
     assert!(has_ended(&peer));
     assert!(forwarded_ops(&members.learner).is_empty());
 }
@@ -307,7 +307,7 @@ fn cancelled_fence_closes_its_connection() {
 fn undecided_fence_closes_its_connection() {
     let (mut members, old) = Members::with_client();
     let new = members.resume(session_of(&old));
-    members.elect(&[], term(2));
+    members.elect(&[], period(2));
     assert!(has_ended(&new));
 }
 
@@ -326,7 +326,7 @@ fn write_is_rejected_if_the_session_moved_within_a_link() {
 fn lost_close_is_resent() {
     let (mut members, peer) = Members::with_client();
     members.send(&peer, &[close(1)]);
-    members.elect(&[], term(2));
+    members.elect(&[], period(2));
     members.commit_all();
     assert_eq!(members.answers(&peer), [(1, OK)]);
     assert_eq!(members.leader.pipeline().tree().sessions().count(), 0);
@@ -336,11 +336,11 @@ fn lost_close_is_resent() {
 fn upgrade_of_a_local_session_is_resent_only_if_lost() {
     let both = [OpCode::CREATE_SESSION, OpCode::CREATE];
     for committed in [0, 1] {
-        let mut members = Members::of(term(1), true);
+        let mut members = Members::of(period(1), true);
         let (peer, session) = super::local::client_of(&members.learner);
         members.send(&peer, &[create(1, "/e", EPHEMERAL)]);
         let diff = members.commit_only(committed);
-        members.elect(&diff, term(2));
+        members.elect(&diff, period(2));
         assert_eq!(forwarded_ops(&members.learner), both[committed..]);
         members.commit_all();
         assert_eq!(members.answers(&peer), [(1, OK)]);
