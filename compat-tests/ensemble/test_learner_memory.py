@@ -113,6 +113,8 @@ def test_paused_learner_costs_little_memory_and_catches_up(sandbox, start):
     learner.resume()
     # The learner catches up while the load continues.
     overwrite(ensemble.leader(), MEMORY_MIB, LARGE_BYTES)
+    # The sessions of the comparison would expire while waiting for the learner.
+    ensemble.wait_equal_zxid()
     trees.compare(ensemble)
     assert [server.log().count("LOOKING") for server in ensemble] == elections
     assert closed_links(master) == 0
