@@ -28,8 +28,8 @@ class Timing(NamedTuple):
 
 
 TIMINGS = [
-    # The first holder of the latch is told about 6 s before its session expires, so no stall reorders these events.
-    pytest.param(Timing(2000, 12_000), id="relaxed"),
+    # The first holder of the latch is told 4 s or more before its session expires, which outlasts a stall.
+    pytest.param(Timing(2000, 15_000), id="relaxed"),
     # The default failure timeout, and the shortest session of a stock zoo.cfg. Needs a machine that is not starved.
     pytest.param(Timing(None, 4000), id="stock", marks=pytest.mark.manual),
 ]
