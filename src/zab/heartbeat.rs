@@ -62,7 +62,9 @@ pub(crate) struct FailureDetector {
     contact: Timestamp,
     /// Whether `contact` was kept up to date in the role in which this server served last.
     is_leased: bool,
-    /// The longest recent gap between packets of a leader that was alive, and when that gap is forgotten.
+    /// The leader that this server has followed last.
+    leader: Option<ServerId>,
+    /// The longest recent gap between that leader's packets, and when the gap is forgotten.
     gap: (u64, Timestamp),
     /// The leader that this server left last because of silence.
     suspicion: Option<Suspicion>,
@@ -81,6 +83,7 @@ impl FailureDetector {
         FailureDetector {
             contact: now,
             is_leased: false,
+            leader: None,
             gap: (0, now),
             suspicion: None,
         }
@@ -101,8 +104,17 @@ impl FailureDetector {
     }
 
     /// A learner starts to serve. If the epoch is the one that the learner left, the leader was alive all the time.
-    pub(crate) fn joined(&mut self, epoch: Epoch, is_leased: bool, now: Timestamp) {
+    pub(crate) fn joined(
+        &mut self,
+        leader: ServerId,
+        epoch: Epoch,
+        is_leased: bool,
+        now: Timestamp,
+    ) {
         self.is_leased = is_leased;
+        if self.leader.replace(leader) != Some(leader) {
+            self.gap = (0, now);
+        }
         if let Some(suspicion) = self.suspicion.take().filter(|last| last.epoch == epoch) {
             self.record_gap(suspicion.silence_ms, now);
         }

@@ -13,6 +13,7 @@
 
 mod discovery;
 mod heartbeats;
+mod redial;
 mod syncing;
 
 use base::ids::{Epoch, LinkId, ServerId, Zxid};
@@ -35,6 +36,8 @@ pub(super) struct Learner {
     is_observer: bool,
     /// Request a snapshot, because the local log cannot be used for a DIFF or TRUNC.
     wants_snapshot: bool,
+    began: Timestamp,
+    redial_at: Option<Timestamp>,
     link: Option<LinkId>,
     /// LEADERINFO had a trailer.
     is_upstream_ferrokeeper: bool,
@@ -93,6 +96,8 @@ impl Learner {
             leader,
             is_observer: ctx.configs.is_observer(),
             wants_snapshot: wants_snapshot || ctx.disk.may_have_lost_data(),
+            began: ctx.now,
+            redial_at: None,
             link: None,
             is_upstream_ferrokeeper: false,
             heard_at: ctx.now,
@@ -198,7 +203,8 @@ impl Learner {
         let of_observers = self.observers.as_ref().map(ObserverMaster::deadline);
         let silent_at = self.silent_at(config).into_iter();
         let of_heartbeats = self.heartbeat_deadline(config);
-        silent_at.chain(of_observers).chain(of_heartbeats).min()
+        let others = [of_observers, of_heartbeats, self.redial_at];
+        silent_at.chain(others.into_iter().flatten()).min()
     }
 
     fn silent_at(&self, ctx: &crate::PeerConfig) -> Option<Timestamp> {
@@ -225,6 +231,7 @@ impl Learner {
             _ => {}
         }
         self.check_heartbeats(ctx)?;
+        self.redial_if_due(ctx);
         if let Some(observers) = &mut self.observers {
             observers.tick(ctx);
         }
@@ -243,6 +250,9 @@ impl Learner {
         if self.link == Some(link) {
             self.drop_snapshot(ctx.disk, ctx.out);
             self.link = None;
+            if self.schedule_redial(ctx) {
+                return Ok(());
+            }
             End::look("the connection to the leader is lost")
         } else {
             if let Some(observers) = &mut self.observers {

@@ -203,13 +203,15 @@ impl Peer {
                 let looks = notification.state == PeerState::Looking;
                 let vote = Vote::of(&notification);
                 self.heard(now, from, notification, out);
+                if looks && self.configs.quorum().is_voter(from) {
+                    let is_later_round = vote.round > self.election.vote().round;
+                    if let (Role::Learning(learner), ctx) = self.role(now, out) {
+                        learner.other_voter_looks(is_later_round, &ctx);
+                    }
+                }
                 if looks && self.election.was_decided_by(from) {
                     let is_taken_back = vote != self.election.vote();
-                    let is_later_round = vote.round > self.election.vote().round;
                     let (role, ctx) = self.role(now, out);
-                    if is_later_round && let Role::Learning(learner) = role {
-                        learner.other_voter_left(&ctx);
-                    }
                     if let Role::Leading(leader) = role {
                         if is_taken_back {
                             leader.vote_withdrawn(now);

@@ -3,7 +3,8 @@
 //! **Silence counts only while this server listens.** The monitor checks once per interval, and the time by which a
 //! check is late does not count: the process was frozen or throttled. Nor does time count while input is unread.
 //!
-//! The timeout is at least twice the longest recent gap, so a link that stalls now and then gets more time.
+//! The timeout is at least twice the longest recent gap, so a link that stalls now and then gets more time. That
+//! does not apply to a silence during which another voter has left the leader.
 
 use std::collections::VecDeque;
 
@@ -21,6 +22,8 @@ pub(crate) struct Monitor {
     timeout_ms: u64,
     /// When the silence began, moved forward by the time in which this server did not listen.
     silent_since: Timestamp,
+    /// Another voter was LOOKING during this silence.
+    is_silence_shared: bool,
     check_at: Timestamp,
     /// When this server last sent a ping response, solicited or not.
     reported_at: Timestamp,
@@ -39,6 +42,7 @@ impl Monitor {
             interval_ms,
             timeout_ms: own.timeout_ms.max(timeout_ms_min),
             silent_since: now,
+            is_silence_shared: false,
             check_at: now.after(2 * interval_ms),
             reported_at: now,
             responses: VecDeque::new(),
@@ -61,6 +65,11 @@ impl Monitor {
 
     pub(crate) fn restart_silence(&mut self, now: Timestamp) {
         self.silent_since = now;
+        self.is_silence_shared = false;
+    }
+
+    pub(crate) fn other_voter_looks(&mut self) {
+        self.is_silence_shared = true;
     }
 
     /// This server responds to a ping. No check is needed unless the next ping is late.
@@ -95,7 +104,11 @@ impl Monitor {
         }
         let silence_ms = self.check_at.ms_since(self.silent_since);
         self.silent_since = Timestamp(now.0 - silence_ms);
-        let timeout_ms = self.timeout_ms.max(2 * ctx.detector.gap_ms(now));
+        let timeout_ms = if self.is_silence_shared {
+            self.timeout_ms
+        } else {
+            self.timeout_ms.max(2 * ctx.detector.gap_ms(now))
+        };
         // A check that is very late is followed by one more, so that the sockets are read first.
         let has_listened = now < self.check_at.after(self.interval_ms);
         if silence_ms >= timeout_ms && has_listened {

@@ -17,6 +17,7 @@ impl Learner {
             return;
         }
         self.link = Some(link);
+        self.redial_at = None;
         self.heard_at = ctx.now;
         self.phase = Phase::Greeting;
         let info = LearnerInfo {

@@ -35,10 +35,13 @@ impl Learner {
         }
     }
 
-    /// A voter that supported this leader has started another election. If this server is rejoining a leader that it
-    /// suspected itself, then that election probably needs this server's vote.
-    pub(crate) fn other_voter_left(&mut self, ctx: &Ctx<'_>) {
-        self.is_leader_doubted |= ctx.detector.suspects(self.leader);
+    /// Another voter has no leader. If this server hears nothing either, the leader has probably failed, and the
+    /// election needs this server's vote. That includes a server that is rejoining a leader which it has suspected.
+    pub(crate) fn other_voter_looks(&mut self, is_later_round: bool, ctx: &Ctx<'_>) {
+        self.is_leader_doubted |= is_later_round && ctx.detector.suspects(self.leader);
+        if let Some(monitor) = &mut self.monitor {
+            monitor.other_voter_looks();
+        }
     }
 
     pub(super) fn heartbeat_deadline(&self, config: &PeerConfig) -> Option<Timestamp> {

@@ -226,7 +226,8 @@ impl Learner {
             }
         }
         ctx.send(link, simple(PacketKind::ACK, Zxid::new(epoch, 0)));
-        ctx.detector.joined(epoch, self.monitor.is_some(), ctx.now);
+        ctx.detector
+            .joined(self.leader, epoch, self.monitor.is_some(), ctx.now);
         ctx.out.push(Output::Serve {
             epoch,
             upstream: Some(link),

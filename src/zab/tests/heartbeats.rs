@@ -255,6 +255,48 @@ fn false_suspicion_doubles_the_timeout() {
 }
 
 #[test]
+fn raised_timeout_does_not_delay_an_election_that_another_voter_has_begun() {
+    let mut cluster = cluster(3);
+    for _ in 0..3 {
+        cluster.muted.insert((3, 1));
+        cluster.until("suspicion", |cluster| !cluster.serves(&[1]));
+        cluster.muted.clear();
+        cluster.until_served_by(&[1]);
+    }
+    let cut_at = cluster.now;
+    cluster.muted.extend([(3, 1), (3, 2), (1, 3), (2, 3)]);
+    cluster.until("a new epoch", |cluster| cluster.established.len() == 2);
+    assert!(cluster.now.ms_since(cut_at) <= 610);
+
+    cluster.pass(1000);
+    let cut_at = cluster.now;
+    cluster.muted.insert((2, 1));
+    cluster.until("suspicion", |cluster| !cluster.serves(&[1]));
+    assert!(
+        cluster.now.ms_since(cut_at) <= 510,
+        "gaps belong to a leader"
+    );
+}
+
+#[test]
+fn connection_that_a_proxy_closes_before_the_leader_listens_is_dialled_again() {
+    let mut script = Script::new(with_heartbeat(1), used(3, 3));
+    script.find_leader();
+    let began = script.now;
+    let mut dialled_at = Vec::new();
+    loop {
+        script.step(Input::Connected(ServerId(2), UP));
+        if script.step(Input::Down(UP)) == ["became Looking"] {
+            break;
+        }
+        script.now = script.peer.deadline().unwrap();
+        assert_eq!(script.tick(), ["dial 2"]);
+        dialled_at.push(script.now.ms_since(began));
+    }
+    assert_eq!(dialled_at, [5, 10, 20, 40, 80, 160, 320]);
+}
+
+#[test]
 fn keepalives_prevent_suspicion_until_sync_limit() {
     let mut script = leased_follower();
     let began = script.now;
