@@ -187,7 +187,7 @@ impl Learner {
     }
 
     pub(super) fn awaits_leader_info(&self) -> bool {
-        matches!(self.phase, Phase::Dialling | Phase::Greeting)
+        matches!(self.phase, Phase::Greeting)
     }
 
     /// The epoch, if this server serves clients.

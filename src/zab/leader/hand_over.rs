@@ -19,7 +19,8 @@ use base::ids::{LinkId, ServerId, Zxid};
 use proto::hand_over::{HandOverMessage, Refusal};
 
 use super::Leader;
-use crate::learner_link::LearnerLink;
+use crate::configs::Configs;
+use crate::learner_link::{LearnerLink, of_server};
 use crate::role::{Ctx, End};
 use crate::{Output, PeerConfig, Timestamp};
 
@@ -112,8 +113,10 @@ impl Leader {
         matches!(phase, Some(Phase::Announced(_)))
     }
 
-    pub(crate) fn is_collecting_epochs(&self) -> bool {
-        self.phase == super::Phase::CollectingEpochs
+    /// Whether this server does not serve yet, and too few voters are connected for that to change.
+    pub(crate) fn lacks_learners(&self, configs: &Configs) -> bool {
+        let is_connected = |id| id == self.id || of_server(&self.links, id).is_some();
+        self.serving().is_none() && !configs.met(is_connected)
     }
 
     pub(crate) fn hand_over_on_request(

@@ -127,10 +127,15 @@ impl Peer {
 
     /// When to give up on the successor. The successor may have died, or the old leader before a quorum was told.
     pub(super) fn successor_deadline(&self) -> Option<Timestamp> {
-        self.successor_due.filter(|_| match &self.role {
-            Role::Leading(leader) => leader.is_collecting_epochs(),
-            Role::Learning(learner) => learner.awaits_leader_info(),
-            _ => false,
-        })
+        let due = self.successor_due?;
+        match &self.role {
+            Role::Leading(leader) => leader.lacks_learners(&self.configs).then_some(due),
+            Role::Learning(learner) if learner.link().is_none() => Some(due),
+            // The successor has opened its port, and sends nothing until its disk has stored the epoch.
+            Role::Learning(learner) if learner.awaits_leader_info() => {
+                Some(due.after(self.sync_ms() / 2))
+            }
+            _ => None,
+        }
     }
 }

@@ -290,7 +290,7 @@ impl Peer {
         }
     }
 
-    fn sync_ms(&self) -> u64 {
+    pub(super) fn sync_ms(&self) -> u64 {
         self.config.tick_ms * self.config.sync_limit
     }
 }

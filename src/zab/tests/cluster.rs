@@ -91,6 +91,8 @@ pub(super) struct Cluster {
     /// Directions (from, to) in which packets and notifications vanish, while the links stay open.
     pub(super) muted: BTreeSet<(i64, i64)>,
     pub(super) heartbeat: Option<Heartbeat>,
+    /// A server whose disk hangs, and the writes that wait.
+    stalled: Option<(i64, Vec<Write>)>,
     next_link: u64,
     /// For the servers that are started from now on.
     pub(super) counter_end: u32,
@@ -111,6 +113,7 @@ impl Cluster {
             firewalled: BTreeSet::new(),
             muted: BTreeSet::new(),
             heartbeat: None,
+            stalled: None,
             next_link: 1,
             counter_end: u32::MAX,
         };
@@ -206,6 +209,17 @@ impl Cluster {
                 self.push(me, Channel::Link(link), Input::Down(link));
                 self.break_link(link);
             }
+        }
+    }
+
+    pub(super) fn stall_disk(&mut self, id: i64) {
+        self.stalled = Some((id, Vec::new()));
+    }
+
+    pub(super) fn resume_disk(&mut self) {
+        let (id, writes) = self.stalled.take().unwrap();
+        for write in writes {
+            self.act(id, Output::Persist(write));
         }
     }
 
@@ -329,10 +343,12 @@ impl Cluster {
                     self.push(id, Channel::Here, Input::SentSnapshot(link, of));
                 }
             }
-            Output::Persist(write) => {
-                self.queue
-                    .push_back((id, Channel::Disk, Event::Write(write)));
-            }
+            Output::Persist(write) => match &mut self.stalled {
+                Some((stalled, writes)) if *stalled == id => writes.push(write),
+                _ => self
+                    .queue
+                    .push_back((id, Channel::Disk, Event::Write(write))),
+            },
             Output::Deliver(to) => {
                 let store = &mut self.nodes.get_mut(&id).unwrap().store;
                 store.deliver(to);

@@ -163,6 +163,30 @@ fn successor_gives_up_if_no_other_voter_was_told() {
 }
 
 #[test]
+fn learners_wait_for_a_successor_with_a_slow_disk() {
+    let mut cluster = ensemble();
+    cluster.stall_disk(1);
+    cluster.input(3, request(Some(1)));
+    cluster.pass(2000);
+    cluster.resume_disk();
+    cluster.until_served_by(&[1, 2, 3]);
+    assert_eq!(cluster.leader(), Some(1));
+}
+
+#[test]
+fn successor_gives_up_when_its_learners_have() {
+    let mut cluster = ensemble();
+    let began = cluster.now;
+    cluster.stall_disk(1);
+    cluster.input(3, request(Some(1)));
+    cluster.until_served_by(&[2, 3]);
+    assert_eq!(cluster.peer(1).status(), Status::Looking);
+    cluster.resume_disk();
+    cluster.until_served_by(&[1, 2, 3]);
+    assert!(cluster.now < began.after(6000), "below initLimit");
+}
+
+#[test]
 fn stopping_leader_hands_over_and_does_not_follow() {
     let mut cluster = ensemble();
     cluster.input(3, Input::Stopping);
