@@ -166,6 +166,15 @@ impl Pipeline {
             .then(|| Duration::from_millis((next_ms - now_ms).max(CHECK_MS_MIN) as u64))
     }
 
+    /// Closes the connections that have a session, because they would miss a watch event.
+    pub(crate) fn close_all_held(&self) {
+        for client in self.connections.all() {
+            if client.open_session().is_some() {
+                self.close_held(&client);
+            }
+        }
+    }
+
     /// Closes a connection for want of a leader.
     pub(crate) fn close_held(&self, client: &Client) {
         // A standalone server closes its connections for a restore.

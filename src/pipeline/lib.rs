@@ -360,10 +360,14 @@ impl Pipeline {
     }
 
     /// Updates `/zookeeper/config`. Apart from reconfig transactions, the znode changes only here, locally on each
-    /// server before clients are served: for the initial configuration, and for one learned in an election.
+    /// server before a role begins: for the initial configuration, and for one learned in an election. That fires no
+    /// watch, so a new version closes the held connections.
     pub fn set_configuration(&self, membership: &Membership) {
         let mut tree = self.tree.write();
         if let Some(node) = tree.find(path::CONFIG) {
+            if tree.node(node).mzxid != membership.version {
+                self.close_all_held();
+            }
             let text = membership.to_string();
             let data = Some(text.as_bytes());
             tree.set_data(node, data, CONFIG_VERSION, membership.version, wall_ms());

@@ -283,6 +283,21 @@ fn users_of_extensions_are_closed_if_the_new_leader_lacks_them() {
 }
 
 #[test]
+fn configuration_that_changes_without_a_transaction_closes_connections() {
+    let (_, learner, peer) = learner_with_client();
+    for (epoch, version) in [(2, 0), (3, 7)] {
+        let membership = proto::membership::Membership {
+            version,
+            ..Default::default()
+        };
+        learner.pipeline().hold_clients(None);
+        learner.pipeline().set_configuration(&membership);
+        learner.pipeline().learn(Epoch(epoch));
+        assert_eq!(has_ended(&peer), version != 0);
+    }
+}
+
+#[test]
 fn settings_that_close_connections() {
     for (seamless_elections, leader_serves) in [(false, true), (true, false)] {
         let mut learner = Server::of(Settings {
