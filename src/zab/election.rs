@@ -31,6 +31,10 @@ use crate::quorum::Quorum;
 use crate::vote::{Received, Vote};
 use crate::{Output, Status, Timestamp};
 
+/// No voter tells an observer that an election has ended. So an observer that has lost its leader asks this often
+/// without backoff, which lasts about as long as its clients are held.
+const OBSERVER_QUICK_RESENDS: u32 = 25;
+
 #[derive(Clone, Copy, Debug)]
 pub struct ElectionSettings {
     pub id: ServerId,
@@ -163,6 +167,8 @@ struct Round {
     yielding: Option<Yielding>,
     /// The proposal is resent at this interval.
     resend_ms: u64,
+    /// How many resends remain before the interval starts to grow.
+    quick_resends: u32,
     wake: Wake,
 }
 
@@ -272,6 +278,11 @@ impl Election {
             lost_voters: LostVoters::default(),
             yielding,
             resend_ms,
+            quick_resends: if is_observer && lost.is_some() {
+                OBSERVER_QUICK_RESENDS
+            } else {
+                0
+            },
             wake: Wake::Repeat(now.after(resend_ms)),
         };
         self.propose(&mut round, out);
@@ -331,7 +342,12 @@ impl Election {
                 Some(round.proposal)
             }
             Wake::Repeat(at) if now >= at => {
-                round.resend_ms = (round.resend_ms * 2).min(election.settings.max_notification_ms);
+                if round.quick_resends > 0 {
+                    round.quick_resends -= 1;
+                } else {
+                    round.resend_ms =
+                        (round.resend_ms * 2).min(election.settings.max_notification_ms);
+                }
                 round.wake = Wake::Repeat(now.after(round.resend_ms));
                 election.propose(round, out);
                 None
@@ -500,6 +516,8 @@ impl Election {
         round.lost_voters.present.remove(&from);
         is_refused |= notification.state == PeerState::Looking
             && round.lost_voters.present.contains(&vote.leader);
+        // A LOOKING voter responds to an observer with the winner of its previous election, who may be dead or frozen.
+        is_refused |= notification.state == PeerState::Looking && self.only_observes();
         if is_refused || !self.configs.is_voter(vote.leader) {
             return None;
         }
@@ -529,6 +547,11 @@ impl Election {
             self.settle_if_enough(now, round);
         }
         joined
+    }
+
+    fn only_observes(&self) -> bool {
+        let id = self.settings.id;
+        self.configs.role(id) == Role::Observer && !self.configs.is_voter(id)
     }
 
     /// Counts the vote of another LOOKING server.

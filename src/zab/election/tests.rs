@@ -578,6 +578,29 @@ fn observers_propose_nobody_and_join() {
 }
 
 #[test]
+fn observer_keeps_asking_while_looking_voters_name_the_lost_leader() {
+    let mut server = Server::looking(4, candidacy(1, 5));
+    let lost = Some(ServerId(3));
+    server
+        .election
+        .look(NOW, candidacy(1, 5), lost, &mut server.out);
+    let mut now = NOW;
+    for _ in 0..10 {
+        for voter in [1, 2] {
+            assert_eq!(server.hears_at(now, voter, told(Looking, 3, 5, 2, 1)), None);
+        }
+        now = now.after(MIN);
+        assert_eq!(server.on_time(now), None);
+        assert_eq!(server.said().len(), 3);
+    }
+    server.hears_at(now, 1, told(Following, 2, 5, 2, 2));
+    assert_eq!(
+        server.hears_at(now, 2, told(Leading, 2, 5, 2, 2)),
+        decided(Status::Observing(ServerId(2)))
+    );
+}
+
+#[test]
 fn a_joiner_has_a_history_but_no_candidate() {
     let mut server = Server::looking(9, candidacy(3, 5));
     assert_eq!(server.said()[0], (1, Looking, i64::MIN, 5, 1, 3));
