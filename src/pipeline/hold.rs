@@ -141,7 +141,7 @@ impl Pipeline {
     }
 
     pub(crate) fn close_overdue_at(&self, now_ms: i64) -> Option<Duration> {
-        if !self.gate.is_shut() {
+        if !self.gate.may_hold(now_ms) {
             return None;
         }
         let (mut closed, mut next_ms) = (0, i64::MAX);

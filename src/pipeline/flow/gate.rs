@@ -40,6 +40,8 @@ pub struct Gate {
     clock: SessionClock,
     /// The last contact with the quorum. [`NEVER`] in a role without leases.
     contact_ms: AtomicI64,
+    /// When leases last began to apply. The contact is then still that of a much earlier role.
+    leased_at_ms: AtomicI64,
     /// Since when the member has had no leader. [`NEVER`] while it has one. Changes under the tree's write lock.
     shut_at_ms: AtomicI64,
     waiters: Mutex<BTreeMap<ConnId, Waker>>,
@@ -51,6 +53,7 @@ impl Gate {
         Gate {
             clock,
             contact_ms: AtomicI64::new(NEVER),
+            leased_at_ms: AtomicI64::new(0),
             shut_at_ms: AtomicI64::new(NEVER),
             waiters: Mutex::default(),
         }
@@ -61,6 +64,9 @@ impl Gate {
     pub fn set_quorum_contact(&self, contact: Option<Instant>) {
         if !is_enabled(InjectedBug::LeaseIgnored) {
             let contact_ms = contact.map_or(NEVER, |at| self.clock.at(at).as_millis() as i64);
+            if !self.is_leased() {
+                self.leased_at_ms.store(self.now_ms(), Ordering::Release);
+            }
             self.contact_ms.store(contact_ms, Ordering::Release);
             self.wake_all();
         }
@@ -109,32 +115,41 @@ impl Gate {
         Poll::Pending
     }
 
-    pub(crate) fn is_shut(&self) -> bool {
-        self.shut_at_ms.load(Ordering::Acquire) != NEVER
+    /// Whether some session may be held.
+    pub(crate) fn may_hold(&self, now_ms: i64) -> bool {
+        !self.is_open(0, now_ms)
     }
 
     /// When the connection of a session with this timeout is closed, unless the gate opens before. The client then has
     /// time left to resume its session at another member.
     ///
-    /// The end of a lease closes nothing: under overload a healthy member's contact can be seconds old, and a member
-    /// that is really cut off soon loses its role.
+    /// A member that still has a leader waits longer, because under overload the contact can be seconds old: for three
+    /// leases, which is still before the session can expire. Silence is not enough, because Kazoo restarts its timer
+    /// with each request that it sends.
     pub(crate) fn deadline_ms(&self, timeout_ms: i32) -> i64 {
         let hold_ms = (i64::from(timeout_ms) / 3).min(HOLD_MS_MAX);
         let shut_at_ms = self.shut_at_ms.load(Ordering::Acquire);
-        shut_at_ms.saturating_add(hold_ms)
+        let lease_end_ms = self.lease_end_ms(timeout_ms);
+        let lapsed_at_ms = lease_end_ms.max(self.leased_at_ms.load(Ordering::Acquire));
+        let without_lease_ms = lapsed_at_ms.saturating_add(2 * lease_ms(timeout_ms));
+        shut_at_ms.saturating_add(hold_ms).min(without_lease_ms)
     }
 
     #[inline]
     fn lease_end_ms(&self, timeout_ms: i32) -> i64 {
-        let lease_ms = (i64::from(timeout_ms) / 4).max(LEASE_MS_MIN);
         let contact_ms = self.contact_ms.load(Ordering::Acquire);
-        contact_ms.saturating_add(lease_ms)
+        contact_ms.saturating_add(lease_ms(timeout_ms))
     }
 
     #[inline]
     fn now_ms(&self) -> i64 {
         self.clock.now().as_millis() as i64
     }
+}
+
+#[inline]
+fn lease_ms(timeout_ms: i32) -> i64 {
+    (i64::from(timeout_ms) / 4).max(LEASE_MS_MIN)
 }
 
 #[cfg(test)]
@@ -154,6 +169,7 @@ mod tests {
         let before = Instant::now();
         let gate = Gate::new(SessionClock::start());
         gate.set_quorum_contact(Some(before));
+        gate.leased_at_ms.store(0, Ordering::Release);
         gate
     }
 
@@ -180,10 +196,21 @@ mod tests {
     }
 
     #[test]
-    fn end_of_the_lease_holds_and_does_not_close() {
+    fn connection_without_a_lease_is_closed_before_its_session_can_expire() {
         let gate = with_contact_at_zero();
-        assert!(!gate.is_open(4000, 1000));
-        assert_eq!(gate.deadline_ms(4000), NEVER);
+        assert!(gate.may_hold(1000));
+        assert_eq!(gate.deadline_ms(4000), 3000);
+        assert_eq!(gate.deadline_ms(40_000), 30_000);
+    }
+
+    /// A Ferrokeeper leader follows a Java leader, and the first round trip is not complete yet.
+    #[test]
+    fn old_contact_at_the_start_of_leases_holds_and_does_not_close() {
+        let gate = Gate::new(SessionClock::start());
+        gate.set_quorum_contact(Some(Instant::now()));
+        gate.set_contact_age(3_600_000);
+        assert!(!gate.has_lease(4000));
+        assert!(gate.deadline_ms(4000) >= 2000);
     }
 
     #[test]

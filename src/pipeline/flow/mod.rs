@@ -36,7 +36,7 @@
 //! stalls while others wait is evicted. A large read waits for output memory without any grant, and for a limited time.
 //!
 //! Before all of these comes the [`gate`], which holds a connection while this member has no contact with a quorum. A
-//! held connection gives up all grants too, and is closed after a few seconds without a leader.
+//! held connection gives up all grants too, and is closed before its session can expire.
 //!
 //! Latency is best effort. Cheap requests overtake the queues, so pings and ordinary clients wait for about one slow
 //! request, and not for one from each connection. Slow requests get no fair share: they run in order of arrival.
