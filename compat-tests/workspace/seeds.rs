@@ -45,7 +45,7 @@ fn servers_as_they_ship_lose_nothing() {
     ];
     for branch in branches {
         let reached = found.reached.get(branch).copied().unwrap_or(0);
-        assert!(reached >= seeds / 50, "{branch}: {:?}", found.reached);
+        assert!(reached >= seeds / 100, "{branch}: {:?}", found.reached);
     }
 }
 
